@@ -13,23 +13,17 @@ pub(super) type ClientId = InlineString<40>;
 /// Where a client connects from. A slash and any IPv4 address fit.
 pub(super) type ClientHost = InlineString<16>;
 
-/// A string that needs no allocation if it has at most `N` bytes.
+/// A string that needs no allocation if it has at most `N` bytes. The length alone decides, so that
+/// equal strings have the same variant.
 #[derive(Clone, PartialEq, Eq)]
-pub(super) struct InlineString<const N: usize>(Storage<N>);
-
-/// The length alone decides, so that equal strings have equal storage.
-#[derive(Clone, PartialEq, Eq)]
-enum Storage<const N: usize> {
+pub(super) enum InlineString<const N: usize> {
     Inline(ArrayString<N>),
     Heap(Box<str>),
 }
 
 impl<const N: usize> From<&str> for InlineString<N> {
     fn from(string: &str) -> Self {
-        Self(
-            ArrayString::from(string)
-                .map_or_else(|_| Storage::Heap(string.into()), Storage::Inline),
-        )
+        ArrayString::from(string).map_or_else(|_| Self::Heap(string.into()), Self::Inline)
     }
 }
 
@@ -38,18 +32,18 @@ impl<const N: usize> Deref for InlineString<N> {
 
     #[inline]
     fn deref(&self) -> &str {
-        match &self.0 {
-            Storage::Inline(string) => string,
-            Storage::Heap(string) => string,
+        match self {
+            Self::Inline(string) => string,
+            Self::Heap(string) => string,
         }
     }
 }
 
 impl<const N: usize> HeapSize for InlineString<N> {
     fn heap_size(&self) -> usize {
-        match &self.0 {
-            Storage::Inline(_) => 0,
-            Storage::Heap(string) => heap::allocation(string.len()),
+        match self {
+            Self::Inline(_) => 0,
+            Self::Heap(string) => heap::allocation(string.len()),
         }
     }
 }

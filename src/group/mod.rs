@@ -20,7 +20,7 @@
 //! /// A key and a value; a tombstone has no value.
 //! type Record = (Vec<u8>, Option<Vec<u8>>);
 //!
-//! /// Carries out what the coordinator asks for. This log takes and replicates all at once.
+//! /// Executes the coordinator's outputs. This log takes and replicates all at once.
 //! fn run(
 //!     groups: &mut GroupCoordinator,
 //!     log: &mut Vec<Record>,
@@ -134,7 +134,7 @@
 //! | the log has appended or refused a write | [`appended`](GroupCoordinator::appended) |
 //! | the high watermark has moved in the coordinator's leader epoch | [`committed`](GroupCoordinator::committed) |
 //! | [`next_deadline`](GroupCoordinator::next_deadline) has come | [`handle_timeout`](GroupCoordinator::handle_timeout) |
-//! | an administrator asks | [`describe`](GroupCoordinator::describe), [`describe_consumer_group`](GroupCoordinator::describe_consumer_group), [`list`](GroupCoordinator::list), [`stats`](GroupCoordinator::stats), [`delete_groups`](GroupCoordinator::delete_groups) |
+//! | an administrator sends a request | [`describe`](GroupCoordinator::describe), [`describe_consumer_group`](GroupCoordinator::describe_consumer_group), [`list`](GroupCoordinator::list), [`stats`](GroupCoordinator::stats), [`delete_groups`](GroupCoordinator::delete_groups) |
 //! | it is not known whether the log has a write | [`close`](GroupCoordinator::close), then load the partition into a new coordinator |
 //! | another broker is elected | [`close`](GroupCoordinator::close), then the last outputs |
 //!
@@ -197,7 +197,7 @@
 //! | --- | --- |
 //! | [topic hash](TopicHash) | the hash of a topic's id, name, partitions and their racks, by XXH3-64 |
 //! | [metadata hash](MetadataHash) | the hash of the topic hashes of a group's existing topics, in the order of their names; 0 if there are none |
-//! | [subscription](Subscriptions) | the topic names that a group's members ask for, whether the topics exist or not |
+//! | [subscription](Subscriptions) | the topic names that a group's members subscribe to, whether the topics exist or not |
 //! | [group epoch](GroupMetadata::epoch) | a counter; when it is raised (a *bump*), the group gets a new assignment |
 //! | refresh | to compute the metadata hash and compare it with the one in the record |
 //! | [deadline](RefreshDeadline) | the time until which heartbeats need not refresh |
@@ -282,7 +282,6 @@ mod member_id;
 mod migration;
 mod modern;
 mod name_order;
-mod racks;
 mod regex;
 mod runtime;
 mod shared_list;

@@ -38,7 +38,6 @@
 
 mod balance;
 pub(super) mod buckets;
-mod mixed;
 mod owners;
 mod range;
 mod subscribers;
@@ -171,8 +170,8 @@ impl Assignor for UniformAssignor {
 
     fn assign(&self, group: &GroupSpec<'_>) -> Result<GroupAssignment, AssignorError> {
         match group.subscriptions {
-            Subscriptions::Same => uniform::assign(group),
-            Subscriptions::Mixed => mixed::assign(group),
+            Subscriptions::Same => uniform::assign_homogeneous(group),
+            Subscriptions::Mixed => uniform::assign_heterogeneous(group),
         }
     }
 }

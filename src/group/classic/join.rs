@@ -7,12 +7,11 @@ use alloc::vec::Vec;
 use tracing::info;
 use uuid::fmt::Hyphenated;
 
-use super::deferred::ClassicEvent;
-use super::error::ClassicGroupError;
 use super::group::{ClassicConfig, ClassicGroupMut, ClassicGroupState, Joiner, accepts};
 use super::members::Awaiting;
 use super::protocols::Protocol;
-use super::request::{JoinAnswer, JoinGroup};
+use super::request::{ClassicGroupError, JoinAnswer, JoinGroup};
+use super::sync::ClassicEvent;
 use crate::codec::SHORT_STRING_MAX;
 use crate::error_code::ErrorCode;
 use crate::group::member_id::draw_uuid;

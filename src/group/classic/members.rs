@@ -8,9 +8,8 @@ use core::iter;
 use foldhash::fast::FixedState;
 use hashbrown::HashMap;
 
-use super::error::ClassicGroupError;
 use super::protocols::{Protocol, ProtocolCounts};
-use super::request::{GroupProtocol, JoinGroup};
+use super::request::{ClassicGroupError, GroupProtocol, JoinGroup};
 use crate::group::counts::{Counts, RECOUNTED_MAX};
 use crate::group::heap::{self, HeapSize};
 use crate::group::inline_string::{ClientHost, ClientId};
@@ -18,9 +17,6 @@ use crate::group::runtime::{MemberKey, Timer};
 use crate::request_id::RequestId;
 use crate::slab::{Named, Registry};
 use crate::sort::sort;
-
-/// The key of no slot.
-const NONE: MemberKey = MemberKey(u32::MAX);
 
 /// A request that waits for its response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -115,8 +111,8 @@ pub(in crate::group) struct MemberSlot {
     /// When its session times out.
     pub(in crate::group) session: Option<Timer>,
     pub(in crate::group) session_timeout_ms: i32,
-    before: MemberKey,
-    after: MemberKey,
+    before: Option<MemberKey>,
+    after: Option<MemberKey>,
     /// `None`: the client has received the id and has not joined with it. Such an id is *pending*.
     pub(in crate::group) member: Option<Box<Member>>,
 }
@@ -128,39 +124,30 @@ impl Named for MemberSlot {
 }
 
 /// Slots in the order in which they came. Their links are in the slots.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Default)]
 struct Order {
-    first: MemberKey,
-    last: MemberKey,
+    first: Option<MemberKey>,
+    last: Option<MemberKey>,
     length: usize,
 }
 
 impl Order {
-    const EMPTY: Self = Self { first: NONE, last: NONE, length: 0 };
-
     fn push(&mut self, slots: &mut Registry<MemberSlot>, key: MemberKey) {
-        if let Some(last) = slots.get_mut(self.last.0) {
-            last.after = key;
-        } else {
-            self.first = key;
-        }
+        let before = self.last.replace(key);
+        *before.and_then(|it| slots.get_mut(it.0)).map_or(&mut self.first, |it| &mut it.after) =
+            Some(key);
         if let Some(slot) = slots.get_mut(key.0) {
-            (slot.before, slot.after) = (self.last, NONE);
+            (slot.before, slot.after) = (before, None);
         }
-        self.last = key;
         self.length += 1;
     }
 
     fn remove(&mut self, slots: &mut Registry<MemberSlot>, key: MemberKey) {
         let Some(&MemberSlot { before, after, .. }) = slots.get(key.0) else { return };
-        match slots.get_mut(before.0) {
-            Some(slot) => slot.after = after,
-            None => self.first = after,
-        }
-        match slots.get_mut(after.0) {
-            Some(slot) => slot.before = before,
-            None => self.last = before,
-        }
+        *before.and_then(|it| slots.get_mut(it.0)).map_or(&mut self.first, |it| &mut it.after) =
+            after;
+        *after.and_then(|it| slots.get_mut(it.0)).map_or(&mut self.last, |it| &mut it.before) =
+            before;
         self.length -= 1;
     }
 }
@@ -197,8 +184,8 @@ impl Members {
     pub(in crate::group) fn new(seed: u64) -> Self {
         Self {
             slots: Registry::new(seed),
-            order: Order::EMPTY,
-            pending: Order::EMPTY,
+            order: Order::default(),
+            pending: Order::default(),
             instances: HashMap::with_hasher(FixedState::with_seed(seed)),
             protocols: ProtocolCounts::new(seed),
             rebalance_timeouts: Counts::default(),
@@ -208,7 +195,7 @@ impl Members {
         }
     }
 
-    /// Whether the counts and indexes agree with a recount. Debug builds ask after each call, so
+    /// Whether the counts and indexes agree with a recount. Debug builds check after each call, so
     /// this allocates nothing and skips a large group.
     pub(in crate::group) fn is_consistent(&self) -> bool {
         let count =
@@ -280,17 +267,17 @@ impl Members {
 
     /// The member that joined first.
     pub(in crate::group) fn first(&self) -> Option<MemberKey> {
-        Some(self.order.first).filter(|&first| first != NONE)
+        self.order.first
     }
 
     /// The member that joined after this one.
     pub(in crate::group) fn after(&self, key: MemberKey) -> Option<MemberKey> {
-        self.slots.get(key.0).map(|slot| slot.after).filter(|&after| after != NONE)
+        self.slot(key)?.after
     }
 
     /// The pending id that was given out first.
     pub(in crate::group) fn first_pending(&self) -> Option<MemberKey> {
-        Some(self.pending.first).filter(|&first| first != NONE)
+        self.pending.first
     }
 
     /// The members in order, each with its slot.
@@ -299,7 +286,7 @@ impl Members {
     ) -> impl Iterator<Item = (MemberKey, &MemberSlot, &Member)> + Clone {
         let mut next = self.order.first;
         iter::from_fn(move || {
-            let (key, slot) = (next, self.slots.get(next.0)?);
+            let (key, slot) = (next?, self.slot(next?)?);
             next = slot.after;
             Some((key, slot, slot.member.as_deref()?))
         })
@@ -369,8 +356,8 @@ impl Members {
             id: id.clone(),
             session: None,
             session_timeout_ms,
-            before: NONE,
-            after: NONE,
+            before: None,
+            after: None,
             member: None,
         };
         MemberKey(self.slots.find_or_insert(id, || slot))

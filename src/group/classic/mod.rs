@@ -1,9 +1,9 @@
 //! Classic groups (KIP-62, KIP-345, KIP-389): members join, one of them assigns, and all receive
 //! their assignments.
 //!
-//! One file a step: [`join`], [`rebalance`], [`sync`], [`session`] for heartbeats, leaves and
-//! timeouts, [`record`] for the log. [`group`] has the states, [`members`] the members,
-//! [`protocols`] what they have in common.
+//! One file a step: [`join`], [`rebalance`] with heartbeats, leaves and timeouts, [`sync`], and
+//! [`record`] for the log. [`group`] has the states, [`members`] the members, [`protocols`] what
+//! they have in common.
 //!
 //! | from | to | when |
 //! | --- | --- | --- |
@@ -45,35 +45,27 @@
 //!   allows.
 //! - GC-25: no more members wait for a generation than a group may have.
 
-mod deferred;
 mod describe;
-mod error;
 mod group;
 mod join;
 mod members;
-mod oversized;
 mod protocols;
 mod rebalance;
 mod record;
 mod request;
-mod session;
 mod sync;
-mod topics;
-mod usage;
 
 pub use describe::{ClassicGroupView, ClassicMemberView};
 #[doc(hidden)]
 pub use describe::{InspectedClassicGroup, InspectedClassicMember};
-pub use error::ClassicGroupError;
 pub use group::{ClassicGroupState, Joiner, accepts};
 pub use members::validate_member;
 pub use protocols::select_protocol;
 pub use request::{
-    GroupProtocol, Heartbeat, JoinAnswer, JoinGroup, JoinedMember, LeaveAnswer, LeaveGroup,
-    LeavingMember, MemberAssignment, SyncAnswer, SyncGroup,
+    ClassicGroupError, GroupProtocol, Heartbeat, JoinAnswer, JoinGroup, JoinedMember, LeaveAnswer,
+    LeaveGroup, LeavingMember, MemberAssignment, SyncAnswer, SyncGroup,
 };
 
-pub(super) use deferred::ClassicEvent;
 pub(super) use group::{
     ClassicConfig, ClassicGroup, ClassicGroupMut, ClassicResponse, ClassicRuntime, Downgrade,
 };
@@ -82,3 +74,4 @@ pub(super) use members::{Awaiting, Member};
 pub(super) use protocols::{Protocol, ProtocolCounts, protocols_bytes};
 pub(super) use record::load_classic_group;
 pub(super) use request::rebalance_timeout;
+pub(super) use sync::ClassicEvent;

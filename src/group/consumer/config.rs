@@ -3,12 +3,11 @@
 use alloc::sync::Arc;
 use alloc::vec;
 use alloc::vec::Vec;
-use core::fmt;
 
 use super::group::ConsumerGroup;
 use crate::group::assignor::{Assignor, RangeAssignor, UniformAssignor};
 use crate::group::config_error::GroupConfigError;
-use crate::group::modern::{ModernConfig, config_names};
+use crate::group::modern::{ModernConfig, NamedAssignor, config_names};
 use crate::group::regex::RegexRefresh;
 
 /// An assignor that members can vote for.
@@ -47,32 +46,15 @@ pub(in crate::group) struct ConsumerConfig {
     pub(in crate::group) modern: ModernConfig,
     pub(in crate::group) migration: MigrationPolicy,
     pub(in crate::group) regex_refresh: RegexRefresh,
-    pub(in crate::group) assignors: Assignors,
+    /// The default first.
+    pub(in crate::group) assignors: Vec<NamedAssignor<SharedAssignor>>,
 }
 
-/// The configured assignors, the default first. They are equal if their names are.
-#[derive(Clone)]
-pub(in crate::group) struct Assignors(pub(in crate::group) Vec<SharedAssignor>);
-
-impl Assignors {
-    pub(in crate::group) fn names(&self) -> impl Iterator<Item = &str> {
-        self.0.iter().map(|assignor| assignor.name())
-    }
+pub(in crate::group) fn named_assignors(
+    assignors: Vec<SharedAssignor>,
+) -> Vec<NamedAssignor<SharedAssignor>> {
+    assignors.into_iter().map(|it| NamedAssignor { name: it.name().into(), assignor: it }).collect()
 }
-
-impl fmt::Debug for Assignors {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_list().entries(self.names()).finish()
-    }
-}
-
-impl PartialEq for Assignors {
-    fn eq(&self, other: &Self) -> bool {
-        self.names().eq(other.names())
-    }
-}
-
-impl Eq for Assignors {}
 
 impl Default for ConsumerConfig {
     fn default() -> Self {
@@ -80,7 +62,7 @@ impl Default for ConsumerConfig {
             modern: ModernConfig::default(),
             migration: MigrationPolicy::default(),
             regex_refresh: RegexRefresh::default(),
-            assignors: Assignors(vec![Arc::new(UniformAssignor), Arc::new(RangeAssignor)]),
+            assignors: named_assignors(vec![Arc::new(UniformAssignor), Arc::new(RangeAssignor)]),
         }
     }
 }
@@ -88,11 +70,7 @@ impl Default for ConsumerConfig {
 impl ConsumerConfig {
     pub(in crate::group) fn validate(&self) -> Result<(), GroupConfigError> {
         self.modern.validate(config_names!("group.consumer."))?;
-        let is_repeated = |name| self.assignors.names().filter(|&other| other == name).count() > 1;
-        if self.assignors.0.is_empty() || self.assignors.names().any(is_repeated) {
-            return Err(GroupConfigError::Assignors);
-        }
-        Ok(())
+        NamedAssignor::are_valid(&self.assignors).then_some(()).ok_or(GroupConfigError::Assignors)
     }
 
     /// The assignor with most votes; of those with equally many, the one whose name comes first;
@@ -102,14 +80,14 @@ impl ConsumerConfig {
     /// from a time with other configs, keeps a group from ever being assigned again. A tie is
     /// decided there by the order of two hash tables, which may disagree for ever.
     pub(super) fn preferred(&self, group: &ConsumerGroup) -> Option<&SharedAssignor> {
-        self.assignors.0.get(self.preferred_index(group)?)
+        Some(&self.assignors.get(self.preferred_index(group)?)?.assignor)
     }
 
     /// Its index among the configured ones.
     pub(super) fn preferred_index(&self, group: &ConsumerGroup) -> Option<usize> {
-        let (mut most, mut preferred) = (0, (!self.assignors.0.is_empty()).then_some(0));
+        let (mut most, mut preferred) = (0, (!self.assignors.is_empty()).then_some(0));
         for (name, votes) in group.own.votes.iter() {
-            let index = self.assignors.names().position(|known| known == &**name);
+            let index = self.assignors.iter().position(|known| known.name == *name);
             if index.is_some() && votes > most {
                 (most, preferred) = (votes, index);
             }

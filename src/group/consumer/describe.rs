@@ -4,9 +4,9 @@ use alloc::boxed::Box;
 use alloc::vec::Vec;
 use core::fmt;
 
-use super::assignment::CurrentAssignment;
 use super::config::ConsumerConfig;
 use super::group::{Consumer, ConsumerGroup, ConsumerMember};
+use super::reconcile::CurrentAssignment;
 use crate::group::modern::GroupType;
 use crate::group::runtime::{TimeoutKind, Timer};
 use crate::group::shared_list::SharedList;

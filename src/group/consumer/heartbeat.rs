@@ -1,24 +1,24 @@
-//! The steps of a `ConsumerGroupHeartbeat` that does not leave: the member's metadata, the group
-//! epoch, the target, and the member's assignment.
+//! The steps of a `ConsumerGroupHeartbeat`: the member's metadata, the group epoch, the target and
+//! the member's assignment, or its removal.
 
 use alloc::boxed::Box;
+use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use tracing::{debug, info};
 
-use super::assignment::{OwnedReport, may_hold};
 use super::group::{
     ConsumerGroup, ConsumerGroupMut, ConsumerMember, ConsumerRecord, MemberMetadata,
 };
-use super::reconcile::{MemberTarget, reconcile};
+use super::reconcile::{MemberTarget, OwnedReport, may_hold, reconcile};
 use super::records::sorted_topics;
 use super::request::{ConsumerGroupError, ConsumerHeartbeat, ConsumerHeartbeatAnswer};
 use crate::codec::SHORT_STRING_MAX;
 use crate::group::member_id::draw_member_id;
 use crate::group::modern::{
-    Change, JOIN, Member, MemberState, MetadataRecord, ModernError, Sender,
+    Change, JOIN, Member, MemberState, MetadataRecord, ModernError, Removal, Sender,
 };
 use crate::group::name_order::compare_names;
-use crate::group::runtime::MemberKey;
+use crate::group::runtime::{MemberKey, RecordsSize};
 use crate::metadata::{MetadataImage, TopicView};
 use crate::random::Random;
 use crate::request_id::RequestId;
@@ -221,6 +221,45 @@ impl ConsumerGroupMut<'_> {
         self.write(Change::Assignment(&id, Some(next)));
         self.sync_revocation_timer(key, !is_same_revocation);
         Ok(has_other_assignment)
+    }
+
+    /// Divides members into parts whose removal fits into a batch.
+    pub(in crate::group) fn split_removal<'m>(
+        &self,
+        members: &'m [MemberKey],
+    ) -> Vec<&'m [MemberKey]> {
+        let record = |bytes| RecordsSize::record(32 + self.id.len() + bytes);
+        let epochs = record(0).plus(record(0));
+        let (mut parts, mut rest, mut taken, mut size) = (Vec::new(), members, 0, epochs);
+        for &key in members {
+            let tombstones = self.group.member(key).map_or_else(RecordsSize::default, |member| {
+                let own = record(member.id().len());
+                let regex = member.metadata().regex().map(|regex| record(regex.len()));
+                own.plus(own).plus(own).plus(regex.unwrap_or_default())
+            });
+            if taken > 0 && !self.journal.fits_batch(size.plus(tombstones)) {
+                let (part, later) = rest.split_at(taken);
+                parts.push(part);
+                (rest, taken, size) = (later, 0, epochs);
+            }
+            (taken, size) = (taken + 1, size.plus(tombstones));
+        }
+        parts.push(rest);
+        parts
+    }
+
+    /// Frees the members' partitions, and bumps the group epoch even if they subscribed to nothing.
+    pub(in crate::group) fn remove_consumers(
+        &mut self,
+        members: &[MemberKey],
+        removal: Removal,
+    ) -> Result<(), ModernError> {
+        let regexes = members.iter().filter_map(|&key| self.group.member(key)?.metadata().regex());
+        let regexes: BTreeSet<Box<str>> = regexes.map(Box::from).collect();
+        self.remove_members(members, |group| {
+            group.delete_unused_regexes(regexes);
+            group.bump(Some(removal.reason())).map(drop)
+        })
     }
 }
 

@@ -5,8 +5,10 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::ops::Range;
 
-use super::assignment::{CurrentAssignment, OwnedPartition};
-use super::group::{ClassicMetadata, Consumer, ConsumerRecord, MemberMetadata, Resolution};
+use super::group::{
+    ClassicMetadata, Consumer, ConsumerGroup, ConsumerRecord, MemberMetadata, Resolution,
+};
+use super::reconcile::{CurrentAssignment, OwnedPartition};
 use crate::group::classic::Protocol;
 use crate::group::modern::{Change, MemberState};
 use crate::group::name_order::compare_names;
@@ -163,6 +165,27 @@ impl<'a> Change<'a, Consumer> {
                 GroupRecord::ConsumerGroupCurrentMemberAssignment { group_id, member_id, value }
             }
         })
+    }
+}
+
+impl ConsumerGroup {
+    /// Adds the tombstones of all records of the group, without applying them: the caller removes
+    /// or replaces the group as a whole.
+    pub(in crate::group) fn put_tombstones(&self, id: &str, records: &mut Records) {
+        let members = || self.members().map(|(_, member)| member.id());
+        let resolved = self.regex_entries().filter(|(_, regex)| regex.resolution.is_some());
+        { members().map(|member| Change::<Consumer>::Assignment(member, None)) }
+            .chain(members().map(|member| Change::Target(member, None)))
+            .chain([Change::Assigned(None)])
+            .chain(members().map(|member| Change::Metadata(member, None)))
+            .chain(
+                resolved.map(|(regex, _)| Change::Group(ConsumerRecord::Regex(regex.into(), None))),
+            )
+            .chain([
+                Change::Group(ConsumerRecord::Legacy(false)),
+                Change::Group(ConsumerRecord::Epoch(None)),
+            ])
+            .for_each(|tombstone| tombstone.put(id, records));
     }
 }
 

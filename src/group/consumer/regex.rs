@@ -31,7 +31,7 @@ pub struct ResolvedExpressions<'a> {
 }
 
 /// What decides on resolutions beyond the state of one group.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub(in crate::group) struct Resolutions {
     /// The groups whose regexes the host is resolving.
     pub(in crate::group) running: BTreeSet<Box<str>>,

@@ -4,7 +4,7 @@
 use alloc::boxed::Box;
 use thiserror::Error;
 
-use super::assignment::{CurrentAssignment, OwnedPartition, OwnedReport, find};
+use super::reconcile::{CurrentAssignment, OwnedPartition, OwnedReport, find};
 use crate::codec::SHORT_STRING_MAX;
 use crate::error_code::ErrorCode;
 use crate::group::modern::{AWAY, JOIN, LEAVE, ModernError, is_blank};

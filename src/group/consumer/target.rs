@@ -5,10 +5,11 @@ use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use tracing::warn;
 
-use super::group::{ConsumerGroup, ConsumerGroupMut, ConsumerMember, MemberMetadata};
+use super::group::{
+    ConsumerGroup, ConsumerGroupMut, ConsumerMember, MemberMetadata, PARTITION_BYTES,
+};
 use super::heartbeat::Update;
 use super::request::ConsumerGroupError;
-use super::usage::PARTITION_BYTES;
 use crate::group::assignor::{
     Assignor, AssignorError, GroupAssignment, GroupSpec, MemberSpec, Subscriptions, TopicSpec,
 };

@@ -1,4 +1,4 @@
-//! Which groups there are: lists, deletions, and unused groups.
+//! Which groups there are: lists, statistics and deletions.
 
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet};
@@ -6,13 +6,13 @@ use alloc::vec::Vec;
 use thiserror::Error;
 use tracing::info;
 
-use super::committed::CommittedGroup;
 use super::output::GroupResponse;
+use super::rollback::CommittedGroup;
 use super::table::{Group, Kind};
-use super::unsupported::UnsupportedType;
 use super::{DeferredEvent, GroupCoordinator};
 use crate::error_code::ErrorCode;
-use crate::group::runtime::{GroupEnv, GroupKey};
+use crate::group::heap;
+use crate::group::runtime::{GroupEnv, GroupKey, GroupStats};
 use crate::group::streams::{StreamsGroup, StreamsGroupState};
 use crate::request_id::RequestId;
 
@@ -44,12 +44,10 @@ impl GroupFilter<'_> {
     /// Deviation: the state `NotReady` passes under that name too. Kafka's filter knows it only as
     /// `not_ready`.
     fn passes(&self, group: &ListedGroup<'_>) -> bool {
-        let alias = (group.state == StreamsGroupState::NotReady.name()).then_some("not_ready");
+        let is_not_ready = group.state == StreamsGroupState::NotReady.name();
         let is_state = |state: &&str| {
-            alias
-                .into_iter()
-                .chain([group.state])
-                .any(|name| state.trim().eq_ignore_ascii_case(name))
+            let is = |name| state.trim().eq_ignore_ascii_case(name);
+            is(group.state) || is_not_ready && is("not_ready")
         };
         let is_type = |group_type: &&str| group_type.eq_ignore_ascii_case(group.group_type);
         (self.states.is_empty() || self.states.iter().any(is_state))
@@ -93,33 +91,17 @@ impl DeleteGroupError {
 
 impl<'a> CommittedGroup<'a> {
     fn listed(&self) -> ListedGroup<'a> {
-        let group_id = self.id;
-        match self.kind {
-            Kind::Classic(classic) => ListedGroup {
-                group_id,
-                protocol_type: classic.protocol_type.as_deref().unwrap_or_default(),
-                state: classic.state.name(),
-                group_type: "classic",
-            },
-            Kind::Consumer(consumer) => ListedGroup {
-                group_id,
-                protocol_type: "consumer",
-                state: self.state(consumer).name(),
-                group_type: "consumer",
-            },
-            Kind::Streams(streams) => ListedGroup {
-                group_id,
-                protocol_type: "streams",
-                state: self.state(streams).state.name(),
-                group_type: "streams",
-            },
-            Kind::Unsupported(unsupported) => ListedGroup {
-                group_id,
-                protocol_type: unsupported.kind.name(),
-                state: unsupported.state(),
-                group_type: unsupported.kind.name(),
-            },
-        }
+        let (group_type, state) = match self.kind {
+            Kind::Classic(group) => ("classic", group.state.name()),
+            Kind::Consumer(group) => ("consumer", self.state(group).name()),
+            Kind::Streams(group) => ("streams", self.state(group).state.name()),
+            Kind::Unsupported(group) => (group.kind.name(), group.state()),
+        };
+        let protocol_type = match self.kind {
+            Kind::Classic(group) => group.protocol_type.as_deref().unwrap_or_default(),
+            _ => group_type,
+        };
+        ListedGroup { group_id: self.id, protocol_type, state, group_type }
     }
 }
 
@@ -186,9 +168,7 @@ impl GroupCoordinator {
                 let is_stored = self.per_type.streams.may_hold_description(streams);
                 if is_stored { Err(DeleteGroupError::DescriptionStored) } else { Ok(()) }
             }
-            Kind::Unsupported(unsupported) if unsupported.kind == UnsupportedType::Share => {
-                Err(DeleteGroupError::NoSuchGroup)
-            }
+            Kind::Unsupported(group) if group.is_share() => Err(DeleteGroupError::NoSuchGroup),
             Kind::Unsupported(unsupported) if unsupported.is_empty() => Ok(()),
             _ => Err(DeleteGroupError::NotEmpty),
         }
@@ -197,18 +177,39 @@ impl GroupCoordinator {
     /// Removes a group, and writes the tombstones.
     pub(super) fn delete_group(&mut self, key: GroupKey) {
         let Some(Group { id, kind, .. }) = self.groups.get_mut(key) else { return };
-        if let Kind::Streams(group) = kind {
-            group.own.end(&mut self.runtime.timers);
-        }
         match kind {
             Kind::Consumer(group) => group.put_tombstones(id, &mut self.runtime.journal.records),
             Kind::Classic(_) => self.runtime.put_classic_tombstone(id),
-            Kind::Streams(_) | Kind::Unsupported(_) => {
+            Kind::Streams(group) => {
+                group.own.end(&mut self.runtime.timers);
                 StreamsGroup::put_tombstones(id, &mut self.runtime.journal.records);
+            }
+            Kind::Unsupported(_) => {
+                StreamsGroup::put_tombstones(id, &mut self.runtime.journal.records)
             }
         }
         if let Some(undo) = self.remove_group(key) {
             self.runtime.journal.changed(undo);
+        }
+    }
+
+    /// How large the groups are, and what has happened in them. O(1).
+    pub fn stats(&self) -> GroupStats {
+        let (totals, offsets) = (self.groups.totals(), self.runtime.journal.stats());
+        let bytes = self.bytes_of_groups(totals.usage)
+            + heap::spare(&self.runtime.effects)
+            + self.groups.spare_bytes()
+            + self.subscriptions.spare_bytes();
+        GroupStats {
+            groups: totals.non_empty_groups as u64,
+            all_groups: totals.usage.groups as u64,
+            members: (totals.usage.members - totals.pending_members) as u64,
+            pending_members: totals.pending_members as u64,
+            offsets: offsets.offsets,
+            pending_offsets: offsets.pending_offsets,
+            bytes: bytes as u64 + offsets.bytes,
+            pending_bytes: offsets.pending_bytes,
+            ..self.stats
         }
     }
 }

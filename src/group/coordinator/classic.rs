@@ -3,11 +3,9 @@
 use alloc::sync::Arc;
 use tracing::debug;
 
-use super::committed::CommittedGroup;
 use super::output::{GroupOutput, GroupResponse};
-use super::rollback::Undo;
+use super::rollback::{CommittedGroup, Undo};
 use super::table::{Group, Kind};
-use super::unsupported::UnsupportedType;
 use super::{DeferredEvent, GroupCoordinator, GroupRuntime};
 use crate::error_code::ErrorCode;
 use crate::group::classic::{
@@ -16,7 +14,7 @@ use crate::group::classic::{
     SyncGroup, check_first_protocols,
 };
 use crate::group::runtime::{
-    GroupEnv, GroupKey, GroupLimit, Incarnation, Records, TimerKey, Timers, WriteFailure,
+    GroupEnv, GroupKey, Incarnation, Records, TimerKey, Timers, WriteFailure,
 };
 use crate::request_id::RequestId;
 
@@ -55,75 +53,56 @@ impl GroupCoordinator {
     /// O(protocols of the request); for the last one to join, O(protocols of all members).
     /// So is the rejoin of a static member in a stable group, which writes the whole group.
     pub fn join(&mut self, request: RequestId, join: &JoinGroup<'_>, env: &mut GroupEnv<'_>) {
-        let refused = |error| JoinAnswer::refused(error, None);
-        let named = |error| {
-            let member_id = Some(join.member_id).filter(|id| !id.is_empty());
-            JoinAnswer::refused(error, member_id.map(Arc::from))
-        };
-        let lookup = match (self.config.classic.check_join(join), self.runtime.serve()) {
-            (Err(error), _) => {
-                return self.respond(request, GroupResponse::JoinGroup(named(error)));
-            }
-            (_, Err(code)) => {
-                let error = ClassicGroupError::Coordinator { code };
-                return self.respond(request, GroupResponse::JoinGroup(refused(error)));
-            }
-            (Ok(()), Ok(())) => self.look_up(join.group_id),
-        };
-        if let Err(limit) = self.check_join_limits(lookup, join) {
-            debug!(group = join.group_id, %limit, "refused a join");
-            return self.respond(request, GroupResponse::JoinGroup(named(limit.into())));
-        }
+        let lookup =
+            self.config.classic.check_join(join).and_then(|()| self.look_up(join.group_id));
         let group = match lookup {
-            GroupLookup::Classic(key) => Ok(key),
-            GroupLookup::Mixed(key) => {
+            Ok(GroupLookup::Mixed(key)) => {
                 return self.join_consumer_group(request, key, join, env);
             }
-            GroupLookup::Other(key) => self.join_first(key, join, env),
+            Ok(GroupLookup::Classic(key)) => self.check_join_limits(Some(key), join).map(|()| key),
+            Ok(GroupLookup::Other(found)) => {
+                self.check_join_limits(found, join).and_then(|()| self.join_first(found, join, env))
+            }
+            Err(error) => Err(error),
         };
-        let joined = group.and_then(|key| {
-            let handle = self.classic(key, env);
-            handle.ok_or(ClassicGroupError::UnknownMember)?.join(request, join, env.random)
-        });
+        let joined = group.and_then(|key| self.classic(key, env)?.join(request, join, env.random));
         let event = joined.unwrap_or_else(|error| {
             let has_no_id = matches!(
                 error,
                 ClassicGroupError::Full { .. }
                     | ClassicGroupError::NotStatic
                     | ClassicGroupError::OtherType
+                    | ClassicGroupError::Coordinator { .. }
             );
-            let response = if has_no_id { refused(error) } else { named(error) };
+            let member_id = Some(join.member_id).filter(|id| !has_no_id && !id.is_empty());
+            let response = JoinAnswer::refused(error, member_id.map(Arc::from));
             self.respond(request, GroupResponse::JoinGroup(response));
             None
         });
-        self.finish_classic_operation(event, env);
+        if lookup.is_ok() {
+            self.finish_classic_operation(event, env);
+        }
     }
 
     /// Checks a `JoinGroup` against the limits. A consumer group checks its own.
     fn check_join_limits(
         &self,
-        group: GroupLookup,
+        key: Option<GroupKey>,
         join: &JoinGroup<'_>,
-    ) -> Result<(), GroupLimit> {
-        let added = match group {
-            GroupLookup::Classic(key) => {
-                let Some(group) = self.classic_group(key) else { return Ok(()) };
-                group.check_record_size(join, self.config.offsets.batch_max_bytes)?;
-                group.join_growth(join)
-            }
-            GroupLookup::Other(existing) if join.member_id.is_empty() => {
-                let mut added = join.new_member();
-                if existing.is_none() {
-                    added += Group::new_usage(join.group_id);
-                }
-                added
-            }
-            GroupLookup::Mixed(_) | GroupLookup::Other(_) => return Ok(()),
+    ) -> Result<(), ClassicGroupError> {
+        let max = self.config.offsets.batch_max_bytes;
+        let checked = match key.and_then(|key| self.groups.get(key)).map(|group| &group.kind) {
+            Some(Kind::Classic(group)) => group
+                .check_record_size(join, max)
+                .and_then(|()| self.quota().check(group.join_growth(join))),
+            _ if !join.member_id.is_empty() => Ok(()),
+            Some(_) => self.quota().check(join.new_member()),
+            None => self.quota().check(join.new_member() + Group::new_usage(join.group_id)),
         };
-        self.quota().check(added)
+        Ok(checked.inspect_err(|limit| debug!(group = join.group_id, %limit, "refused a join"))?)
     }
 
-    /// Makes a classic group for its first member. One of another type without members gives way,
+    /// Makes a classic group for its first member. One of another type without members is replaced,
     /// but for a share group.
     fn join_first(
         &mut self,
@@ -132,16 +111,10 @@ impl GroupCoordinator {
         env: &GroupEnv<'_>,
     ) -> Result<GroupKey, ClassicGroupError> {
         let kind = found.and_then(|key| self.groups.get(key)).map(|group| &group.kind);
-        match kind {
-            Some(Kind::Unsupported(group))
-                if group.kind == UnsupportedType::Share || !group.is_empty() =>
-            {
-                return Err(ClassicGroupError::OtherType);
-            }
-            Some(Kind::Streams(group)) if !group.is_empty() => {
-                return Err(ClassicGroupError::OtherType);
-            }
-            _ => {}
+        if matches!(kind, Some(Kind::Unsupported(it)) if it.is_share() || !it.is_empty())
+            || matches!(kind, Some(Kind::Streams(it)) if !it.is_empty())
+        {
+            return Err(ClassicGroupError::OtherType);
         }
         // Deviation: Kafka makes the group, and writes its record, before it refuses the protocols.
         if found.is_some() || join.member_id.is_empty() {
@@ -160,26 +133,23 @@ impl GroupCoordinator {
         }
         let group = ClassicGroup::new(self.config.offsets.hash_seed, env.time);
         let key = self.create_group(None, join.group_id, Kind::Classic(group));
-        if let Some(mut handle) = self.classic(key, env) {
-            handle.write_group();
-        }
+        self.classic(key, env)?.write_group();
         Ok(key)
     }
 
-    /// `SyncGroup`: a member asks for its assignment, and the leader sends those of all. The
+    /// `SyncGroup`: a member requests its assignment, and the leader sends those of all. The
     /// response comes when the assignments are replicated.
     ///
     /// O(1); for the leader, O(members).
     pub fn sync(&mut self, request: RequestId, sync: &SyncGroup<'_>, env: &mut GroupEnv<'_>) {
-        let lookup = self.check_group_id(sync.group_id).map(|()| self.look_up(sync.group_id));
-        let outcome = match lookup {
+        let outcome = match self.look_up(sync.group_id) {
             Err(error) => Err(error),
             Ok(GroupLookup::Classic(key)) => {
-                let growth = self.classic_group(key).and_then(|group| group.sync_growth(sync));
-                let checked =
-                    growth.map_or(Ok(()), |it| self.quota().check(it)).map_err(Into::into);
-                let handle = self.classic(key, env).ok_or(ClassicGroupError::UnknownMember);
-                checked.and(handle).and_then(|mut handle| handle.sync(request, sync))
+                let quota = self.quota();
+                self.classic(key, env).and_then(|mut handle| {
+                    handle.group.sync_growth(sync).map_or(Ok(()), |it| quota.check(it))?;
+                    handle.sync(request, sync)
+                })
             }
             Ok(GroupLookup::Mixed(key)) => {
                 return self.sync_with_consumer_group(request, key, sync, env);
@@ -192,7 +162,7 @@ impl GroupCoordinator {
         }
     }
 
-    /// `Heartbeat`: a member is alive, and wants to know whether it has to join again. The response
+    /// `Heartbeat`: a member renews its session, and learns whether it has to join again. The response
     /// comes when all that was written before is replicated.
     ///
     /// O(1): two lookups, and one deadline written.
@@ -202,17 +172,13 @@ impl GroupCoordinator {
         heartbeat: &Heartbeat<'_>,
         env: &mut GroupEnv<'_>,
     ) {
-        let group_id = heartbeat.group_id;
-        let result = self.check_group_id(group_id).and_then(|()| match self.look_up(group_id) {
-            GroupLookup::Classic(key) => {
-                let handle = self.classic(key, env);
-                handle.ok_or(ClassicGroupError::UnknownMember)?.heartbeat(heartbeat)
-            }
+        let result = self.look_up(heartbeat.group_id).and_then(|lookup| match lookup {
+            GroupLookup::Classic(key) => self.classic(key, env)?.heartbeat(heartbeat),
             GroupLookup::Mixed(key) => self.handle_classic_heartbeat(key, heartbeat, env),
             GroupLookup::Other(_) => Err(ClassicGroupError::UnknownMember),
         });
         let response = GroupResponse::Heartbeat(match result {
-            // While a partition is loaded its members stay calm.
+            // While a partition is loaded its members must not rejoin.
             Err(ClassicGroupError::Coordinator { code: ErrorCode::CoordinatorLoadInProgress }) => {
                 Ok(())
             }
@@ -230,11 +196,10 @@ impl GroupCoordinator {
     ///
     /// O(protocols) a member.
     pub fn leave(&mut self, request: RequestId, leave: &LeaveGroup<'_>, env: &mut GroupEnv<'_>) {
-        let lookup = self.check_group_id(leave.group_id).map(|()| self.look_up(leave.group_id));
-        let result = match lookup {
+        let result = match self.look_up(leave.group_id) {
             Err(error) => return self.respond(request, GroupResponse::LeaveGroup(Err(error))),
             Ok(GroupLookup::Classic(key)) => {
-                Ok(self.classic(key, env).map(|mut handle| handle.leave(leave)).unwrap_or_default())
+                self.classic(key, env).map(|mut handle| handle.leave(leave))
             }
             Ok(GroupLookup::Mixed(key)) => self.leave_consumer_group(key, leave, env),
             Ok(GroupLookup::Other(_)) => {
@@ -264,26 +229,17 @@ impl GroupCoordinator {
         }
     }
 
-    /// What every request of a classic member needs: the id of a group, and a coordinator that
-    /// serves it.
-    fn check_group_id(&self, group_id: &str) -> Result<(), ClassicGroupError> {
+    /// Finds the group of a request, if this coordinator serves it. O(1).
+    fn look_up(&self, group_id: &str) -> Result<GroupLookup, ClassicGroupError> {
         if group_id.is_empty() {
             return Err(ClassicGroupError::NoGroupId);
         }
-        self.runtime.serve().map_err(|code| ClassicGroupError::Coordinator { code })
-    }
-
-    /// O(1).
-    fn look_up(&self, group_id: &str) -> GroupLookup {
-        match self.groups.find(group_id).map(|(key, group)| (key, &group.kind)) {
+        self.runtime.serve().map_err(|code| ClassicGroupError::Coordinator { code })?;
+        Ok(match self.groups.find(group_id).map(|(key, group)| (key, &group.kind)) {
             Some((key, Kind::Classic(_))) => GroupLookup::Classic(key),
             Some((key, Kind::Consumer(group))) if !group.is_empty() => GroupLookup::Mixed(key),
             found => GroupLookup::Other(found.map(|(key, _)| key)),
-        }
-    }
-
-    fn classic_group(&self, key: GroupKey) -> Option<&ClassicGroup> {
-        if let Kind::Classic(group) = &self.groups.get(key)?.kind { Some(group) } else { None }
+        })
     }
 
     /// Borrows the group with this key, if it is a classic group.
@@ -291,9 +247,12 @@ impl GroupCoordinator {
         &mut self,
         key: GroupKey,
         env: &GroupEnv<'_>,
-    ) -> Option<ClassicGroupMut<'_>> {
-        let serial = self.groups.get(key)?.serial;
-        self.classic_incarnation(Incarnation { key, serial }, env)
+    ) -> Result<ClassicGroupMut<'_>, ClassicGroupError> {
+        let incarnation =
+            self.groups.get(key).map(|group| Incarnation { key, serial: group.serial });
+        incarnation
+            .and_then(|it| self.classic_incarnation(it, env))
+            .ok_or(ClassicGroupError::UnknownMember)
     }
 
     /// Borrows the very group that an operation was on, also if its creation was just rolled back.
@@ -347,7 +306,7 @@ impl GroupCoordinator {
     }
 
     pub(super) fn classic_timed_out(&mut self, timer: TimerKey, env: &GroupEnv<'_>) {
-        if let Some(mut handle) = self.classic(timer.group(), env) {
+        if let Ok(mut handle) = self.classic(timer.group(), env) {
             handle.handle_timeout(timer);
         }
         self.defer_operation(None, env);
@@ -356,7 +315,7 @@ impl GroupCoordinator {
     /// Calls `each` for every classic group.
     pub(super) fn each_classic_group(&mut self, env: &GroupEnv<'_>, each: fn(ClassicGroupMut<'_>)) {
         for key in self.groups.keys() {
-            if let Some(handle) = self.classic(key, env) {
+            if let Ok(handle) = self.classic(key, env) {
                 each(handle);
             }
         }

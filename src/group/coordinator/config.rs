@@ -4,7 +4,7 @@ use alloc::vec::Vec;
 
 use crate::group::classic::ClassicConfig;
 use crate::group::config_error::GroupConfigError;
-use crate::group::consumer::{Assignors, ConsumerConfig, MigrationPolicy, SharedAssignor};
+use crate::group::consumer::{ConsumerConfig, MigrationPolicy, SharedAssignor, named_assignors};
 use crate::group::modern::Bounded;
 use crate::group::offsets::OffsetsConfig;
 use crate::group::regex::RegexRefresh;
@@ -281,7 +281,7 @@ impl GroupConfig {
     /// no group is assigned anything.
     #[must_use]
     pub fn with_consumer_assignors(mut self, assignors: Vec<SharedAssignor>) -> Self {
-        self.consumer.assignors = Assignors(assignors);
+        self.consumer.assignors = named_assignors(assignors);
         self
     }
 

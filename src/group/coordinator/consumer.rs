@@ -6,75 +6,18 @@ use alloc::vec::Vec;
 use tracing::{info, warn};
 
 use super::GroupCoordinator;
-use super::committed::CommittedGroup;
-use super::config::GroupConfig;
-use super::modern::{Coordinated, PerType};
 use super::output::{GroupOutput, GroupResponse};
-use super::rollback::Undo;
+use super::rollback::{CommittedGroup, Undo};
 use super::table::{Group, Kind};
 use crate::group::classic::ClassicGroupError;
 use crate::group::consumer::{
-    Consumer, ConsumerContext, ConsumerGroup, ConsumerGroupDescription, ConsumerGroupError,
-    ConsumerHeartbeat, ConsumerHeartbeatAnswer, GroupSettings, ResolvedExpressions, Resolver,
+    Consumer, ConsumerGroupDescription, ConsumerGroupError, ConsumerHeartbeat,
+    ConsumerHeartbeatAnswer, GroupSettings, ResolvedExpressions, Resolver,
 };
-use crate::group::modern::{JOIN, LEAVE, ModernError, ModernSettings, ModernUndo, Removal};
-use crate::group::runtime::{GroupEnv, GroupKey, MemberKey, TimeoutKind, Usage};
+use crate::group::modern::{JOIN, LEAVE, ModernError, Removal};
+use crate::group::runtime::{GroupEnv, GroupKey, MemberKey, Usage};
 use crate::metadata::MetadataImage;
 use crate::request_id::RequestId;
-
-impl Coordinated for Consumer {
-    fn kind(group: ConsumerGroup) -> Kind {
-        Kind::Consumer(group)
-    }
-
-    fn of(kind: &Kind) -> Option<&ConsumerGroup> {
-        if let Kind::Consumer(group) = kind { Some(group) } else { None }
-    }
-
-    fn of_mut(kind: &mut Kind) -> Option<&mut ConsumerGroup> {
-        if let Kind::Consumer(group) = kind { Some(group) } else { None }
-    }
-
-    fn undo(undo: ModernUndo<Self>) -> Undo {
-        Undo::Consumer(undo)
-    }
-
-    fn of_undo(undo: &Undo) -> Option<&ModernUndo<Self>> {
-        if let Undo::Consumer(undo) = undo { Some(undo) } else { None }
-    }
-
-    fn context<'c>(
-        group_id: &str,
-        config: &'c GroupConfig,
-        per_type: &'c mut PerType,
-        effects: &'c mut VecDeque<GroupOutput>,
-    ) -> (ModernSettings, ConsumerContext<'c>) {
-        let own = per_type.consumer_overrides.get(group_id).copied().unwrap_or_default();
-        let settings = config.consumer.modern.with_overrides(
-            own.consumer_session_timeout_ms,
-            own.consumer_heartbeat_interval_ms,
-            own.consumer_assignment_interval_ms,
-        );
-        let context = ConsumerContext {
-            config: &config.consumer,
-            classic: &config.classic,
-            hash_seed: config.offsets.hash_seed,
-            resolutions: &mut per_type.resolutions,
-            resolver: effects,
-        };
-        (settings, context)
-    }
-
-    fn fence(
-        coordinator: &mut GroupCoordinator,
-        group: GroupKey,
-        member: MemberKey,
-        timeout: TimeoutKind,
-        env: &GroupEnv<'_>,
-    ) -> Result<(), ModernError> {
-        coordinator.remove_consumers(group, &[member], Removal::Timeout(timeout), env)
-    }
-}
 
 impl Resolver for VecDeque<GroupOutput> {
     fn resolve(&mut self, request: RequestId, group_id: Box<str>, regexes: Vec<Box<str>>) {
@@ -123,10 +66,8 @@ impl GroupCoordinator {
     ) -> Result<ConsumerHeartbeatAnswer, ConsumerGroupError> {
         self.runtime.serve().map_err(|code| ConsumerGroupError::Unavailable { code })?;
         heartbeat.check()?;
-        if heartbeat
-            .assignor
-            .is_some_and(|name| self.config.consumer.assignors.names().all(|it| it != name))
-        {
+        let is_unknown = |name| self.config.consumer.assignors.iter().all(|it| &*it.name != name);
+        if heartbeat.assignor.is_some_and(is_unknown) {
             return Err(ConsumerGroupError::Assignor);
         }
         if heartbeat.member_epoch == JOIN {
@@ -181,10 +122,9 @@ impl GroupCoordinator {
             if let Undo::Group { before: Some(group), .. } = undo
                 && let Kind::Classic(classic) = &mut group.kind
             {
+                let effects = &mut self.runtime.effects;
                 classic.fail_awaiting(ClassicGroupError::Rebalancing, |request, response| {
-                    self.runtime
-                        .effects
-                        .push_back(GroupOutput::Respond { request, response: response.into() });
+                    effects.push_back(GroupOutput::Respond { request, response: response.into() });
                 });
             }
         }

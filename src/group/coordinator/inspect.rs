@@ -3,9 +3,8 @@
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 
-use super::effect::GroupAnswer;
 use super::modern::Coordinated;
-use super::output::GroupResponse;
+use super::output::{GroupAnswer, GroupResponse};
 use super::table::Kind;
 use super::{DeferredEvent, GroupCoordinator};
 use crate::group::classic::{ClassicGroupState, InspectedClassicGroup};

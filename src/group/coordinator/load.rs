@@ -153,7 +153,7 @@ impl GroupCoordinator {
         self.per_type.streams.note_groups(self.groups.iter().map(|(_, group)| group));
         for id in core::mem::take(&mut self.loading).downgraded {
             let key = self.groups.key(&id);
-            if let Some(mut handle) = key.and_then(|key| self.classic(key, env)) {
+            if let Some(mut handle) = key.and_then(|key| self.classic(key, env).ok()) {
                 handle.resume_downgrade();
             }
         }

@@ -42,10 +42,8 @@ impl GroupCoordinator {
             Ok(event) => self.finish_operation(Some(event), env),
             Err((error, member_id)) => {
                 self.abandon();
-                self.respond(
-                    request,
-                    GroupResponse::JoinGroup(JoinAnswer::refused(error, member_id)),
-                );
+                let response = JoinAnswer::refused(error, member_id);
+                self.respond(request, GroupResponse::JoinGroup(response));
             }
         }
     }
@@ -187,8 +185,8 @@ impl GroupCoordinator {
         let upgrade = Upgrade::new(classic, backoff, &self.config.consumer, env)?;
         self.quota().check(upgrade.growth())?;
         self.replace_classic_group::<Consumer>(key, id);
-        Ok(upgrade
-            .write(&mut self.modern::<Consumer>(key, env).ok_or(ConsumerGroupError::NoGroup)?))
+        let handle = self.modern::<Consumer>(key, env);
+        Ok(upgrade.write(&mut handle.ok_or(ConsumerGroupError::NoGroup)?))
     }
 
     /// Replaces a consumer group with the classic group that was made of it, and writes that.
@@ -200,7 +198,7 @@ impl GroupCoordinator {
     ) -> Option<ClassicGroupMut<'_>> {
         let id = self.groups.get(key)?.id.clone();
         self.create_group(Some(key), &id, Kind::Classic(classic));
-        let mut handle = self.classic(key, env)?;
+        let mut handle = self.classic(key, env).ok()?;
         handle.write_group();
         handle.each_member(ClassicGroupMut::renew_session);
         Some(handle)
@@ -211,7 +209,7 @@ impl GroupCoordinator {
     /// Deviation: that member leads, so that a client watches for new partitions, and a rebalance
     /// begins unless all members are reconciled. In Kafka no member leads, members do not receive
     /// their assignments, and the response has a generation that is refused.
-    pub(super) fn downgrade_by_joiner(
+    fn downgrade_by_joiner(
         &mut self,
         request: RequestId,
         key: GroupKey,
@@ -220,15 +218,15 @@ impl GroupCoordinator {
         env: &GroupEnv<'_>,
     ) -> Option<DeferredEvent> {
         let mut handle = self.finish_downgrade(key, classic, env)?;
-        let member_key = handle.group.leader?;
+        let leader = handle.group.leader?;
         if !needs_rebalance && join.version >= SKIP_ASSIGNMENT {
-            let mut response = handle.group.joined(member_key, true);
+            let mut response = handle.group.joined(leader, true);
             response.skip_assignment = true;
             return Some(DeferredEvent::Respond(request, GroupResponse::JoinGroup(response)));
         }
-        handle.group.members.set_join(member_key, Some(Awaiting::new(request)));
+        handle.group.members.set_join(leader, Some(Awaiting::new(request)));
         handle.rebalance("the group was downgraded");
         let group = handle.incarnation;
-        Some(DeferredEvent::Classic(ClassicEvent::Awaiting { group, key: member_key, request }))
+        Some(DeferredEvent::Classic(ClassicEvent::Awaiting { group, key: leader, request }))
     }
 }

@@ -5,10 +5,8 @@
 
 mod admin;
 mod classic;
-mod committed;
 mod config;
 mod consumer;
-mod effect;
 mod inspect;
 mod load;
 mod migration;
@@ -16,17 +14,15 @@ mod modern;
 mod offsets;
 mod output;
 mod rollback;
-mod stats;
 mod streams;
 mod table;
 mod unsupported;
 
 pub use admin::{DeleteGroupError, GroupFilter, ListedGroup};
 pub use config::GroupConfig;
-pub use effect::{GroupAnswer, GroupEffect};
 #[doc(hidden)]
 pub use inspect::InspectGroups;
-pub use output::{GroupOutput, GroupResponse};
+pub use output::{GroupAnswer, GroupEffect, GroupOutput, GroupResponse};
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -35,14 +31,14 @@ use core::mem;
 use crate::error_code::ErrorCode;
 use crate::group::classic::{ClassicEvent, ClassicGroupError};
 use crate::group::consumer::Consumer;
+use crate::group::heap::HeapSize;
 use crate::group::migration::ClassicMemberResponse;
 use crate::group::modern::{Backoff, FiredTimer};
 use crate::group::offsets::{DueCursor, OffsetStore};
 use crate::group::runtime::{
-    Due, GroupEnv, GroupKey, GroupStats, GroupWriteId, GroupWriteKind, Runtime, TimerKey,
-    WriteFailure,
+    Due, GroupEnv, GroupKey, GroupStats, GroupWriteId, GroupWriteKind, Quota, Runtime, TimerKey,
+    Usage, WriteFailure,
 };
-use crate::group::streams::Streams;
 use crate::group::subscriptions::Subscriptions;
 use crate::metadata::ChangedTopic;
 use crate::request_id::RequestId;
@@ -77,7 +73,7 @@ type GroupRuntime = Runtime<Undo, DeferredEvent, GroupOutput, OffsetStore>;
 /// epoch.
 ///
 /// It decides, and keeps all groups in memory. The host has the log, the clock and the connections:
-/// it passes requests in, and executes the [effects](GroupEffect) that come out, in their order.
+/// it passes requests in, and executes the [outputs](GroupOutput) that come out, in their order.
 /// A request gets its response when everything that it depends on is committed.
 ///
 /// The [module](super) lists what a host calls, and when.
@@ -86,7 +82,7 @@ type GroupRuntime = Runtime<Undo, DeferredEvent, GroupOutput, OffsetStore>;
 ///
 /// ```
 /// use kafka_coordination::group::{
-///     ConsumerHeartbeat, GroupAnswer, GroupConfig, GroupCoordinator, GroupEffect, GroupEnv,
+///     ConsumerHeartbeat, GroupConfig, GroupCoordinator, GroupEnv, GroupOutput, GroupResponse,
 /// };
 /// use kafka_coordination::metadata::{ClusterImage, ImageDelta};
 /// use kafka_coordination::{Monotonic, RequestId, SeededRandom, Timestamp, TopicId};
@@ -107,7 +103,6 @@ type GroupRuntime = Runtime<Undo, DeferredEvent, GroupOutput, OffsetStore>;
 /// };
 ///
 /// // The log is empty, so there is nothing to replay.
-/// let mut log: Vec<(Vec<u8>, Option<Vec<u8>>)> = Vec::new();
 /// let mut groups = GroupCoordinator::new(GroupConfig::default());
 /// groups.loaded(&mut env);
 ///
@@ -127,32 +122,21 @@ type GroupRuntime = Runtime<Undo, DeferredEvent, GroupOutput, OffsetStore>;
 ///     version: 1,
 /// };
 /// groups.consumer_heartbeat(RequestId(1), &joins, &mut env);
-/// let mut answers = Vec::new();
-/// while let Some(effect) = groups.poll_effect() {
-///     match effect {
-///         GroupEffect::Append(write) => {
-///             let first = i64::try_from(log.len())?;
-///             let records = write.records();
-///             log.extend(records.map(|(key, value)| (key.into(), value.map(Into::into))));
-///             groups.appended(write.id(), Ok(first), &mut env);
-///             // This log has no other replicas.
-///             groups.committed(i64::try_from(log.len())?, &mut env);
-///         }
-///         GroupEffect::Answer { request, answer } => answers.push((request, answer)),
-///         GroupEffect::Resolve { .. } => unreachable!("nobody has a regular expression"),
-///     }
-/// }
-/// let Some((_, GroupAnswer::ConsumerHeartbeat(Ok(answer)))) = answers.pop() else {
-///     return Err("the member has not joined".into());
-/// };
+///
+/// // The response waits until the group's records are committed. This log has no other replicas.
+/// let Some(GroupOutput::Append(write)) = groups.poll() else { unreachable!() };
+/// groups.appended(write.id(), Ok(0), &mut env);
+/// groups.committed(write.records().count() as i64, &mut env);
+/// let Some(GroupOutput::Respond { response, .. }) = groups.poll() else { unreachable!() };
+/// let GroupResponse::ConsumerGroupHeartbeat(Ok(response)) = response else { unreachable!() };
 /// // The member reads both partitions from now on, and sends epoch 2 in its next heartbeat.
-/// assert_eq!(answer.member_epoch, 2);
-/// assert_eq!(answer.assignment.map(|partitions| partitions.len()), Some(2));
+/// assert_eq!(response.member_epoch, 2);
+/// assert_eq!(response.assignment.map(|partitions| partitions.len()), Some(2));
 ///
 /// // Another broker finds the same group in the log.
 /// let mut groups = GroupCoordinator::new(GroupConfig::default());
-/// for (key, value) in &log {
-///     groups.replay(key, value.as_deref())?;
+/// for (key, value) in write.records() {
+///     groups.replay(key, value)?;
 /// }
 /// groups.loaded(&mut env);
 /// let group = groups.describe_consumer_group("billing", &image)?;
@@ -184,7 +168,7 @@ pub struct GroupCoordinator {
     next_expiration: Option<Due>,
     /// Where the expiration goes on that is under way.
     expiration_cursor: Option<DueCursor>,
-    /// What has happened; the rest is counted when it is asked for.
+    /// What has happened; the rest is counted on demand.
     stats: GroupStats,
 }
 
@@ -294,11 +278,11 @@ impl GroupCoordinator {
     fn timer_fired(&mut self, timer: TimerKey, env: &mut GroupEnv<'_>) {
         match (self.groups.get(timer.group()).map(|group| &group.kind), timer) {
             (Some(Kind::Classic(_)), _) => self.classic_timed_out(timer, env),
-            (Some(Kind::Consumer(_)), TimerKey::Member(group, member, timeout)) => {
-                self.member_timed_out::<Consumer>(group, member, timeout, env);
-            }
-            (Some(Kind::Streams(_)), TimerKey::Member(group, member, timeout)) => {
-                self.member_timed_out::<Streams>(group, member, timeout, env);
+            (
+                Some(Kind::Consumer(_) | Kind::Streams(_)),
+                TimerKey::Member(key, member, timeout),
+            ) => {
+                self.member_timed_out(key, member, timeout, env);
             }
             (Some(Kind::Streams(_)), TimerKey::Group(group)) => {
                 self.initial_delay_ended(group, env);
@@ -320,9 +304,8 @@ impl GroupCoordinator {
     /// completes what is deferred.
     fn defer_operation(&mut self, event: Option<DeferredEvent>, env: &GroupEnv<'_>) {
         self.watch_emptied(env);
-        self.per_type
-            .streams
-            .note_changes(self.runtime.journal.draft().map(|it| &*it), &self.groups);
+        let changes = self.runtime.journal.draft().map(|it| &*it);
+        self.per_type.streams.note_changes(changes, &self.groups);
         self.runtime.finish(GroupWriteKind::Plain, event, env.now, env.time);
     }
 
@@ -366,6 +349,18 @@ impl GroupCoordinator {
         } else {
             self.finish_operation(Some(DeferredEvent::Respond(request, response)), env);
         }
+    }
+
+    fn bytes_of_groups(&self, groups: Usage) -> usize {
+        groups.bytes + self.runtime.timers.heap_size() + self.subscriptions.used_bytes()
+    }
+
+    /// The limits, and how much of them is in use. O(1).
+    pub(super) fn quota(&self) -> Quota {
+        let groups = self.groups.totals().usage;
+        let offsets = self.runtime.journal.store.usage();
+        let bytes = self.bytes_of_groups(groups) + offsets.bytes;
+        self.runtime.quota(Usage { offsets: offsets.offsets, bytes, ..groups })
     }
 
     /// Responds to a request at once.

@@ -2,7 +2,7 @@
 //! and fences its members.
 
 use alloc::boxed::Box;
-use alloc::collections::{BTreeSet, VecDeque};
+use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 use foldhash::fast::FixedState;
 use hashbrown::HashMap;
@@ -13,15 +13,13 @@ use super::rollback::Undo;
 use super::streams::StreamsState;
 use super::table::{Group, Kind};
 use super::{DeferredEvent, GroupCoordinator};
-use crate::group::consumer::{Consumer, GroupSettings, Resolutions};
+use crate::group::consumer::{Consumer, ConsumerContext, GroupSettings, Resolutions};
 use crate::group::heap::HeapSize;
 use crate::group::modern::{
-    Change, FiredTimer, GroupType, ModernError, ModernGroup, ModernGroupMut, ModernSettings,
-    ModernUndo,
+    Change, FiredTimer, GroupType, ModernGroup, ModernGroupMut, ModernSettings, ModernUndo, Removal,
 };
-use crate::group::regex::NewTopics;
 use crate::group::runtime::{GroupEnv, GroupKey, Incarnation, MemberKey, TimeoutKind};
-use crate::group::streams::Streams;
+use crate::group::streams::{EffectiveConfig, Streams};
 use crate::group::subscriptions::Unused;
 use crate::metadata::ImageChanges;
 use crate::sort::sort_by_key;
@@ -41,18 +39,71 @@ pub(super) trait Coordinated: GroupType {
         per_type: &'c mut PerType,
         effects: &'c mut VecDeque<GroupOutput>,
     ) -> (ModernSettings, Self::Context<'c>);
+}
 
-    /// Removes a member whose timer has fired.
-    ///
-    /// # Errors
-    /// `LastEpoch`.
-    fn fence(
-        coordinator: &mut GroupCoordinator,
-        group: GroupKey,
-        member: MemberKey,
-        timeout: TimeoutKind,
-        env: &GroupEnv<'_>,
-    ) -> Result<(), ModernError>;
+/// The methods of [`Coordinated`] for the type that has these variants of [`Kind`] and [`Undo`].
+macro_rules! variant_methods {
+    ($variant:ident) => {
+        fn kind(group: ModernGroup<Self>) -> Kind {
+            Kind::$variant(group)
+        }
+
+        fn of(kind: &Kind) -> Option<&ModernGroup<Self>> {
+            if let Kind::$variant(group) = kind { Some(group) } else { None }
+        }
+
+        fn of_mut(kind: &mut Kind) -> Option<&mut ModernGroup<Self>> {
+            if let Kind::$variant(group) = kind { Some(group) } else { None }
+        }
+
+        fn undo(undo: ModernUndo<Self>) -> Undo {
+            Undo::$variant(undo)
+        }
+
+        fn of_undo(undo: &Undo) -> Option<&ModernUndo<Self>> {
+            if let Undo::$variant(undo) = undo { Some(undo) } else { None }
+        }
+    };
+}
+
+impl Coordinated for Consumer {
+    variant_methods!(Consumer);
+
+    fn context<'c>(
+        group_id: &str,
+        config: &'c GroupConfig,
+        per_type: &'c mut PerType,
+        effects: &'c mut VecDeque<GroupOutput>,
+    ) -> (ModernSettings, ConsumerContext<'c>) {
+        let own = per_type.consumer_overrides.get(group_id).copied().unwrap_or_default();
+        let settings = config.consumer.modern.with_overrides(
+            own.consumer_session_timeout_ms,
+            own.consumer_heartbeat_interval_ms,
+            own.consumer_assignment_interval_ms,
+        );
+        let context = ConsumerContext {
+            config: &config.consumer,
+            classic: &config.classic,
+            hash_seed: config.offsets.hash_seed,
+            resolutions: &mut per_type.resolutions,
+            resolver: effects,
+        };
+        (settings, context)
+    }
+}
+
+impl Coordinated for Streams {
+    variant_methods!(Streams);
+
+    fn context<'c>(
+        group_id: &str,
+        _: &'c GroupConfig,
+        per_type: &'c mut PerType,
+        _: &'c mut VecDeque<GroupOutput>,
+    ) -> (ModernSettings, &'c EffectiveConfig) {
+        let config = per_type.streams.config(group_id);
+        (config.modern, config)
+    }
 }
 
 /// What the group types keep outside of their groups.
@@ -69,7 +120,7 @@ impl PerType {
         let hash_seed = config.offsets.hash_seed;
         Self {
             consumer_overrides: HashMap::with_hasher(FixedState::with_seed(hash_seed)),
-            resolutions: Resolutions { running: BTreeSet::new(), new_topics: NewTopics::new() },
+            resolutions: Resolutions::default(),
             streams: StreamsState::new(config),
         }
     }
@@ -173,34 +224,43 @@ impl GroupCoordinator {
     }
 
     /// Fences the member whose timer is due.
-    pub(super) fn member_timed_out<K: Coordinated>(
+    pub(super) fn member_timed_out(
         &mut self,
         group: GroupKey,
         member: MemberKey,
         timeout: TimeoutKind,
         env: &mut GroupEnv<'_>,
     ) {
-        let fired = self.modern::<K>(group, env).and_then(|mut it| it.fire_timer(member, timeout));
-        let Some(fired) = fired else { return debug_assert!(false, "a timer has no member") };
-        if !fired.is_outdated && K::fence(self, group, member, timeout, env).is_err() {
-            self.abandon();
-            return self.retry_timer(&fired, env);
+        let removal = Removal::Timeout(timeout);
+        let fired = if let Some(mut handle) = self.modern::<Streams>(group, env) {
+            let fired = handle.fire_timer(member, timeout);
+            fired.map(|it| (it.is_outdated || handle.remove(member, removal).is_ok(), it))
+        } else {
+            let fired = self
+                .modern::<Consumer>(group, env)
+                .and_then(|mut it| it.fire_timer(member, timeout));
+            let mut remove = || self.remove_consumers(group, &[member], removal, env);
+            fired.map(|it| (it.is_outdated || remove().is_ok(), it))
+        };
+        match fired {
+            Some((true, fired)) => {
+                self.finish_operation(Some(DeferredEvent::TimerFired(fired)), env)
+            }
+            Some((false, fired)) => {
+                self.abandon();
+                self.retry_timer(&fired, env);
+            }
+            None => debug_assert!(false, "a timer has no member"),
         }
-        self.finish_operation(Some(DeferredEvent::TimerFired(fired)), env);
     }
 
     /// Sets a timer again that has not removed its member.
     pub(super) fn retry_timer(&mut self, fired: &FiredTimer, env: &GroupEnv<'_>) {
-        let Some((key, group)) = self.groups.find(&fired.group) else { return };
-        match group.kind {
-            Kind::Consumer(_) => {
-                self.modern::<Consumer>(key, env).map(|mut it| it.retry_timer(fired))
-            }
-            Kind::Streams(_) => {
-                self.modern::<Streams>(key, env).map(|mut it| it.retry_timer(fired))
-            }
-            Kind::Classic(_) | Kind::Unsupported(_) => None,
-        };
+        if let Some(mut handle) = self.find_modern::<Consumer>(&fired.group, env) {
+            handle.retry_timer(fired);
+        } else if let Some(mut handle) = self.find_modern::<Streams>(&fired.group, env) {
+            handle.retry_timer(fired);
+        }
     }
 
     /// The cluster's topics have changed; `env` has the image after the change. Consumer and

@@ -4,9 +4,8 @@ use alloc::boxed::Box;
 use alloc::vec::Vec;
 use tracing::info;
 
-use super::committed::CommittedGroup;
 use super::output::GroupResponse;
-use super::rollback::Undo;
+use super::rollback::{CommittedGroup, Undo};
 use super::table::{Group, Kind};
 use super::{DeferredEvent, GroupCoordinator};
 use crate::group::classic::{ClassicGroup, ClassicGroupState};
@@ -85,7 +84,7 @@ impl GroupCoordinator {
             self.runtime.journal.changed(undo);
         }
         if committed.as_ref().is_ok_and(|committed| committed.renews_session)
-            && let Some(mut handle) = key.and_then(|key| self.classic(key, env))
+            && let Some(mut handle) = key.and_then(|key| self.classic(key, env).ok())
             && let Some(member) = handle.group.members.find(caller.member_id)
         {
             handle.renew_session(member);

@@ -1,9 +1,12 @@
-//! What a group coordinator asks of its host, in enums that later releases may extend.
+//! What the host of a group coordinator has to do: in enums that later releases may extend, and in
+//! the released ones that cannot grow.
 
 use alloc::boxed::Box;
 use alloc::string::String;
 use alloc::vec::Vec;
+use tracing::error;
 
+use super::GroupCoordinator;
 use super::admin::DeleteGroupError;
 use crate::error_code::ErrorCode;
 use crate::group::classic::{
@@ -15,7 +18,7 @@ use crate::group::runtime::{GroupWrite, WriteFailure};
 use crate::group::streams::{StreamsGroupDescription, StreamsGroupError, StreamsHeartbeatResponse};
 use crate::request_id::RequestId;
 
-/// What the host has to do, from [`poll`](super::GroupCoordinator::poll). Execute outputs in the
+/// What the host has to do, from [`poll`](GroupCoordinator::poll). Execute outputs in the
 /// order in which they come.
 ///
 /// A new variant comes only with a feature that the host has turned on, so a host may treat one
@@ -24,7 +27,7 @@ use crate::request_id::RequestId;
 #[non_exhaustive]
 pub enum GroupOutput {
     /// Append this batch, of the kind that [`GroupWrite::kind`] names, to the coordinator's
-    /// partition. Then call [`appended`](super::GroupCoordinator::appended) with the result, also
+    /// partition. Then call [`appended`](GroupCoordinator::appended) with the result, also
     /// if it failed. No other write comes before that.
     Append(GroupWrite),
     /// Send the response to a request.
@@ -35,7 +38,7 @@ pub enum GroupOutput {
         response: GroupResponse,
     },
     /// Find the topics that match the regular expressions of a group, then call
-    /// [`resolved`](super::GroupCoordinator::resolved), with `None` if that failed. Until then the
+    /// [`resolved`](GroupCoordinator::resolved), with `None` if that failed. Until then the
     /// group starts no other resolution.
     ResolveRegexes {
         /// The request whose principal decides which topics are visible. It does not wait for the
@@ -127,6 +130,93 @@ impl GroupResponse {
                 }
                 Self::DeleteGroups(groups)
             }
+        }
+    }
+
+    /// The same response in the enum that cannot grow, if that has its variant.
+    pub(super) fn into_answer(self) -> Option<GroupAnswer> {
+        Some(match self {
+            Self::JoinGroup(response) => GroupAnswer::Join(response),
+            Self::SyncGroup(response) => GroupAnswer::Sync(response),
+            Self::Heartbeat(response) => GroupAnswer::Heartbeat(response),
+            Self::LeaveGroup(response) => GroupAnswer::Leave(response),
+            Self::DeleteGroups(response) => GroupAnswer::Delete(response),
+            Self::ConsumerGroupHeartbeat(response) => GroupAnswer::ConsumerHeartbeat(response),
+            Self::Offsets(response) => GroupAnswer::Offsets(response),
+            Self::StreamsGroupHeartbeat(_)
+            | Self::StreamsGroupDescribe(_)
+            | Self::StreamsGroupTopologyDescriptionUpdate { .. } => return None,
+        })
+    }
+}
+
+/// What the host has to do, in this order. New hosts use [`GroupOutput`],
+/// because this enum cannot grow.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[allow(clippy::exhaustive_enums, reason = "a host carries out all of them")]
+pub enum GroupEffect {
+    /// As [`GroupOutput::Append`].
+    Append(GroupWrite),
+    /// Send the response to a request.
+    Answer {
+        /// The request.
+        request: RequestId,
+        /// Its response.
+        answer: GroupAnswer,
+    },
+    /// As [`GroupOutput::ResolveRegexes`].
+    Resolve {
+        /// The request whose principal decides which topics are visible. It does not wait for the
+        /// result.
+        request: RequestId,
+        /// The group.
+        group: Box<str>,
+        /// All regular expressions that its members use.
+        expressions: Vec<Box<str>>,
+    },
+}
+
+/// The response to a request. New hosts use [`GroupResponse`], because this
+/// enum cannot grow.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[allow(clippy::exhaustive_enums, reason = "one for each request")]
+pub enum GroupAnswer {
+    /// To `JoinGroup`.
+    Join(JoinAnswer),
+    /// To `SyncGroup`.
+    Sync(Result<SyncAnswer, ClassicGroupError>),
+    /// To `Heartbeat`.
+    Heartbeat(Result<(), ClassicGroupError>),
+    /// To `LeaveGroup`: a result for each member of the request, in its order.
+    Leave(Result<Vec<LeaveAnswer>, ClassicGroupError>),
+    /// To `DeleteGroups`: a result for each group of the request, in its order.
+    Delete(Vec<(Box<str>, Result<(), DeleteGroupError>)>),
+    /// To `ConsumerGroupHeartbeat`.
+    ConsumerHeartbeat(Result<ConsumerHeartbeatAnswer, ConsumerGroupError>),
+    /// To requests for committed offsets.
+    Offsets(OffsetsAnswer),
+}
+
+impl GroupCoordinator {
+    /// The next thing to do; they must take effect in this order. O(1). New hosts call
+    /// [`poll`](Self::poll), and so does a host with streams groups: their responses are dropped
+    /// here, with an `ERROR` event, and with a panic in a debug build.
+    pub fn poll_effect(&mut self) -> Option<GroupEffect> {
+        loop {
+            return Some(match self.poll()? {
+                GroupOutput::Append(write) => GroupEffect::Append(write),
+                GroupOutput::Respond { request, response } => {
+                    let Some(answer) = response.into_answer() else {
+                        error!(?request, "poll_effect has dropped a response: call poll instead");
+                        debug_assert!(false, "responses of streams groups come from poll");
+                        continue;
+                    };
+                    GroupEffect::Answer { request, answer }
+                }
+                GroupOutput::ResolveRegexes { request, group_id, regexes } => {
+                    GroupEffect::Resolve { request, group: group_id, expressions: regexes }
+                }
+            });
         }
     }
 }

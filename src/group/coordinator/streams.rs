@@ -6,16 +6,15 @@ use foldhash::fast::FixedState;
 use hashbrown::HashMap;
 use tracing::info;
 
-use super::committed::CommittedGroup;
 use super::config::GroupConfig;
-use super::modern::{Coordinated, PerType};
-use super::output::{GroupOutput, GroupResponse};
-use super::rollback::Undo;
+use super::modern::Coordinated;
+use super::output::GroupResponse;
+use super::rollback::{CommittedGroup, Undo};
 use super::table::{Group, GroupTable, Kind};
 use super::{DeferredEvent, GroupCoordinator};
 use crate::error_code::ErrorCode;
-use crate::group::modern::{GroupType, JOIN, ModernError, ModernSettings, ModernUndo, Removal};
-use crate::group::runtime::{GroupEnv, GroupKey, MemberKey, TimeoutKind, Usage};
+use crate::group::modern::{GroupType, JOIN, ModernUndo};
+use crate::group::runtime::{GroupEnv, GroupKey, Usage};
 use crate::group::streams::{
     DescriptionEpochs, DescriptionEvent, EffectiveConfig, Streams, StreamsGroup,
     StreamsGroupDescription, StreamsGroupError, StreamsHeartbeat, StreamsHeartbeatResponse,
@@ -78,9 +77,8 @@ impl StreamsState {
                     self.note_groups(now.into_iter().chain(before.as_deref()));
                 }
                 Undo::Streams(ModernUndo { state, .. }) => {
-                    self.note_groups(
-                        now.filter(|group| epochs_of(&group.kind) != Some(state.epochs)),
-                    );
+                    let changed = now.filter(|it| epochs_of(&it.kind) != Some(state.epochs));
+                    self.note_groups(changed);
                 }
                 Undo::Consumer(_) => {}
             }
@@ -103,50 +101,6 @@ impl StreamsState {
 
 fn epochs_of(kind: &Kind) -> Option<TopologyEpochs> {
     Streams::of(kind).map(|group| Streams::state(group).epochs)
-}
-
-impl Coordinated for Streams {
-    fn kind(group: StreamsGroup) -> Kind {
-        Kind::Streams(group)
-    }
-
-    fn of(kind: &Kind) -> Option<&StreamsGroup> {
-        if let Kind::Streams(group) = kind { Some(group) } else { None }
-    }
-
-    fn of_mut(kind: &mut Kind) -> Option<&mut StreamsGroup> {
-        if let Kind::Streams(group) = kind { Some(group) } else { None }
-    }
-
-    fn undo(undo: ModernUndo<Self>) -> Undo {
-        Undo::Streams(undo)
-    }
-
-    fn of_undo(undo: &Undo) -> Option<&ModernUndo<Self>> {
-        if let Undo::Streams(undo) = undo { Some(undo) } else { None }
-    }
-
-    fn context<'c>(
-        group_id: &str,
-        _: &'c GroupConfig,
-        per_type: &'c mut PerType,
-        _: &'c mut VecDeque<GroupOutput>,
-    ) -> (ModernSettings, &'c EffectiveConfig) {
-        let config = per_type.streams.config(group_id);
-        (config.modern, config)
-    }
-
-    fn fence(
-        coordinator: &mut GroupCoordinator,
-        group: GroupKey,
-        member: MemberKey,
-        timeout: TimeoutKind,
-        env: &GroupEnv<'_>,
-    ) -> Result<(), ModernError> {
-        let mut handle =
-            coordinator.modern::<Self>(group, env).ok_or(ModernError::UnknownMember)?;
-        handle.remove(member, Removal::Timeout(timeout))
-    }
 }
 
 impl GroupCoordinator {
@@ -328,11 +282,8 @@ impl GroupCoordinator {
         let record = StreamsGroupRecord::decode(key, value)?;
         if record.value == StreamsRecordValue::Metadata(None) {
             // As in Kafka, this removes the group: the tombstone of its topology comes later.
-            self.replay_modern(
-                record.group_id,
-                change_of(StreamsRecordValue::Topology(None)),
-                true,
-            );
+            let topology = change_of(StreamsRecordValue::Topology(None));
+            self.replay_modern(record.group_id, topology, true);
         }
         self.replay_modern(record.group_id, change_of(record.value), value.is_none());
         Ok(())

@@ -5,7 +5,7 @@ use alloc::boxed::Box;
 use alloc::collections::BTreeSet;
 
 use super::GroupCoordinator;
-use super::table::{Group, Kind};
+use super::table::Kind;
 use crate::codec::Reader;
 use crate::group::heap::{self, HeapSize};
 use crate::group::runtime::GroupKey;
@@ -92,10 +92,9 @@ impl GroupCoordinator {
     /// Replays the record of a group of this kind, or that it is gone.
     pub(super) fn replay_unsupported(&mut self, id: &str, kind: UnsupportedType, is_present: bool) {
         let found = self.groups.key(id);
-        let is_it = found.is_some_and(|key| self.is_unsupported(key, kind));
-        match found {
-            Some(key) if !is_present && is_it => _ = self.remove_group(key),
-            _ if is_present && !is_it => {
+        match found.filter(|&key| self.unsupported(key, kind).is_some()) {
+            Some(key) if !is_present => _ = self.remove_group(key),
+            None if is_present => {
                 let group = UnsupportedGroup { kind, members: BTreeSet::new(), id_bytes: 0 };
                 self.put_group(found, id, Kind::Unsupported(group));
             }
@@ -128,9 +127,7 @@ impl GroupCoordinator {
         if is_present {
             self.replay_unsupported(id, kind, true);
         }
-        let key = self.groups.key(id).filter(|&key| self.is_unsupported(key, kind));
-        let group = key.and_then(|key| self.groups.get_mut(key));
-        if let Some(Group { kind: Kind::Unsupported(group), .. }) = group
+        if let Some(group) = self.groups.key(id).and_then(|key| self.unsupported(key, kind))
             && let Some(member) = member.filter(|_| subject == Subject::Member)
         {
             let member = member.as_bytes();
@@ -143,8 +140,12 @@ impl GroupCoordinator {
         Ok(())
     }
 
-    fn is_unsupported(&self, key: GroupKey, kind: UnsupportedType) -> bool {
-        let group = self.groups.get(key);
-        matches!(group, Some(Group { kind: Kind::Unsupported(group), .. }) if group.kind == kind)
+    fn unsupported(
+        &mut self,
+        key: GroupKey,
+        kind: UnsupportedType,
+    ) -> Option<&mut UnsupportedGroup> {
+        let Kind::Unsupported(group) = &mut self.groups.get_mut(key)?.kind else { return None };
+        (group.kind == kind).then_some(group)
     }
 }

@@ -38,11 +38,8 @@ impl ConsumerGroup {
             assignment.state == MemberState::Stable
                 && assignment.epoch == self.epoch()
                 && assigned.eq(member.target().iter().copied())
-                && member
-                    .timers
-                    .get(TimeoutKind::Join)
-                    .or_else(|| member.timers.get(TimeoutKind::Sync))
-                    .is_none()
+                && member.timers.get(TimeoutKind::Join).is_none()
+                && member.timers.get(TimeoutKind::Sync).is_none()
         };
         self.assignment_epoch() == self.epoch()
             && self.members().all(|(_, member)| member.id() == member_id || is_reconciled(member))
@@ -106,26 +103,30 @@ impl ConsumerGroupMut<'_> {
         let last = group.members().filter(|(_, member)| is_last(member.id()));
         for (_, member) in others.chain(last).filter(|(key, _)| !has_left(*key)) {
             let metadata = member.metadata();
-            let Some(about) = &metadata.classic else { continue };
-            let subscription = about.protocols.first().map(|protocol| &*protocol.metadata);
+            let Some(classic_metadata) = &metadata.classic else { continue };
+            let subscription =
+                classic_metadata.protocols.first().map(|protocol| &*protocol.metadata);
             let owned = member.assignment().owned().map(|owned| owned.partition);
             let synced_assignment =
                 assignment_bytes(subscription.unwrap_or_default(), owned, self.image);
-            let mut member_key = Member::idle(
+            let mut entry = Member::idle(
                 metadata.instance_id.as_deref().map(Arc::from),
                 (&metadata.client_id, &metadata.client_host),
-                rebalance_timeout(metadata.rebalance_timeout_ms, about.session_timeout_ms),
-                about.protocols.clone(),
+                rebalance_timeout(
+                    metadata.rebalance_timeout_ms,
+                    classic_metadata.session_timeout_ms,
+                ),
+                classic_metadata.protocols.clone(),
                 Bytes::new(),
             );
-            member_key.synced_assignment = Some(synced_assignment);
-            classic.members.insert(&member.id().into(), about.session_timeout_ms, member_key);
+            entry.synced_assignment = Some(synced_assignment);
+            classic.members.insert(&member.id().into(), classic_metadata.session_timeout_ms, entry);
         }
         classic.protocol = classic.elect_protocol();
         let protocol = classic.protocol.clone().unwrap_or_default();
         for (_, member) in group.members() {
-            let Some(member_key) = classic.members.find(member.id()) else { continue };
-            if let Some(entry) = classic.members.member_mut(member_key) {
+            let Some(entry) = classic.members.find(member.id()) else { continue };
+            if let Some(entry) = classic.members.member_mut(entry) {
                 let subscription = entry.metadata(&protocol).cloned().unwrap_or_default();
                 let target = member.target().iter().copied();
                 entry.assignment = assignment_bytes(&subscription, target, self.image);

@@ -8,6 +8,7 @@ use crate::group::modern::MetadataRecord;
 use crate::group::protocol::{Assignment, HIGHEST_VERSION, Subscription, TopicPartitions};
 use crate::group_record::{List, Text};
 use crate::metadata::{MetadataImage, TopicView};
+use crate::sort::{sort, sort_by_key};
 use crate::topic::{TopicIdPartition, TopicName};
 
 /// Partitions of topics that exist, in order and each once.
@@ -22,7 +23,7 @@ pub(super) fn known_partitions<'a>(
             known.extend(topic.partitions.iter().map(|it| TopicIdPartition::new(id, it)));
         }
     }
-    known.sort_unstable();
+    sort(&mut known);
     known.dedup();
     known
 }
@@ -35,7 +36,7 @@ pub(super) fn assignment_bytes(
 ) -> Bytes {
     let mut partitions: Vec<TopicIdPartition> = partitions.collect();
     // Each topic is named once.
-    partitions.sort_unstable();
+    sort(&mut partitions);
     let numbers: Vec<i32> = partitions.iter().map(|partition| partition.partition).collect();
     let mut start = 0;
     let topics = partitions.chunk_by(|one, next| one.topic_id == next.topic_id);
@@ -48,7 +49,7 @@ pub(super) fn assignment_bytes(
             Some(TopicPartitions { topic: Text::from(name), partitions })
         })
         .collect();
-    topics.sort_unstable_by_key(|topic| topic.topic);
+    sort_by_key(&mut topics, |topic| topic.topic);
     let version = Subscription::decode(subscription).map_or(0, |it| it.version);
     let assignment = Assignment {
         version: version.min(HIGHEST_VERSION),

@@ -4,7 +4,7 @@
 //! | | when | file |
 //! | --- | --- | --- |
 //! | upgrade | the first member of the consumer protocol joins a classic group | [`upgrade`] |
-//! | mixed group | members of both protocols share the topics | [`join`], [`sync`] |
+//! | mixed group | members of both protocols share the topics | [`join`] |
 //! | downgrade | the last member of the consumer protocol goes | [`downgrade`] |
 //!
 //! A migration is one write: tombstones of what the group was, then what it is. Compaction keeps
@@ -13,10 +13,8 @@
 mod downgrade;
 mod embedded;
 mod join;
-mod sync;
 mod upgrade;
 
 pub(super) use downgrade::JoinerDowngrade;
-pub(super) use join::Joined;
-pub(super) use sync::ClassicMemberResponse;
+pub(super) use join::{ClassicMemberResponse, Joined};
 pub(super) use upgrade::Upgrade;

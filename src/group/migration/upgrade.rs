@@ -1,7 +1,6 @@
 //! A classic group becomes a consumer group, because a member of the consumer protocol joins it.
 
 use alloc::boxed::Box;
-use alloc::collections::BTreeMap;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use tracing::info;
@@ -19,6 +18,7 @@ use crate::group::protocol::{Assignment, CONSUMER, Subscription};
 use crate::group::runtime::{GroupEnv, Usage};
 use crate::group::shared_list::SharedList;
 use crate::metadata::MetadataImage;
+use crate::sort::{sort, sort_by_key};
 use crate::time::Timestamp;
 use crate::topic::TopicIdPartition;
 
@@ -142,7 +142,7 @@ impl Upgrade {
 /// Whether each partition of a group's topics is in the target of a member that subscribes to it.
 /// No two targets overlap.
 ///
-/// Deviation: Kafka does not ask. If a static member causes the upgrade, an unfinished assignment
+/// Deviation: Kafka does not check this. If a static member causes the upgrade, an unfinished assignment
 /// stays the target.
 fn is_covered(group: &ConsumerGroup, image: &dyn MetadataImage) -> bool {
     let topics = group.own.topics().filter_map(|name| image.topic_by_name(name));
@@ -163,7 +163,7 @@ fn is_covered(group: &ConsumerGroup, image: &dyn MetadataImage) -> bool {
 fn convert(group: &ClassicGroup, image: &dyn MetadataImage) -> Option<(Vec<Converted>, bool)> {
     let protocol = group.protocol.as_deref().unwrap_or_default();
     let mut slots: Vec<_> = group.members.iter().collect();
-    slots.sort_unstable_by_key(|&(_, slot, _)| &slot.id);
+    sort_by_key(&mut slots, |&(_, slot, _)| &slot.id);
     let mut claimed = Vec::new();
     let members = slots.into_iter().enumerate().map(|(index, (_, slot, member))| {
         let first = member.protocols.first().map(|protocol| &protocol.metadata);
@@ -185,7 +185,7 @@ fn convert(group: &ClassicGroup, image: &dyn MetadataImage) -> Option<(Vec<Conve
         Some(Converted { id: (&*slot.id).into(), metadata, owned: Vec::new() })
     });
     let mut members: Vec<Converted> = members.collect::<Option<_>>()?;
-    claimed.sort_unstable();
+    sort(&mut claimed);
     let mut is_moving = false;
     for rivals in claimed.chunk_by(|(one, ..), (next, ..)| one == next) {
         // Of members that were all assigned the partition, the first owns it. Otherwise the one
@@ -232,9 +232,9 @@ fn partitions_in(bytes: &[u8], image: &dyn MetadataImage) -> Option<Vec<TopicIdP
         return None;
     }
     // Of a topic that comes twice the last entry counts.
-    let mut topics = BTreeMap::new();
-    for topic in &assignment.partitions {
-        topics.insert(topic.topic, topic);
-    }
-    Some(known_partitions(topics.into_values(), image))
+    let mut topics: Vec<_> = assignment.partitions.iter().collect();
+    topics.reverse();
+    sort_by_key(&mut topics, |it| it.topic);
+    topics.dedup_by_key(|it| it.topic);
+    Some(known_partitions(topics.into_iter(), image))
 }

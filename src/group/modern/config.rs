@@ -27,6 +27,35 @@ impl Bounded {
     }
 }
 
+/// A configured assignor, which is shown and compared by its name.
+#[derive(Clone)]
+pub(in crate::group) struct NamedAssignor<A> {
+    pub(in crate::group) name: Box<str>,
+    pub(in crate::group) assignor: A,
+}
+
+impl<A> NamedAssignor<A> {
+    /// Whether there is an assignor, and no name twice.
+    pub(in crate::group) fn are_valid(all: &[Self]) -> bool {
+        let is_unique = |one: &Self| all.iter().filter(|&other| other == one).count() == 1;
+        !all.is_empty() && all.iter().all(is_unique)
+    }
+}
+
+impl<A> fmt::Debug for NamedAssignor<A> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.name.fmt(f)
+    }
+}
+
+impl<A> PartialEq for NamedAssignor<A> {
+    fn eq(&self, other: &Self) -> bool {
+        self.name == other.name
+    }
+}
+
+impl<A> Eq for NamedAssignor<A> {}
+
 /// The broker's configs for one group type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::group) struct ModernConfig {
@@ -62,6 +91,9 @@ macro_rules! config_names {
     };
 }
 pub(in crate::group) use config_names;
+
+use alloc::boxed::Box;
+use core::fmt;
 
 use crate::group::config_error::GroupConfigError;
 

@@ -309,7 +309,7 @@ impl<K: GroupType> ModernGroup<K> {
         self.order.clone()
     }
 
-    /// Whether the counts and indexes agree with a recount of the members. Debug builds ask after
+    /// Whether the counts and indexes agree with a recount of the members. Debug builds check after
     /// each call, so this allocates nothing and skips a large group.
     pub(in crate::group) fn is_consistent(&self) -> bool {
         let members = || self.members().map(|(_, member)| member);
@@ -343,14 +343,12 @@ impl<K: GroupType> ModernGroup<K> {
             }
             Change::Target(id, target) => self.change_member(id, |_| MemberField::Target(target)),
             Change::Assignment(id, assignment) => self.change_member(id, |member| {
-                let (before, earlier) = (member.assignment().epoch(), member.earlier_epoch());
-                MemberField::Assignment(assignment.map(|assignment| AssignmentState {
-                    earlier_epoch: if assignment.epoch() == before {
-                        earlier
-                    } else {
-                        Some(before)
-                    },
-                    assignment,
+                let before = member.assignment().epoch();
+                MemberField::Assignment(assignment.map(|assignment| {
+                    let has_moved = assignment.epoch() != before;
+                    let earlier_epoch =
+                        if has_moved { Some(before) } else { member.earlier_epoch() };
+                    AssignmentState { assignment, earlier_epoch }
                 }))
             }),
         }
@@ -452,13 +450,11 @@ impl<K: GroupType> ModernGroup<K> {
     fn recount_member(&mut self, key: MemberKey, before: MemberCounts) {
         let Some(member) = self.members.get(key.0) else { return };
         let now = member.counts();
-        if before.reconciled != now.reconciled {
-            if let Some(epoch) = before.reconciled {
-                self.reconciled.remove(&epoch);
-            }
-            if let Some(epoch) = now.reconciled {
-                self.reconciled.add(epoch);
-            }
+        if let Some(epoch) = now.reconciled {
+            self.reconciled.add(epoch);
+        }
+        if let Some(epoch) = before.reconciled {
+            self.reconciled.remove(&epoch);
         }
         self.away += usize::from(now.is_away);
         self.away -= usize::from(before.is_away);

@@ -1,16 +1,17 @@
-//! A group for the length of one operation: its records, its target assignment and its timers.
+//! A group for the length of one operation: its records, its target assignment, its timers, and its
+//! back-off after failed work.
 
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
-use super::backoff::Backoff;
 use super::config::ModernSettings;
 use super::group::{Change, ModernGroup};
 use super::members::MemberState;
 use super::rollback::ModernUndo;
-use super::{AssignmentRecord, GroupType, MetadataRecord, TargetRecord};
+use super::{AssignmentRecord, GroupType, MetadataRecord, ModernError, TargetRecord};
 use crate::group::heap::HeapSize;
+use crate::group::regex::LEAST_INTERVAL_MS;
 use crate::group::runtime::{
     GroupJournal, GroupKey, GroupLimit, GroupStats, Incarnation, MemberKey, Quota, RecordsSize,
     TimeoutKind, Timer, TimerKey, Timers, Usage,
@@ -169,11 +170,8 @@ impl<K: GroupType> ModernGroupMut<'_, K> {
     pub(in crate::group) fn renew_session(&mut self, key: MemberKey) {
         let classic =
             self.group.member(key).and_then(|it| it.metadata().classic_session_timeout_ms());
-        self.set_timer(
-            key,
-            TimeoutKind::Session,
-            classic.unwrap_or(self.settings.session_timeout_ms),
-        );
+        let ms = classic.unwrap_or(self.settings.session_timeout_ms);
+        self.set_timer(key, TimeoutKind::Session, ms);
     }
 
     /// Derives a member's timers from its state: it has a session, and a rebalance timer exactly
@@ -201,11 +199,8 @@ impl<K: GroupType> ModernGroupMut<'_, K> {
             self.cancel_timer(key, TimeoutKind::Rebalance);
         } else if (restarts || !is_running) && !member.metadata().is_classic() {
             // A classic member has a join timer instead.
-            self.start_revocation_timer(
-                key,
-                assignment.epoch(),
-                member.metadata().rebalance_timeout_ms(),
-            );
+            let ms = member.metadata().rebalance_timeout_ms();
+            self.start_revocation_timer(key, assignment.epoch(), ms);
         }
     }
 
@@ -334,5 +329,57 @@ impl MemberTimers {
         let classic = self.classic.clone();
         self.cancel(timers);
         *self = Self { classic, ..*last };
+    }
+}
+
+/// How long a group is neither assigned nor migrated after that has failed.
+const REBALANCE_BACKOFF_MS: i64 = 5_000;
+
+/// Until when a group does not retry. No record holds this.
+///
+/// Deviation: Kafka retries with each heartbeat.
+#[derive(Clone, Copy, Debug, Default)]
+pub(in crate::group) struct Backoff {
+    /// Of assignments and migrations, and whether their write was larger than a batch.
+    rebalance: Option<(Monotonic, bool)>,
+    /// Of the resolution of regular expressions.
+    resolution: Option<Monotonic>,
+}
+
+impl Backoff {
+    /// Whether the group may be assigned, or may change its type.
+    ///
+    /// # Errors
+    /// `BackingOff`.
+    pub(in crate::group) fn may_rebalance(&self, now: Monotonic) -> Result<(), ModernError> {
+        let running = self.rebalance.filter(|&(until, _)| now < until);
+        running.map_or(Ok(()), |(_, is_oversized)| Err(ModernError::BackingOff { is_oversized }))
+    }
+
+    pub(in crate::group) fn may_resolve(&self, now: Monotonic) -> bool {
+        self.resolution.is_none_or(|until| now >= until)
+    }
+
+    pub(in crate::group) fn rebalance_failed(&mut self, now: Monotonic, is_oversized: bool) {
+        self.rebalance = Some((now.saturating_add(REBALANCE_BACKOFF_MS), is_oversized));
+    }
+
+    /// Ends the back-off of assignments. Returns whether one was running.
+    pub(in crate::group) fn end_for_rebalance(&mut self, now: Monotonic) -> bool {
+        self.rebalance.take().is_some_and(|(until, _)| now < until)
+    }
+
+    /// Ends the back-off of resolutions. Returns whether one was running.
+    pub(in crate::group) fn end_for_resolution(&mut self, now: Monotonic) -> bool {
+        self.resolution.take().is_some_and(|until| now < until)
+    }
+
+    /// Whether the last resolution has failed. To be called when the next one begins.
+    pub(in crate::group) const fn take_failed_resolution(&mut self) -> bool {
+        self.resolution.take().is_some()
+    }
+
+    pub(in crate::group) fn resolution_failed(&mut self, now: Monotonic) {
+        self.resolution = Some(now.saturating_add(LEAST_INTERVAL_MS));
     }
 }

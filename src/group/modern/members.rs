@@ -20,8 +20,8 @@ pub(in crate::group) const LEAVE: i32 = -1;
 pub(in crate::group) const AWAY: i32 = -2;
 
 /// Whether there is nothing in a string but what Java trims.
-pub(in crate::group) fn is_blank(text: &str) -> bool {
-    text.bytes().all(|byte| byte <= b' ')
+pub(in crate::group) fn is_blank(string: &str) -> bool {
+    string.bytes().all(|byte| byte <= b' ')
 }
 
 /// How far a member has come.
@@ -103,7 +103,7 @@ impl<K: GroupType> ModernGroup<K> {
     ///
     /// Deviation: a static member may join again under its own member id. Kafka responds with
     /// `UNRELEASED_INSTANCE_ID`, which is fatal, to a repeated join and to the join that it has
-    /// asked for with `FENCED_MEMBER_EPOCH`.
+    /// demanded with `FENCED_MEMBER_EPOCH`.
     ///
     /// # Errors
     /// `Full`, `UnknownMember`, `FencedInstance`, `UnreleasedInstance`.

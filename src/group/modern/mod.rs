@@ -4,7 +4,6 @@
 //! assignment. A [`ModernGroup`] holds them, and a [`ModernGroupMut`] changes it for one operation.
 //! A [`GroupType`] defines what is in the records, and keeps its own indexes.
 
-mod backoff;
 mod config;
 mod group;
 mod handle;
@@ -13,10 +12,9 @@ mod rollback;
 
 pub use members::{MemberState, UnknownMemberState};
 
-pub(super) use backoff::Backoff;
-pub(super) use config::{Bounded, ModernConfig, ModernSettings, config_names};
+pub(super) use config::{Bounded, ModernConfig, ModernSettings, NamedAssignor, config_names};
 pub(super) use group::{Change, FIRST_EPOCH, Member, ModernGroup, UndoEntry};
-pub(super) use handle::{FiredTimer, ModernGroupMut};
+pub(super) use handle::{Backoff, FiredTimer, ModernGroupMut};
 pub(super) use members::{AWAY, JOIN, LEAVE, Removal, Sender, is_blank};
 pub(super) use rollback::{DroppedTimers, ModernUndo};
 

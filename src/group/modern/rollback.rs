@@ -42,11 +42,6 @@ impl<K: GroupType> ModernUndo<K> {
             _ => None,
         }
     }
-
-    /// Whether it rolls back a target assignment.
-    pub(in crate::group) const fn is_assignment(&self) -> bool {
-        matches!(self.former, UndoEntry::Assigned(..))
-    }
 }
 
 impl<K: GroupType> HeapSize for ModernUndo<K> {

@@ -5,10 +5,10 @@ use alloc::vec::Vec;
 
 use super::commit::CommitContext;
 use super::config::OffsetsConfig;
-use super::error::OffsetsError;
-use super::inspect::InspectOffsets;
+use super::fetch::InspectOffsets;
 use super::request::{
-    CommitOffsets, FetchOffsets, FetchedOffsets, OffsetsAnswer, Producer, TransactionEnd,
+    CommitOffsets, FetchOffsets, FetchedOffsets, OffsetsAnswer, OffsetsError, Producer,
+    TransactionEnd,
 };
 use super::store::OffsetStore;
 use super::view::GroupView;

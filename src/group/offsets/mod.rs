@@ -31,7 +31,7 @@
 //! };
 //! use kafka_coordination::{Monotonic, RequestId, Timestamp, TopicId};
 //!
-//! /// Carries out what the machine asks for, with a log that takes everything at once.
+//! /// Executes the effects, with a log that takes everything at once.
 //! fn run(offsets: &mut Offsets, log_end: &mut i64) -> Vec<OffsetsAnswer> {
 //!     let mut answers = Vec::new();
 //!     while let Some(effect) = offsets.poll_effect() {
@@ -142,29 +142,24 @@
 
 mod commit;
 mod config;
-mod error;
 mod fetch;
-mod inspect;
 mod machine;
-mod metadata;
 mod pages;
 mod removal;
 mod request;
 mod store;
-mod usage;
 mod view;
 
 pub(super) use commit::CommitContext;
 pub use commit::{Permit, may_commit};
 pub use config::OffsetsConfig;
-pub use error::OffsetsError;
 #[doc(hidden)]
-pub use inspect::{InspectOffsets, InspectedOffset};
+pub use fetch::{InspectOffsets, InspectedOffset};
 pub use machine::{Offsets, OffsetsEffect, OffsetsStats};
 pub use removal::is_due;
 pub use request::{
     Caller, CommitOffsets, FetchOffsets, FetchedOffset, FetchedOffsets, OffsetToCommit,
-    OffsetToFetch, OffsetsAnswer, Producer, RefusedPartitions, TransactionEnd,
+    OffsetToFetch, OffsetsAnswer, OffsetsError, Producer, RefusedPartitions, TransactionEnd,
 };
 pub use store::wins;
 pub(super) use store::{DueCursor, OffsetStore};

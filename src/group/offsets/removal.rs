@@ -4,8 +4,7 @@ use alloc::vec::Vec;
 use core::cmp::Reverse;
 use tracing::info;
 
-use super::error::OffsetsError;
-use super::request::RefusedPartitions;
+use super::request::{OffsetsError, RefusedPartitions};
 use super::store::{Key, OffsetStore};
 use super::view::{ClassicState, ExpiryBase, GroupView};
 use crate::error_code::ErrorCode;

@@ -160,7 +160,7 @@ impl GroupView<'_> {
     /// Whether the group consumes a topic, as far as is known.
     ///
     /// Deviation: Kafka takes a consumer group for one that does not consume what a regular
-    /// regex is still to match, and deletes offsets that the group goes on from.
+    /// expression is still to match, and deletes offsets that the group goes on from.
     pub(super) fn subscribes_to(&self, topic: &str) -> bool {
         match self {
             Self::Classic(ClassicView { topics: Topics::Unknown, protocol_type, .. }) => {

@@ -1,17 +1,13 @@
 //! What runs one partition of `__consumer_offsets`, whatever is stored in it: the load, the
 //! uncommitted writes, the timers, the limits and the queue of effects. It knows no group type.
 
-mod env;
 mod journal;
 mod limits;
-mod stats;
 mod timers;
 mod write;
 
-pub use env::GroupEnv;
 pub(crate) use journal::WriteFailure;
-pub use limits::GroupLimit;
-pub use stats::GroupStats;
+pub use limits::{GroupLimit, GroupStats};
 pub use write::{GroupWrite, GroupWriteId, GroupWriteKind};
 
 pub(super) use journal::{Journal, Refusal, UndoLog};
@@ -20,10 +16,13 @@ pub(super) use timers::{Due, TimeoutKind, Timer, TimerKey, Timers};
 pub(super) use write::{Records, RecordsSize};
 
 use alloc::collections::VecDeque;
+use core::fmt;
 
 use crate::coordinator::Status;
 use crate::error_code::ErrorCode;
 use crate::group::heap::{self, HeapSize};
+use crate::metadata::MetadataImage;
+use crate::random::Random;
 use crate::time::{Monotonic, Timestamp};
 
 /// Identifies a group within its coordinator. The key of a removed group is reused.
@@ -187,5 +186,27 @@ impl<G, U: From<G> + HeapSize, T, S: UndoLog> GroupJournal<G> for Journal<U, T, 
 
     fn pending_bytes(&self) -> usize {
         Self::pending_bytes(self)
+    }
+}
+
+/// What an operation depends on beside the coordinator's state. Nothing of it is kept.
+#[allow(clippy::exhaustive_structs, reason = "made by hosts, with all its parts")]
+pub struct GroupEnv<'a> {
+    /// Now, for deadlines.
+    pub now: Monotonic,
+    /// Now, for what is written.
+    pub time: Timestamp,
+    /// The topics that exist.
+    pub image: &'a dyn MetadataImage,
+    /// Where ids of members come from. They are secrets of a kind: take a cryptographic generator.
+    pub random: &'a mut dyn Random,
+}
+
+impl fmt::Debug for GroupEnv<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("GroupEnv")
+            .field("now", &self.now)
+            .field("time", &self.time)
+            .finish_non_exhaustive()
     }
 }

@@ -4,12 +4,11 @@ use alloc::string::{String, ToString};
 use alloc::sync::Arc;
 use alloc::vec;
 use alloc::vec::Vec;
-use core::fmt;
 
 use super::assignor::{StickyTaskAssignor, TaskAssignor};
 use super::configure::has_duplicates;
 use crate::group::config_error::GroupConfigError;
-use crate::group::modern::{Bounded, ModernConfig, ModernSettings, config_names};
+use crate::group::modern::{Bounded, ModernConfig, ModernSettings, NamedAssignor, config_names};
 use crate::group_record::AssignmentConfig;
 
 /// The keys of the assignment configs in a group's record.
@@ -39,23 +38,11 @@ pub struct StreamsConfig {
     pub(in crate::group) has_description_plugin: bool,
 }
 
-/// An assignor, which is shown and compared by its name.
-#[derive(Clone)]
-pub(super) struct SharedAssignor(pub(super) Arc<dyn TaskAssignor + Send + Sync>);
+type SharedAssignor = NamedAssignor<Arc<dyn TaskAssignor + Send + Sync>>;
 
-impl fmt::Debug for SharedAssignor {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.name().fmt(f)
-    }
+fn named(assignor: Arc<dyn TaskAssignor + Send + Sync>) -> SharedAssignor {
+    NamedAssignor { name: assignor.name().into(), assignor }
 }
-
-impl PartialEq for SharedAssignor {
-    fn eq(&self, other: &Self) -> bool {
-        self.0.name() == other.0.name()
-    }
-}
-
-impl Eq for SharedAssignor {}
 
 impl Default for StreamsConfig {
     fn default() -> Self {
@@ -66,7 +53,7 @@ impl Default for StreamsConfig {
             task_offset_interval_ms: Bounded { value: 60_000, bounds: (15_000, i32::MAX) },
             acceptable_recovery_lag: 10_000,
             rack_aware_tags: Vec::new(),
-            assignors: vec![SharedAssignor(Arc::new(StickyTaskAssignor))],
+            assignors: vec![named(Arc::new(StickyTaskAssignor))],
             has_description_plugin: false,
         }
     }
@@ -145,7 +132,7 @@ impl StreamsConfig {
     /// By default the [`StickyTaskAssignor`] alone.
     #[must_use]
     pub fn with_assignors(mut self, assignors: Vec<Arc<dyn TaskAssignor + Send + Sync>>) -> Self {
-        self.assignors = assignors.into_iter().map(SharedAssignor).collect();
+        self.assignors = assignors.into_iter().map(named).collect();
         self
     }
 
@@ -174,11 +161,7 @@ impl StreamsConfig {
         if has_duplicates(&mut self.rack_aware_tags.iter().map(String::as_str)) {
             return Err(Error::RackAwareTags);
         }
-        let mut names = self.assignors.iter().map(|assignor| assignor.0.name());
-        if self.assignors.is_empty() || has_duplicates(&mut names) {
-            return Err(Error::TaskAssignors);
-        }
-        Ok(())
+        NamedAssignor::are_valid(&self.assignors).then_some(()).ok_or(Error::TaskAssignors)
     }
 
     /// The configs of a group with these overrides.
@@ -190,7 +173,7 @@ impl StreamsConfig {
         if !rack_aware_tags.is_empty() {
             assignment.push(config(RACK_AWARE_TAGS, rack_aware_tags.join(",")));
         }
-        let chosen = self.assignors.iter().find(|it| Some(it.0.name()) == own.assignor.as_deref());
+        let chosen = self.assignors.iter().find(|it| Some(&*it.name) == own.assignor.as_deref());
         EffectiveConfig {
             modern: self.modern.with_overrides(
                 own.session_timeout_ms,

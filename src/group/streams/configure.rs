@@ -1,4 +1,5 @@
-//! The numbers of tasks and partitions of a topology. Kafka: `InternalTopicManager`.
+//! The topology that a group keeps, and its numbers of tasks and partitions. Kafka:
+//! `InternalTopicManager`.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::format;
@@ -7,12 +8,15 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use thiserror::Error;
 
-use super::response::{Status, StatusCode};
+use super::request::{Status, StatusCode};
+use crate::codec::SHORT_STRING_MAX;
 use crate::coordinator::java_hash;
 use crate::error_code::ErrorCode;
+use crate::group::heap::{self, HeapSize};
 use crate::group::shared_list::SharedList;
 use crate::group_record::{CopartitionGroup, InternalTopic, StreamsTopology, Subtopology};
 use crate::sort::{sort, sort_by_key};
+use crate::topic::TopicName;
 
 /// A topology with its numbers of tasks and partitions, or the reason why it has none yet.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -156,7 +160,7 @@ pub(super) fn has_duplicates(names: &mut dyn Iterator<Item = &str>) -> bool {
 
 /// The subtopologies in the order of a Java `HashMap` of their ids. That order decides numbers of
 /// partitions, and the topics that Kafka has created must keep fitting.
-pub(super) fn in_kafka_order(topology: &StreamsTopology) -> Vec<&Subtopology> {
+fn in_kafka_order(topology: &StreamsTopology) -> Vec<&Subtopology> {
     let buckets = (topology.subtopologies.len() * 4).div_ceil(3).next_power_of_two().max(16);
     let bucket = |subtopology: &Subtopology| {
         let hash = java_hash(&subtopology.id).cast_unsigned();
@@ -379,8 +383,8 @@ impl<'t> Plan<'t> {
                 return Err(TopologyError::Malformed("an internal topic twice in one list"));
             }
             for topic in subtopology.internal_topics() {
-                let given = Some(topic.partitions).filter(|&given| given != 0);
-                let count = given.or_else(|| self.planned.get(&*topic.name).copied());
+                let fixed = Some(topic.partitions).filter(|&fixed| fixed != 0);
+                let count = fixed.or_else(|| self.planned.get(&*topic.name).copied());
                 let count = count.filter(|&count| count >= 1);
                 let count = count.ok_or(TopologyError::Malformed("a topic without partitions"))?;
                 if has_duplicates(&mut topic.configs.iter().map(|(key, _)| &**key)) {
@@ -417,4 +421,101 @@ impl<'t> Plan<'t> {
         }
         Ok(missing)
     }
+}
+
+/// The memory of a topic beside its name: in the indexes here, and in `Subscriptions`.
+const TOPIC_BYTES: usize = 400;
+
+/// The value of a group's topology record.
+#[derive(Debug)]
+pub(in crate::group) struct Topology {
+    pub(super) value: StreamsTopology,
+    /// The inputs and the changelogs.
+    pub(super) required_topics: BTreeSet<TopicName>,
+    /// The inputs of each subtopology.
+    inputs: BTreeMap<Arc<str>, Vec<TopicName>>,
+    /// The subtopology that reads an input. Of several it is the one that Kafka finds.
+    readers: BTreeMap<TopicName, Arc<str>>,
+    bytes: usize,
+}
+
+impl Topology {
+    pub(super) fn new(value: StreamsTopology) -> Self {
+        let mut required_topics = BTreeSet::new();
+        required_topics.extend(value.required_topics().map(TopicName::from));
+        let (mut inputs, mut readers) = (BTreeMap::new(), BTreeMap::new());
+        for subtopology in in_kafka_order(&value) {
+            let id = Arc::<str>::from(&*subtopology.id);
+            let mut topics = BTreeSet::new();
+            topics.extend(subtopology.inputs().filter_map(|it| required_topics.get(it)).cloned());
+            readers.extend(topics.iter().map(|topic| (topic.clone(), Arc::clone(&id))));
+            inputs.insert(id, topics.into_iter().collect());
+        }
+        // The value, its configuration, and the indexes each hold at most this much.
+        let subtopologies = value.subtopologies.iter().map(subtopology_bytes).sum::<usize>();
+        let bytes = 3 * subtopologies + TOPIC_BYTES * (4 + required_topics.len());
+        Self { value, required_topics, inputs, readers, bytes }
+    }
+
+    /// The inputs of a subtopology, each once. O(log subtopologies).
+    pub(super) fn inputs(&self, subtopology: &str) -> &[TopicName] {
+        self.inputs.get(subtopology).map(Vec::as_slice).unwrap_or_default()
+    }
+
+    /// The subtopology whose tasks commit the offsets of a topic. O(log topics).
+    pub(super) fn reader(&self, topic: &str) -> Option<&str> {
+        self.readers.get(topic).map(|id| &**id)
+    }
+
+    /// Whether another topology is the same, apart from the order of its subtopologies.
+    pub(super) fn is_same(&self, other: &StreamsTopology) -> bool {
+        self.value.epoch == other.epoch && by_id(&self.value) == by_id(other)
+    }
+
+    /// Whether Kafka can read its record. The names of topics are checked before.
+    pub(super) fn fits_record(&self) -> bool {
+        self.value.subtopologies.iter().all(|subtopology| {
+            let configs = subtopology.internal_topics().flat_map(|topic| &topic.configs);
+            let mut strings = configs.flat_map(|(key, value)| [key, value]);
+            subtopology.id.len() <= SHORT_STRING_MAX
+                && strings.all(|it| it.len() <= SHORT_STRING_MAX)
+        })
+    }
+}
+
+impl HeapSize for Topology {
+    /// With its configuration. O(1).
+    fn heap_size(&self) -> usize {
+        self.bytes
+    }
+}
+
+pub(super) fn by_id(topology: &StreamsTopology) -> Vec<&Subtopology> {
+    let mut subtopologies: Vec<_> = topology.subtopologies.iter().collect();
+    sort_by_key(&mut subtopologies, |subtopology| &*subtopology.id);
+    subtopologies
+}
+
+/// The memory of a string in a list of its own, which may have twice the capacity.
+fn string_bytes(string: &str) -> usize {
+    heap::array::<String>(2) + heap::allocation(string.len())
+}
+
+pub(super) fn pairs_bytes(pairs: &[(String, String)]) -> usize {
+    pairs.iter().map(|(key, value)| string_bytes(key) + string_bytes(value)).sum()
+}
+
+fn subtopology_bytes(subtopology: &Subtopology) -> usize {
+    let Subtopology { id, source_topics, source_topic_regex, repartition_sink_topics, .. } =
+        subtopology;
+    let names = source_topics.iter().chain(source_topic_regex).chain(repartition_sink_topics);
+    let internal = subtopology.internal_topics().map(|topic| {
+        heap::array::<InternalTopic>(2) + string_bytes(&topic.name) + pairs_bytes(&topic.configs)
+    });
+    let groups = subtopology.copartition_groups.iter().flat_map(|group| {
+        [&group.source_topics, &group.source_topic_regex, &group.repartition_source_topics]
+            .map(|indexes| heap::array::<Vec<i16>>(2) + heap::array::<i16>(indexes.len()))
+    });
+    let names = names.chain([id]).map(|name| string_bytes(name));
+    heap::array::<Subtopology>(1) + names.chain(internal).chain(groups).sum::<usize>()
 }

@@ -1,20 +1,21 @@
-//! What `StreamsGroupDescribe` returns.
+//! What `StreamsGroupDescribe` returns, and what tests compare.
 
 use alloc::boxed::Box;
 use alloc::string::String;
 use alloc::vec::Vec;
 use core::fmt;
 
-use super::barrier::TopologyEpochs;
+use super::barrier::{TopologyDescription, TopologyEpochs};
 use super::config::EffectiveConfig;
+use super::configure::by_id;
 use super::group::{Streams, StreamsGroup, Summary};
-use super::tasks::{Task, Tasks};
-use super::topology::by_id;
-use super::topology_description::TopologyDescription;
+use super::tasks::{CurrentTasks, Task, Tasks};
 use crate::group::modern::{GroupType, Member};
+use crate::group::runtime::{TimeoutKind, Timer};
 use crate::group::shared_list::SharedList;
 use crate::group_record::{Endpoint, InternalTopic, StreamsTopology, Subtopology};
 use crate::sort::{sort, sort_by};
+use crate::time::Monotonic;
 
 /// How far a streams group is with its assignment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -119,7 +120,7 @@ impl StreamsGroup {
             state,
             epoch: self.epoch(),
             assignment_epoch: self.assignment_epoch(),
-            assignor: config.assignor.as_ref().map(|it| it.0.name().into()).unwrap_or_default(),
+            assignor: config.assignor.as_ref().map(|it| it.name.clone()).unwrap_or_default(),
             topology: StreamsTopology {
                 epoch: epochs.current,
                 subtopologies: self.subtopologies(),
@@ -184,5 +185,39 @@ impl StreamsGroup {
             assignment: member.assignment().assigned.tasks.clone(),
             target: member.target().clone(),
         }
+    }
+}
+
+/// A streams group as it is now, committed or not.
+#[doc(hidden)]
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct InspectedStreamsGroup {
+    pub description: StreamsGroupDescription,
+    /// When the initial rebalance delay ends.
+    pub delay: Option<Monotonic>,
+    /// In the order of the description's members.
+    pub members: Vec<InspectedStreamsMember>,
+}
+
+/// What the description of a member lacks.
+#[doc(hidden)]
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct InspectedStreamsMember {
+    pub tasks: CurrentTasks,
+    pub session: Option<Monotonic>,
+    pub rebalance: Option<Monotonic>,
+}
+
+impl InspectedStreamsGroup {
+    pub(in crate::group) fn new(group: &StreamsGroup, config: &EffectiveConfig) -> Self {
+        let members = group.members().map(|(_, member)| InspectedStreamsMember {
+            tasks: member.assignment().clone(),
+            session: member.timers.get(TimeoutKind::Session).map(Timer::at),
+            rebalance: member.timers.get(TimeoutKind::Rebalance).map(Timer::at),
+        });
+        let delay = group.own.delay.as_ref().map(Timer::at);
+        Self { description: group.describe(config), delay, members: members.collect() }
     }
 }

@@ -9,15 +9,15 @@ use core::cell::LazyCell;
 use tracing::{debug, info};
 
 use super::barrier::DescriptionEpochs;
-use super::configure::{ConfiguredTopology, TopologyError, check_ids, configure};
+use super::configure::{ConfiguredTopology, Topology, TopologyError, check_ids, configure};
 use super::describe::StreamsGroupState;
 use super::group::{Configuration, GroupRecord, SoftState, Streams, StreamsGroupMut};
 use super::member::{MemberMetadata, Update};
 use super::reconcile::{TaskTarget, reconcile};
-use super::request::StreamsHeartbeat;
-use super::response::{Status, StatusCode, StreamsGroupError, StreamsHeartbeatResponse};
+use super::request::{
+    Status, StatusCode, StreamsGroupError, StreamsHeartbeat, StreamsHeartbeatResponse,
+};
 use super::tasks::{TaskReport, Tasks};
-use super::topology::Topology;
 use crate::group::heap::HeapSize;
 use crate::group::modern::{Change, GroupType, LEAVE, ModernError, Removal, Sender};
 use crate::group::runtime::MemberKey;
@@ -177,12 +177,9 @@ impl StreamsGroupMut<'_> {
 
     /// Writes the group's record. What `change` leaves alone stays as it is stored.
     fn write_metadata(&mut self, change: impl FnOnce(&mut StreamsGroupMetadataValue)) {
-        let mut record = self.group.own.record.clone().unwrap_or_else(|| {
-            Box::new(StreamsGroupMetadataValue::new(
-                self.group.epoch(),
-                MetadataHash::NONE.as_i64(),
-            ))
-        });
+        let new =
+            || StreamsGroupMetadataValue::new(self.group.epoch(), MetadataHash::NONE.as_i64());
+        let mut record = self.group.own.record.clone().unwrap_or_else(|| Box::new(new()));
         record.last_assignment_configs.get_or_insert_default();
         change(&mut record);
         self.write(Change::Group(GroupRecord::Metadata(Some(record))));

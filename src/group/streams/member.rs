@@ -6,11 +6,10 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use tracing::debug;
 
+use super::configure::pairs_bytes;
 use super::group::{Streams, StreamsGroupMut};
-use super::request::{StreamsHeartbeat, TaskOffset};
-use super::response::StreamsGroupError;
+use super::request::{StreamsGroupError, StreamsHeartbeat, TaskOffset};
 use super::tasks::Task;
-use super::topology::pairs_bytes;
 use crate::codec::SHORT_STRING_MAX;
 use crate::group::heap::{self, HeapSize};
 use crate::group::modern::{Change, Member, MetadataRecord, Sender};

@@ -129,33 +129,29 @@ mod barrier;
 mod config;
 mod configure;
 mod describe;
-mod endpoints;
 mod group;
 mod heartbeat;
-mod inspect;
 mod member;
 mod reconcile;
 mod records;
 mod request;
-mod response;
 mod target;
 mod tasks;
-mod topology;
-mod topology_description;
 
-pub use barrier::{DescriptionEpochs, DescriptionEvent, TopologyEpochs};
+pub use barrier::{
+    DescriptionEpochs, DescriptionEvent, TopologyDescription, TopologyEpochs, TopologyNode,
+};
 pub use config::{StreamsConfig, StreamsSettings};
 pub use configure::{ConfiguredSubtopology, ConfiguredTopology, TopologyError, configure};
-pub use describe::{StreamsGroupDescription, StreamsGroupState, StreamsMemberDescription};
 #[doc(hidden)]
-pub use inspect::{InspectedStreamsGroup, InspectedStreamsMember};
+pub use describe::{InspectedStreamsGroup, InspectedStreamsMember};
+pub use describe::{StreamsGroupDescription, StreamsGroupState, StreamsMemberDescription};
 pub use reconcile::{Holder, TaskTarget, reconcile};
-pub use request::{StreamsHeartbeat, TaskOffset};
-pub use response::{
-    EndpointPartitions, Status, StatusCode, StreamsGroupError, StreamsHeartbeatResponse,
+pub use request::{
+    EndpointPartitions, Status, StatusCode, StreamsGroupError, StreamsHeartbeat,
+    StreamsHeartbeatResponse, TaskOffset,
 };
 pub use tasks::{CurrentTasks, OwnedTasks, Task, TaskList, TaskReport, TaskRole, Tasks};
-pub use topology_description::{TopologyDescription, TopologyNode};
 
 pub(super) use config::EffectiveConfig;
 pub(super) use group::{Streams, StreamsGroup};

@@ -5,9 +5,9 @@ use alloc::collections::BTreeMap;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
+use super::configure::Topology;
 use super::group::{GroupRecord, Streams};
 use super::tasks::{CurrentTasks, OwnedTasks, Task, TaskRole, Tasks};
-use super::topology::Topology;
 use crate::codec::TextTooLong;
 use crate::group::heap::{self, HeapSize};
 use crate::group::modern::{AWAY, AssignmentRecord, Change, MemberState, TargetRecord};

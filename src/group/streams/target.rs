@@ -9,7 +9,7 @@ use super::assignor::{SubtopologySpec, TaskAssignment, TaskGroupSpec, TaskId, Ta
 use super::config::{RACK_AWARE_TAGS, STANDBY_REPLICAS};
 use super::configure::{ConfiguredSubtopology, ConfiguredTopology};
 use super::group::{Streams, StreamsGroup, StreamsGroupMut, TASK_BYTES};
-use super::response::StreamsGroupError;
+use super::request::StreamsGroupError;
 use super::tasks::{Task, TaskRole, Tasks};
 use crate::group::heap;
 use crate::group::modern::{Change, Member};
@@ -117,13 +117,10 @@ impl StreamsGroupMut<'_> {
 
     /// Runs the group's assignor.
     fn assign(&self, configured: &ConfiguredTopology) -> Result<TaskAssignment, StreamsGroupError> {
-        let assignor = &self.context.assignor.as_ref().ok_or(StreamsGroupError::Failed)?.0;
+        let assignor = &self.context.assignor.as_ref().ok_or(StreamsGroupError::Failed)?.assignor;
         let subtopologies = configured.subtopologies.iter().map(|it| {
-            SubtopologySpec::new(
-                &it.id,
-                u32::try_from(it.tasks).unwrap_or_default(),
-                it.is_stateful,
-            )
+            let tasks = u32::try_from(it.tasks).unwrap_or_default();
+            SubtopologySpec::new(&it.id, tasks, it.is_stateful)
         });
         let subtopologies: Vec<_> = subtopologies.collect();
         let inputs =

@@ -96,16 +96,6 @@ impl Tasks {
         self.len() == 0
     }
 
-    fn from_unsorted(mut tasks: Vec<(TaskRole, Task)>) -> Self {
-        sort(&mut tasks);
-        tasks.dedup();
-        let mut rest = tasks.into_iter().peekable();
-        let [active, standby, warmup] = TaskRole::ALL.map(|role| {
-            core::iter::from_fn(|| Some(rest.next_if(|(next, _)| *next == role)?.1)).collect()
-        });
-        Self { active, standby, warmup }
-    }
-
     /// The tasks of one subtopology in a role, and the position of the first.
     fn of_subtopology(&self, role: TaskRole, id: &str) -> (usize, &[Task]) {
         let tasks = self.of(role);
@@ -113,19 +103,19 @@ impl Tasks {
         let end = tasks.partition_point(|task| (*task.subtopology).cmp(id).is_le());
         (start, tasks.get(start..end).unwrap_or_default())
     }
-
-    fn position(&self, role: TaskRole, subtopology: &str, partition: i32) -> Option<usize> {
-        let wanted = (subtopology, partition);
-        self.of(role)
-            .binary_search_by(|task| (&*task.subtopology, task.partition).cmp(&wanted))
-            .ok()
-    }
 }
 
 /// Takes tasks in any order, and more than once.
 impl FromIterator<(TaskRole, Task)> for Tasks {
     fn from_iter<I: IntoIterator<Item = (TaskRole, Task)>>(tasks: I) -> Self {
-        Self::from_unsorted(Vec::from_iter(tasks))
+        let mut tasks = Vec::from_iter(tasks);
+        sort(&mut tasks);
+        tasks.dedup();
+        let mut rest = tasks.into_iter().peekable();
+        let [active, standby, warmup] = TaskRole::ALL.map(|role| {
+            core::iter::from_fn(|| Some(rest.next_if(|(next, _)| *next == role)?.1)).collect()
+        });
+        Self { active, standby, warmup }
     }
 }
 
@@ -147,8 +137,9 @@ impl OwnedTasks {
 
     /// The assignment epoch of an active task. O(log tasks).
     pub fn epoch_of(&self, subtopology: &str, partition: i32) -> Option<i32> {
-        let position = self.tasks.position(TaskRole::Active, subtopology, partition)?;
-        self.active_epochs.get(position).copied()
+        let order =
+            |task: &Task| (&*task.subtopology, task.partition).cmp(&(subtopology, partition));
+        self.active_epochs.get(self.tasks.active.binary_search_by(order).ok()?).copied()
     }
 }
 
@@ -230,9 +221,7 @@ impl<'a> TaskReport<'a> {
     /// Whether it has nothing but these tasks. As in Kafka, an entry without partitions counts for
     /// its subtopology.
     pub fn is_within(self, tasks: &Tasks) -> bool {
-        let has_subtopology = |(role, id, _): (TaskRole, &str, _)| {
-            tasks.of(role).binary_search_by(|task| (*task.subtopology).cmp(id)).is_ok()
-        };
+        let has_subtopology = |(role, id, _)| !tasks.of_subtopology(role, id).1.is_empty();
         self.entries().all(has_subtopology) && self.positions(tasks).all(|it| it.is_some())
     }
 

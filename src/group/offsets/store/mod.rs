@@ -10,8 +10,7 @@ use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use core::ops::Bound;
 
 use super::config::OffsetsConfig;
-use super::metadata::MetadataTable;
-use super::pages::{Pages, Slot, live_in};
+use super::pages::{MetadataTable, Pages, Slot, live_in};
 use crate::group::heap::{self, HeapSize};
 use crate::group::runtime::{UndoLog, Usage};
 use crate::group_record::{GroupRecord, OffsetCommitKey, OffsetCommitValue, OffsetNumbers, Text};

@@ -24,7 +24,6 @@
 //! # Ok::<(), kafka_coordination::group::assignor::AssignorError>(())
 //! ```
 
-mod load;
 mod sticky;
 
 use crate::group::assignor::AssignorError;

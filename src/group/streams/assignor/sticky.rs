@@ -3,15 +3,17 @@
 //! Active tasks are assigned first, then standbys. In both roles a task goes to its previous owner
 //! or to a member that has its state, if that member is below its quota, and else to the least
 //! loaded process.
-#![allow(clippy::indexing_slicing, reason = "indexes of tasks and members are made here")]
+#![allow(
+    clippy::indexing_slicing,
+    reason = "indexes of tasks, members and processes are made here"
+)]
 
 use alloc::vec;
 use alloc::vec::Vec;
 use core::cmp::Reverse;
 use core::ops::Range;
 
-use super::load::{Load, Loads, Quota};
-use super::{TaskAssignment, TaskGroupSpec, TaskId};
+use super::{TaskAssignment, TaskGroupSpec, TaskId, TaskMemberSpec};
 use crate::group::assignor::AssignorError;
 use crate::group::assignor::buckets::Buckets;
 
@@ -86,7 +88,7 @@ impl Sticky {
             subtopologies,
             candidates: Vec::new(),
             standbys: Vec::new(),
-            marks: vec![None; loads.processes()],
+            marks: vec![None; loads.processes.len()],
             loads,
             active_quota: Quota::new(Load { tasks: active, members }),
             total_quota: Quota::new(Load { tasks: total, members }),
@@ -159,19 +161,19 @@ impl Sticky {
             let member = self.loads.add_to_process(process);
             heap.push(self.loads.of_process(process), process);
             task.owner = Some(member);
-            self.total_quota.record(self.loads.of_member(member));
+            self.total_quota.record(self.loads.counts[member]);
         }
         Ok(())
     }
 
     /// Makes the member the task's owner if it is below its quota.
     fn keep_active(&mut self, task: usize, member: Option<usize>) {
-        let has_room = |&member: &usize| self.active_quota.admits(self.loads.of_member(member));
+        let has_room = |&member: &usize| self.active_quota.admits(self.loads.counts[member]);
         if let Some(member) = member.filter(has_room) {
             self.tasks[task].owner = Some(member);
             self.loads.add_to_member(member);
-            self.active_quota.record(self.loads.of_member(member));
-            self.total_quota.record(self.loads.of_member(member));
+            self.active_quota.record(self.loads.counts[member]);
+            self.total_quota.record(self.loads.counts[member]);
         }
     }
 
@@ -179,18 +181,18 @@ impl Sticky {
     /// both as a member and as a process.
     fn best_candidate(&self, task: usize) -> Option<usize> {
         let loads = &self.loads;
-        let process_load = |member| loads.of_process(loads.process_of(member));
+        let process_load = |member| loads.of_process(loads.process_of[member]);
         let candidates = self.candidates[self.tasks[task].candidates.clone()].iter();
         let members = candidates.map(|candidate| candidate.member);
         members.filter(|&member| !self.is_marked(member, task)).reduce(|best, member| {
-            let is_better = loads.of_member(member) < loads.of_member(best)
+            let is_better = loads.counts[member] < loads.counts[best]
                 && process_load(member).is_below(process_load(best));
             if is_better { member } else { best }
         })
     }
 
     fn is_marked(&self, member: usize, task: usize) -> bool {
-        self.marks[self.loads.process_of(member)] == Some(task)
+        self.marks[self.loads.process_of[member]] == Some(task)
     }
 
     /// Marks the processes that have the task.
@@ -198,15 +200,15 @@ impl Sticky {
         let Task { owner, ref kept_standbys, .. } = self.tasks[task];
         let standbys = self.standbys[kept_standbys.clone()].iter().map(|&(_, member)| member);
         for member in standbys.chain(owner) {
-            self.marks[self.loads.process_of(member)] = Some(task);
+            self.marks[self.loads.process_of[member]] = Some(task);
         }
     }
 
     /// Records a standby that `loads` has counted.
     fn push_standby(&mut self, task: usize, member: usize) {
         self.standbys.push((task, member));
-        self.marks[self.loads.process_of(member)] = Some(task);
-        self.total_quota.record(self.loads.of_member(member));
+        self.marks[self.loads.process_of[member]] = Some(task);
+        self.total_quota.record(self.loads.counts[member]);
     }
 
     /// Assigns standbys to members that have their state.
@@ -230,7 +232,7 @@ impl Sticky {
     }
 
     fn standby_with_state(&self, task: usize) -> Option<usize> {
-        let has_room = |&member: &usize| self.total_quota.admits(self.loads.of_member(member));
+        let has_room = |&member: &usize| self.total_quota.admits(self.loads.counts[member]);
         let previous = self.tasks[task].previous_owner.filter(|&it| !self.is_marked(it, task));
         previous.filter(has_room).or_else(|| self.best_candidate(task).filter(has_room))
     }
@@ -284,4 +286,153 @@ fn by_member(
         buckets.push(member, task);
     }
     buckets
+}
+
+/// Tasks per member, as a fraction.
+#[derive(Clone, Copy)]
+struct Load {
+    tasks: u64,
+    members: u64,
+}
+
+impl Load {
+    const fn is_below(self, other: Self) -> bool {
+        self.tasks * other.members < other.tasks * self.members
+    }
+}
+
+/// The most tasks that a member keeps. It shrinks as members reach it.
+struct Quota {
+    remaining: Load,
+    per_member: u64,
+}
+
+impl Quota {
+    const fn new(remaining: Load) -> Self {
+        let Load { tasks, members } = remaining;
+        Self { remaining, per_member: if members == 0 { 0 } else { tasks.div_ceil(members) } }
+    }
+
+    const fn admits(&self, count: u64) -> bool {
+        count < self.per_member
+    }
+
+    /// A member has received a task, and has `count` now.
+    const fn record(&mut self, count: u64) {
+        if count == self.per_member {
+            let Load { tasks, members } = self.remaining;
+            *self = Self::new(Load { tasks: tasks - count, members: members - 1 });
+        }
+    }
+}
+
+/// Indexes by load. It moves its elements as Java's `PriorityQueue` does, which `BinaryHeap` does
+/// not: that decides ties, and so the assignment.
+#[derive(Default)]
+struct LoadHeap(Vec<(Load, usize)>);
+
+impl LoadHeap {
+    fn push(&mut self, load: Load, index: usize) {
+        let mut hole = self.0.len();
+        self.0.push((load, index));
+        while hole > 0 && load.is_below(self.0[(hole - 1) / 2].0) {
+            self.0[hole] = self.0[(hole - 1) / 2];
+            hole = (hole - 1) / 2;
+        }
+        self.0[hole] = (load, index);
+    }
+
+    fn pop(&mut self) -> Option<usize> {
+        let last = self.0.pop()?;
+        let heap = self.0.as_mut_slice();
+        let Some(&(_, root)) = heap.first() else { return Some(last.1) };
+        let mut hole = 0;
+        while let Some(left) = heap.get(2 * hole + 1) {
+            let is_right = heap.get(2 * hole + 2).is_some_and(|right| right.0.is_below(left.0));
+            let child = 2 * hole + 1 + usize::from(is_right);
+            if !heap[child].0.is_below(last.0) {
+                break;
+            }
+            heap[hole] = heap[child];
+            hole = child;
+        }
+        heap[hole] = last;
+        Some(root)
+    }
+}
+
+struct Process {
+    load: Load,
+    /// Its part of `Loads::by_process`.
+    members: Range<usize>,
+    /// Its members. Empty until it is needed, and again after a task went to a given member.
+    heap: LoadHeap,
+}
+
+/// How many tasks each member and each process has so far, in both roles.
+struct Loads {
+    counts: Vec<u64>,
+    process_of: Vec<usize>,
+    /// The members, sorted by process id.
+    by_process: Vec<usize>,
+    processes: Vec<Process>,
+}
+
+impl Loads {
+    fn new(members: &[TaskMemberSpec<'_>]) -> Self {
+        let process_id = |member: &usize| members[*member].process_id;
+        let mut by_process: Vec<usize> = (0..members.len()).collect();
+        by_process.sort_by_key(process_id);
+        let mut process_of = vec![0; members.len()];
+        let mut processes = Vec::new();
+        let mut end = 0;
+        for peers in by_process.chunk_by(|one, next| process_id(one) == process_id(next)) {
+            for &member in peers {
+                process_of[member] = processes.len();
+            }
+            let load = Load { tasks: 0, members: peers.len() as u64 };
+            let members = end..end + peers.len();
+            end = members.end;
+            processes.push(Process { load, members, heap: LoadHeap::default() });
+        }
+        Self { counts: vec![0; members.len()], process_of, by_process, processes }
+    }
+
+    fn of_process(&self, process: usize) -> Load {
+        self.processes[process].load
+    }
+
+    /// A heap of all processes.
+    fn heap(&self) -> LoadHeap {
+        let mut heap = LoadHeap(Vec::with_capacity(self.processes.len()));
+        for (index, process) in self.processes.iter().enumerate() {
+            heap.push(process.load, index);
+        }
+        heap
+    }
+
+    /// Counts a task for this member.
+    fn add_to_member(&mut self, member: usize) {
+        self.counts[member] += 1;
+        let process = &mut self.processes[self.process_of[member]];
+        process.load.tasks += 1;
+        process.heap.0.clear();
+    }
+
+    /// Counts a task for the least loaded member of this process, and returns that member.
+    fn add_to_process(&mut self, process: usize) -> usize {
+        let process = &mut self.processes[process];
+        let members = &self.by_process[process.members.clone()];
+        let heap = &mut process.heap;
+        if heap.0.is_empty() {
+            for &member in members {
+                heap.push(Load { tasks: self.counts[member], members: 1 }, member);
+            }
+        }
+        let member = heap.pop().unwrap_or(members[0]);
+        self.counts[member] += 1;
+        heap.push(Load { tasks: self.counts[member], members: 1 }, member);
+        process.load.tasks += 1;
+        member
+    }
 }
