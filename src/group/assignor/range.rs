@@ -20,11 +20,11 @@ pub(super) fn assign(group: &GroupSpec<'_>) -> Result<GroupAssignment, AssignorE
         .map(|(rest, subscribers)| Cut::new(rest, subscribers))
         .collect();
     let mut sizes = vec![0; group.members.len()];
-    for (number, member) in order {
-        let Some(size) = sizes.get_mut(number as usize) else { continue };
+    for (index, member) in order {
+        let Some(size) = sizes.get_mut(index as usize) else { continue };
         for &topic in member.topics {
             if let Some(range) = cuts.get_mut(topic as usize).and_then(Cut::next_range) {
-                range.fill(number);
+                range.fill(index);
                 *size += range.len();
             }
         }

@@ -86,11 +86,7 @@ pub(in crate::group) const fn check_first_protocols(
 /// A new id: the instance id or client id, and a random UUID, so that no client can guess the id of
 /// another.
 fn draw_id(join: &JoinGroup<'_>, random: &mut dyn Random) -> Arc<str> {
-    let id = draw_uuid(random);
-    let name = join.instance_id.unwrap_or(join.client_id);
-    let mut buffer = [0; Hyphenated::LENGTH];
-    let id = &*id.hyphenated().encode_lower(&mut buffer);
-    format!("{name}-{id}").into()
+    format!("{}-{}", join.instance_id.unwrap_or(join.client_id), draw_uuid(random)).into()
 }
 
 impl ClassicGroupMut<'_> {
@@ -212,7 +208,7 @@ impl ClassicGroupMut<'_> {
         ClassicEvent::Awaiting { group: self.incarnation, key, request }
     }
 
-    fn rebalance_or_complete(&mut self, reason: &'static str) {
+    pub(super) fn rebalance_or_complete(&mut self, reason: &'static str) {
         if self.group.state == ClassicGroupState::PreparingRebalance {
             self.try_complete();
         } else {
@@ -275,7 +271,8 @@ impl ClassicGroupMut<'_> {
             self.respond_to_sync(awaiting, fenced);
         }
         self.cancel_session(key);
-        let renamed = self.group.members.rename(key, id)?;
+        let member = self.group.members.remove(key)?;
+        let renamed = self.group.members.insert(id, session_ms, *member);
         if self.group.is_leader(key) {
             self.group.leader = Some(renamed);
         }

@@ -363,7 +363,7 @@ impl Members {
         MemberKey(self.slots.find_or_insert(id, || slot))
     }
 
-    /// Adds a member, which stands last; its id may be pending. O(protocols).
+    /// Adds a member, which is the newest; its id may be pending. O(protocols).
     pub(in crate::group) fn add(&mut self, id: &Arc<str>, join: &JoinGroup<'_>) -> MemberKey {
         let client = (join.client_id, join.client_host);
         let protocols = self.protocols.to_protocols(join.protocols);
@@ -374,7 +374,7 @@ impl Members {
         self.insert(id, join.session_timeout_ms, member)
     }
 
-    /// Adds a member that was made elsewhere. O(protocols).
+    /// Adds a member that was made or removed elsewhere. O(protocols).
     pub(in crate::group) fn insert(
         &mut self,
         id: &Arc<str>,
@@ -383,12 +383,6 @@ impl Members {
     ) -> MemberKey {
         self.protocols.add(&member.protocols);
         let key = self.take_slot(id, session_timeout_ms);
-        self.fill_slot(key, Box::new(member));
-        key
-    }
-
-    /// Puts a member whose protocols are counted into a free slot.
-    fn fill_slot(&mut self, key: MemberKey, member: Box<Member>) {
         if let Some(instance_id) = &member.instance_id {
             self.instances.insert(instance_id.clone(), key);
         }
@@ -397,49 +391,28 @@ impl Members {
         self.joining += usize::from(member.join.is_some());
         self.pending_syncs += usize::from(member.is_sync_pending);
         if let Some(slot) = self.slots.get_mut(key.0) {
-            slot.member = Some(member);
+            slot.member = Some(Box::new(member));
         }
         self.order.push(&mut self.slots, key);
+        key
     }
 
-    /// Takes a member out of its slot. Its protocols stay counted.
-    fn vacate_slot(&mut self, key: MemberKey) -> Option<Box<Member>> {
-        let member = self.slots.get_mut(key.0)?.member.take()?;
-        self.order.remove(&mut self.slots, key);
+    /// Removes an id, and returns the member that had it. Its timer has to be cancelled before.
+    pub(in crate::group) fn remove(&mut self, key: MemberKey) -> Option<Box<Member>> {
+        let order = if self.member(key).is_some() { &mut self.order } else { &mut self.pending };
+        order.remove(&mut self.slots, key);
+        let slot = self.slots.remove(key.0)?;
+        self.bytes -= heap::allocation(slot.id.len());
+        let member = slot.member?;
         if let Some(instance_id) = &member.instance_id {
             self.instances.remove(instance_id);
         }
+        self.protocols.remove(&member.protocols);
         self.joining -= usize::from(member.join.is_some());
         self.pending_syncs -= usize::from(member.is_sync_pending);
         self.bytes -= member.metadata_bytes();
         self.rebalance_timeouts.remove(&member.rebalance_timeout_ms);
         Some(member)
-    }
-
-    /// Removes an id, and returns the member that had it. Its timer has to be cancelled before.
-    pub(in crate::group) fn remove(&mut self, key: MemberKey) -> Option<Box<Member>> {
-        let member = self.vacate_slot(key);
-        match &member {
-            Some(member) => self.protocols.remove(&member.protocols),
-            None => self.pending.remove(&mut self.slots, key),
-        }
-        self.remove_slot(key);
-        member
-    }
-
-    fn remove_slot(&mut self, key: MemberKey) {
-        self.bytes -= self.slots.remove(key.0).map_or(0, |slot| heap::allocation(slot.id.len()));
-    }
-
-    /// Gives a member another id, with which it stands last. Its former id is unknown from now on;
-    /// the timer of that has to be cancelled before.
-    pub(in crate::group) fn rename(&mut self, key: MemberKey, id: &Arc<str>) -> Option<MemberKey> {
-        let session_timeout_ms = self.slots.get(key.0)?.session_timeout_ms;
-        let member = self.vacate_slot(key)?;
-        self.remove_slot(key);
-        let key = self.take_slot(id, session_timeout_ms);
-        self.fill_slot(key, member);
-        Some(key)
     }
 
     /// Takes the metadata of a member's later request, which is waiting. Returns the one that was

@@ -220,16 +220,22 @@ impl ClassicGroup {
         let outdates = || {
             let (member, protocol) = (self.members.member(key)?, self.protocol.as_deref()?);
             let former = &former.iter().find(|it| *it.name == *protocol)?.metadata;
-            let topics = |bytes| Some(subscribed_topics(bytes).ok()?.iter().collect());
-            let before: BTreeSet<Text<'_>> = topics(former)?;
-            if before != topics(member.metadata(protocol)?)? {
+            let topics = |bytes| {
+                let mut topics: Vec<_> = subscribed_topics(bytes).ok()?.iter().collect();
+                sort(&mut topics);
+                topics.dedup();
+                Some(topics)
+            };
+            if topics(former)? != topics(member.metadata(protocol)?)? {
                 return Some(true);
             }
             // What the member had to revoke is assigned in the rebalance that it would have begun.
             let assigned = Assignment::decode(&member.assignment).ok()?.partitions;
             let owned = Subscription::decode(former).ok()?.owned;
-            let mut withheld: BTreeSet<_> =
-                partitions(&owned).filter(|(topic, _)| self.has_topic(*topic)).collect();
+            let is_subscribed =
+                |topic: Text<'_>| topic.as_str().is_some_and(|it| self.is_subscribed(it));
+            let mut withheld = BTreeSet::new();
+            withheld.extend(partitions(&owned).filter(|it| is_subscribed(it.0)));
             let others = self.members.iter().map(|(_, _, it)| Assignment::decode(&it.assignment));
             for list in [assigned].into_iter().chain(others.flatten().map(|it| it.partitions)) {
                 if withheld.is_empty() {
@@ -240,10 +246,6 @@ impl ClassicGroup {
             Some(!withheld.is_empty())
         };
         self.has_protocol_type(CONSUMER) && outdates() == Some(true)
-    }
-
-    fn has_topic(&self, topic: Text<'_>) -> bool {
-        topic.as_str().is_some_and(|topic| self.is_subscribed(topic))
     }
 
     /// The topics of all members, each once and in order. `None` if they cannot be read.

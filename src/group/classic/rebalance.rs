@@ -310,12 +310,8 @@ impl ClassicGroupMut<'_> {
 
     /// The group has fewer members, or fewer ids to wait for.
     fn after_removal(&mut self, reason: &'static str) {
-        match self.group.state {
-            ClassicGroupState::Empty => {}
-            ClassicGroupState::PreparingRebalance => self.try_complete(),
-            ClassicGroupState::CompletingRebalance | ClassicGroupState::Stable => {
-                self.rebalance(reason);
-            }
+        if !self.group.is_empty() {
+            self.rebalance_or_complete(reason);
         }
     }
 

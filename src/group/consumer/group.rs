@@ -258,7 +258,7 @@ impl GroupType for Consumer {
         !group.own.has_epoch
             && !group.own.has_legacy_record
             && !group.has_member_records()
-            && group.last_resolution().is_none()
+            && group.own.resolutions.max().is_none()
     }
 
     fn is_consistent(group: &ConsumerGroup) -> bool {
@@ -447,16 +447,6 @@ impl ConsumerGroup {
         self.own.regex_entries.iter().map(|(regex, entry)| (&**regex, entry))
     }
 
-    /// How many regexes have a resolution.
-    fn resolved(&self) -> usize {
-        self.own.resolutions.iter().map(|(_, count)| count as usize).sum()
-    }
-
-    /// On which image and when regexes were last resolved; the earliest, if they differ.
-    fn last_resolution(&self) -> Option<(i64, Timestamp)> {
-        self.own.resolutions.iter().next().map(|(&last, _)| last)
-    }
-
     /// Whether a topic is among those of a member.
     pub(in crate::group) fn reads(&self, member: &MemberMetadata, topic: &str) -> bool {
         let is_in = |topics: &[TopicName]| {
@@ -477,8 +467,9 @@ impl ConsumerGroup {
     pub(super) fn regexes(&self) -> GroupRegexes {
         GroupRegexes {
             subscribed: self.own.subscribed_regexes,
-            resolved: self.resolved(),
-            last_resolution: self.last_resolution(),
+            resolved: self.own.resolutions.iter().map(|(_, count)| count as usize).sum(),
+            // The earliest, if they differ.
+            last_resolution: self.own.resolutions.iter().next().map(|(&last, _)| last),
             has_new: false,
             is_running: false,
         }
@@ -491,7 +482,7 @@ impl ConsumerGroup {
 
     /// Whether all regular expressions of members have their topics.
     pub(in crate::group) fn knows_topics(&self) -> bool {
-        self.own.subscribed_regexes == 0 || self.resolved() >= self.own.subscribed_regexes
+        self.own.subscribed_regexes == 0 || self.regexes().resolved >= self.own.subscribed_regexes
     }
 
     /// What the group grows by if a member, new or not, gets this metadata.

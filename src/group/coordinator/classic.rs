@@ -13,6 +13,7 @@ use crate::group::classic::{
     ClassicResponse, ClassicRuntime, Heartbeat, JoinAnswer, JoinGroup, LeaveGroup, LeavingMember,
     SyncGroup, check_first_protocols,
 };
+use crate::group::consumer::Consumer;
 use crate::group::runtime::{
     GroupEnv, GroupKey, Incarnation, Records, TimerKey, Timers, WriteFailure,
 };
@@ -146,19 +147,24 @@ impl GroupCoordinator {
             Err(error) => Err(error),
             Ok(GroupLookup::Classic(key)) => {
                 let quota = self.quota();
-                self.classic(key, env).and_then(|mut handle| {
-                    handle.group.sync_growth(sync).map_or(Ok(()), |it| quota.check(it))?;
-                    handle.sync(request, sync)
-                })
+                self.classic(key, env)
+                    .and_then(|mut handle| {
+                        handle.group.sync_growth(sync).map_or(Ok(()), |it| quota.check(it))?;
+                        handle.sync(request, sync)
+                    })
+                    .map(|event| self.finish_classic_operation(event, env))
             }
             Ok(GroupLookup::Mixed(key)) => {
-                return self.sync_with_consumer_group(request, key, sync, env);
+                let handle =
+                    self.modern::<Consumer>(key, env).ok_or(ClassicGroupError::UnknownMember);
+                handle.and_then(|mut it| it.sync_classic_member(request, sync)).map(|event| {
+                    self.finish_operation(Some(DeferredEvent::ClassicMember(event.into())), env);
+                })
             }
             Ok(GroupLookup::Other(_)) => Err(ClassicGroupError::UnknownMember),
         };
-        match outcome {
-            Ok(event) => self.finish_classic_operation(event, env),
-            Err(error) => self.respond(request, GroupResponse::SyncGroup(Err(error))),
+        if let Err(error) = outcome {
+            self.respond(request, GroupResponse::SyncGroup(Err(error)));
         }
     }
 

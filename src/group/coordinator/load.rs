@@ -5,14 +5,15 @@ use alloc::collections::BTreeSet;
 use tracing::warn;
 
 use super::GroupCoordinator;
-use super::table::{Group, Kind};
-use super::unsupported::UnsupportedType;
+use super::table::{Group, Kind, Subject, UnsupportedGroup, UnsupportedType};
+use crate::codec::Reader;
 use crate::group::classic::load_classic_group;
 use crate::group::consumer::Consumer;
+use crate::group::heap;
 use crate::group::modern::Change;
-use crate::group::runtime::GroupEnv;
+use crate::group::runtime::{GroupEnv, GroupKey};
 use crate::group::streams::Streams;
-use crate::group_record::{GroupMetadataValue, GroupRecord, GroupRecordError};
+use crate::group_record::{GroupMetadataValue, GroupRecord, GroupRecordError, Text};
 
 impl GroupCoordinator {
     /// Takes the next record of the partition, from its start to its end. Once the partition is
@@ -157,10 +158,70 @@ impl GroupCoordinator {
                 handle.resume_downgrade();
             }
         }
-        self.runtime.loaded_bytes = self.quota().used.bytes;
+        self.runtime.quota.loaded_bytes = self.quota().used.bytes;
         self.finish_operation(None, env);
         let deleted = core::mem::take(&mut self.deleted_topics);
         self.delete_topics(&deleted, env);
+    }
+
+    /// Replays the record of a group of this kind, or that it is gone.
+    fn replay_unsupported(&mut self, id: &str, kind: UnsupportedType, is_present: bool) {
+        let found = self.groups.key(id);
+        match found.filter(|&key| self.unsupported(key, kind).is_some()) {
+            Some(key) if !is_present => _ = self.remove_group(key),
+            None if is_present => {
+                let group = UnsupportedGroup { kind, members: BTreeSet::new(), id_bytes: 0 };
+                self.put_group(found, id, Kind::Unsupported(group));
+            }
+            _ => {}
+        }
+    }
+
+    /// Replays any other record of such a group. Only its key is read.
+    ///
+    /// # Errors
+    /// The `error` of the record, if its key type is unknown.
+    fn replay_unsupported_record(
+        &mut self,
+        key: &[u8],
+        is_present: bool,
+        error: GroupRecordError,
+    ) -> Result<(), GroupRecordError> {
+        let mut reader = Reader::new(key);
+        let key_type = reader.int16("type")?;
+        let is_unsupported = |kind| kind == UnsupportedType::Share || self.config.streams.is_none();
+        let found = UnsupportedType::of_key(key_type).filter(|&(kind, _)| is_unsupported(kind));
+        let (kind, subject) = found.ok_or(error)?;
+        let id = Text::read(&mut reader, false, "group id")?;
+        let has_member = subject != Subject::Group;
+        let member = has_member.then(|| Text::read(&mut reader, false, "member id")).transpose()?;
+        if let bytes @ 1.. = reader.len() {
+            return Err(GroupRecordError::Trailing { bytes });
+        }
+        let id = id.as_str().ok_or(GroupRecordError::Text)?;
+        if is_present {
+            self.replay_unsupported(id, kind, true);
+        }
+        if let Some(group) = self.groups.key(id).and_then(|key| self.unsupported(key, kind))
+            && let Some(member) = member.filter(|_| subject == Subject::Member)
+        {
+            let member = member.as_bytes();
+            if is_present && group.members.insert(member.into()) {
+                group.id_bytes += heap::allocation(member.len());
+            } else if !is_present && group.members.remove(member) {
+                group.id_bytes -= heap::allocation(member.len());
+            }
+        }
+        Ok(())
+    }
+
+    fn unsupported(
+        &mut self,
+        key: GroupKey,
+        kind: UnsupportedType,
+    ) -> Option<&mut UnsupportedGroup> {
+        let Kind::Unsupported(group) = &mut self.groups.get_mut(key)?.kind else { return None };
+        (group.kind == kind).then_some(group)
     }
 }
 

@@ -1,6 +1,5 @@
 //! Requests of the classic protocol to consumer groups, and groups that change their type.
 
-use alloc::boxed::Box;
 use alloc::vec::Vec;
 
 use super::modern::Coordinated;
@@ -11,7 +10,7 @@ use super::{DeferredEvent, GroupCoordinator};
 use crate::error_code::ErrorCode;
 use crate::group::classic::{
     Awaiting, ClassicEvent, ClassicGroup, ClassicGroupError, ClassicGroupMut, Heartbeat,
-    JoinAnswer, JoinGroup, LeaveAnswer, LeaveGroup, SKIP_ASSIGNMENT, SyncGroup,
+    JoinAnswer, JoinGroup, LeaveAnswer, LeaveGroup, SKIP_ASSIGNMENT,
 };
 use crate::group::consumer::{Consumer, ConsumerGroupError};
 use crate::group::migration::{ClassicMemberResponse, Joined, JoinerDowngrade, Upgrade};
@@ -45,24 +44,6 @@ impl GroupCoordinator {
                 let response = JoinAnswer::refused(error, member_id);
                 self.respond(request, GroupResponse::JoinGroup(response));
             }
-        }
-    }
-
-    /// `SyncGroup`: the member receives its assigned partitions. The request's own assignments are
-    /// ignored.
-    pub(super) fn sync_with_consumer_group(
-        &mut self,
-        request: RequestId,
-        key: GroupKey,
-        sync: &SyncGroup<'_>,
-        env: &mut GroupEnv<'_>,
-    ) {
-        let group = self.modern::<Consumer>(key, env).ok_or(ClassicGroupError::UnknownMember);
-        match group.and_then(|mut group| group.sync_classic_member(request, sync)) {
-            Ok(event) => {
-                self.finish_operation(Some(DeferredEvent::ClassicMember(Box::new(event))), env);
-            }
-            Err(error) => self.respond(request, GroupResponse::SyncGroup(Err(error))),
         }
     }
 

@@ -16,7 +16,6 @@ mod output;
 mod rollback;
 mod streams;
 mod table;
-mod unsupported;
 
 pub use admin::{DeleteGroupError, GroupFilter, ListedGroup};
 pub use config::GroupConfig;

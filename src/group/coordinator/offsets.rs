@@ -21,7 +21,7 @@ use crate::metadata::ChangedTopic;
 use crate::request_id::RequestId;
 use crate::sort::sort;
 use crate::time::Timestamp;
-use crate::topic::{TopicId, TopicIdPartition};
+use crate::topic::TopicIdPartition;
 
 /// The time of the last change of a group that no record describes, until the log is read to its
 /// end.
@@ -83,13 +83,13 @@ impl GroupCoordinator {
             let undo = self.put_simple_group(commit.group_id, env.time);
             self.runtime.journal.changed(undo);
         }
-        if committed.as_ref().is_ok_and(|committed| committed.renews_session)
+        if committed.as_ref().is_ok_and(|&(_, renews_session)| renews_session)
             && let Some(mut handle) = key.and_then(|key| self.classic(key, env).ok())
             && let Some(member) = handle.group.members.find(caller.member_id)
         {
             handle.renew_session(member);
         }
-        let response = OffsetsAnswer::Commit(committed.map(|committed| committed.refused));
+        let response = OffsetsAnswer::Commit(committed.map(|(refused, _)| refused));
         self.finish_offsets(context.batch(), request, response, env);
     }
 
@@ -173,27 +173,23 @@ impl GroupCoordinator {
     pub(super) fn delete_topics(&mut self, topics: &[ChangedTopic], env: &mut GroupEnv<'_>) {
         if self.runtime.is_loading() {
             self.deleted_topics.extend_from_slice(topics);
-        } else if self.runtime.serve().is_ok() && self.delete_offsets_of_topics(topics, true) {
-            self.deleted_topics.extend_from_slice(topics);
-            self.finish_operation(None, env);
-            self.last_topic_deletion = self.runtime.journal.last_write();
+        } else if self.runtime.serve().is_ok() {
+            self.delete_offsets_of_topics(topics, false, env);
         }
     }
 
-    /// Returns whether any offset was deleted.
-    fn delete_offsets_of_topics(&mut self, topics: &[ChangedTopic], or_unknown_id: bool) -> bool {
-        let topics: Vec<(&str, TopicId)> =
-            topics.iter().map(|topic| (topic.name.as_str(), topic.id)).collect();
-        self.runtime.journal.delete_topics(&topics, or_unknown_id)
-    }
-
-    /// Deletes the offsets of deleted topics again, in case the log has refused their tombstones.
-    /// An offset without a topic id stays: by now it may be of a new topic of the same name.
-    fn retry_topic_deletions(&mut self, env: &mut GroupEnv<'_>) {
-        let topics = core::mem::take(&mut self.deleted_topics);
-        let is_uncommitted = self.runtime.journal.is_pending(self.last_topic_deletion);
-        if self.delete_offsets_of_topics(&topics, false) || is_uncommitted {
-            self.deleted_topics = topics;
+    /// Writes the tombstones, and keeps the topics for a retry, in case the log refuses them. In a
+    /// retry an offset without a topic id stays: by now it may be of a new topic of the same name.
+    fn delete_offsets_of_topics(
+        &mut self,
+        topics: &[ChangedTopic],
+        is_retry: bool,
+        env: &mut GroupEnv<'_>,
+    ) {
+        let ids: Vec<_> = topics.iter().map(|topic| (topic.name.as_str(), topic.id)).collect();
+        let is_uncommitted = is_retry && self.runtime.journal.is_pending(self.last_topic_deletion);
+        if self.runtime.journal.delete_topics(&ids, !is_retry) || is_uncommitted {
+            self.deleted_topics.extend_from_slice(topics);
             self.finish_operation(None, env);
             self.last_topic_deletion = self.runtime.journal.last_write();
         }
@@ -299,7 +295,8 @@ impl GroupCoordinator {
     pub(super) fn expire_offsets(&mut self, env: &mut GroupEnv<'_>) {
         let mut cursor = self.expiration_cursor.take();
         if cursor.is_none() && !self.deleted_topics.is_empty() {
-            self.retry_topic_deletions(env);
+            let topics = core::mem::take(&mut self.deleted_topics);
+            self.delete_offsets_of_topics(&topics, true, env);
         }
         self.watch_emptied(env);
         let (mut due, mut work) = (Vec::<Box<[u8]>>::new(), 0);

@@ -1,6 +1,9 @@
-//! The groups of a coordinator, with running totals of their members and memory.
+//! The groups of a coordinator, with running totals of their members and memory. Share groups, and
+//! streams groups while they are off, are not served, but their ids stay taken.
 
-use super::unsupported::UnsupportedGroup;
+use alloc::boxed::Box;
+use alloc::collections::BTreeSet;
+
 use crate::group::classic::ClassicGroup;
 use crate::group::consumer::ConsumerGroup;
 use crate::group::heap::{self, HeapSize};
@@ -211,6 +214,83 @@ impl GroupTable {
             }
             (Kind::Streams(group), TimerKey::Group(_)) => Some(&mut group.own.delay),
             (Kind::Consumer(_) | Kind::Unsupported(_), _) => None,
+        }
+    }
+}
+
+/// What kind of group it is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum UnsupportedType {
+    Share,
+    Streams,
+}
+
+impl UnsupportedType {
+    pub(super) const fn name(self) -> &'static str {
+        match self {
+            Self::Share => "share",
+            Self::Streams => "streams",
+        }
+    }
+
+    /// The type of group that has records with this key type, other than the record of the group
+    /// itself, and what they describe.
+    pub(super) const fn of_key(key_type: i16) -> Option<(Self, Subject)> {
+        match key_type {
+            10 => Some((Self::Share, Subject::Member)),
+            9 | 12 | 15 => Some((Self::Share, Subject::Group)),
+            13 | 14 => Some((Self::Share, Subject::Assignment)),
+            19 => Some((Self::Streams, Subject::Member)),
+            18 | 20 | 23 => Some((Self::Streams, Subject::Group)),
+            21 | 22 => Some((Self::Streams, Subject::Assignment)),
+            _ => None,
+        }
+    }
+}
+
+/// What a record describes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Subject {
+    /// The topology, partitions or assignment epoch of a group. The key has no member id.
+    Group,
+    /// A member's metadata.
+    Member,
+    /// A member's target or current assignment.
+    Assignment,
+}
+
+/// A group that this coordinator does not serve.
+#[derive(Clone, Debug)]
+pub(super) struct UnsupportedGroup {
+    pub(super) kind: UnsupportedType,
+    /// The ids of its members.
+    pub(super) members: BTreeSet<Box<[u8]>>,
+    /// The memory of those ids.
+    pub(super) id_bytes: usize,
+}
+
+impl HeapSize for UnsupportedGroup {
+    fn heap_size(&self) -> usize {
+        heap::tree::<Box<[u8]>>(self.members.len()) + self.id_bytes
+    }
+}
+
+impl UnsupportedGroup {
+    pub(super) const fn is_share(&self) -> bool {
+        matches!(self.kind, UnsupportedType::Share)
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.members.is_empty()
+    }
+
+    /// Its state, as far as the coordinator can tell: nothing is assigned to the members of a
+    /// streams group.
+    pub(super) fn state(&self) -> &'static str {
+        match self.kind {
+            _ if self.is_empty() => "Empty",
+            UnsupportedType::Share => "Stable",
+            UnsupportedType::Streams => "NotReady",
         }
     }
 }

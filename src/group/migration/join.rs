@@ -142,6 +142,8 @@ impl ConsumerGroupMut<'_> {
             && self.may_downgrade(self.group.len())
     }
 
+    /// `SyncGroup`: the member receives its assigned partitions. The request's own assignments are
+    /// ignored.
     pub(in crate::group) fn sync_classic_member(
         &mut self,
         request: RequestId,

@@ -22,15 +22,6 @@ const RECORD_BYTES: usize = 80;
 const TOO_LARGE: OffsetsError =
     OffsetsError::NotWritten { code: WriteFailure::Refused(ErrorCode::MessageTooLarge).code() };
 
-/// What a commit has done.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(in crate::group) struct Committed {
-    /// The partitions whose metadata are too long.
-    pub(in crate::group) refused: RefusedPartitions,
-    /// Whether the member of a classic group that has committed has shown that it is alive.
-    pub(in crate::group) renews_session: bool,
-}
-
 /// What a commit depends on beside its request and its group.
 #[derive(Clone, Copy, Debug)]
 pub(in crate::group) struct CommitContext {
@@ -53,7 +44,8 @@ impl CommitContext {
 
 impl OffsetStore {
     /// Commits offsets, or writes them as pending in the transaction of a producer. Their records are added to
-    /// `records`. O(partitions).
+    /// `records`. Returns the partitions whose metadata are too long, and whether the commit renews
+    /// the session of a classic member. O(partitions).
     ///
     /// # Errors
     /// [`OffsetsError`]. The operation has to be abandoned.
@@ -63,11 +55,11 @@ impl OffsetStore {
         group: Option<&GroupView<'_>>,
         context: &CommitContext,
         records: &mut Records,
-    ) -> Result<Committed, OffsetsError> {
+    ) -> Result<(RefusedPartitions, bool), OffsetsError> {
         let (producer_id, time) = (context.producer.map(|producer| producer.id), context.time);
         let group_id = Text::from(commit.group_id);
         let found = self.find(group_id);
-        let is_simple = group.is_none() && found.is_some_and(|index| self.exists(index));
+        let is_simple = group.is_none() && self.knows(group_id);
         let group = group.or_else(|| is_simple.then_some(&GroupView::SIMPLE));
         let log = |error: &OffsetsError| {
             let (group, member) = (commit.group_id, commit.caller.member_id);
@@ -89,14 +81,12 @@ impl OffsetStore {
         let expire_time = retention.map(|ms| time.saturating_add(ms));
 
         let mut refused = RefusedPartitions::none(ErrorCode::OffsetMetadataTooLarge);
-        let index = if let Some(index) = found {
-            index
-        } else {
+        if found.is_none() {
             // A commit without records makes a group too, and no list of groups could name this
             // one.
             check_short_string(group_id.as_bytes(), "group id")?;
-            self.entry(group_id)
-        };
+        }
+        let index = found.unwrap_or_else(|| self.entry(group_id));
         self.set_known(index, true);
         records.reserve(commit.offsets.len(), RECORD_BYTES + commit.group_id.len());
         let (mut position, mut room) = (0, self.names_max_bytes);
@@ -130,7 +120,7 @@ impl OffsetStore {
                 group.state,
                 ClassicState::Stable | ClassicState::PreparingRebalance
             ));
-        Ok(Committed { refused, renews_session })
+        Ok((refused, renews_session))
     }
 
     /// Checks a commit against the limits. `group` is the key of its group in the store, and

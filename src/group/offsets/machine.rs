@@ -170,17 +170,15 @@ impl Offsets {
         if self.runtime.end_load() {
             self.runtime.journal.store.loaded();
             self.runtime.journal.finish(GroupWriteKind::Plain, Timestamp::default());
-            self.runtime.loaded_bytes = self.runtime.journal.store.usage().bytes;
+            self.runtime.quota.loaded_bytes = self.runtime.journal.store.usage().bytes;
             for (name, id, time) in core::mem::take(&mut self.deleted_topics) {
-                self.delete_offsets_of_topics(&[(&name, id)], time);
+                self.delete_topics(&[(&name, id)], Monotonic::default(), time);
             }
         }
     }
 
-    /// The partition was read up to `log_end_offset`, and is committed up to `high_watermark`.
-    /// Further records are ignored. Requests get `COORDINATOR_LOAD_IN_PROGRESS` until the
-    /// [high watermark](Self::committed) has reached that end, because a failover could still lose
-    /// the records in between.
+    /// The partition was read up to `log_end_offset`, and is committed up to `high_watermark`: as
+    /// [`GroupCoordinator::loaded_at`](crate::group::GroupCoordinator::loaded_at).
     pub fn loaded_at(&mut self, log_end_offset: i64, high_watermark: i64) {
         if self.runtime.end_replay(log_end_offset) {
             self.committed(high_watermark);
@@ -216,10 +214,8 @@ impl Offsets {
         self.write(request, commit, None, group, now, time);
     }
 
-    /// `TxnOffsetCommit`: the offsets count when the producer's transaction is
-    /// [committed](Self::end_transaction). Before this call, have the transaction's coordinator
-    /// add this partition to the transaction. Up to version 4 of the request the client has added
-    /// it, and the coordinator only verifies that. O(partitions).
+    /// `TxnOffsetCommit`, as [`stage_offsets`](crate::group::GroupCoordinator::stage_offsets): the
+    /// offsets count when the producer's transaction is [committed](Self::end_transaction).
     #[doc(alias("TxnOffsetCommit", "commitTransactionalOffset"))]
     pub fn stage(
         &mut self,
@@ -248,10 +244,10 @@ impl Offsets {
             let journal = &mut self.runtime.journal;
             journal.store.commit(commit, group, &context, &mut journal.records)
         });
-        if committed.as_ref().is_ok_and(|committed| committed.renews_session) {
+        if committed.as_ref().is_ok_and(|&(_, renews_session)| renews_session) {
             self.runtime.effects.push_back(OffsetsEffect::RenewSession { request });
         }
-        let response = OffsetsAnswer::Commit(committed.map(|committed| committed.refused));
+        let response = OffsetsAnswer::Commit(committed.map(|(refused, _)| refused));
         self.finish_operation(context.batch(), request, response, now, time);
     }
 
@@ -412,13 +408,9 @@ impl Offsets {
         if self.runtime.is_loading() {
             self.deleted_topics.extend(topics.iter().map(|&(name, id)| (name.into(), id, time)));
         } else if self.runtime.serve().is_ok() {
-            self.delete_offsets_of_topics(topics, time);
+            self.runtime.journal.delete_topics(topics, true);
+            self.runtime.journal.finish(GroupWriteKind::Plain, time);
         }
-    }
-
-    fn delete_offsets_of_topics(&mut self, topics: &[(&str, TopicId)], time: Timestamp) {
-        self.runtime.journal.delete_topics(topics, true);
-        self.runtime.journal.finish(GroupWriteKind::Plain, time);
     }
 
     fn put_group_tombstones(&mut self, group_id: &str, own_keys: Option<&[&[u8]]>) {
@@ -451,12 +443,8 @@ impl Offsets {
         self.complete_deferred();
     }
 
-    /// The partition is committed up to this offset, its high watermark. A host without
-    /// replication calls this after each [result](Self::appended).
-    ///
-    /// Only a high watermark of the leader epoch of this machine counts. After a truncation a
-    /// follower's high watermark passes offsets that hold other records: [close](Self::close)
-    /// first.
+    /// The partition is committed up to this offset: its high watermark, in the leader epoch of
+    /// this machine. See [`GroupCoordinator::committed`](crate::group::GroupCoordinator::committed).
     pub fn committed(&mut self, offset: i64) {
         if self.runtime.committed(offset) {
             self.loaded();

@@ -49,9 +49,8 @@ pub(super) struct Runtime<U, T, E, S> {
     /// The end of the log, from when it is replayed until all of it is committed.
     replayed_end: Option<i64>,
     commit_timeout_ms: i32,
-    limits: Limits,
-    /// The memory in use after the load.
-    pub(super) loaded_bytes: usize,
+    /// The limits, with nothing in use.
+    pub(super) quota: Quota,
     pub(super) journal: Journal<U, T, S>,
     pub(super) timers: Timers<TimerKey>,
     pub(super) effects: VecDeque<E>,
@@ -67,8 +66,7 @@ impl<U: HeapSize, T, E, S: UndoLog> Runtime<U, T, E, S> {
             status: Status::Loading,
             replayed_end: None,
             commit_timeout_ms,
-            limits,
-            loaded_bytes: 0,
+            quota: Quota { limits, used: Usage::NONE, pending_bytes: 0, loaded_bytes: 0 },
             journal,
             timers: Timers::new(),
             effects: VecDeque::new(),
@@ -119,8 +117,7 @@ impl<U: HeapSize, T, E, S: UndoLog> Runtime<U, T, E, S> {
 
     /// The limits, with this much in use.
     pub(super) fn quota(&self, used: Usage) -> Quota {
-        let (limits, loaded_bytes) = (self.limits, self.loaded_bytes);
-        Quota { limits, used, pending_bytes: self.journal.pending_bytes(), loaded_bytes }
+        Quota { used, pending_bytes: self.journal.pending_bytes(), ..self.quota }
     }
 
     /// Ends an operation: its records go to the log, and `event` is

@@ -23,20 +23,9 @@ pub(super) enum ChangeKind {
 /// The undo entry of a change.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Change {
-    before: Slot,
-    group: u32,
-    topic: u32,
-    kind: ChangeKind,
-}
-
-impl Change {
-    pub(super) const fn new(key: Key, kind: ChangeKind, before: Slot) -> Self {
-        Self { group: key.group, topic: key.topic, kind, before }
-    }
-
-    const fn key(&self) -> Key {
-        Key { group: self.group, topic: self.topic, partition: self.before.partition }
-    }
+    pub(super) key: Key,
+    pub(super) kind: ChangeKind,
+    pub(super) before: Slot,
 }
 
 impl UndoLog for OffsetStore {
@@ -47,10 +36,9 @@ impl UndoLog for OffsetStore {
 
     fn commit_to(&mut self, position: u32) {
         for _ in 0..self.entries_before(position) {
-            let Some(change) = self.changes.pop_front() else { return };
-            self.offset_metadata.release(change.before.metadata);
-            let key = change.key();
-            match change.kind {
+            let Some(Change { key, kind, before }) = self.changes.pop_front() else { return };
+            self.offset_metadata.release(before.metadata);
+            match kind {
                 ChangeKind::Committed => {}
                 ChangeKind::Removed => self.clear_slot(key, self.first),
                 ChangeKind::Pending(_) => self.release(key),
@@ -64,10 +52,9 @@ impl UndoLog for OffsetStore {
     fn roll_back_to(&mut self, position: u32) {
         let left = self.entries_before(position);
         while self.changes.len() > left
-            && let Some(change) = self.changes.pop_back()
+            && let Some(Change { key, kind, before }) = self.changes.pop_back()
         {
-            let (key, before) = (change.key(), change.before);
-            match change.kind {
+            match kind {
                 ChangeKind::Committed | ChangeKind::Removed => self.put_back(key, before),
                 ChangeKind::Pending(producer_id) => {
                     let after = self.put_pending(producer_id, key, before);
@@ -137,8 +124,8 @@ impl OffsetStore {
     fn change_of(&self, slot: &Slot, key: Key, below: usize) -> Option<usize> {
         let index = slot.change.wrapping_sub(self.first) as usize;
         let change = self.changes.get(index).filter(|_| index < below)?;
-        let is_it = change.key() == key
-            && matches!(change.kind, ChangeKind::Committed | ChangeKind::Removed);
+        let is_it =
+            change.key == key && matches!(change.kind, ChangeKind::Committed | ChangeKind::Removed);
         is_it.then_some(index)
     }
 

@@ -223,11 +223,6 @@ impl OffsetStore {
         self.groups.find(name.as_bytes())
     }
 
-    /// Whether there is a group with this key, according to its offsets.
-    pub(super) fn exists(&self, index: u32) -> bool {
-        self.groups.get(index).is_some_and(Group::exists)
-    }
-
     /// The key of a group of which something is to be kept.
     pub(super) fn entry(&mut self, name: Text<'_>) -> u32 {
         let name = name.as_bytes();
@@ -301,7 +296,7 @@ impl OffsetStore {
 
     /// Whether there is a group of this name, according to its offsets.
     pub(in crate::group) fn knows(&self, group_id: Text<'_>) -> bool {
-        self.find(group_id).is_some_and(|index| self.exists(index))
+        self.find(group_id).and_then(|index| self.groups.get(index)).is_some_and(Group::exists)
     }
 
     /// Whether a group has committed or pending transactional offsets, or uncommitted changes.
@@ -324,7 +319,7 @@ impl OffsetStore {
         group.is_known = is_known;
         group.references += 1;
         let (key, kind) = (Key { group: index, ..Key::FIRST }, ChangeKind::Known(!is_known));
-        self.changes.push_back(Change::new(key, kind, Slot::gone(key.partition)));
+        self.changes.push_back(Change { key, kind, before: Slot::gone(key.partition) });
     }
 
     /// The names of a partition of a group.
@@ -389,7 +384,7 @@ impl OffsetStore {
         let page = self.groups.get_mut(group)?.pages.page_mut(topic, slot.partition);
         while let Some(present) = live_in(page, slot.partition) {
             let key = Key { group, topic, partition: slot.partition };
-            self.changes.push_back(Change::new(key, ChangeKind::Committed, *present));
+            self.changes.push_back(Change { key, kind: ChangeKind::Committed, before: *present });
             *present = Slot { change, ..slot };
             (slot, change) = (slots.next()?, change.wrapping_add(1));
         }
@@ -398,9 +393,7 @@ impl OffsetStore {
 
     /// Removes the offset of a partition, and its pending ones.
     pub(super) fn remove(&mut self, key: Key) {
-        while let Some(&(_, producer_id)) =
-            self.open.range((key, i64::MIN)..=(key, i64::MAX)).next()
-        {
+        while let Some(producer_id) = self.first_producer(key) {
             self.set_pending(producer_id, key, Slot::gone(key.partition));
         }
         if self.live(key).is_some() {
@@ -422,7 +415,7 @@ impl OffsetStore {
         let Some((present, is_new_page)) = entry else { return };
         let kind = if slot.is_gone() { ChangeKind::Removed } else { ChangeKind::Committed };
         let had_offset = !present.is_gone();
-        self.changes.push_back(Change::new(key, kind, core::mem::replace(present, slot)));
+        self.changes.push_back(Change { key, kind, before: core::mem::replace(present, slot) });
         if is_new_page && let Some(topic) = self.topics.get_mut(key.topic) {
             topic.references += 1;
             topic.groups.insert(key.group);
@@ -518,7 +511,7 @@ impl OffsetStore {
         // The change holds the names, also if nothing is pending any more.
         self.hold(key);
         let before = self.put_pending(producer_id, key, slot);
-        self.changes.push_back(Change::new(key, ChangeKind::Pending(producer_id), before));
+        self.changes.push_back(Change { key, kind: ChangeKind::Pending(producer_id), before });
     }
 
     fn put_pending(&mut self, producer_id: i64, key: Key, slot: Slot) -> Slot {
@@ -598,9 +591,14 @@ impl OffsetStore {
         slot.filter(|slot| !slot.is_gone())
     }
 
-    /// Whether an open transaction has a pending offset of a partition.
+    /// A producer whose open transaction has a pending offset of a partition.
+    fn first_producer(&self, key: Key) -> Option<i64> {
+        self.open.range((key, i64::MIN)..=(key, i64::MAX)).next().map(|&(_, id)| id)
+    }
+
+    /// Whether there is such a producer.
     pub(super) fn is_open(&self, key: Key) -> bool {
-        !self.open.is_empty() && self.open.range((key, i64::MIN)..=(key, i64::MAX)).next().is_some()
+        !self.open.is_empty() && self.first_producer(key).is_some()
     }
 
     /// The partitions of a group for which open transactions have pending offsets, in order.
