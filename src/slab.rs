@@ -212,11 +212,6 @@ impl<T: Named<N>, N: AsRef<[u8]> + ?Sized> Registry<T, N> {
         }
     }
 
-    /// No key is as high as this.
-    pub(crate) fn end(&self) -> u32 {
-        u32::try_from(self.entries.numbers()).unwrap_or(u32::MAX)
-    }
-
     /// All, in the order of their keys.
     pub(crate) fn iter(&self) -> impl Iterator<Item = &T> {
         self.entries.iter()

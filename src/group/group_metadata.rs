@@ -1,8 +1,9 @@
 //! A group's epoch and metadata hash, and when the hash is computed again.
 
-use crate::group::topic_hash::MetadataHash;
-use crate::time::Monotonic;
 use thiserror::Error;
+
+use super::topic_hash::MetadataHash;
+use crate::time::Monotonic;
 
 /// The time after which the metadata hash of a group is computed again in any case, in
 /// milliseconds: 24.8 days. Kafka: `METADATA_REFRESH_INTERVAL_MS`, which no property changes.
@@ -18,7 +19,7 @@ pub const REFRESH_INTERVAL_MS: i64 = 2_147_483_647;
 pub struct GroupMetadata {
     epoch: i32,
     metadata_hash: MetadataHash,
-    /// `None` if a refresh was asked for, or none took place yet.
+    /// `None` if a refresh was requested, or none took place yet.
     deadline: Option<RefreshDeadline>,
     /// A hash was computed and set a deadline, but its record was lost.
     is_refresh_lost: bool,

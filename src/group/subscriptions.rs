@@ -14,6 +14,7 @@ use super::name_order::compare_names;
 use super::topic_hash::{Brokers, MetadataHash, TopicHash, TopicHasher};
 use crate::metadata::{ChangedTopic, ImageChanges, MetadataImage, TopicView};
 use crate::slab::{Named, Registry};
+use crate::sort::sort;
 use crate::topic::TopicName;
 
 /// The topics of each group and the groups of each topic, with one hash a topic for all groups.
@@ -306,7 +307,7 @@ impl Subscriptions {
     fn change_racks(&mut self, racks: &[i32], image: &(impl MetadataImage + ?Sized)) {
         self.hasher.forget_racks();
         let mut racks: Vec<_> = racks.into();
-        racks.sort_unstable();
+        sort(&mut racks);
         let mut brokers = Brokers::default();
         for &broker in &racks {
             brokers.insert(broker);
@@ -479,6 +480,43 @@ impl Subscriptions {
     fn names(&self, group: &Group) -> impl Iterator<Item = &TopicName> {
         group.topics.iter().filter_map(|&topic| Some(&self.topics.get(topic)?.name))
     }
+
+    /// All subscriptions, in an order that is the same for the same calls. Hashes are not exported,
+    /// because an image gives them again.
+    pub fn export(&self) -> impl Iterator<Item = GroupSubscription> {
+        self.groups.iter().map(|group| GroupSubscription {
+            group: String::from(&*group.id),
+            topics: self.names(group).cloned().collect(),
+        })
+    }
+
+    /// Takes exported subscriptions. Each group has to [refresh](super::GroupMetadata::has_expired)
+    /// with its next heartbeat, as after a change of its coordinator.
+    ///
+    /// # Errors
+    /// The first [`SubscriptionsError`].
+    pub fn import(
+        hash_seed: u64,
+        groups: impl IntoIterator<Item = GroupSubscription>,
+    ) -> Result<Self, SubscriptionsError> {
+        let mut subscriptions = Self::new(hash_seed);
+        for GroupSubscription { group, topics } in groups {
+            if topics.is_empty() {
+                return Err(SubscriptionsError::NoTopics { group });
+            }
+            if subscriptions.groups.find(&group).is_some() {
+                return Err(SubscriptionsError::DuplicateGroup { group });
+            }
+            for (previous, topic) in topics.iter().zip(topics.iter().skip(1)) {
+                if compare_names(previous, topic) != Ordering::Less {
+                    let (topic, previous) = (topic.clone(), previous.clone());
+                    return Err(SubscriptionsError::Order { group, topic, previous });
+                }
+            }
+            subscriptions.subscribe(&group, topics);
+        }
+        Ok(subscriptions)
+    }
 }
 
 /// The order of two topics' names.
@@ -534,45 +572,6 @@ pub enum SubscriptionsError {
         /// The one before it.
         previous: TopicName,
     },
-}
-
-impl Subscriptions {
-    /// All subscriptions, in an order that is the same for the same calls. Hashes are not exported,
-    /// because an image gives them again.
-    pub fn export(&self) -> impl Iterator<Item = GroupSubscription> {
-        self.groups.iter().map(|group| GroupSubscription {
-            group: String::from(&*group.id),
-            topics: self.names(group).cloned().collect(),
-        })
-    }
-
-    /// Takes exported subscriptions. Each group has to [refresh](super::GroupMetadata::has_expired)
-    /// with its next heartbeat, as after a change of its coordinator.
-    ///
-    /// # Errors
-    /// The first [`SubscriptionsError`].
-    pub fn import(
-        hash_seed: u64,
-        groups: impl IntoIterator<Item = GroupSubscription>,
-    ) -> Result<Self, SubscriptionsError> {
-        let mut subscriptions = Self::new(hash_seed);
-        for GroupSubscription { group, topics } in groups {
-            if topics.is_empty() {
-                return Err(SubscriptionsError::NoTopics { group });
-            }
-            if subscriptions.groups.find(&group).is_some() {
-                return Err(SubscriptionsError::DuplicateGroup { group });
-            }
-            for (previous, topic) in topics.iter().zip(topics.iter().skip(1)) {
-                if compare_names(previous, topic) != Ordering::Less {
-                    let (topic, previous) = (topic.clone(), previous.clone());
-                    return Err(SubscriptionsError::Order { group, topic, previous });
-                }
-            }
-            subscriptions.subscribe(&group, topics);
-        }
-        Ok(subscriptions)
-    }
 }
 
 /// The stored form of a [`GroupSubscription`]: a variant for each version that a release wrote. The

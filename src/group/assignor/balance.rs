@@ -6,8 +6,7 @@ use alloc::vec::Vec;
 use core::mem;
 
 use super::buckets::Buckets;
-use super::owners::NO_OWNER;
-use super::subscribers::MemberSet;
+use super::owners::{MemberSet, NO_OWNER};
 
 /// Hands out and moves partitions, topic by topic, and keeps count of the members' sizes.
 pub(super) struct Balancer<'a> {

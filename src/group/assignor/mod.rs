@@ -40,7 +40,6 @@ mod balance;
 pub(super) mod buckets;
 mod owners;
 mod range;
-mod subscribers;
 mod uniform;
 
 use thiserror::Error;

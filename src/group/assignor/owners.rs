@@ -1,11 +1,17 @@
-//! The owner of each partition while an assignment is made.
+//! The owner of each partition and the subscribers of each topic while an assignment is made.
+//!
+//! A large group has many more subscriptions than partitions. They are read once, into a set of
+//! bits for each topic. A set leaves out its empty words, so that memory is bounded by
+//! subscriptions and not by members times topics.
 
 use alloc::vec;
 use alloc::vec::Vec;
 use core::ops::Range;
+use core::{iter, mem};
 
 use super::buckets::Buckets;
-use super::{GroupAssignment, TopicSpec};
+use super::{AssignorError, GroupAssignment, GroupSpec, MemberSpec, TopicSpec};
+use crate::topic::TopicId;
 
 /// No member.
 pub(super) const NO_OWNER: u32 = u32::MAX;
@@ -73,4 +79,148 @@ pub(super) fn claim(owners: &mut [u32], partition: i32, member: u32) -> Option<u
     let partition = partition.cast_unsigned() as usize;
     *owners.get_mut(partition).filter(|owner| **owner == NO_OWNER)? = member;
     Some(partition)
+}
+
+fn check_exists(topics: &[TopicSpec], topic: u32) -> Result<(), AssignorError> {
+    match topics.get(topic as usize) {
+        Some(&TopicSpec { id, partitions: None }) => Err(AssignorError::UnknownTopic { id }),
+        Some(_) => Ok(()),
+        None => Err(AssignorError::UnknownTopic { id: TopicId::ZERO }),
+    }
+}
+
+/// How many of these members subscribe to each topic.
+///
+/// # Errors
+/// [`AssignorError::UnknownTopic`], for the first subscription to one.
+pub(super) fn count_subscribers(
+    topics: &[TopicSpec],
+    members: &[MemberSpec<'_>],
+) -> Result<Vec<u32>, AssignorError> {
+    let mut counts = vec![0; topics.len()];
+    for member in members {
+        for &topic in member.topics {
+            check_exists(topics, topic)?;
+            if let Some(count) = counts.get_mut(topic as usize) {
+                *count += 1;
+            }
+        }
+    }
+    Ok(counts)
+}
+
+/// The subscribers of each topic.
+pub(super) struct Subscribers {
+    words: Buckets<Word>,
+    /// How many subscribers each topic has.
+    pub(super) counts: Vec<u32>,
+}
+
+impl Subscribers {
+    /// # Errors
+    /// [`AssignorError::UnknownTopic`], for the first subscription to one.
+    pub(super) fn new(group: &GroupSpec<'_>) -> Result<Self, AssignorError> {
+        let topics = group.topics.len();
+        let mut found: Vec<(u32, Word)> = Vec::with_capacity(topics);
+        // The bits of each topic for the 64 members at hand.
+        let mut open = vec![0_u64; topics];
+        for (index, members) in (0..).zip(group.members.chunks(u64::BITS as usize)) {
+            let start = found.len();
+            for (bit, member) in members.iter().enumerate() {
+                // New topics are rare. Searching for them keeps calls out of the innermost loop.
+                let mut rest = member.topics.iter().copied();
+                while let Some(topic) = rest.find(|&topic| set_bit(&mut open, topic, bit)) {
+                    check_exists(group.topics, topic)?;
+                    found.push((topic, Word { index, bits: 0 }));
+                }
+            }
+            for (topic, word) in found.iter_mut().skip(start) {
+                word.bits = open.get_mut(*topic as usize).map(mem::take).unwrap_or_default();
+            }
+        }
+
+        let (mut lengths, mut counts) = (vec![0; topics], vec![0; topics]);
+        for &(topic, word) in &found {
+            if let Some((length, count)) =
+                lengths.get_mut(topic as usize).zip(counts.get_mut(topic as usize))
+            {
+                *length += 1;
+                *count += word.bits.count_ones();
+            }
+        }
+        let mut words = Buckets::new(lengths);
+        for (topic, word) in found {
+            words.push(topic as usize, word);
+        }
+        Ok(Self { words, counts })
+    }
+
+    pub(super) fn by_topic(&self) -> impl Iterator<Item = MemberSet<'_>> {
+        self.counts.iter().zip(self.words.iter()).map(|(&len, words)| MemberSet { len, words })
+    }
+}
+
+/// Sets a bit in the word of a topic. Returns whether the topic is new: its word was empty, or it
+/// has none.
+fn set_bit(words: &mut [u64], topic: u32, bit: usize) -> bool {
+    words.get_mut(topic as usize).is_none_or(|bits| mem::replace(bits, *bits | 1 << bit) == 0)
+}
+
+/// One bit for each of the 64 members from place `64 * index` on.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+struct Word {
+    index: u32,
+    bits: u64,
+}
+
+impl Word {
+    /// Comes after the words of any set.
+    const END: Self = Self { index: u32::MAX, bits: 0 };
+}
+
+/// A set of members, by their indexes.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) struct MemberSet<'a> {
+    len: u32,
+    /// The words that are not empty, in ascending order.
+    words: &'a [Word],
+}
+
+impl<'a> MemberSet<'a> {
+    pub(super) fn len(self) -> usize {
+        self.len as usize
+    }
+
+    /// The members in ascending order.
+    pub(super) fn iter(self) -> impl Iterator<Item = u32> {
+        self.words.iter().flat_map(|&Word { index, mut bits }| {
+            iter::from_fn(move || {
+                let lowest = bits.trailing_zeros();
+                bits &= bits.checked_sub(1)?;
+                Some(index * u64::BITS + lowest)
+            })
+        })
+    }
+
+    pub(super) fn cursor(self) -> Cursor<'a> {
+        let (&word, rest) = self.words.split_first().unwrap_or((&Word::END, &[]));
+        Cursor { word, rest }
+    }
+}
+
+/// Looks up members of a set in ascending order, in one pass over the set.
+pub(super) struct Cursor<'a> {
+    word: Word,
+    rest: &'a [Word],
+}
+
+impl Cursor<'_> {
+    /// Moves forward to a member. Returns whether the set has it.
+    pub(super) fn seek(&mut self, member: u32) -> bool {
+        let (index, bit) = (member / u64::BITS, member % u64::BITS);
+        while self.word.index < index {
+            self.word = self.rest.split_off_first().copied().unwrap_or(Word::END);
+        }
+        self.word.index == index && self.word.bits & (1 << bit) != 0
+    }
 }

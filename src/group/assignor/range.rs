@@ -4,8 +4,7 @@ use alloc::vec;
 use alloc::vec::Vec;
 use core::cmp::Ordering;
 
-use super::owners::Owners;
-use super::subscribers::count_subscribers;
+use super::owners::{Owners, count_subscribers};
 use super::{AssignorError, GroupAssignment, GroupSpec, MemberSpec};
 use crate::group::name_order::compare_names;
 

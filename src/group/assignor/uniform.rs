@@ -7,8 +7,7 @@ use core::iter;
 use uuid::Uuid;
 
 use super::balance::Balancer;
-use super::owners::{NO_OWNER, Owners, claim};
-use super::subscribers::{MemberSet, Subscribers, count_subscribers};
+use super::owners::{MemberSet, NO_OWNER, Owners, Subscribers, claim, count_subscribers};
 use super::{AssignorError, GroupAssignment, GroupSpec, TopicSpec};
 use crate::sort::sort_by;
 use crate::topic::TopicId;
@@ -90,7 +89,7 @@ pub(super) fn assign_heterogeneous(
     group: &GroupSpec<'_>,
 ) -> Result<GroupAssignment, AssignorError> {
     let subscribers = Subscribers::new(group)?;
-    let mut owners = Owners::new(group.topics, subscribers.counts());
+    let mut owners = Owners::new(group.topics, &subscribers.counts);
     let sizes = keep_subscribed(group, &subscribers, &mut owners);
     let has_free = sizes.iter().sum::<usize>() < owners.len();
     let mut balancer = Balancer::new(sizes);

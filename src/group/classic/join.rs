@@ -22,7 +22,7 @@ use crate::request_id::RequestId;
 /// The first version in which a client is given its id before it joins.
 pub(in crate::group) const MEMBER_ID_REQUIRED: i16 = 4;
 
-/// The first version in which a leader can be asked to skip the assignment.
+/// The first version whose response has `SkipAssignment`.
 pub(in crate::group) const SKIP_ASSIGNMENT: i16 = 9;
 
 /// How long a new member waits for its group, in milliseconds, whatever its session timeout.
@@ -52,27 +52,21 @@ impl ClassicConfig {
     ) -> Result<(), ClassicGroupError> {
         let (min_ms, max_ms) = self.session_timeouts_ms;
         let timeout_ms = join.session_timeout_ms;
+        // All strings must fit into the group's record, with the member id that is made of them.
+        let member_id = join.instance_id.unwrap_or(join.client_id).len() + 1 + Hyphenated::LENGTH;
+        let strings = [join.group_id, join.client_id, join.client_host, join.protocol_type];
+        let strings = strings.into_iter().chain(join.protocols.iter().map(|it| it.name));
+        let bytes = strings.map(str::len).fold(member_id, usize::max);
         if join.group_id.is_empty() {
             Err(ClassicGroupError::NoGroupId)
         } else if !(min_ms..=max_ms).contains(&timeout_ms) {
             Err(ClassicGroupError::SessionTimeout { timeout_ms, min_ms, max_ms })
+        } else if bytes > SHORT_STRING_MAX {
+            Err(ClassicGroupError::TextTooLong { bytes })
         } else {
-            check_lengths(join)
+            Ok(())
         }
     }
-}
-
-/// Whether all strings fit into the group's record, with the member id that is made of them.
-fn check_lengths(join: &JoinGroup<'_>) -> Result<(), ClassicGroupError> {
-    let name = join.instance_id.unwrap_or(join.client_id);
-    let strings = [join.group_id, join.client_id, join.client_host, join.protocol_type];
-    let longest =
-        strings.iter().fold(name.len() + 1 + Hyphenated::LENGTH, |most, it| most.max(it.len()));
-    let longest = join.protocols.iter().fold(longest, |most, it| most.max(it.name.len()));
-    if longest > SHORT_STRING_MAX {
-        return Err(ClassicGroupError::TextTooLong { bytes: longest });
-    }
-    Ok(())
 }
 
 /// A group without members takes any protocols, but it needs some.
@@ -200,12 +194,7 @@ impl ClassicGroupMut<'_> {
         self.group.members.set_join(key, Some(Awaiting::new(request)));
         self.set_session(key, NEW_MEMBER_MS);
         self.rebalance_or_complete("a new member has joined");
-        self.waits(key, request)
-    }
-
-    /// A request waits for its group.
-    pub(super) const fn waits(&self, key: MemberKey, request: RequestId) -> ClassicEvent {
-        ClassicEvent::Awaiting { group: self.incarnation, key, request }
+        ClassicEvent::Awaiting { key, request }
     }
 
     pub(super) fn rebalance_or_complete(&mut self, reason: &'static str) {
@@ -242,7 +231,7 @@ impl ClassicGroupMut<'_> {
         } else {
             "a member has rejoined with other metadata"
         });
-        Some(self.waits(key, request))
+        Some(ClassicEvent::Awaiting { key, request })
     }
 
     /// Takes a member's new metadata, and lets its request wait.
@@ -255,8 +244,8 @@ impl ClassicGroupMut<'_> {
         }
     }
 
-    /// Gives a static member another id, and makes it the newest member. Its former id is fenced, and
-    /// so is all that waits under it.
+    /// Gives a static member another id, and makes it the newest member. Its former id is fenced,
+    /// and so is all that waits under it.
     ///
     /// Deviation: if the member has yet to sync, the new id has to. Kafka waits for the former id,
     /// and then rebalances.
@@ -310,7 +299,7 @@ impl ClassicGroupMut<'_> {
             || self.group.outdates_assignment(key, &former_protocols)
         {
             self.rebalance_or_complete("a static member has rejoined, and needs a new assignment");
-            return self.waits(key, request);
+            return ClassicEvent::Awaiting { key, request };
         }
         self.write_group();
         let can_skip_assignment = join.version >= SKIP_ASSIGNMENT;
@@ -324,7 +313,7 @@ impl ClassicGroupMut<'_> {
             former_leader,
             can_skip_assignment,
         };
-        ClassicEvent::Rejoined(self.incarnation, Box::new(rejoin))
+        ClassicEvent::Rejoined(Box::new(rejoin))
     }
 
     /// The record of a static member's rejoin is committed, or its write has failed.
@@ -368,7 +357,7 @@ impl ClassicGroupMut<'_> {
             }
             self.group.joined(it.key, is_leader)
         } else {
-            // A leader that cannot be asked to skip the assignment must not know that it leads.
+            // A leader without `SkipAssignment` must not know that it leads.
             JoinAnswer { leader: it.former_leader.clone(), ..self.group.joined(it.key, false) }
         };
         response.skip_assignment = it.can_skip_assignment && is_leader;

@@ -1,5 +1,5 @@
-//! Protocols: what members list, what all of them share, which one a generation uses, and the topics
-//! that consumers subscribe to in it.
+//! Protocols: what members list, what all of them share, which one a generation uses, and the
+//! topics that consumers subscribe to in it.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::sync::Arc;

@@ -1,5 +1,5 @@
-//! A rebalance, from its causes (a leave or a timeout) to the responses that begin a new generation,
-//! and the heartbeats that tell members of it.
+//! A rebalance, from its causes (a leave or a timeout) to the responses that begin a new
+//! generation, and the heartbeats whose responses announce it.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;

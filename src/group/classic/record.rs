@@ -21,14 +21,9 @@ use crate::time::Timestamp;
 const MEMBER_BYTES: usize = 192;
 
 impl ClassicGroupMut<'_> {
-    /// Writes the group with the assignments that its members have. O(bytes).
+    /// Writes the group with the assignments that its members have.
     pub(in crate::group) fn write_group(&mut self) {
         self.write(|member| &member.assignment);
-    }
-
-    /// Writes the group with what its leader has assigned. O(bytes).
-    pub(super) fn write_assignments(&mut self) {
-        self.write(|member| &member.next_assignment);
     }
 
     /// All records are read: sessions begin.
@@ -45,7 +40,8 @@ impl ClassicGroupMut<'_> {
         self.rebalance("the group was loaded right after a downgrade");
     }
 
-    fn write(&mut self, assignment: impl Fn(&Member) -> &Bytes) {
+    /// Writes the group with these assignments. O(bytes).
+    pub(super) fn write(&mut self, assignment: impl Fn(&Member) -> &Bytes) {
         let group = &*self.group;
         let protocol = group.protocol.as_deref();
         let mut members = Vec::with_capacity(group.members.len());

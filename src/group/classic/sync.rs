@@ -9,7 +9,7 @@ use super::join::StaticRejoin;
 use super::members::Awaiting;
 use super::request::{ClassicGroupError, JoinAnswer, SyncAnswer, SyncGroup};
 use crate::error_code::ErrorCode;
-use crate::group::runtime::{Incarnation, MemberKey, WriteFailure};
+use crate::group::runtime::{MemberKey, WriteFailure};
 use crate::request_id::RequestId;
 
 impl ClassicGroupMut<'_> {
@@ -49,7 +49,7 @@ impl ClassicGroupMut<'_> {
                         self.rebalance("an upgrade was rolled back");
                     }
                 }
-                Ok(Some(self.waits(key, request)))
+                Ok(Some(ClassicEvent::Awaiting { key, request }))
             }
         }
     }
@@ -57,7 +57,8 @@ impl ClassicGroupMut<'_> {
     /// Refuses a request that names another protocol than the group's, if both have one.
     ///
     /// Deviation: after a downgrade, a member that names the protocol which it received from the
-    /// consumer group is asked to join again. Kafka responds with a fatal error (KAFKA-21858).
+    /// consumer group gets `REBALANCE_IN_PROGRESS`. Kafka responds with a fatal error
+    /// (KAFKA-21858).
     fn check_protocol(
         &self,
         key: MemberKey,
@@ -129,8 +130,8 @@ impl ClassicGroupMut<'_> {
         }
         self.group.recount();
         self.group.is_assigning = true;
-        self.write_assignments();
-        ClassicEvent::Assigned { group: self.incarnation, generation: self.group.generation }
+        self.write(|member| &member.next_assignment);
+        ClassicEvent::Assigned { generation: self.group.generation }
     }
 
     /// The assignments of a generation are replicated, or are not. A later rebalance has failed all
@@ -173,11 +174,11 @@ impl ClassicGroupMut<'_> {
         match (event, result.map_err(WriteFailure::code)) {
             (ClassicEvent::Awaiting { .. }, Ok(())) if self.group.downgrade.is_none() => {}
             (ClassicEvent::Awaiting { .. }, Ok(())) => self.try_complete(),
-            (ClassicEvent::Awaiting { key, request, .. }, Err(code)) => {
+            (ClassicEvent::Awaiting { key, request }, Err(code)) => {
                 self.fail_awaiting(key, request, code);
             }
-            (ClassicEvent::Rejoined(_, it), result) => self.complete_rejoin(*it, result),
-            (ClassicEvent::Assigned { generation, .. }, _) => {
+            (ClassicEvent::Rejoined(it), result) => self.complete_rejoin(*it, result),
+            (ClassicEvent::Assigned { generation }, _) => {
                 return self.assigned(generation, result);
             }
         }
@@ -210,19 +211,9 @@ impl ClassicGroupMut<'_> {
 #[derive(Clone, Debug)]
 pub(in crate::group) enum ClassicEvent {
     /// A request waits for its group. Only a failure concerns it, or the commit of a downgrade.
-    Awaiting { group: Incarnation, key: MemberKey, request: RequestId },
+    Awaiting { key: MemberKey, request: RequestId },
     /// A static member has rejoined.
-    Rejoined(Incarnation, Box<StaticRejoin>),
+    Rejoined(Box<StaticRejoin>),
     /// The leader of a generation has assigned.
-    Assigned { group: Incarnation, generation: i32 },
-}
-
-impl ClassicEvent {
-    pub(in crate::group) const fn group(&self) -> Incarnation {
-        match self {
-            Self::Awaiting { group, .. }
-            | Self::Rejoined(group, _)
-            | Self::Assigned { group, .. } => *group,
-        }
-    }
+    Assigned { generation: i32 },
 }

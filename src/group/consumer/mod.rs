@@ -8,7 +8,6 @@ mod reconcile;
 mod records;
 mod regex;
 mod request;
-mod target;
 
 pub use config::{GroupSettings, MigrationPolicy};
 #[doc(hidden)]

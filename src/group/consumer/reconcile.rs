@@ -1,4 +1,5 @@
-//! What a member owns and shall own, its way from one to the other, and which offsets it may commit.
+//! What a member owns and shall own, its way from one to the other, and which offsets it may
+//! commit.
 
 use alloc::vec::Vec;
 use core::iter;

@@ -38,7 +38,7 @@ pub(in crate::group) struct Resolutions {
     pub(in crate::group) new_topics: NewTopics,
 }
 
-/// Asks the host for the topics that match the regexes of a group.
+/// Has the host resolve the regexes of a group.
 pub(in crate::group) trait Resolver {
     fn resolve(&mut self, request: RequestId, group_id: Box<str>, regexes: Vec<Box<str>>);
 }
@@ -76,7 +76,7 @@ impl ConsumerGroupMut<'_> {
         }
     }
 
-    /// Asks the host for the topics of all regexes of the group, if that is due. Returns whether it
+    /// Has the host resolve all regexes of the group, if that is due. Returns whether it
     /// has repeated a resolution that failed.
     pub(super) fn resolve_if_due(&mut self, request: RequestId, before: GroupRegexes) -> bool {
         let subscribed = self.group.own.subscribed_regexes;

@@ -113,7 +113,8 @@ impl GroupCoordinator {
         }
     }
 
-    /// Asks the members that wait in a classic group to join again: it has become a consumer group.
+    /// Fails the requests that wait in a classic group which has become a consumer group, so that
+    /// their members join again.
     ///
     /// Deviation: only now that the upgrade is decided. In Kafka a consumer that is refused again
     /// and again keeps a classic group from ever ending its rebalance.
@@ -191,7 +192,7 @@ impl GroupCoordinator {
 
     /// What became of a [lookup](GroupOutput::ResolveRegexes) of topics: which topics match each
     /// regex; `None` if that is not known. Members get the result with their next heartbeats.
-    /// After a failure, here or in the log, the group asks again in 10 seconds at the earliest.
+    /// After a failure, here or in the log, the group retries in 10 seconds at the earliest.
     ///
     /// O(topics found), and O(names log names) for those that are new.
     pub fn resolved(

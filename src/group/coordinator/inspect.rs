@@ -18,6 +18,7 @@ use crate::group::streams::{InspectedStreamsGroup, Streams};
 use crate::group_record::GroupRecordError;
 use crate::metadata::MetadataImage;
 use crate::request_id::RequestId;
+use crate::sort::sort_by_key;
 
 impl GroupCoordinator {
     /// What replays of Kafka's own steps need, and hosts do not.
@@ -71,7 +72,7 @@ impl InspectGroups<'_> {
     /// of Kafka's names for them.
     pub fn order_timers_by_name(&mut self) {
         let mut keys: Vec<TimerKey> = self.0.runtime.timers.keys().collect();
-        keys.sort_by_cached_key(|&key| self.name_of(key));
+        sort_by_key(&mut keys, |&key| self.name_of(key));
         for key in keys {
             if let Some(timer) = self.0.groups.timer(key)
                 && let Some(at) = timer.map(|timer| timer.at())

@@ -9,7 +9,6 @@ mod config;
 mod consumer;
 mod inspect;
 mod load;
-mod migration;
 mod modern;
 mod offsets;
 mod output;
@@ -35,8 +34,8 @@ use crate::group::migration::ClassicMemberResponse;
 use crate::group::modern::{Backoff, FiredTimer};
 use crate::group::offsets::{DueCursor, OffsetStore};
 use crate::group::runtime::{
-    Due, GroupEnv, GroupKey, GroupStats, GroupWriteId, GroupWriteKind, Quota, Runtime, TimerKey,
-    Usage, WriteFailure,
+    Due, GroupEnv, GroupKey, GroupStats, GroupWriteId, GroupWriteKind, Incarnation, Quota, Runtime,
+    TimerKey, Usage, WriteFailure,
 };
 use crate::group::subscriptions::Subscriptions;
 use crate::metadata::ChangedTopic;
@@ -52,7 +51,7 @@ use table::{Group, GroupTable, Kind};
 enum DeferredEvent {
     /// The request gets this response, or the failure's code in a response of its kind.
     Respond(RequestId, GroupResponse),
-    Classic(ClassicEvent),
+    Classic(Incarnation, ClassicEvent),
     /// The timer is set again if the removal of its member is rolled back.
     TimerFired(FiredTimer),
     /// A heartbeat has started the join timer of a classic member of a consumer group.
@@ -318,7 +317,7 @@ impl GroupCoordinator {
                 DeferredEvent::Respond(request, response) => {
                     self.respond(request, response.after(result));
                 }
-                DeferredEvent::Classic(event) => self.complete_classic(event, result, env),
+                DeferredEvent::Classic(group, it) => self.complete_classic(group, it, result, env),
                 DeferredEvent::ClassicMember(event) => {
                     self.complete_classic_member(*event, result, env);
                 }

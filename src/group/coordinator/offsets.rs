@@ -220,8 +220,8 @@ impl GroupCoordinator {
         self.runtime.replay_end(producer_id, is_committed);
     }
 
-    /// Replays the record of an offset, or the tombstone of a group. A simple group is a placeholder
-    /// until a record of the group comes.
+    /// Replays the record of an offset, or the tombstone of a group. A simple group is a
+    /// placeholder until a record of the group comes.
     ///
     /// Deviation: that group goes with its last offset. In Kafka a deleted group comes back empty
     /// if compaction has removed its tombstone and left an offset with that offset's tombstone.
@@ -369,7 +369,26 @@ fn with_view<R>(
 ) -> R {
     match group {
         None => with(None),
-        Some(Kind::Classic(group)) => with_classic(group, member_id, instance_id, with),
+        Some(Kind::Classic(group)) => {
+            let members = &group.members;
+            let instance = instance_id.and_then(|id| members.slot(members.find_instance(id)?));
+            let known = Topics::Known(&|topic| group.is_subscribed(topic));
+            with(Some(&GroupView::Classic(ClassicView {
+                state: match group.state {
+                    ClassicGroupState::Empty => ClassicState::Empty,
+                    ClassicGroupState::PreparingRebalance => ClassicState::PreparingRebalance,
+                    ClassicGroupState::CompletingRebalance => ClassicState::CompletingRebalance,
+                    ClassicGroupState::Stable => ClassicState::Stable,
+                },
+                state_time: group.changed,
+                protocol_type: group.protocol_type.as_deref(),
+                generation: group.generation,
+                topics: if group.knows_topics() { known } else { Topics::Unknown },
+                has_member: members.find(member_id).and_then(|key| members.member(key)).is_some(),
+                instance_member: instance.map(|slot| &*slot.id),
+                has_pending_members: members.pending() > 0,
+            })))
+        }
         Some(Kind::Consumer(group)) => {
             let known = Topics::Known(&|topic| group.is_subscribed_to(topic));
             let topics = if group.knows_topics() { known } else { Topics::Unknown };
@@ -393,32 +412,6 @@ fn with_view<R>(
             with(Some(&GroupView::Consumer(view)))
         }
     }
-}
-
-fn with_classic<R>(
-    group: &ClassicGroup,
-    member_id: &str,
-    instance_id: Option<&str>,
-    with: impl FnOnce(Option<&GroupView<'_>>) -> R,
-) -> R {
-    let members = &group.members;
-    let instance = instance_id.and_then(|id| members.slot(members.find_instance(id)?));
-    let is_subscribed = |topic: &str| group.is_subscribed(topic);
-    with(Some(&GroupView::Classic(ClassicView {
-        state: match group.state {
-            ClassicGroupState::Empty => ClassicState::Empty,
-            ClassicGroupState::PreparingRebalance => ClassicState::PreparingRebalance,
-            ClassicGroupState::CompletingRebalance => ClassicState::CompletingRebalance,
-            ClassicGroupState::Stable => ClassicState::Stable,
-        },
-        state_time: group.changed,
-        protocol_type: group.protocol_type.as_deref(),
-        generation: group.generation,
-        topics: if group.knows_topics() { Topics::Known(&is_subscribed) } else { Topics::Unknown },
-        has_member: members.find(member_id).is_some_and(|key| members.member(key).is_some()),
-        instance_member: instance.map(|slot| &*slot.id),
-        has_pending_members: members.pending() > 0,
-    })))
 }
 
 /// `epoch` returns the epoch at which a member got the partition of an offset.

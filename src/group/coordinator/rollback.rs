@@ -171,7 +171,7 @@ impl GroupCoordinator {
         }
     }
 
-    /// Restores what no record holds. `has_new_image` tells whether the metadata has changed since
+    /// Restores what no record holds. `has_new_image` is whether the metadata has changed since
     /// the write was made.
     fn restore<K: Coordinated>(
         &mut self,

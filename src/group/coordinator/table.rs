@@ -178,11 +178,6 @@ impl GroupTable {
         self.groups.numbered().map(|(key, group)| (GroupKey(key), group))
     }
 
-    /// The keys of all groups, and some that are vacant.
-    pub(super) fn keys(&self) -> impl Iterator<Item = GroupKey> + use<> {
-        (0..self.groups.end()).map(GroupKey)
-    }
-
     /// Adds a group whose id is not taken. Returns its key.
     pub(super) fn insert(&mut self, id: &str, group: Group) -> GroupKey {
         self.borrow(None);
@@ -284,7 +279,7 @@ impl UnsupportedGroup {
         self.members.is_empty()
     }
 
-    /// Its state, as far as the coordinator can tell: nothing is assigned to the members of a
+    /// Its state, as far as it is known here: nothing is assigned to the members of a
     /// streams group.
     pub(super) fn state(&self) -> &'static str {
         match self.kind {

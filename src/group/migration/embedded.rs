@@ -6,7 +6,7 @@ use bytes::Bytes;
 use crate::group::consumer::{MemberMetadata, sorted_topics};
 use crate::group::modern::MetadataRecord;
 use crate::group::protocol::{Assignment, HIGHEST_VERSION, Subscription, TopicPartitions};
-use crate::group_record::{List, Text};
+use crate::group_record::List;
 use crate::metadata::{MetadataImage, TopicView};
 use crate::sort::{sort, sort_by_key};
 use crate::topic::{TopicIdPartition, TopicName};
@@ -37,18 +37,13 @@ pub(super) fn assignment_bytes(
     let mut partitions: Vec<TopicIdPartition> = partitions.collect();
     // Each topic is named once.
     sort(&mut partitions);
-    let numbers: Vec<i32> = partitions.iter().map(|partition| partition.partition).collect();
-    let mut start = 0;
-    let topics = partitions.chunk_by(|one, next| one.topic_id == next.topic_id);
-    let mut topics: Vec<TopicPartitions<'_>> = topics
-        .filter_map(|topic| {
-            let range = start..start + topic.len();
-            start = range.end;
-            let name = image.topic_by_id(topic.first()?.topic_id)?.name();
-            let partitions = List::from(numbers.get(range)?);
-            Some(TopicPartitions { topic: Text::from(name), partitions })
-        })
-        .collect();
+    let indexes: Vec<i32> = partitions.iter().map(|partition| partition.partition).collect();
+    let (mut rest, mut topics) = (&*indexes, Vec::new());
+    for topic in partitions.chunk_by(|one, next| one.topic_id == next.topic_id) {
+        let partitions = List::from(rest.split_off(..topic.len()).unwrap_or_default());
+        let known = topic.first().and_then(|first| image.topic_by_id(first.topic_id));
+        topics.extend(known.map(|it| TopicPartitions { topic: it.name().into(), partitions }));
+    }
     sort_by_key(&mut topics, |topic| topic.topic);
     let version = Subscription::decode(subscription).map_or(0, |it| it.version);
     let assignment = Assignment {

@@ -277,7 +277,7 @@ pub(in crate::group) struct MemberTimers {
 }
 
 impl MemberTimers {
-    pub(super) fn of(&mut self, timeout: TimeoutKind) -> &mut Option<Timer> {
+    pub(in crate::group) fn of(&mut self, timeout: TimeoutKind) -> &mut Option<Timer> {
         match timeout {
             TimeoutKind::Session => &mut self.session,
             TimeoutKind::Rebalance => &mut self.rebalance,

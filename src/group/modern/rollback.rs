@@ -28,20 +28,6 @@ impl<K: GroupType> ModernUndo<K> {
             UndoEntry::Group(_) | UndoEntry::Assigned(..) | UndoEntry::NoMember(_) => None,
         }
     }
-
-    /// A timer of the member with this id, if it restores that member.
-    pub(in crate::group) fn removed_timer(
-        &mut self,
-        member_id: &str,
-        timeout: TimeoutKind,
-    ) -> Option<&mut Option<Timer>> {
-        match &mut self.former {
-            UndoEntry::LastOfMember(_, member, _) if member.id() == member_id => {
-                Some(member.timers.of(timeout))
-            }
-            _ => None,
-        }
-    }
 }
 
 impl<K: GroupType> HeapSize for ModernUndo<K> {

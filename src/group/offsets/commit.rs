@@ -43,9 +43,9 @@ impl CommitContext {
 }
 
 impl OffsetStore {
-    /// Commits offsets, or writes them as pending in the transaction of a producer. Their records are added to
-    /// `records`. Returns the partitions whose metadata are too long, and whether the commit renews
-    /// the session of a classic member. O(partitions).
+    /// Commits offsets, or writes them as pending in the transaction of a producer. Their records
+    /// are added to `records`. Returns the partitions whose metadata are too long, and whether the
+    /// commit renews the session of a classic member. O(partitions).
     ///
     /// # Errors
     /// [`OffsetsError`]. The operation has to be abandoned.

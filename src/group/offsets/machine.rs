@@ -444,7 +444,8 @@ impl Offsets {
     }
 
     /// The partition is committed up to this offset: its high watermark, in the leader epoch of
-    /// this machine. See [`GroupCoordinator::committed`](crate::group::GroupCoordinator::committed).
+    /// this machine. See
+    /// [`GroupCoordinator::committed`](crate::group::GroupCoordinator::committed).
     pub fn committed(&mut self, offset: i64) {
         if self.runtime.committed(offset) {
             self.loaded();

@@ -33,7 +33,7 @@
 //!
 //! /// Executes the effects, with a log that takes everything at once.
 //! fn run(offsets: &mut Offsets, log_end: &mut i64) -> Vec<OffsetsAnswer> {
-//!     let mut answers = Vec::new();
+//!     let mut responses = Vec::new();
 //!     while let Some(effect) = offsets.poll_effect() {
 //!         match effect {
 //!             OffsetsEffect::Append(write) => {
@@ -44,11 +44,11 @@
 //!                 offsets.appended(write.id(), Ok(first_offset));
 //!                 offsets.committed(*log_end);
 //!             }
-//!             OffsetsEffect::Answer { answer, .. } => answers.push(answer),
+//!             OffsetsEffect::Answer { answer, .. } => responses.push(answer),
 //!             OffsetsEffect::RenewSession { .. } | OffsetsEffect::RestoreGroup { .. } => {}
 //!         }
 //!     }
-//!     answers
+//!     responses
 //! }
 //!
 //! let mut log_end = 0;
@@ -70,8 +70,8 @@
 //! let group_id = "billing";
 //! let commit = CommitOffsets { group_id, caller, retention_ms: None, offsets: &[orders] };
 //! offsets.commit(RequestId(1), &commit, None, now, time);
-//! let answers = run(&mut offsets, &mut log_end);
-//! let [OffsetsAnswer::Commit(Ok(refused))] = &answers[..] else { panic!("not committed") };
+//! let responses = run(&mut offsets, &mut log_end);
+//! let [OffsetsAnswer::Commit(Ok(refused))] = &responses[..] else { panic!("not committed") };
 //! assert!(refused.places().is_empty());
 //!
 //! let partitions = &[OffsetToFetch { topic, topic_id, partition }];
@@ -126,8 +126,8 @@
 //! - GO-8: a committed transaction never replaces an offset whose record is a later one.
 //! - GO-9: committed offsets are ordered as their records are, and no two are of one record.
 //! - GO-10: a tombstone leaves neither a committed nor a pending offset.
-//! - GO-11: an expiration deletes offsets only that are due, not consumed and not open; a second one at
-//!   the same time deletes none.
+//! - GO-11: an expiration deletes offsets only that are due, not consumed and not open; a second
+//!   one at the same time deletes none.
 //! - GO-12: no expiration removes a group that has an offset, an open partition or a member.
 //! - GO-13: a plain fetch returns what was once replicated as a whole; what a stable fetch returns
 //!   is never rolled back.

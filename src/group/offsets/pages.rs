@@ -113,14 +113,10 @@ impl Pages {
         slots.get(find(slots, partition).ok()?)
     }
 
-    /// The page that a partition belongs in. Empty if there is none.
+    /// The page that a partition belongs in, if there is one.
     #[inline]
-    pub(super) fn page_mut(&mut self, topic: u32, partition: i32) -> &mut [Slot] {
-        self.slots_mut(PageKey::of(topic, partition)).map_or(&mut [], |slots| slots)
-    }
-
-    #[inline]
-    fn slots_mut(&mut self, key: PageKey) -> Option<&mut Vec<Slot>> {
+    pub(super) fn page_mut(&mut self, topic: u32, partition: i32) -> Option<&mut Vec<Slot>> {
+        let key = PageKey::of(topic, partition);
         match self {
             Self::One(present, slots) => (*present == key).then_some(slots),
             Self::Many(pages) => pages.get_mut(&key),
@@ -168,8 +164,7 @@ impl Pages {
     /// Removes the slot of an offset, and subtracts what that frees from `bytes`. Returns whether
     /// its page is gone.
     pub(super) fn remove(&mut self, topic: u32, partition: i32, bytes: &mut usize) -> bool {
-        let key = PageKey::of(topic, partition);
-        let Some(slots) = self.slots_mut(key) else { return false };
+        let Some(slots) = self.page_mut(topic, partition) else { return false };
         let Ok(index) = find(slots, partition) else { return false };
         slots.remove(index);
         if slots.len() <= slots.capacity() / 4 {
@@ -177,7 +172,7 @@ impl Pages {
         }
         let is_page_gone = slots.is_empty();
         if is_page_gone && let Self::Many(pages) = self {
-            pages.remove(&key);
+            pages.remove(&PageKey::of(topic, partition));
             if pages.is_empty() {
                 *self = Self::new();
                 *bytes -= MANY_BYTES;

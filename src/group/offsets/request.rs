@@ -130,8 +130,8 @@ pub struct OffsetToFetch<'a> {
 pub enum FetchedOffset {
     /// None is committed: offset -1, without an error.
     None,
-    /// A transaction has a pending one and is still open: `UNSTABLE_OFFSET_COMMIT`. The client asks
-    /// again.
+    /// A transaction has a pending one and is still open: `UNSTABLE_OFFSET_COMMIT`. The client
+    /// retries.
     Unstable,
     /// The group goes on here.
     Committed {

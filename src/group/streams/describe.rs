@@ -70,7 +70,7 @@ pub struct StreamsGroupDescription {
     pub topology: StreamsTopology,
     /// Its members, by id.
     pub members: Vec<StreamsMemberDescription>,
-    /// The epochs that decide whether the plugin is asked for the description of the topology.
+    /// The epochs that decide whether the plugin is called for the description of the topology.
     pub topology_epochs: TopologyEpochs,
     /// What the plugin has returned. The coordinator leaves it `None`.
     pub topology_description: Option<TopologyDescription>,

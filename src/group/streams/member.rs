@@ -200,7 +200,7 @@ impl StreamsGroupMut<'_> {
                 Usage::member(bytes + member_bytes)
             };
             self.quota().check(growth)?;
-            // A static member restarts without a rebalance, unless the assignor could tell.
+            // A static member restarts without a rebalance, unless the assignor's input changes.
             let is_for_assignor = metadata.topology_epoch != before.topology_epoch
                 || metadata.rack_id != before.rack_id
                 || metadata.client_tags != before.client_tags

@@ -37,7 +37,7 @@ pub enum Holder {
 /// other member has it as active, and any task once no other member of its process holds it, since
 /// they share a state directory. A task that only changes its role is not revoked first.
 ///
-/// `holder` tells where other members hold a task. It may count this member too.
+/// `holder` returns where other members hold a task. It may count this member too.
 ///
 /// ```
 /// use kafka_coordination::group::MemberState;

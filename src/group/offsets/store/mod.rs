@@ -381,7 +381,8 @@ impl OffsetStore {
         slots: &mut impl Iterator<Item = Slot>,
     ) -> Option<Slot> {
         let (mut slot, mut change) = (slots.next()?, self.position());
-        let page = self.groups.get_mut(group)?.pages.page_mut(topic, slot.partition);
+        let pages = &mut self.groups.get_mut(group)?.pages;
+        let Some(page) = pages.page_mut(topic, slot.partition) else { return Some(slot) };
         while let Some(present) = live_in(page, slot.partition) {
             let key = Key { group, topic, partition: slot.partition };
             self.changes.push_back(Change { key, kind: ChangeKind::Committed, before: *present });
@@ -616,8 +617,9 @@ impl OffsetStore {
     }
 }
 
-/// Whether an offset that is pending in a transaction replaces the committed one when the transaction
-/// is committed: if its record is the later one. When the transaction ends makes no difference.
+/// Whether an offset that is pending in a transaction replaces the committed one when the
+/// transaction is committed: if its record is the later one. When the transaction ends makes no
+/// difference.
 pub const fn wins(staged: u64, present: Option<u64>) -> bool {
     match present {
         Some(present) => staged > present,

@@ -167,8 +167,8 @@ pub trait TaskAssignor {
 /// Each stateful task gets `standby_replicas` standbys, or one in every other process if there are
 /// too few processes. Fails only if there are tasks and no members.
 ///
-/// O((m + t r²) log m + h (r + log h)), with m members, t tasks, r replicas of a task, and h standby
-/// tasks and task offsets in the input.
+/// O((m + t r²) log m + h (r + log h)), with m members, t tasks, r replicas of a task, and h
+/// standby tasks and task offsets in the input.
 #[derive(Clone, Copy, Debug, Default)]
 #[allow(clippy::exhaustive_structs, reason = "it has no state")]
 pub struct StickyTaskAssignor;

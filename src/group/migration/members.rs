@@ -4,7 +4,7 @@ use alloc::boxed::Box;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
-use super::downgrade::JoinerDowngrade;
+use super::conversion::JoinerDowngrade;
 use super::embedded::{assignment_bytes, known_partitions, subscribed};
 use crate::codec::SHORT_STRING_MAX;
 use crate::error_code::ErrorCode;
