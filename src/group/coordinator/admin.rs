@@ -185,7 +185,7 @@ impl GroupCoordinator {
                 StreamsGroup::put_tombstones(id, &mut self.runtime.journal.records);
             }
             Kind::Unsupported(_) => {
-                StreamsGroup::put_tombstones(id, &mut self.runtime.journal.records)
+                StreamsGroup::put_tombstones(id, &mut self.runtime.journal.records);
             }
         }
         if let Some(undo) = self.remove_group(key) {

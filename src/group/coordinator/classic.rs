@@ -333,15 +333,14 @@ impl GroupCoordinator {
 
     /// Calls `each` for every classic group.
     pub(super) fn each_classic_group(&mut self, env: &GroupEnv<'_>, each: fn(ClassicGroupMut<'_>)) {
-        for key in Vec::from_iter(self.groups.iter().map(|(key, _)| key)) {
+        let keys: Vec<_> = self.groups.iter().map(|(key, _)| key).collect();
+        for key in keys {
             if let Ok(handle) = self.classic(key, env) {
                 each(handle);
             }
         }
     }
-}
 
-impl GroupCoordinator {
     /// `JoinGroup` to a consumer group with members. There is no leader: the coordinator computes
     /// the assignment, and the member receives it in the response to its `SyncGroup`.
     fn join_consumer_group(

@@ -244,7 +244,7 @@ impl GroupCoordinator {
         };
         match fired {
             Some((true, fired)) => {
-                self.finish_operation(Some(DeferredEvent::TimerFired(fired)), env)
+                self.finish_operation(Some(DeferredEvent::TimerFired(fired)), env);
             }
             Some((false, fired)) => {
                 self.abandon();

@@ -77,8 +77,9 @@ impl StreamsState {
                     self.note_groups(now.into_iter().chain(before.as_deref()));
                 }
                 Undo::Streams(ModernUndo { state, .. }) => {
-                    let changed = now.filter(|it| epochs_of(&it.kind) != Some(state.epochs));
-                    self.note_groups(changed);
+                    let with_new_epochs =
+                        now.filter(|it| epochs_of(&it.kind) != Some(state.epochs));
+                    self.note_groups(with_new_epochs);
                 }
                 Undo::Consumer(_) => {}
             }

@@ -104,7 +104,11 @@ impl Records {
 
     /// Adds the tombstone of an encoded key.
     pub(crate) fn put_tombstone(&mut self, key: &[u8]) {
-        _ = self.put(|out| Ok(out.extend_from_slice(key)), |_| Ok(false));
+        let put_key = |out: &mut Vec<u8>| {
+            out.extend_from_slice(key);
+            Ok(())
+        };
+        _ = self.put(put_key, |_| Ok(false));
     }
 
     /// Adds a record whose key and value are written by these functions. The second returns
