@@ -331,15 +331,15 @@ impl Broker {
         if request.topics.is_none() {
             topics.extend(self.image.topics().map(describe));
         }
-        for wanted in request.topics.iter().flatten() {
-            let name = wanted.name.as_ref().map_or("", |name| name.as_str());
+        for requested in request.topics.iter().flatten() {
+            let name = requested.name.as_ref().map_or("", |name| name.as_str());
             if request.allow_auto_topic_creation && self.image.topic_by_name(name).is_none() {
                 let _unknown_if_refused = self.create_topic(name, DEFAULT_PARTITIONS);
             }
-            let by_id = || self.image.topic_by_id(wanted.topic_id.into());
+            let by_id = || self.image.topic_by_id(requested.topic_id.into());
             let unknown = MetadataResponseTopic::default()
-                .with_name(wanted.name.clone())
-                .with_topic_id(wanted.topic_id)
+                .with_name(requested.name.clone())
+                .with_topic_id(requested.topic_id)
                 .with_error_code(ErrorCode::UnknownTopicOrPartition.code());
             topics.push(self.image.topic_by_name(name).or_else(by_id).map_or(unknown, describe));
         }
@@ -356,15 +356,15 @@ impl Broker {
     fn list_offsets(&mut self, request: ListOffsetsRequest) -> ListOffsetsResponse {
         let isolation = IsolationLevel::from_id(request.isolation_level);
         let topics = request.topics.into_iter().map(|topic| {
-            let partitions = topic.partitions.iter().map(|wanted| {
-                let partition = TopicPartition::new(topic.name.as_str(), wanted.partition_index);
-                let offset = self.log(&partition).and_then(|log| match wanted.timestamp {
+            let partitions = topic.partitions.iter().map(|requested| {
+                let partition = TopicPartition::new(topic.name.as_str(), requested.partition_index);
+                let offset = self.log(&partition).and_then(|log| match requested.timestamp {
                     -1 => Ok(log.state.latest_offset(isolation)),
                     -2 => Ok(log.state.start_offset()),
                     _ => Err(ErrorCode::UnsupportedForMessageFormat),
                 });
                 ListOffsetsPartitionResponse::default()
-                    .with_partition_index(wanted.partition_index)
+                    .with_partition_index(requested.partition_index)
                     .with_error_code(code(offset))
                     .with_offset(offset.unwrap_or(-1))
             });
@@ -382,19 +382,19 @@ impl Broker {
     ) -> (Vec<PartitionRead>, Vec<(TopicId, TopicName, PartitionData)>) {
         let mut room = usize::try_from(request.max_bytes).unwrap_or(0).max(1);
         let isolation = IsolationLevel::from_id(request.isolation_level);
-        let read = self.sessions.visit(context).map(|wanted| {
-            let topic = wanted.topic.cloned().unwrap_or_else(|| "".into());
-            let log = self.logs.get(&TopicPartition::new(topic.clone(), wanted.partition));
-            let max_bytes = usize::try_from(wanted.params.max_bytes).unwrap_or(0).min(room);
+        let read = self.sessions.visit(context).map(|requested| {
+            let topic = requested.topic.cloned().unwrap_or_else(|| "".into());
+            let log = self.logs.get(&TopicPartition::new(topic.clone(), requested.partition));
+            let max_bytes = usize::try_from(requested.params.max_bytes).unwrap_or(0).min(room);
             let fetched = log.ok_or(ErrorCode::UnknownTopicOrPartition).and_then(|log| {
-                log.state.fetch(wanted.params.fetch_offset, isolation, |offsets| {
+                log.state.fetch(requested.params.fetch_offset, isolation, |offsets| {
                     let end = if room == 0 { offsets.start } else { offsets.end };
                     log.batches.read(offsets.start..end, max_bytes)
                 })
             });
             room = room.saturating_sub(fetched.as_ref().map_or(0, |it| it.records.len()));
-            let (read, data) = partition_result(&wanted, fetched);
-            (read, (wanted.topic_id, topic, data))
+            let (read, data) = partition_result(&requested, fetched);
+            (read, (requested.topic_id, topic, data))
         });
         read.unzip()
     }

@@ -258,7 +258,7 @@ pub(super) struct StagedProducer {
     pub(super) verified: Option<Guard>,
 }
 
-/// How many places of a list a [`Stage`] keeps for the next append.
+/// The capacity of a list that a [`Stage`] keeps for the next append.
 const KEPT: usize = 1024;
 
 impl Stage {

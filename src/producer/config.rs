@@ -37,7 +37,7 @@ pub struct ProducerConfig {
 
 /// Why a config value was rejected.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
-#[allow(missing_docs, reason = "the message says what the fields are")]
+#[allow(missing_docs, reason = "the message explains the fields")]
 #[non_exhaustive]
 pub enum ProducerConfigError {
     /// A number is out of its range.

@@ -201,7 +201,7 @@ const VERSION: u8 = 1;
 
 /// Why bytes are not a producer's entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
-#[allow(missing_docs, reason = "the message of each variant says what its fields are")]
+#[allow(missing_docs, reason = "the message of each variant explains its fields")]
 #[non_exhaustive]
 pub enum ProducerEntryError {
     /// A later release of the crate wrote the bytes.
@@ -427,27 +427,28 @@ impl BatchWindow {
         }
         // The ends of all batches are read, and the others masked out: their cache lines are then
         // requested at once, and not only when it is known which batch it is.
-        let (mut places, mut end) = (0_u32, End { offset: 0, timestamp: 0 });
-        for place in 0..WINDOW {
-            if let (Some(&last), Some(it)) = (self.last_sequences.get(place), self.ends.get(place))
+        let (mut matches, mut end) = (0_u32, End { offset: 0, timestamp: 0 });
+        for position in 0..WINDOW {
+            if let (Some(&last), Some(it)) =
+                (self.last_sequences.get(position), self.ends.get(position))
             {
                 let is_it = last == last_sequence;
-                places |= u32::from(is_it) << place;
+                matches |= u32::from(is_it) << position;
                 end.offset |= it.offset & -i64::from(is_it);
                 end.timestamp |= it.timestamp & -i64::from(is_it);
             }
         }
-        if !places.is_power_of_two() {
+        if !matches.is_power_of_two() {
             return self.find_in_order(first_sequence, last_sequence);
         }
-        let place = places.trailing_zeros() as usize;
+        let position = matches.trailing_zeros() as usize;
         let batch = CachedBatch {
             last_sequence,
             last_offset: end.offset,
-            offset_delta: *self.offset_deltas.get(place)?,
+            offset_delta: *self.offset_deltas.get(position)?,
             timestamp: Timestamp::from_millis(end.timestamp),
         };
-        (place < self.len() && batch.first_sequence() == first_sequence).then_some(batch)
+        (position < self.len() && batch.first_sequence() == first_sequence).then_some(batch)
     }
 
     /// The same if several batches end so, or did.
@@ -461,13 +462,13 @@ impl BatchWindow {
     /// The last sequence of the newest batch; -1 without batches.
     #[inline]
     pub fn last_sequence(&self) -> i32 {
-        let newest = self.last_sequences.get(self.place(0)).copied();
+        let newest = self.last_sequences.get(self.position(0)).copied();
         if self.is_empty() { -1 } else { newest.unwrap_or(-1) }
     }
 
     /// The batch that was appended last.
     pub fn newest(&self) -> Option<CachedBatch> {
-        if self.is_empty() { None } else { self.at(self.place(0)) }
+        if self.is_empty() { None } else { self.at(self.position(0)) }
     }
 
     /// The oldest batch.
@@ -477,7 +478,7 @@ impl BatchWindow {
 
     /// The batches, oldest first.
     pub fn iter(&self) -> impl DoubleEndedIterator<Item = CachedBatch> + '_ {
-        (0..self.len()).rev().filter_map(|age| self.at(self.place(age)))
+        (0..self.len()).rev().filter_map(|age| self.at(self.position(age)))
     }
 
     /// Appends a batch. A sixth one drops the oldest.
@@ -505,21 +506,21 @@ impl BatchWindow {
         (self.next, self.len) = (0, 0);
     }
 
-    /// The batch at that place of the ring.
-    fn at(&self, place: usize) -> Option<CachedBatch> {
-        let end = self.ends.get(place)?;
+    /// The batch at that position of the ring.
+    fn at(&self, position: usize) -> Option<CachedBatch> {
+        let end = self.ends.get(position)?;
         Some(CachedBatch {
-            last_sequence: *self.last_sequences.get(place)?,
+            last_sequence: *self.last_sequences.get(position)?,
             last_offset: end.offset,
-            offset_delta: *self.offset_deltas.get(place)?,
+            offset_delta: *self.offset_deltas.get(position)?,
             timestamp: Timestamp::from_millis(end.timestamp),
         })
     }
 
-    /// The place in the ring of the batch of that age. The newest has age 0.
-    const fn place(&self, age: usize) -> usize {
-        let place = self.next as usize + WINDOW - 1 - age;
-        if place >= WINDOW { place - WINDOW } else { place }
+    /// The position in the ring of the batch of that age. The newest has age 0.
+    const fn position(&self, age: usize) -> usize {
+        let position = self.next as usize + WINDOW - 1 - age;
+        if position >= WINDOW { position - WINDOW } else { position }
     }
 }
 

@@ -63,7 +63,7 @@ pub struct ProducerRow {
 
 /// Why a state cannot be imported.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
-#[allow(missing_docs, reason = "the message of each variant says what its fields are")]
+#[allow(missing_docs, reason = "the message of each variant explains its fields")]
 #[non_exhaustive]
 pub enum ProducerStateError {
     /// The id or epoch of a producer is below the legal ones.

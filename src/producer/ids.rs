@@ -5,7 +5,7 @@ use thiserror::Error;
 use crate::error_code::ErrorCode;
 use crate::time::Monotonic;
 
-/// How long after a refusal no block is asked for, in milliseconds.
+/// How long after a refusal no block is requested, in milliseconds.
 const PAUSE_MS: i64 = 50;
 
 /// Consecutive producer ids that one broker may give out.
@@ -90,7 +90,7 @@ pub struct ProducerIds {
     next_id: i64,
     next: Option<ProducerIdBlock>,
     /// A block was requested, and is not in use yet.
-    is_asking: bool,
+    is_requesting: bool,
     /// The host is to request it now.
     must_request: bool,
     /// No block is requested before this time.
@@ -104,7 +104,7 @@ impl ProducerIds {
             current: None,
             next_id: 0,
             next: None,
-            is_asking: false,
+            is_requesting: false,
             must_request: false,
             backoff_until: None,
         }
@@ -120,24 +120,24 @@ impl ProducerIds {
         {
             self.current = Some(next);
             self.next_id = next.first;
-            self.is_asking = false;
+            self.is_requesting = false;
         }
         let Some(block) = self.current.filter(|block| self.next_id < block.end) else {
-            self.ask(now);
+            self.request_block(now);
             return Err(ErrorCode::CoordinatorLoadInProgress);
         };
         let id = self.next_id;
         self.next_id += 1;
         if id == block.prefetch_at() {
-            self.ask(now);
+            self.request_block(now);
         }
         Ok(id)
     }
 
-    fn ask(&mut self, now: Monotonic) {
+    fn request_block(&mut self, now: Monotonic) {
         let is_backing_off = self.backoff_until.is_some_and(|until| now < until);
-        if !self.is_asking && self.next.is_none() && !is_backing_off {
-            (self.is_asking, self.must_request) = (true, true);
+        if !self.is_requesting && self.next.is_none() && !is_backing_off {
+            (self.is_requesting, self.must_request) = (true, true);
         }
     }
 
@@ -163,11 +163,11 @@ impl ProducerIds {
     /// ms.
     pub const fn refused(&mut self, now: Monotonic) {
         self.backoff_until = Some(now.saturating_add(PAUSE_MS));
-        self.is_asking = false;
+        self.is_requesting = false;
     }
 
     /// No response came in time. The next request need not wait.
     pub const fn timed_out(&mut self) {
-        self.is_asking = false;
+        self.is_requesting = false;
     }
 }

@@ -32,7 +32,7 @@ pub enum ProducerVerdict {
 
 /// At which sequence an unknown producer may start.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
-#[allow(clippy::exhaustive_enums, reason = "the three answers to one question")]
+#[allow(clippy::exhaustive_enums, reason = "a batch has no other verdict")]
 pub enum FirstSequence {
     /// At any: retention or expiry may have removed what was known (KIP-360).
     #[default]
@@ -368,7 +368,7 @@ const fn check_marker_epoch(
 
 /// Why a batch cannot be appended. Nothing changed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
-#[allow(missing_docs, reason = "the message of each variant says what its fields are")]
+#[allow(missing_docs, reason = "the message of each variant explains its fields")]
 #[non_exhaustive]
 pub enum ProducerAppendError {
     /// The offsets are negative, go back, or span more than a batch can.

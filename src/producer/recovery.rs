@@ -50,7 +50,7 @@ pub struct Truncation {
 
 /// Why a snapshot cannot be loaded. It is corrupt, and the host deletes it. Nothing changed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
-#[allow(missing_docs, reason = "the message of each variant says what its fields are")]
+#[allow(missing_docs, reason = "the message of each variant explains its fields")]
 #[non_exhaustive]
 pub enum ProducerLoadError {
     /// Two entries have the same producer id.
@@ -134,7 +134,7 @@ impl ProducerStates {
         if self.end_offset < offset {
             self.end_offset = offset;
         }
-        self.settle();
+        self.advance_confirmed_end();
         self.snapshots.set_last(self.snapshots.latest().unwrap_or(offset));
     }
 
@@ -173,7 +173,7 @@ impl ProducerStates {
         self.ages = None;
         self.transactions.clear();
         self.end_offset = end_offset;
-        self.settle();
+        self.advance_confirmed_end();
         self.revision += 1;
     }
 
@@ -280,7 +280,7 @@ pub enum MissingSnapshots {
     Trust,
 }
 
-/// The next thing that the host does for a rebuild.
+/// The host's next step in a rebuild.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum RebuildStep {

@@ -116,7 +116,7 @@ const ENTRY: usize = 46;
 
 /// Why bytes are not a snapshot. The host deletes the file and tries an older one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
-#[allow(missing_docs, reason = "the message of each variant says what its fields are")]
+#[allow(missing_docs, reason = "the message of each variant explains its fields")]
 #[non_exhaustive]
 pub enum ProducerSnapshotError {
     /// The snapshot is shorter than a header, or than its number of producers takes.
@@ -239,12 +239,12 @@ pub fn encode_snapshot(entries: impl ExactSizeIterator<Item = SnapshotEntry>, ou
         out.extend_from_slice(&write(&entry));
         count += 1;
     }
-    if let Some(place) = out.get_mut(start + CHECKED_FROM..start + HEADER) {
-        place.copy_from_slice(&count.to_be_bytes());
+    if let Some(field) = out.get_mut(start + CHECKED_FROM..start + HEADER) {
+        field.copy_from_slice(&count.to_be_bytes());
     }
     let checksum = crc32c(&[out.get(start + CHECKED_FROM..).unwrap_or_default()]);
-    if let Some(place) = out.get_mut(start + 2..start + CHECKED_FROM) {
-        place.copy_from_slice(&checksum.to_be_bytes());
+    if let Some(field) = out.get_mut(start + 2..start + CHECKED_FROM) {
+        field.copy_from_slice(&checksum.to_be_bytes());
     }
 }
 

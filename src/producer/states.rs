@@ -326,7 +326,7 @@ impl ProducerStates {
         if append.end_offset >= 0 {
             self.end_offset = append.end_offset;
         }
-        self.settle();
+        self.advance_confirmed_end();
         Ok(())
     }
 
@@ -334,8 +334,8 @@ impl ProducerStates {
     fn commit_one(&mut self, step: &Step, now: Timestamp) -> Result<(), CommitError> {
         let batch = &step.batch();
         let change = if let Some(slot) = step.slot() {
-            let place = self.table.slot_mut(slot, batch.producer_id);
-            let (entry, stamp) = place.ok_or(CommitError)?;
+            let found = self.table.slot_mut(slot, batch.producer_id);
+            let (entry, stamp) = found.ok_or(CommitError)?;
             let change = entry.apply(batch);
             let heard_of = stamp_of(&self.config, entry, now);
             let before = mem::replace(stamp, heard_of);
@@ -411,9 +411,9 @@ impl ProducerStates {
         Ok(())
     }
 
-    /// Moves the end of what is covered on, unless an ended transaction is not confirmed.
+    /// Advances the confirmed end offset, unless an ended transaction is not confirmed.
     #[inline]
-    pub(super) fn settle(&mut self) {
+    pub(super) fn advance_confirmed_end(&mut self) {
         if !self.transactions.has_ended() {
             self.confirmed_end_offset = self.end_offset;
         }
@@ -460,7 +460,7 @@ impl ProducerStates {
     /// producer. Before the snapshot of a rolled segment, set it to the segment's base offset.
     pub fn set_map_end_offset(&mut self, offset: i64) {
         self.end_offset = offset;
-        self.settle();
+        self.advance_confirmed_end();
     }
 
     /// The config.

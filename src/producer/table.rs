@@ -182,7 +182,7 @@ impl ProducerTable {
         }
     }
 
-    /// Removes the producer in a slot; the last one takes its place. O(1).
+    /// Removes the producer in a slot; the last one moves into it. O(1).
     pub(super) fn remove(&mut self, slot: u32) {
         let Some(end) = self.len().checked_sub(1) else { return };
         let last = as_slot(end);

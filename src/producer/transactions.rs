@@ -95,7 +95,7 @@ impl ProducerStates {
     /// when its marker is replicated. O(log n) in the ongoing transactions.
     pub fn confirm_completed(&mut self) {
         self.transactions.confirm_ended();
-        self.settle();
+        self.advance_confirmed_end();
     }
 
     /// Releases the transactions whose marker is below the high watermark. O(released).
@@ -267,17 +267,17 @@ impl Transactions {
 /// Values by offset. Inserting above all keys is O(1) and below the highest one O(n); any other
 /// operation is O(log n), counted over many. Nothing is allocated while its size stays.
 ///
-/// Removed values leave gaps behind, until half of the places are gaps. The first and the last
-/// place never are.
+/// Removed values leave gaps behind, until half of the slots are gaps. The first and the last slot
+/// never are.
 #[derive(Clone, Debug)]
 struct Ordered<T> {
-    places: VecDeque<(i64, Option<T>)>,
+    slots: VecDeque<(i64, Option<T>)>,
     len: usize,
 }
 
 impl<T> Ordered<T> {
     const fn new() -> Self {
-        Self { places: VecDeque::new(), len: 0 }
+        Self { slots: VecDeque::new(), len: 0 }
     }
 
     const fn len(&self) -> usize {
@@ -285,33 +285,33 @@ impl<T> Ordered<T> {
     }
 
     fn clear(&mut self) {
-        self.places.clear();
+        self.slots.clear();
         self.len = 0;
     }
 
     fn find(&self, key: i64) -> Result<usize, usize> {
-        match self.places.back() {
-            Some(&(last, _)) if key <= last => self.places.binary_search_by_key(&key, |it| it.0),
-            _ => Err(self.places.len()),
+        match self.slots.back() {
+            Some(&(last, _)) if key <= last => self.slots.binary_search_by_key(&key, |it| it.0),
+            _ => Err(self.slots.len()),
         }
     }
 
     fn contains(&self, key: i64) -> bool {
-        let place = self.find(key).ok().and_then(|at| self.places.get(at));
-        place.is_some_and(|(_, value)| value.is_some())
+        let slot = self.find(key).ok().and_then(|at| self.slots.get(at));
+        slot.is_some_and(|(_, value)| value.is_some())
     }
 
     /// Inserts a value under a key that is not there; a key that is there keeps its value.
     fn insert(&mut self, key: i64, value: T) {
         match self.find(key) {
             Ok(at) => {
-                if let Some((_, place @ None)) = self.places.get_mut(at) {
-                    *place = Some(value);
+                if let Some((_, slot @ None)) = self.slots.get_mut(at) {
+                    *slot = Some(value);
                     self.len += 1;
                 }
             }
             Err(at) => {
-                self.places.insert(at, (key, Some(value)));
+                self.slots.insert(at, (key, Some(value)));
                 self.len += 1;
             }
         }
@@ -319,16 +319,16 @@ impl<T> Ordered<T> {
 
     fn remove(&mut self, key: i64) -> Option<T> {
         let at = self.find(key).ok()?;
-        let value = self.places.get_mut(at)?.1.take()?;
+        let value = self.slots.get_mut(at)?.1.take()?;
         self.len -= 1;
-        while self.places.front().is_some_and(|(_, value)| value.is_none()) {
-            self.places.pop_front();
+        while self.slots.front().is_some_and(|(_, value)| value.is_none()) {
+            self.slots.pop_front();
         }
-        while self.places.back().is_some_and(|(_, value)| value.is_none()) {
-            self.places.pop_back();
+        while self.slots.back().is_some_and(|(_, value)| value.is_none()) {
+            self.slots.pop_back();
         }
-        if self.places.len() > 2 * self.len + 8 {
-            self.places.retain(|(_, value)| value.is_some());
+        if self.slots.len() > 2 * self.len + 8 {
+            self.slots.retain(|(_, value)| value.is_some());
         }
         Some(value)
     }
@@ -340,7 +340,7 @@ impl<T> Ordered<T> {
 
     /// By ascending key.
     fn iter(&self) -> impl Iterator<Item = (i64, &T)> {
-        self.places.iter().filter_map(|(key, value)| Some((*key, value.as_ref()?)))
+        self.slots.iter().filter_map(|(key, value)| Some((*key, value.as_ref()?)))
     }
 }
 
@@ -456,7 +456,7 @@ mod tests {
                 let all: Vec<_> = ordered.iter().collect();
                 prop_assert_eq!(all, map.iter().map(|(&key, value)| (key, value)).collect::<Vec<_>>());
                 prop_assert_eq!(ordered.first(), map.first_key_value().map(|(&key, value)| (key, value)));
-                prop_assert!(ordered.places.len() <= 2 * map.len() + 8);
+                prop_assert!(ordered.slots.len() <= 2 * map.len() + 8);
             }
         }
     }

@@ -128,7 +128,7 @@ impl Verification {
 
 /// Why a verification cannot be started. Nothing changed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
-#[allow(missing_docs, reason = "the message of each variant says what its fields are")]
+#[allow(missing_docs, reason = "the message of each variant explains its fields")]
 #[non_exhaustive]
 pub enum VerificationError {
     /// A later epoch of the producer fenced this one (KAFKA-18042).
@@ -176,9 +176,9 @@ impl ProducerStates {
         if producer_id < 0 {
             return Ok(None);
         }
-        let asked = Asked { producer_id, sequence, epoch, epoch_bump };
+        let request = VerificationRequest { producer_id, sequence, epoch, epoch_bump };
         let entry = self.table.get(producer_id).unwrap_or(&ProducerEntry::UNKNOWN);
-        let started = self.verifications.start(entry, asked, self.config.producers_max, now);
+        let started = self.verifications.start(entry, request, self.config.producers_max, now);
         if let Err(error) = &started {
             debug!(producer_id, %error, "verification refused");
         }
@@ -226,7 +226,7 @@ pub(super) struct Verifications {
 
 /// A request for a verification.
 #[derive(Clone, Copy, Debug)]
-struct Asked {
+struct VerificationRequest {
     producer_id: i64,
     sequence: i32,
     epoch: i16,
@@ -265,11 +265,11 @@ impl Verifications {
     fn start(
         &mut self,
         entry: &ProducerEntry,
-        asked: Asked,
+        request: VerificationRequest,
         max: u32,
         now: Timestamp,
     ) -> Result<Option<Guard>, VerificationError> {
-        let Asked { producer_id, sequence, epoch, epoch_bump } = asked;
+        let VerificationRequest { producer_id, sequence, epoch, epoch_bump } = request;
         if epoch < entry.epoch() {
             let current = entry.epoch();
             return Err(VerificationError::StaleEpoch { producer_id, epoch, current });

@@ -139,7 +139,7 @@ impl Controller {
     pub(crate) fn reassign(&mut self, id: TopicIdPartition, broker: i32, cx: &mut Context) {
         let mut partition = self.partitions[&id].clone();
         if partition.reassignment.is_none() && !partition.replicas.contains(&broker) {
-            partition.reassignment = Some((broker, cx.dice.pick(&partition.replicas)));
+            partition.reassignment = Some((broker, cx.rng.pick(&partition.replicas)));
             partition.replicas.push(broker);
             self.change(id, partition, None, cx);
         }
@@ -159,7 +159,7 @@ impl Controller {
     fn create_topic(&mut self, name: &str, topic_id: TopicId, partitions: i32, cx: &mut Context) {
         self.write(0, TopicRecord { name: name.into(), topic_id });
         for partition_id in 0..partitions {
-            let first = cx.dice.below(cx.plan.brokers as usize) as i32;
+            let first = cx.rng.below(cx.plan.brokers as usize) as i32;
             let replicas: Vec<_> = (first..first + 3).map(|id| id % cx.plan.brokers).collect();
             let (isr, mut elr): (Vec<_>, Vec<_>) =
                 replicas.iter().partition(|id| self.is_active(**id));

@@ -3,7 +3,7 @@
 use crate::broker::Bug;
 use crate::checker::Checker;
 use crate::coverage::Coverage;
-use crate::plan::{Dice, Plan, REQUEST_TIMEOUT_MS};
+use crate::plan::{Plan, REQUEST_TIMEOUT_MS, Rng};
 use kafka_coordination::lifecycle::{Heartbeat, HeartbeatResponse, Registration};
 use kafka_coordination::partition::{AcceptedIsr, AlterPartitionRequest};
 use kafka_coordination::transaction::{ProducerKey, TransactionMarker};
@@ -108,7 +108,7 @@ pub(crate) struct Context {
     pub(crate) now: Monotonic,
     pub(crate) plan: Plan,
     pub(crate) bug: Option<Bug>,
-    pub(crate) dice: Dice,
+    pub(crate) rng: Rng,
     pub(crate) checker: Checker,
     pub(crate) coverage: Coverage,
     /// The batches of the metadata log.
@@ -122,13 +122,13 @@ pub(crate) struct Context {
 }
 
 impl Context {
-    pub(crate) fn new(plan: Plan, bug: Option<Bug>, dice: Dice) -> Self {
+    pub(crate) fn new(plan: Plan, bug: Option<Bug>, rng: Rng) -> Self {
         Self {
             now: Monotonic::from_millis(0),
             checker: Checker::new(plan.workload),
             plan,
             bug,
-            dice,
+            rng,
             coverage: Coverage::new(),
             metadata_log: Vec::new(),
             cuts: BTreeMap::new(),
@@ -158,7 +158,7 @@ impl Context {
 
     /// A time within these bounds from now.
     pub(crate) fn after(&mut self, least_ms: i64, most_ms: i64) -> Monotonic {
-        self.now.saturating_add(self.dice.between(least_ms, most_ms))
+        self.now.saturating_add(self.rng.between(least_ms, most_ms))
     }
 
     pub(crate) fn schedule(&mut self, at: Monotonic, to: Node, event: Event) {
@@ -189,11 +189,11 @@ impl Context {
         let mut at = self.after(1, self.plan.latency_ms);
         if self.has_faults() {
             let cut = self.cuts.get(&(from.min(to), from.max(to)));
-            if cut.is_some_and(|end| self.now < *end) || self.dice.percent(self.plan.lost_percent) {
+            if cut.is_some_and(|end| self.now < *end) || self.rng.percent(self.plan.lost_percent) {
                 return;
             }
-            if self.dice.percent(self.plan.delayed_percent) {
-                let most_ms = self.dice.pick(&[300, 650, 3_000]);
+            if self.rng.percent(self.plan.delayed_percent) {
+                let most_ms = self.rng.pick(&[300, 650, 3_000]);
                 at = self.after(50, most_ms);
             }
             at = self.stalls.get(&(from, to)).map_or(at, |end| at.max(*end));

@@ -41,7 +41,7 @@ impl Operator {
         if self.next_fault_at <= cx.now {
             let steps = steps(draw(controller, cx), controller, cx);
             // Other faults would often keep a sequence from reaching its end.
-            let is_undisturbed = steps.len() > 1 && cx.dice.percent(50);
+            let is_undisturbed = steps.len() > 1 && cx.rng.percent(50);
             let ends = steps.iter().map(|(delay_ms, step)| delay_ms + step.duration_ms);
             let quiet_ms = ends.max().filter(|_| is_undisturbed).unwrap_or(0);
             self.next_fault_at = cx.after(quiet_ms + 1, quiet_ms + cx.plan.fault_interval_ms);
@@ -59,15 +59,15 @@ impl Operator {
 
 fn draw(controller: &Controller, cx: &mut Context) -> Injection {
     let ids: Vec<_> = controller.partitions.keys().copied().collect();
-    let partition = cx.dice.pick(&ids);
+    let partition = cx.rng.pick(&ids);
     // Leaders and the members of an ISR are hit more often.
     let Partition { isr, leader, .. } = &controller.partitions[&partition];
     let victims: Vec<_> = (0..cx.plan.brokers).chain(isr.iter().copied()).chain(*leader).collect();
-    let (broker, peer) = (cx.dice.pick(&victims), cx.dice.pick(&victims));
+    let (broker, peer) = (cx.rng.pick(&victims), cx.rng.pick(&victims));
     let peer = if peer == broker { Node::Controller } else { Node::Broker(peer) };
-    let longest_ms = cx.dice.pick(&[300, 1_000, 2_500]);
-    let duration_ms = cx.dice.between(50, longest_ms);
-    Injection { fault: cx.dice.pick(&cx.plan.faults), partition, broker, peer, duration_ms }
+    let longest_ms = cx.rng.pick(&[300, 1_000, 2_500]);
+    let duration_ms = cx.rng.between(50, longest_ms);
+    Injection { fault: cx.rng.pick(&cx.plan.faults), partition, broker, peer, duration_ms }
 }
 
 /// The simple faults of which a fault consists, each with its delay.
@@ -78,7 +78,7 @@ fn steps(drawn: Injection, controller: &Controller, cx: &mut Context) -> Vec<(i6
     let Some(leader) = partition.leader.filter(|_| !followers.is_empty()) else {
         return vec![(0, drawn)];
     };
-    let follower = cx.dice.pick(&followers);
+    let follower = cx.rng.pick(&followers);
     let step = |fault, broker, duration_ms| Injection {
         fault,
         broker,
@@ -88,10 +88,10 @@ fn steps(drawn: Injection, controller: &Controller, cx: &mut Context) -> Vec<(i6
     };
     match drawn.fault {
         Fault::LeadershipFlap => {
-            let (away, back) = (cx.dice.between(200, 400), cx.dice.between(50, 400));
+            let (away, back) = (cx.rng.between(200, 400), cx.rng.between(50, 400));
             let ahead = followers.iter().copied().find(|id| *id != follower).unwrap_or(follower);
-            let early = cx.dice.between(0, 150);
-            let (fault, broker) = cx.dice.pick(&[
+            let early = cx.rng.between(0, 150);
+            let (fault, broker) = cx.rng.pick(&[
                 (Fault::MetadataStall, leader),
                 (Fault::Pause, leader),
                 (Fault::StalledLink, ahead),
@@ -104,7 +104,7 @@ fn steps(drawn: Injection, controller: &Controller, cx: &mut Context) -> Vec<(i6
             ]
         }
         Fault::CrashWhileProposed => {
-            let crash = cx.dice.between(300, 600);
+            let crash = cx.rng.between(300, 600);
             vec![
                 (0, step(Fault::AlterPartitionOutage, leader, 2_500)),
                 (0, step(Fault::Fence, follower, 0)),
@@ -113,7 +113,7 @@ fn steps(drawn: Injection, controller: &Controller, cx: &mut Context) -> Vec<(i6
             ]
         }
         Fault::IsolatedLeader => {
-            let (deposed, end) = (cx.dice.between(100, 700), cx.dice.between(1_000, 1_800));
+            let (deposed, end) = (cx.rng.between(100, 700), cx.rng.between(1_000, 1_800));
             let cuts = followers.iter().map(|id| (0, step(Fault::CutLink, *id, end)));
             let mut steps: Vec<_> = cuts.collect();
             steps.extend([
@@ -150,7 +150,7 @@ fn inject(
         Fault::MetadataStall => broker.metadata_stalled_until = until,
         Fault::AlterPartitionOutage => {
             broker.alter_partition_lost_until = until;
-            broker.loses_only_responses = cx.dice.percent(30);
+            broker.loses_only_responses = cx.rng.percent(30);
         }
         Fault::FullDisk => broker.disk_full_until = until,
         Fault::CutLink => {
@@ -162,7 +162,7 @@ fn inject(
         Fault::Fence => controller.fence(id, cx),
         Fault::Election => controller.elect(partition, id, cx),
         Fault::Reassignment => {
-            let broker = cx.dice.below(brokers.len()) as i32;
+            let broker = cx.rng.below(brokers.len()) as i32;
             controller.reassign(partition, broker, cx);
         }
         Fault::DeleteRecords => {
@@ -171,7 +171,7 @@ fn inject(
             let leader = controller.partitions[&id].leader.unwrap_or(0);
             let replica = brokers[leader as usize].replica(id);
             let committed = replica.map_or(0, |replica| replica.log().high_watermark());
-            let offset = committed - cx.dice.between(0, committed.min(3));
+            let offset = committed - cx.rng.between(0, committed.min(3));
             cx.call(Node::Operator, Node::Broker(leader), Request::DeleteRecords { id, offset });
         }
         Fault::RecreateTopic => controller.recreate_events(cx),

@@ -22,9 +22,9 @@ pub(crate) const OUTPUT: TopicIdPartition = TopicIdPartition::new(TopicId::from_
 pub(crate) const EVENTS: &str = "events";
 
 /// One generator for everything that a seed decides.
-pub(crate) struct Dice(pub(crate) SeededRandom);
+pub(crate) struct Rng(pub(crate) SeededRandom);
 
-impl Dice {
+impl Rng {
     pub(crate) fn below(&mut self, bound: usize) -> usize {
         self.0.below(NonZeroU32::new(bound as u32).unwrap()) as usize
     }
@@ -132,27 +132,27 @@ pub(crate) struct Plan {
 }
 
 impl Plan {
-    pub(crate) fn new(workload: Option<Workload>, dice: &mut Dice) -> Self {
+    pub(crate) fn new(workload: Option<Workload>, rng: &mut Rng) -> Self {
         use Workload::{ExactlyOnce, Producers, UncleanElections};
-        let drawn = dice.pick(&[Producers, Producers, UncleanElections, ExactlyOnce, ExactlyOnce]);
+        let drawn = rng.pick(&[Producers, Producers, UncleanElections, ExactlyOnce, ExactlyOnce]);
         let mut faults = vec![Fault::Election];
         for (fault, weight) in FAULTS {
-            faults.extend([fault].repeat(weight * dice.pick(&[0, 1, 1, 3])));
+            faults.extend([fault].repeat(weight * rng.pick(&[0, 1, 1, 3])));
         }
         Self {
             workload: workload.unwrap_or(drawn),
-            brokers: dice.pick(&[3, 3, 4, 4, 5]),
-            event_partitions: dice.pick(&[1, 1, 2]),
-            transaction_version: dice.pick(&[TransactionVersion::V0, TransactionVersion::V2]),
+            brokers: rng.pick(&[3, 3, 4, 4, 5]),
+            event_partitions: rng.pick(&[1, 1, 2]),
+            transaction_version: rng.pick(&[TransactionVersion::V0, TransactionVersion::V2]),
             faults,
-            fault_interval_ms: dice.pick(&[200, 600, 1_500]),
+            fault_interval_ms: rng.pick(&[200, 600, 1_500]),
             faults_end_ms: 8_000,
-            latency_ms: dice.pick(&[5, 20, 50]),
-            lost_percent: dice.pick(&[0, 0, 1, 4]),
-            delayed_percent: dice.pick(&[0, 1, 5]),
-            write_interval_ms: dice.pick(&[60, 200, 1_500]),
-            fetch_max_bytes: dice.pick(&[1, 200, 1 << 20]),
-            session_slots: dice.pick(&[1, 100, 100, 100]),
+            latency_ms: rng.pick(&[5, 20, 50]),
+            lost_percent: rng.pick(&[0, 0, 1, 4]),
+            delayed_percent: rng.pick(&[0, 1, 5]),
+            write_interval_ms: rng.pick(&[60, 200, 1_500]),
+            fetch_max_bytes: rng.pick(&[1, 200, 1 << 20]),
+            session_slots: rng.pick(&[1, 100, 100, 100]),
         }
     }
 }

@@ -1,12 +1,12 @@
 //! What a broker stores of one partition.
 
-use crate::plan::Dice;
+use crate::plan::Rng;
 use kafka_coordination::broker::{Checkpoint, LogStorage, PartitionLog, ReadRecords};
 use kafka_coordination::producer::RecordBatch;
 use kafka_coordination::{ErrorCode, LeaderEpochs};
 use std::ops::Range;
 
-/// Enough of a batch to tell it from any other.
+/// Enough of a batch to distinguish it from any other.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct BatchId {
     pub(crate) base_offset: i64,
@@ -87,9 +87,9 @@ impl Storage {
     }
 
     /// Loses any number of batches at the end. The checkpoint files stay as they are.
-    pub(crate) fn lose_tail(&mut self, dice: &mut Dice) {
-        let most = dice.pick(&[2, 5, usize::MAX]).min(self.batches.len());
-        let kept = self.batches.len() - dice.below(most + 1);
+    pub(crate) fn lose_tail(&mut self, rng: &mut Rng) {
+        let most = rng.pick(&[2, 5, usize::MAX]).min(self.batches.len());
+        let kept = self.batches.len() - rng.below(most + 1);
         if let Some((first_lost, _)) = self.batches.get(kept) {
             self.remove_from(first_lost.base_offset);
         }

@@ -7,7 +7,7 @@ use crate::controller::Controller;
 use crate::coverage::Coverage;
 use crate::network::{Context, Event, Node};
 use crate::operator::Operator;
-use crate::plan::{Dice, LAG_MS, Plan, Workload};
+use crate::plan::{LAG_MS, Plan, Rng, Workload};
 use kafka_coordination::SeededRandom;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
@@ -35,10 +35,10 @@ struct World {
 
 /// Runs a seed with the workload that it draws, or with this one.
 pub(crate) fn run(seed: u64, workload: Option<Workload>, bug: Option<Bug>) -> Outcome {
-    let mut dice = Dice(SeededRandom::new(seed));
-    let plan = Plan::new(workload, &mut dice);
+    let mut rng = Rng(SeededRandom::new(seed));
+    let plan = Plan::new(workload, &mut rng);
     tracing::info!(?plan);
-    let mut cx = Context::new(plan, bug, dice);
+    let mut cx = Context::new(plan, bug, rng);
     let controller = Controller::new(&mut cx);
     let brokers =
         (0..cx.plan.brokers).map(|id| Broker::start(id, Disk::default(), &mut cx)).collect();

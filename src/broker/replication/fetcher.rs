@@ -127,7 +127,7 @@ impl ReplicaListOffsets {
 impl Replication {
     /// Begins the next fetch request to a leader, and returns its session and partitions. Returns
     /// `None` if one is in flight or no partition is ready;
-    /// [`ReplicationEffect::Fetch`](super::ReplicationEffect::Fetch) tells when that changes.
+    /// [`ReplicationEffect::Fetch`](super::ReplicationEffect::Fetch) signals when that changes.
     ///
     /// O(partitions that have changed since the last request), without allocation, while the
     /// session has the same partitions.
@@ -217,7 +217,8 @@ impl Replication {
     /// Ends a fetch that got a response, after its partitions have been handled.
     pub fn finish_fetch(&mut self, fetch: ReplicaFetch, now: Monotonic) {
         match fetch.verdict {
-            // Without a backoff, a leader that responds wrongly would be asked in a busy loop.
+            // Without a backoff, a leader that responds wrongly would be fetched from in a busy
+            // loop.
             None | Some(ResponseVerdict::Invalid(_)) => self.fail_fetch(fetch, now),
             Some(ResponseVerdict::Failed(error)) => {
                 self.manager.finish_fetch(fetch.pending, error, now);

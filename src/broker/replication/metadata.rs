@@ -26,7 +26,7 @@ const MIN_INSYNC_REPLICAS: &str = "min.insync.replicas";
 #[allow(clippy::exhaustive_enums, reason = "a host must execute each")]
 #[must_use = "the broker acts on old metadata unless each step is executed"]
 pub enum MetadataStep {
-    /// Delete or set aside the stored logs that are [stray](Replication::is_stray). This is the
+    /// Delete or rename the stored logs that are [stray](Replication::is_stray). This is the
     /// first step of the first update.
     DeleteStrayLogs,
     /// Call [`Replication::remove`] if the log is open, and then delete it.

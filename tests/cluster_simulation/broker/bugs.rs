@@ -62,7 +62,7 @@ pub(crate) enum Bug {
     AbortedTransactionsAreIgnored,
     /// A producer retries a batch under a new producer id.
     RetryHasNewProducerId,
-    /// A consumer goes on using a partition that it has reported as revoked.
+    /// A consumer keeps using a partition that it has reported as revoked.
     RevokedPartitionIsUsed,
 }
 

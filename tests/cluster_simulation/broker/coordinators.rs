@@ -211,7 +211,7 @@ impl Broker {
             return Err(ErrorCode::NotCoordinator);
         };
         let (now, time, image) = (cx.now, cx.time(), self.loader.image());
-        let env = &mut GroupEnv { now, time, image, random: &mut cx.dice.0 };
+        let env = &mut GroupEnv { now, time, image, random: &mut cx.rng.0 };
         let result = call(shard, log, self.disk.logs.get_mut(&OFFSETS).unwrap(), env);
         *deadline = shard.coordinator().next_deadline();
         Ok(result)
@@ -403,7 +403,7 @@ impl Broker {
         marker: &TransactionMarker,
         cx: &mut Context,
     ) -> Result<(), ErrorCode> {
-        // Only transaction version 2 tells a late marker from that of the next transaction.
+        // Only transaction version 2 distinguishes a late marker from that of the next transaction.
         if call.deadline <= cx.now && !cx.plan.transaction_version.raises_epoch() {
             return Err(ErrorCode::NetworkException);
         }

@@ -106,7 +106,7 @@ impl Broker {
             return self.delayed_fetches.push(fetch);
         }
         let wants_session = fetch.context.kind() == ContextKind::Full;
-        let head = self.cache.finish(fetch.context, &mut reads, &mut cx.dice.0, cx.now);
+        let head = self.cache.finish(fetch.context, &mut reads, &mut cx.rng.0, cx.now);
         cx.coverage.reach_if(wants_session && head.session_id == 0, Rare::FetchWithoutSession);
         let mut response = ResponseBuilder::of(FETCH_VERSION, &head);
         for ((id, result), _) in results.into_iter().zip(reads).filter(|it| it.1.is_included()) {

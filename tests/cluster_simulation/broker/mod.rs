@@ -95,10 +95,10 @@ pub(crate) struct Broker {
 
 impl Broker {
     pub(crate) fn start(id: i32, disk: Disk, cx: &mut Context) -> Self {
-        let mut registration = Registration::new(id, "cluster", &mut cx.dice.0);
+        let mut registration = Registration::new(id, "cluster", &mut cx.rng.0);
         let listener = AdvertisedListener::new("PLAINTEXT", "b", 1, SecurityProtocol::Plaintext);
         registration.listeners.push(listener);
-        registration.directories.push(LogDirectoryId::random(&mut cx.dice.0));
+        registration.directories.push(LogDirectoryId::random(&mut cx.rng.0));
         registration.previous_epoch = CleanShutdown::previous_epoch([disk.clean_shutdown]);
         let mut lifecycle = LifecycleConfig::new(registration);
         lifecycle.heartbeat_interval_ms = 200;
@@ -172,7 +172,7 @@ impl Broker {
         for (id, storage) in &mut self.disk.logs {
             let last = cx.checker.committed_offset(*id) - 1;
             let before = storage.batch_at(last);
-            storage.lose_tail(&mut cx.dice);
+            storage.lose_tail(&mut cx.rng);
             cx.coverage
                 .reach_if(storage.batch_at(last) != before, Rare::CommittedRecordsLostInCrash);
         }
@@ -211,7 +211,7 @@ impl Broker {
                 self.lifecycle.handle_timeout(cx.now);
                 self.replication.handle_timeout(cx.now);
                 self.handle_coordinator_timeouts(cx);
-                if cx.dice.percent(10) && self.replication.take_checkpoint_due() {
+                if cx.rng.percent(10) && self.replication.take_checkpoint_due() {
                     self.write_high_watermarks();
                 }
             }
@@ -248,7 +248,7 @@ impl Broker {
         if cx.now < self.metadata_stalled_until {
             return cx.schedule(self.metadata_stalled_until, self.node(), Event::Metadata);
         }
-        let count = if cx.dice.percent(50) { unread } else { 1 + cx.dice.below(unread) };
+        let count = if cx.rng.percent(50) { unread } else { 1 + cx.rng.below(unread) };
         let bytes = cx.metadata_log[self.loaded_batches..][..count].concat();
         self.loaded_batches += count;
         assert_eq!(self.loader.load_batches(&bytes).unwrap(), []);

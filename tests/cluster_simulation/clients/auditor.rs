@@ -65,7 +65,7 @@ impl Auditor {
             self.session.take_if(|_| !is_valid);
         }
         let (broker, session) = self.session.get_or_insert_with(|| {
-            (cx.dice.pick(&controller.partitions[&OUTPUT].replicas), FetcherSession::new(0))
+            (cx.rng.pick(&controller.partitions[&OUTPUT].replicas), FetcherSession::new(0))
         });
         let request = fetch_request(session, OUTPUT, self.offset, 400);
         self.call = Some(cx.call(self.node, Node::Broker(*broker), request));

@@ -78,14 +78,14 @@ impl Clients {
 
     pub(crate) fn crash_a_processor(&mut self, cx: &mut Context) {
         if !self.processors.is_empty() {
-            let index = cx.dice.below(self.processors.len());
+            let index = cx.rng.below(self.processors.len());
             self.processors[index].restart(cx);
         }
     }
 
     pub(crate) fn pause_a_processor(&mut self, cx: &mut Context) {
         if !self.processors.is_empty() {
-            let index = cx.dice.below(self.processors.len());
+            let index = cx.rng.below(self.processors.len());
             self.processors[index].paused_until = cx.after(1_200, 2_500);
         }
     }

@@ -188,7 +188,7 @@ impl Processor {
                 let open = self.owned.iter().copied().filter(|id| !self.finished.contains(id));
                 let open: Vec<_> = open.collect();
                 if !open.is_empty() {
-                    (self.input, self.serial) = (cx.dice.pick(&open), cx.unique());
+                    (self.input, self.serial) = (cx.rng.pick(&open), cx.unique());
                     let acknowledged = ledger.offsets[self.input.partition as usize];
                     let epoch = controller.partitions[&OFFSETS].leader_epoch;
                     self.step = Step::FetchOffset(acknowledged, epoch);
@@ -276,7 +276,7 @@ impl Processor {
                 self.sequence += 1;
                 Step::CommitOffset
             }
-            (Step::CommitOffset, _) => Step::End { commit: cx.dice.percent(80) },
+            (Step::CommitOffset, _) => Step::End { commit: cx.rng.percent(80) },
             (Step::End { commit: true }, _) => {
                 ledger.commit_acknowledged.insert(self.serial);
                 let acknowledged = &mut ledger.offsets[self.input.partition as usize];
@@ -289,7 +289,8 @@ impl Processor {
 
     fn step_after(&self, error: ErrorCode, cx: &mut Context) -> Step {
         cx.coverage.reach_if(error == ErrorCode::UnstableOffsetCommit, Rare::UnstableOffset);
-        // At transaction version 0 nothing tells a late request from one of the next transaction.
+        // At transaction version 0 nothing distinguishes a late request from one of the next
+        // transaction.
         let may_arrive_late =
             error == ErrorCode::NetworkException && !cx.plan.transaction_version.raises_epoch();
         match (self.step, error) {

@@ -96,7 +96,7 @@ impl Producer {
         }
         let most = if is_input { 1 } else { 3 };
         let (value, count) =
-            *self.batch.get_or_insert_with(|| (cx.unique(), 1 + cx.dice.below(most)));
+            *self.batch.get_or_insert_with(|| (cx.unique(), 1 + cx.rng.below(most)));
         let sequence = if self.acks == -1 { self.sequence } else { -1 };
         let records = batch(self.key, sequence, false, &value.to_be_bytes(), count);
         let request =
