@@ -23,7 +23,7 @@ pub(crate) async fn run(nodes: &BootstrapServers) -> Result<bool, Failure> {
         let Address { host, port } = address;
         match load::describe_cluster(address).await {
             Ok(cluster) => {
-                print_line(&format!("{host}:{port}: leader {}", cluster.controller_id.0))
+                print_line(&format!("{host}:{port}: leader {}", cluster.controller_id.0));
             }
             Err(error) => print_line(&format!("{host}:{port}: {error}")),
         }

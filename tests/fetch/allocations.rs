@@ -329,7 +329,7 @@ fn a_flood_of_throw_away_sessions_costs_bounded_memory() {
         let filling =
             growth(|| (0..sessions / 5).for_each(|number| abandon_session(&mut host, number)));
         let flood = growth(|| {
-            (sessions / 5..sessions).for_each(|number| abandon_session(&mut host, number))
+            (sessions / 5..sessions).for_each(|number| abandon_session(&mut host, number));
         });
         let stats = host.cache.stats();
         assert!(stats.sessions <= u64::from(slots));

@@ -69,7 +69,7 @@ fn removals() -> Vec<(&'static str, Removal)> {
         }),
         ("closed", |broker, id| drop(broker.serve(&fetch(id, -1), |_| at(10)))),
         ("replaced", |broker, id| {
-            drop(broker.serve(&fetch(id, 0).with_partition(ZAR, 0), |_| at(10)))
+            drop(broker.serve(&fetch(id, 0).with_partition(ZAR, 0), |_| at(10)));
         }),
         ("closed by another mode", |broker, id| {
             drop(broker.serve(&fetch(id, -1).version(BY_NAME), |_| at(10)));

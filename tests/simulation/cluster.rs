@@ -190,7 +190,7 @@ impl Cluster {
         if self.has_made_progress() {
             return Ok(());
         }
-        let ends: Vec<_> = self.nodes.iter().map(|node| self.describe(node.node_index)).collect();
+        let ends: Vec<_> = self.nodes.iter().map(|node| self.describe(node.index)).collect();
         Err(format!("no progress to {:?}: {ends:#?}", self.goal))
     }
 
@@ -235,7 +235,7 @@ impl Cluster {
     /// them.
     fn have_made_progress(&self, except: &[usize]) -> bool {
         let Some(goal) = self.goal else { return false };
-        self.nodes.iter().filter(|node| !except.contains(&node.node_index)).all(|node| {
+        self.nodes.iter().filter(|node| !except.contains(&node.index)).all(|node| {
             node.replica.as_ref().is_some_and(|replica| replica.log().high_watermark() >= goal)
         })
     }
@@ -259,7 +259,7 @@ impl Cluster {
             replica.is_some_and(|it| matches!(it.inspect().state(), EpochState::Leader(_)))
         };
         let latest = |node: &&Node| node.replica.as_ref().map(Replica::epoch);
-        self.nodes.iter().filter(leads).max_by_key(latest).map(|node| node.node_index)
+        self.nodes.iter().filter(leads).max_by_key(latest).map(|node| node.index)
     }
 
     /// When the faults are over, a leader is found in time.
@@ -270,7 +270,7 @@ impl Cluster {
         }
         let is_late = self.now - self.plan.healed_at > ELECTION;
         if self.is_healed && is_late && !self.has_led_since && why_stuck(&self.nodes).is_none() {
-            let states = self.nodes.iter().map(|node| self.describe(node.node_index));
+            let states = self.nodes.iter().map(|node| self.describe(node.index));
             return Err(format!("there is no leader: {:#?}", states.collect::<Vec<_>>()));
         }
         Ok(())
@@ -341,7 +341,7 @@ fn new_node(index: usize, voters: &VoterSet, plan: &Plan, rng: &mut Rng) -> Node
         _ => Release::New,
     };
     Node {
-        node_index: index,
+        index,
         release,
         config,
         disk,

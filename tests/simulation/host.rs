@@ -54,8 +54,8 @@ impl Cluster {
             node.state = *to;
         }
         node.generation += made;
-        let is_observed = State::of(state) == node.state;
-        if !is_observed {
+        let is_reported = State::of(state) == node.state;
+        if !is_reported {
             return Err(format!("node {index} shows {state:?}, and reports {:?}", node.state));
         }
         Ok(entered)

@@ -50,7 +50,7 @@ pub(crate) fn show(node: &Node, replica: &Replica, clock: Monotonic) -> Observed
 
 /// What may not happen from one moment to the next.
 pub(crate) fn check_step(node: &Node, now: &Observed, cause: Cause) -> Result<(), String> {
-    let (index, Some(before)) = (node.node_index, &node.observed) else { return Ok(()) };
+    let (index, Some(before)) = (node.index, &node.observed) else { return Ok(()) };
     let (old, new) = (before.state, now.state);
     let err = |what: &str| Err(format!("node {index} {what}: {before:?}, then {now:?}"));
     if new.epoch < old.epoch {
@@ -95,7 +95,7 @@ pub(crate) fn check_request(node: &Node, request: &Request) -> Result<(), String
     if disk.is_some() && (!is_vote || voted.is_some_and(|voted| voted.matches(&node.key()))) {
         return Ok(());
     }
-    Err(format!("node {} sends {request:?}, and {disk:?} is durable", node.node_index))
+    Err(format!("node {} sends {request:?}, and {disk:?} is durable", node.index))
 }
 
 /// The epoch, the leader and the vote in a response are durable.
@@ -117,7 +117,7 @@ pub(crate) fn check_response(
         Response::FetchSnapshot(result) => epoch_and_leader(result),
         _ => None,
     };
-    let (index, disk) = (node.node_index, node.disk.election());
+    let (index, disk) = (node.index, node.disk.election());
     let durable = disk.map(|disk| (disk.epoch(), disk.leader_id()));
     // For an epoch that has ended since, it only has to name no leader.
     let is_over = |(epoch, leader): (i32, Option<i32>)| {
@@ -148,7 +148,7 @@ pub(crate) fn check_response(
 /// What holds at any moment.
 pub(crate) fn check(node: &Node, safety: &mut Safety, is_persisting: bool) -> Result<(), String> {
     let Some(replica) = &node.replica else { return Ok(()) };
-    let index = node.node_index;
+    let index = node.index;
     if let Some(fatal) = replica.fatal() {
         return Err(format!("node {index} has stopped: {fatal}"));
     }
@@ -183,7 +183,7 @@ pub(crate) fn check(node: &Node, safety: &mut Safety, is_persisting: bool) -> Re
 }
 
 fn check_log(node: &Node, replica: &Replica) -> Result<(), String> {
-    let (index, log, control) = (node.node_index, replica.log(), replica.control_log());
+    let (index, log, control) = (node.index, replica.log(), replica.control_log());
     let (start, high_watermark, end) = (log.start_offset(), log.high_watermark(), log.end_offset());
     let first = log.snapshots().first().copied();
     let is_sound = start <= high_watermark
@@ -210,7 +210,7 @@ pub(crate) fn check_leader_change(
     leader: Option<i32>,
     epoch: i32,
 ) -> Result<(), String> {
-    let (index, Machine { next_offset, leader: last, .. }) = (node.node_index, node.machine);
+    let (index, Machine { next_offset, leader: last, .. }) = (node.index, node.machine);
     let is_news = last.is_none_or(|(last_leader, last_epoch)| {
         epoch > last_epoch || epoch == last_epoch && last_leader.is_none() && leader.is_some()
     });
@@ -232,7 +232,7 @@ pub(crate) fn check_leader_change(
 
 /// What holds when the replica has nothing to do at this moment.
 pub(crate) fn check_idle(node: &Node, replica: &Replica, clock: Monotonic) -> Result<(), String> {
-    let index = node.node_index;
+    let index = node.index;
     for (id, pending_requests) in &node.pending_requests {
         let max_wait = match &pending_requests.request {
             Some(Request::Fetch(fetch)) => i64::from(fetch.max_wait_ms),
@@ -261,7 +261,7 @@ pub(crate) fn check_idle(node: &Node, replica: &Replica, clock: Monotonic) -> Re
 /// A replica's view of its log equals a fresh read of its disk. Expensive.
 pub(crate) fn check_log_view(node: &Node) -> Result<(), String> {
     let Some(replica) = &node.replica else { return Ok(()) };
-    let index = node.node_index;
+    let index = node.index;
     let ends = (node.disk.end_offset(), replica.log().end_offset());
     if ends.0 != ends.1 {
         return Err(format!("the log of node {index} ends at {} and not at {}", ends.0, ends.1));

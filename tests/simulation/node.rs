@@ -70,7 +70,7 @@ pub(crate) enum Release {
 }
 
 pub(crate) struct Node {
-    pub(crate) node_index: usize,
+    pub(crate) index: usize,
     pub(crate) release: Release,
     pub(crate) config: ReplicaConfig,
     pub(crate) disk: Disk,
@@ -182,7 +182,7 @@ impl Node {
     }
 
     pub(crate) fn id(&self) -> i32 {
-        id(self.node_index)
+        id(self.index)
     }
 
     /// Whether it has Kafka's rules.

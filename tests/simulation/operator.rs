@@ -20,7 +20,7 @@ impl Cluster {
         let log = self.nodes[removed].disk.clone();
         let control = log.control_log(None);
         let voter = self.nodes.iter().find(|node| control.voters().is_voter(&node.key()));
-        let voter = voter.ok_or_else(|| format!("node {removed} has left no voter"))?.node_index;
+        let voter = voter.ok_or_else(|| format!("node {removed} has left no voter"))?.index;
         self.crash(voter)?;
         self.nodes[voter].disk.copy_log(&log);
         self.note(|_| format!("disk    node {voter} has the log of node {removed}"));

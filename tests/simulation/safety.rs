@@ -96,7 +96,7 @@ impl Safety {
 
     /// A replica has made this election state durable.
     pub(crate) fn persisted(&mut self, node: &Node, persist: &Persist) -> Result<(), String> {
-        let (index, election) = (node.node_index, &persist.election);
+        let (index, election) = (node.index, &persist.election);
         let (epoch, leader, voted) = (election.epoch(), election.leader_id(), election.voted_key());
         let last = self.elections.insert(node.key(), election.clone());
         if let Some(last) = last {
@@ -142,7 +142,7 @@ impl Safety {
         }
         Err(format!(
             "node {} grants {candidate} its vote in epoch {epoch}, and {on_disk:?} is durable",
-            node.node_index
+            node.index
         ))
     }
 
@@ -159,7 +159,7 @@ impl Safety {
     pub(crate) fn elected(&self, node: &Node) -> Result<(), String> {
         let replica = node.replica.as_ref().expect("it is up");
         let EpochState::Leader(leader) = replica.inspect().state() else { return Ok(()) };
-        let (index, epoch) = (node.node_index, leader.epoch());
+        let (index, epoch) = (node.index, leader.epoch());
         let has_voted = |id: &i32| {
             let mut votes = self.votes.iter().filter(|((voter, _), _)| voter.id == *id);
             votes.any(|((_, given), vote)| *given == epoch && is_one(vote, &node.key()))
@@ -203,14 +203,14 @@ impl Safety {
         let before = before.and_then(|end| self.prefixes.get(&end)).copied().unwrap_or(0);
         let (offset, epoch) = index(batch);
         if last.is_some_and(|last| last.epoch > epoch) {
-            return Err(format!("node {} appends {batch:?} behind {last:?}", node.node_index));
+            return Err(format!("node {} appends {batch:?} behind {last:?}", node.index));
         }
         let prefix = digest(before ^ u64::from(epoch.unsigned_abs()), batch);
         let known = *self.prefixes.entry((offset, epoch)).or_insert(prefix);
         if known == prefix {
             return Ok(());
         }
-        Err(format!("the log of node {} is another one up to {offset} in {epoch}", node.node_index))
+        Err(format!("the log of node {} is another one up to {offset} in {epoch}", node.index))
     }
 
     /// A leader counts its log as committed up to here: a majority of its voters has made it
@@ -219,7 +219,7 @@ impl Safety {
         let replica = node.replica.as_ref().expect("it is up");
         let EpochState::Leader(leader) = replica.inspect().state() else { return Ok(()) };
         if offset <= leader.epoch_start_offset() {
-            return Err(format!("leader {} counts before its epoch: {offset}", node.node_index));
+            return Err(format!("leader {} counts before its epoch: {offset}", node.index));
         }
         let voters = replica.control_log().voters();
         let disks = nodes.iter().flat_map(|node| {
@@ -232,7 +232,7 @@ impl Safety {
         if have >= voters.majority() {
             return Ok(());
         }
-        Err(format!("leader {} counts {offset}, which {have} voters have", node.node_index))
+        Err(format!("leader {} counts {offset}, which {have} voters have", node.index))
     }
 
     /// What is committed is not lost: a voter has it.
@@ -252,7 +252,7 @@ impl Safety {
 
     /// A replica reports this high watermark. Returns how many records are newly committed.
     pub(crate) fn committed_at(&mut self, node: &Node, offset: i64) -> Result<u64, String> {
-        let index = node.node_index;
+        let index = node.index;
         let epoch = node.replica.as_ref().expect("it is up").epoch();
         let last = self.high_watermarks.entry(node.key()).or_insert((node.incarnation, 0));
         if last.0 == node.incarnation && last.1 > offset {
@@ -329,11 +329,11 @@ impl Safety {
         let (offset, state) = (node.machine.next_offset, node.machine.digest);
         match self.digests.get(&offset) {
             Some(expected) if *expected != state => {
-                Err(format!("the state machine of node {} differs at {offset}", node.node_index))
+                Err(format!("the state machine of node {} differs at {offset}", node.index))
             }
             None if offset > 0 => Err(format!(
                 "the state machine of node {} is at {offset}, which is not committed",
-                node.node_index
+                node.index
             )),
             _ => Ok(()),
         }

@@ -22,7 +22,7 @@ use kafka_coordination::kraft::{Replica, ReplicaRole};
 
 /// A replica, with what counts for elections.
 struct Candidacy<'a> {
-    node_index: usize,
+    index: usize,
     key: ReplicaKey,
     end: OffsetAndEpoch,
     /// The last voters in its log, and those before them.
@@ -37,9 +37,9 @@ impl<'a> Candidacy<'a> {
         let control = replica.control_log();
         let sets: Vec<_> = control.voter_sets().map(|(_, voters)| voters).collect();
         let before = sets.len().checked_sub(2).map(|index| sets[index]);
-        let (index, key, end) = (node.node_index, node.key(), replica.log().end());
+        let (index, key, end) = (node.index, node.key(), replica.log().end());
         let defends = !node.is_voter() && node.defends_leader();
-        Self { node_index: index, key, end, voters: control.voters(), before, defends }
+        Self { index, key, end, voters: control.voters(), before, defends }
     }
 
     fn is_voter(&self) -> bool {
@@ -98,14 +98,13 @@ fn without_leader(replicas: &[(&Node, &Replica)]) -> Option<Stuck> {
     if is_elected(&all) {
         let (defending, others): (Vec<_>, Vec<_>) = all.into_iter().partition(|it| it.defends);
         let is_defended = !is_elected(&others);
-        return is_defended
-            .then(|| Stuck::Defended(defending.iter().map(|it| it.node_index).collect()));
+        return is_defended.then(|| Stuck::Defended(defending.iter().map(|it| it.index).collect()));
     }
     let removed =
         all.iter().filter(|it| it.is_kept_out_by_its_removal(&all)).max_by_key(|it| it.end)?;
     // Observers may have fetched more from it, which does not count.
     let is_longest = !all.iter().any(|it| it.is_voter() && it.end >= removed.end);
-    is_longest.then_some(Stuck::Removed(removed.node_index))
+    is_longest.then_some(Stuck::Removed(removed.index))
 }
 
 /// The nodes that are in later epochs than the leader. `None` if one of them, or a receiver of
@@ -118,6 +117,6 @@ fn left_behind(leader: &Replica, replicas: &[(&Node, &Replica)]) -> Option<Vec<u
     let contacts_others = |(node, replica): &&(&Node, &Replica)| {
         node.is_voter() && !replica.control_log().voters().keys().all(|voter| is_one(&voter))
     };
-    let is_for_ever = !later.is_empty() && !learns_epoch && !later.iter().any(contacts_others);
-    is_for_ever.then(|| later.iter().map(|(node, _)| node.node_index).collect())
+    let is_permanent = !later.is_empty() && !learns_epoch && !later.iter().any(contacts_others);
+    is_permanent.then(|| later.iter().map(|(node, _)| node.index).collect())
 }

@@ -17,7 +17,7 @@ fn act(host: &mut Host, (member, action): (usize, u8)) {
             _ = host.consumer_heartbeat(&ConsumerHeartbeat {
                 member_epoch: -i32::from(action),
                 ..joins
-            })
+            });
         }
         3 => _ = host.consumer_heartbeat(&joining(id, &["b"])),
         _ => _ = host.consumer_heartbeat(&joins),

@@ -335,7 +335,7 @@ impl Broker {
                 self.respond(request, Response::Other { error });
             }
             (Deferred::ClassicJoin { request, group_id }, Ok(())) => {
-                self.convert(request, &group_id)
+                self.convert(request, &group_id);
             }
             (Deferred::ClassicJoin { request, .. }, Err(error)) => {
                 self.respond(request, Response::Other { error: answered(error) });
