@@ -353,13 +353,15 @@ impl ReplicaManager {
     }
 
     /// Reports that the host cannot execute a log update now, and has left the log unchanged. The
-    /// partition backs off, and its next fetch leads to the update again.
+    /// partition backs off, and its next fetch leads to the update again. Only a refused truncation
+    /// of records without leader epochs [fails](Self::log_update_failed) it.
     pub fn log_update_refused(&mut self, update: LogUpdate, now: Monotonic) {
         let partition = self.partitions.get_mut(update.key);
         match partition.filter(|it| it.is_busy_in(update.leader_epoch)) {
-            // Without epochs no fetch would show that the log diverges.
+            // Without epochs no fetch would show that the log's records diverge.
             Some(partition)
                 if partition.log.epochs().latest().is_none()
+                    && partition.log.start_offset() < partition.log.end_offset()
                     && matches!(update.operation, LogOperation::Truncate { .. }) =>
             {
                 self.log_update_failed(update);

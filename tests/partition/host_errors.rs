@@ -97,6 +97,29 @@ fn a_follower_whose_log_fails_stops_until_the_next_epoch() {
 }
 
 #[test]
+fn a_refused_truncation_fails_a_follower_only_if_it_has_records_without_epochs() {
+    for (start_offset, is_failed) in [(18, false), (17, true)] {
+        let log = LogState::recovered(start_offset, 18, LeaderEpochs::new(), Some(18)).unwrap();
+        let mut host = Host::with(ReplicationConfig::default(), log, 1);
+        host.register(2, (0, 0), &[2]);
+        let mut out_of_range = response(-1, -1);
+        out_of_range.error = ErrorCode::OffsetOutOfRange;
+        host.follow(out_of_range, &[]);
+        let (manager, now) = (&mut host.manager, host.now);
+        let request =
+            std::iter::from_fn(|| manager.poll_effect()).find_map(|effect| match effect {
+                Effect::ListOffsets(request) => Some(request),
+                _ => None,
+            });
+        let truncation = manager.handle_list_offsets_response(request.unwrap(), Ok(16), now);
+        manager.log_update_refused(truncation.unwrap(), now);
+        assert_eq!(host.partition().is_failed(), is_failed);
+        host.advance(host.manager.config().replica_fetch_backoff_ms);
+        assert_eq!(host.manager.begin_fetch(2, host.now).is_none(), is_failed);
+    }
+}
+
+#[test]
 fn a_late_or_malformed_alter_partition_response_leaves_the_proposal_pending() {
     let mut host = Host::new(1);
     host.register(1, (0, 0), &[1]);
