@@ -20,6 +20,7 @@ from checker import (
 )
 from cluster import INTERNAL, Cluster
 from nodes import Broker, ExampleBroker, Node, wait
+from process import Died
 from report import Report
 
 Fault = Callable[[Cluster, Broker, random.Random], None]
@@ -83,13 +84,14 @@ def cut_link(cluster: Cluster, broker: Broker, rng: random.Random) -> None:
 
 
 def fail_over(cluster: Cluster, _: Broker, rng: random.Random) -> None:
-    """The active controller is killed or hangs, and a broker must forward to the next one."""
+    """The active controller is killed or hangs, and an example broker must forward to the next one."""
     active = int(re.search(r"LeaderId:\s+(\d+)", cluster.tool("metadata-quorum", "describe", "--status"))[1])
     controller, is_killed = cluster.controllers[active - 1], rng.random() < 0.5
     controller.process.signal(signal.SIGKILL if is_killed else signal.SIGSTOP)
-    cluster.tool(
-        "configs", "--alter", "--topic", "numbers", "--add-config", f"retention.ms={rng.randrange(10**9, 10**10)}"
-    )
+    # A tool might choose Kafka's broker, which waits 30 s for a controller that hangs. The example must not.
+    broker = rng.choice([it for it in cluster.brokers if isinstance(it, ExampleBroker)])
+    if error := wire.set_topic_config(broker.port, "numbers", "retention.ms", rng.randrange(10**9, 10**10), seconds=25):
+        raise Died(f"broker {broker.id} responds to a forwarded request with the error {error}")
     cluster.progress("producer", "copier")
     if is_killed:
         restart(controller)

@@ -1,4 +1,4 @@
-"""Metadata as one particular broker reports it. Kafka's clients choose the broker themselves."""
+"""Requests to one particular broker. Kafka's clients choose the broker themselves."""
 
 import io
 import socket
@@ -33,17 +33,33 @@ class Metadata:
         return {key: partition for key, partition in self.partitions.items() if key[0] in topics}
 
 
-def metadata(port: int, create: str | None = None) -> Metadata:
-    """Version 7 of Metadata, for all topics or for one that is to be created."""
-    topics = struct.pack(">i", -1) if create is None else struct.pack(">ih", 1, len(create)) + create.encode()
-    request = struct.pack(">hhih", 3, 7, 0, -1) + topics + bytes([create is not None])
-    with socket.create_connection(("127.0.0.1", port), timeout=10) as connection, connection.makefile("rb") as stream:
+def encoded(string: str) -> bytes:
+    return struct.pack(">h", len(string)) + string.encode()
+
+
+def call(port: int, api_key: int, version: int, body: bytes, seconds: float = 10) -> bytes:
+    """The response, after its correlation id and its throttle time."""
+    request = struct.pack(">hhih", api_key, version, 0, -1) + body
+    with socket.create_connection(("127.0.0.1", port), seconds) as connection, connection.makefile("rb") as stream:
         connection.sendall(struct.pack(">i", len(request)) + request)
         length = int.from_bytes(stream.read(4), "big")
         content = stream.read(length)
     if length == 0 or len(content) < length:
         raise ConnectionResetError("the response is incomplete")
-    response = io.BytesIO(content)
+    return content[8:]
+
+
+def set_topic_config(port: int, topic: str, name: str, value: object, seconds: float) -> int:
+    """Version 0 of IncrementalAlterConfigs. Returns the error code."""
+    config = struct.pack(">i", 1) + encoded(name) + bytes([0]) + encoded(str(value))
+    response = call(port, 44, 0, struct.pack(">ib", 1, 2) + encoded(topic) + config + bytes([False]), seconds)
+    return struct.unpack_from(">ih", response)[1]
+
+
+def metadata(port: int, create: str | None = None) -> Metadata:
+    """Version 7 of Metadata, for all topics or for one that is to be created."""
+    topics = struct.pack(">i", -1) if create is None else struct.pack(">i", 1) + encoded(create)
+    response = io.BytesIO(call(port, 3, 7, topics + bytes([create is not None])))
 
     def number(size: int = 4) -> int:
         return int.from_bytes(response.read(size), "big", signed=True)
@@ -54,7 +70,6 @@ def metadata(port: int, create: str | None = None) -> Metadata:
     def numbers() -> list[int]:
         return [number() for _ in range(number())]
 
-    _correlation_id, _throttle_time = number(), number()
     brokers = {number(): (string(), number(), string()) for _ in range(number())}
     cluster_id, _controller, partitions = string(), number(), {}
     for _ in range(number()):
