@@ -31,10 +31,7 @@ pub(super) fn handle(
     version: i16,
     request: ListOffsetsRequest,
 ) -> ListOffsetsResponse {
-    let isolation = match request.isolation_level {
-        1 => IsolationLevel::ReadCommitted,
-        _ => IsolationLevel::ReadUncommitted,
-    };
+    let isolation = IsolationLevel::from_id(request.isolation_level);
     let replica_id = request.replica_id.0;
     let requested = request.topics.into_iter().map(|topic| (topic.name, topic.partitions));
     let listed = dedup_partitions(requested, |it| it.partition_index).map(|(name, partitions)| {
