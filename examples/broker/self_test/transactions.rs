@@ -171,8 +171,8 @@ async fn invalid_requests(
     test_broker: &TestBroker,
     topic: &TestTopic,
 ) -> Result<(), Failure> {
-    let mut producer = Transactional::init(test_broker.address, "somebody", MINUTE_MS).await?;
-    let mut other = Transactional::init(test_broker.address, "somebody-else", MINUTE_MS).await?;
+    let mut producer = Transactional::init(test_broker.address, "producer", MINUTE_MS).await?;
+    let mut other = Transactional::init(test_broker.address, "other-producer", MINUTE_MS).await?;
     producer.write(topic, 0).await?;
     other.id = producer.id;
     checks.equal(other.end(true).await?, UNKNOWN_ID, "a transaction is not ended by another");
