@@ -1,9 +1,9 @@
 //! The command line. The doc comments of the fields are its help.
 
+use crate::api::faults::Share;
 use crate::config::group::DEFAULT_HEARTBEAT_MS;
 use crate::config::static_config::{self, StaticConfig};
 use crate::coordinator::Stall;
-use crate::faults::Share;
 use crate::metadata::MISSING_FEATURES;
 use clap::builder::{NonEmptyStringValueParser, PossibleValuesParser};
 use clap::{ArgAction, Parser, value_parser};

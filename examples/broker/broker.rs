@@ -1,16 +1,16 @@
 //! What all connections share.
 
 use crate::api::InternalTopicCreator;
+use crate::api::faults::Faults;
 use crate::args::Args;
-use crate::budget::Allocation;
 use crate::config::Defaults;
 use crate::coordinator::Coordinators;
-use crate::faults::Faults;
 use crate::fetch::Sessions;
-use crate::log_manager::LogManager;
+use crate::log::LogManager;
 use crate::memory::Limits;
+use crate::memory::budget::Allocation;
 use crate::metadata::{MetadataSource, Node};
-use crate::network::Network;
+use crate::net::Network;
 use crate::partition::Replicas;
 use crate::producer_ids::ProducerIds;
 use crate::random::HostRandom;

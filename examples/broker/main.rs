@@ -10,8 +10,8 @@
 //! machine:
 //!
 //! - fetch sessions: `fetch/mod.rs`, which hands every fetch to the crate;
-//! - producers and replication: `api/produce.rs`, `partition/mod.rs`, and `apply.rs` for changes of
-//!   the metadata;
+//! - producers and replication: `api/produce.rs`, `partition/mod.rs`, and `metadata/publisher.rs` for
+//!   changes of the metadata;
 //! - membership of a Kafka cluster: `metadata/member.rs`;
 //! - groups and transactions: `api/coordinators.rs`, and `coordinator/host.rs` for the lifecycle of
 //!   a coordinator.
@@ -24,38 +24,26 @@
 
 mod api;
 mod api_error;
-mod apply;
 mod args;
-mod batch_fields;
 mod broker;
-mod budget;
-mod compression;
 mod config;
-mod connections;
 mod console;
 mod coordinator;
-mod faults;
 mod fetch;
-mod frame;
 mod internal;
 mod log;
-mod log_manager;
-mod machine;
 mod memory;
-mod memory_pool;
 mod metadata;
 mod metrics;
-mod network;
+mod net;
 mod partition;
 mod pattern;
 mod peers;
 mod producer_ids;
 mod random;
 mod records;
-mod request_memory;
 mod scheduler;
 mod self_test;
-mod server;
 mod signals;
 mod stats;
 mod storage;
@@ -64,7 +52,6 @@ mod tasks;
 mod tests;
 mod topics;
 mod torn_write;
-mod varint;
 
 use args::{Args, Endpoint};
 use broker::Broker;
@@ -72,6 +59,7 @@ use clap::Parser;
 use kafka_coordination::{ErrorCode, TopicName};
 use metadata::member::{self, Stop};
 use metadata::{MetadataSource, Quorum};
+use net::server;
 use signals::{Signal, Signals};
 use std::error::Error;
 use std::io::{self, IsTerminal};

@@ -1,6 +1,6 @@
 //! Frames on a connection: a length of four bytes, then the payload.
 
-#[path = "../broker/frame.rs"]
+#[path = "../broker/net/frame.rs"]
 mod incoming;
 
 use bytes::Buf;

@@ -2,7 +2,7 @@
 
 use super::{cluster, served_apis};
 use crate::broker::Broker;
-use crate::server::Peer;
+use crate::net::server::Peer;
 use kafka_coordination::ErrorCode;
 use kafka_coordination::metadata::MetadataImage as _;
 use kafka_coordination::wire::cluster::forwarded_versions;

@@ -2,7 +2,7 @@
 //! image; the broker creates the topics that they miss.
 
 use crate::broker::Broker;
-use crate::server::Peer;
+use crate::net::server::Peer;
 use crate::topics::Topics;
 use kafka_coordination::wire::cluster::ClusterView;
 use kafka_coordination::{ErrorCode, TopicName};

@@ -2,8 +2,8 @@
 
 use super::RequestOutcome;
 use crate::fetch::Fetched;
-use crate::network::Frame;
-use crate::varint::put_unsigned;
+use crate::net::Frame;
+use crate::records::varint::put_unsigned;
 use bytes::{BufMut, Bytes, BytesMut};
 use kafka_coordination::wire::{Preamble, encode_response};
 use kafka_protocol::messages::fetch_response::{FetchableTopicResponse, PartitionData};

@@ -3,8 +3,8 @@
 use crate::broker::Broker;
 use crate::coordinator::{self, is_valid_regex};
 use crate::internal::GROUPS;
+use crate::net::server::Peer;
 use crate::pattern::{Alphabet, Pattern};
-use crate::server::Peer;
 use crate::storage::Priority;
 use crate::topics::Topics;
 use kafka_coordination::ErrorCode;

@@ -2,9 +2,9 @@
 //! decoded, and no response is.
 
 use super::{RequestOutcome, close, codec, configs};
-use crate::network::Frame;
+use crate::net::Frame;
+use crate::net::server::Peer;
 use crate::peers::Controller;
-use crate::server::Peer;
 use bytes::Bytes;
 use kafka_coordination::wire::{Preamble, decode_request};
 use kafka_protocol::messages::ApiKey;

@@ -10,9 +10,11 @@ mod dedup;
 mod delete_records;
 mod describe_log_dirs;
 mod describe_producers;
+pub(crate) mod faults;
 mod forward;
 mod internal_topics;
 mod list_offsets;
+pub(crate) mod memory;
 mod partitions;
 pub(crate) mod produce;
 mod streams;
@@ -20,9 +22,8 @@ mod topics;
 
 use crate::broker::Broker;
 use crate::fetch::{FetchHandler, SessionFaults};
-use crate::network::Frame;
-use crate::request_memory;
-use crate::server::{Peer, block_if_large};
+use crate::net::Frame;
+use crate::net::server::{Peer, block_if_large};
 use bytes::Bytes;
 pub(crate) use internal_topics::InternalTopicCreator;
 use kafka_coordination::wire::cluster::forwarded_versions;
@@ -105,11 +106,11 @@ pub(crate) async fn handle(broker: &Broker, peer: &mut Peer, frame: Bytes) -> Re
     };
     // Nothing of the frame stays behind when a handler that waits has dropped the request.
     let header = detached(header);
-    if !request_memory::keys_fit(broker, &request) {
+    if !memory::keys_fit(broker, &request) {
         return RequestOutcome::Close;
     }
     // A few compressed bytes can be any amount of work.
-    let (decoder, bytes) = if request_memory::needs_codec(broker, &request) {
+    let (decoder, bytes) = if memory::needs_codec(broker, &request) {
         (broker.network.decoders.acquire().await.ok(), usize::MAX)
     } else {
         (None, bytes)

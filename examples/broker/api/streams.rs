@@ -3,8 +3,8 @@
 use super::{RequestOutcome, close, coordinators, detached};
 use crate::broker::Broker;
 use crate::coordinator;
-use crate::network::Frame;
-use crate::server::{Peer, block_if_large};
+use crate::net::Frame;
+use crate::net::server::{Peer, block_if_large};
 use crate::storage::Priority;
 use bytes::{Bytes, BytesMut};
 use kafka_coordination::ErrorCode;

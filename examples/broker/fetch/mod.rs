@@ -20,10 +20,10 @@ pub(crate) use fault::SessionFaults;
 pub(crate) use sessions::Sessions;
 
 use crate::broker::lock;
-use crate::memory_pool::Reservation;
-use crate::network::Network;
+use crate::net::Network;
+use crate::net::memory_pool::Reservation;
+use crate::net::server::{Peer, block_if_large};
 use crate::partition::Replicas;
-use crate::server::{Peer, block_if_large};
 use crate::stats::Stats;
 use crate::topics::{CurrentTopics, Topics};
 use bytes::Bytes;

@@ -3,7 +3,7 @@
 use super::read::{ReadPass, ReadResult};
 use super::{FetchHandler, Fetched};
 use crate::broker::lock;
-use crate::server::Peer;
+use crate::net::server::Peer;
 use crate::stats::{Client, Fetches};
 use kafka_coordination::ErrorCode;
 use kafka_coordination::fetch::{ContextKind, FetchContext};

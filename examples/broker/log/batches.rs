@@ -3,8 +3,8 @@
 //! Reads share the bytes instead of copying them. Small batches are concatenated once there are
 //! enough of them, so that a read has few pieces.
 
-use crate::batch_fields;
-use crate::budget::{Allocation, Budget};
+use crate::memory::budget::{Allocation, Budget};
+use crate::records::batch_fields;
 use bytes::Bytes;
 use kafka_coordination::producer::BatchHeader;
 use std::collections::VecDeque;

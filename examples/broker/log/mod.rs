@@ -13,6 +13,7 @@ mod files;
 mod follower;
 mod index;
 mod local;
+mod manager;
 mod recovery;
 mod replacement;
 mod retention;
@@ -26,6 +27,7 @@ pub(crate) mod tests;
 pub(crate) use batches::Slice;
 pub(crate) use compaction::{compact, reclaim};
 pub(crate) use config::{Compaction, LogConfig, LogContext};
+pub(crate) use manager::{LogManager, Unopened};
 pub(crate) use recovery::{Recovered, Verified};
 pub(crate) use space::Space;
 

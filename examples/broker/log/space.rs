@@ -1,8 +1,8 @@
 //! The memory and the disk space that a log takes, and when it refuses records for lack of them.
 
 use super::{LocalLog, Log};
-use crate::budget::{Allocation, Budget};
 use crate::console::RateLimitedWarning;
+use crate::memory::budget::{Allocation, Budget};
 use crate::storage::disk::BLOCK;
 use crate::storage::{Priority, Reserve};
 use kafka_coordination::ErrorCode;
@@ -35,7 +35,7 @@ pub(crate) struct Space {
     pub(crate) producers_max: u32,
     /// The memory for the keys of a compaction. No segment of a compacted log is larger.
     pub(crate) compaction_bytes: usize,
-    /// The limit of [`crate::compression`].
+    /// The limit of [`crate::records::compression`].
     pub(crate) codec_bytes: usize,
     pub(crate) reserve: Arc<Reserve>,
     /// Whether the logs are a coordinator's, in which deleting takes a tombstone for each key.

@@ -1,7 +1,7 @@
 //! Where the cluster's metadata comes from.
 //!
 //! The broker acts only on images that a `MetadataLoader` has built from records, and
-//! [applies](crate::apply) their updates one at a time. The records have one of two sources:
+//! [applies](crate::metadata::publisher) their updates one at a time. The records have one of two sources:
 //!
 //! - A single node is a cluster of one, whose [`local`] controller writes them.
 //! - A [`member`] of a cluster gets them from Kafka's controllers, as an [`observer`] of their log.
@@ -10,6 +10,7 @@ mod local;
 pub(crate) mod member;
 mod membership_error;
 mod observer;
+mod publisher;
 mod requests;
 
 use crate::args::{Args, ClusterArgs};

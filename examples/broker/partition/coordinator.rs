@@ -2,11 +2,11 @@
 
 use super::{Partition, Replicas};
 use crate::broker::lock;
-use crate::compression::{self, invalid};
 use crate::console::RateLimitedWarning;
 use crate::internal::is_internal;
 use crate::log::{self, Log, Store};
-use crate::server::block_if_large;
+use crate::net::server::block_if_large;
+use crate::records::compression::{self, invalid};
 use crate::storage::Priority;
 use kafka_coordination::ErrorCode;
 use kafka_coordination::broker::{Decompress, LogError, PartitionLog};

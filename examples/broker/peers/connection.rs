@@ -1,6 +1,6 @@
 //! A connection to another broker or to a controller.
 
-use crate::frame;
+use crate::net::frame;
 use bytes::{Buf, Bytes};
 use kafka_coordination::wire::WireError;
 use kafka_coordination::wire::cluster::{Call, ControllerConnection};

@@ -7,7 +7,7 @@
 use super::PeerConnection;
 use crate::broker::Broker;
 use crate::console::RateLimitedWarning;
-use crate::server::block_if_large;
+use crate::net::server::block_if_large;
 use bytes::Bytes;
 use kafka_coordination::ErrorCode;
 use kafka_coordination::broker::{

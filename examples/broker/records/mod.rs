@@ -3,18 +3,20 @@
 //! No batch is ever decompressed as a whole. `limit` bounds the window of the decoder, and a record
 //! that has to be in memory. Beyond it the error is [`io::ErrorKind::OutOfMemory`].
 
+pub(crate) mod batch_fields;
+pub(crate) mod compression;
 #[cfg(test)]
 pub(crate) mod tests;
+pub(crate) mod varint;
 
-use crate::batch_fields;
-use crate::compression::{self, Decoder, invalid, too_large};
-use crate::varint::{put_signed, read_signed};
+use compression::{Decoder, invalid, too_large};
 use kafka_coordination::broker::{LogError, RecordCodec, RecordSummary};
 use kafka_coordination::producer::{
     self, BatchHeader, Compression, Record, RecordBatch, RecordBatchError, TimestampType,
 };
 use kafka_coordination::{ErrorCode, Timestamp};
 use std::io::{self, BufRead, Read};
+use varint::{put_signed, read_signed};
 
 /// The broker's compression for the crate's `LogValidator`, with this limit.
 #[derive(Clone, Copy, Debug)]

@@ -1,12 +1,12 @@
 //! Which batches are stored, against what Apache Kafka 4.4.0 stores and its consumers can read.
 
 use crate::args::Args;
-use crate::batch_fields;
-use crate::compression::{bits, compress};
 use crate::config::{ConfigOverrides, Defaults, TopicConfig};
 use crate::memory::Limits;
+use crate::records::batch_fields;
+use crate::records::compression::{bits, compress};
+use crate::records::varint::put_signed;
 use crate::records::{Codec, Records};
-use crate::varint::put_signed;
 use allocation_counter::measure;
 use kafka_coordination::broker::PartitionLog;
 use kafka_coordination::producer::Compression::{self, Gzip, Lz4, Snappy, Zstd};

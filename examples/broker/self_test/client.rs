@@ -1,6 +1,6 @@
 //! Requests and responses of `kafka-protocol` over TCP.
 
-use crate::frame;
+use crate::net::frame;
 use bytes::{BufMut, Bytes, BytesMut};
 use kafka_coordination::TopicId;
 use kafka_protocol::indexmap::IndexMap;

@@ -14,7 +14,7 @@ pub(crate) mod transactions;
 use crate::args::Args;
 use crate::broker::Broker;
 use crate::console;
-use crate::server;
+use crate::net::server;
 use client::Failure;
 use std::fmt::{Debug, Display};
 use std::net::SocketAddr;

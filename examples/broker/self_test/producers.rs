@@ -2,8 +2,8 @@
 
 use super::client::{BatchProducer, Client, Failure, TestTopic, batch_of, encode, produce};
 use super::{Checks, TestBroker};
+use crate::api::faults::Share;
 use crate::args::Args;
-use crate::faults::Share;
 use bytes::Bytes;
 use kafka_protocol::messages::{ApiVersionsRequest, InitProducerIdRequest};
 use kafka_protocol::protocol::StrBytes;

@@ -7,7 +7,7 @@
 
 use super::disk::{self, BLOCK, with_path};
 use crate::broker::lock;
-use crate::budget::{Allocation, Budget};
+use crate::memory::budget::{Allocation, Budget};
 use std::fs::{self, OpenOptions};
 use std::io;
 use std::path::PathBuf;

@@ -7,7 +7,7 @@
 
 use super::client::{Client, Failure, batch, encode, produce};
 use super::{Checks, TestBroker, malformed_configs, malformed_transactions};
-use crate::frame;
+use crate::net::frame;
 use kafka_coordination::TopicId;
 use kafka_coordination::fetch::{FetchMetadata, FetchParams, PartitionRequest};
 use kafka_coordination::wire::fetch::RequestBuilder;

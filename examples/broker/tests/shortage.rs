@@ -10,8 +10,9 @@ use super::transactions::{committed, visible};
 use crate::args::Args;
 use crate::broker::Broker;
 use crate::internal::GROUPS;
+use crate::records::{self, batch_fields};
+use crate::scheduler;
 use crate::storage::disk::{BLOCK, injection};
-use crate::{batch_fields, records, scheduler};
 use kafka_coordination::producer::{Compression, Record, RecordBatch};
 use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 use kafka_protocol::messages::offset_commit_request::{

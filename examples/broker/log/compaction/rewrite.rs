@@ -1,6 +1,6 @@
 //! Encoding batches from which records were removed. The header keeps its offsets and sequences.
 
-use crate::{batch_fields, records};
+use crate::records::{self, batch_fields};
 use kafka_coordination::producer::{Record, RecordBatch, TimestampType};
 use std::io;
 

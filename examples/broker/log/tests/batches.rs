@@ -1,7 +1,7 @@
 //! The batches in memory, compared with a linear scan.
 
-use crate::budget::Budget;
 use crate::log::batches::Batches;
+use crate::memory::budget::Budget;
 use bytes::Bytes;
 use kafka_coordination::producer::{EndMarker, MarkerKind};
 use kafka_coordination::wire::producer::{BatchHeader, RecordBatch, encode_marker};

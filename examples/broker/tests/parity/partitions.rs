@@ -3,8 +3,8 @@
 use super::{start, start_with, string};
 use crate::api::produce::MAX_RECORD_ERRORS;
 use crate::args::Args;
-use crate::batch_fields;
 use crate::internal::{GROUPS, TRANSACTIONS};
+use crate::records::batch_fields;
 use crate::self_test::client::{BatchProducer, Client, TestTopic, batch, batch_of, produce};
 use crate::self_test::transactional::Transactional;
 use crate::tests::configs::create_with;

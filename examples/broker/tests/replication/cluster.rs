@@ -2,10 +2,11 @@
 
 use crate::args::Args;
 use crate::broker::Broker;
+use crate::net::server;
 use crate::partition::Partition;
+use crate::peers;
 use crate::self_test::client::{Client, TestTopic};
 use crate::tests::crash::Directory;
-use crate::{peers, server};
 use clap::Parser;
 use kafka_coordination::TopicId;
 use kafka_coordination::metadata::MetadataLoader;

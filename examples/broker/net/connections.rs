@@ -6,7 +6,7 @@
 
 use crate::broker::lock;
 use crate::console::RateLimitedWarning;
-use crate::machine;
+use crate::memory::machine;
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};

@@ -3,11 +3,16 @@
 //! Both hold memory until their transfer ends, so each has a reservation in a [`MemoryPool`]. While
 //! others wait for that memory, slow peers lose their connection.
 
+mod connections;
+pub(crate) mod frame;
+pub(crate) mod memory_pool;
+pub(crate) mod server;
+
 use crate::console::RateLimitedWarning;
-use crate::frame::{Incoming, MAX_REQUEST};
 use crate::memory::Limits;
-use crate::memory_pool::{MemoryPool, Reservation};
 use bytes::{Buf, Bytes};
+use frame::{Incoming, MAX_REQUEST};
+use memory_pool::{MemoryPool, Reservation};
 use std::collections::VecDeque;
 use std::io::{self, IoSlice};
 use std::pin::pin;

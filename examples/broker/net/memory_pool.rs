@@ -5,7 +5,7 @@
 //! client does not queue behind many that never read.
 
 use crate::broker::lock;
-use crate::budget::{Allocation, Budget};
+use crate::memory::budget::{Allocation, Budget};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};

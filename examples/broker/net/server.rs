@@ -1,12 +1,12 @@
 //! Accepting connections, and serving each one's requests in order.
 
 use crate::api::RequestOutcome;
+use crate::api::memory;
 use crate::broker::Broker;
-use crate::connections::{Connection, Connections};
 use crate::console::RateLimitedWarning;
-use crate::memory_pool::Reservation;
-use crate::network;
-use crate::request_memory;
+use crate::net;
+use crate::net::connections::{Connection, Connections};
+use crate::net::memory_pool::Reservation;
 use crate::stats::Client;
 use crate::tasks;
 use kafka_protocol::messages::ApiKey;
@@ -124,11 +124,11 @@ async fn serve(broker: &Broker, connection: &Connection, mut stream: TcpStream) 
             return Ok(());
         };
         // A peer that sends its last records and leaves at once has them stored.
-        let may_abort = request_memory::api_key(&request) != Some(ApiKey::Produce);
+        let may_abort = memory::api_key(&request) != Some(ApiKey::Produce);
         let reply = tokio::select! {
             biased;
             // Boxed, so that an idle connection is small.
-            reply = Box::pin(request_memory::handle(broker, &mut peer, request, received)) => reply,
+            reply = Box::pin(memory::handle(broker, &mut peer, request, received)) => reply,
             // Dropping the request's future aborts a waiting fetch.
             () = disconnected(&stream), if may_abort => return Ok(()),
         };
@@ -136,7 +136,7 @@ async fn serve(broker: &Broker, connection: &Connection, mut stream: TcpStream) 
         match reply {
             RequestOutcome::Reply(frame) => {
                 let reservation = reservation.ok_or(io::ErrorKind::OutOfMemory)?;
-                network::write(&mut stream, frame, reservation).await?;
+                net::write(&mut stream, frame, reservation).await?;
             }
             RequestOutcome::NoResponse => {}
             RequestOutcome::Disconnect => return Ok(()),

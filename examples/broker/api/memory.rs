@@ -6,9 +6,9 @@
 use crate::api::{self, RequestOutcome};
 use crate::broker::Broker;
 use crate::console::RateLimitedWarning;
-use crate::memory_pool::{Reservation, SMALL};
-use crate::network::QUERY_PERMIT;
-use crate::server::Peer;
+use crate::net::QUERY_PERMIT;
+use crate::net::memory_pool::{Reservation, SMALL};
+use crate::net::server::Peer;
 use bytes::{Buf, Bytes};
 use kafka_coordination::producer::{Compression, RecordBatch};
 use kafka_coordination::wire::streams::StreamsApi;

@@ -8,7 +8,7 @@
 use crate::broker::{Broker, lock};
 use crate::config::{TopicConfig, overrides_in};
 use crate::log::Recovered;
-use crate::log_manager::Unopened;
+use crate::log::Unopened;
 use crate::partition::Partition;
 use crate::topics::{Topic, Topics};
 use kafka_coordination::broker::{MetadataStep, ReplicaChange};

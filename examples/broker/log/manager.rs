@@ -2,10 +2,10 @@
 //! their high watermarks. Kafka: `LogManager`.
 
 use crate::broker::lock;
-use crate::budget::Budget;
 use crate::internal::{GROUPS, TRANSACTIONS};
 use crate::log::{Log, LogConfig, LogContext, Recovered, Space, Verified};
 use crate::memory::Limits;
+use crate::memory::budget::Budget;
 use crate::partition::Replicas;
 use crate::storage::Store;
 use kafka_coordination::partition::Partition;

@@ -4,8 +4,10 @@
 //! fraction of it plus a constant, chosen so that the process stays within twice `--memory-bytes`
 //! plus 64 MiB. `docs/broker.md` has the same table.
 
+pub(crate) mod budget;
+pub(crate) mod machine;
+
 use crate::args::Args;
-use crate::machine;
 
 const MIB: usize = 1 << 20;
 
