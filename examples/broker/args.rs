@@ -1,6 +1,6 @@
 //! The command line. The doc comments of the fields are its help.
 
-use crate::api::faults::Share;
+use crate::api::Share;
 use crate::config::group::DEFAULT_HEARTBEAT_MS;
 use crate::config::static_config::{self, StaticConfig};
 use crate::coordinator::Stall;

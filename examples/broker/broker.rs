@@ -1,7 +1,6 @@
-//! What all connections share.
+//! Creates the parts of the broker, and connects them. Each part holds only the parts that it uses.
 
-use crate::api::InternalTopicCreator;
-use crate::api::faults::Faults;
+use crate::api::{Faults, InternalTopicCreator};
 use crate::args::Args;
 use crate::config::Defaults;
 use crate::coordinator::Coordinators;
@@ -9,103 +8,119 @@ use crate::fetch::Sessions;
 use crate::log::LogManager;
 use crate::memory::Limits;
 use crate::memory::budget::Allocation;
-use crate::metadata::{MetadataSource, Node};
+use crate::metadata::{MetadataSource, Publisher, StoredMetadata};
 use crate::net::Network;
+use crate::net::server::Server;
 use crate::partition::Replicas;
 use crate::producer_ids::ProducerIds;
 use crate::random::HostRandom;
+use crate::scheduler::Scheduler;
 use crate::stats::{StateStats, Stats};
 use crate::storage::Store;
 use crate::tasks::Tasks;
-use crate::topics::{CurrentTopics, Topics};
+use crate::topics::{MetadataCache, Topics};
 use kafka_coordination::broker::Replication;
-use kafka_coordination::{Clock, ErrorCode, Monotonic, SystemClock, Timestamp};
+use kafka_coordination::{Clock, SystemClock};
 use std::error::Error;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use tokio::net::TcpListener;
 
-/// The parts of the broker.
+/// The parts of the broker. Kafka: `BrokerServer`.
 #[derive(Debug)]
 pub(crate) struct Broker {
     pub(crate) args: Args,
     pub(crate) limits: Limits,
-    pub(crate) node: Node,
-    pub(crate) stats: Stats,
-    pub(crate) network: Network,
-    pub(crate) faults: Faults,
-    pub(crate) coordinators: Coordinators,
-    pub(crate) internal_topics: InternalTopicCreator,
-    pub(crate) tasks: Tasks,
-    pub(crate) random: Mutex<HostRandom>,
-    /// The configs of topics that have none of their own.
-    pub(crate) defaults: Defaults,
-    pub(crate) topics: CurrentTopics,
-    /// What the topics take of the memory for records.
-    pub(crate) topic_memory: Mutex<Allocation>,
-    pub(crate) logs: LogManager,
+    pub(crate) stats: Arc<Stats>,
+    pub(crate) network: Arc<Network>,
+    pub(crate) cache: Arc<MetadataCache>,
+    pub(crate) logs: Arc<LogManager>,
     pub(crate) replicas: Arc<Replicas>,
+    pub(crate) coordinators: Arc<Coordinators>,
+    pub(crate) publisher: Arc<Publisher>,
     pub(crate) source: MetadataSource,
-    pub(crate) producer_ids: ProducerIds,
-    pub(crate) store: Option<Arc<Store>>,
+    pub(crate) internal_topics: Arc<InternalTopicCreator>,
+    pub(crate) faults: Faults,
+    tasks: Tasks,
 }
 
 impl Broker {
     pub(crate) fn new(args: Args) -> Result<Self, Box<dyn Error + Send + Sync>> {
-        let (mut random, limits) = (HostRandom::new(), Limits::of(&args));
+        let (mut random, clock, limits) =
+            (HostRandom::new(), SystemClock::new(), Limits::of(&args));
+        let (stats, (tasks, spawner)) = (Arc::<Stats>::default(), Tasks::new());
         let store = args.data_dir.as_deref().map(Store::open).transpose()?.map(Arc::new);
-        let (source, node) = MetadataSource::open(&args, store.as_deref(), &mut random)?;
+        let (stored, node) = StoredMetadata::open(&args, store.as_ref())?;
+        let cache = Arc::new(MetadataCache::new(node));
+
         let producers = args.static_config().producers()?.with_hash_seed(random.draw());
-        let logs = LogManager::new(&limits, store.clone(), args.is_member(), producers);
-        let (mut config, clock) = (args.static_config().replication(), SystemClock::new());
+        let logs = Arc::new(LogManager::new(&limits, store.clone(), args.is_member(), producers));
+        let mut config = args.static_config().replication();
         let room = i32::try_from(limits.pool / 2).unwrap_or(i32::MAX);
         config.replica_fetch_response_max_bytes = config.replica_fetch_response_max_bytes.min(room);
-        let replication = Replication::new(config, node.id, random.draw(), clock.monotonic())?;
-        let sessions = Sessions::new(args.sessions, limits.sessions)?;
-        let broker = Self {
-            faults: Faults::new(args.drop_responses, args.seed),
+        let replication =
+            Replication::new(config, cache.node.id, random.draw(), clock.monotonic())?;
+        let replicas =
+            Replicas::new(replication, Sessions::new(args.sessions, limits.sessions)?, clock);
+
+        let producer_ids = Arc::new(ProducerIds::new(stored.journal(), clock));
+        let coordinators = Arc::new(Coordinators::new(
+            &args,
+            &limits,
+            Arc::clone(&cache),
+            Arc::clone(&producer_ids),
+            clock,
+            &spawner,
+        )?);
+        let publisher = Arc::new(Publisher {
+            cache: Arc::clone(&cache),
+            logs: Arc::clone(&logs),
+            replicas: Arc::clone(&replicas),
+            coordinators: Arc::clone(&coordinators),
+            store,
+            stats: Arc::clone(&stats),
             defaults: Defaults::of(&args),
-            coordinators: Coordinators::new(&args)?,
-            internal_topics: InternalTopicCreator::new(),
-            tasks: Tasks::new(),
+            topic_bytes_max: limits.topics,
+            topic_memory: Mutex::new(Allocation::of(&logs.clients.records)),
+        });
+        let source = stored.start(&args, Arc::clone(&publisher), producer_ids)?;
+        Ok(Self {
+            network: Arc::new(Network::new(&limits)),
+            internal_topics: InternalTopicCreator::new(source.clone(), clock, spawner),
+            faults: Faults::new(args.drop_responses, args.seed),
             args,
             limits,
-            node,
-            stats: Stats::default(),
-            network: Network::new(&limits),
-            random: Mutex::new(random),
-            topics: CurrentTopics::default(),
-            topic_memory: Mutex::new(Allocation::of(&logs.clients.records)),
+            stats,
+            cache,
             logs,
-            replicas: Replicas::new(replication, sessions, clock),
+            replicas,
+            coordinators,
+            publisher,
             source,
-            producer_ids: ProducerIds::default(),
-            store,
+            tasks,
+        })
+    }
+
+    /// Runs the timer of the replicas and the background tasks, and serves clients once `ready` has
+    /// completed.
+    pub(crate) async fn run(self: Arc<Self>, listener: TcpListener, ready: impl Future) {
+        let (network, stats) = (Arc::clone(&self.network), Arc::clone(&self.stats));
+        let server = Server { handler: Arc::clone(&self), network, stats };
+        let serve = async {
+            ready.await;
+            server.run(listener, self.limits.connections).await;
         };
-        // A member of a cluster opens its logs once it has caught up.
-        if let MetadataSource::Local(local) = &broker.source {
-            local.start(&broker)?;
-            broker.coordinators.load(&broker)?;
-        }
-        Ok(broker)
+        tokio::join!(serve, self.replicas.run_timer(), self.tasks.run());
     }
 
-    /// The host's monotonic time.
-    pub(crate) fn now(&self) -> Monotonic {
-        self.replicas.now()
-    }
-
-    /// The host's wall-clock time.
-    pub(crate) fn timestamp(&self) -> Timestamp {
-        self.replicas.timestamp()
+    /// The periodic work on the logs.
+    pub(crate) fn scheduler(&self) -> Scheduler {
+        let (cache, logs) = (Arc::clone(&self.cache), Arc::clone(&self.logs));
+        Scheduler { cache, logs, replicas: Arc::clone(&self.replicas) }
     }
 
     /// The topics as they are now.
-    pub(crate) fn topics(&self) -> Topics {
-        self.topics.get()
-    }
-
-    /// A producer id that no producer has had.
-    pub(crate) fn new_producer_id(&self) -> Result<i64, ErrorCode> {
-        self.producer_ids.next(&self.source, self.now())
+    pub(crate) fn topics(&self) -> Arc<Topics> {
+        self.cache.topics()
     }
 
     /// What the fetch session cache and the groups hold.

@@ -6,8 +6,8 @@
 //! ```
 //!
 //! Ordinary clients produce to it, also idempotently and in transactions, and consume from it, by
-//! themselves or in groups; see `--help` for what else it can do. Where to start reading, by state
-//! machine:
+//! themselves or in groups; see `--help` for what else it can do. `broker.rs` creates and connects the
+//! parts. Where to start reading, by state machine:
 //!
 //! - fetch sessions: `fetch/mod.rs`, which hands every fetch to the crate;
 //! - producers and replication: `api/produce.rs`, `partition/mod.rs`, and `metadata/publisher.rs` for
@@ -58,8 +58,7 @@ use broker::Broker;
 use clap::Parser;
 use kafka_coordination::{ErrorCode, TopicName};
 use metadata::member::{self, Stop};
-use metadata::{MetadataSource, Quorum};
-use net::server;
+use metadata::{LocalController, MetadataSource, Quorum};
 use signals::{Signal, Signals};
 use std::error::Error;
 use std::io::{self, IsTerminal};
@@ -102,7 +101,8 @@ async fn run(args: Args) -> Result<ExitCode, Box<dyn Error + Send + Sync>> {
     }
     let broker = Arc::new(Broker::new(args).map_err(|error| format!("cannot start: {error}"))?);
     for (name, partitions) in &broker.args.topics {
-        create_topic(&broker, name, *partitions)
+        let local = broker.source.local().ok_or("--topic is for a single node")?;
+        create_topic(local, name, *partitions)
             .map_err(|error| format!("cannot create --topic {name}: {error}"))?;
     }
     let listener = bind("--listen", &broker.args.listen).await?;
@@ -113,7 +113,9 @@ async fn run(args: Args) -> Result<ExitCode, Box<dyn Error + Send + Sync>> {
     }
     // Before the broker is announced: a script may send a signal as soon as it has read the line.
     let mut signals = Signals::new()?;
-    tokio::spawn(scheduler::run(Arc::clone(&broker)));
+    tokio::spawn(
+        broker.scheduler().run(broker.args.compaction_check_ms, broker.args.retention_check_ms),
+    );
     let address = listener.local_addr()?;
     let (ready, is_ready) = oneshot::channel();
     let is_ready = async {
@@ -122,7 +124,7 @@ async fn run(args: Args) -> Result<ExitCode, Box<dyn Error + Send + Sync>> {
             std::future::pending::<()>().await;
         }
     };
-    tokio::spawn(server::run(Arc::clone(&broker), listener, is_ready));
+    tokio::spawn(Arc::clone(&broker).run(listener, is_ready));
     let serve = || {
         log_start(&broker);
         console::print_async(format_args!("listening on {address}"));
@@ -153,7 +155,7 @@ async fn bind(option: &str, address: &str) -> Result<TcpListener, String> {
 /// Runs as a member of a cluster. The first signal starts a controlled shutdown, and the second one
 /// ends the wait for it.
 async fn join(
-    broker: &Arc<Broker>,
+    broker: &Broker,
     quorum: &Quorum,
     address: SocketAddr,
     signals: &mut Signals,
@@ -168,9 +170,9 @@ async fn join(
         }
         None => Endpoint { host: address.ip().to_string(), port: address.port() },
     };
-    tokio::spawn(peers::replicate(Arc::clone(broker)));
+    tokio::spawn(quorum.replicator().run());
     let stop = watch::Sender::new(Stop::No);
-    let mut member = std::pin::pin!(member::run(broker, quorum, &advertised, &stop, serve));
+    let mut member = std::pin::pin!(member::run(quorum, &advertised, &stop, serve));
     loop {
         tokio::select! {
             ended = &mut member => return Ok(ended?),
@@ -182,19 +184,23 @@ async fn join(
 }
 
 /// Creates a topic of the command line, unless it exists.
-fn create_topic(broker: &Broker, name: &str, partitions: Option<i32>) -> Result<(), String> {
+fn create_topic(
+    local: &LocalController,
+    name: &str,
+    partitions: Option<i32>,
+) -> Result<(), String> {
     TopicName::validate(name).map_err(|error| error.to_string())?;
-    if let Some(topic) = broker.topics().by_name(name) {
+    if let Some(topic) = local.topics().by_name(name) {
         let count = topic.partition_count();
         if let Some(wanted) = partitions.filter(|wanted| usize::try_from(*wanted) != Ok(count)) {
             warn!("--topic {name}:{wanted} is ignored: the topic exists with {count} partitions");
         }
         return Ok(());
     }
-    if let Some(other) = broker.topics().find_collision(name) {
+    if let Some(other) = local.topics().find_collision(name) {
         return Err(format!("it differs from {other} only in dots and underscores"));
     }
-    let created = broker.create_topic(name, partitions.unwrap_or(broker.args.partitions));
+    let created = local.create_topic(name, partitions.unwrap_or(local.default_partitions));
     created.map(drop).map_err(|error| match error {
         ErrorCode::PolicyViolation => "too many partitions".to_owned(),
         error => error.to_string(),

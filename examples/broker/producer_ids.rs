@@ -1,58 +1,59 @@
 //! Producer ids, each assigned once. They come from the controller, in blocks.
 
-use crate::broker::{Broker, lock};
-use crate::metadata::MetadataSource;
+use crate::broker::lock;
+use crate::metadata::Journal;
 use crate::peers::Controller;
 use kafka_coordination::producer::{self, ProducerIdBlock};
-use kafka_coordination::{ErrorCode, Monotonic};
-use std::sync::Mutex;
+use kafka_coordination::{Clock, ErrorCode, Monotonic, SystemClock};
+use std::sync::{Arc, Mutex};
 use tokio::sync::Notify;
 
-/// The ids that this broker assigns.
-#[derive(Debug, Default)]
+/// The ids that this broker assigns. Kafka: `ProducerIdManager`.
+#[derive(Debug)]
 pub(crate) struct ProducerIds {
     ids: Mutex<producer::ProducerIds>,
+    /// Allocates the blocks of a single node.
+    journal: Option<Arc<Journal>>,
     /// Notified when a member of a cluster needs the next block.
     is_needed: Notify,
+    clock: SystemClock,
 }
 
 impl ProducerIds {
+    pub(crate) fn new(journal: Option<Arc<Journal>>, clock: SystemClock) -> Self {
+        Self { ids: Mutex::default(), journal, is_needed: Notify::new(), clock }
+    }
+
     /// An id that no producer has had, or `COORDINATOR_LOAD_IN_PROGRESS` while there is no block.
-    pub(crate) fn next(&self, source: &MetadataSource, now: Monotonic) -> Result<i64, ErrorCode> {
-        let mut ids = lock(&self.ids);
+    pub(crate) fn next(&self) -> Result<i64, ErrorCode> {
+        let (mut ids, now) = (lock(&self.ids), self.clock.monotonic());
         let id = ids.take(now);
-        match (ids.poll_request(), source) {
+        match (ids.poll_request(), &self.journal) {
             (false, _) => id,
-            (true, MetadataSource::Quorum(_)) => {
+            (true, None) => {
                 self.is_needed.notify_one();
                 id
             }
-            (true, MetadataSource::Local(local)) => {
-                report(&mut ids, local.allocate_producer_ids(), now);
+            (true, Some(journal)) => {
+                report(&mut ids, journal.allocate_producer_ids(), now);
                 id.or_else(|_| ids.take(now))
             }
         }
     }
 
     /// Requests blocks for the broker with this id and epoch, forever.
-    pub(crate) async fn request_blocks(
-        &self,
-        broker: &Broker,
-        controller: &Controller,
-        sender: (i32, i64),
-    ) {
+    pub(crate) async fn request_blocks(&self, controller: &Controller, sender: (i32, i64)) {
         // So that the first producer need not retry.
-        let _no_block_yet = broker.new_producer_id();
+        let _no_block_yet = self.next();
         loop {
             self.is_needed.notified().await;
-            let block = controller.allocate_producer_ids(sender).await;
-            self.allocated(block.ok(), broker.now());
+            self.allocated(controller.allocate_producer_ids(sender).await.ok());
         }
     }
 
-    /// Takes the controller's response.
-    pub(crate) fn allocated(&self, block: Option<ProducerIdBlock>, now: Monotonic) {
-        report(&mut lock(&self.ids), block, now);
+    /// Handles the controller's response.
+    pub(crate) fn allocated(&self, block: Option<ProducerIdBlock>) {
+        report(&mut lock(&self.ids), block, self.clock.monotonic());
     }
 }
 

@@ -1,9 +1,9 @@
 //! Periodic work on the logs: retention, compaction, and the expiration of producers.
 
-use crate::broker::Broker;
 use crate::console::RateLimitedWarning;
-use crate::partition::Partition;
-use crate::topics::Topics;
+use crate::log::LogManager;
+use crate::partition::{Partition, Replicas};
+use crate::topics::{MetadataCache, Topics};
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,31 +18,40 @@ const CHECKPOINT_MS: i32 = 5_000;
 static NOT_DELETED: RateLimitedWarning = RateLimitedWarning::new();
 static NOT_CHECKPOINTED: RateLimitedWarning = RateLimitedWarning::new();
 
-/// Runs each task at its interval, forever.
-pub(crate) async fn run(broker: Arc<Broker>) {
-    let args = &broker.args;
-    tokio::join!(
-        every(&broker, args.compaction_check_ms, |it| compact_logs(&it.topics())),
-        every(&broker, args.retention_check_ms, |it| enforce_retention(&it.topics())),
-        every(&broker, PRODUCER_EXPIRATION_CHECK_MS, |broker| {
-            let (topics, now) = (broker.topics(), broker.timestamp());
-            topics.replicas().for_each(|partition| partition.log().expire_producers(now));
-        }),
-        every(&broker, CHECKPOINT_MS, |broker| {
-            if let Err(error) = broker.logs.checkpoint(&broker.replicas) {
-                NOT_CHECKPOINTED.warn(format_args!("high watermarks are not stored: {error}"));
-            }
-        }),
-    );
+/// The parts of the broker that have periodic work.
+#[derive(Clone, Debug)]
+pub(crate) struct Scheduler {
+    pub(crate) cache: Arc<MetadataCache>,
+    pub(crate) logs: Arc<LogManager>,
+    pub(crate) replicas: Arc<Replicas>,
 }
 
-/// Runs a task on a thread that may block, with a pause before each run.
-async fn every(broker: &Arc<Broker>, pause_ms: i32, task: fn(&Broker)) {
-    loop {
-        sleep(Duration::from_millis(pause_ms.unsigned_abs().into())).await;
-        let broker = Arc::clone(broker);
-        // After a panic the next run starts afresh.
-        let _ = spawn_blocking(move || task(&broker)).await;
+impl Scheduler {
+    /// Runs each task at its interval, forever.
+    pub(crate) async fn run(self, compaction_check_ms: i32, retention_check_ms: i32) {
+        tokio::join!(
+            self.every(compaction_check_ms, |it| compact_logs(&it.cache.topics())),
+            self.every(retention_check_ms, |it| enforce_retention(&it.cache.topics())),
+            self.every(PRODUCER_EXPIRATION_CHECK_MS, |it| {
+                let (topics, now) = (it.cache.topics(), it.replicas.timestamp());
+                topics.replicas().for_each(|partition| partition.log().expire_producers(now));
+            }),
+            self.every(CHECKPOINT_MS, |it| {
+                if let Err(error) = it.logs.checkpoint(&it.replicas) {
+                    NOT_CHECKPOINTED.warn(format_args!("high watermarks are not stored: {error}"));
+                }
+            }),
+        );
+    }
+
+    /// Runs a task on a thread that may block, with a pause before each run.
+    async fn every(&self, pause_ms: i32, task: fn(&Self)) {
+        loop {
+            sleep(Duration::from_millis(pause_ms.unsigned_abs().into())).await;
+            let scheduler = self.clone();
+            // After a panic the next run starts afresh.
+            let _ = spawn_blocking(move || task(&scheduler)).await;
+        }
     }
 }
 

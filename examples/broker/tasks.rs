@@ -1,43 +1,56 @@
-//! Background tasks that end with the server.
+//! Background tasks that end with the server, and work that blocks its thread.
 
-use crate::broker::Broker;
 use std::pin::Pin;
-use std::sync::Arc;
+use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::sync::Mutex;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
-use tokio::task::JoinSet;
+use tokio::task::{JoinSet, block_in_place};
 
-type Task = Box<dyn FnOnce(Arc<Broker>) -> Pin<Box<dyn Future<Output = ()> + Send>> + Send>;
+/// Work on this many bytes takes a millisecond or more.
+const LARGE: usize = 256 << 10;
 
-/// Lets code that only borrows the broker, or runs before the server does, start a task.
+type Task = Pin<Box<dyn Future<Output = ()> + Send>>;
+
+/// Queues tasks for [`Tasks::run`], also before the server has started.
+#[derive(Clone, Debug)]
+pub(crate) struct Spawner(UnboundedSender<Task>);
+
+/// The queue of the tasks that have not started yet.
 #[derive(Debug)]
-pub(crate) struct Tasks {
-    sender: UnboundedSender<Task>,
-    receiver: Mutex<UnboundedReceiver<Task>>,
+pub(crate) struct Tasks(Mutex<UnboundedReceiver<Task>>);
+
+impl Spawner {
+    pub(crate) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
+        // This fails only if the broker has been dropped.
+        let _ = self.0.send(Box::pin(task));
+    }
 }
 
 impl Tasks {
-    pub(crate) fn new() -> Self {
+    pub(crate) fn new() -> (Self, Spawner) {
         let (sender, receiver) = unbounded_channel();
-        Self { sender, receiver: Mutex::new(receiver) }
+        (Self(Mutex::new(receiver)), Spawner(sender))
     }
 
-    pub(crate) fn spawn<F>(&self, task: impl FnOnce(Arc<Broker>) -> F + Send + 'static)
-    where
-        F: Future<Output = ()> + Send + 'static,
-    {
-        // The receiver lives as long as the sender.
-        let _ = self.sender.send(Box::new(|broker| Box::pin(task(broker))));
+    /// Runs the tasks forever. Dropping the future aborts them.
+    pub(crate) async fn run(&self) {
+        let (mut queue, mut running) = (self.0.lock().await, JoinSet::new());
+        loop {
+            tokio::select! {
+                Some(task) = queue.recv() => drop(running.spawn(task)),
+                Some(_) = running.join_next() => {}
+            }
+        }
     }
 }
 
-/// Runs the tasks forever. Dropping the future aborts them.
-pub(crate) async fn run(broker: &Arc<Broker>) {
-    let (mut queue, mut running) = (broker.tasks.receiver.lock().await, JoinSet::new());
-    loop {
-        tokio::select! {
-            Some(task) = queue.recv() => drop(running.spawn(task(Arc::clone(broker)))),
-            Some(_) = running.join_next() => {}
-        }
+/// Runs work on `bytes` bytes. Large work runs in `block_in_place`, so that the other connections
+/// of this thread move to another one.
+pub(crate) fn block_if_large<T>(bytes: usize, work: impl FnOnce() -> T) -> T {
+    let is_multi = |it: Handle| it.runtime_flavor() == RuntimeFlavor::MultiThread;
+    if bytes >= LARGE && Handle::try_current().is_ok_and(is_multi) {
+        block_in_place(work)
+    } else {
+        work()
     }
 }

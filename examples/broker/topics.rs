@@ -5,6 +5,7 @@
 
 use crate::broker::lock;
 use crate::config::{ConfigOverrides, TopicConfig};
+use crate::metadata::Node;
 use crate::partition::Partition;
 use kafka_coordination::metadata::{
     BrokerNode, ClusterImage, CoordinatorPartitions, CoordinatorType, MetadataImage, TopicNames,
@@ -69,17 +70,27 @@ pub(crate) struct Topics {
     pub(crate) coordinator_partitions: CoordinatorPartitions,
 }
 
-/// The latest topics. It is locked for a moment only, also while the fetch sessions are.
-#[derive(Debug, Default)]
-pub(crate) struct CurrentTopics(Mutex<Topics>);
+/// This broker's identity, and the latest topics. Kafka: `MetadataCache`.
+#[derive(Debug)]
+pub(crate) struct MetadataCache {
+    pub(crate) node: Node,
+    /// Locked only to copy or replace the pointer, possibly while the fetch sessions are locked.
+    topics: Mutex<Arc<Topics>>,
+}
 
-impl CurrentTopics {
-    pub(crate) fn get(&self) -> Topics {
-        lock(&self.0).clone()
+impl MetadataCache {
+    pub(crate) fn new(node: Node) -> Self {
+        Self { node, topics: Mutex::default() }
     }
 
-    pub(crate) fn set(&self, topics: &Topics) {
-        lock(&self.0).clone_from(topics);
+    /// The topics as they are now.
+    pub(crate) fn topics(&self) -> Arc<Topics> {
+        Arc::clone(&lock(&self.topics))
+    }
+
+    pub(crate) fn publish(&self, topics: Arc<Topics>) {
+        // The previous topics are freed after the lock is released.
+        let _previous = std::mem::replace(&mut *lock(&self.topics), topics);
     }
 }
 

@@ -1,8 +1,9 @@
 //! `ApiVersions`: a client's first request, which also names its software.
 
-use super::{cluster, served_apis};
-use crate::broker::Broker;
+use super::cluster::ClusterHandler;
+use super::served_apis;
 use crate::net::server::Peer;
+use crate::stats::Stats;
 use kafka_coordination::ErrorCode;
 use kafka_coordination::metadata::MetadataImage as _;
 use kafka_coordination::wire::cluster::forwarded_versions;
@@ -22,11 +23,13 @@ const MAX_API_KEY: i16 = 127;
 const MAX_NAME: usize = 64;
 
 pub(super) fn handle(
-    broker: &Broker,
+    handler: ClusterHandler<'_>,
+    stats: &Stats,
     peer: &mut Peer,
     version: i16,
     request: &ApiVersionsRequest,
 ) -> ApiVersionsResponse {
+    let cache = handler.source.cache();
     let refused = |error: ErrorCode| ApiVersionsResponse::default().with_error_code(error.code());
     if version >= FIRST_WITH_SOFTWARE {
         let (name, software_version) =
@@ -38,18 +41,17 @@ pub(super) fn handle(
             match (request.cluster_id().as_deref(), request.node_id()) {
                 (None, -1) => {}
                 (None, _) | (Some(_), -1) => return refused(ErrorCode::InvalidRequest),
-                (Some(cluster), id)
-                    if cluster == broker.node.cluster_id && id == broker.node.id => {}
+                (Some(cluster), id) if cluster == cache.node.cluster_id && id == cache.node.id => {}
                 _ => return refused(ErrorCode::RebootstrapRequired),
             }
         }
-        peer.client = broker.stats.client(shortened(name), shortened(software_version));
+        peer.client = stats.client(shortened(name), shortened(software_version));
         peer.client.connections.add(1);
     }
     let mut response = api_versions_response(version, served_apis(), &[]);
     let apis = &mut response.api_keys;
     let mut kraft_version = 0;
-    if let Some(controller) = broker.controller() {
+    if let Some(controller) = handler.source.controller() {
         apis.retain(|api| forwarded_versions(api.api_key).is_none());
         apis.extend((0..=MAX_API_KEY).filter_map(|key| {
             let (min, max) = controller.forwarded_versions(key)?.into_inner();
@@ -61,10 +63,10 @@ pub(super) fn handle(
     }
     apis.extend(StreamsApi::ALL.iter().map(|&api| ApiVersion::from(api)));
 
-    let topics = broker.topics();
-    let view = cluster::view(broker, &topics);
+    let topics = cache.topics();
+    let view = handler.view(&topics);
     // One node has no `metadata.version`, and clients ignore features without an epoch.
-    view.with_features(response, version, &broker.node.features, kraft_version)
+    view.with_features(response, version, &cache.node.features, kraft_version)
         .with_finalized_features_epoch(topics.image().offset())
 }
 

@@ -1,7 +1,8 @@
 //! `Metadata`, `DescribeCluster` and `FindCoordinator`. The crate makes their responses from one
 //! image; the broker creates the topics that they miss.
 
-use crate::broker::Broker;
+use crate::args::Endpoint;
+use crate::metadata::MetadataSource;
 use crate::net::server::Peer;
 use crate::topics::Topics;
 use kafka_coordination::wire::cluster::ClusterView;
@@ -16,85 +17,99 @@ use std::collections::HashMap;
 /// The first version of `FindCoordinator` with several keys.
 const FIRST_WITH_KEYS: i16 = 4;
 
-/// The cluster as this broker's clients see it.
-pub(super) fn view<'a>(broker: &'a Broker, topics: &'a Topics) -> ClusterView<'a> {
-    let mut view = ClusterView::new(topics.image(), &broker.node.listener, &broker.node.cluster_id);
-    // Clients send admin requests there. This broker is known to be reachable, and forwards them.
-    let own = view.view.alive_node(broker.node.id);
-    view.controller_id = own.map(|node| node.id).or(view.controller_id);
-    view.auto_create_topics = broker.args.auto_create;
-    view.coordinator_partitions = topics.coordinator_partitions;
-    view
+/// The parts of the broker that describe the cluster.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct ClusterHandler<'a> {
+    pub(super) source: &'a MetadataSource,
+    pub(super) auto_create_topics: bool,
+    /// `--advertised`.
+    pub(super) advertised: Option<&'a Endpoint>,
 }
 
-pub(super) fn metadata(
-    broker: &Broker,
-    peer: &Peer,
-    version: i16,
-    request: &MetadataRequest,
-) -> MetadataResponse {
-    let respond = || view(broker, &broker.topics()).metadata(request, version);
-    let (mut response, missing) = respond();
-    if !missing.is_empty() {
-        let create = |name| Some((name, broker.ensure_topic(name).err()?));
-        let errors: HashMap<_, _> =
-            missing.iter().map(TopicName::as_str).filter_map(create).collect();
-        response = respond().0;
-        for topic in &mut response.topics {
-            if let Some(error) = topic.name.as_ref().and_then(|name| errors.get(name.as_str())) {
-                topic.error_code = error.code();
+impl ClusterHandler<'_> {
+    /// The cluster as this broker's clients see it.
+    pub(super) fn view<'a>(&'a self, topics: &'a Topics) -> ClusterView<'a> {
+        let node = &self.source.cache().node;
+        let mut view = ClusterView::new(topics.image(), &node.listener, &node.cluster_id);
+        // Clients send admin requests there. This broker is known to be reachable, and forwards them.
+        let own = view.view.alive_node(node.id);
+        view.controller_id = own.map(|node| node.id).or(view.controller_id);
+        view.auto_create_topics = self.auto_create_topics;
+        view.coordinator_partitions = topics.coordinator_partitions;
+        view
+    }
+
+    pub(super) fn metadata(
+        &self,
+        peer: &Peer,
+        version: i16,
+        request: &MetadataRequest,
+    ) -> MetadataResponse {
+        let respond = || self.view(&self.source.cache().topics()).metadata(request, version);
+        let (mut response, missing) = respond();
+        if !missing.is_empty() {
+            let create = |name| Some((name, self.source.ensure_topic(name).err()?));
+            let errors: HashMap<_, _> =
+                missing.iter().map(TopicName::as_str).filter_map(create).collect();
+            response = respond().0;
+            for topic in &mut response.topics {
+                if let Some(error) = topic.name.as_ref().and_then(|name| errors.get(name.as_str()))
+                {
+                    topic.error_code = error.code();
+                }
             }
         }
+        for node in &mut response.brokers {
+            self.advertise(peer, &mut node.host, &mut node.port);
+        }
+        response
     }
-    for node in &mut response.brokers {
-        advertise(broker, peer, &mut node.host, &mut node.port);
-    }
-    response
-}
 
-pub(super) fn describe(
-    broker: &Broker,
-    peer: &Peer,
-    request: &DescribeClusterRequest,
-) -> DescribeClusterResponse {
-    let mut response = view(broker, &broker.topics()).describe_cluster(request);
-    for node in &mut response.brokers {
-        advertise(broker, peer, &mut node.host, &mut node.port);
+    pub(super) fn describe(
+        &self,
+        peer: &Peer,
+        request: &DescribeClusterRequest,
+    ) -> DescribeClusterResponse {
+        let mut response = self.view(&self.source.cache().topics()).describe_cluster(request);
+        for node in &mut response.brokers {
+            self.advertise(peer, &mut node.host, &mut node.port);
+        }
+        response
     }
-    response
-}
 
-pub(super) fn find_coordinator(
-    broker: &Broker,
-    peer: &Peer,
-    version: i16,
-    request: &FindCoordinatorRequest,
-) -> FindCoordinatorResponse {
-    let respond = || view(broker, &broker.topics()).find_coordinator(request, version);
-    let (mut response, missing) = respond();
-    if missing.is_some_and(|kind| broker.ensure_topic(kind.topic()).is_ok()) {
-        response = respond().0;
+    pub(super) fn find_coordinator(
+        &self,
+        peer: &Peer,
+        version: i16,
+        request: &FindCoordinatorRequest,
+    ) -> FindCoordinatorResponse {
+        let respond =
+            || self.view(&self.source.cache().topics()).find_coordinator(request, version);
+        let (mut response, missing) = respond();
+        if missing.is_some_and(|kind| self.source.ensure_topic(kind.topic()).is_ok()) {
+            response = respond().0;
+        }
+        if version < FIRST_WITH_KEYS {
+            // As in Kafka, these versions name the error even if there is none.
+            let error = ErrorCode::from_code(response.error_code);
+            response.error_message = error.map(|error| StrBytes::from_static_str(error.name()));
+            self.advertise(peer, &mut response.host, &mut response.port);
+        }
+        for node in &mut response.coordinators {
+            self.advertise(peer, &mut node.host, &mut node.port);
+        }
+        response
     }
-    if version < FIRST_WITH_KEYS {
-        // As in Kafka, these versions name the error even if there is none.
-        let error = ErrorCode::from_code(response.error_code);
-        response.error_message = error.map(|error| StrBytes::from_static_str(error.name()));
-        advertise(broker, peer, &mut response.host, &mut response.port);
-    }
-    for node in &mut response.coordinators {
-        advertise(broker, peer, &mut node.host, &mut node.port);
-    }
-    response
-}
 
-/// Fills in the address of a single node, which is registered with port 0: it is `--advertised`, or
-/// else the local address of the client's connection.
-fn advertise(broker: &Broker, peer: &Peer, host: &mut StrBytes, port: &mut i32) {
-    if *port == 0 {
-        let (name, advertised_port) = match &broker.args.advertised {
-            Some(endpoint) => (endpoint.host.clone(), endpoint.port),
-            None => (peer.local_address.ip().to_string(), peer.local_address.port()),
-        };
-        (*host, *port) = (StrBytes::from_string(name), advertised_port.into());
+    /// Fills in the address of a single node, which is registered with port 0: it is `--advertised`, or
+    /// else the local address of the client's connection.
+    fn advertise(&self, peer: &Peer, host: &mut StrBytes, port: &mut i32) {
+        if *port == 0 {
+            let (name, advertised_port) = match self.advertised {
+                Some(endpoint) => (endpoint.host.clone(), endpoint.port),
+                None => (peer.local_address.ip().to_string(), peer.local_address.port()),
+            };
+            (*host, *port) = (StrBytes::from_string(name), advertised_port.into());
+        }
     }
 }

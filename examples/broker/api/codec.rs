@@ -1,8 +1,8 @@
 //! From responses to frames.
 
-use super::RequestOutcome;
 use crate::fetch::Fetched;
 use crate::net::Frame;
+use crate::net::server::RequestOutcome;
 use crate::records::varint::put_unsigned;
 use bytes::{BufMut, Bytes, BytesMut};
 use kafka_coordination::wire::{Preamble, encode_response};

@@ -1,8 +1,8 @@
 //! The APIs of groups and transactions, which the crate's dispatch turns into calls.
 
-use crate::broker::Broker;
-use crate::coordinator::{self, is_valid_regex};
+use crate::coordinator::{Coordinators, is_valid_regex};
 use crate::internal::GROUPS;
+use crate::metadata::MetadataSource;
 use crate::net::server::Peer;
 use crate::pattern::{Alphabet, Pattern};
 use crate::storage::Priority;
@@ -12,38 +12,40 @@ use kafka_coordination::metadata::CoordinatorType;
 use kafka_coordination::wire::dispatch::{Context, Exchange, IdMatcher};
 use kafka_coordination::wire::group::error_response;
 use kafka_protocol::messages::{RequestHeader, RequestKind, ResponseKind};
+use std::sync::Arc;
 
 /// The most bytes of metadata that a member may join with. The log would refuse a larger group.
 const MAX_METADATA: usize = 1 << 20;
 
 /// The response to a request, or `None` if it is not for a coordinator.
 pub(super) async fn respond(
-    broker: &Broker,
+    source: &MetadataSource,
+    coordinators: &Coordinators,
     peer: &Peer,
     header: &RequestHeader,
     request: RequestKind,
 ) -> Option<ResponseKind> {
-    let topics = broker.topics();
+    let topics = source.cache().topics();
     if let Err(code) = check(&topics, &request) {
         return error_response(&request, header.request_api_version, code);
     }
-    let topics = if names_group(&request) { with_groups(broker, topics) } else { topics };
-    let priority = priority(broker, &topics, &request);
+    let topics = if names_group(&request) { with_groups(source, topics) } else { topics };
+    let priority = priority(coordinators, &topics, &request);
     let mut exchange = Exchange::new(request, &context(&topics, peer, header)).ok()?;
     // A member may wait for minutes, in which deleted topics have to be freed.
     drop(topics);
-    coordinator::run(broker, &mut exchange, priority).await;
-    Some(exchange.into_response(&context(&broker.topics(), peer, header)))
+    coordinators.run(&mut exchange, priority).await;
+    Some(exchange.into_response(&context(&source.cache().topics(), peer, header)))
 }
 
 /// The topics, after an attempt to create `__consumer_offsets` if they lack it: clients may skip
 /// `FindCoordinator` on a single node. A failure leaves no coordinator.
-pub(super) fn with_groups(broker: &Broker, topics: Topics) -> Topics {
+pub(super) fn with_groups(source: &MetadataSource, topics: Arc<Topics>) -> Arc<Topics> {
     if topics.by_name(GROUPS).is_some() {
         return topics;
     }
-    let _ = broker.ensure_topic(GROUPS);
-    broker.topics()
+    let _ = source.ensure_topic(GROUPS);
+    source.cache().topics()
 }
 
 pub(super) fn context<'a>(
@@ -94,7 +96,7 @@ const fn names_group(request: &RequestKind) -> bool {
 }
 
 /// Members can leave a full broker, and transactions can end on it.
-fn priority(broker: &Broker, topics: &Topics, request: &RequestKind) -> Priority {
+fn priority(coordinators: &Coordinators, topics: &Topics, request: &RequestKind) -> Priority {
     let releases = match request {
         // The deletion of a streams group writes the barrier of its description before its
         // tombstones.
@@ -102,7 +104,7 @@ fn priority(broker: &Broker, topics: &Topics, request: &RequestKind) -> Priority
         RequestKind::ConsumerGroupHeartbeat(heartbeat) => heartbeat.member_epoch < 0,
         // A new producer aborts the open transaction of its predecessor.
         RequestKind::InitProducerId(init) => { init.transactional_id.as_ref() }
-            .is_some_and(|id| broker.coordinators.has_open_transaction(topics, id)),
+            .is_some_and(|id| coordinators.has_open_transaction(topics, id)),
         _ => false,
     };
     if releases { Priority::Release } else { Priority::Normal }

@@ -8,8 +8,12 @@ use kafka_protocol::messages::delete_records_response::{
     DeleteRecordsPartitionResult, DeleteRecordsTopicResult,
 };
 use kafka_protocol::messages::{DeleteRecordsRequest, DeleteRecordsResponse};
+use std::sync::Arc;
 
-pub(super) async fn handle(topics: Topics, request: DeleteRecordsRequest) -> DeleteRecordsResponse {
+pub(super) async fn handle(
+    topics: Arc<Topics>,
+    request: DeleteRecordsRequest,
+) -> DeleteRecordsResponse {
     let requested = request.topics.into_iter().map(|topic| (topic.name, topic.partitions));
     let deleted = dedup_partitions(requested, |it| it.partition_index).map(|(name, partitions)| {
         let partitions = partitions.map(|(requested, _)| {

@@ -1,9 +1,9 @@
 //! Forwarding admin requests to the controller (KIP-590). Only those that alter configs are
 //! decoded, and no response is.
 
-use super::{RequestOutcome, close, codec, configs};
+use super::{close, codec, configs};
 use crate::net::Frame;
-use crate::net::server::Peer;
+use crate::net::server::{Peer, RequestOutcome};
 use crate::peers::Controller;
 use bytes::Bytes;
 use kafka_coordination::wire::{Preamble, decode_request};

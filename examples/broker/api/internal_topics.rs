@@ -1,11 +1,13 @@
 //! The creation of the changelog and repartition topics of streams groups, in the background.
 
 use super::topics;
-use crate::broker::{Broker, lock};
-use kafka_coordination::ErrorCode;
+use crate::broker::lock;
+use crate::metadata::MetadataSource;
+use crate::tasks::Spawner;
 use kafka_coordination::broker::InternalTopics;
 use kafka_coordination::group::streams::StreamsHeartbeatResponse;
 use kafka_coordination::group_record::InternalTopic;
+use kafka_coordination::{Clock, ErrorCode, SystemClock};
 use kafka_protocol::messages::CreateTopicsRequest;
 use kafka_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 use kafka_protocol::protocol::StrBytes;
@@ -20,35 +22,41 @@ const TIMEOUT_MS: i32 = 30_000;
 pub(crate) struct InternalTopicCreator {
     attempts: Mutex<InternalTopics>,
     requests: Arc<Semaphore>,
+    source: MetadataSource,
+    clock: SystemClock,
+    spawner: Spawner,
 }
 
 impl InternalTopicCreator {
-    pub(crate) fn new() -> Self {
-        Self { attempts: Mutex::default(), requests: Arc::new(Semaphore::new(MAX_REQUESTS)) }
+    pub(crate) fn new(source: MetadataSource, clock: SystemClock, spawner: Spawner) -> Arc<Self> {
+        let requests = Arc::new(Semaphore::new(MAX_REQUESTS));
+        Arc::new(Self { attempts: Mutex::default(), requests, source, clock, spawner })
     }
 
     /// Starts to create the topics that a group misses, and adds earlier errors to the response.
-    pub(super) fn request(&self, broker: &Broker, heartbeat: &mut StreamsHeartbeatResponse) {
+    pub(super) fn request(self: &Arc<Self>, heartbeat: &mut StreamsHeartbeatResponse) {
         let Ok(permit) = Arc::clone(&self.requests).try_acquire_owned() else { return };
-        let missing = lock(&self.attempts).to_create(heartbeat, broker.now());
+        let missing = lock(&self.attempts).to_create(heartbeat, self.clock.monotonic());
         if !missing.is_empty() {
-            broker.tasks.spawn(|broker| async move {
-                broker.internal_topics.create(&broker, missing).await;
+            let creator = Arc::clone(self);
+            self.spawner.spawn(async move {
+                creator.create(missing).await;
                 drop(permit);
             });
         }
     }
 
-    async fn create(&self, broker: &Broker, missing: Vec<InternalTopic>) {
+    async fn create(&self, missing: Vec<InternalTopic>) {
         let request = CreateTopicsRequest::default()
             .with_topics(missing.into_iter().map(creatable).collect())
             .with_timeout_ms(TIMEOUT_MS);
-        let response = match broker.controller() {
-            Some(controller) => controller.create_topics(&request).await,
-            None => Ok(topics::create(broker, &request)),
+        let response = match &self.source {
+            MetadataSource::Quorum(quorum) => quorum.controller.create_topics(&request).await,
+            MetadataSource::Local(local) => Ok(topics::create(local, &request)),
         };
-        let failed =
-            |name: &str, message: &str| lock(&self.attempts).failed(name, message, broker.now());
+        let failed = |name: &str, message: &str| {
+            lock(&self.attempts).failed(name, message, self.clock.monotonic());
+        };
         match response {
             Ok(response) => {
                 for topic in response.topics {

@@ -3,12 +3,13 @@
 //! Reservations are made in one order, so that no two connections wait for each other: the frame,
 //! the work on it, a decoder, the response.
 
-use crate::api::{self, RequestOutcome};
 use crate::broker::Broker;
 use crate::console::RateLimitedWarning;
-use crate::net::QUERY_PERMIT;
+use crate::memory::Limits;
 use crate::net::memory_pool::{Reservation, SMALL};
-use crate::net::server::Peer;
+use crate::net::server::{Handler, Peer, RequestOutcome};
+use crate::net::{Network, QUERY_PERMIT};
+use crate::topics::Topics;
 use bytes::{Buf, Bytes};
 use kafka_coordination::producer::{Compression, RecordBatch};
 use kafka_coordination::wire::streams::StreamsApi;
@@ -24,7 +25,7 @@ const MAX_TIMESTAMP: i64 = -3;
 static TOO_LARGE: RateLimitedWarning = RateLimitedWarning::new();
 
 /// The API of a request.
-pub(crate) fn api_key(frame: &[u8]) -> Option<ApiKey> {
+fn api_key(frame: &[u8]) -> Option<ApiKey> {
     ApiKey::try_from(Preamble::read(frame).ok()?.api_key).ok()
 }
 
@@ -56,50 +57,46 @@ const fn is_query(key: ApiKey) -> bool {
     )
 }
 
-/// Handles a request within the limits. The reservation for its response is left in `peer`.
-pub(crate) async fn handle(
-    broker: &Broker,
-    peer: &mut Peer,
-    frame: Bytes,
-    received: Reservation,
-) -> RequestOutcome {
-    let (network, key) = (&broker.network, api_key(&frame));
-    let decoded = request_elements(&frame).unwrap_or(0).saturating_mul(element_bytes(key));
-    if !fits(broker, decoded) {
-        return RequestOutcome::Close;
-    }
-    // Records are copied once. Other bytes also become state, a write, and a batch.
-    let copies = if key == Some(ApiKey::Produce) { 2 } else { 4 };
-    let mut work = Some(network.work.reserve(decoded + copies * frame.len()).await);
-    drop(received);
-    let is_streams_query =
-        Preamble::read(&frame).is_ok_and(|it| it.api_key == StreamsApi::Describe as i16);
-    if key.is_some_and(is_query) || is_streams_query {
-        return query(broker, peer, &frame).await;
-    }
-    let outcome = if key == Some(ApiKey::Produce) {
-        peer.work = work.take().map(|reservation| (reservation, decoded));
-        let outcome = api::handle(broker, peer, frame).await;
-        work = peer.work.take().map(|(reservation, _)| reservation);
+impl Handler for Broker {
+    async fn handle(&self, peer: &mut Peer, frame: Bytes, received: Reservation) -> RequestOutcome {
+        let (network, key) = (&self.network, api_key(&frame));
+        let decoded = request_elements(&frame).unwrap_or(0).saturating_mul(element_bytes(key));
+        if !fits(&self.limits, decoded) {
+            return RequestOutcome::Close;
+        }
+        // Records are copied once. Other bytes also become state, a write, and a batch.
+        let copies = if key == Some(ApiKey::Produce) { 2 } else { 4 };
+        let mut work = Some(network.work.reserve(decoded + copies * frame.len()).await);
+        drop(received);
+        let is_streams_query =
+            Preamble::read(&frame).is_ok_and(|it| it.api_key == StreamsApi::Describe as i16);
+        if key.is_some_and(is_query) || is_streams_query {
+            return query(self, peer, &frame).await;
+        }
+        let outcome = if key == Some(ApiKey::Produce) {
+            peer.work = work.take().map(|reservation| (reservation, decoded));
+            let outcome = super::route(self, peer, frame).await;
+            work = peer.work.take().map(|(reservation, _)| reservation);
+            outcome
+        } else {
+            // These wait for other members, and have dropped their request by then.
+            let waits = matches!(key, Some(ApiKey::JoinGroup | ApiKey::SyncGroup));
+            let mut outcome = pin!(super::route(self, peer, frame));
+            poll_fn(|context| {
+                let polled = outcome.as_mut().poll(context);
+                work.take_if(|_| waits);
+                polled
+            })
+            .await
+        };
+        let Some(bytes) = try_reserve_response(network, peer, &outcome) else { return outcome };
+        // A response may wait for room only while other memory accounts for it. A member joins again.
+        if bytes > SMALL.max(work.as_ref().map_or(0, Reservation::bytes)) {
+            return RequestOutcome::Close;
+        }
+        peer.response = Some(network.responses.reserve(bytes).await);
         outcome
-    } else {
-        // These wait for other members, and have dropped their request by then.
-        let waits = matches!(key, Some(ApiKey::JoinGroup | ApiKey::SyncGroup));
-        let mut outcome = pin!(api::handle(broker, peer, frame));
-        poll_fn(|context| {
-            let polled = outcome.as_mut().poll(context);
-            work.take_if(|_| waits);
-            polled
-        })
-        .await
-    };
-    let Some(bytes) = try_reserve_response(broker, peer, &outcome) else { return outcome };
-    // A response may wait for room only while other memory accounts for it. A member joins again.
-    if bytes > SMALL.max(work.as_ref().map_or(0, Reservation::bytes)) {
-        return RequestOutcome::Close;
     }
-    peer.response = Some(network.responses.reserve(bytes).await);
-    outcome
 }
 
 /// Handles a [query](is_query), one at a time. If its response does not fit into memory, it is
@@ -109,12 +106,13 @@ pub(crate) async fn handle(
 /// meanwhile: clients need that most when a replica has failed.
 async fn query(broker: &Broker, peer: &mut Peer, frame: &Bytes) -> RequestOutcome {
     let arrived = Instant::now();
-    let may_wait = broker.controller().is_some() && api_key(frame) == Some(ApiKey::OffsetFetch);
+    let may_wait =
+        broker.source.controller().is_some() && api_key(frame) == Some(ApiKey::OffsetFetch);
     loop {
         // A request that holds memory for its response already is the newest here.
         let mut permit = Some(broker.network.queries.reserve(QUERY_PERMIT).await);
         let outcome = {
-            let mut outcome = pin!(api::handle(broker, peer, frame.clone()));
+            let mut outcome = pin!(super::route(broker, peer, frame.clone()));
             poll_fn(|context| {
                 let polled = outcome.as_mut().poll(context);
                 permit.take_if(|_| may_wait && polled.is_pending());
@@ -122,7 +120,9 @@ async fn query(broker: &Broker, peer: &mut Peer, frame: &Bytes) -> RequestOutcom
             })
             .await
         };
-        let Some(bytes) = try_reserve_response(broker, peer, &outcome) else { return outcome };
+        let Some(bytes) = try_reserve_response(&broker.network, peer, &outcome) else {
+            return outcome;
+        };
         drop((outcome, permit));
         peer.response = Some(broker.network.responses.reserve_since(bytes, arrived).await);
     }
@@ -130,7 +130,7 @@ async fn query(broker: &Broker, peer: &mut Peer, frame: &Bytes) -> RequestOutcom
 
 /// Reserves for a response without waiting. Returns its size if there is no room.
 fn try_reserve_response(
-    broker: &Broker,
+    network: &Network,
     peer: &mut Peer,
     outcome: &RequestOutcome,
 ) -> Option<usize> {
@@ -138,14 +138,14 @@ fn try_reserve_response(
     let bytes = frame.remaining();
     if peer.response.as_ref().is_none_or(|reserved| reserved.bytes() < bytes) {
         peer.response = None;
-        peer.response = broker.network.responses.try_reserve(bytes);
+        peer.response = network.responses.try_reserve(bytes);
     }
     peer.response.is_none().then_some(bytes)
 }
 
 /// Whether a request may take so much memory beside its own bytes.
-fn fits(broker: &Broker, bytes: usize) -> bool {
-    let max = broker.limits.decoded;
+fn fits(limits: &Limits, bytes: usize) -> bool {
+    let max = limits.decoded;
     if bytes > max {
         TOO_LARGE.warn(format_args!(
             "a connection is closed: its request would take {bytes} bytes, and --memory-bytes \
@@ -156,7 +156,7 @@ fn fits(broker: &Broker, bytes: usize) -> bool {
 }
 
 /// Whether the records of a commit fit, each of which repeats the group id.
-pub(crate) fn keys_fit(broker: &Broker, request: &RequestKind) -> bool {
+pub(super) fn keys_fit(limits: &Limits, request: &RequestKind) -> bool {
     let (group_id, partitions): (_, usize) = match request {
         RequestKind::OffsetCommit(it) => {
             (&it.group_id, it.topics.iter().map(|topic| topic.partitions.len()).sum())
@@ -166,14 +166,13 @@ pub(crate) fn keys_fit(broker: &Broker, request: &RequestKind) -> bool {
         }
         _ => return true,
     };
-    fits(broker, partitions.saturating_mul(3 * group_id.len()))
+    fits(limits, partitions.saturating_mul(3 * group_id.len()))
 }
 
 /// Whether a request may decompress or compress records.
-pub(crate) fn needs_codec(broker: &Broker, request: &RequestKind) -> bool {
+pub(super) fn needs_codec(topics: &Topics, request: &RequestKind) -> bool {
     match request {
         RequestKind::Produce(request) => request.topic_data.iter().any(|data| {
-            let topics = broker.topics();
             let topic = topics.by_name(&data.name).or_else(|| topics.by_id(data.topic_id.into()));
             let records = data.partition_data.iter().filter_map(|it| it.records.as_ref());
             let batches = records.filter_map(|it| RecordBatch::read_first(it).ok());

@@ -10,11 +10,11 @@ mod dedup;
 mod delete_records;
 mod describe_log_dirs;
 mod describe_producers;
-pub(crate) mod faults;
+mod faults;
 mod forward;
 mod internal_topics;
 mod list_offsets;
-pub(crate) mod memory;
+mod memory;
 mod partitions;
 pub(crate) mod produce;
 mod streams;
@@ -22,31 +22,22 @@ mod topics;
 
 use crate::broker::Broker;
 use crate::fetch::{FetchHandler, SessionFaults};
-use crate::net::Frame;
-use crate::net::server::{Peer, block_if_large};
+use crate::net::server::{Peer, RequestOutcome};
+use crate::records::Codec;
+use crate::tasks::block_if_large;
 use bytes::Bytes;
+use cluster::ClusterHandler;
+pub(crate) use faults::{Faults, Share};
 pub(crate) use internal_topics::InternalTopicCreator;
 use kafka_coordination::wire::cluster::forwarded_versions;
 use kafka_coordination::wire::streams::StreamsApi;
 use kafka_coordination::wire::{Preamble, decode_request, dispatch};
 use kafka_protocol::messages::{ApiKey, RequestHeader, RequestKind, ResponseKind};
 use kafka_protocol::protocol::StrBytes;
+use produce::ProduceHandler;
 use std::fmt::Display;
 use std::ops::RangeInclusive;
 use tracing::warn;
-
-/// The result of handling a request.
-#[derive(Debug)]
-pub(crate) enum RequestOutcome {
-    /// Send this response.
-    Reply(Frame),
-    /// The client expects no response (`acks=0`).
-    NoResponse,
-    /// Drop the response and close the connection, for `--drop-responses`.
-    Disconnect,
-    /// Close the connection: the request is malformed, or no response can carry its error.
-    Close,
-}
 
 /// The APIs that the broker serves itself, and not through the crate's `dispatch` or `streams`.
 const OWN_APIS: [(ApiKey, RangeInclusive<i16>); 18] = [
@@ -75,20 +66,22 @@ fn served_apis() -> impl Iterator<Item = (ApiKey, RangeInclusive<i16>)> {
     OWN_APIS.into_iter().chain(dispatch::APIS)
 }
 
-/// Handles one request. Decoding takes at most a few times its size in memory, whatever it
-/// contains.
-pub(crate) async fn handle(broker: &Broker, peer: &mut Peer, frame: Bytes) -> RequestOutcome {
+/// Decodes a request, and passes it to its handler with the parts that the handler needs. Decoding
+/// takes at most a few times the size of the request in memory, whatever it contains.
+async fn route(broker: &Broker, peer: &mut Peer, frame: Bytes) -> RequestOutcome {
     let Ok(preamble) = Preamble::read(&frame) else {
         return close(peer, "the request is shorter than a header");
     };
     let Preamble { api_key, api_version: version, .. } = preamble;
-    if let Some(controller) = broker.controller()
+    if let Some(controller) = broker.source.controller()
         && forwarded_versions(api_key).is_some_and(|versions| versions.contains(&version))
     {
         return forward::handle(controller, peer, preamble, &frame).await;
     }
     if let Some(api) = StreamsApi::from_key(api_key) {
-        return streams::handle(broker, peer, api, preamble, frame).await;
+        let Broker { source, coordinators, internal_topics, .. } = broker;
+        return streams::handle(source, coordinators, internal_topics, peer, api, preamble, frame)
+            .await;
     }
     let Some((key, versions)) = served_apis().find(|(key, _)| *key as i16 == api_key) else {
         return close(peer, format_args!("API key {api_key} is not served"));
@@ -106,11 +99,11 @@ pub(crate) async fn handle(broker: &Broker, peer: &mut Peer, frame: Bytes) -> Re
     };
     // Nothing of the frame stays behind when a handler that waits has dropped the request.
     let header = detached(header);
-    if !memory::keys_fit(broker, &request) {
+    if !memory::keys_fit(&broker.limits, &request) {
         return RequestOutcome::Close;
     }
     // A few compressed bytes can be any amount of work.
-    let (decoder, bytes) = if memory::needs_codec(broker, &request) {
+    let (decoder, bytes) = if memory::needs_codec(&broker.topics(), &request) {
         (broker.network.decoders.acquire().await.ok(), usize::MAX)
     } else {
         (None, bytes)
@@ -124,12 +117,14 @@ pub(crate) async fn handle(broker: &Broker, peer: &mut Peer, frame: Bytes) -> Re
     let silent = matches!(&request, RequestKind::Produce(request) if request.acks == 0);
     let response = match request {
         RequestKind::Produce(request) => {
-            let produced = produce::append(broker, peer, version, request, bytes, decoder).await;
+            let (handler, topics) = (produce_handler(broker), broker.topics());
+            let produced =
+                produce::append(handler, topics, peer, version, request, bytes, decoder).await;
             if produced.has_to_wait() {
                 // The followers' fetches must not wait for what this request no longer needs.
                 peer.release_records();
             }
-            Some(produced.into_response(broker, version).await.into())
+            Some(produced.into_response(&broker.cache, version).await.into())
         }
         RequestKind::ListOffsets(request) => Some(
             block_if_large(bytes, || list_offsets::handle(&broker.topics(), version, request))
@@ -147,7 +142,9 @@ pub(crate) async fn handle(broker: &Broker, peer: &mut Peer, frame: Bytes) -> Re
             RequestOutcome::Close
         }
         _ if silent => RequestOutcome::NoResponse,
-        ResponseKind::Produce(_) if produce::loses_response(broker, peer) => {
+        ResponseKind::Produce(_)
+            if produce::loses_response(&broker.faults, &broker.stats, peer) =>
+        {
             RequestOutcome::Disconnect
         }
         response => codec::encode(preamble, &response),
@@ -162,10 +159,23 @@ fn detached(mut header: RequestHeader) -> RequestHeader {
 }
 
 fn fetch_handler(broker: &Broker) -> FetchHandler<'_> {
-    let Broker { args, replicas, topics, network, stats, node, .. } = broker;
+    let Broker { args, replicas, cache, network, stats, .. } = broker;
     let faults =
         SessionFaults { invalid_epoch: args.answer_71_once, id_not_found: args.answer_70_once };
-    FetchHandler { replicas, topics, network, stats, faults, listener: &node.listener }
+    FetchHandler { replicas, metadata: cache, network, stats, faults }
+}
+
+fn produce_handler(broker: &Broker) -> ProduceHandler<'_> {
+    let Broker { args, limits, replicas, coordinators, network, stats, .. } = broker;
+    let (decoders, has_data_dir) = (&network.decoders, args.data_dir.is_some());
+    ProduceHandler {
+        replicas,
+        coordinators,
+        stats,
+        decoders,
+        codec: Codec(limits.codec),
+        has_data_dir,
+    }
 }
 
 /// Closes the connection over a request that cannot get a response.
@@ -180,41 +190,51 @@ async fn respond(
     header: &RequestHeader,
     request: RequestKind,
 ) -> Option<ResponseKind> {
-    let version = header.request_api_version;
+    let Broker { args, source, cache, coordinators, stats, publisher, .. } = broker;
+    let (version, advertised) = (header.request_api_version, args.advertised.as_ref());
+    let cluster = ClusterHandler { source, auto_create_topics: args.auto_create, advertised };
     Some(match request {
         RequestKind::ApiVersions(request) => {
-            api_versions::handle(broker, peer, version, &request).into()
+            api_versions::handle(cluster, stats, peer, version, &request).into()
         }
-        RequestKind::Metadata(request) => cluster::metadata(broker, peer, version, &request).into(),
-        RequestKind::DescribeCluster(request) => cluster::describe(broker, peer, &request).into(),
+        RequestKind::Metadata(request) => cluster.metadata(peer, version, &request).into(),
+        RequestKind::DescribeCluster(request) => cluster.describe(peer, &request).into(),
         RequestKind::FindCoordinator(request) => {
-            cluster::find_coordinator(broker, peer, version, &request).into()
-        }
-        RequestKind::DescribeProducers(request) => {
-            describe_producers::handle(&broker.topics(), request).into()
-        }
-        RequestKind::CreateTopics(request) => topics::create(broker, &request).into(),
-        RequestKind::DeleteTopics(request) => topics::delete(broker, version, request).into(),
-        RequestKind::CreatePartitions(request) => partitions::handle(broker, request).into(),
-        RequestKind::DeleteRecords(request) => {
-            delete_records::handle(broker.topics(), request).await.into()
-        }
-        RequestKind::OffsetForLeaderEpoch(request) => {
-            list_offsets::for_leader_epoch(&broker.topics(), &request).into()
+            cluster.find_coordinator(peer, version, &request).into()
         }
         RequestKind::DescribeTopicPartitions(request) => {
-            cluster::view(broker, &broker.topics()).describe_topic_partitions(&request).into()
+            cluster.view(&cache.topics()).describe_topic_partitions(&request).into()
+        }
+        RequestKind::DescribeProducers(request) => {
+            describe_producers::handle(&cache.topics(), request).into()
+        }
+        RequestKind::DeleteRecords(request) => {
+            delete_records::handle(cache.topics(), request).await.into()
+        }
+        RequestKind::OffsetForLeaderEpoch(request) => {
+            list_offsets::for_leader_epoch(&cache.topics(), &request).into()
         }
         RequestKind::DescribeLogDirs(request) => {
-            describe_log_dirs::handle(&broker.topics(), broker.args.data_dir.as_deref(), request)
-                .into()
+            describe_log_dirs::handle(&cache.topics(), args.data_dir.as_deref(), request).into()
         }
         RequestKind::DescribeAcls(_) => acls::describe().into(),
-        RequestKind::DescribeConfigs(request) => configs::describe::handle(broker, request).into(),
-        RequestKind::AlterConfigs(request) => configs::alter::legacy(broker, request).into(),
-        RequestKind::IncrementalAlterConfigs(request) => {
-            configs::alter::incremental(broker, request).into()
+        RequestKind::DescribeConfigs(request) => {
+            configs::describe::handle(cache, &publisher.defaults, args.is_member(), request).into()
         }
-        request => return coordinators::respond(broker, peer, header, request).await,
+        // A member of a cluster has forwarded these.
+        RequestKind::CreateTopics(request) => topics::create(source.local()?, &request).into(),
+        RequestKind::DeleteTopics(request) => {
+            topics::delete(source.local()?, version, request).into()
+        }
+        RequestKind::CreatePartitions(request) => {
+            partitions::handle(source.local()?, request).into()
+        }
+        RequestKind::AlterConfigs(request) => {
+            configs::alter::legacy(source.local()?, request).into()
+        }
+        RequestKind::IncrementalAlterConfigs(request) => {
+            configs::alter::incremental(source.local()?, request).into()
+        }
+        request => return coordinators::respond(source, coordinators, peer, header, request).await,
     })
 }

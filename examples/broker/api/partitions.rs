@@ -3,14 +3,14 @@
 use super::configs::string;
 use super::dedup::dedup;
 use crate::api_error::ApiError;
-use crate::broker::Broker;
+use crate::metadata::{LocalController, NODE_ID};
 use kafka_coordination::ErrorCode;
 use kafka_protocol::messages::create_partitions_request::CreatePartitionsTopic;
 use kafka_protocol::messages::create_partitions_response::CreatePartitionsTopicResult;
 use kafka_protocol::messages::{CreatePartitionsRequest, CreatePartitionsResponse};
 
 pub(super) fn handle(
-    broker: &Broker,
+    local: &LocalController,
     request: CreatePartitionsRequest,
 ) -> CreatePartitionsResponse {
     let requested = dedup(request.topics, |requested| requested.name.clone());
@@ -18,7 +18,7 @@ pub(super) fn handle(
         let grown = if is_repeated {
             Err(ApiError::new(ErrorCode::InvalidRequest, "Duplicate topic name."))
         } else {
-            grow(broker, &requested, request.validate_only)
+            grow(local, &requested, request.validate_only)
         };
         let result = CreatePartitionsTopicResult::default().with_name(requested.name);
         match grown {
@@ -32,12 +32,12 @@ pub(super) fn handle(
 }
 
 fn grow(
-    broker: &Broker,
+    local: &LocalController,
     requested: &CreatePartitionsTopic,
     validate_only: bool,
 ) -> Result<(), ApiError> {
     let refused = |code: ErrorCode| ApiError::of(code, &code.name());
-    let topics = broker.topics();
+    let topics = local.topics();
     let topic = topics.by_name(&requested.name);
     let topic = topic.ok_or_else(|| refused(ErrorCode::UnknownTopicOrPartition))?;
     let (name, before, count) = (&topic.name, topic.partition_count(), requested.count);
@@ -63,7 +63,7 @@ fn grow(
             );
             return Err(ApiError::of(ErrorCode::InvalidReplicaAssignment, &message));
         }
-        if !assignments.iter().all(|assignment| assignment.broker_ids == [broker.node.id]) {
+        if !assignments.iter().all(|assignment| assignment.broker_ids == [NODE_ID]) {
             let message = "The manual partition assignment names brokers that are not there.";
             return Err(ApiError::new(ErrorCode::InvalidReplicaAssignment, message));
         }
@@ -71,5 +71,5 @@ fn grow(
     if validate_only {
         return Ok(());
     }
-    broker.grow_topic(&requested.name, count).map_err(refused)
+    local.grow_topic(&requested.name, count).map_err(refused)
 }

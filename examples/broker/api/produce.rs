@@ -1,17 +1,19 @@
 //! `Produce`: each batch is validated, admitted to its transaction if it starts one, and appended.
 //! With `acks=all` the response then waits for the high watermark of each partition.
 
+use super::Faults;
 use super::configs::string;
 use super::dedup::dedup_partitions;
 use crate::api_error::ApiError;
-use crate::broker::Broker;
+use crate::coordinator::Coordinators;
 use crate::internal::is_internal;
-use crate::net::server::{Peer, block_if_large};
-use crate::partition::{Commit, Partition, Written};
+use crate::net::server::Peer;
+use crate::partition::{Commit, Partition, Replicas, Written};
 use crate::records::Codec;
-use crate::stats::Client;
+use crate::stats::{Client, Stats};
 use crate::storage::Priority;
-use crate::topics::{Topic, Topics};
+use crate::tasks::block_if_large;
+use crate::topics::{MetadataCache, Topic, Topics};
 use bytes::Bytes;
 use kafka_coordination::broker::{Admission, Admitted, LogError, ValidBatch};
 use kafka_coordination::producer::{RecordBatch, TimestampType};
@@ -22,7 +24,8 @@ use kafka_protocol::messages::produce_response::{
 };
 use kafka_protocol::messages::{ProduceRequest, ProduceResponse};
 use std::collections::BTreeSet;
-use tokio::sync::SemaphorePermit;
+use std::sync::Arc;
+use tokio::sync::{Semaphore, SemaphorePermit};
 
 /// The first versions that name the current leader (KIP-951), and that name topics by id.
 const FIRST_WITH_LEADER: i16 = 10;
@@ -30,6 +33,17 @@ const FIRST_WITH_IDS: i16 = 13;
 
 /// The most invalid records that one response lists.
 pub(crate) const MAX_RECORD_ERRORS: usize = 10_000;
+
+/// The parts of the broker that serve a `Produce` request.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct ProduceHandler<'a> {
+    pub(super) replicas: &'a Replicas,
+    pub(super) coordinators: &'a Coordinators,
+    pub(super) stats: &'a Stats,
+    pub(super) decoders: &'a Semaphore,
+    pub(super) codec: Codec,
+    pub(super) has_data_dir: bool,
+}
 
 /// A request whose batches are appended, and may not be committed yet.
 #[derive(Debug)]
@@ -61,7 +75,7 @@ struct Unadmitted<'a> {
 
 /// Appends the batches of one request.
 struct Appender<'a> {
-    broker: &'a Broker,
+    handler: ProduceHandler<'a>,
     client: &'a Client,
     version: i16,
     /// `Some` for `acks=all`.
@@ -73,14 +87,15 @@ struct Appender<'a> {
 /// Appends the batches of a request. `cost` is its work, in bytes. The decoder is free while the
 /// request waits for its transaction coordinator.
 pub(super) async fn append(
-    broker: &Broker,
+    handler: ProduceHandler<'_>,
+    topics: Arc<Topics>,
     peer: &Peer,
     version: i16,
     request: ProduceRequest,
     cost: usize,
     decoder: Option<SemaphorePermit<'_>>,
 ) -> Produced {
-    let (topics, checked) = (broker.topics(), check(&request));
+    let checked = check(&request);
     let data = request.topic_data.into_iter().map(|it| ((it.name, it.topic_id), it.partition_data));
     let (mut response, mut entries) = (ProduceResponse::default(), Vec::new());
     for ((name, id), partitions) in dedup_partitions(data, |it| it.index) {
@@ -100,7 +115,7 @@ pub(super) async fn append(
     }
 
     let mut appender = Appender {
-        broker,
+        handler,
         client: &peer.client,
         version,
         timeout_ms: (request.acks == -1).then_some(request.timeout_ms),
@@ -113,10 +128,9 @@ pub(super) async fn append(
     drop(decoder);
     if !unadmitted.is_empty() {
         let admissions: Vec<_> = unadmitted.iter().map(|it| &it.admission).collect();
-        let codes = crate::coordinator::admit(broker, transactional_id, &admissions).await;
+        let codes = handler.coordinators.admit(transactional_id, &admissions).await;
         let has_reencoded = unadmitted.iter().any(|it| it.batch.is_none());
-        let _decoder =
-            if has_reencoded { broker.network.decoders.acquire().await.ok() } else { None };
+        let _decoder = if has_reencoded { handler.decoders.acquire().await.ok() } else { None };
         block_if_large(cost, || {
             unadmitted.into_iter().zip(codes).for_each(|it| appender.finish(it.0, it.1));
         });
@@ -133,7 +147,7 @@ impl<'a> Appender<'a> {
             Err(error) => return self.refuse(entry, &error, -1),
         };
         if let Some(batch) =
-            batch.or_else(|| self.validate(entry, partition, self.broker.timestamp()))
+            batch.or_else(|| self.validate(entry, partition, self.handler.replicas.timestamp()))
         {
             self.append(entry, partition, &batch, Some(admitted));
         }
@@ -146,9 +160,8 @@ impl<'a> Appender<'a> {
         partition: &Partition,
         now: Timestamp,
     ) -> Option<ValidBatch<'a>> {
-        let (validator, codec) =
-            (&entry.topic.config.validator, &mut Codec(self.broker.limits.codec));
-        let batch = validator.validate_with(&entry.records, self.version, now, codec);
+        let (validator, mut codec) = (&entry.topic.config.validator, self.handler.codec);
+        let batch = validator.validate_with(&entry.records, self.version, now, &mut codec);
         batch.map_err(|error| self.refuse_in_log(entry, partition, &error)).ok()
     }
 
@@ -163,7 +176,7 @@ impl<'a> Appender<'a> {
             partition => partition.map_err(ApiError::from),
         };
         let partition = partition.map_err(|it| self.respond(entry, error_response(it))).ok()?;
-        let now = self.broker.timestamp();
+        let now = self.handler.replicas.timestamp();
         let batch = self.validate(entry, partition, now)?;
         if batch.header().is_transactional {
             let admission = partition.with_log(|log| log.admission(&batch, now));
@@ -189,7 +202,7 @@ impl<'a> Appender<'a> {
                 Ok(written) => written,
                 Err(error) => return self.refuse_in_log(entry, partition, &error),
             };
-        let (header, stats) = (batch.header(), &self.broker.stats);
+        let (header, stats) = (batch.header(), self.handler.stats);
         if appended.is_duplicate {
             stats.duplicates.add(1);
             self.client.duplicates.add(1);
@@ -213,9 +226,9 @@ impl<'a> Appender<'a> {
     /// What Kafka's log refuses comes with the log start offset. A producer uses it to distinguish
     /// lost records from deleted ones.
     fn refuse_in_log(&mut self, entry: &Entry<'_>, partition: &Partition, error: &LogError) {
-        if error.code() == ErrorCode::KafkaStorageError && self.broker.store.is_some() {
+        if error.code() == ErrorCode::KafkaStorageError && self.handler.has_data_dir {
             // Obsolete records of the coordinators may be what fills the disk.
-            self.broker.replicas.reclaim(Some(Priority::Normal));
+            self.handler.replicas.reclaim(Some(Priority::Normal));
         }
         let has_start = has_log_start(error.code(), &entry.records);
         self.refuse(
@@ -252,7 +265,11 @@ impl Produced {
     }
 
     /// Waits until each write is committed or has failed.
-    pub(super) async fn into_response(self, broker: &Broker, version: i16) -> ProduceResponse {
+    pub(super) async fn into_response(
+        self,
+        cache: &MetadataCache,
+        version: i16,
+    ) -> ProduceResponse {
         let Self { mut response, commits } = self;
         for (position, commit) in commits {
             if let Err(error) = commit.wait().await
@@ -262,7 +279,7 @@ impl Produced {
             }
         }
         if version >= FIRST_WITH_LEADER && has_error(&response) {
-            add_current_leaders(&mut response, &broker.topics(), &broker.node.listener);
+            add_current_leaders(&mut response, &cache.topics(), &cache.node.listener);
         }
         response
     }
@@ -301,10 +318,10 @@ fn add_current_leaders(response: &mut ProduceResponse, topics: &Topics, listener
 }
 
 /// Whether the response that is due now is dropped, as `--drop-responses` demands.
-pub(super) fn loses_response(broker: &Broker, peer: &Peer) -> bool {
-    let is_lost = broker.faults.loses_response();
+pub(super) fn loses_response(faults: &Faults, stats: &Stats, peer: &Peer) -> bool {
+    let is_lost = faults.loses_response();
     if is_lost {
-        broker.stats.responses_dropped.add(1);
+        stats.responses_dropped.add(1);
         peer.client.responses_dropped.add(1);
     }
     is_lost

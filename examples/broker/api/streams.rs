@@ -1,11 +1,13 @@
 //! The APIs of streams groups.
 
-use super::{RequestOutcome, close, coordinators, detached};
-use crate::broker::Broker;
-use crate::coordinator;
+use super::coordinators::{context, with_groups};
+use super::{InternalTopicCreator, close, detached};
+use crate::coordinator::Coordinators;
+use crate::metadata::MetadataSource;
 use crate::net::Frame;
-use crate::net::server::{Peer, block_if_large};
+use crate::net::server::{Peer, RequestOutcome};
 use crate::storage::Priority;
+use crate::tasks::block_if_large;
 use bytes::{Bytes, BytesMut};
 use kafka_coordination::ErrorCode;
 use kafka_coordination::wire::Preamble;
@@ -14,9 +16,12 @@ use kafka_coordination::wire::streams::{
     FEATURE, StreamsApi, StreamsRequest, StreamsResponse, decode_request, encode_response,
 };
 use kafka_protocol::messages::RequestHeader;
+use std::sync::Arc;
 
 pub(super) async fn handle(
-    broker: &Broker,
+    source: &MetadataSource,
+    coordinators: &Coordinators,
+    internal_topics: &Arc<InternalTopicCreator>,
     peer: &Peer,
     api: StreamsApi,
     preamble: Preamble,
@@ -26,9 +31,9 @@ pub(super) async fn handle(
         Ok(decoded) => decoded,
         Err(error) => return close(peer, format_args!("invalid {} request: {error}", api.name())),
     };
-    let mut response = respond(broker, peer, &detached(header), request).await;
+    let mut response = respond(source, coordinators, peer, &detached(header), request).await;
     if let Some(heartbeat) = response.heartbeat_mut() {
-        broker.internal_topics.request(broker, heartbeat);
+        internal_topics.request(heartbeat);
     }
     peer.client.called(preamble.api_key, preamble.api_version);
     let mut bytes = BytesMut::new();
@@ -39,20 +44,21 @@ pub(super) async fn handle(
 }
 
 async fn respond(
-    broker: &Broker,
+    source: &MetadataSource,
+    coordinators: &Coordinators,
     peer: &Peer,
     header: &RequestHeader,
     request: StreamsRequest,
 ) -> StreamsResponse {
-    if broker.topics().image().feature(FEATURE.0) < 1 {
+    if source.cache().topics().image().feature(FEATURE.0) < 1 {
         return request.error_response(ErrorCode::UnsupportedVersion);
     }
     // Members can leave a full broker.
     let leaves = matches!(&request, StreamsRequest::Heartbeat(it) if it.member_epoch < 0);
     let priority = if leaves { Priority::Release } else { Priority::Normal };
-    let topics = coordinators::with_groups(broker, broker.topics());
-    let mut exchange = Exchange::streams(request, &coordinators::context(&topics, peer, header));
+    let topics = with_groups(source, source.cache().topics());
+    let mut exchange = Exchange::streams(request, &context(&topics, peer, header));
     drop(topics);
-    coordinator::run(broker, &mut exchange, priority).await;
-    exchange.into_response(&coordinators::context(&broker.topics(), peer, header))
+    coordinators.run(&mut exchange, priority).await;
+    exchange.into_response(&context(&source.cache().topics(), peer, header))
 }

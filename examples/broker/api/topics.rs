@@ -3,9 +3,9 @@
 use super::configs::{source_id, string};
 use super::dedup::dedup;
 use crate::api_error::ApiError;
-use crate::broker::Broker;
 use crate::config::definitions::DEFINITIONS;
 use crate::config::{ConfigOverrides, TopicConfig};
+use crate::metadata::{LocalController, NODE_ID};
 use kafka_coordination::{ErrorCode, TopicId, TopicName};
 use kafka_protocol::messages::create_topics_request::CreatableTopic;
 use kafka_protocol::messages::create_topics_response::{
@@ -25,9 +25,12 @@ const MAX_NEW_PARTITIONS: i64 = 10_000;
 /// Stands for the broker's default, in every version: kafkajs sends it in version 3.
 const DEFAULT: i32 = -1;
 
-pub(super) fn create(broker: &Broker, request: &CreateTopicsRequest) -> CreateTopicsResponse {
+pub(super) fn create(
+    local: &LocalController,
+    request: &CreateTopicsRequest,
+) -> CreateTopicsResponse {
     let count = |requested: &CreatableTopic| match requested.assignments.len() {
-        0 if requested.num_partitions == DEFAULT => i64::from(broker.args.partitions),
+        0 if requested.num_partitions == DEFAULT => i64::from(local.default_partitions),
         0 => requested.num_partitions.max(0).into(),
         assigned => i64::try_from(assigned).unwrap_or(i64::MAX),
     };
@@ -40,7 +43,7 @@ pub(super) fn create(broker: &Broker, request: &CreateTopicsRequest) -> CreateTo
         } else if is_repeated {
             Err(ApiError::new(ErrorCode::InvalidRequest, "Duplicate topic name."))
         } else {
-            create_one(broker, requested, request.validate_only)
+            create_one(local, requested, request.validate_only)
         };
         created.unwrap_or_else(|ApiError { code, message, .. }| {
             CreatableTopicResult::default()
@@ -53,7 +56,7 @@ pub(super) fn create(broker: &Broker, request: &CreateTopicsRequest) -> CreateTo
 }
 
 fn create_one(
-    broker: &Broker,
+    local: &LocalController,
     requested: &CreatableTopic,
     validate_only: bool,
 ) -> Result<CreatableTopicResult, ApiError> {
@@ -63,7 +66,7 @@ fn create_one(
         let message = format!("Topic '{}' already exists.", &**name);
         ApiError::of(ErrorCode::TopicAlreadyExists, &message)
     };
-    let topics = broker.topics();
+    let topics = local.topics();
     if topics.by_name(name).is_some() {
         return Err(exists());
     }
@@ -72,20 +75,20 @@ fn create_one(
         return Err(ApiError::of(ErrorCode::InvalidTopicException, &message));
     }
     let overrides = config_overrides(requested)?;
-    let topic_config = TopicConfig::new(&broker.defaults, overrides.clone());
+    let topic_config = TopicConfig::new(local.defaults(), overrides.clone());
     let topic_config =
         topic_config.map_err(|reason| ApiError::of(ErrorCode::InvalidConfig, &reason))?;
-    let partitions = partitions(broker, requested)?;
+    let partitions = partitions(local, requested)?;
     let refused = |error| match error {
         // Another client has been faster.
         ErrorCode::TopicAlreadyExists => exists(),
         other => ApiError::of(other, &other.name()),
     };
     let id = if validate_only {
-        broker.topics().check_new(name, partitions).map_err(refused)?;
+        local.topics().check_new(name, partitions).map_err(refused)?;
         TopicId::ZERO
     } else {
-        broker.create_topic_with(name, partitions, overrides).map_err(refused)?
+        local.create_topic_with(name, partitions, overrides).map_err(refused)?
     };
     Ok(CreatableTopicResult::default()
         .with_name(name.clone())
@@ -93,7 +96,7 @@ fn create_one(
         .with_error_message(None)
         .with_num_partitions(partitions)
         .with_replication_factor(1)
-        .with_configs(Some(configs(broker, &topic_config))))
+        .with_configs(Some(configs(local, &topic_config))))
 }
 
 fn config_overrides(requested: &CreatableTopic) -> Result<ConfigOverrides, ApiError> {
@@ -112,9 +115,9 @@ fn config_overrides(requested: &CreatableTopic) -> Result<ConfigOverrides, ApiEr
 }
 
 /// All configs of a topic, as the response to its creation has them.
-fn configs(broker: &Broker, topic_config: &TopicConfig) -> Vec<CreatableTopicConfigs> {
+fn configs(local: &LocalController, topic_config: &TopicConfig) -> Vec<CreatableTopicConfigs> {
     let config = |definition| {
-        let (value, source) = topic_config.value(&broker.defaults, definition);
+        let (value, source) = topic_config.value(local.defaults(), definition);
         CreatableTopicConfigs::default()
             .with_name(StrBytes::from_static_str(definition.name))
             .with_value(Some(string(value)))
@@ -123,9 +126,9 @@ fn configs(broker: &Broker, topic_config: &TopicConfig) -> Vec<CreatableTopicCon
     DEFINITIONS.iter().map(config).collect()
 }
 
-fn partitions(broker: &Broker, requested: &CreatableTopic) -> Result<i32, ApiError> {
+fn partitions(local: &LocalController, requested: &CreatableTopic) -> Result<i32, ApiError> {
     if !requested.assignments.is_empty() {
-        return assigned(broker, requested);
+        return assigned(requested);
     }
     let refuse = |code, message| Err(ApiError::new(code, message));
     match requested.replication_factor {
@@ -146,7 +149,7 @@ fn partitions(broker: &Broker, requested: &CreatableTopic) -> Result<i32, ApiErr
         }
     }
     match requested.num_partitions {
-        DEFAULT => Ok(broker.args.partitions),
+        DEFAULT => Ok(local.default_partitions),
         partitions @ 1.. => Ok(partitions),
         _ => {
             let message = "Number of partitions was set to an invalid non-positive value.";
@@ -157,7 +160,7 @@ fn partitions(broker: &Broker, requested: &CreatableTopic) -> Result<i32, ApiErr
 
 /// The number of partitions of a topic that comes with its assignments: partitions 0, 1, … on this
 /// broker.
-fn assigned(broker: &Broker, requested: &CreatableTopic) -> Result<i32, ApiError> {
+fn assigned(requested: &CreatableTopic) -> Result<i32, ApiError> {
     let refuse = |code, message| Err(ApiError::new(code, message));
     if requested.replication_factor != -1 {
         let message = "A manual partition assignment was specified, but replication factor was not set to -1.";
@@ -175,7 +178,7 @@ fn assigned(broker: &Broker, requested: &CreatableTopic) -> Result<i32, ApiError
         let message = "partitions should be a consecutive 0-based integer sequence";
         return refuse(ErrorCode::InvalidReplicaAssignment, message);
     }
-    if !requested.assignments.iter().all(|one| one.broker_ids == [broker.node.id]) {
+    if !requested.assignments.iter().all(|one| one.broker_ids == [NODE_ID]) {
         let message = "The manual partition assignment names brokers that are not there.";
         return refuse(ErrorCode::InvalidReplicaAssignment, message);
     }
@@ -184,7 +187,7 @@ fn assigned(broker: &Broker, requested: &CreatableTopic) -> Result<i32, ApiError
 }
 
 pub(super) fn delete(
-    broker: &Broker,
+    local: &LocalController,
     version: i16,
     request: DeleteTopicsRequest,
 ) -> DeleteTopicsResponse {
@@ -195,7 +198,7 @@ pub(super) fn delete(
         request.topics
     };
     // A topic that is named once by its name and once by its id is repeated too.
-    let topics = broker.topics();
+    let topics = local.topics();
     let requested = dedup(requested, |requested| {
         let name = requested.name.as_ref().filter(|_| requested.topic_id.is_nil());
         match name.and_then(|name| topics.by_name(name)) {
@@ -204,12 +207,12 @@ pub(super) fn delete(
         }
     });
     let responses =
-        requested.map(|(requested, is_repeated)| delete_one(broker, requested, is_repeated));
+        requested.map(|(requested, is_repeated)| delete_one(local, requested, is_repeated));
     DeleteTopicsResponse::default().with_responses(responses.collect())
 }
 
 fn delete_one(
-    broker: &Broker,
+    local: &LocalController,
     requested: DeleteTopicState,
     is_repeated: bool,
 ) -> DeletableTopicResult {
@@ -218,13 +221,13 @@ fn delete_one(
         _ if is_repeated => Err(ErrorCode::InvalidRequest),
         Some(_) if !id.is_zero() => Err(ErrorCode::InvalidRequest),
         Some(name) => {
-            let topics = broker.topics();
+            let topics = local.topics();
             topics.by_name(name).map(|topic| topic.id).ok_or(ErrorCode::UnknownTopicOrPartition)
         }
         None if id.is_zero() => Err(ErrorCode::InvalidRequest),
         None => Ok(id),
     };
-    let deleted = found.and_then(|id| broker.delete_topic(id));
+    let deleted = found.and_then(|id| local.delete_topic(id));
     match deleted {
         Ok(topic) => DeletableTopicResult::default()
             .with_name(Some(string(topic.name.to_string()).into()))

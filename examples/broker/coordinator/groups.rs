@@ -1,13 +1,12 @@
 //! A group coordinator: the metadata that it sees, and the outputs that are not responses.
 
 use super::configs::share;
-use super::host::{Coordinator, Host, Hosted};
+use super::host::{Coordinator, Hosted};
+use super::plugin::Plugin;
 use super::regexes;
-use crate::broker::Broker;
 use crate::config::{group, overrides_in};
 use crate::random::HostRandom;
 use crate::storage::Priority;
-use kafka_coordination::RequestId;
 use kafka_coordination::broker::GroupShard;
 use kafka_coordination::group::{GroupConfig, GroupEnv, GroupOutput, GroupStats};
 use kafka_coordination::metadata::{
@@ -15,7 +14,19 @@ use kafka_coordination::metadata::{
 };
 use kafka_coordination::topology::TopologyConfig;
 use kafka_coordination::wire::dispatch::Reply;
+use kafka_coordination::{Clock, RequestId, SystemClock};
+use std::sync::Arc;
 use tracing::error;
+
+/// What the group coordinators of this broker share.
+#[derive(Debug)]
+pub(super) struct Shared {
+    pub(super) config: GroupConfig,
+    pub(super) topology: TopologyConfig,
+    /// The memory limit of all group coordinators together.
+    pub(super) bytes_max: usize,
+    pub(super) plugin: Plugin,
+}
 
 /// The groups of one partition of `__consumer_offsets`.
 #[derive(Debug)]
@@ -24,18 +35,14 @@ pub(super) struct Groups {
     /// The image after the last change that the shard has received.
     image: ClusterImage,
     random: HostRandom,
+    clock: SystemClock,
 }
 
 impl Groups {
     /// Follows a change of the topics. The shard has to get each, in their order.
-    pub(super) fn set_image(
-        &mut self,
-        broker: &Broker,
-        image: &ClusterImage,
-        changes: &ImageChanges,
-    ) {
+    pub(super) fn set_image(&mut self, image: &ClusterImage, changes: &ImageChanges) {
         self.image = image.clone();
-        self.with_env(broker, |shard, env| shard.coordinator().image_changed(changes, env));
+        self.with_env(|shard, env| shard.coordinator().image_changed(changes, env));
     }
 
     /// Applies the configs of the groups among these resources. Members get a new heartbeat
@@ -63,48 +70,51 @@ impl Groups {
 
 impl Coordinator for Groups {
     type Shard = GroupShard;
-    type Config = (GroupConfig, TopologyConfig);
+    type Shared = Shared;
     const TYPE: CoordinatorType = CoordinatorType::Group;
 
     fn new(
-        broker: &Broker,
-        (config, topology): &Self::Config,
+        shared: &Shared,
+        clock: SystemClock,
         image: &ClusterImage,
         partitions: u32,
         epoch: i32,
     ) -> Self {
         let mut random = HostRandom::new();
-        let config = config.clone().with_hash_seed(random.draw());
-        let config = config.with_bytes_max(share(broker.limits.groups, partitions));
-        let topology = topology.clone().with_hash_seed(random.draw());
-        let shard = GroupShard::with_topology(config, topology, epoch);
-        let mut groups = Self { shard, image: image.clone(), random };
+        let config = shared.config.clone().with_hash_seed(random.draw());
+        let config = config.with_bytes_max(share(shared.bytes_max, partitions));
+        let topology = shared.topology.clone().with_hash_seed(random.draw());
+        let mut groups = Self {
+            shard: GroupShard::with_topology(config, topology, epoch),
+            image: image.clone(),
+            random,
+            clock,
+        };
         groups.configure(image, image.config_resources());
         // The first image decides whether regular expressions are resolved again.
-        groups.set_image(broker, image, &ImageChanges::default());
+        groups.set_image(image, &ImageChanges::default());
         groups
-    }
-
-    fn host(broker: &Broker) -> &Host<Self> {
-        &broker.coordinators.groups
     }
 
     fn shard(&mut self) -> &mut GroupShard {
         &mut self.shard
     }
 
-    fn with_env<T>(
-        &mut self,
-        broker: &Broker,
-        call: impl FnOnce(&mut GroupShard, &mut GroupEnv<'_>) -> T,
-    ) -> T {
-        let Self { shard, image, random } = self;
-        call(shard, &mut GroupEnv { now: broker.now(), time: broker.timestamp(), image, random })
+    fn with_env<T>(&mut self, call: impl FnOnce(&mut GroupShard, &mut GroupEnv<'_>) -> T) -> T {
+        let Self { shard, image, random, clock } = self;
+        call(
+            shard,
+            &mut GroupEnv { now: clock.monotonic(), time: clock.timestamp(), image, random },
+        )
     }
 
-    fn call_plugin(broker: &Broker, shard: &mut GroupShard, env: &mut GroupEnv<'_>) -> bool {
+    fn call_plugin(
+        Shared { plugin, .. }: &Shared,
+        shard: &mut GroupShard,
+        env: &mut GroupEnv<'_>,
+    ) -> bool {
         let call = shard.poll_plugin_call();
-        call.map(|call| broker.coordinators.plugin.call(call, shard, env)).is_some()
+        call.map(|call| plugin.call(call, shard, env)).is_some()
     }
 
     fn into_reply(output: GroupOutput) -> Result<(RequestId, Reply), GroupOutput> {
@@ -114,11 +124,7 @@ impl Coordinator for Groups {
         }
     }
 
-    fn execute(
-        broker: &Broker,
-        hosted: &Hosted<Self>,
-        outputs: Vec<GroupOutput>,
-    ) -> Vec<GroupOutput> {
+    fn execute(hosted: &Arc<Hosted<Self>>, outputs: Vec<GroupOutput>) -> Vec<GroupOutput> {
         let mut next = Vec::new();
         for output in outputs {
             let GroupOutput::ResolveRegexes { group_id, regexes, .. } = output else {
@@ -126,9 +132,9 @@ impl Coordinator for Groups {
                 continue;
             };
             let Some(image) = hosted.inspect(|groups| groups.image.clone()) else { break };
-            regexes::resolve(&group_id, &regexes, &image, broker.timestamp(), |resolved| {
-                next.extend(hosted.poll_after(broker, Priority::Normal, |groups| {
-                    groups.with_env(broker, |it, env| {
+            regexes::resolve(&group_id, &regexes, &image, hosted.clock.timestamp(), |resolved| {
+                next.extend(hosted.poll_after(Priority::Normal, |groups| {
+                    groups.with_env(|it, env| {
                         it.coordinator().resolved(&group_id, resolved, env);
                     });
                 }));

@@ -6,17 +6,19 @@
 //!
 //! The mutex is taken before the partition's, and never together with another coordinator's.
 
-use crate::broker::{Broker, lock};
+use crate::broker::lock;
 use crate::partition::Partition;
 use crate::storage::Priority;
+use crate::tasks::Spawner;
+use crate::topics::Topics;
 use kafka_coordination::broker::{LogError, Shard};
 use kafka_coordination::metadata::{ClusterImage, CoordinatorType};
 use kafka_coordination::wire::dispatch::{Reply, ShardCall};
-use kafka_coordination::{Coordinators, ErrorCode, Monotonic, RequestId};
+use kafka_coordination::{Clock, Coordinators, ErrorCode, Monotonic, RequestId, SystemClock};
 use std::collections::HashMap;
 use std::fmt::Debug;
 use std::io;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, Weak};
 use std::time::{Duration, Instant};
 use tokio::sync::Notify;
 use tokio::sync::oneshot::{self, Receiver, Sender};
@@ -30,34 +32,33 @@ pub(super) type Output<C> = <<C as Coordinator>::Shard as Shard>::Output;
 /// A shard, with what this broker keeps for its kind.
 pub(super) trait Coordinator: Debug + Send + Sized + 'static {
     type Shard: Shard;
-    type Config: Debug;
+    /// The configs of all coordinators of this kind, and the parts that execute their outputs.
+    type Shared: Debug + Send + Sync;
     const TYPE: CoordinatorType;
 
-    /// The coordinator of one of so many partitions, before it is loaded.
+    /// Creates an unloaded coordinator. `partitions` is the partition count of its topic.
     fn new(
-        broker: &Broker,
-        config: &Self::Config,
+        shared: &Self::Shared,
+        clock: SystemClock,
         image: &ClusterImage,
         partitions: u32,
         epoch: i32,
     ) -> Self;
 
-    fn host(broker: &Broker) -> &Host<Self>;
-
     fn shard(&mut self) -> &mut Self::Shard;
 
     /// Calls the shard, with the time and whatever else it needs.
-    fn with_env<T>(
-        &mut self,
-        broker: &Broker,
-        call: impl FnOnce(&mut Self::Shard, &mut Env<'_, Self>) -> T,
-    ) -> T;
+    fn with_env<T>(&mut self, call: impl FnOnce(&mut Self::Shard, &mut Env<'_, Self>) -> T) -> T;
 
     /// Gets ready for a request or a timeout.
-    fn prepare(&mut self, _broker: &Broker) {}
+    fn prepare(&mut self) {}
 
     /// Executes the shard's next plugin call, under the lock. Returns whether there was one.
-    fn call_plugin(_broker: &Broker, _shard: &mut Self::Shard, _env: &mut Env<'_, Self>) -> bool {
+    fn call_plugin(
+        _shared: &Self::Shared,
+        _shard: &mut Self::Shard,
+        _env: &mut Env<'_, Self>,
+    ) -> bool {
         false
     }
 
@@ -66,25 +67,26 @@ pub(super) trait Coordinator: Debug + Send + Sized + 'static {
 
     /// Executes the other outputs, without the lock. Returns those that
     /// [reporting](Hosted::poll_after) their results has produced.
-    fn execute(
-        broker: &Broker,
-        hosted: &Hosted<Self>,
-        outputs: Vec<Output<Self>>,
-    ) -> Vec<Output<Self>>;
+    fn execute(hosted: &Arc<Hosted<Self>>, outputs: Vec<Output<Self>>) -> Vec<Output<Self>>;
 }
 
 /// The coordinators of one kind.
 #[derive(Debug)]
 pub(super) struct Host<C: Coordinator> {
-    config: C::Config,
+    pub(super) shared: Arc<C::Shared>,
+    clock: SystemClock,
+    spawner: Spawner,
     coordinators: Mutex<Coordinators<Arc<Hosted<C>>>>,
 }
 
 /// The coordinator of one partition in one leader epoch.
 #[derive(Debug)]
-pub(super) struct Hosted<C> {
-    pub(super) index: u32,
-    pub(super) epoch: i32,
+pub(super) struct Hosted<C: Coordinator> {
+    pub(super) shared: Arc<C::Shared>,
+    pub(super) clock: SystemClock,
+    host: Weak<Host<C>>,
+    index: u32,
+    epoch: i32,
     partition: Arc<Partition>,
     /// `None` once it has resigned.
     state: Mutex<Option<State<C>>>,
@@ -103,50 +105,55 @@ struct State<C> {
 }
 
 impl<C: Coordinator> Host<C> {
-    pub(super) const fn new(config: C::Config) -> Self {
+    pub(super) fn new(shared: C::Shared, clock: SystemClock, spawner: Spawner) -> Arc<Self> {
         // Calls name their partition, so the number of partitions is not needed here.
-        Self { config, coordinators: Mutex::new(Coordinators::new(0)) }
+        let coordinators = Mutex::new(Coordinators::new(0));
+        Arc::new(Self { shared: Arc::new(shared), clock, spawner, coordinators })
     }
 
     /// Replaces the coordinator of a partition by a new one, which loads in its own task.
-    pub(super) fn elect(&self, broker: &Broker, index: u32, epoch: i32) {
-        let topics = broker.topics();
+    pub(super) fn elect(self: &Arc<Self>, topics: &Topics, index: u32, epoch: i32) {
         let Ok(partition) = topics.partition(C::Shard::TOPIC, index.cast_signed()) else { return };
         let count = topics.coordinator_partition_count(C::TYPE);
         let is_empty = partition.with_log(|log| log.start_offset() == log.end_offset());
         let state = State {
-            coordinator: C::new(broker, &self.config, topics.image(), count, epoch),
+            coordinator: C::new(&self.shared, self.clock, topics.image(), count, epoch),
             is_replayed: false,
             last_request: RequestId(0),
             waiting: HashMap::new(),
             wakes_at: None,
         };
-        let (partition, state) = (Arc::clone(partition), Mutex::new(Some(state)));
-        let hosted = Arc::new(Hosted { index, epoch, partition, state, wakeup: Notify::new() });
+        let hosted = Arc::new(Hosted {
+            shared: Arc::clone(&self.shared),
+            clock: self.clock,
+            host: Arc::downgrade(self),
+            index,
+            epoch,
+            partition: Arc::clone(partition),
+            state: Mutex::new(Some(state)),
+            wakeup: Notify::new(),
+        });
         let previous = lock(&self.coordinators).elected(index, epoch, Arc::clone(&hosted));
         if let Some(previous) = previous {
-            previous.close(broker);
+            previous.close();
         }
         if is_empty {
             // The request that has created the topic can be served at once.
-            hosted.finish_load(broker);
+            hosted.finish_load();
         }
-        broker.tasks.spawn(|broker| hosted.run(broker));
+        self.spawner.spawn(hosted.run());
     }
 
-    pub(super) fn resign(&self, broker: &Broker, index: u32, epoch: Option<i32>) {
+    pub(super) fn resign(&self, index: u32, epoch: Option<i32>) {
         let resigned = lock(&self.coordinators).resigned(index, epoch);
         if let Some(hosted) = resigned {
-            hosted.close(broker);
+            hosted.close();
         }
     }
 
     /// Loads the coordinators on this thread, before their tasks run.
-    pub(super) fn load_all(&self, broker: &Broker) -> io::Result<()> {
-        self.all()
-            .iter()
-            .filter(|hosted| hosted.needs_load())
-            .try_for_each(|hosted| hosted.load(broker))
+    pub(super) fn load_all(&self) -> io::Result<()> {
+        self.all().iter().filter(|hosted| hosted.needs_load()).try_for_each(Hosted::load)
     }
 
     /// All of them, including those that are loading.
@@ -158,24 +165,19 @@ impl<C: Coordinator> Host<C> {
         lock(&self.coordinators).get(index).map(|it| Arc::clone(it)).map_err(|error| error.code())
     }
 
-    pub(super) fn at(&self, index: u32, epoch: i32) -> Option<Arc<Hosted<C>>> {
-        lock(&self.coordinators).at(index, epoch).cloned()
-    }
-
     /// Passes a call to the coordinator of its partition. Its writes have this priority.
     pub(super) fn start(
         &self,
-        broker: &Broker,
         call: ShardCall<C::Shard>,
         priority: Priority,
     ) -> Result<Receiver<Reply>, ErrorCode> {
         let hosted = self.get(call.partition())?;
         let (sender, receiver) = oneshot::channel();
-        let outputs = hosted.poll_with(broker, priority, |state| {
+        let outputs = hosted.poll_with(priority, |state| {
             let request = RequestId(state.last_request.0 + 1);
             state.last_request = request;
-            state.coordinator.prepare(broker);
-            let reply = state.coordinator.with_env(broker, |shard, env| {
+            state.coordinator.prepare();
+            let reply = state.coordinator.with_env(|shard, env| {
                 hosted.partition.with_log(|log| call.start(shard, log, request, env))
             });
             match reply {
@@ -183,7 +185,7 @@ impl<C: Coordinator> Host<C> {
                 None => drop(state.waiting.insert(request, sender)),
             }
         });
-        hosted.execute(broker, outputs);
+        hosted.execute(outputs);
         Ok(receiver)
     }
 }
@@ -195,40 +197,40 @@ pub(super) async fn reply(receiver: Receiver<Reply>) -> Reply {
 
 impl<C: Coordinator> Hosted<C> {
     /// The coordinator's task: loads it, and drives it until it resigns.
-    async fn run(self: Arc<Self>, broker: Arc<Broker>) {
+    async fn run(self: Arc<Self>) {
         if self.needs_load() {
-            let (hosted, owner) = (Arc::clone(&self), Arc::clone(&broker));
-            if let Err(error) = spawn_blocking(move || hosted.load(&owner))
-                .await
-                .unwrap_or_else(|it| Err(it.into()))
+            let hosted = Arc::clone(&self);
+            if let Err(error) =
+                spawn_blocking(move || hosted.load()).await.unwrap_or_else(|it| Err(it.into()))
             {
                 error!(topic = C::Shard::TOPIC, partition = self.index, "not loaded: {error}");
             }
         }
-        while let Some(delay) = self.next_delay(&broker) {
+        while let Some(delay) = self.next_delay() {
             tokio::select! {
                 () = self.wakeup.notified() => {}
-                () = self.partition.changed() => self.update(&broker, Priority::Release, |_| {}),
+                () = self.partition.changed() => self.update(Priority::Release, |_| {}),
                 // One deadline per iteration, so that requests are not kept waiting by many.
                 // Timeouts end sessions and transactions, also on a full broker.
-                () = wait(delay) => self.update(&broker, Priority::Release, |coordinator| {
-                    coordinator.prepare(&broker);
-                    coordinator.with_env(&broker, Shard::handle_timeout);
+                () = wait(delay) => self.update(Priority::Release, |coordinator| {
+                    coordinator.prepare();
+                    coordinator.with_env(Shard::handle_timeout);
                 }),
             }
         }
         // This task may have consumed a change that was meant for its successor.
-        if let Ok(successor) = C::host(&broker).get(self.index) {
-            successor.update(&broker, Priority::Release, |_| {});
+        if let Some(successor) = self.host.upgrade().and_then(|host| host.get(self.index).ok()) {
+            successor.update(Priority::Release, |_| {});
         }
     }
 
     /// The time until the next deadline, or `None` if it has resigned.
-    fn next_delay(&self, broker: &Broker) -> Option<Duration> {
+    fn next_delay(&self) -> Option<Duration> {
         let mut state = lock(&self.state);
         let state = state.as_mut()?;
         state.wakes_at = state.coordinator.shard().next_deadline();
-        let ms = state.wakes_at.map(|at| at.millis_since(broker.now()).max(0).unsigned_abs());
+        let ms =
+            state.wakes_at.map(|at| at.millis_since(self.clock.monotonic()).max(0).unsigned_abs());
         Some(ms.map_or(Duration::MAX, Duration::from_millis))
     }
 
@@ -237,7 +239,7 @@ impl<C: Coordinator> Hosted<C> {
     }
 
     /// Replays the log to its end. The lock is released between batches, for metadata updates.
-    fn load(&self, broker: &Broker) -> io::Result<()> {
+    fn load(self: &Arc<Self>) -> io::Result<()> {
         let started = Instant::now();
         let end_offset = self.partition.log().state.end_offset();
         let loaded = self.partition.load(|batch, decompress| {
@@ -251,22 +253,24 @@ impl<C: Coordinator> Hosted<C> {
         self.inspect(|it| it.shard().end_replay(end_offset));
         let (topic, partition, elapsed) = (C::Shard::TOPIC, self.index, started.elapsed());
         debug!(topic, partition, epoch = self.epoch, ?elapsed, "coordinator loaded");
-        self.finish_load(broker);
+        self.finish_load();
         Ok(())
     }
 
     /// From now on the shard gets requests. It serves them once its log is committed.
-    fn finish_load(&self, broker: &Broker) {
-        let outputs = self.poll_with(broker, Priority::Release, |state| {
+    fn finish_load(self: &Arc<Self>) {
+        let outputs = self.poll_with(Priority::Release, |state| {
             state.is_replayed = true;
-            lock(&C::host(broker).coordinators).loaded(self.index, self.epoch);
+            if let Some(host) = self.host.upgrade() {
+                lock(&host.coordinators).loaded(self.index, self.epoch);
+            }
         });
-        self.execute(broker, outputs);
+        self.execute(outputs);
     }
 
     /// Ends the coordinator. The requests that wait for it get `NOT_COORDINATOR`.
-    fn close(&self, broker: &Broker) {
-        drop(self.poll_after(broker, Priority::Release, |_| {}));
+    fn close(&self) {
+        drop(self.poll_after(Priority::Release, |_| {}));
         *lock(&self.state) = None;
         self.wakeup.notify_one();
     }
@@ -277,13 +281,13 @@ impl<C: Coordinator> Hosted<C> {
     }
 
     /// Makes a call, unless the coordinator has resigned, and executes all that follows from it.
-    pub(super) fn update(&self, broker: &Broker, priority: Priority, call: impl FnOnce(&mut C)) {
-        self.execute(broker, self.poll_after(broker, priority, call));
+    pub(super) fn update(self: &Arc<Self>, priority: Priority, call: impl FnOnce(&mut C)) {
+        self.execute(self.poll_after(priority, call));
     }
 
-    pub(super) fn execute(&self, broker: &Broker, mut outputs: Vec<Output<C>>) {
+    pub(super) fn execute(self: &Arc<Self>, mut outputs: Vec<Output<C>>) {
         while !outputs.is_empty() {
-            outputs = C::execute(broker, self, outputs);
+            outputs = C::execute(self, outputs);
         }
     }
 
@@ -291,19 +295,13 @@ impl<C: Coordinator> Hosted<C> {
     #[must_use]
     pub(super) fn poll_after(
         &self,
-        broker: &Broker,
         priority: Priority,
         call: impl FnOnce(&mut C),
     ) -> Vec<Output<C>> {
-        self.poll_with(broker, priority, |state| call(&mut state.coordinator))
+        self.poll_with(priority, |state| call(&mut state.coordinator))
     }
 
-    fn poll_with(
-        &self,
-        broker: &Broker,
-        priority: Priority,
-        call: impl FnOnce(&mut State<C>),
-    ) -> Vec<Output<C>> {
+    fn poll_with(&self, priority: Priority, call: impl FnOnce(&mut State<C>)) -> Vec<Output<C>> {
         let (mut state, mut outputs) = (lock(&self.state), Vec::new());
         let Some(state) = state.as_mut() else { return outputs };
         call(state);
@@ -311,7 +309,7 @@ impl<C: Coordinator> Hosted<C> {
             return outputs;
         }
         let State { coordinator, waiting, .. } = state;
-        coordinator.with_env(broker, |shard, env| {
+        coordinator.with_env(|shard, env| {
             loop {
                 while let Some(output) =
                     self.partition.poll(priority, |log, store| shard.poll(log, env, store))
@@ -326,7 +324,7 @@ impl<C: Coordinator> Hosted<C> {
                         Err(output) => outputs.push(output),
                     }
                 }
-                if !C::call_plugin(broker, shard, env) {
+                if !C::call_plugin(&self.shared, shard, env) {
                     break;
                 }
             }

@@ -1,16 +1,19 @@
 //! The markers of transaction coordinators, on their way to the leaders of partitions.
 
-use super::host::{Coordinator as _, Hosted};
+use super::Pending;
+use super::groups::Groups;
+use super::host::{Coordinator as _, Host, Hosted};
 use super::transactions::Transactions;
-use super::{Pending, start};
-use crate::broker::Broker;
-use crate::peers;
+use crate::peers::TransactionChannels;
 use crate::storage::Priority;
+use crate::tasks::Spawner;
+use crate::topics::MetadataCache;
 use kafka_coordination::metadata::PartitionRegistration;
 use kafka_coordination::transaction::{MarkId, MarkOutcome, TransactionOutput};
 use kafka_coordination::wire::dispatch::Call;
 use kafka_coordination::{ErrorCode, TopicPartition};
 use std::collections::BTreeMap;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::time::sleep;
 use tracing::error;
@@ -24,95 +27,107 @@ const WRITTEN: MarkOutcome = MarkOutcome::Answered(ErrorCode::None);
 /// The result of a transaction's marker in one partition.
 type MarkerResult = (MarkId, TopicPartition, MarkOutcome);
 
-/// The coordinator that has sent a marker: its partition and epoch.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct MarkerSource(u32, i32);
+/// The coordinator that has sent a marker.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct MarkerSource(Weak<Hosted<Transactions>>);
 
-/// Appends the markers of the partitions that this broker leads, and queues the others for their
-/// leaders. Returns the coordinator's outputs after the results that are known at once.
-pub(super) fn send(
-    broker: &Broker,
-    hosted: &Hosted<Transactions>,
-    outputs: Vec<TransactionOutput>,
-) -> Vec<TransactionOutput> {
-    let (topics, source) = (broker.topics(), MarkerSource(hosted.index, hosted.epoch));
-    let (mut results, mut waiting) = (Vec::new(), Vec::new());
-    let mut remote: BTreeMap<i32, Vec<_>> = BTreeMap::new();
-    for output in outputs {
-        let TransactionOutput::WriteMarker { mark, marker, partition } = output else {
-            error!(?output, "the transaction coordinator's output is not executed");
-            continue;
-        };
-        let topic = topics.by_name(&partition.topic);
-        let registration =
-            topic.and_then(|it| topics.image().partition(it.id, partition.partition));
-        match registration.map(PartitionRegistration::leader) {
-            None => results.push((mark, partition, MarkOutcome::Deleted)),
-            Some(None) => results.push((mark, partition, MarkOutcome::Lost)),
-            Some(Some(leader_id)) if leader_id != broker.node.id => {
-                remote.entry(leader_id).or_default().push((mark, marker, partition));
-            }
-            Some(Some(_)) => {
-                let call = Call::write_marker(marker, partition.clone());
-                match start(broker, call, Priority::Release).try_reply() {
-                    Ok(reply) => results.push((mark, partition, reply.into())),
-                    Err(pending) => waiting.push((mark, partition, pending)),
+/// The destinations of markers. Kafka: `TransactionMarkerChannelManager`.
+#[derive(Debug)]
+pub(super) struct MarkerRouter {
+    pub(super) cache: Arc<MetadataCache>,
+    pub(super) groups: Arc<Host<Groups>>,
+    pub(super) channels: Arc<TransactionChannels>,
+    pub(super) spawner: Spawner,
+}
+
+impl MarkerRouter {
+    /// Appends the markers of the partitions that this broker leads, and queues the others for
+    /// their leaders. Returns the coordinator's outputs after the results that are known at once.
+    pub(super) fn send(
+        &self,
+        hosted: &Arc<Hosted<Transactions>>,
+        outputs: Vec<TransactionOutput>,
+    ) -> Vec<TransactionOutput> {
+        let (topics, source) = (self.cache.topics(), MarkerSource(Arc::downgrade(hosted)));
+        let (mut results, mut waiting) = (Vec::new(), Vec::new());
+        let mut remote: BTreeMap<i32, Vec<_>> = BTreeMap::new();
+        for output in outputs {
+            let TransactionOutput::WriteMarker { mark, marker, partition } = output else {
+                error!(?output, "the transaction coordinator's output is not executed");
+                continue;
+            };
+            let topic = topics.by_name(&partition.topic);
+            let registration =
+                topic.and_then(|it| topics.image().partition(it.id, partition.partition));
+            match registration.map(PartitionRegistration::leader) {
+                None => results.push((mark, partition, MarkOutcome::Deleted)),
+                Some(None) => results.push((mark, partition, MarkOutcome::Lost)),
+                Some(Some(leader_id)) if leader_id != self.cache.node.id => {
+                    remote.entry(leader_id).or_default().push((mark, marker, partition));
+                }
+                Some(Some(_)) => {
+                    let call = Call::write_marker(marker, partition.clone());
+                    match Pending::start(&self.groups, &topics, call, Priority::Release).try_reply()
+                    {
+                        Ok(reply) => results.push((mark, partition, reply.into())),
+                        Err(pending) => waiting.push((mark, partition, pending)),
+                    }
                 }
             }
         }
-    }
-    for (leader_id, markers) in remote {
-        peers::send_markers(broker, leader_id, source, markers);
-    }
-    if !waiting.is_empty() {
-        broker
-            .tasks
-            .spawn(move |broker| async move { source.await_markers(&broker, waiting).await });
-    }
-    source.delay_failures(broker, &mut results);
-    report(broker, hosted, &results)
-}
-
-impl MarkerSource {
-    async fn await_markers(self, broker: &Broker, waiting: Vec<(MarkId, TopicPartition, Pending)>) {
-        let mut results = Vec::new();
-        for (mark, partition, pending) in waiting {
-            results.push((mark, partition, pending.reply(broker).await.into()));
+        for (leader_id, markers) in remote {
+            self.channels.send_markers(leader_id, &source, markers);
         }
-        self.report(broker, results);
-    }
-
-    /// Reports results to the coordinator, unless it has resigned.
-    pub(crate) fn report(self, broker: &Broker, mut results: Vec<MarkerResult>) {
-        self.delay_failures(broker, &mut results);
-        self.report_now(broker, &results);
-    }
-
-    fn report_now(self, broker: &Broker, results: &[MarkerResult]) {
-        if let Some(hosted) = broker.coordinators.transactions.at(self.0, self.1) {
-            hosted.execute(broker, report(broker, &hosted, results));
+        if !waiting.is_empty() {
+            self.spawner.spawn(source.clone().await_markers(waiting));
         }
+        self.delay_failures(&source, &mut results);
+        report(hosted, &results)
     }
 
-    fn delay_failures(self, broker: &Broker, results: &mut Vec<MarkerResult>) {
+    /// Removes the failures from `results`, and reports them after the backoff.
+    fn delay_failures(&self, source: &MarkerSource, results: &mut Vec<MarkerResult>) {
         let has_failed = |it: &mut MarkerResult| !matches!(it.2, WRITTEN | MarkOutcome::Deleted);
         let failed: Vec<_> = results.extract_if(.., has_failed).collect();
         if !failed.is_empty() {
-            broker.tasks.spawn(move |broker| async move {
+            let source = source.clone();
+            self.spawner.spawn(async move {
                 sleep(BACKOFF).await;
-                self.report_now(&broker, &failed);
+                if let Some(hosted) = source.0.upgrade() {
+                    hosted.execute(report(&hosted, &failed));
+                }
             });
         }
     }
 }
 
-fn report(
-    broker: &Broker,
-    hosted: &Hosted<Transactions>,
-    results: &[MarkerResult],
-) -> Vec<TransactionOutput> {
-    hosted.poll_after(broker, Priority::Release, |transactions| {
-        transactions.with_env(broker, |shard, env| {
+impl PartialEq for MarkerSource {
+    fn eq(&self, other: &Self) -> bool {
+        self.0.ptr_eq(&other.0)
+    }
+}
+
+impl MarkerSource {
+    async fn await_markers(self, waiting: Vec<(MarkId, TopicPartition, Pending)>) {
+        let mut results = Vec::new();
+        for (mark, partition, pending) in waiting {
+            results.push((mark, partition, pending.reply().await.into()));
+        }
+        self.report(results);
+    }
+
+    /// Reports results to the coordinator, unless it has resigned.
+    pub(crate) fn report(&self, mut results: Vec<MarkerResult>) {
+        if let Some(hosted) = self.0.upgrade() {
+            hosted.shared.markers.delay_failures(self, &mut results);
+            hosted.execute(report(&hosted, &results));
+        }
+    }
+}
+
+fn report(hosted: &Hosted<Transactions>, results: &[MarkerResult]) -> Vec<TransactionOutput> {
+    hosted.poll_after(Priority::Release, |transactions| {
+        transactions.with_env(|shard, env| {
             for transaction in results.chunk_by(|one, next| one.0 == next.0) {
                 let Some(&(mark, ..)) = transaction.first() else { continue };
                 let outcomes = transaction

@@ -3,24 +3,29 @@
 //! The transactions are served only when all of them are in the log and the journal is deleted. A
 //! broker that is killed earlier imports them again: the last record of an id counts.
 
-use crate::broker::Broker;
+use super::Coordinators;
 use crate::internal::TRANSACTIONS;
+use crate::storage::Store;
 use crate::topics::Topics;
 use kafka_coordination::metadata::CoordinatorType;
 use kafka_coordination::transaction::{
     EntryChange, PartitionChange, TransactionEntry, TransactionState, encode_transaction_key,
     encode_transaction_value,
 };
-use kafka_coordination::{Timestamp, TopicId, TopicPartition};
+use kafka_coordination::{ErrorCode, Timestamp, TopicId, TopicPartition};
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::io;
 
 /// Writes the transactions in the journal to the log, and deletes the journal.
-pub(super) fn import_transactions(broker: &Broker) -> io::Result<()> {
-    let Some(store) = &broker.store else { return Ok(()) };
+pub(super) fn import_transactions(
+    coordinators: &Coordinators,
+    store: &Store,
+    now: Timestamp,
+    ensure_topic: impl FnOnce(&str) -> Result<(), ErrorCode>,
+) -> io::Result<()> {
     let Some(records) = store.old_transactions()? else { return Ok(()) };
-    let (topics, now) = (broker.topics(), broker.timestamp());
+    let topics = coordinators.cache.topics();
     let mut transactions = BTreeMap::new();
     for record in &records {
         let (id, entry) = read(record, &topics, now).ok_or_else(|| {
@@ -30,8 +35,8 @@ pub(super) fn import_transactions(broker: &Broker) -> io::Result<()> {
     }
     if !transactions.is_empty() {
         let refused = |error| io::Error::other(format!("{TRANSACTIONS}: {error}"));
-        broker.ensure_topic(TRANSACTIONS).map_err(refused)?;
-        let topics = broker.topics();
+        ensure_topic(TRANSACTIONS).map_err(refused)?;
+        let topics = coordinators.cache.topics();
         // A directory of that version has one partition for each internal topic.
         let partition = topics.partition(TRANSACTIONS, 0).map_err(refused)?;
         for (id, entry) in transactions {
@@ -48,7 +53,7 @@ pub(super) fn import_transactions(broker: &Broker) -> io::Result<()> {
         }
         // The coordinator of the empty log has not seen these records.
         let epoch = partition.with_log(|log| log.leader_epoch()).unwrap_or_default();
-        broker.coordinators.elect(broker, CoordinatorType::Transaction, 0, epoch);
+        coordinators.elect(CoordinatorType::Transaction, 0, epoch);
     }
     store.delete_old_transactions()
 }

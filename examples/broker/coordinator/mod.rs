@@ -5,7 +5,7 @@
 //!
 //! - [`host`] elects, loads, polls and resigns a coordinator of either kind;
 //! - [`groups`] and [`transactions`] have what differs: the environment and the outputs;
-//! - [`markers`] and [`admit`] reach a partition's leader and a transaction's coordinator, here or
+//! - [`markers`] and [`admission`] reach a partition's leader and a transaction's coordinator, here or
 //!   on a peer;
 //! - [`configs`] has their static configs, and [`regexes`] resolves subscriptions;
 //! - [`plugin`] stores the topology descriptions of streams groups;
@@ -22,24 +22,27 @@ mod regexes;
 mod transactions;
 
 use crate::args::Args;
-use crate::broker::Broker;
+use crate::memory::Limits;
 use crate::partition::Commit;
 use crate::peers::TransactionChannels;
-use crate::storage::Priority;
-use crate::topics::Topics;
-pub(crate) use admission::admit;
+use crate::producer_ids::ProducerIds;
+use crate::storage::{Priority, Store};
+use crate::tasks::Spawner;
+use crate::topics::{MetadataCache, Topics};
 use groups::Groups;
 use host::Host;
 use kafka_coordination::group::GroupStats;
 use kafka_coordination::metadata::{ClusterImage, CoordinatorType, ImageChanges, ImageUpdate};
 use kafka_coordination::wire::dispatch::{AdmissionCall, Call, Exchange, Reply};
-use kafka_coordination::{ErrorCode, partition_of};
+use kafka_coordination::{Clock, ErrorCode, SystemClock, partition_of};
+use markers::MarkerRouter;
 pub(crate) use markers::MarkerSource;
 use plugin::Plugin;
 pub(crate) use plugin::Stall;
 pub(crate) use regexes::is_valid_regex;
 use std::error::Error;
 use std::io;
+use std::sync::Arc;
 use tokio::sync::oneshot::Receiver;
 use transactions::Transactions;
 
@@ -49,61 +52,86 @@ const DESCRIPTIONS: &str = "topology-descriptions";
 /// The coordinators of this broker.
 #[derive(Debug)]
 pub(crate) struct Coordinators {
-    groups: Host<Groups>,
-    transactions: Host<Transactions>,
-    plugin: Plugin,
-    pub(crate) channels: TransactionChannels,
+    groups: Arc<Host<Groups>>,
+    transactions: Arc<Host<Transactions>>,
+    channels: Arc<TransactionChannels>,
+    cache: Arc<MetadataCache>,
+    producer_ids: Arc<ProducerIds>,
+    clock: SystemClock,
+    /// Whether other brokers can take over the partitions.
+    is_member: bool,
 }
 
 impl Coordinators {
-    pub(crate) fn new(args: &Args) -> Result<Self, Box<dyn Error + Send + Sync>> {
-        let root = args.data_dir.as_ref().filter(|_| !args.is_member());
-        Ok(Self {
+    pub(crate) fn new(
+        args: &Args,
+        limits: &Limits,
+        cache: Arc<MetadataCache>,
+        producer_ids: Arc<ProducerIds>,
+        clock: SystemClock,
+        spawner: &Spawner,
+    ) -> Result<Self, Box<dyn Error + Send + Sync>> {
+        let is_member = args.is_member();
+        let root = args.data_dir.as_ref().filter(|_| !is_member);
+        let shared = groups::Shared {
             plugin: Plugin::open(root.map(|root| root.join(DESCRIPTIONS)), args.stall_plugin)?,
-            groups: Host::new((configs::groups(args)?, configs::topology(args))),
-            transactions: Host::new(configs::transactions(args)?),
-            channels: TransactionChannels::default(),
-        })
+            config: configs::groups(args)?,
+            topology: configs::topology(args),
+            bytes_max: limits.groups,
+        };
+        let groups = Host::new(shared, clock, spawner.clone());
+        let channels = Arc::new(TransactionChannels::new(Arc::clone(&cache), spawner.clone()));
+        let shared = transactions::Shared {
+            config: configs::transactions(args)?,
+            bytes_max: limits.transactions,
+            producer_ids: Arc::clone(&producer_ids),
+            markers: MarkerRouter {
+                cache: Arc::clone(&cache),
+                groups: Arc::clone(&groups),
+                channels: Arc::clone(&channels),
+                spawner: spawner.clone(),
+            },
+        };
+        let transactions = Host::new(shared, clock, spawner.clone());
+        Ok(Self { groups, transactions, channels, cache, producer_ids, clock, is_member })
     }
 
     /// This broker leads a partition of an internal topic in a new leader epoch.
-    pub(crate) fn elect(&self, broker: &Broker, kind: CoordinatorType, partition: u32, epoch: i32) {
+    pub(crate) fn elect(&self, kind: CoordinatorType, partition: u32, epoch: i32) {
         if kind == CoordinatorType::Transaction {
-            self.transactions.elect(broker, partition, epoch);
+            self.transactions.elect(&self.cache.topics(), partition, epoch);
         } else {
-            self.groups.elect(broker, partition, epoch);
-            self.forget_descriptions(broker, partition);
+            self.groups.elect(&self.cache.topics(), partition, epoch);
+            self.forget_descriptions(partition);
         }
     }
 
     /// Another broker leads the partition from this epoch on, or the replica was removed.
-    pub(crate) fn resign(
-        &self,
-        broker: &Broker,
-        kind: CoordinatorType,
-        partition: u32,
-        epoch: Option<i32>,
-    ) {
+    pub(crate) fn resign(&self, kind: CoordinatorType, partition: u32, epoch: Option<i32>) {
         if kind == CoordinatorType::Transaction {
-            self.transactions.resign(broker, partition, epoch);
+            self.transactions.resign(partition, epoch);
         } else {
-            self.groups.resign(broker, partition, epoch);
-            self.forget_descriptions(broker, partition);
+            self.groups.resign(partition, epoch);
+            self.forget_descriptions(partition);
         }
     }
 
     /// In a cluster, another leader may delete or replace the descriptions of a partition's groups.
-    fn forget_descriptions(&self, broker: &Broker, partition: u32) {
-        if broker.args.is_member() {
-            let partitions = broker.topics().coordinator_partition_count(CoordinatorType::Group);
-            self.plugin.forget(|group_id| partition_of(group_id, partitions) == partition);
+    fn forget_descriptions(&self, partition: u32) {
+        if self.is_member {
+            let partitions =
+                self.cache.topics().coordinator_partition_count(CoordinatorType::Group);
+            self.groups
+                .shared
+                .plugin
+                .forget(|group_id| partition_of(group_id, partitions) == partition);
         }
     }
 
     /// Passes the changed topics of an update to each group coordinator.
-    pub(crate) fn topics_changed(&self, broker: &Broker, image: &ClusterImage, it: &ImageChanges) {
+    pub(crate) fn topics_changed(&self, image: &ClusterImage, it: &ImageChanges) {
         for hosted in self.groups.all() {
-            hosted.update(broker, Priority::Normal, |groups| groups.set_image(broker, image, it));
+            hosted.update(Priority::Normal, |groups| groups.set_image(image, it));
         }
     }
 
@@ -122,11 +150,18 @@ impl Coordinators {
     }
 
     /// Loads the coordinators of a single node before it serves, so that damage stops its start.
-    pub(crate) fn load(&self, broker: &Broker) -> io::Result<()> {
+    /// `ensure_topic` creates the topic into which old transactions are imported.
+    pub(crate) fn load(
+        &self,
+        store: Option<&Store>,
+        ensure_topic: impl FnOnce(&str) -> Result<(), ErrorCode>,
+    ) -> io::Result<()> {
         // First the groups: a transaction whose end was decided may have offsets there.
-        self.groups.load_all(broker)?;
-        migration::import_transactions(broker)?;
-        self.transactions.load_all(broker)
+        self.groups.load_all()?;
+        if let Some(store) = store {
+            migration::import_transactions(self, store, self.clock.timestamp(), ensure_topic)?;
+        }
+        self.transactions.load_all()
     }
 
     /// Whether a transactional id has an open transaction on this broker.
@@ -157,47 +192,73 @@ impl Coordinators {
         }
         sum
     }
-}
 
-/// Runs the calls of a request until each has its reply. All start before any is awaited, so that
-/// their writes are replicated together.
-pub(crate) async fn run<R>(broker: &Broker, exchange: &mut Exchange<R>, priority: Priority) {
-    while !exchange.is_complete() {
-        let calls = std::iter::from_fn(|| exchange.next_call());
-        let started: Vec<_> = calls.map(|(id, it)| (id, start(broker, it, priority))).collect();
-        for (id, pending) in started {
-            exchange.complete(id, pending.reply(broker).await);
+    /// Runs the calls of a request until each has its reply. All start before any is awaited, so
+    /// that their writes are replicated together.
+    pub(crate) async fn run<R>(&self, exchange: &mut Exchange<R>, priority: Priority) {
+        while !exchange.is_complete() {
+            let calls = std::iter::from_fn(|| exchange.next_call());
+            let started: Vec<_> = calls.map(|(id, it)| (id, self.start(it, priority))).collect();
+            for (id, started) in started {
+                let reply = match started {
+                    Started::Local(pending) => pending.reply().await,
+                    Started::Admission(call) => {
+                        let mut codes =
+                            self.admit(call.transactional_id(), &[call.admission()]).await;
+                        call.finish(codes.pop().unwrap_or(ErrorCode::NetworkException))
+                    }
+                };
+                exchange.complete(id, reply);
+            }
         }
+    }
+
+    fn start(&self, call: Call, priority: Priority) -> Started {
+        Started::Local(match call {
+            Call::Admission(call) => return Started::Admission(call),
+            Call::Transaction(call) => {
+                self.transactions.start(call, priority).map_or_else(Pending::error, Pending::Shard)
+            }
+            Call::NewProducerId => Pending::Ready(Reply::producer_id(self.producer_ids.next())),
+            call => Pending::start(&self.groups, &self.cache.topics(), call, priority),
+        })
     }
 }
 
 /// A call that has started.
 #[derive(Debug)]
+enum Started {
+    Local(Pending),
+    /// Its coordinator may be on another broker.
+    Admission(AdmissionCall),
+}
+
+/// A call that has started on this broker.
+#[derive(Debug)]
 enum Pending {
     Ready(Reply),
     Shard(Receiver<Reply>),
     Marker(Commit),
-    Admission(AdmissionCall),
-}
-
-fn start(broker: &Broker, call: Call, priority: Priority) -> Pending {
-    let Coordinators { groups, transactions, .. } = &broker.coordinators;
-    let started = match call {
-        Call::Group(call) => groups.start(broker, call, priority).map(Pending::Shard),
-        Call::Transaction(call) => transactions.start(broker, call, priority).map(Pending::Shard),
-        Call::Admission(call) => Ok(Pending::Admission(call)),
-        Call::Marker { marker, partition } => {
-            let topics = broker.topics();
-            let partition = topics.partition(&partition.topic, partition.partition);
-            partition.and_then(|partition| partition.append_marker(&marker)).map(Pending::Marker)
-        }
-        Call::NewProducerId => Ok(Pending::Ready(Reply::producer_id(broker.new_producer_id()))),
-        _ => Err(ErrorCode::UnknownServerError),
-    };
-    started.unwrap_or_else(|code| Pending::Ready(code.into()))
 }
 
 impl Pending {
+    /// Starts a call to a group coordinator or to a partition. A marker is either.
+    fn start(groups: &Host<Groups>, topics: &Topics, call: Call, priority: Priority) -> Self {
+        let started = match call {
+            Call::Group(call) => groups.start(call, priority).map(Self::Shard),
+            Call::Marker { marker, partition } => {
+                let partition = topics.partition(&partition.topic, partition.partition);
+                partition.and_then(|partition| partition.append_marker(&marker)).map(Self::Marker)
+            }
+            _ => Err(ErrorCode::UnknownServerError),
+        };
+        started.unwrap_or_else(Self::error)
+    }
+
+    fn error(code: ErrorCode) -> Self {
+        Self::Ready(code.into())
+    }
+
     /// The reply, if there is no need to wait for it.
     #[allow(clippy::result_large_err, reason = "it is the call itself, and no error")]
     fn try_reply(self) -> Result<Reply, Self> {
@@ -211,15 +272,11 @@ impl Pending {
         }
     }
 
-    async fn reply(self, broker: &Broker) -> Reply {
+    async fn reply(self) -> Reply {
         match self {
             Self::Ready(reply) => reply,
             Self::Shard(receiver) => host::reply(receiver).await,
             Self::Marker(commit) => commit.wait().await.err().unwrap_or(ErrorCode::None).into(),
-            Self::Admission(call) => {
-                let mut codes = admit(broker, call.transactional_id(), &[call.admission()]).await;
-                call.finish(codes.pop().unwrap_or(ErrorCode::NetworkException))
-            }
         }
     }
 }

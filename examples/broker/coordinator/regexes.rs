@@ -2,8 +2,8 @@
 //! broker matches them against the topics, without holding the coordinator's lock.
 
 use crate::console::RateLimitedWarning;
-use crate::net::server::block_if_large;
 use crate::pattern::{Alphabet, Pattern, literal_prefix};
+use crate::tasks::block_if_large;
 use kafka_coordination::Timestamp;
 use kafka_coordination::group::ResolvedExpressions;
 use kafka_coordination::metadata::{ClusterImage, MetadataImage as _, TopicView};

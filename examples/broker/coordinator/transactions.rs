@@ -1,9 +1,9 @@
 //! A transaction coordinator: its producer ids, and the outputs that are not responses.
 
 use super::configs::share;
-use super::host::{Coordinator, Host, Hosted};
-use super::markers;
-use crate::broker::Broker;
+use super::host::{Coordinator, Hosted};
+use super::markers::MarkerRouter;
+use crate::producer_ids::ProducerIds;
 use crate::random::HostRandom;
 use kafka_coordination::broker::TransactionShard;
 use kafka_coordination::metadata::{ClusterImage, CoordinatorType};
@@ -12,7 +12,18 @@ use kafka_coordination::transaction::{
     TransactionStats,
 };
 use kafka_coordination::wire::dispatch::Reply;
-use kafka_coordination::{RequestId, TransactionVersion};
+use kafka_coordination::{Clock, RequestId, SystemClock, TransactionVersion};
+use std::sync::Arc;
+
+/// What the transaction coordinators of this broker share.
+#[derive(Debug)]
+pub(super) struct Shared {
+    pub(super) config: TransactionConfig,
+    /// The memory limit of all transaction coordinators together.
+    pub(super) bytes_max: usize,
+    pub(super) producer_ids: Arc<ProducerIds>,
+    pub(super) markers: MarkerRouter,
+}
 
 /// The transactional ids of one partition of `__transaction_state`.
 #[derive(Debug)]
@@ -22,6 +33,8 @@ pub(super) struct Transactions {
     pub(super) version: TransactionVersion,
     /// For the next call that needs one.
     producer_id: ProducerIdSlot,
+    producer_ids: Arc<ProducerIds>,
+    clock: SystemClock,
 }
 
 impl Transactions {
@@ -37,24 +50,25 @@ impl Transactions {
 
 impl Coordinator for Transactions {
     type Shard = TransactionShard;
-    type Config = TransactionConfig;
+    type Shared = Shared;
     const TYPE: CoordinatorType = CoordinatorType::Transaction;
 
     fn new(
-        broker: &Broker,
-        config: &TransactionConfig,
+        shared: &Shared,
+        clock: SystemClock,
         image: &ClusterImage,
         partitions: u32,
         epoch: i32,
     ) -> Self {
-        let config = config.clone().with_hash_seed(HostRandom::new().draw());
-        let config = config.with_bytes_max(share(broker.limits.transactions, partitions));
-        let shard = TransactionShard::new(config, epoch);
-        Self { shard, version: image.transaction_version(), producer_id: None }
-    }
-
-    fn host(broker: &Broker) -> &Host<Self> {
-        &broker.coordinators.transactions
+        let config = shared.config.clone().with_hash_seed(HostRandom::new().draw());
+        let config = config.with_bytes_max(share(shared.bytes_max, partitions));
+        Self {
+            shard: TransactionShard::new(config, epoch),
+            version: image.transaction_version(),
+            producer_id: None,
+            producer_ids: Arc::clone(&shared.producer_ids),
+            clock,
+        }
     }
 
     fn shard(&mut self) -> &mut TransactionShard {
@@ -63,17 +77,16 @@ impl Coordinator for Transactions {
 
     fn with_env<T>(
         &mut self,
-        broker: &Broker,
         call: impl FnOnce(&mut TransactionShard, &mut TransactionEnv<'_>) -> T,
     ) -> T {
-        let Self { shard, version, producer_id } = self;
-        let (now, time, transaction_version) = (broker.now(), broker.timestamp(), *version);
+        let Self { shard, version, producer_id, clock, .. } = self;
+        let (now, time, transaction_version) = (clock.monotonic(), clock.timestamp(), *version);
         call(shard, &mut TransactionEnv { now, time, transaction_version, producer_id })
     }
 
-    fn prepare(&mut self, broker: &Broker) {
+    fn prepare(&mut self) {
         if !matches!(self.producer_id, Some(Ok(_))) {
-            self.producer_id = Some(broker.new_producer_id());
+            self.producer_id = Some(self.producer_ids.next());
         }
     }
 
@@ -85,10 +98,9 @@ impl Coordinator for Transactions {
     }
 
     fn execute(
-        broker: &Broker,
-        hosted: &Hosted<Self>,
+        hosted: &Arc<Hosted<Self>>,
         outputs: Vec<TransactionOutput>,
     ) -> Vec<TransactionOutput> {
-        markers::send(broker, hosted, outputs)
+        hosted.shared.markers.send(hosted, outputs)
     }
 }

@@ -44,7 +44,7 @@ impl FetchHandler<'_> {
             .with_session_epoch(FetchMetadata::FINAL_EPOCH);
         with_request(&close, version, FetchSender::default(), |close| {
             let mut cache = lock(&self.sessions().cache);
-            drop(cache.begin(close, &self.topics.get(), self.replicas.now()));
+            drop(cache.begin(close, &*self.metadata.topics(), self.replicas.now()));
         });
     }
 }

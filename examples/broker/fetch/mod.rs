@@ -22,10 +22,11 @@ pub(crate) use sessions::Sessions;
 use crate::broker::lock;
 use crate::net::Network;
 use crate::net::memory_pool::Reservation;
-use crate::net::server::{Peer, block_if_large};
+use crate::net::server::Peer;
 use crate::partition::Replicas;
 use crate::stats::Stats;
-use crate::topics::{CurrentTopics, Topics};
+use crate::tasks::block_if_large;
+use crate::topics::{MetadataCache, Topics};
 use bytes::Bytes;
 use kafka_coordination::fetch::{ContextKind, FetchCache, FetchContext};
 use kafka_coordination::wire::fetch::{FetchSender, with_request};
@@ -33,6 +34,7 @@ use kafka_coordination::{ErrorCode, TopicName};
 use kafka_protocol::messages::{FetchRequest, FetchResponse};
 use read::{PartitionToRead, ReadPass, Reader};
 use std::hash::BuildHasher;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 use waiting::Waiter;
@@ -44,12 +46,10 @@ const PARTITION: usize = 200;
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct FetchHandler<'a> {
     pub(crate) replicas: &'a Replicas,
-    pub(crate) topics: &'a CurrentTopics,
+    pub(crate) metadata: &'a MetadataCache,
     pub(crate) network: &'a Network,
     pub(crate) stats: &'a Stats,
     pub(crate) faults: SessionFaults,
-    /// The listener on which a response names other brokers.
-    pub(crate) listener: &'a str,
 }
 
 /// The response to a fetch.
@@ -70,14 +70,14 @@ impl Fetched {
 
 /// The partitions to read, and the topics in which to find them.
 struct Visit {
-    topics: Topics,
+    topics: Arc<Topics>,
     to_read: Vec<PartitionToRead>,
 }
 
 impl Visit {
     /// `topics` must be taken under the cache's lock: topics change first and are marked
     /// afterwards, so a visit that has consumed a mark must see the change.
-    fn new(cache: &mut FetchCache, context: &FetchContext, topics: Topics) -> Self {
+    fn new(cache: &mut FetchCache, context: &FetchContext, topics: Arc<Topics>) -> Self {
         Self { topics, to_read: cache.visit(context).map(PartitionToRead::from).collect() }
     }
 }
@@ -120,8 +120,8 @@ impl FetchHandler<'_> {
     ) -> (FetchContext, Visit) {
         with_request(request, version, sender, |request| {
             let mut cache = lock(&self.sessions().cache);
-            let topics = self.topics.get();
-            let context = cache.begin(request, &topics, self.replicas.now());
+            let topics = self.metadata.topics();
+            let context = cache.begin(request, &*topics, self.replicas.now());
             if request.metadata.is_full() {
                 // It has closed the session that it names.
                 self.sessions().waiting.end_session(request.metadata.session_id);
@@ -133,7 +133,7 @@ impl FetchHandler<'_> {
 
     fn visit_again(&self, context: &FetchContext) -> Visit {
         let mut cache = lock(&self.sessions().cache);
-        Visit::new(&mut cache, context, self.topics.get())
+        Visit::new(&mut cache, context, self.metadata.topics())
     }
 
     /// Reads, and reads again after each change, until there are enough bytes or the time is up.

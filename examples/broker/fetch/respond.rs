@@ -51,8 +51,8 @@ impl FetchHandler<'_> {
             records.push(result.records.unwrap_or_default());
         }
         for id in leaders {
-            let topics = self.topics.get();
-            if let Some(node) = topics.other_node(self.listener, id) {
+            let topics = self.metadata.topics();
+            if let Some(node) = topics.other_node(&self.metadata.node.listener, id) {
                 response.endpoint(id, node.host, node.port.into(), node.rack);
             }
         }

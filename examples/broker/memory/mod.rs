@@ -10,8 +10,10 @@ pub(crate) mod machine;
 use crate::args::Args;
 
 const MIB: usize = 1 << 20;
+/// The memory of an idle connection.
+const CONNECTION_BYTES: usize = 3 << 10;
 
-/// The limits, in bytes.
+/// The limits, in bytes unless stated otherwise.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Limits {
     /// The batches of clients' topics.
@@ -31,6 +33,7 @@ pub(crate) struct Limits {
     pub(crate) groups: usize,
     pub(crate) transactions: usize,
     pub(crate) sessions: usize,
+    /// The number of connections.
     pub(crate) connections: usize,
     /// Each pool: of requests that arrive, of those being handled, and of responses. Beside it,
     /// each has memory for small ones.
@@ -56,7 +59,7 @@ impl Limits {
             groups: share(8, 3),
             transactions: share(32, 1),
             sessions: share(32, 1),
-            connections: share(64, 6),
+            connections: args.connections.min(share(64, 6) / CONNECTION_BYTES),
             pool: share(16, 4),
             small: share(256, 1),
             decoded: share(4, 12),

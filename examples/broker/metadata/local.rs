@@ -3,36 +3,33 @@
 //! It validates a change, stores it in `metadata.journal`, and then has the broker apply the
 //! records that Kafka's controller would write for it. The change is visible when the call returns.
 
-use super::Node;
+use super::{Journal, Node, Publisher};
 use crate::api_error::ApiError;
-use crate::broker::{Broker, lock};
-use crate::config::{self, ConfigOverrides, TopicConfig, overrides_in};
+use crate::broker::lock;
+use crate::config::{self, ConfigOverrides, Defaults, TopicConfig, overrides_in};
 use crate::internal::is_internal;
 use crate::random::HostRandom;
-use crate::storage::{Metadata, Store, StoredTopic};
+use crate::storage::StoredTopic;
 use crate::topics::{Topic, Topics, topic_memory};
 use kafka_coordination::metadata::record::{
     ConfigRecord, EndpointEntry, FeatureLevelRecord, MetadataRecord, PartitionRecord,
     RegisterBrokerRecord, RemoveTopicRecord, Secret, TopicRecord,
 };
 use kafka_coordination::metadata::{ConfigResourceType, MetadataLoader, SupportedFeature};
-use kafka_coordination::producer::ProducerIdBlock;
 use kafka_coordination::{ErrorCode, TopicId};
 use std::io;
 use std::ops::Range;
-use std::sync::atomic::{AtomicI64, Ordering};
 use std::sync::{Arc, Mutex};
 use tracing::info;
 
-const NODE_ID: i32 = 1;
+/// The broker id of a single node.
+pub(crate) const NODE_ID: i32 = 1;
 const REPLICAS: &[i32] = &[NODE_ID];
 const LISTENER: &str = "PLAINTEXT";
 /// The features that clients look for, with their levels.
 const FEATURES: &[(&str, i16)] =
     &[("group.version", 1), ("streams.version", 1), ("transaction.version", 2)];
 
-/// An internal topic of up to so many bytes is created even if memory is full.
-const MAX_INTERNAL: usize = 8 << 10;
 /// The most bytes that the configs of all groups take: enough for about 20,000 groups with one.
 const MAX_GROUP_CONFIGS: usize = 4 << 20;
 /// What is counted for each config of a group beside its name and value.
@@ -43,10 +40,10 @@ const CONFIG_OVERHEAD: usize = 128;
 pub(crate) struct LocalController {
     /// Locked from the validation of a change until it is applied.
     state: Mutex<State>,
-    /// `None` without a data directory. Locked for single calls.
-    journal: Option<Mutex<Metadata>>,
-    /// Where the next block of producer ids starts, if there is no journal.
-    next_producer_id: AtomicI64,
+    journal: Arc<Journal>,
+    pub(super) publisher: Arc<Publisher>,
+    /// The partition count of a topic that is created without one.
+    pub(crate) default_partitions: i32,
 }
 
 #[derive(Debug, Default)]
@@ -55,27 +52,23 @@ struct State {
     group_config_bytes: usize,
 }
 
-impl LocalController {
-    /// Reads the journal, if there is a data directory. Changes no file.
-    pub(crate) fn open(store: Option<&Store>, random: &mut HostRandom) -> io::Result<(Self, Node)> {
-        let new_id = format!("{:032x}", random.bits());
-        let journal = store.map(|store| Metadata::open(store, new_id.clone())).transpose()?;
-        let feature =
-            |&(name, max): &(&str, i16)| SupportedFeature { name: name.into(), levels: 0..=max };
-        let node = Node {
-            id: NODE_ID,
-            cluster_id: journal.as_ref().map_or(new_id, |it| it.cluster_id().to_owned()),
-            listener: LISTENER.to_owned(),
-            features: FEATURES.iter().map(feature).collect(),
-        };
-        let journal = journal.map(Mutex::new);
-        Ok((Self { state: Mutex::default(), journal, next_producer_id: AtomicI64::new(0) }, node))
-    }
+/// The identity of a single node.
+pub(super) fn node(cluster_id: String) -> Node {
+    let feature =
+        |&(name, max): &(&str, i16)| SupportedFeature { name: name.into(), levels: 0..=max };
+    let features = FEATURES.iter().map(feature).collect();
+    Node { id: NODE_ID, cluster_id, listener: LISTENER.to_owned(), features }
+}
 
-    /// Has the broker open the logs of the journal's topics. No file is changed unless all are
-    /// valid.
-    pub(crate) fn start(&self, broker: &Broker) -> io::Result<()> {
-        let mut state = lock(&self.state);
+impl LocalController {
+    /// Opens the logs of the journal's topics, and loads the coordinators. No file is changed
+    /// unless all logs are valid.
+    pub(super) fn start(
+        journal: Arc<Journal>,
+        publisher: Arc<Publisher>,
+        default_partitions: i32,
+    ) -> io::Result<Self> {
+        let mut state = State::default();
         // Port 0 stands for the address of each client's connection.
         let listeners = [EndpointEntry { name: LISTENER.into(), ..EndpointEntry::default() }];
         let end_points = (&listeners).into();
@@ -83,8 +76,8 @@ impl LocalController {
         let features = FEATURES.iter().map(|&(name, feature_level)| {
             MetadataRecord::from(FeatureLevelRecord { name: name.into(), feature_level })
         });
-        state.load(broker, features.chain([node.into()]))?;
-        if let Some(journal) = self.journal.as_ref().map(lock) {
+        state.load(&publisher, features.chain([node.into()]))?;
+        if let Some((journal, _)) = journal.stored() {
             let empty = ConfigOverrides::new();
             let topics = journal.topics().flat_map(|(id, topic)| topic_records(id, topic, None));
             let groups = journal.group_configs().iter().flat_map(|(group_id, configs)| {
@@ -92,77 +85,47 @@ impl LocalController {
                 config_records(ConfigResourceType::GROUP, group_id, &empty, configs)
             });
             let groups: Vec<_> = groups.collect();
-            state.load(broker, topics.chain(groups))?;
+            state.load(&publisher, topics.chain(groups))?;
         }
-        broker.replicas.update(|replication, _| replication.set_broker_epoch(0));
-        state.loader.publish().map_or(Ok(()), |update| broker.open(&update))?;
-        match (&self.journal, &broker.store) {
-            (Some(journal), Some(store)) => lock(journal).recover(store),
-            _ => Ok(()),
-        }
+        publisher.replicas.update(|replication, _| replication.set_broker_epoch(0));
+        state.loader.publish().map_or(Ok(()), |update| publisher.open(&update, false))?;
+        journal.stored().map_or(Ok(()), |(mut journal, store)| journal.recover(store))?;
+        let local = Self { state: Mutex::new(state), journal, publisher, default_partitions };
+        let Publisher { coordinators, store, .. } = &*local.publisher;
+        coordinators.load(store.as_deref(), |name| local.create_missing_topic(name))?;
+        Ok(local)
     }
 
-    /// A block of producer ids. It is stored before it is used, so a restart never repeats it.
-    pub(crate) fn allocate_producer_ids(&self) -> Option<ProducerIdBlock> {
-        let length = ProducerIdBlock::LENGTH;
-        let first = match &self.journal {
-            Some(journal) => lock(journal).take_producer_ids().ok()?.start,
-            None => self.next_producer_id.fetch_add(length.into(), Ordering::Relaxed),
-        };
-        ProducerIdBlock::new(first, length).ok()
+    /// The topics as they are now.
+    pub(crate) fn topics(&self) -> Arc<Topics> {
+        self.publisher.cache.topics()
     }
 
-    /// Writes to the journal, if there is one.
-    fn store(&self, write: impl FnOnce(&mut Metadata) -> io::Result<()>) -> Result<(), ErrorCode> {
-        let stored = self.journal.as_ref().map_or(Ok(()), |journal| write(&mut lock(journal)));
-        stored.map_err(|_| ErrorCode::KafkaStorageError)
+    /// The default configs of topics and groups.
+    pub(crate) fn defaults(&self) -> &Defaults {
+        &self.publisher.defaults
     }
 
     /// Creates or changes a topic, to what `decide` makes of the current topics.
     fn put_topic<E: From<ErrorCode>>(
         &self,
-        broker: &Broker,
         decide: impl FnOnce(&Topics) -> Result<(TopicId, StoredTopic), E>,
     ) -> Result<(), E> {
         let mut state = lock(&self.state);
-        let topics = broker.topics();
+        let topics = self.topics();
         let (id, topic) = decide(&topics)?;
         let before = topics.by_id(id).map(|topic| &**topic);
         let more = topic_memory(topic.partitions, &topic.configs)
             .saturating_sub(before.map_or(0, Topic::memory));
-        check_topic_memory(broker, &topics, &topic.name, more)?;
-        self.store(|journal| journal.put_topic(id, topic.clone()))?;
-        Ok(state.commit(broker, topic_records(id, &topic, before))?)
-    }
-}
-
-impl State {
-    /// The time is the offset: groups store offsets, which must keep rising after a restart.
-    fn load<'a>(
-        &mut self,
-        broker: &Broker,
-        records: impl IntoIterator<Item = MetadataRecord<'a>>,
-    ) -> io::Result<()> {
-        let faults = self.loader.load_records(broker.timestamp().as_millis(), records);
-        faults.first().map_or(Ok(()), |fault| Err(io::Error::other(fault.to_string())))
-    }
-
-    fn commit<'a>(
-        &mut self,
-        broker: &Broker,
-        records: impl IntoIterator<Item = MetadataRecord<'a>>,
-    ) -> Result<(), ErrorCode> {
-        let loaded = self.load(broker, records);
-        if let Some(update) = self.loader.publish() {
-            broker.apply(&update);
+        if !self.publisher.has_room(&topics, &topic.name, more) {
+            return Err(ErrorCode::PolicyViolation.into());
         }
-        loaded.map_err(|_| ErrorCode::UnknownServerError)
+        self.journal.write(|journal, _| journal.put_topic(id, topic.clone()))?;
+        Ok(state.commit(&self.publisher, topic_records(id, &topic, before))?)
     }
-}
 
-impl Broker {
     pub(super) fn create_missing_topic(&self, name: &str) -> Result<(), ErrorCode> {
-        let partitions = if is_internal(name) { 1 } else { self.args.partitions };
+        let partitions = if is_internal(name) { 1 } else { self.default_partitions };
         match self.create_topic(name, partitions) {
             Ok(_) | Err(ErrorCode::TopicAlreadyExists) => Ok(()),
             Err(error) => Err(error),
@@ -181,7 +144,7 @@ impl Broker {
         partitions: i32,
         configs: ConfigOverrides,
     ) -> Result<TopicId, ErrorCode> {
-        let id = TopicId::from_u128(lock(&self.random).bits());
+        let id = TopicId::from_u128(HostRandom::new().bits());
         self.create_topic_as(id, name, partitions, configs).map(|()| id)
     }
 
@@ -193,7 +156,7 @@ impl Broker {
         partitions: i32,
         configs: ConfigOverrides,
     ) -> Result<(), ErrorCode> {
-        self.local()?.put_topic(self, |topics| {
+        self.put_topic(|topics| {
             let partitions = topics.check_new(name, partitions)?;
             Ok::<_, ErrorCode>((id, StoredTopic { name: name.to_owned(), partitions, configs }))
         })?;
@@ -203,7 +166,7 @@ impl Broker {
 
     /// Adds partitions to a topic, up to this count.
     pub(crate) fn grow_topic(&self, name: &str, partitions: i32) -> Result<(), ErrorCode> {
-        self.local()?.put_topic(self, |topics| {
+        self.put_topic(|topics| {
             let old = topics.by_name(name).ok_or(ErrorCode::UnknownTopicOrPartition)?;
             let (partitions, configs) =
                 (topics.check_growth(old, partitions)?, old.config.overrides().clone());
@@ -217,7 +180,7 @@ impl Broker {
         name: &str,
         change: impl FnOnce(&ConfigOverrides) -> Result<TopicConfig, ApiError>,
     ) -> Result<(), ApiError> {
-        self.local()?.put_topic(self, |topics| {
+        self.put_topic(|topics| {
             let old = topics.by_name(name).ok_or(ErrorCode::UnknownTopicOrPartition)?;
             let configs = change(old.config.overrides())?.overrides().clone();
             let partitions = topics.image().partitions(old.id).count();
@@ -227,16 +190,12 @@ impl Broker {
 
     /// Deletes a topic and its records.
     pub(crate) fn delete_topic(&self, topic_id: TopicId) -> Result<Arc<Topic>, ErrorCode> {
-        let mut state = lock(&self.local()?.state);
+        let mut state = lock(&self.state);
         let topic = self.topics().by_id(topic_id).cloned().ok_or(ErrorCode::UnknownTopicId)?;
-        let stored = self.local()?.journal.as_ref().zip(self.store.as_ref());
-        if let Some((journal, store)) = stored {
-            let deleted = lock(journal).delete_topic(topic_id, &store.reserve);
-            deleted.map_err(|_| ErrorCode::KafkaStorageError)?;
-        }
-        state.commit(self, [RemoveTopicRecord { topic_id }.into()])?;
-        if let Some((journal, store)) = stored {
-            lock(journal).finish_deletion(topic_id, store);
+        self.journal.write(|journal, store| journal.delete_topic(topic_id, &store.reserve))?;
+        state.commit(&self.publisher, [RemoveTopicRecord { topic_id }.into()])?;
+        if let Some((mut journal, store)) = self.journal.stored() {
+            journal.finish_deletion(topic_id, store);
         }
         info!(topic = %topic.name, "topic deleted");
         Ok(topic)
@@ -247,12 +206,12 @@ impl Broker {
     pub(crate) fn touch_topic(&self, topic_id: TopicId) -> Result<(), ErrorCode> {
         use kafka_coordination::metadata::record::PartitionChangeRecord;
 
-        let mut state = lock(&self.local()?.state);
+        let mut state = lock(&self.state);
         let topics = self.topics();
         let changes = topics.image().partitions(topic_id).map(|(partition_id, _)| {
             PartitionChangeRecord { partition_id, topic_id, ..Default::default() }.into()
         });
-        state.commit(self, changes)
+        state.commit(&self.publisher, changes)
     }
 
     /// Replaces the configs of a group by what `change` makes of them.
@@ -261,7 +220,7 @@ impl Broker {
         group_id: &str,
         change: impl FnOnce(&ConfigOverrides) -> Result<ConfigOverrides, ApiError>,
     ) -> Result<(), ApiError> {
-        let (mut state, kind) = (lock(&self.local()?.state), ConfigResourceType::GROUP);
+        let (mut state, kind) = (lock(&self.state), ConfigResourceType::GROUP);
         let before = overrides_in(state.loader.image(), kind, group_id);
         let after = change(&before)?;
         let bytes = state.group_config_bytes - group_config_bytes(group_id, &before)
@@ -270,25 +229,34 @@ impl Broker {
             let message = "The configs of all groups together may not exceed 4 MiB.";
             return Err(ApiError::new(ErrorCode::PolicyViolation, message));
         }
-        self.local()?.store(|journal| journal.put_group_configs(group_id, &after))?;
+        self.journal.write(|journal, _| journal.put_group_configs(group_id, &after))?;
         state.group_config_bytes = bytes;
-        Ok(state.commit(self, config_records(kind, group_id, &before, &after))?)
+        Ok(state.commit(&self.publisher, config_records(kind, group_id, &before, &after))?)
     }
 }
 
-/// Refuses to let a topic grow by more than there is memory for. Beyond their own limit, topics
-/// take up to half of the memory for records.
-fn check_topic_memory(
-    broker: &Broker,
-    topics: &Topics,
-    name: &str,
-    more: usize,
-) -> Result<(), ErrorCode> {
-    let records = &broker.logs.clients.records;
-    let excess = (topics.memory + more).saturating_sub(broker.limits.topics);
-    let fits = excess <= records.max() / 2 && excess.min(more) <= records.left();
-    let is_needed = is_internal(name) && topics.by_name(name).is_none() && more < MAX_INTERNAL;
-    if fits || more == 0 || is_needed { Ok(()) } else { Err(ErrorCode::PolicyViolation) }
+impl State {
+    /// The time is the offset: groups store offsets, which must keep rising after a restart.
+    fn load<'a>(
+        &mut self,
+        publisher: &Publisher,
+        records: impl IntoIterator<Item = MetadataRecord<'a>>,
+    ) -> io::Result<()> {
+        let faults = self.loader.load_records(publisher.replicas.timestamp().as_millis(), records);
+        faults.first().map_or(Ok(()), |fault| Err(io::Error::other(fault.to_string())))
+    }
+
+    fn commit<'a>(
+        &mut self,
+        publisher: &Publisher,
+        records: impl IntoIterator<Item = MetadataRecord<'a>>,
+    ) -> Result<(), ErrorCode> {
+        let loaded = self.load(publisher, records);
+        if let Some(update) = self.loader.publish() {
+            publisher.apply(&update);
+        }
+        loaded.map_err(|_| ErrorCode::UnknownServerError)
+    }
 }
 
 fn group_config_bytes(group_id: &str, configs: &ConfigOverrides) -> usize {

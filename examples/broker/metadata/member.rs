@@ -12,7 +12,8 @@
 use super::membership_error::{MembershipError, check_acls, check_cluster, check_disk};
 use super::{Quorum, observer, requests};
 use crate::args::Endpoint;
-use crate::broker::{Broker, lock};
+use crate::broker::lock;
+use crate::random::HostRandom;
 use crate::storage::disk;
 use kafka_coordination::lifecycle::{
     AdvertisedListener, BrokerLifecycle, BrokerState, LifecycleConfig, LifecycleEffect,
@@ -43,7 +44,6 @@ pub(crate) enum Stop {
 }
 
 struct Member<'a> {
-    broker: &'a Arc<Broker>,
     quorum: &'a Quorum,
     registration: Registration,
     lifecycle: Mutex<BrokerLifecycle>,
@@ -61,27 +61,25 @@ struct Member<'a> {
 
 /// Runs the broker's lifecycle. `serve` is called when it is unfenced.
 pub(crate) async fn run(
-    broker: &Arc<Broker>,
     quorum: &Quorum,
     advertised: &Endpoint,
     stop: &watch::Sender<Stop>,
     serve: impl FnOnce(),
 ) -> Result<(), MembershipError> {
-    let observer = observer::run(broker, quorum);
+    let observer = observer::run(quorum);
     tokio::pin!(observer);
-    let config = lifecycle_config(broker, quorum, advertised);
+    let config = lifecycle_config(quorum, advertised);
     tokio::select! {
         Err(fatal) = &mut observer => return Err(fatal),
-        checked = catch_up(broker, quorum, &config) => checked?,
+        checked = catch_up(quorum, &config) => checked?,
         () = until(stop, |stop| *stop > Stop::No) => return Ok(()),
     }
     let interval = Duration::from_millis(config.heartbeat_interval_ms.into());
     let member = Member {
-        broker,
         quorum,
         registration: config.registration.clone(),
         lifecycle: Mutex::new(
-            BrokerLifecycle::start(config, broker.now()).map_err(io::Error::other)?,
+            BrokerLifecycle::start(config, quorum.now()).map_err(io::Error::other)?,
         ),
         changed: Notify::new(),
         state: watch::Sender::new(BrokerState::Starting),
@@ -117,18 +115,17 @@ pub(crate) async fn run(
     lock(&member.fatal).take().map_or(closed, Err)
 }
 
-fn lifecycle_config(broker: &Broker, quorum: &Quorum, advertised: &Endpoint) -> LifecycleConfig {
-    let (node, Endpoint { host, port }) = (&broker.node, advertised);
-    let mut registration = Registration::new(node.id, &node.cluster_id, &mut *lock(&broker.random));
+fn lifecycle_config(quorum: &Quorum, advertised: &Endpoint) -> LifecycleConfig {
+    let (node, Endpoint { host, port }) = (quorum.node(), advertised);
+    let mut registration = Registration::new(node.id, &node.cluster_id, &mut HostRandom::new());
     let listener =
         AdvertisedListener::new(&node.listener, host, *port, SecurityProtocol::Plaintext);
     registration.listeners.push(listener);
     registration.features.clone_from(&node.features);
-    registration.rack.clone_from(&broker.args.cluster.rack);
+    registration.rack.clone_from(&quorum.args.rack);
     registration.directories.push(quorum.identity.directory_id);
     registration.previous_epoch = quorum.identity.previous_epoch;
-    let (mut config, static_config) =
-        (LifecycleConfig::new(registration), broker.args.static_config());
+    let (mut config, static_config) = (LifecycleConfig::new(registration), &quorum.static_config);
     static_config.set("broker.heartbeat.interval.ms", &mut config.heartbeat_interval_ms);
     static_config
         .set("initial.broker.registration.timeout.ms", &mut config.registration_timeout_ms);
@@ -137,11 +134,7 @@ fn lifecycle_config(broker: &Broker, quorum: &Quorum, advertised: &Endpoint) -> 
 
 /// Waits until the image has reached the leader's high watermark, and checks it. It gives up when
 /// nothing has arrived for the registration timeout.
-async fn catch_up(
-    broker: &Broker,
-    quorum: &Quorum,
-    config: &LifecycleConfig,
-) -> Result<(), MembershipError> {
+async fn catch_up(quorum: &Quorum, config: &LifecycleConfig) -> Result<(), MembershipError> {
     let (state, timeout_ms) = (&quorum.controller.quorum, config.registration_timeout_ms);
     let patience = Duration::from_millis(timeout_ms.into());
     let unreachable = |_| {
@@ -160,12 +153,7 @@ async fn catch_up(
         let leader = state.borrow().leader.clone();
         if let (true, Some(update), Some(leader)) = (is_caught_up, update, leader) {
             let leader = (leader.id, format!("{}:{}", leader.host, leader.port));
-            return check_cluster(
-                &broker.args.cluster,
-                &config.registration,
-                update.image(),
-                leader,
-            );
+            return check_cluster(&quorum.args, &config.registration, update.image(), leader);
         }
         timeout(patience, quorum.loaded.notified()).await.map_err(unreachable)?;
     }
@@ -179,7 +167,7 @@ pub(super) async fn until<T>(value: &watch::Sender<T>, holds: impl FnMut(&T) -> 
 impl Member<'_> {
     fn input(&self, input: impl FnOnce(&mut BrokerLifecycle, Monotonic)) {
         let mut lifecycle = lock(&self.lifecycle);
-        input(&mut lifecycle, self.broker.now());
+        input(&mut lifecycle, self.quorum.now());
         let state = lifecycle.state();
         self.state.send_if_modified(|known| std::mem::replace(known, state) != state);
         self.changed.notify_one();
@@ -196,7 +184,7 @@ impl Member<'_> {
 
     /// Executes the effects of the lifecycle. Each request gets one heartbeat interval.
     async fn send_heartbeats(&self, interval: Duration) {
-        let (controller, id) = (&self.quorum.controller, self.broker.node.id);
+        let (controller, id) = (&self.quorum.controller, self.quorum.node().id);
         let mut failure = None;
         loop {
             let effect = lock(&self.lifecycle).poll_effect();
@@ -219,7 +207,7 @@ impl Member<'_> {
                 Some(_) => {}
                 None => {
                     let Some(deadline) = lock(&self.lifecycle).next_deadline() else { return };
-                    let pause_ms = deadline.millis_since(self.broker.now()).max(0).unsigned_abs();
+                    let pause_ms = deadline.millis_since(self.quorum.now()).max(0).unsigned_abs();
                     let changed = timeout(Duration::from_millis(pause_ms), self.changed.notified());
                     if changed.await.is_err() {
                         self.handle_timeout(failure);
@@ -237,7 +225,7 @@ impl Member<'_> {
             if lifecycle.state() != before {
                 *lock(&self.fatal) = Some(match failure.unwrap_or(ErrorCode::RequestTimedOut) {
                     ErrorCode::DuplicateBrokerRegistration => {
-                        MembershipError::DuplicateId { id: self.broker.node.id }
+                        MembershipError::DuplicateId { id: self.quorum.node().id }
                     }
                     error => MembershipError::Registration(error),
                 });
@@ -261,12 +249,12 @@ impl Member<'_> {
     }
 
     async fn apply(&self, update: ImageUpdate) -> Result<(), MembershipError> {
-        let (id, is_open) = (self.broker.node.id, self.epoch.borrow().is_some());
+        let (id, is_open) = (self.quorum.node().id, self.epoch.borrow().is_some());
         let own = update.image().broker(id);
         let own = own.filter(|it| it.incarnation_id() == self.registration.incarnation_id);
         let (epoch, is_unfenced) =
             (own.map(BrokerRegistration::epoch), own.is_some_and(|it| !it.is_fenced()));
-        if let Err(fatal) = check_acls(&self.broker.args.cluster, update.image()) {
+        if let Err(fatal) = check_acls(&self.quorum.args, update.image()) {
             self.fail(fatal, Stop::Controlled);
         }
         let Some(epoch) = epoch else {
@@ -276,10 +264,10 @@ impl Member<'_> {
             self.input(|lifecycle, now| lifecycle.handle_update(&update, now));
             return Ok(());
         };
-        let broker = Arc::clone(self.broker);
+        let publisher = Arc::clone(&self.quorum.publisher);
         let update = if is_open {
             blocking(move || {
-                broker.apply(&update);
+                publisher.apply(&update);
                 Ok(update)
             })
             .await?
@@ -287,8 +275,8 @@ impl Member<'_> {
             let (update, identity) = (update.from_empty(), self.quorum.identity.clone());
             blocking(move || {
                 identity.begin()?;
-                broker.replicas.update(|replication, _| replication.set_broker_epoch(epoch));
-                broker.open(&update).map(|()| update)
+                publisher.replicas.update(|replication, _| replication.set_broker_epoch(epoch));
+                publisher.open(&update, identity.previous_epoch.is_none()).map(|()| update)
             })
             .await?
         };
@@ -315,14 +303,17 @@ impl Member<'_> {
             until(&self.is_unfenced, |is_unfenced| *is_unfenced).await;
             serve();
         };
-        tokio::join!(requests::run(self.broker, self.quorum, epoch), ready);
+        tokio::join!(requests::run(self.quorum, epoch), ready);
     }
 
     async fn stop_on_request(&self) {
         until(self.stop, |stop| *stop > Stop::No).await;
         if *self.stop.borrow() == Stop::Controlled && *self.state.borrow() == BrokerState::Running {
             info!("moving leadership to other brokers; another signal stops the broker at once");
-            self.broker.replicas.update(|replication, _| replication.begin_controlled_shutdown());
+            self.quorum
+                .publisher
+                .replicas
+                .update(|replication, _| replication.begin_controlled_shutdown());
             self.input(BrokerLifecycle::shut_down);
             tokio::select! {
                 () = until(self.stop, |stop| *stop == Stop::Now) => {}
@@ -335,8 +326,9 @@ impl Member<'_> {
     /// Flushes the logs, if they are open, and then records that nothing is lost.
     async fn close(&self) -> Result<(), MembershipError> {
         let Some(epoch) = *self.epoch.borrow() else { return Ok(()) };
-        let (broker, identity) = (Arc::clone(self.broker), self.quorum.identity.clone());
-        blocking(move || broker.close()).await?;
+        let publisher = Arc::clone(&self.quorum.publisher);
+        let identity = self.quorum.identity.clone();
+        blocking(move || publisher.close()).await?;
         // After a failed write, a flush that succeeds shows nothing.
         check_disk()?;
         blocking(move || identity.finish(epoch)).await
@@ -354,6 +346,7 @@ async fn blocking<T: Send + 'static>(
 mod tests {
     use super::*;
     use crate::args::Args;
+    use crate::broker::Broker;
     use crate::metadata::MetadataSource;
     use crate::tests::crash::Directory;
     use clap::Parser;
@@ -368,8 +361,8 @@ mod tests {
         let MetadataSource::Quorum(quorum) = &broker.source else { panic!("no member") };
         // No observer runs, so no connection is made.
         quorum.controller.quorum.send_modify(|state| state.high_watermark = Some(10));
-        let config = lifecycle_config(&broker, quorum, &broker.args.cluster.controllers[0]);
-        let ended = timeout(Duration::from_secs(60), catch_up(&broker, quorum, &config)).await;
+        let config = lifecycle_config(quorum, &quorum.args.controllers[0]);
+        let ended = timeout(Duration::from_secs(60), catch_up(quorum, &config)).await;
         assert!(matches!(ended, Ok(Err(MembershipError::Unreachable { .. }))), "{ended:?}");
     }
 }

@@ -1,11 +1,12 @@
 //! Where the cluster's metadata comes from.
 //!
 //! The broker acts only on images that a `MetadataLoader` has built from records, and
-//! [applies](crate::metadata::publisher) their updates one at a time. The records have one of two sources:
+//! [applies](publisher) their updates one at a time. The records have one of two sources:
 //!
 //! - A single node is a cluster of one, whose [`local`] controller writes them.
 //! - A [`member`] of a cluster gets them from Kafka's controllers, as an [`observer`] of their log.
 
+mod journal;
 mod local;
 pub(crate) mod member;
 mod membership_error;
@@ -14,18 +15,22 @@ mod publisher;
 mod requests;
 
 use crate::args::{Args, ClusterArgs};
-use crate::broker::Broker;
-use crate::peers::Controller;
+use crate::config::static_config::StaticConfig;
+use crate::peers::{Controller, Replicator};
+use crate::producer_ids::ProducerIds;
 use crate::random::HostRandom;
 use crate::storage::{Identity, Store};
-use kafka_coordination::ErrorCode;
+use crate::topics::MetadataCache;
+pub(crate) use journal::Journal;
 use kafka_coordination::lifecycle::{DirectoryAssignment, kafka_features};
 use kafka_coordination::metadata::{MetadataImage as _, MetadataLoader, SupportedFeature};
-pub(crate) use local::LocalController;
+use kafka_coordination::{ErrorCode, Monotonic};
+pub(crate) use local::{LocalController, NODE_ID};
 pub(crate) use membership_error::MISSING_FEATURES;
+pub(crate) use publisher::Publisher;
 use std::collections::BTreeSet;
 use std::io;
-use std::sync::Mutex;
+use std::sync::{Arc, Mutex};
 use tokio::sync::{Notify, watch};
 
 /// This broker's identity in its cluster.
@@ -39,16 +44,29 @@ pub(crate) struct Node {
 }
 
 /// The controller that manages topics, leaders and configs.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) enum MetadataSource {
-    Local(Box<LocalController>),
-    Quorum(Box<Quorum>),
+    Local(Arc<LocalController>),
+    Quorum(Arc<Quorum>),
+}
+
+/// The metadata in the data directory, before the broker has started.
+#[derive(Debug)]
+pub(crate) enum StoredMetadata {
+    Local(Arc<Journal>),
+    Member(Identity),
 }
 
 /// What a member of a cluster has in place of a local controller.
 #[derive(Debug)]
 pub(crate) struct Quorum {
-    controller: Controller,
+    pub(crate) controller: Arc<Controller>,
+    pub(crate) producer_ids: Arc<ProducerIds>,
+    publisher: Arc<Publisher>,
+    args: ClusterArgs,
+    static_config: StaticConfig,
+    /// `--partitions`.
+    default_partitions: i32,
     identity: Identity,
     loader: Mutex<MetadataLoader>,
     /// Notified when the loader has something to publish, or a part of a snapshot has arrived.
@@ -58,64 +76,95 @@ pub(crate) struct Quorum {
     missing_topics: watch::Sender<BTreeSet<String>>,
 }
 
-impl MetadataSource {
-    /// Reads what the data directory has of the metadata.
-    pub(crate) fn open(
-        args: &Args,
-        store: Option<&Store>,
-        random: &mut HostRandom,
-    ) -> io::Result<(Self, Node)> {
+impl StoredMetadata {
+    /// Reads the metadata, and with it the broker's identity.
+    pub(crate) fn open(args: &Args, store: Option<&Arc<Store>>) -> io::Result<(Self, Node)> {
         let ClusterArgs { id, cluster_id, listener, ignored_features, .. } = &args.cluster;
+        let mut random = HostRandom::new();
         let (Some(id), Some(cluster_id), Some(root)) = (*id, cluster_id, &args.data_dir) else {
-            let (local, node) = LocalController::open(store, random)?;
-            return Ok((Self::Local(Box::new(local)), node));
+            let new_id = format!("{:032x}", random.bits());
+            let journal = Journal::open(store, &new_id)?;
+            let cluster_id = journal.stored().map_or(new_id, |(it, _)| it.cluster_id().to_owned());
+            return Ok((Self::Local(Arc::new(journal)), local::node(cluster_id)));
         };
-        let quorum = Quorum {
-            controller: Controller::new(id),
-            identity: Identity::open(root, cluster_id, id, random)?,
-            loader: Mutex::default(),
-            loaded: Notify::new(),
-            assignments: watch::Sender::default(),
-            missing_topics: watch::Sender::default(),
-        };
+        let identity = Identity::open(root, cluster_id, id, &mut random)?;
         let mut features = kafka_features();
         features.retain(|SupportedFeature { name, .. }| {
             !MISSING_FEATURES.contains(&&**name) || ignored_features.iter().any(|it| **it == **name)
         });
         let node =
             Node { id, cluster_id: cluster_id.clone(), listener: listener.clone(), features };
-        Ok((Self::Quorum(Box::new(quorum)), node))
+        Ok((Self::Member(identity), node))
     }
-}
 
-impl Broker {
-    /// Kafka's controllers, unless the broker is a single node.
-    pub(crate) fn controller(&self) -> Option<&Controller> {
-        match &self.source {
-            MetadataSource::Local(_) => None,
-            MetadataSource::Quorum(quorum) => Some(&quorum.controller),
+    /// The journal of a single node.
+    pub(crate) fn journal(&self) -> Option<Arc<Journal>> {
+        match self {
+            Self::Local(journal) => Some(Arc::clone(journal)),
+            Self::Member(_) => None,
         }
     }
 
-    /// Whether the broker registers as unclean, which takes it out of all ISRs.
-    pub(crate) fn is_unclean(&self) -> bool {
-        matches!(&self.source, MetadataSource::Quorum(it) if it.identity.previous_epoch.is_none())
+    /// Starts the source. A single node opens its logs now, and a member once it has caught up.
+    pub(crate) fn start(
+        self,
+        args: &Args,
+        publisher: Arc<Publisher>,
+        producer_ids: Arc<ProducerIds>,
+    ) -> io::Result<MetadataSource> {
+        Ok(match self {
+            Self::Local(journal) => {
+                let local = LocalController::start(journal, publisher, args.partitions)?;
+                MetadataSource::Local(Arc::new(local))
+            }
+            Self::Member(identity) => MetadataSource::Quorum(Arc::new(Quorum {
+                controller: Arc::new(Controller::new(publisher.cache.node.id)),
+                producer_ids,
+                publisher,
+                args: args.cluster.clone(),
+                static_config: args.static_config(),
+                default_partitions: args.partitions,
+                identity,
+                loader: Mutex::default(),
+                loaded: Notify::new(),
+                assignments: watch::Sender::default(),
+                missing_topics: watch::Sender::default(),
+            })),
+        })
+    }
+}
+
+impl MetadataSource {
+    /// The metadata that this source has published.
+    pub(crate) fn cache(&self) -> &MetadataCache {
+        match self {
+            Self::Local(local) => &local.publisher.cache,
+            Self::Quorum(quorum) => &quorum.publisher.cache,
+        }
     }
 
     /// The controller of a single node.
-    fn local(&self) -> Result<&LocalController, ErrorCode> {
-        match &self.source {
-            MetadataSource::Local(local) => Ok(local),
-            MetadataSource::Quorum(_) => Err(ErrorCode::NotController),
+    pub(crate) fn local(&self) -> Option<&LocalController> {
+        match self {
+            Self::Local(local) => Some(local),
+            Self::Quorum(_) => None,
+        }
+    }
+
+    /// Kafka's controllers, unless the broker is a single node.
+    pub(crate) fn controller(&self) -> Option<&Controller> {
+        match self {
+            Self::Local(_) => None,
+            Self::Quorum(quorum) => Some(&quorum.controller),
         }
     }
 
     /// Creates a topic that a request has missed, unless it exists by now. A single node has it
     /// when this returns; in a cluster it comes with a later image.
     pub(crate) fn ensure_topic(&self, name: &str) -> Result<(), ErrorCode> {
-        match &self.source {
-            MetadataSource::Local(_) => self.create_missing_topic(name),
-            MetadataSource::Quorum(quorum) => {
+        match self {
+            Self::Local(local) => local.create_missing_topic(name),
+            Self::Quorum(quorum) => {
                 quorum.request_topic(name);
                 Ok(())
             }
@@ -123,8 +172,27 @@ impl Broker {
     }
 
     /// How many committed records of the metadata log the broker has not applied.
-    pub(crate) fn metadata_lag(&self) -> i64 {
+    pub(crate) fn lag(&self) -> i64 {
         let high_watermark = self.controller().and_then(|it| it.quorum.borrow().high_watermark);
-        high_watermark.map_or(0, |end| (end - 1 - self.topics().image().offset()).max(0))
+        high_watermark.map_or(0, |end| (end - 1 - self.cache().topics().image().offset()).max(0))
+    }
+}
+
+impl Quorum {
+    /// The task that sends the requests of this member's replicas.
+    pub(crate) fn replicator(&self) -> Replicator {
+        Replicator {
+            replicas: Arc::clone(&self.publisher.replicas),
+            cache: Arc::clone(&self.publisher.cache),
+            controller: Arc::clone(&self.controller),
+        }
+    }
+
+    fn node(&self) -> &Node {
+        &self.publisher.cache.node
+    }
+
+    fn now(&self) -> Monotonic {
+        self.publisher.replicas.now()
     }
 }

@@ -6,7 +6,7 @@
 
 use super::membership_error::MembershipError;
 use super::{ClusterArgs, Quorum};
-use crate::broker::{Broker, lock};
+use crate::broker::lock;
 use crate::console::RateLimitedWarning;
 use crate::peers::{QuorumConnection, QuorumState};
 use crate::random::HostRandom;
@@ -26,7 +26,6 @@ use tracing::info;
 static UNREACHABLE: RateLimitedWarning = RateLimitedWarning::new();
 
 struct Observer<'a> {
-    broker: &'a Broker,
     quorum: &'a Quorum,
     replica: Replica,
     connection: QuorumConnection,
@@ -40,18 +39,17 @@ struct Observer<'a> {
 }
 
 /// Follows the log until it cannot.
-pub(super) async fn run(broker: &Broker, quorum: &Quorum) -> Result<Infallible, MembershipError> {
+pub(super) async fn run(quorum: &Quorum) -> Result<Infallible, MembershipError> {
     let mut random = HostRandom::new();
-    let config = config(&broker.args.cluster, &broker.node.cluster_id, &mut random);
+    let config = config(&quorum.args, &quorum.node().cluster_id, &mut random);
     let control = ControlLog::new(VoterSet::empty());
     let storage = Storage { election: None, log: LogIndex::new(), control };
     let replica =
-        Replica::start(config, storage, &mut random, broker.now()).map_err(MembershipError::log)?;
+        Replica::start(config, storage, &mut random, quorum.now()).map_err(MembershipError::log)?;
     let mut observer = Observer {
-        broker,
         quorum,
         replica,
-        connection: QuorumConnection::new(broker.node.id),
+        connection: QuorumConnection::new(quorum.node().id),
         random,
         state: QuorumState::default(),
         log: Vec::new(),
@@ -93,19 +91,19 @@ impl Observer<'_> {
         let Some(deadline) = self.replica.next_deadline() else {
             return Err(MembershipError::log(format_args!("{:?}", self.replica.fatal())));
         };
-        let pause_ms = deadline.millis_since(self.broker.now()).max(0);
+        let pause_ms = deadline.millis_since(self.quorum.now()).max(0);
         sleep(Duration::from_millis(pause_ms.unsigned_abs())).await;
-        self.replica.handle_timeout(&mut self.random, self.broker.now());
+        self.replica.handle_timeout(&mut self.random, self.quorum.now());
         Ok(())
     }
 
     async fn execute(&mut self, effect: ReplicaEffect) -> Result<(), MembershipError> {
-        let (replica, random, now) = (&mut self.replica, &mut self.random, self.broker.now());
+        let (replica, random, now) = (&mut self.replica, &mut self.random, self.quorum.now());
         let loader = &self.quorum.loader;
         match effect {
             ReplicaEffect::Send { correlation, to, request } => {
                 let response = self.send(&to, &request).await?;
-                let now = self.broker.now();
+                let now = self.quorum.now();
                 self.replica.handle_response(correlation, response, &mut self.random, now);
             }
             ReplicaEffect::Append(batch) => self.log.push(batch),
@@ -118,8 +116,12 @@ impl Observer<'_> {
             ReplicaEffect::Deliver { to, .. } => {
                 let mut bytes = Vec::new();
                 for batch in self.log.drain(..self.log.partition_point(|it| it.base_offset < to)) {
-                    encode_log_batch(&batch, self.broker.timestamp(), &mut bytes)
-                        .map_err(MembershipError::log)?;
+                    encode_log_batch(
+                        &batch,
+                        self.quorum.publisher.replicas.timestamp(),
+                        &mut bytes,
+                    )
+                    .map_err(MembershipError::log)?;
                 }
                 let _faults_are_logged =
                     lock(loader).load_batches(&bytes).map_err(MembershipError::log)?;

@@ -5,12 +5,16 @@
 //! turns it into [steps](MetadataStep). Logs are opened first, then the new topics are published,
 //! and then the steps are executed. In between, a new leader responds `NOT_LEADER_OR_FOLLOWER`.
 
-use crate::broker::{Broker, lock};
-use crate::config::{TopicConfig, overrides_in};
-use crate::log::Recovered;
-use crate::log::Unopened;
-use crate::partition::Partition;
-use crate::topics::{Topic, Topics};
+use crate::broker::lock;
+use crate::config::{Defaults, TopicConfig, overrides_in};
+use crate::coordinator::Coordinators;
+use crate::internal::is_internal;
+use crate::log::{LogManager, Recovered, Unopened};
+use crate::memory::budget::Allocation;
+use crate::partition::{Partition, Replicas};
+use crate::stats::Stats;
+use crate::storage::Store;
+use crate::topics::{MetadataCache, Topic, Topics};
 use kafka_coordination::broker::{MetadataStep, ReplicaChange};
 use kafka_coordination::metadata::{
     ClusterImage, ConfigResourceType, ImageUpdate, MetadataImage as _, TopicView,
@@ -19,18 +23,39 @@ use kafka_coordination::partition::RemovalReason;
 use kafka_coordination::{TopicId, TopicIdPartition};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use tracing::{error, warn};
+
+/// An internal topic of up to this many bytes is created even if memory is full.
+const MAX_INTERNAL: usize = 8 << 10;
 
 /// The replicas that an update adds (`Some`) or removes, by topic and index.
 type ReplicaChanges = BTreeMap<TopicId, Vec<(i32, Option<Arc<Partition>>)>>;
 
-impl Broker {
+/// The parts of the broker that follow the metadata.
+#[derive(Debug)]
+pub(crate) struct Publisher {
+    pub(crate) cache: Arc<MetadataCache>,
+    pub(crate) logs: Arc<LogManager>,
+    pub(crate) replicas: Arc<Replicas>,
+    pub(crate) coordinators: Arc<Coordinators>,
+    pub(crate) store: Option<Arc<Store>>,
+    pub(crate) stats: Arc<Stats>,
+    /// The default configs of topics and groups.
+    pub(crate) defaults: Defaults,
+    /// The memory limit for topics without their records.
+    pub(crate) topic_bytes_max: usize,
+    /// The memory that topics take beyond that limit, which counts as records.
+    pub(crate) topic_memory: Mutex<Allocation>,
+}
+
+impl Publisher {
     /// Recovers the logs of the first image, and applies it. No file is changed unless all logs are
-    /// valid.
-    pub(crate) fn open(&self, update: &ImageUpdate) -> io::Result<()> {
+    /// valid. `is_unclean` for a member that registers without a clean shutdown, and so leaves
+    /// all ISRs.
+    pub(crate) fn open(&self, update: &ImageUpdate, is_unclean: bool) -> io::Result<()> {
         let steps = self.replicas.update(|replication, now| replication.apply(update, now));
-        let (high_watermarks, is_unclean) = (self.logs.high_watermarks()?, self.is_unclean());
+        let high_watermarks = self.logs.high_watermarks()?;
         let mut verified = Vec::new();
         for (ReplicaChange { id, topic, .. }, config) in self.opened(update.image(), &steps) {
             let log = self.logs.verify(*id, topic, &config.log, &high_watermarks, is_unclean)?;
@@ -50,7 +75,7 @@ impl Broker {
     /// Applies an update that follows the first image.
     pub(crate) fn apply(&self, update: &ImageUpdate) {
         let steps = self.replicas.update(|replication, now| replication.apply(update, now));
-        let (before, mut replicas) = (self.topics(), ReplicaChanges::new());
+        let (before, mut replicas) = (self.cache.topics(), ReplicaChanges::new());
         for (ReplicaChange { id, topic, .. }, config) in self.opened(update.image(), &steps) {
             // A replica whose storage has failed is opened again from its files.
             if let Some(failed) = before.partition_by_id(*id) {
@@ -69,12 +94,12 @@ impl Broker {
     /// after `Ok` may the broker claim a clean shutdown.
     pub(crate) fn close(&self) -> io::Result<()> {
         let checkpointed = self.logs.checkpoint(&self.replicas);
-        let topics = self.topics();
+        let topics = self.cache.topics();
         let is_open = |id| self.replicas.inspect(|it| it.manager().find(id).is_some());
         let image = topics.image();
         let mut own = image.topics().flat_map(|topic| {
             let partitions = image.partitions(topic.id());
-            let own = partitions.filter(|(_, it)| it.replicas().contains(&self.node.id));
+            let own = partitions.filter(|(_, it)| it.replicas().contains(&self.cache.node.id));
             own.map(move |(index, _)| TopicIdPartition::new(topic.id(), index))
         });
         let has_failed_replica = !own.all(is_open);
@@ -85,6 +110,16 @@ impl Broker {
             return Err(io::Error::other("a replica is offline, and may have lost records"));
         }
         flushed.and(checkpointed).and_then(|()| self.store.as_ref().map_or(Ok(()), |it| it.sync()))
+    }
+
+    /// Whether there is memory for a topic to grow by `more` bytes. Beyond their own limit, topics
+    /// take up to half of the memory for records.
+    pub(super) fn has_room(&self, topics: &Topics, name: &str, more: usize) -> bool {
+        let records = &self.logs.clients.records;
+        let excess = (topics.memory + more).saturating_sub(self.topic_bytes_max);
+        let fits = excess <= records.max() / 2 && excess.min(more) <= records.left();
+        let is_needed = is_internal(name) && topics.by_name(name).is_none() && more < MAX_INTERNAL;
+        fits || more == 0 || is_needed
     }
 
     /// The replicas that the steps open, each with the configs of its topic.
@@ -108,7 +143,7 @@ impl Broker {
         log: Unopened,
         replicas: &mut ReplicaChanges,
     ) -> io::Result<Recovered> {
-        let (log, recovered) = log.open(self.timestamp())?;
+        let (log, recovered) = log.open(self.replicas.timestamp())?;
         let partition = Partition::new(id, log, &self.replicas);
         replicas.entry(id.topic_id).or_default().push((id.partition, Some(partition)));
         Ok(recovered)
@@ -127,10 +162,10 @@ impl Broker {
                 has_removals = true;
             }
         }
-        let before = self.topics();
-        let topics = self.next_topics(&before, update, replicas);
-        lock(&self.topic_memory).set(topics.memory.saturating_sub(self.limits.topics));
-        self.topics.set(&topics);
+        let before = self.cache.topics();
+        let topics = Arc::new(self.next_topics(&before, update, replicas));
+        lock(&self.topic_memory).set(topics.memory.saturating_sub(self.topic_bytes_max));
+        self.cache.publish(Arc::clone(&topics));
         for step in steps {
             match step {
                 MetadataStep::DeleteStrayLogs => self.rename_stray_logs(topics.image()),
@@ -151,13 +186,13 @@ impl Broker {
                     }
                 }
                 MetadataStep::Resign { kind, partition, leader_epoch } => {
-                    self.coordinators.resign(self, kind, partition, leader_epoch);
+                    self.coordinators.resign(kind, partition, leader_epoch);
                 }
                 MetadataStep::Elect { kind, partition, leader_epoch } => {
-                    self.coordinators.elect(self, kind, partition, leader_epoch);
+                    self.coordinators.elect(kind, partition, leader_epoch);
                 }
                 MetadataStep::TopicsChanged(changes) => {
-                    self.coordinators.topics_changed(self, update.image(), &changes);
+                    self.coordinators.topics_changed(update.image(), &changes);
                 }
             }
         }
@@ -211,7 +246,7 @@ impl Broker {
                 }
             }
             let topic = Topic { id, name: view.name().into(), config, replicas: entries };
-            if self.args.is_member() {
+            if self.logs.clients.is_replicated {
                 warn_of_ignored_configs(&topic, before.by_id(id).map(AsRef::as_ref));
             }
             topics.put(topic);
@@ -221,7 +256,7 @@ impl Broker {
 
     fn topic_config(&self, image: &ClusterImage, topic: &str) -> Arc<TopicConfig> {
         let overrides = overrides_in(image, ConfigResourceType::TOPIC, topic);
-        Arc::new(TopicConfig::restore(&self.defaults.at(image, self.node.id), overrides))
+        Arc::new(TopicConfig::restore(&self.defaults.at(image, self.cache.node.id), overrides))
     }
 
     fn rename_stray_logs(&self, image: &ClusterImage) {

@@ -3,7 +3,6 @@
 
 use super::Quorum;
 use super::member::until;
-use crate::broker::Broker;
 use crate::console::RateLimitedWarning;
 use kafka_coordination::ErrorCode;
 use kafka_coordination::lifecycle::DirectoryAssignment;
@@ -26,12 +25,12 @@ static UNASSIGNED: RateLimitedWarning = RateLimitedWarning::new();
 static NOT_CREATED: RateLimitedWarning = RateLimitedWarning::new();
 
 /// Sends the requests of the broker with this epoch, forever.
-pub(super) async fn run(broker: &Broker, quorum: &Quorum, epoch: i64) {
-    let sender = (broker.node.id, epoch);
+pub(super) async fn run(quorum: &Quorum, epoch: i64) {
+    let sender = (quorum.node().id, epoch);
     tokio::join!(
-        assign_directories(broker, quorum, sender),
-        create_topics(broker, quorum),
-        broker.producer_ids.request_blocks(broker, &quorum.controller, sender),
+        assign_directories(quorum, sender),
+        create_topics(quorum),
+        quorum.producer_ids.request_blocks(&quorum.controller, sender),
     );
 }
 
@@ -44,7 +43,7 @@ impl Quorum {
     }
 }
 
-async fn assign_directories(broker: &Broker, quorum: &Quorum, sender: (i32, i64)) {
+async fn assign_directories(quorum: &Quorum, sender: (i32, i64)) {
     loop {
         until(&quorum.assignments, |pending| !pending.is_empty()).await;
         let sent: Vec<_> =
@@ -53,7 +52,7 @@ async fn assign_directories(broker: &Broker, quorum: &Quorum, sender: (i32, i64)
             Ok(failed) => failed,
             Err(error) => sent.iter().map(|assignment| (*assignment, error)).collect(),
         };
-        let topics = broker.topics();
+        let topics = quorum.publisher.cache.topics();
         failed.retain(|(DirectoryAssignment { partition, .. }, _)| {
             let registration = topics.image().partition(partition.topic_id, partition.partition);
             registration.is_some_and(|it| it.replicas().contains(&sender.0))
@@ -72,12 +71,12 @@ async fn assign_directories(broker: &Broker, quorum: &Quorum, sender: (i32, i64)
     }
 }
 
-async fn create_topics(broker: &Broker, quorum: &Quorum) {
+async fn create_topics(quorum: &Quorum) {
     loop {
         until(&quorum.missing_topics, |names| !names.is_empty()).await;
         let names = quorum.missing_topics.borrow().clone();
         let request = CreateTopicsRequest::default()
-            .with_topics(names.iter().map(|name| creatable(broker, name)).collect())
+            .with_topics(names.iter().map(|name| creatable(quorum, name)).collect())
             .with_timeout_ms(CREATE_TIMEOUT_MS);
         let failure = match quorum.controller.create_topics(&request).await {
             Ok(response) => response.topics.iter().find_map(|topic| {
@@ -116,10 +115,10 @@ fn hint(topic: &str, error: ErrorCode) -> String {
 }
 
 /// A topic as the broker's configs describe it. -1 stands for the controller's default.
-fn creatable(broker: &Broker, name: &str) -> CreatableTopic {
-    let static_config = broker.args.static_config();
+fn creatable(quorum: &Quorum, name: &str) -> CreatableTopic {
+    let static_config = &quorum.static_config;
     let Some((kind, prefix)) = internal(name) else {
-        let partitions = Some(broker.args.partitions).filter(|count| *count > 1);
+        let partitions = Some(quorum.default_partitions).filter(|count| *count > 1);
         return CreatableTopic::default()
             .with_name(StrBytes::from_string(name.to_owned()).into())
             .with_num_partitions(static_config.get("num.partitions").or(partitions).unwrap_or(-1))

@@ -84,10 +84,7 @@ impl Network {
     }
 
     /// Reads the next request; `None` when the peer has closed the connection.
-    pub(crate) async fn read(
-        &self,
-        stream: &mut TcpStream,
-    ) -> io::Result<Option<(Bytes, Reservation)>> {
+    async fn read(&self, stream: &mut TcpStream) -> io::Result<Option<(Bytes, Reservation)>> {
         let begun = timeout(IDLE, Incoming::begin(stream, MAX_REQUEST)).await??;
         let Some(mut frame) = begun else { return Ok(None) };
         let (len, max) = (frame.len, self.max_request);
@@ -104,7 +101,7 @@ impl Network {
 }
 
 /// Sends a response.
-pub(crate) async fn write(
+async fn write(
     stream: &mut TcpStream,
     mut frame: Frame,
     reservation: Reservation,

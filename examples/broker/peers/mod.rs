@@ -9,5 +9,5 @@ mod transactions;
 pub(crate) use connection::PeerConnection;
 pub(crate) use controller::{Controller, QuorumState};
 pub(crate) use quorum::QuorumConnection;
-pub(crate) use replication::replicate;
-pub(crate) use transactions::{TransactionChannels, admit, send_markers};
+pub(crate) use replication::Replicator;
+pub(crate) use transactions::TransactionChannels;

@@ -4,10 +4,11 @@
 //! Each leader gets two tasks with a connection each, so that a fetch that waits for records holds
 //! up no `ListOffsets` request. The crate decides when to send what, and backs off after errors.
 
-use super::PeerConnection;
-use crate::broker::Broker;
+use super::{Controller, PeerConnection};
 use crate::console::RateLimitedWarning;
-use crate::net::server::block_if_large;
+use crate::partition::Replicas;
+use crate::tasks::block_if_large;
+use crate::topics::MetadataCache;
 use bytes::Bytes;
 use kafka_coordination::ErrorCode;
 use kafka_coordination::broker::{
@@ -35,6 +36,14 @@ const LIST_OFFSETS_VERSIONS: RangeInclusive<i16> = 4..=10;
 
 static UNREACHABLE: RateLimitedWarning = RateLimitedWarning::new();
 
+/// Sends the requests of the broker's replicas.
+#[derive(Debug)]
+pub(crate) struct Replicator {
+    pub(crate) replicas: Arc<Replicas>,
+    pub(crate) cache: Arc<MetadataCache>,
+    pub(crate) controller: Arc<Controller>,
+}
+
 /// The inputs of the two tasks for one leader.
 struct LeaderTasks {
     can_fetch: Arc<Notify>,
@@ -44,54 +53,70 @@ struct LeaderTasks {
 
 /// A connection to a leader.
 struct Leader {
-    broker: Arc<Broker>,
+    replicas: Arc<Replicas>,
+    cache: Arc<MetadataCache>,
     id: i32,
     connection: PeerConnection,
 }
 
-/// Sends the requests of the broker's replicas, forever. Its tasks end when it is dropped.
-pub(crate) async fn replicate(broker: Arc<Broker>) {
-    let (mut tasks, mut leaders) = (JoinSet::new(), HashMap::new());
-    loop {
-        let request = broker.replicas.next_request().await;
-        while tasks.try_join_next().is_some() {}
-        let mut leader = |id| LeaderTasks::spawn(&broker, id, &mut tasks);
-        match request {
-            ReplicationEffect::Fetch { leader_id: id } => {
-                leaders.entry(id).or_insert_with(|| leader(id)).can_fetch.notify_one();
+impl Replicator {
+    /// Runs forever. Dropping the future aborts its tasks.
+    pub(crate) async fn run(self) {
+        let (mut tasks, mut leaders) = (JoinSet::new(), HashMap::new());
+        loop {
+            let request = self.replicas.next_request().await;
+            while tasks.try_join_next().is_some() {}
+            let mut leader = |id| LeaderTasks::spawn(&self, id, &mut tasks);
+            match request {
+                ReplicationEffect::Fetch { leader_id: id } => {
+                    leaders.entry(id).or_insert_with(|| leader(id)).can_fetch.notify_one();
+                }
+                ReplicationEffect::ListOffsets(request) => {
+                    let id = request.leader_id;
+                    let _ =
+                        leaders.entry(id).or_insert_with(|| leader(id)).list_offsets.send(request);
+                }
+                ReplicationEffect::UpdateLog(update) => truncate(&self.cache, update),
+                ReplicationEffect::AlterPartition(request) => {
+                    tasks.spawn(alter_partition(
+                        Arc::clone(&self.replicas),
+                        Arc::clone(&self.controller),
+                        request,
+                    ));
+                }
+                effect => warn!(?effect, "an unknown effect of replication is ignored"),
             }
-            ReplicationEffect::ListOffsets(request) => {
-                let id = request.leader_id;
-                let _ = leaders.entry(id).or_insert_with(|| leader(id)).list_offsets.send(request);
-            }
-            ReplicationEffect::UpdateLog(update) => truncate(&broker, update),
-            ReplicationEffect::AlterPartition(request) => {
-                tasks.spawn(alter_partition(Arc::clone(&broker), request));
-            }
-            effect => warn!(?effect, "an unknown effect of replication is ignored"),
         }
     }
 }
 
-fn truncate(broker: &Broker, update: FollowerUpdate<'_>) {
-    if let Some(partition) = broker.topics().partition_by_id(update.id()) {
+fn truncate(cache: &MetadataCache, update: FollowerUpdate<'_>) {
+    if let Some(partition) = cache.topics().partition_by_id(update.id()) {
         partition.truncate(update);
     }
 }
 
-async fn alter_partition(broker: Arc<Broker>, request: AlterPartitionRequest) {
-    let Some(controller) = broker.controller() else { return };
+async fn alter_partition(
+    replicas: Arc<Replicas>,
+    controller: Arc<Controller>,
+    request: AlterPartitionRequest,
+) {
     let response = controller.alter_partition(&request).await;
     let results = response.as_ref().map_err(|error| *error).and_then(alter_partition_results);
-    broker.replicas.update(|it, now| it.handle_alter_partition_response(request.id, results, now));
+    replicas.update(|it, now| it.handle_alter_partition_response(request.id, results, now));
 }
 
 impl LeaderTasks {
-    fn spawn(broker: &Arc<Broker>, id: i32, tasks: &mut JoinSet<()>) -> Self {
+    fn spawn(
+        Replicator { replicas, cache, .. }: &Replicator,
+        id: i32,
+        tasks: &mut JoinSet<()>,
+    ) -> Self {
         let leader = || Leader {
-            broker: Arc::clone(broker),
+            replicas: Arc::clone(replicas),
+            cache: Arc::clone(cache),
             id,
-            connection: PeerConnection::new(&format!("broker-{}-fetcher-0", broker.node.id)),
+            connection: PeerConnection::new(&format!("broker-{}-fetcher-0", cache.node.id)),
         };
         let (can_fetch, (list_offsets, requests)) = (Arc::default(), mpsc::unbounded_channel());
         tasks.spawn(leader().fetch(Arc::clone(&can_fetch)));
@@ -103,7 +128,7 @@ impl LeaderTasks {
 impl Leader {
     /// The address, which may have changed since the last request.
     fn address(&self) -> io::Result<(String, u16)> {
-        let (topics, listener) = (self.broker.topics(), &self.broker.node.listener);
+        let (topics, listener) = (self.cache.topics(), &self.cache.node.listener);
         let node = topics.image().on_listener(listener).node(self.id);
         let unknown = || io::Error::other(format!("it has no listener {listener}"));
         node.map(|node| (node.host.to_owned(), node.port)).ok_or_else(unknown)
@@ -124,7 +149,7 @@ impl Leader {
     async fn fetch_once(&mut self, previous: Option<ReplicaFetch>) -> Option<ReplicaFetch> {
         let connected = self.connect().await;
         let version = connected.as_ref().map_or(*REPLICA_FETCH_VERSIONS.end(), |it| it.2);
-        let (mut fetch, request) = self.broker.replicas.update(|replication, now| {
+        let (mut fetch, request) = self.replicas.update(|replication, now| {
             if let Some(previous) = previous {
                 replication.finish_fetch(previous, now);
             }
@@ -143,7 +168,7 @@ impl Leader {
             }
             Err(error) => {
                 UNREACHABLE.warn(format_args!("cannot fetch from broker {}: {error}", self.id));
-                self.broker.replicas.update(|replication, now| replication.fail_fetch(fetch, now));
+                self.replicas.update(|replication, now| replication.fail_fetch(fetch, now));
                 None
             }
         }
@@ -159,16 +184,12 @@ impl Leader {
     }
 
     fn handle_response(&self, fetch: &mut ReplicaFetch, response: &FetchResponse, version: i16) {
-        if !self
-            .broker
-            .replicas
-            .update(|it, _| replica_fetch_response(it, fetch, response, version))
-        {
+        if !self.replicas.update(|it, _| replica_fetch_response(it, fetch, response, version)) {
             return;
         }
         let partitions = response.responses.iter().flat_map(|topic| &topic.partitions);
         let bytes = partitions.filter_map(|data| data.records.as_ref()).map(Bytes::len).sum();
-        let topics = self.broker.topics();
+        let topics = self.cache.topics();
         block_if_large(bytes, || {
             for (id, records) in fetched_partitions(response) {
                 if let Some(partition) = topics.partition_by_id(id) {
@@ -182,11 +203,11 @@ impl Leader {
         while let Some(request) = requests.recv().await {
             let result =
                 self.list_offset(&request).await.unwrap_or(Err(ErrorCode::NetworkException));
-            let replicas = &self.broker.replicas;
+            let replicas = &self.replicas;
             let update =
                 replicas.update(|it, now| it.handle_list_offsets_response(request, result, now));
             if let Some(update) = update {
-                truncate(&self.broker, update);
+                truncate(&self.cache, update);
             }
         }
     }

@@ -5,9 +5,11 @@
 //! request carries whatever was queued meanwhile.
 
 use super::PeerConnection;
-use crate::broker::{Broker, lock};
+use crate::broker::lock;
 use crate::console::RateLimitedWarning;
 use crate::coordinator::MarkerSource;
+use crate::tasks::Spawner;
+use crate::topics::MetadataCache;
 use kafka_coordination::broker::Admission;
 use kafka_coordination::transaction::{MarkId, TransactionMarker};
 use kafka_coordination::wire::transaction::{AdmissionBatch, MarkerBatch};
@@ -28,12 +30,19 @@ const FENCE_CHECK: Duration = Duration::from_millis(500);
 
 static UNREACHABLE: RateLimitedWarning = RateLimitedWarning::new();
 
-/// The channels to other brokers, by broker id.
-#[derive(Debug, Default)]
-pub(crate) struct TransactionChannels(Mutex<HashMap<i32, Arc<Channel>>>);
+/// The channels to other brokers.
+#[derive(Debug)]
+pub(crate) struct TransactionChannels {
+    by_broker_id: Mutex<HashMap<i32, Arc<Channel>>>,
+    cache: Arc<MetadataCache>,
+    spawner: Spawner,
+}
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 struct Channel {
+    /// The destination broker.
+    node_id: i32,
+    cache: Arc<MetadataCache>,
     markers: Queue<MarkerBatch<MarkerSource>>,
     admissions: Queue<AdmissionBatch<oneshot::Sender<ErrorCode>>>,
 }
@@ -62,109 +71,116 @@ impl<B: Default> Queue<B> {
     }
 }
 
-/// The channel to a broker. Its first use starts its task.
-fn channel(broker: &Broker, node_id: i32) -> Arc<Channel> {
-    let mut channels = lock(&broker.coordinators.channels.0);
-    Arc::clone(channels.entry(node_id).or_insert_with(|| {
-        let channel = Arc::new(Channel::default());
-        let shared = Arc::clone(&channel);
-        broker.tasks.spawn(move |broker| async move {
-            let markers = shared.send_markers(&broker, node_id);
-            tokio::join!(markers, shared.send_admissions(&broker, node_id));
-        });
-        channel
-    }))
-}
-
-/// Queues markers for the leader of their partitions. Their source gets the results.
-pub(crate) fn send_markers(
-    broker: &Broker,
-    leader_id: i32,
-    source: MarkerSource,
-    markers: Vec<(MarkId, TransactionMarker, TopicPartition)>,
-) {
-    channel(broker, leader_id).markers.push(|batch| {
-        for (mark, marker, partition) in markers {
-            batch.push(source, mark, marker, partition);
-        }
-    });
-}
-
-/// Sends admissions to the coordinator on another broker, and returns its error code for each.
-pub(crate) async fn admit(
-    broker: &Broker,
-    node_id: i32,
-    transactional_id: &str,
-    admissions: &[&Admission],
-) -> Vec<ErrorCode> {
-    let (mut receivers, mut codes) = (Vec::new(), Vec::new());
-    channel(broker, node_id).admissions.push(|batch| {
-        for admission in admissions {
-            let (sender, receiver) = oneshot::channel();
-            batch.push(transactional_id, admission, sender);
-            receivers.push(receiver);
-        }
-    });
-    for receiver in receivers {
-        codes.push(receiver.await.unwrap_or(ErrorCode::NetworkException));
+impl TransactionChannels {
+    pub(crate) fn new(cache: Arc<MetadataCache>, spawner: Spawner) -> Self {
+        Self { by_broker_id: Mutex::default(), cache, spawner }
     }
-    codes
+
+    /// The channel to a broker. Its first use starts its task.
+    fn channel(&self, node_id: i32) -> Arc<Channel> {
+        Arc::clone(lock(&self.by_broker_id).entry(node_id).or_insert_with(|| {
+            let (markers, admissions) = Default::default();
+            let channel =
+                Arc::new(Channel { node_id, cache: Arc::clone(&self.cache), markers, admissions });
+            let shared = Arc::clone(&channel);
+            self.spawner.spawn(async move {
+                tokio::join!(shared.send_markers(), shared.send_admissions());
+            });
+            channel
+        }))
+    }
+
+    /// Queues markers for the leader of their partitions. Their source gets the results.
+    pub(crate) fn send_markers(
+        &self,
+        leader_id: i32,
+        source: &MarkerSource,
+        markers: Vec<(MarkId, TransactionMarker, TopicPartition)>,
+    ) {
+        self.channel(leader_id).markers.push(|batch| {
+            for (mark, marker, partition) in markers {
+                batch.push(source.clone(), mark, marker, partition);
+            }
+        });
+    }
+
+    /// Sends admissions to the coordinator on another broker, and returns its error code for each.
+    pub(crate) async fn admit(
+        &self,
+        node_id: i32,
+        transactional_id: &str,
+        admissions: &[&Admission],
+    ) -> Vec<ErrorCode> {
+        let (mut receivers, mut codes) = (Vec::new(), Vec::new());
+        self.channel(node_id).admissions.push(|batch| {
+            for admission in admissions {
+                let (sender, receiver) = oneshot::channel();
+                batch.push(transactional_id, admission, sender);
+                receivers.push(receiver);
+            }
+        });
+        for receiver in receivers {
+            codes.push(receiver.await.unwrap_or(ErrorCode::NetworkException));
+        }
+        codes
+    }
 }
 
 impl Channel {
-    async fn send_markers(&self, broker: &Broker, node_id: i32) {
-        let mut connection = PeerConnection::new(&format!("broker-{}-markers", broker.node.id));
+    async fn send_markers(&self) {
+        let mut connection = PeerConnection::new(&format!("broker-{}-markers", self.cache.node.id));
         loop {
             let batch = self.markers.take().await;
-            let response = call(broker, &mut connection, node_id, 1..=2, batch.request()).await;
+            let response = self.call(&mut connection, 1..=2, batch.request()).await;
             for (source, mark, outcomes) in batch.outcomes(response.as_ref()) {
                 let results = outcomes
                     .map(|(topic, index, it)| (mark, TopicPartition::new(topic, index), it));
-                source.report(broker, results.collect());
+                source.report(results.collect());
             }
         }
     }
 
-    async fn send_admissions(&self, broker: &Broker, node_id: i32) {
-        let mut connection = PeerConnection::new(&format!("broker-{}-admissions", broker.node.id));
+    async fn send_admissions(&self) {
+        let mut connection =
+            PeerConnection::new(&format!("broker-{}-admissions", self.cache.node.id));
         loop {
             let batch = self.admissions.take().await;
-            let response = call(broker, &mut connection, node_id, 4..=5, batch.request()).await;
+            let response = self.call(&mut connection, 4..=5, batch.request()).await;
             for (sender, code) in batch.results(response.as_ref()) {
                 // A client that has gone misses its result.
                 let _ = sender.send(code);
             }
         }
     }
-}
 
-/// The response of a broker, if it sends one. The wait ends early if the broker is fenced, since
-/// its partitions then have other leaders.
-async fn call<R: Request + Into<RequestKind>>(
-    broker: &Broker,
-    connection: &mut PeerConnection,
-    node_id: i32,
-    versions: RangeInclusive<i16>,
-    request: R,
-) -> Option<R::Response> {
-    let address = || {
-        let topics = broker.topics();
-        let node = topics.image().on_listener(&broker.node.listener).alive_node(node_id)?;
-        Some((node.host.to_owned(), node.port))
-    };
-    let (host, port) = address()?;
-    let fenced = async {
-        while address().is_some() {
-            sleep(FENCE_CHECK).await;
-        }
-    };
-    let result = tokio::select! {
-        result = connection.call((&host, port), versions, TIMEOUT, |_| request) => result,
-        () = fenced => return None,
-    };
-    let failed = |error: &_| {
-        UNREACHABLE
-            .warn(format_args!("broker {node_id} gets no requests for transactions: {error}"));
-    };
-    result.inspect_err(failed).ok().map(|(response, _)| response)
+    /// The response of the broker, if it sends one. The wait ends early if the broker is fenced,
+    /// since its partitions then have other leaders.
+    async fn call<R: Request + Into<RequestKind>>(
+        &self,
+        connection: &mut PeerConnection,
+        versions: RangeInclusive<i16>,
+        request: R,
+    ) -> Option<R::Response> {
+        let Self { node_id, cache, .. } = self;
+        let address = || {
+            let topics = cache.topics();
+            let node = topics.image().on_listener(&cache.node.listener).alive_node(*node_id)?;
+            Some((node.host.to_owned(), node.port))
+        };
+        let (host, port) = address()?;
+        let fenced = async {
+            while address().is_some() {
+                sleep(FENCE_CHECK).await;
+            }
+        };
+        let result = tokio::select! {
+            result = connection.call((&host, port), versions, TIMEOUT, |_| request) => result,
+            () = fenced => return None,
+        };
+        let failed = |error: &_| {
+            UNREACHABLE
+                .warn(format_args!("broker {node_id} gets no requests for transactions: {error}"));
+        };
+        result.inspect_err(failed).ok().map(|(response, _)| response)
+    }
 }

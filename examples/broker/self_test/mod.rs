@@ -14,7 +14,6 @@ pub(crate) mod transactions;
 use crate::args::Args;
 use crate::broker::Broker;
 use crate::console;
-use crate::net::server;
 use client::Failure;
 use std::fmt::{Debug, Display};
 use std::net::SocketAddr;
@@ -80,7 +79,7 @@ impl TestBroker {
         let listener = TcpListener::bind(("127.0.0.1", 0)).await?;
         let address = listener.local_addr()?;
         let broker = Arc::new(Broker::new(args)?);
-        let server = tokio::spawn(server::run(Arc::clone(&broker), listener, async {}));
+        let server = tokio::spawn(Arc::clone(&broker).run(listener, async {}));
         Ok((Self { address, broker }, server))
     }
 }

@@ -2,7 +2,7 @@
 
 use super::client::{BatchProducer, Client, Failure, TestTopic, batch_of, encode, produce};
 use super::{Checks, TestBroker};
-use crate::api::faults::Share;
+use crate::api::Share;
 use crate::args::Args;
 use bytes::Bytes;
 use kafka_protocol::messages::{ApiVersionsRequest, InitProducerIdRequest};

@@ -43,7 +43,7 @@ async fn transactions_span_the_coordinators_of_several_partitions_and_a_crash() 
     let directory = Directory::new("coordinators").unwrap();
     let (test_broker, _server) = TestBroker::start(stored(&directory)).await.unwrap();
     for topic in [GROUPS, TRANSACTIONS] {
-        test_broker.broker.create_topic(topic, 3).unwrap();
+        test_broker.broker.source.local().unwrap().create_topic(topic, 3).unwrap();
     }
     let mut client = Client::connect(test_broker.address).await.unwrap();
     let topic = client.create("input", 1).await.unwrap();
@@ -74,7 +74,7 @@ async fn a_coordinator_that_resigns_fails_its_requests_and_the_next_one_loads() 
     let args = Args { rebalance_delay_ms: 600_000, ..Args::default() };
     let (test_broker, _server) = TestBroker::start(args).await.unwrap();
     let broker = &test_broker.broker;
-    broker.create_topic(GROUPS, 3).unwrap();
+    broker.source.local().unwrap().create_topic(GROUPS, 3).unwrap();
     let mut client = Client::connect(test_broker.address).await.unwrap();
     let topic = client.create("input", 1).await.unwrap();
     let mut producer = Transactional::init(test_broker.address, "t", 600_000).await.unwrap();
@@ -92,7 +92,7 @@ async fn a_coordinator_that_resigns_fails_its_requests_and_the_next_one_loads() 
         while broker.state_stats().groups.members == 0 {
             sleep(POLL).await;
         }
-        broker.coordinators.resign(broker, CoordinatorType::Group, 1, None);
+        broker.coordinators.resign(CoordinatorType::Group, 1, None);
     };
     let joined = timeout(TIMEOUT, async { tokio::join!(client.call(3, &join), resign).0 }).await;
     let elsewhere = ErrorCode::NotCoordinator.code();
@@ -101,7 +101,7 @@ async fn a_coordinator_that_resigns_fails_its_requests_and_the_next_one_loads() 
     // The marker of that partition is retried until it has a coordinator again.
     assert_eq!(producer.end(true).await.unwrap(), 0);
     assert_eq!(offsets(&mut client).await, [(0, Some(7)), (elsewhere, None), (0, Some(7))]);
-    broker.coordinators.elect(broker, CoordinatorType::Group, 1, 0);
+    broker.coordinators.elect(CoordinatorType::Group, 1, 0);
     let loaded = async {
         while offsets(&mut client).await != [(0, Some(7)); 3] {
             sleep(POLL).await;

@@ -111,8 +111,12 @@ async fn unresolved(
     let ok = response.error == 0 && response.session_id > 0 && response.errors() == [(0, 100)];
     checks.that(ok, "an unknown topic id gets 100, in a session");
     checks.equal(fetcher.fetch(&[]).await?.errors(), vec![(0, 100)], "and again");
-    let created =
-        test_broker.broker.create_topic_as(topic.id, &topic.name, 1, ConfigOverrides::new());
+    let created = test_broker.broker.source.local().unwrap().create_topic_as(
+        topic.id,
+        &topic.name,
+        1,
+        ConfigOverrides::new(),
+    );
     created.map_err(ErrorCode::name)?;
     client.produce(&topic, 0, batch(&[1], 1)?).await?;
     let response = fetcher.fetch(&[]).await?;

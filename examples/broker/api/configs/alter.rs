@@ -2,10 +2,10 @@
 
 use super::{BROKER, GROUP, TOPIC, check_broker, group_configs, string};
 use crate::api_error::ApiError;
-use crate::broker::Broker;
 use crate::config::alter::Change;
 use crate::config::definitions::{DEFINITIONS, Definition};
 use crate::config::{ConfigOverrides, TopicConfig, group, static_config};
+use crate::metadata::{LocalController, NODE_ID};
 use kafka_coordination::{ErrorCode, TopicName};
 use kafka_protocol::messages::{
     AlterConfigsRequest, AlterConfigsResponse, IncrementalAlterConfigsRequest,
@@ -35,7 +35,7 @@ const SUBTRACT: i8 = 3;
 const MAX_MESSAGE: usize = 200;
 
 pub(in crate::api) fn incremental(
-    broker: &Broker,
+    local: &LocalController,
     request: IncrementalAlterConfigsRequest,
 ) -> IncrementalAlterConfigsResponse {
     let resources = request.resources.into_iter().map(|resource| {
@@ -51,12 +51,12 @@ pub(in crate::api) fn incremental(
             .with_error_code(code)
             .with_error_message(message)
     };
-    let responses = alter_all(broker, resources.collect(), request.validate_only, respond);
+    let responses = alter_all(local, resources.collect(), request.validate_only, respond);
     IncrementalAlterConfigsResponse::default().with_responses(responses)
 }
 
 pub(in crate::api) fn legacy(
-    broker: &Broker,
+    local: &LocalController,
     request: AlterConfigsRequest,
 ) -> AlterConfigsResponse {
     let resources = request.resources.into_iter().map(|resource| {
@@ -71,7 +71,7 @@ pub(in crate::api) fn legacy(
             .with_error_code(code)
             .with_error_message(message)
     };
-    let responses = alter_all(broker, resources.collect(), request.validate_only, respond);
+    let responses = alter_all(local, resources.collect(), request.validate_only, respond);
     AlterConfigsResponse::default().with_responses(responses)
 }
 
@@ -121,7 +121,7 @@ pub(in crate::api) fn reject_invalid(request: RequestKind) -> Option<ResponseKin
 }
 
 fn alter_all<T>(
-    broker: &Broker,
+    local: &LocalController,
     resources: Vec<Alteration>,
     validate_only: bool,
     respond: impl Fn(Alteration, (i16, Option<StrBytes>)) -> T,
@@ -133,7 +133,7 @@ fn alter_all<T>(
     let alter = |resource: Alteration| {
         let count = counts.get(&(resource.kind, resource.name.clone())).copied();
         let altered = if count == Some(1) {
-            alter(broker, &resource, validate_only)
+            alter(local, &resource, validate_only)
         } else {
             let message = "Each resource must appear at most once.";
             Err(ApiError::new(ErrorCode::InvalidRequest, message))
@@ -146,7 +146,11 @@ fn alter_all<T>(
     resources.into_iter().map(alter).collect()
 }
 
-fn alter(broker: &Broker, resource: &Alteration, validate_only: bool) -> Result<(), ApiError> {
+fn alter(
+    local: &LocalController,
+    resource: &Alteration,
+    validate_only: bool,
+) -> Result<(), ApiError> {
     let invalid = |reason: String| ApiError::of(ErrorCode::InvalidRequest, &reason);
     check_changes(resource).map_err(invalid)?;
     let name = &*resource.name;
@@ -156,15 +160,16 @@ fn alter(broker: &Broker, resource: &Alteration, validate_only: bool) -> Result<
             return Err(invalid("Default group resources are not allowed.".to_owned()));
         }
         GROUP if validate_only => {
-            return altered_group_configs(broker, resource, &group_configs(broker, name)).map(drop);
+            return altered_group_configs(local, resource, &group_configs(&local.topics(), name))
+                .map(drop);
         }
         GROUP => {
             let alter =
-                |overrides: &ConfigOverrides| altered_group_configs(broker, resource, overrides);
-            return broker.alter_group_configs(name, alter);
+                |overrides: &ConfigOverrides| altered_group_configs(local, resource, overrides);
+            return local.alter_group_configs(name, alter);
         }
         BROKER => {
-            check_broker(broker, name)?;
+            check_broker(NODE_ID, name)?;
             let names: Vec<_> = resource.changes.iter().map(|(name, ..)| &**name).collect();
             let names = names.join(", ");
             return Err(invalid(format!("Cannot update these configs dynamically: Set({names})")));
@@ -175,12 +180,12 @@ fn alter(broker: &Broker, resource: &Alteration, validate_only: bool) -> Result<
         return Err(invalid("Default topic resources are not allowed.".to_owned()));
     }
     TopicName::validate(name).map_err(|error| ApiError::of(error.code(), &error))?;
-    let topics = broker.topics();
+    let topics = local.topics();
     let topic = topics.by_name(name);
     if validate_only || topic.is_none() {
         let none = ConfigOverrides::new();
         altered_topic_config(
-            broker,
+            local,
             resource,
             topic.map_or(&none, |topic| topic.config.overrides()),
         )?;
@@ -189,7 +194,7 @@ fn alter(broker: &Broker, resource: &Alteration, validate_only: bool) -> Result<
             ApiError::of(ErrorCode::UnknownTopicOrPartition, &message)
         });
     }
-    broker.alter_topic_config(name, |overrides| altered_topic_config(broker, resource, overrides))
+    local.alter_topic_config(name, |overrides| altered_topic_config(local, resource, overrides))
 }
 
 /// Rejects duplicate keys and missing values, for any type of resource.
@@ -211,29 +216,29 @@ fn check_changes(resource: &Alteration) -> Result<(), String> {
 
 /// The configs of a topic after the changes.
 fn altered_topic_config(
-    broker: &Broker,
+    local: &LocalController,
     resource: &Alteration,
     overrides: &ConfigOverrides,
 ) -> Result<TopicConfig, ApiError> {
-    let overrides = changed(broker, DEFINITIONS, resource, overrides)?;
-    TopicConfig::new(&broker.defaults, overrides)
+    let overrides = changed(local, DEFINITIONS, resource, overrides)?;
+    TopicConfig::new(local.defaults(), overrides)
         .map_err(|reason| ApiError::of(ErrorCode::InvalidConfig, &reason))
 }
 
 /// The configs of a group after the changes.
 fn altered_group_configs(
-    broker: &Broker,
+    local: &LocalController,
     resource: &Alteration,
     overrides: &ConfigOverrides,
 ) -> Result<ConfigOverrides, ApiError> {
-    let overrides = changed(broker, group::DEFINITIONS, resource, overrides)?;
-    let validated = group::validate(&broker.defaults, &overrides);
+    let overrides = changed(local, group::DEFINITIONS, resource, overrides)?;
+    let validated = group::validate(local.defaults(), &overrides);
     validated.map(|()| overrides).map_err(|reason| ApiError::of(ErrorCode::InvalidConfig, &reason))
 }
 
 /// Makes the changes, without validating the values.
 fn changed(
-    broker: &Broker,
+    local: &LocalController,
     definitions: &'static [Definition],
     resource: &Alteration,
     overrides: &ConfigOverrides,
@@ -253,7 +258,7 @@ fn changed(
                 return Err(ApiError::of(ErrorCode::InvalidRequest, &message));
             }
         };
-        change.apply(definitions, &broker.defaults, &mut overrides, name).map_err(invalid)?;
+        change.apply(definitions, local.defaults(), &mut overrides, name).map_err(invalid)?;
     }
     Ok(overrides)
 }

@@ -2,10 +2,9 @@
 
 use super::{BROKER, GROUP, TOPIC, check_broker, group_configs, source_id, string};
 use crate::api_error::ApiError;
-use crate::broker::Broker;
 use crate::config::definitions::{DEFINITIONS, Definition};
 use crate::config::{ConfigOverrides, Defaults, Source, group};
-use crate::topics::Topics;
+use crate::topics::{MetadataCache, Topics};
 use kafka_coordination::metadata::ConfigResourceType;
 use kafka_coordination::{ErrorCode, TopicName};
 use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
@@ -24,7 +23,9 @@ struct DescribeOptions {
 }
 
 pub(in crate::api) fn handle(
-    broker: &Broker,
+    cache: &MetadataCache,
+    defaults: &Defaults,
+    is_member: bool,
     request: DescribeConfigsRequest,
 ) -> DescribeConfigsResponse {
     let options = DescribeOptions {
@@ -37,7 +38,7 @@ pub(in crate::api) fn handle(
         seen.insert((resource.resource_type, resource.resource_name.clone()))
     };
     let results = request.resources.into_iter().filter(is_new).map(|resource| {
-        let described = describe(broker, &resource, options);
+        let described = describe(cache, defaults, is_member, &resource, options);
         let result = DescribeConfigsResult::default()
             .with_resource_type(resource.resource_type)
             .with_resource_name(resource.resource_name);
@@ -52,24 +53,26 @@ pub(in crate::api) fn handle(
 }
 
 fn describe(
-    broker: &Broker,
+    cache: &MetadataCache,
+    defaults: &Defaults,
+    is_member: bool,
     resource: &DescribeConfigsResource,
     options: DescribeOptions,
 ) -> Result<Vec<DescribeConfigsResourceResult>, ApiError> {
-    let (name, topics) = (&*resource.resource_name, broker.topics());
-    let defaults = &broker.defaults.at(topics.image(), broker.node.id);
+    let (name, topics) = (&*resource.resource_name, cache.topics());
+    let defaults = &defaults.at(topics.image(), cache.node.id);
     let mut configs = match resource.resource_type {
         TOPIC => topic_configs(&topics, defaults, name, options)?,
         GROUP if name.is_empty() => {
             return Err(ApiError::new(ErrorCode::InvalidRequest, "Group name must not be empty"));
         }
         GROUP => {
-            let overrides = group_configs(broker, name);
+            let overrides = group_configs(&topics, name);
             resource_configs(defaults, group::DEFINITIONS, &overrides, Source::Group, options)
         }
         BROKER => {
-            check_broker(broker, name)?;
-            let mut configs = broker_configs(defaults, broker.args.is_member(), options);
+            check_broker(cache.node.id, name)?;
+            let mut configs = broker_configs(defaults, is_member, options);
             let source =
                 if name.is_empty() { Source::DynamicDefault } else { Source::DynamicBroker };
             if name.is_empty() {

@@ -4,8 +4,8 @@ pub(super) mod alter;
 pub(super) mod describe;
 
 use crate::api_error::ApiError;
-use crate::broker::Broker;
 use crate::config::{ConfigOverrides, Source, overrides_in};
+use crate::topics::Topics;
 use kafka_coordination::ErrorCode;
 use kafka_coordination::metadata::ConfigResourceType;
 use kafka_protocol::protocol::StrBytes;
@@ -35,13 +35,12 @@ pub(super) fn string(value: impl Into<Cow<'static, str>>) -> StrBytes {
     }
 }
 
-fn group_configs(broker: &Broker, group_id: &str) -> ConfigOverrides {
-    overrides_in(broker.topics().image(), ConfigResourceType::GROUP, group_id)
+fn group_configs(topics: &Topics, group_id: &str) -> ConfigOverrides {
+    overrides_in(topics.image(), ConfigResourceType::GROUP, group_id)
 }
 
 /// Whether a resource of the type `BROKER` is this one, or stands for all.
-fn check_broker(broker: &Broker, name: &str) -> Result<(), ApiError> {
-    let own = broker.node.id;
+fn check_broker(own: i32, name: &str) -> Result<(), ApiError> {
     let refuse = |reason: String| Err(ApiError::of(ErrorCode::InvalidRequest, &reason));
     match name.parse::<i32>() {
         _ if name.is_empty() => Ok(()),

@@ -116,7 +116,7 @@ async fn changes(
         (before.epochs, before.comparisons),
         "a topic without subscribers is not even compared",
     );
-    test_broker.broker.touch_topic(topic.id).map_err(ErrorCode::name)?;
+    test_broker.broker.source.local().unwrap().touch_topic(topic.id).map_err(ErrorCode::name)?;
     heartbeat(&mut members).await?;
     let now = counts();
     checks.equal(

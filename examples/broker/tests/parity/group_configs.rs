@@ -73,7 +73,7 @@ async fn the_configs_of_a_group_outlive_the_broker_and_the_offsets_topic() {
     assert_eq!(heartbeat(&mut client, "readers").await, altered);
 
     let offsets = test_broker.broker.topics().by_name(GROUPS).unwrap().id;
-    test_broker.broker.delete_topic(offsets).unwrap();
+    test_broker.broker.source.local().unwrap().delete_topic(offsets).unwrap();
     assert_eq!(heartbeat(&mut client, "readers").await, altered);
 
     set_heartbeat(&mut client, None).await;
@@ -87,7 +87,8 @@ async fn the_configs_of_all_groups_have_a_limit_and_can_be_deleted_at_it() {
     let broker = start_with(Args::default()).await.0.broker;
     let set = |group: usize, configs: &ConfigOverrides| {
         let group_id = format!("{group:030000}");
-        let altered = broker.alter_group_configs(&group_id, |_| Ok(configs.clone()));
+        let altered =
+            broker.source.local().unwrap().alter_group_configs(&group_id, |_| Ok(configs.clone()));
         altered.map_err(|error| error.code)
     };
     let configs = ConfigOverrides::from([(SESSION.to_owned(), "50000".to_owned())]);

@@ -176,7 +176,7 @@ async fn list_offsets_refuses_what_kafka_refuses() {
 #[tokio::test]
 async fn a_marker_for_a_missing_partition_of_the_offsets_topic_is_written_nowhere() {
     let (test_broker, mut client) = start_with(Args::default()).await;
-    test_broker.broker.ensure_topic(GROUPS).unwrap();
+    test_broker.broker.source.ensure_topic(GROUPS).unwrap();
     let topic = WritableTxnMarkerTopic::default().with_name(string(GROUPS).into());
     let topics = vec![topic.with_partition_indexes(vec![7])];
     let markers = vec![WritableTxnMarker::default().with_topics(topics)];

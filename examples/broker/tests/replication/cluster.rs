@@ -2,9 +2,8 @@
 
 use crate::args::Args;
 use crate::broker::Broker;
-use crate::net::server;
+use crate::metadata::{MetadataSource, Quorum};
 use crate::partition::Partition;
-use crate::peers;
 use crate::self_test::client::{Client, TestTopic};
 use crate::tests::crash::Directory;
 use clap::Parser;
@@ -66,7 +65,7 @@ impl Cluster {
             let directory = Directory::new(&directory_name()).unwrap();
             let broker = cluster.broker(id, &directory, arguments);
             let (address, loader) = (listener.local_addr().unwrap(), MetadataLoader::new());
-            tokio::spawn(server::run(Arc::clone(&broker), listener, async {}));
+            tokio::spawn(Arc::clone(&broker).run(listener, async {}));
             cluster.nodes.push(Node { broker, address, directory, loader, fetchers: None });
         }
         let ports: Vec<_> = cluster.nodes.iter().map(|node| node.address.port()).collect();
@@ -80,7 +79,7 @@ impl Cluster {
                     RegisterBrokerRecord { broker_id, end_points, rack, ..Default::default() };
                 assert!(node.loader.load_records(0, [record.into()]).is_empty());
             }
-            node.broker.open(&node.loader.publish().unwrap()).unwrap();
+            node.broker.publisher.open(&node.loader.publish().unwrap(), true).unwrap();
         }
         cluster
     }
@@ -107,7 +106,7 @@ impl Cluster {
         let directory = node.directory.crash(&directory_name()).unwrap();
         let (broker, mut loader) = (self.broker(id, &directory, &[]), node.loader.clone());
         assert!(loader.load_records(0, changes.iter().copied()).is_empty());
-        broker.open(&loader.publish().unwrap().from_empty()).unwrap();
+        broker.publisher.open(&loader.publish().unwrap().from_empty(), true).unwrap();
         (broker, directory)
     }
 
@@ -136,12 +135,17 @@ impl Cluster {
 impl Node {
     pub(super) fn apply(&mut self, records: &[MetadataRecord<'_>]) {
         assert!(self.loader.load_records(0, records.iter().copied()).is_empty());
-        self.broker.apply(&self.loader.publish().unwrap());
+        self.broker.publisher.apply(&self.loader.publish().unwrap());
     }
 
     pub(super) fn start_fetching(&mut self) {
-        let broker = Arc::clone(&self.broker);
-        self.fetchers.get_or_insert_with(|| tokio::spawn(peers::replicate(broker)));
+        let replicator = self.quorum().replicator();
+        self.fetchers.get_or_insert_with(|| tokio::spawn(replicator.run()));
+    }
+
+    pub(super) fn quorum(&self) -> &Quorum {
+        let MetadataSource::Quorum(quorum) = &self.broker.source else { panic!("a single node") };
+        quorum
     }
 
     pub(super) fn replica(&self) -> Arc<Partition> {

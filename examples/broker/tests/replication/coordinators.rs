@@ -80,7 +80,7 @@ async fn a_transaction_spans_two_brokers_and_a_failover_of_its_coordinators() {
         cluster.commit(&topic_records(&STATE, &[1, 0], &[]));
         for (node, first) in cluster.nodes.iter_mut().zip([0, 1_000]) {
             let block = ProducerIdBlock::new(first, ProducerIdBlock::LENGTH).ok();
-            node.broker.producer_ids.allocated(block, node.broker.now());
+            node.quorum().producer_ids.allocated(block);
             node.start_fetching();
         }
         let addresses = [0, 1].map(|id| cluster.nodes[id].address);
@@ -129,7 +129,7 @@ async fn a_write_that_waits_for_its_coordinator_holds_no_decoder() {
     let broker = std::sync::Arc::clone(&cluster.nodes[1].broker);
     assert_eq!(broker.limits.decoders(), 1);
     let block = ProducerIdBlock::new(0, ProducerIdBlock::LENGTH).ok();
-    broker.producer_ids.allocated(block, broker.now());
+    cluster.nodes[1].quorum().producer_ids.allocated(block);
     let producer = Transactional::init(cluster.nodes[1].address, "t", MINUTE_MS).await.unwrap();
     let mut producer = producer.with_transaction_v2();
 

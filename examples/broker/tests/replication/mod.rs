@@ -317,7 +317,7 @@ async fn a_shutdown_is_clean_only_if_every_file_is_flushed() {
         assert_eq!(send(&mut client, &topic, record(), Some(MINUTE_MS)).await, (0, 0));
         // The broker runs on the thread of the test.
         injection::crash_after(successes);
-        let closed = cluster.nodes[0].broker.close();
+        let closed = cluster.nodes[0].broker.publisher.close();
         injection::clear();
         let refused = send(&mut client, &topic, record(), None).await;
         assert_eq!(refused.0, ErrorCode::NotLeaderOrFollower.code());

@@ -1,0 +1,54 @@
+//! The durable state of a single node's controller: `metadata.journal`, if there is a data
+//! directory.
+
+use crate::broker::lock;
+use crate::storage::{Metadata, Store};
+use kafka_coordination::ErrorCode;
+use kafka_coordination::producer::ProducerIdBlock;
+use std::io;
+use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard};
+
+/// Stores the changes of the metadata, and allocates producer ids.
+#[derive(Debug)]
+pub(crate) enum Journal {
+    InFiles(Mutex<Metadata>, Arc<Store>),
+    /// Keeps only the start of the next block of producer ids.
+    InMemory(AtomicI64),
+}
+
+impl Journal {
+    /// Reads the journal. `cluster_id` applies if there is none yet. Changes no file.
+    pub(super) fn open(store: Option<&Arc<Store>>, cluster_id: &str) -> io::Result<Self> {
+        let Some(store) = store else { return Ok(Self::InMemory(AtomicI64::new(0))) };
+        let metadata = Metadata::open(store, cluster_id.to_owned())?;
+        Ok(Self::InFiles(Mutex::new(metadata), Arc::clone(store)))
+    }
+
+    /// Locks the stored metadata, if there is a data directory.
+    pub(super) fn stored(&self) -> Option<(MutexGuard<'_, Metadata>, &Store)> {
+        match self {
+            Self::InFiles(metadata, store) => Some((lock(metadata), store)),
+            Self::InMemory(_) => None,
+        }
+    }
+
+    /// Stores a change, if there is a data directory.
+    pub(super) fn write(
+        &self,
+        write: impl FnOnce(&mut Metadata, &Store) -> io::Result<()>,
+    ) -> Result<(), ErrorCode> {
+        let written = self.stored().map_or(Ok(()), |(mut it, store)| write(&mut it, store));
+        written.map_err(|_| ErrorCode::KafkaStorageError)
+    }
+
+    /// A block of producer ids. It is stored before it is used, so a restart never repeats it.
+    pub(crate) fn allocate_producer_ids(&self) -> Option<ProducerIdBlock> {
+        let length = ProducerIdBlock::LENGTH;
+        let first = match self {
+            Self::InFiles(metadata, _) => lock(metadata).take_producer_ids().ok()?.start,
+            Self::InMemory(next) => next.fetch_add(length.into(), Ordering::Relaxed),
+        };
+        ProducerIdBlock::new(first, length).ok()
+    }
+}
