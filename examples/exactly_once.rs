@@ -4,9 +4,9 @@
 //! `cargo run --example exactly_once --features wire -- PORT [ADVERTISED PORT]`
 //!
 //! It is one node with one lock and a thread for each connection. It keeps all records in memory
-//! and never deletes any. It refuses compressed batches, regular expressions and searches by
-//! timestamp, for each of which a host brings a library or an index. What groups, producers and
-//! transactions take stands between `// [` and `// ]`.
+//! and never deletes any. It rejects compressed batches, regex subscriptions and offset lookups by
+//! timestamp, each of which needs a library or an index. The code for groups, producers and
+//! transactions is between `// [` and `// ]`.
 
 #![allow(clippy::std_instead_of_alloc, clippy::std_instead_of_core, reason = "a program")]
 
@@ -63,7 +63,7 @@ const NODE_ID: i32 = 1;
 const DEFAULT_PARTITIONS: i32 = 3;
 const MAX_PARTITIONS: i32 = 1000;
 const MAX_REQUEST_BYTES: u32 = 100 << 20;
-/// The APIs beside those of the coordinators.
+/// The APIs that this broker serves in addition to the coordinators' APIs.
 const OWN_APIS: [(ApiKey, RangeInclusive<i16>); 6] = [
     (ApiKey::Produce, 3..=12),
     (ApiKey::Fetch, 4..=17),
@@ -78,7 +78,7 @@ struct Log {
     batches: Batches,
 }
 
-/// Batches by the offset after their last record.
+/// Record batches, keyed by their last offset plus one.
 #[derive(Default)]
 struct Batches(BTreeMap<i64, Bytes>);
 
@@ -90,7 +90,8 @@ impl Batches {
         }
     }
 
-    /// The whole batches within `offsets` up to `max_bytes`, but at least one, and where they end.
+    /// Reads whole batches within `offsets`, up to `max_bytes` but at least one. Also returns their
+    /// end offset.
     fn read(&self, offsets: Range<i64>, max_bytes: usize) -> (Bytes, i64) {
         let (mut records, mut end) = (Vec::new(), offsets.start);
         for (&next, batch) in self.0.range(offsets.start + 1..) {
@@ -114,14 +115,15 @@ impl Log {
         Self { state, batches: Batches::default() }
     }
 
-    /// Commits all that is appended, as there are no followers. Returns whether there was any.
+    /// Advances the high watermark to the log end offset, as there are no followers. Returns
+    /// whether it moved.
     fn commit(&mut self) -> bool {
         let before = self.state.high_watermark();
         self.state.advance_high_watermark(self.state.end_offset());
         self.state.high_watermark() > before
     }
 
-    /// The next output of the coordinator that writes to this log.
+    /// Returns the next output of the coordinator that writes to this log.
     fn poll<S: Shard>(&mut self, shard: &mut S, env: &mut S::Env<'_>) -> Option<S::Output> {
         loop {
             let output = shard.poll(&mut self.state, env, self.batches.store());
@@ -137,17 +139,17 @@ struct Coordinators {
     groups: (GroupShard, Log),
     transactions: (TransactionShard, Log),
     next_producer_id: i64,
-    /// The id that the transaction coordinator takes next.
+    /// The next producer id for the transaction coordinator to assign.
     spare_producer_id: ProducerIdSlot,
     next_request: u64,
     replies: HashMap<RequestId, Reply>,
-    /// The markers that wait for a reply.
+    /// The transaction markers in flight.
     markers: Vec<(RequestId, MarkId, TopicPartition)>,
 }
 
 impl Coordinators {
     fn new() -> Self {
-        // Groups form at once, as suits development.
+        // No initial rebalance delay, which suits development.
         let config = GroupConfig::default().with_initial_rebalance_delay_ms(0);
         let groups = GroupShard::new(config, 0);
         let transactions = TransactionShard::new(TransactionConfig::default(), 0);
@@ -172,7 +174,7 @@ impl Coordinators {
 struct Broker {
     port: u16,
     clock: SystemClock,
-    /// A broker with untrusted clients takes a cryptographic generator.
+    /// With untrusted clients, use a cryptographically secure generator.
     random: SeededRandom,
     image: ClusterImage,
     logs: HashMap<TopicPartition, Log>,
@@ -374,7 +376,8 @@ impl Broker {
         ListOffsetsResponse::default().with_topics(topics.collect())
     }
 
-    /// Reads each partition of a fetch: the result for the session, and that for the response.
+    /// Reads each partition of a fetch. Returns the results for the session cache, and the
+    /// partition data for the response.
     fn read(
         &mut self,
         context: &FetchContext,
@@ -400,7 +403,7 @@ impl Broker {
     }
 }
 
-/// The broker's lock, and the signal that it has new records or replies.
+/// The broker behind its lock, and a condition variable that signals new records or replies.
 struct Server {
     broker: Mutex<Broker>,
     changed: Condvar,
@@ -430,7 +433,7 @@ impl Server {
         }
     }
 
-    /// Appends a produced batch once, and returns the offset of its first record.
+    /// Appends a produced batch unless it is a duplicate, and returns its base offset.
     fn append(
         &self,
         partition: &TopicPartition,

@@ -1,5 +1,5 @@
-//! A consumer and a broker with a fetch session, request by request: what the request lists, which
-//! partitions the broker reads, and which of them the response carries.
+//! A consumer and a broker with a fetch session, request by request: which partitions the request
+//! lists, which the broker reads, and which the response includes.
 //!
 //! The broker marks changed partitions in its session cache, so it reads no others.
 //!
@@ -29,14 +29,14 @@ struct Broker {
     clock: ManualClock,
 }
 
-/// What the consumer sees of a response: the partitions, and where their logs end.
+/// A fetch response: its top-level fields, and the high watermark of each included partition.
 struct Response {
     head: ResponseHead,
     partitions: BTreeMap<i32, i64>,
 }
 
 struct Consumer {
-    /// The offset that comes next in each partition.
+    /// The fetch offset of each partition.
     offsets: BTreeMap<i32, i64>,
     session: FetcherSession,
 }
@@ -81,7 +81,7 @@ impl Broker {
 
     fn append(&mut self, partition: i32, records: i64) {
         *self.logs.entry(partition).or_default() += records;
-        // A broker with long polls wakes the sessions that wait, in the closure.
+        // A broker with long polling completes its delayed fetches in the closure.
         self.cache.mark(ORDERS, "orders", partition, Change::HighWatermark, |_| {});
     }
 
@@ -111,7 +111,7 @@ impl Broker {
 }
 
 impl Consumer {
-    /// Sends a request, takes the response and prints a line. Returns the id of the session.
+    /// Sends a request, handles the response and prints a line. Returns the session id.
     fn fetch(&mut self, broker: &mut Broker, happens: &str) -> i32 {
         broker.clock.advance(500);
         let mut builder = self.session.wish();
@@ -125,7 +125,7 @@ impl Consumer {
             .flat_map(|topic| topic.partitions.map(move |it| (topic.id, topic.name.as_str(), it)))
             .collect();
         let listed: Vec<i32> = requested.iter().map(|(_, _, it)| it.partition).collect();
-        // This consumer forgets no partition; `FetchPlan::forgotten` lists those.
+        // This consumer removes no partition, so `FetchPlan::forgotten` is empty.
         let request = FetchRequest::new(VERSION, plan.metadata());
         let (response, read) = request.with_lists(requested, [], |request| broker.respond(request));
 
@@ -134,7 +134,7 @@ impl Consumer {
         let topic = AnsweredTopic { id: ORDERS, name: "", partitions };
         let topics = (!carried.is_empty()).then_some(topic);
         let verdict = self.session.handle_response(response.head, topics);
-        // After any other verdict the next request lists everything again.
+        // After an unprocessable response, the next request is a full fetch.
         if verdict.is_processable() {
             self.offsets.extend(response.partitions);
         }

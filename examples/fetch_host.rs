@@ -1,7 +1,7 @@
 //! Fetch sessions in a broker that has wire types of its own, reads its logs asynchronously and has
 //! many connections at once.
 //!
-//! The function `fetch` is all that ties the session cache to such a broker.
+//! The function `fetch` is all the code that connects the session cache to such a broker.
 //!
 //! `cargo run --example fetch_host`
 
@@ -15,7 +15,7 @@ use kafka_coordination::{Clock, ErrorCode, SeededRandom, SystemClock, TopicId, T
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-/// The broker's own messages, as its decoder makes them and its encoder takes them.
+/// The broker's own request and response types.
 mod wire {
     use kafka_coordination::ErrorCode;
 
@@ -58,8 +58,8 @@ struct Broker {
     clock: SystemClock,
     names: BTreeMap<TopicId, TopicName>,
     logs: BTreeMap<(TopicName, i32), Vec<u8>>,
-    /// Locked for single calls, and never while the broker reads. Session ids are drawn at random;
-    /// a broker takes a generator that clients cannot predict.
+    /// Locked for single calls, and never during a log read. The generator is for session ids; in
+    /// production, use one that clients cannot predict.
     sessions: Mutex<(FetchCache, SeededRandom)>,
 }
 
@@ -82,7 +82,7 @@ async fn fetch(broker: &Arc<Broker>, request: wire::FetchRequest) -> wire::Fetch
             .collect();
         (context, partitions)
     });
-    // All partitions are read at once.
+    // All partitions are read concurrently.
     let reading: Vec<_> = partitions
         .into_iter()
         .map(|(slot, id, name, partition, params)| {
@@ -108,7 +108,7 @@ async fn fetch(broker: &Arc<Broker>, request: wire::FetchRequest) -> wire::Fetch
     wire::FetchResponse { error: response.error, session_id: response.session_id, topics }
 }
 
-/// The partitions of a message, each with its topic.
+/// Iterates over the partitions of a message, each with its topic id and name.
 fn listed<P>(topics: &[wire::Topic<P>]) -> impl Iterator<Item = (TopicId, &str, &P)> {
     topics.iter().flat_map(|topic| {
         topic.partitions.iter().map(|it| (TopicId::from_bytes(topic.id), &*topic.name, it))
@@ -125,7 +125,7 @@ impl Broker {
     }
 
     async fn read(&self, topic: Option<TopicName>, index: i32, offset: i64) -> wire::Found {
-        // A real log is on a disk.
+        // Stands in for a disk read.
         tokio::task::yield_now().await;
         let Some(topic) = topic else { return failed(index, ErrorCode::UnknownTopicId) };
         let Some(log) = self.logs.get(&(topic, index)) else {
@@ -146,8 +146,8 @@ async fn main() {
         logs: BTreeMap::from([((name.clone(), 0), vec![1, 2, 3]), ((name, 1), Vec::new())]),
         sessions: Mutex::new((FetchCache::default(), SeededRandom::new(1))),
     });
-    // A full request for partitions 0 to 2, of which the last is not there. Then one that has read
-    // partition 0.
+    // A full fetch of partitions 0 to 2, where partition 2 does not exist. Then an incremental
+    // fetch that advances the fetch offset of partition 0.
     let mut session = (0, 0);
     for partitions in [vec![(0, 0), (1, 0), (2, 0)], vec![(0, 3)]] {
         let to_read =

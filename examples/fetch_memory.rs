@@ -1,6 +1,8 @@
-//! What a cached partition takes: bytes allocated by a session cache, over the partitions it holds.
+//! Memory per cached partition: the bytes that a session cache allocates, divided by its partition
+//! count.
 //!
-//! Ten partitions a topic, names shared with the metadata, as in the broker's own image.
+//! Each topic has ten partitions. Topic names are shared with the metadata, as they are with the
+//! broker's metadata image.
 //!
 //! `cargo run --release --example fetch_memory`
 
@@ -26,7 +28,7 @@ fn main() {
     }
 }
 
-/// Of sessions that hold that many topics each and have been used.
+/// Measures the bytes per partition of sessions that have `topics` topics each and have been used.
 fn bytes_a_partition(topics: u128, tracking: ChangeTracking) -> String {
     let name = TopicName::from("a-topic-of-eighteen");
     let partitions: Vec<_> = (0..PARTITIONS_A_TOPIC).map(partition).collect();
@@ -40,7 +42,7 @@ fn bytes_a_partition(topics: u128, tracking: ChangeTracking) -> String {
             let mut next = FetchMetadata::INITIAL;
             let mut request = FetchRequest::new(18, next);
             request.topics = &requested;
-            // Created, then used twice.
+            // A full fetch creates the session, and two incremental fetches follow.
             for _ in 0..3 {
                 request.metadata = next;
                 let context = cache.begin(&request, &|_| Some(name.clone()), Monotonic::default());

@@ -1,6 +1,6 @@
 //! Groups in an asynchronous broker: a task and a channel for each partition of
 //! `__consumer_offsets`. While a write is in flight, requests continue, and their records are
-//! buffered for the next append. `docs/embedding.md` lists what a broker adds.
+//! buffered for the next append. `docs/embedding.md` lists what a real broker needs in addition.
 //!
 //! `cargo run --example group_async`
 
@@ -30,17 +30,17 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::sleep;
 
-/// Partitions of `__consumer_offsets`. Kafka has 50.
+/// The partition count of `__consumer_offsets`. Kafka's default is 50.
 const PARTITIONS: u32 = 4;
 const CLIENTS: usize = 2_000;
-/// How often each client commits.
+/// The number of offset commits per client.
 const COMMITS: i64 = 10;
 const ORDERS: TopicId = TopicId::from_u128(7);
 
-/// What a request does with the coordinator.
+/// The coordinator call that handles a request.
 type Call = Box<dyn FnOnce(&mut GroupCoordinator, RequestId, &mut GroupEnv<'_>) + Send>;
 
-/// A request on its way to a coordinator, and where its response goes.
+/// A queued request, and the channel for its response.
 struct Request {
     call: Call,
     answer: oneshot::Sender<GroupAnswer>,
@@ -51,7 +51,8 @@ struct Task {
     groups: GroupCoordinator,
     image: ClusterImage,
     clock: SystemClock,
-    /// A broker takes a cryptographic generator, and draws `GroupConfig::with_hash_seed` from it.
+    /// In production, use a cryptographically secure generator, and generate the seed for
+    /// `GroupConfig::with_hash_seed` with it.
     random: SeededRandom,
     waiting: HashMap<RequestId, oneshot::Sender<GroupAnswer>>,
     requests: u64,
@@ -60,7 +61,7 @@ struct Task {
     log: Log,
 }
 
-/// The partition's log, as far as this program needs one.
+/// A stand-in for the partition's log, which only counts records and appends.
 #[derive(Clone, Copy, Default)]
 struct Log {
     records: i64,
@@ -80,12 +81,12 @@ impl Task {
 
     /// Runs until all senders are dropped.
     async fn run(mut self, mut inbox: mpsc::Receiver<Request>) -> Log {
-        // A partition that has records is read first: `GroupCoordinator::replay`.
+        // If the partition has records, pass them to `GroupCoordinator::replay` first.
         self.call(GroupCoordinator::loaded);
         let mut requests = Vec::new();
         loop {
-            // All deadlines that are due, here and not after `sleep`: that takes a millisecond at
-            // least, and loses to a busy inbox.
+            // Handle expired deadlines here, not in the `sleep` branch: `sleep` takes at least a
+            // millisecond, so a busy inbox would starve it.
             let now = self.clock.monotonic();
             while self.groups.next_deadline().is_some_and(|due| due <= now) {
                 self.call(GroupCoordinator::handle_timeout);
@@ -94,7 +95,7 @@ impl Task {
             let due = self.groups.next_deadline();
             let wait = due.map_or(i64::MAX, |due| due.millis_since(self.clock.monotonic()));
             tokio::select! {
-                // All requests that are there, so that they share an append.
+                // Take all queued requests, so that they share an append.
                 count = inbox.recv_many(&mut requests, 1_000) => {
                     if count == 0 {
                         break;
@@ -113,7 +114,7 @@ impl Task {
                         groups.committed(offsets.end, env);
                     }),
                     Ok((write, Err(code))) => self.call(|it, env| it.appended(write, Err(code), env)),
-                    // The log may have the write or not. A broker loads the partition again.
+                    // The outcome of the append is unknown. A real broker reloads the partition.
                     Err(_) => break,
                 },
                 () = sleep(Duration::from_millis(u64::try_from(wait).unwrap_or(0))) => {}
@@ -129,17 +130,17 @@ impl Task {
             match effect {
                 GroupEffect::Append(write) => self.append(&write),
                 GroupEffect::Answer { request, answer: response } => {
-                    // A client that is gone does not want its response.
+                    // The response is dropped if the client has disconnected.
                     let _ = self.waiting.remove(&request).map(|client| client.send(response));
                 }
-                // A host that does not look topics up refuses regular expressions:
+                // A host that does not resolve regex subscriptions rejects them: see
                 // `TopicExpression::compiles`.
                 GroupEffect::Resolve { .. } => {}
             }
         }
     }
 
-    /// Begins to write. A broker encodes one batch of the write's kind.
+    /// Starts an append. A real broker encodes one record batch, according to the write's kind.
     fn append(&mut self, write: &GroupWrite) {
         let (id, first_offset) = (write.id(), self.log.records);
         self.log.records += match write.kind() {
@@ -149,14 +150,14 @@ impl Task {
         self.log.appends += 1;
         let offsets = first_offset..self.log.records;
         self.append.spawn(async move {
-            // The time that a disk takes.
+            // Simulates disk latency.
             sleep(Duration::from_millis(2)).await;
             (id, Ok(offsets))
         });
     }
 }
 
-/// What all connections share.
+/// The state that all connections share.
 struct Broker {
     coordinators: Mutex<Coordinators<mpsc::Sender<Request>>>,
 }
@@ -195,7 +196,7 @@ impl Broker {
             groups.commit_offsets(id, &commit, env);
         });
         match response.await {
-            // A commit that succeeds may still refuse some of its partitions.
+            // A successful commit may still have errors for single partitions.
             Ok(GroupAnswer::Offsets(OffsetsAnswer::Commit(Ok(refused)))) => refused.code(0),
             Ok(GroupAnswer::Offsets(OffsetsAnswer::Commit(Err(error)))) => error.code(),
             Ok(_) => ErrorCode::UnknownServerError,
@@ -229,7 +230,7 @@ impl Broker {
     }
 }
 
-/// A broker that leads all partitions of `__consumer_offsets`, and the tasks of these.
+/// Starts a broker that leads all partitions of `__consumer_offsets`, with a task for each.
 fn start(image: &ClusterImage) -> (Broker, Vec<JoinHandle<Log>>) {
     let mut coordinators = Coordinators::new(PARTITIONS);
     let tasks = (0..PARTITIONS).map(|partition| {
@@ -275,7 +276,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
         assert_eq!(read, Ok(Some(COMMITS)), "each client reads what it has committed last");
     }
 
-    // The end of a transaction is a write of its own.
+    // A transaction marker is a separate write.
     let producer = Producer { id: 1, epoch: 0 };
     let end = TransactionEnd { producer, is_committed: false, coordinator_epoch: 0 };
     let ended =

@@ -1,7 +1,7 @@
 //! Three voters of a metadata quorum in one process: they elect a leader and commit records, the
-//! leader is cut off and replaced, and when it reconnects it truncates what was never committed.
+//! leader is partitioned and replaced, and when it reconnects it truncates its uncommitted records.
 //!
-//! Time and network are the program's own. `examples/controller` is the same with sockets and
+//! The clock and the network are simulated. `examples/controller` does the same with sockets and
 //! files.
 //!
 //! `cargo run --example kraft`
@@ -57,7 +57,7 @@ enum Content {
 struct Quorum {
     nodes: BTreeMap<i32, Node>,
     messages: VecDeque<Message>,
-    /// Requests that wait for a replica's response: their senders and correlation ids.
+    /// The sender and correlation id of each request that awaits a replica's response.
     awaiting: BTreeMap<u64, (i32, Correlation)>,
     requests: u64,
     now: Monotonic,
@@ -102,7 +102,7 @@ impl Node {
             fetch_timeout_ms: 2_000,
         };
         let config = ReplicaConfig::new(quorum, "cluster", listener);
-        // What the disk holds: nothing, so there is nothing to read.
+        // The disk is empty, so there are no control records to read.
         let mut control = ControlLog::new(voters);
         if control.next_read(None, 0, 0) != NextRead::Nothing {
             return Err("a log that is empty".into());
@@ -118,7 +118,7 @@ impl Node {
         let Self { replica, random, log, applied, .. } = self;
         match effect {
             ReplicaEffect::Append(batch) => log.push(batch),
-            // Once the log is durable, which takes an fsync.
+            // A real host calls `flushed` after an fsync.
             ReplicaEffect::Flush { end_offset } => replica.flushed(end_offset, random, now),
             ReplicaEffect::Truncate { end_offset } => {
                 log.retain(|batch| batch.last_offset < end_offset);
@@ -134,17 +134,17 @@ impl Node {
                 }
                 replica.applied(to, random, now);
             }
-            // The first two go to the disk, which these nodes do not need: they never stop.
+            // A real host persists the first two. These nodes never restart, so they need not.
             ReplicaEffect::Persist(_)
             | ReplicaEffect::StartEpoch { .. }
             | ReplicaEffect::HighWatermark(_)
             | ReplicaEffect::LeaderChanged { .. } => {}
-            // Snapshots, of which there are none here.
+            // Snapshot effects, which do not occur in this example.
             other => println!("not carried out: {other:?}"),
         }
     }
 
-    /// Whole batches from the one on that holds an offset, as a leader sends them.
+    /// Reads the batches for a fetch response, starting with the batch that contains the offset.
     fn read(&self, requested: ReadRecords) -> Vec<LogBatch> {
         self.log.iter().filter(|batch| batch.last_offset >= requested.from).cloned().collect()
     }
@@ -158,7 +158,7 @@ impl Quorum {
         nodes.map(|nodes| Self { nodes, messages, awaiting, requests: 0, now })
     }
 
-    /// The leader that the others can reach.
+    /// Returns the leader that the other nodes can reach.
     fn leader(&self) -> Option<i32> {
         let leads = |node: &Node| node.replica.role() == ReplicaRole::Leader;
         let mut nodes = self.nodes.iter();
@@ -253,7 +253,7 @@ impl Quorum {
         let (id, now) = (RequestId(self.requests), self.now);
         self.requests += 1;
         self.awaiting.insert(id.0, (from, correlation));
-        // The latest versions, whose messages have all fields.
+        // Use the latest API versions, which have all fields.
         let header = |version| RequestHeader {
             cluster_id: Some("cluster"),
             is_metadata_partition: true,
@@ -275,7 +275,7 @@ impl Quorum {
                 let batch_base = batch.map_or(offset, |batch| batch.base_offset);
                 replica.handle_fetch(id, &header(18), fetch, batch_base, random, now);
             }
-            // Snapshots and changes of voters: this network has no such requests.
+            // This example sends no `FetchSnapshot` and no voter changes.
             _ => {
                 self.awaiting.remove(&id.0);
                 let response = Response::Failed(ErrorCode::UnsupportedVersion);
@@ -286,7 +286,8 @@ impl Quorum {
     }
 }
 
-/// The reply of a replica as its peer receives it, with the records of a fetch.
+/// Converts a replica's reply into the response that its peer receives, and reads the records for a
+/// fetch.
 fn response(node: &Node, reply: Reply) -> Response {
     match reply {
         Reply::Vote(response) => Response::Vote(response),

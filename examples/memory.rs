@@ -1,5 +1,5 @@
-//! A broker that keeps everything in memory behind one lock, a thread a connection, with the
-//! messages of `kafka-protocol`.
+//! A broker that keeps everything in memory behind one lock, with a thread per connection and the
+//! message types of `kafka-protocol`.
 //!
 //! The lines between `// [` and `// ]` add fetch sessions and idempotent producers. The rest does
 //! not use the crate.
@@ -39,8 +39,8 @@ use std::time::{Duration, Instant};
 
 /// The number of partitions of each topic.
 const PARTITIONS: i32 = 3;
-/// Key, lowest and highest version of `Produce`, `Fetch`, `ListOffsets`, `Metadata`, `ApiVersions`
-/// and `InitProducerId`.
+/// The API key, minimum version and maximum version of `Produce`, `Fetch`, `ListOffsets`,
+/// `Metadata`, `ApiVersions` and `InitProducerId`.
 const APIS: [[i16; 3]; 6] = [[0, 3, 12], [1, 4, 17], [2, 1, 9], [3, 0, 12], [18, 0, 4], [22, 0, 4]];
 
 #[derive(Default)]
@@ -62,7 +62,7 @@ struct Broker {
     producer_ids: i64,
     clock: SystemClock,
     sessions: FetchCache,
-    /// A broker takes a generator whose numbers clients cannot predict.
+    /// Generates session ids. In production, use a generator that clients cannot predict.
     random: Option<SeededRandom>,
     // ]
 }
@@ -161,7 +161,7 @@ impl Broker {
     }
 }
 
-/// The broker's lock, and the signal of appends.
+/// The broker behind its lock, and a condition variable that signals appends.
 type Shared = (Mutex<Broker>, Condvar);
 
 fn fetch(shared: &Shared, request: &FetchRequest, version: i16) -> FetchResponse {

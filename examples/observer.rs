@@ -144,7 +144,8 @@ fn print(update: &ImageUpdate) {
     }
 }
 
-/// Sends a request on the open connection, or on a new one, which an error closes.
+/// Sends a request, reusing the open connection if it is to the same node. An error closes the
+/// connection.
 fn call(
     connection: &mut Option<(Node, TcpStream, PeerVersions)>,
     to: &Node,

@@ -1,6 +1,5 @@
-//! A partition's log that crashes: which of a producer's batches are appended, which are
-//! duplicates, and how the log rebuilds its producer state from a snapshot and the batches after
-//! it.
+//! A partition log across a crash: which of a producer's batches are appended, which are
+//! duplicates, and how the producer state is rebuilt from a snapshot and the batches after it.
 //!
 //! `cargo run --example producer`
 
@@ -20,13 +19,14 @@ use std::error::Error;
 
 const NOW: Timestamp = Timestamp::from_millis(1_000_000);
 
-/// What survives a crash.
+/// The data that survives a crash.
 #[derive(Default)]
 struct Disk {
     /// Batches by the segment's base offset.
     segments: BTreeMap<i64, Vec<ProducerBatch>>,
-    /// Files by their offset;
-    /// [`snapshot_file_name`](kafka_coordination::producer::snapshot_file_name) has their names.
+    /// Producer snapshot files by offset.
+    /// [`snapshot_file_name`](kafka_coordination::producer::snapshot_file_name) returns their
+    /// names.
     snapshots: BTreeMap<i64, Vec<u8>>,
 }
 
@@ -67,8 +67,8 @@ impl Log {
         for offset in log.states.forget_stray_snapshots(segments.iter().copied()) {
             log.disk.snapshots.remove(&offset);
         }
-        // From one snapshot before the newest, so that more batches are known than the last of each
-        // producer.
+        // A snapshot has only the last batch of each producer. Loading the second newest snapshot
+        // and replaying the log from there restores more batches.
         let (missing, from) = (MissingSnapshots::Scan, ReloadFrom::OneBefore);
         let mut rebuild = log.states.rebuild(segments, 0, end, missing, from);
         while let Some(step) = rebuild.next_step(&mut log.states) {
@@ -85,8 +85,8 @@ impl Log {
             }
             RebuildStep::Load(offset) => {
                 let bytes = self.disk.snapshots.get(&offset).ok_or("a file is missing")?;
-                // A log that is to survive damage forgets the snapshot on an error, and deletes the
-                // file.
+                // To survive a corrupt snapshot, remove it from the producer state on an error, and
+                // delete the file.
                 self.states.load_snapshot(offset, Snapshot::parse(bytes)?.iter(), NOW)?;
             }
             RebuildStep::Write(offset) => self.write_snapshot(offset),
@@ -122,7 +122,7 @@ impl Log {
         }
     }
 
-    /// Takes a batch of ten records from a client, and prints the response.
+    /// Handles a client's batch of ten records, and prints the response.
     fn produce(&mut self, happens: &str, producer_id: i64, base_sequence: i32) {
         match self.append(producer_id, base_sequence) {
             Ok((ProducerVerdict::Duplicate(known), _)) => {

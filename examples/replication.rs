@@ -90,13 +90,14 @@ fn publish<'a>(
     Ok(loader.publish().ok_or("nothing new")?)
 }
 
-/// With threads, each log, the replication and the cache get a lock, and are locked in that order.
+/// A multi-threaded broker has a lock for each log, one for `replication` and one for `cache`, and
+/// acquires them in that order.
 struct Broker {
     id: i32,
     image: ClusterImage,
     logs: BTreeMap<TopicIdPartition, (PartitionLog, Storage)>,
     replication: Replication,
-    /// The sessions of its followers and consumers.
+    /// The fetch sessions of followers and consumers.
     cache: FetchCache,
     random: SeededRandom,
 }
@@ -123,7 +124,7 @@ impl Broker {
                     self.replication.remove(&mut log, reason);
                 }
                 MetadataStep::Open(change) => {
-                    // A log that is stored already is recovered here: `PartitionLog::recover`.
+                    // For an existing log, call `PartitionLog::recover` here.
                     let (id, topic) = (change.id, change.topic.clone());
                     let partition = TopicPartition::new(topic, id.partition);
                     let mut log = PartitionLog::new(partition, ProducerConfig::default());
@@ -218,7 +219,7 @@ impl Broker {
     fn execute_effects(&mut self) -> Result {
         while let Some(effect) = self.replication.poll_effect() {
             match effect {
-                // A broker also wakes the fetches that wait, and stores the leader epochs.
+                // A real broker also completes delayed fetches, and checkpoints the leader epochs.
                 ReplicationEffect::Changed(change) => change.mark(&mut self.cache, |_| {}),
                 ReplicationEffect::ProduceResponse { request, error, .. } => {
                     println!("  write {} completes: {}", request.0, error.name());
@@ -264,7 +265,7 @@ impl LogStorage for Storage {
         Ok(())
     }
 
-    /// It deletes no batch, so a truncation can replay them all.
+    /// No batch is ever deleted by retention, so a truncation can replay the log from its start.
     fn checkpoint(&mut self, _: i64) -> Option<Checkpoint> {
         None
     }

@@ -1,9 +1,8 @@
-//! Producers as rows of an SQL database, with the decision on one entry ([`judge`] and
-//! [`ProducerEntry::apply`]) used alone, without the state machine around it.
+//! Producer state as rows of an SQL database. It validates and updates single entries with
+//! [`judge`] and [`ProducerEntry::apply`], without the state machine around them.
 //!
-//! A host that keeps its log in tables needs no snapshots and no replay: the batch and what is
-//! known of its producer are written in one transaction, so that after a crash either both are
-//! there or neither.
+//! A host that keeps its log in tables needs no snapshots and no replay: the batch and its
+//! producer's entry are written in one database transaction, so a crash keeps both or neither.
 //!
 //! `cargo run --example sql_rows`
 
@@ -30,7 +29,7 @@ const SCHEMA: &str = "
     );
 ";
 
-/// What a client sends: the header of a record batch, and records that are never parsed.
+/// A produced batch: the header fields, and records that are never parsed.
 #[derive(Clone, Copy, Debug)]
 struct Produce {
     producer_id: i64,
@@ -49,7 +48,7 @@ enum Answer {
     Refused(ProducerAppendError),
 }
 
-/// Appends a batch in a transaction of its own.
+/// Appends a batch in its own database transaction.
 fn append(database: &mut Connection, log: i64, batch: &Produce) -> rusqlite::Result<Answer> {
     let transaction = database.transaction()?;
     let response = append_within(&transaction, log, batch)?;
@@ -87,8 +86,8 @@ fn append_within(
         }
         ProducerVerdict::NoProducer => {}
         ProducerVerdict::New => {
-            // It returns whether a transaction starts or ends with the batch. This example has
-            // none.
+            // `apply` returns whether the batch starts or ends a Kafka transaction. This example
+            // has no transactional producers.
             let _ = entry.apply(&batch);
             write_producer(transaction, log, batch.producer_id, &entry)?;
         }
@@ -102,7 +101,7 @@ fn append_within(
     Ok(Answer::Written { base_offset })
 }
 
-/// The offset that comes next.
+/// Returns the log end offset.
 fn end_of(database: &Connection, log: i64) -> rusqlite::Result<i64> {
     database
         .prepare_cached("SELECT coalesce(max(last_offset) + 1, 0) FROM batch WHERE log = ?")?
@@ -134,7 +133,7 @@ fn write_producer(
     Ok(())
 }
 
-/// Removes producers without an open transaction that have not written since this time.
+/// Removes producers that have no open transaction and have not written after `last`.
 fn expire(database: &Connection, last: Timestamp) -> rusqlite::Result<usize> {
     database.execute(
         "DELETE FROM producer WHERE last_timestamp <= ? AND transaction_offset IS NULL",
@@ -142,7 +141,7 @@ fn expire(database: &Connection, last: Timestamp) -> rusqlite::Result<usize> {
     )
 }
 
-/// All batches of a log: offsets and records.
+/// Returns the base offset, last offset and records of each batch of a log.
 fn read_log(database: &Connection, log: i64) -> rusqlite::Result<Vec<(i64, i64, String)>> {
     database
         .prepare("SELECT base_offset, last_offset, records FROM batch WHERE log = ? ORDER BY base_offset")?
@@ -171,7 +170,7 @@ impl File {
         for suffix in ["", "-journal"] {
             let mut name = self.0.clone().into_os_string();
             name.push(suffix);
-            // Whether there was one makes no difference.
+            // The file may not exist.
             let _ = std::fs::remove_file(name);
         }
     }

@@ -16,7 +16,7 @@ const GROUP: &str = "word-count";
 const MEMBER: &str = "member-1";
 const DESCRIPTION: &str = "source -> count -> sink";
 
-/// The host's groups: one, or none. All that is written is committed at once.
+/// The host's state: at most one streams group. Every write is committed immediately.
 #[derive(Clone, Copy)]
 struct Log(Option<StreamsGroup>);
 
@@ -99,7 +99,7 @@ fn manager() -> TopologyManager {
 }
 
 impl Broker {
-    /// One line of the table.
+    /// Prints one row of the table.
     fn row(&self, happens: &str, does: &str) {
         let belief = match self.log.0.map(|group| group.belief.stored) {
             None => String::from("no group"),
@@ -122,7 +122,7 @@ impl Broker {
         self.manager.observe(GROUP, self.log.0.as_ref());
     }
 
-    /// A new process loads what the log has.
+    /// Simulates a crash: a new manager loads the state from the log.
     fn crash(&mut self, happens: &str) {
         self.manager = manager();
         self.load();
@@ -159,7 +159,7 @@ impl Broker {
         self.row(happens, "checks it, and writes the barrier first");
     }
 
-    /// Runs up to the call of the plugin, and stops there.
+    /// Executes effects until the plugin's `set` is due, and returns that call without making it.
     fn write_barrier(&mut self, happens: &str) -> (SetCall, Log) {
         let mut happens = happens;
         loop {

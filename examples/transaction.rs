@@ -1,8 +1,8 @@
 //! A producer writes a record to each of three partitions, and commits them in one transaction,
 //! although the transaction coordinator crashes.
 //!
-//! Each run crashes the coordinator before another of its effects. The next coordinator loads the
-//! log, the producer retries, and a `read_committed` consumer finds all three records:
+//! Each run crashes the coordinator before a different effect. The next coordinator loads the log,
+//! the producer retries, and a `read_committed` consumer finds all three records:
 //! `cargo run --example transaction`.
 //!
 //! No group coordinator takes part. `examples/exactly_once.rs` commits offsets in transactions.
@@ -22,10 +22,10 @@ use std::collections::BTreeMap;
 const ID: &str = "payments-0";
 const VERSION: TransactionVersion = TransactionVersion::V2;
 
-/// What the log of a partition holds.
+/// An entry in the log of a data partition.
 enum Entry {
     Data(&'static str),
-    /// The end of a transaction, and whether it is committed.
+    /// A transaction marker: `true` for commit, `false` for abort.
     Marker(bool),
 }
 
@@ -63,7 +63,7 @@ impl Broker {
         &mut self,
         call: impl FnOnce(&mut TransactionCoordinator, &mut TransactionEnv<'_>),
     ) -> Option<TransactionAnswer> {
-        // Ids may be left out, but none is given out twice.
+        // Producer ids may be skipped, but none is assigned twice.
         self.next_producer_id += 1;
         let env = &mut TransactionEnv {
             now: self.clock.monotonic(),
@@ -101,7 +101,7 @@ impl Broker {
         last_response
     }
 
-    /// The coordinator is gone. The next one, of a higher epoch, knows what is in the log.
+    /// Replaces the coordinator with one that has a higher coordinator epoch, and loads the log.
     fn restart(&mut self) {
         self.epoch += 1;
         self.coordinator = TransactionCoordinator::new(TransactionConfig::default(), self.epoch);
@@ -113,8 +113,7 @@ impl Broker {
         self.call(TransactionCoordinator::loaded);
     }
 
-    /// Sends a request as a client does: again, as long as there is no response or a retriable
-    /// error.
+    /// Sends a request as a client does: retries after a lost response or a retriable error.
     fn send_request(
         &mut self,
         call: impl Fn(&mut TransactionCoordinator, &mut TransactionEnv<'_>),
@@ -166,7 +165,7 @@ fn produce(broker: &mut Broker) {
     broker.send_request(|it, env| it.end_transaction(RequestId(3), &end, env));
 }
 
-/// What a reader of committed data finds in all partitions.
+/// Returns the records that a `read_committed` consumer reads from all partitions.
 fn committed(broker: &Broker) -> Vec<&'static str> {
     let mut read = Vec::new();
     for log in broker.partitions.values() {

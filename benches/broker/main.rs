@@ -1,4 +1,4 @@
-//! The `broker` layer beside a host of the state machines, which is the baseline here.
+//! The `broker` layer, compared with a baseline that calls the state machines directly.
 //!
 //! `cargo bench --bench broker`
 

@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use std::hash::BuildHasher;
 use std::hint::black_box;
 
-/// 64 bytes, as an entry that knows its order has to have.
+/// A cached partition. With the links of the session's order it needs 64 bytes.
 #[derive(Clone, Copy)]
 #[allow(dead_code, reason = "what an entry has to hold is part of the baseline")]
 struct Entry {
@@ -29,7 +29,7 @@ struct Entry {
     flags: u32,
 }
 
-/// A result: 32 bytes.
+/// The result of reading a partition: 32 bytes.
 #[derive(Clone, Copy)]
 struct Found {
     slot: u32,
@@ -50,10 +50,11 @@ pub(crate) struct Baseline {
 
 const SEED: u64 = 0x5eed;
 
-/// A topic on the wire, in version 18: its id, a count below 127, the tags.
+/// The encoded size of a topic in version 18: its id, a partition count below 127, and the tagged
+/// fields.
 const TOPIC_BYTES: u64 = 18;
-/// A partition without its records and their length: index, error, four offsets' worth of fields,
-/// the tags.
+/// The encoded size of a partition without its records and their length: index, error code, 29
+/// bytes of offsets and other fields, and the tagged fields.
 const PARTITION_BYTES: u64 = 36;
 
 fn hash(topic: TopicId, partition: i32) -> u64 {
@@ -104,14 +105,15 @@ impl Baseline {
         self.entries[partitions - 1].next = u32::MAX;
     }
 
-    /// Builds the entries and their index again.
+    /// Rebuilds the entries and their index.
     pub(crate) fn rebuild(&mut self) {
         let partitions = self.entries.len();
         self.fill(partitions);
         black_box(&self.entries);
     }
 
-    /// Walks the session, collects what the host found, decides.
+    /// Visits every partition of the session, collects the read results, and selects the partitions
+    /// for the response.
     pub(crate) fn run(&mut self, logs: &[Log]) {
         self.found.clear();
         let mut slot = self.head;
@@ -128,7 +130,7 @@ impl Baseline {
         self.decide();
     }
 
-    /// The same, and the results come back by topic and partition.
+    /// Like `run`, but looks up each read result by topic id and partition.
     pub(crate) fn run_by_key(&mut self, logs: &[Log]) {
         self.found.clear();
         for (partition, log) in logs.iter().enumerate() {
@@ -140,7 +142,8 @@ impl Baseline {
         self.decide();
     }
 
-    /// Decides, computes the size of the response for quotas, and then reports.
+    /// Selects the partitions for the response, computes its size for quotas, and updates the
+    /// cached offsets.
     fn decide(&mut self) {
         let (mut bytes, mut topic) = (0, u32::MAX);
         for found in &mut self.found {
@@ -153,7 +156,8 @@ impl Baseline {
                     topic = entry.topic;
                     bytes += TOPIC_BYTES;
                 }
-                // Their length is a varint of one more: as many bits, by seven, rounded up.
+                // The length of the records is a varint of length + 1, so it takes ceil(bits / 7)
+                // bytes.
                 let bits = 32 - (found.records + 1).leading_zeros();
                 bytes +=
                     PARTITION_BYTES + u64::from(found.records) + u64::from((bits * 9 + 64) >> 6);
@@ -186,7 +190,7 @@ impl Baseline {
     }
 }
 
-/// One session of which the changed partitions are named.
+/// One session of which only the changed partitions are visited.
 pub(crate) struct Changed(Baseline);
 
 impl Changed {
@@ -217,7 +221,7 @@ impl Changed {
     }
 }
 
-/// Sessions found by id and ordered by last use in a list.
+/// Sessions indexed by id, in an LRU list.
 pub(crate) struct Lru {
     by_id: HashTable<(i32, u32)>,
     sessions: Vec<Listed>,
@@ -251,12 +255,12 @@ impl Lru {
         Self { by_id, sessions, tail: last, head: 0 }
     }
 
-    /// The id of the session with that number.
+    /// Returns the id of the session at this index.
     pub(crate) fn id(&self, session: usize) -> i32 {
         self.sessions[session].id
     }
 
-    /// Accepts a request: finds the session, moves its epoch on and itself to the tail.
+    /// Accepts a request: finds the session, bumps its epoch, and moves it to the tail of the list.
     pub(crate) fn touch(&mut self, id: i32) {
         let found = self.by_id.find(hash_of(id), |&(other, _)| other == id);
         let Some(&(_, session)) = found else { return };
@@ -317,7 +321,7 @@ impl Sessions {
         self.by_id.insert_unique(hash_of(id), (id, index), |&(id, _)| hash_of(id));
     }
 
-    /// The least recently used session is replaced by a new one.
+    /// Replaces the least recently used session with a new one.
     pub(crate) fn replace_stalest(&mut self) {
         let Some(((_, id), index)) = self.by_use.pop_first() else { return };
         self.by_size.remove(&(false, PARTITIONS_A_TOPIC as u32, id));

@@ -1,6 +1,6 @@
-//! The broker's side: a fetch from its request to the choice of what its response carries.
+//! The broker's side: a fetch, from the request to the selection of partitions for the response.
 //!
-//! The host is an array of what its logs hold, so that what is measured is the crate's part.
+//! The logs are an array of offsets and sizes, so that only the crate's part is measured.
 
 use crate::baseline::{Baseline, Changed, Lru, Sessions};
 use crate::ratio::paired;
@@ -64,7 +64,7 @@ fn idle_by_changes(criterion: &mut Criterion, partitions: usize) {
     paired(criterion, &name, || baseline.run(&[], &logs), || host.fetch());
 }
 
-/// A share of the partitions returns records each time, and only these are visited.
+/// `percent` of the partitions return records in each fetch, and only those partitions are visited.
 fn changed(criterion: &mut Criterion, partitions: usize, percent: usize) {
     let mut host = Host::new(partitions, ChangeTracking::On);
     let slots: Vec<u32> = (0..partitions).step_by(100 / percent).map(|it| it as u32).collect();
@@ -105,7 +105,7 @@ enum ReadKey {
     ByKey,
 }
 
-/// The host visits every partition, and a share of them returns records each time.
+/// The host visits every partition, and `percent` of them return records in each fetch.
 fn visited(criterion: &mut Criterion, partitions: usize, percent: usize, comes_back: ReadKey) {
     let mut host = Host::new(partitions, ChangeTracking::Off);
     let mut baseline = Baseline::new(partitions);
@@ -156,7 +156,7 @@ fn created(criterion: &mut Criterion, partitions: usize) {
     paired(criterion, &name, || baseline.rebuild(), || host.recreate());
 }
 
-/// One partition is marked.
+/// One partition is marked as changed.
 fn marked(criterion: &mut Criterion, partitions: usize) {
     let mut host = Host::new(partitions, ChangeTracking::On);
     let mut random = Pcg64Mcg::new(1);
@@ -171,17 +171,17 @@ fn marked(criterion: &mut Criterion, partitions: usize) {
     );
 }
 
-/// The cache is full, so the stalest session is evicted. Ten partitions each.
+/// The cache is full, so the least recently used session is evicted. Each has ten partitions.
 fn created_with_eviction(criterion: &mut Criterion, sessions: usize) {
     let mut many = ManySessions::new(sessions);
     let mut baseline = Sessions::new(sessions);
-    // The first eviction of a cache that has filled up orders all of its sessions, once.
+    // The first eviction from a full cache sorts all of its sessions, once.
     many.replace_stalest();
     let name = format!("cache/created with eviction/{sessions}");
     paired(criterion, &name, || baseline.replace_stalest(), || many.replace_stalest());
 }
 
-/// A request of one of many sessions is accepted.
+/// `begin` accepts an incremental fetch for one of many sessions.
 fn accepted(criterion: &mut Criterion, sessions: usize) {
     let mut many = ManySessions::new(sessions);
     let mut baseline = Lru::new(sessions);
@@ -198,7 +198,7 @@ fn accepted(criterion: &mut Criterion, sessions: usize) {
     );
 }
 
-/// The topic of the partition with that number.
+/// Returns the topic id of the partition with this index in the session.
 pub(crate) fn topic_id(partition: usize) -> TopicId {
     let topic = (partition / PARTITIONS_A_TOPIC) as u128 + 1;
     TopicId::from_u128(topic.wrapping_mul(0x9e37_79b9_7f4a_7c15_f39c_c060_5ced_c835))
@@ -211,7 +211,7 @@ fn partition_request(partition: usize) -> PartitionRequest {
     }
 }
 
-/// A broker, and one session of it.
+/// A broker, and the fetch session that is measured.
 struct Host {
     cache: FetchCache,
     random: Pcg64Mcg,
@@ -238,7 +238,7 @@ impl Host {
             reads: Vec::new(),
             keys: Vec::new(),
         };
-        // Others have sessions too, of another topic.
+        // Other clients have sessions too, for another topic.
         host.requested = topics(PARTITIONS_A_TOPIC);
         for topic in &mut host.requested {
             topic.id = TopicId::from_u128(1);
@@ -250,7 +250,7 @@ impl Host {
         host.next = FetchMetadata::INITIAL;
         host.requested = topics(partitions);
         host.recreate();
-        // The first fetch of a session visits everything.
+        // The first incremental fetch of a session visits every partition.
         host.fetch();
         host
     }
@@ -324,7 +324,7 @@ impl Host {
     }
 }
 
-/// The partitions of a request, as the host decoded them. They live as long as the program.
+/// Returns the decoded topics of a request. Their partitions are leaked to make them `'static`.
 fn topics(partitions: usize) -> Vec<RequestTopic<'static>> {
     let requested: &[_] = (0..partitions).map(partition_request).collect::<Vec<_>>().leak();
     let topics = requested.chunks(PARTITIONS_A_TOPIC).enumerate();

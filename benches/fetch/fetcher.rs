@@ -1,8 +1,8 @@
 //! The fetcher's side: building one request, from the first partition to the plan.
 //!
-//! *Repeated* is the work of Kafka's `FetchSessionBenchmark`: the share that is updated went to the
-//! end of the list before the first build, and the same list comes forever. *Changing* alters that
-//! share on every build.
+//! *Repeated* is the workload of Kafka's `FetchSessionBenchmark`: the updated partitions are moved
+//! to the end of the list once, and every build gets that same list. *Changing* advances the fetch
+//! offsets of that percentage of the partitions on every build.
 //!
 //! Baseline: for each partition a lookup in a plain hash table, a comparison and a mark.
 
@@ -19,7 +19,7 @@ use std::hint::black_box;
 const PARTITIONS_A_TOPIC: u32 = 10;
 const SEED: u64 = 0x5eed;
 
-/// Benchmarks builds of three sizes with three shares of change.
+/// Benchmarks building requests, by partition count and percentage of changed partitions.
 pub(crate) fn bench(criterion: &mut Criterion) {
     for partitions in [10, 100, 1_000, 10_000] {
         for percent in [0, 10, 100] {
@@ -53,7 +53,7 @@ pub(crate) fn bench(criterion: &mut Criterion) {
 #[derive(Clone)]
 struct PartitionParams {
     id: TopicId,
-    /// The topic's number, for the baseline; the case gets the name.
+    /// The topic's index, which the baseline uses in place of the name.
     topic: u32,
     name: String,
     request: PartitionRequest,
@@ -78,7 +78,7 @@ fn requested_partitions(partitions: u32) -> Vec<PartitionParams> {
     (0..partitions).map(builder).collect()
 }
 
-/// The list that Kafka's benchmark repeats: updated partitions went to its end.
+/// Returns the list that Kafka's benchmark repeats, with the updated partitions at its end.
 fn repeated(partitions: u32, percent: usize) -> Vec<PartitionParams> {
     let mut list = requested_partitions(partitions);
     change(&mut list, percent);
@@ -86,7 +86,7 @@ fn repeated(partitions: u32, percent: usize) -> Vec<PartitionParams> {
     list
 }
 
-/// Moves the offset of a share of the partitions.
+/// Advances the fetch offset of `percent` of the partitions.
 fn change(list: &mut [PartitionParams], percent: usize) {
     if let Some(step) = 100_usize.checked_div(percent) {
         for builder in list.iter_mut().step_by(step) {
@@ -95,7 +95,7 @@ fn change(list: &mut [PartitionParams], percent: usize) {
     }
 }
 
-/// A fetcher to whose first, full request for `list` the broker opened a session.
+/// Returns a fetcher with an established session, after a full fetch of `list`.
 fn session(list: &[PartitionParams]) -> FetcherSession {
     let mut session = FetcherSession::new(SEED);
     build(&mut session, list);

@@ -1,4 +1,4 @@
-//! Fetch sessions, beside a baseline on plain tables.
+//! Fetch sessions, compared with a baseline on plain tables.
 //!
 //! `cargo bench --bench fetch` prints, before Criterion's own figures, one line per case with the
 //! ratio of the two.

@@ -22,7 +22,7 @@ use crate::ratio::{is_measuring, paired};
 const MEMBERS: usize = 100;
 const LARGE: usize = 20;
 
-/// Two protocols with metadata of 17 bytes, assignments of 50.
+/// Two protocols. Their metadata has 17 bytes, and an assignment has 50.
 const PROTOCOLS: [&str; 2] = ["range", "roundrobin"];
 static METADATA: Bytes =
     Bytes::from_static(&[0, 0, 0, 0, 0, 1, 0, 3, b'a', b'b', b'c', 0, 0, 0, 0, 9, 9]);
@@ -83,12 +83,12 @@ impl Host {
         Self::of(groups, ClusterImage::new())
     }
 
-    /// Without any group.
+    /// Creates a coordinator without groups.
     pub(crate) fn empty(image: ClusterImage) -> Self {
         Self::of(GroupCoordinator::new(GroupConfig::default()), image)
     }
 
-    /// A coordinator that has read its log.
+    /// Wraps a coordinator that has replayed its log, and finishes the load.
     fn of(groups: GroupCoordinator, image: ClusterImage) -> Self {
         let mut host = Self { groups, image, random: SeededRandom::new(1), now: 0 };
         host.call(GroupCoordinator::loaded, |_| {});
@@ -133,7 +133,7 @@ impl Host {
         assert!(groups.poll_effect().is_none(), "nothing has expired");
     }
 
-    /// How long it is until the next deadline, in milliseconds.
+    /// Returns the time until the next deadline, in milliseconds.
     pub(crate) fn time_left(&self) -> Option<i64> {
         self.groups.next_deadline().map(|deadline| deadline.as_millis() - self.now)
     }
@@ -146,7 +146,7 @@ impl Host {
         );
     }
 
-    /// All members join again, the leader first, and sync.
+    /// Runs a rebalance: all members re-join, the leader first, and then sync.
     fn rebalance(&mut self, group_id: &str, members: &[String]) {
         let protocols = PROTOCOLS.map(|name| GroupProtocol { name, metadata: &METADATA });
         let (mut generation, mut led) = (0, None);
@@ -208,7 +208,7 @@ pub(crate) fn bench(criterion: &mut Criterion) {
         let (mut baseline, mut host) =
             (Baseline::new(small, LARGE, MEMBERS, PROTOCOLS), Host::new(small));
         let ids: Vec<_> = (0..small).map(|group| (group_id(group), member_id(group, 0))).collect();
-        // Groups are visited in an order without pattern.
+        // Groups are visited in a scattered order.
         let step = |at: &mut usize| {
             *at = (*at + 611_953) % small;
             *at

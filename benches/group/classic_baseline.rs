@@ -23,7 +23,7 @@ struct Group {
     members: Table<Member>,
 }
 
-/// A response to a member.
+/// A `JoinGroup` response.
 struct Joined {
     request: u64,
     generation: i32,

@@ -1,11 +1,11 @@
-//! The cluster of the benches: brokers in three racks whose names have eight letters.
+//! The benchmark cluster: brokers in three racks, whose names have eight characters.
 
 use kafka_coordination::TopicId;
 use kafka_coordination::metadata::{ClusterImage, ImageDelta, MetadataImage};
 
 pub(crate) const RACKS: [&str; 3] = ["rack-aaa", "rack-bbb", "rack-ccc"];
 
-/// A topic's name of 25 letters.
+/// Returns a topic name of 25 characters.
 pub(crate) fn name(topic: u32) -> String {
     format!("topic-with-a-name-{topic:07}")
 }

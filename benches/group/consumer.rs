@@ -30,7 +30,7 @@ struct Member {
     client_host: Box<str>,
 }
 
-/// Members by group, and responses.
+/// The members of each group, and a queue of responses.
 pub(crate) struct Baseline {
     groups: Table<Table<Member>>,
     responses: VecDeque<(u64, i32, i32)>,
@@ -38,7 +38,7 @@ pub(crate) struct Baseline {
 }
 
 impl Baseline {
-    /// Groups by id, each with the ids and epochs of its members.
+    /// Creates the baseline from group ids, each with the ids and epochs of the group's members.
     pub(crate) fn new(
         groups: impl Iterator<Item = (String, Vec<(String, i32)>)>,
         client: (&str, &str),
@@ -70,7 +70,7 @@ impl Baseline {
     }
 }
 
-/// The epochs of members, and offsets, by group.
+/// The member epochs and committed offsets of each group.
 struct CommitBaseline {
     groups: Table<(Table<i32>, Topics)>,
     commits: Commits,
@@ -112,7 +112,7 @@ fn commit(host: &mut Host, commit: &CommitOffsets<'_>) {
     );
 }
 
-/// Visits groups in an order without pattern.
+/// Returns the next group index, in a scattered order.
 pub(crate) fn step(at: &mut usize, groups: usize) -> usize {
     *at = (*at + 611_953) % groups;
     *at

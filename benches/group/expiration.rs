@@ -1,7 +1,7 @@
 //! An offset expiration pass that finds nothing to expire, over groups with the offsets of 20
 //! partitions each.
 //!
-//! Baseline: the first deadline of an ordered table, and that of the next pass.
+//! Baseline: checks the first deadline in an ordered set, and computes the time of the next pass.
 
 use criterion::Criterion;
 use kafka_coordination::RequestId;

@@ -1,5 +1,5 @@
-//! Groups, topic hashes, metadata changes and committed offsets, each beside a baseline on plain
-//! tables.
+//! Groups, topic hashes, metadata changes and committed offsets, each compared with a baseline on
+//! plain tables.
 //!
 //! `cargo bench --bench group` prints the ratio of the two for each case, before Criterion's own
 //! figures.

@@ -1,9 +1,9 @@
-//! Commits and fetches, among few groups and among a million. Each group has the offset of one
-//! partition, and some have 100.
+//! Offset commits and fetches, among few groups and among a million. Most groups have an offset for
+//! one partition, and some for 100.
 //!
-//! Baseline: the lookups by names of group and topic, a value stored for each partition in a plain
-//! list, and the bytes of its record. The first record of a topic is encoded, and the others are
-//! copies with their own numbers.
+//! Baseline: lookups by group id and topic name, a value stored for each partition in a plain list,
+//! and the bytes of its record. The first record of a topic is encoded. The others are copies,
+//! patched with their partition, offset and leader epoch.
 
 use criterion::Criterion;
 use foldhash::fast::FixedState;
@@ -213,7 +213,7 @@ impl Baseline {
     }
 }
 
-/// The lengths of key and value, and their fields.
+/// Encodes an offset commit record: the lengths of key and value, then their fields.
 fn put_record(out: &mut Vec<u8>, group_id: &str, part: &OffsetToCommit<'_>, value: &Value) {
     out.extend_from_slice(&(10 + group_id.len() as u32 + part.topic.len() as u32).to_ne_bytes());
     out.extend_from_slice(&42_u32.to_ne_bytes());

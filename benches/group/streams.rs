@@ -1,6 +1,6 @@
 //! Heartbeats that change nothing, in a stable streams group of few members and of many.
 //!
-//! Baseline: that of a [consumer's heartbeat](crate::consumer).
+//! Baseline: the same as for a [consumer group heartbeat](crate::consumer).
 
 use criterion::Criterion;
 use std::hint::black_box;

@@ -1,7 +1,7 @@
 //! The sticky task assignor: two members in a process, four stateful tasks for each member in four
 //! subtopologies, and one standby replica.
 //!
-//! Baseline: the tasks of both roles are dealt out in turn, into a list for each member.
+//! Baseline: active and standby tasks are assigned round-robin, into a list for each member.
 
 use criterion::Criterion;
 use kafka_coordination::group::streams::assignor::{

@@ -1,7 +1,7 @@
-//! The hash of one topic with three replicas a partition.
+//! The hash of one topic with three replicas per partition.
 //!
-//! Baseline: the racks of each partition are precomputed and sorted, and their code units are
-//! copied into a reused buffer, which is hashed once. For `hash`, only the last step.
+//! Baseline: the precomputed racks of each partition are sorted, and their UTF-16 code units are
+//! copied into a reused buffer, which is hashed once. The `hash` case's baseline only hashes.
 
 use criterion::Criterion;
 use kafka_coordination::group::{Subscriptions, TopicHasher};
@@ -47,8 +47,8 @@ fn alone(criterion: &mut Criterion, partitions: i32, brokers: i32) {
     paired(criterion, &title, || _ = black_box(hash(black_box(&bytes))), case);
 }
 
-/// The total cost of a topic change: the hash of the topic and that of its group, from a metadata
-/// image.
+/// The total cost of a topic change: the topic hash and the group's metadata hash, computed from a
+/// metadata image.
 fn after_a_change(criterion: &mut Criterion, partitions: i32, brokers: i32) {
     let mut image = cluster(brokers);
     add_topics(&mut image, 1, partitions, brokers);
@@ -110,7 +110,7 @@ impl Baseline {
     }
 }
 
-/// The code units of an ASCII string, and their count.
+/// Writes the UTF-16 code units of an ASCII string, then their count.
 fn put(buffer: &mut Vec<u8>, string: &str) {
     buffer.extend(string.bytes().flat_map(|byte| [byte, 0]));
     buffer.extend_from_slice(&(string.len() as i32).to_le_bytes());

@@ -1,4 +1,4 @@
-//! Voters as plain structures: no check, no order, no sharing of names.
+//! Voters as plain structs: not validated, not sorted, and without shared strings.
 
 use std::sync::Arc;
 
@@ -23,7 +23,7 @@ fn small(number: usize) -> u8 {
     u8::try_from(number).expect("a small number")
 }
 
-/// Writes the record of voters; no length is above 126.
+/// Encodes a `VotersRecord`. No length may exceed 126, so that each varint is one byte.
 pub(crate) fn encode(voters: &[Voter], out: &mut Vec<u8>) {
     out.extend_from_slice(&[0, 0, small(voters.len() + 1)]);
     for voter in voters {
@@ -45,7 +45,7 @@ pub(crate) fn encode(voters: &[Voter], out: &mut Vec<u8>) {
     out.push(0);
 }
 
-/// Reads it back.
+/// Decodes a `VotersRecord`.
 pub(crate) fn decode(bytes: &[u8]) -> Vec<Voter> {
     let mut at = 2;
     let mut take = |length: usize| {

@@ -21,10 +21,10 @@ use std::num::NonZeroU32;
 
 const LISTENER: &str = "CONTROLLER";
 const NODES: usize = 3;
-/// Batches that a leader keeps to be fetched.
+/// The number of recent batches that a node keeps for fetches.
 const KEPT: usize = 8;
 
-/// Each replica has a different election timeout.
+/// A generator that returns a constant, to give each replica a different election timeout.
 struct Always(u32);
 
 impl Random for Always {
@@ -70,7 +70,7 @@ enum Message {
 struct Node {
     replica: Replica,
     random: Always,
-    /// What was appended last.
+    /// The most recent batches.
     log: VecDeque<LogBatch>,
     disk: Disk,
     awaiting: Vec<(RequestId, usize, Correlation)>,
@@ -134,7 +134,7 @@ fn start(index: usize, now: Monotonic) -> Node {
 }
 
 impl Node {
-    /// Writes a batch where the last one was.
+    /// Appends a batch. On the disk it overwrites the previous batch.
     fn append(&mut self, batch: LogBatch) {
         match &batch.content {
             BatchContent::Records(values) => {
@@ -151,7 +151,7 @@ impl Node {
         self.log.push_back(batch);
     }
 
-    /// The encoded batches from an offset on.
+    /// Returns the encoded batches, starting at offset `from`.
     fn read(&self, from: i64) -> Vec<LogBatch> {
         let batches = self.log.iter().filter(|batch| batch.last_offset >= from);
         let encoded = batches.map(|batch| {
@@ -169,7 +169,7 @@ impl Node {
 }
 
 impl Cluster {
-    /// A cluster that has a leader and something committed.
+    /// Creates a cluster, and runs it until it has a leader and every high watermark is above 0.
     pub(crate) fn new() -> Self {
         let now = Monotonic::from_millis(1_000);
         let mut cluster = Self {
@@ -201,7 +201,7 @@ impl Cluster {
         self.nodes[self.index_with_role(ReplicaRole::Leader)].replica.log().high_watermark()
     }
 
-    /// Polls an idle replica of this role.
+    /// Polls the idle replica at this index, and returns its next deadline.
     pub(crate) fn poll_idle(&mut self, index: usize) -> Option<Monotonic> {
         let now = self.now;
         let Node { replica, random, .. } = &mut self.nodes[index];
@@ -218,7 +218,7 @@ impl Cluster {
         self.index_with_role(ReplicaRole::Follower)
     }
 
-    /// Appends a batch of one record, which is committed when this returns. A millisecond goes by.
+    /// Advances the clock by 1 ms, appends a batch of one record, and runs until it is committed.
     pub(crate) fn append(&mut self, value: &Bytes) {
         self.now = self.now.saturating_add(1);
         let (index, now) = (self.leader(), self.now);

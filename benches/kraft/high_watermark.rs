@@ -1,7 +1,7 @@
 //! A follower's fetch, which moves the high watermark: followers fetch the end of the log in turn.
 //!
-//! Baseline: the offset is stored, a copy of all offsets is sorted by insertion, and the middle one
-//! compared.
+//! Baseline: stores the offset, insertion-sorts a copy of all offsets, and compares the median with
+//! the high watermark.
 
 use crate::ratio::paired;
 use criterion::Criterion;

@@ -1,4 +1,4 @@
-//! The metadata quorum, beside a baseline on plain tables.
+//! The metadata quorum, compared with a baseline on plain tables.
 //!
 //! `cargo bench --bench kraft` prints, before Criterion's own figures, one line per case with the
 //! ratio of the two.

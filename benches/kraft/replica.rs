@@ -7,9 +7,9 @@ use criterion::Criterion;
 use std::hint::black_box;
 use std::time::Instant;
 
-/// Copies of a batch: to the disk of each of three replicas.
+/// A batch is copied once to the disk of each of the three replicas.
 const COPIES: usize = 3;
-/// Batches after which events are counted.
+/// The number of batches over which events are counted.
 const BATCHES: u32 = 100_000;
 
 /// Benchmarks appends of three sizes, replicated and committed, and polls that find nothing to do.
@@ -34,7 +34,7 @@ pub(crate) fn bench(criterion: &mut Criterion) {
     idle(criterion);
 }
 
-/// How many calls into replicas a second, and how many a batch.
+/// Prints the number of calls into replicas, per second and per batch.
 fn events() {
     let name = "replica/events";
     if !is_measuring(name) {
@@ -55,7 +55,7 @@ fn events() {
     println!("figure {name}: {million:.2} million a second, {a_batch} a batch");
 }
 
-/// Polls that find nothing to do, beside the comparison of a deadline.
+/// Benchmarks polls that find nothing to do. The baseline compares one deadline.
 fn idle(criterion: &mut Criterion) {
     let mut cluster = Cluster::new();
     cluster.append(&Bytes::from_static(b"12345678"));

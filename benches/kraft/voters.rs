@@ -1,4 +1,4 @@
-//! Voter sets: one voter more, to the bytes of a record, and from them.
+//! Voter sets: adding a voter, and encoding and decoding a `VotersRecord`.
 
 use crate::baseline::{self, Voter};
 use crate::ratio::paired;

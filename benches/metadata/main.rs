@@ -1,4 +1,5 @@
-//! Loading a snapshot and single changes, beside decoding the same records into a plain table.
+//! Loading a snapshot and single changes, compared with decoding the same records into a plain
+//! table.
 //!
 //! `cargo bench --features cluster --bench metadata` prints the ratio of the two for each case.
 

@@ -73,7 +73,8 @@ fn high_watermark(criterion: &mut Criterion, size: i32) {
     );
 }
 
-/// Through the `broker` layer and a session cache. The baselines store and compare one time.
+/// An idle fetch and a lag check, through the `broker` layer and a session cache. The baselines
+/// store one timestamp and compare one timestamp.
 fn idle(criterion: &mut Criterion, size: i32) {
     let mut broker = Broker::new("orders", size, 1);
     broker.start_followers();
@@ -158,7 +159,7 @@ fn follower(criterion: &mut Criterion) {
     criterion.bench_function("follower/fetch of one batch", |bencher| bencher.iter(|| round(true)));
 }
 
-/// Broker 1, all of whose partitions have this leader.
+/// Returns the replica manager of broker 1, with partitions that are all led by `leader_id`.
 fn broker(leader_id: i32, partitions: i32) -> (ReplicaManager, Vec<PartitionKey>) {
     let mut manager = ReplicaManager::new(ReplicationConfig::default(), 1, NOW).unwrap();
     let (topic, replicas) = (TopicName::from("orders"), &[1, 2, 3]);

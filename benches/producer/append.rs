@@ -1,4 +1,4 @@
-//! One batch of a client: in sequence, a duplicate, and of a new producer.
+//! Appending one client batch: in sequence, as a duplicate, and from a new producer.
 //!
 //! Baseline: a table from ids to indexes and states in a vector. The sequence is checked first, and
 //! duplicates are searched only if it is wrong.
@@ -62,7 +62,7 @@ pub(crate) fn bench(criterion: &mut Criterion) {
     new(criterion);
 }
 
-/// New producers with consecutive ids, as brokers give them out, until there are that many.
+/// Benchmarks first appends of new producers. Their ids are consecutive, as brokers assign them.
 fn new(criterion: &mut Criterion) {
     for producers in [1_000, 100_000, 1_000_000] {
         let (mut slab, mut states) = (Slab::new(), ProducerStates::new(config()));
@@ -109,7 +109,7 @@ impl Visits {
     }
 }
 
-/// Appends one record to the baseline; returns whether it was there.
+/// Appends one record to the baseline. Returns whether it is a duplicate.
 fn baseline_append(slab: &mut Slab, producer_id: i64, sequence: i32) -> bool {
     let saved = Saved {
         last_offset: i64::from(sequence),
@@ -120,7 +120,7 @@ fn baseline_append(slab: &mut Slab, producer_id: i64, sequence: i32) -> bool {
     black_box(slab.append(producer_id, sequence, saved)).is_some()
 }
 
-/// Appends one record; returns whether it was there.
+/// Appends one record. Returns whether it is a duplicate.
 fn append(states: &mut ProducerStates, producer_id: i64, sequence: i32) -> bool {
     let batch = ProducerBatch {
         producer_id,

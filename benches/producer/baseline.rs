@@ -6,7 +6,7 @@ use hashbrown::HashMap;
 
 const SEED: u64 = 0x5eed;
 
-/// What a state remembers of a batch.
+/// Kafka's `BatchMetadata`: the fields of a batch that the producer state retains.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Batch {
     pub(crate) last_offset: i64,
@@ -28,7 +28,7 @@ pub(crate) struct State {
     pub(crate) len: u8,
 }
 
-/// Producers in a vector, found by a table from their ids.
+/// Producer states in a vector, indexed by producer id.
 pub(crate) struct Slab {
     index: HashMap<i64, u32, FixedState>,
     states: Vec<State>,

@@ -1,8 +1,8 @@
-//! An expiry pass: no producer is due, and all are, which is the work of Kafka's
-//! `ProducerStateManagerBench`.
+//! A producer expiration pass in which no producer expires, and one in which all do. The latter is
+//! the workload of Kafka's `ProducerStateManagerBench`.
 //!
-//! Baseline: with none due, a scan of one number per producer; with all due, the scan and a new
-//! table of the survivors, the old one freed.
+//! Baseline: a scan of one timestamp per producer. If all expire, it also builds a new table of the
+//! remaining producers and frees the old table.
 
 use criterion::{BatchSize, Criterion};
 use foldhash::fast::FixedState;

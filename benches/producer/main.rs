@@ -1,4 +1,4 @@
-//! Producer states, beside a baseline on plain tables.
+//! Producer states, compared with a baseline on plain tables.
 //!
 //! `cargo bench --bench producer` prints, before Criterion's own figures, one line per case with
 //! the ratio of the two.

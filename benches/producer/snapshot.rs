@@ -1,7 +1,7 @@
-//! A snapshot of 100,000 producers: to bytes, and from bytes to a state.
+//! Encoding and loading a snapshot of 100,000 producers.
 //!
-//! Baseline of writing: the fields into a reused buffer, and the checksum. Baseline of loading: the
-//! checksum, and the fields into new states and a new table.
+//! The baseline for encoding writes the fields into a reused buffer and computes the checksum. The
+//! baseline for loading verifies the checksum and reads the fields into new states and a new table.
 
 use crate::baseline::{Batch, State};
 use crate::ratio::paired;

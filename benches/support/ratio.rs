@@ -1,15 +1,15 @@
-//! Measures a case and its baseline alternately in one process, so that load on the state machine
-//! affects both.
+//! Measures a case and its baseline alternately in one process, so that system load affects both.
 
 use criterion::Criterion;
 use std::time::{Duration, Instant};
 
-/// How often baseline and case take turns; the figures are medians.
+/// The number of rounds, each with one sample of the baseline and one of the case. The figures are
+/// medians.
 const ROUNDS: usize = 101;
-/// How long one turn takes: short enough to be seldom interrupted.
+/// The minimum duration of a sample: short enough to be seldom interrupted.
 const TURN: Duration = Duration::from_micros(300);
 
-/// Criterion as all benches set it up, with the options of the command line.
+/// Returns the Criterion configuration of all benches, with the command-line options applied.
 pub(crate) fn criterion() -> Criterion {
     Criterion::default()
         .warm_up_time(Duration::from_millis(300))
@@ -18,9 +18,9 @@ pub(crate) fn criterion() -> Criterion {
         .configure_from_args()
 }
 
-/// Measures `case` beside `baseline`, which does the same work with nothing around it, and prints
-/// `ratio NAME: baseline .. ns, crate .. ns, ratio ..`; the ratio is the median of those within a
-/// round. Then hands both to Criterion.
+/// Measures `case` against `baseline`, which does only the essential work, and prints `ratio NAME:
+/// baseline .. ns, crate .. ns, ratio ..`. The ratio is the median of the per-round ratios. Then
+/// passes both to Criterion.
 ///
 /// Without `--bench`, as under `cargo test`, each runs once.
 pub(crate) fn paired(
@@ -60,8 +60,9 @@ pub(crate) fn is_measuring(name: &str) -> bool {
         && !arguments.iter().any(|argument| argument == "--test")
 }
 
-/// How many runs make a turn; also the warm-up. A length counts if three tries in a row reach it:
-/// after one that was interrupted turns would be so short that they find the caches cold.
+/// Calibrates the iterations per sample, which is also the warm-up. Three tries in a row must reach
+/// `SAMPLE_TIME`: a single interrupted try would make samples so short that they run with cold
+/// caches.
 fn turns(work: &mut impl FnMut()) -> u32 {
     let mut turns = 1;
     while (0..3).any(|_| time(work, turns) < TURN) {

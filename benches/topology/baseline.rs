@@ -10,7 +10,7 @@ struct Window {
     ends: i64,
 }
 
-/// Windows by group id.
+/// Backoff windows by group id.
 pub(crate) struct Windows(HashMap<Box<str>, Window, FixedState>);
 
 impl Windows {

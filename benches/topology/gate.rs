@@ -1,5 +1,5 @@
-//! Heartbeats of random groups: within their backoff window, after it, and of groups that need
-//! none.
+//! Heartbeats of random groups: within their backoff window, after it, and with the topology
+//! description already stored.
 
 use crate::baseline::Windows;
 use crate::ratio::paired;
@@ -15,7 +15,7 @@ use std::hint::black_box;
 
 const EPOCH: i32 = 5;
 
-/// Every group is there, and has members.
+/// Every group exists and has members.
 struct All;
 
 impl Groups for All {
@@ -53,7 +53,7 @@ const fn heartbeat(group_id: &str, belief: Belief) -> Heartbeat<'_> {
 /// Benchmarks three counts of groups.
 pub(crate) fn bench(criterion: &mut Criterion) {
     for groups in [1_000, 100_000, 1_000_000] {
-        // 21 letters, as many as a readable application id has.
+        // 21 characters, a typical length for an `application.id`.
         let ids: Vec<Box<str>> =
             (0..groups).map(|id| format!("application-{id:09}").into_boxed_str()).collect();
         let plugin = Plugin::Present(Fencing::Tokens);
@@ -67,7 +67,7 @@ pub(crate) fn bench(criterion: &mut Criterion) {
             let now = Monotonic::from_millis(0);
             assert!(manager.heartbeat(&heartbeat(id, Belief::NEW), &All, &mut random, now));
         }
-        // Neither finds in the cache what the other has just read.
+        // Different seeds, so that neither side warms the CPU cache for the other.
         let mut visits = Visits::new(groups, 0x9e37_79b9_7f4a_7c15);
         let mut baseline_visits = Visits::new(groups, 0xd1b5_4a32_d192_ed03);
 
@@ -79,7 +79,7 @@ pub(crate) fn bench(criterion: &mut Criterion) {
         };
         paired(criterion, &format!("gate/in a window/{groups}"), baseline, case);
 
-        // Each visit comes after the longest window that any other one started.
+        // The clock advances by more than the longest backoff window before each heartbeat.
         let (mut baseline_now, mut now) = (0, 0);
         let baseline = || {
             baseline_now += 4_000_000;

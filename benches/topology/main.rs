@@ -1,4 +1,5 @@
-//! The gate of heartbeats among many groups, beside a baseline on plain tables.
+//! The decision whether a heartbeat response requests the topology description, among many groups,
+//! compared with a baseline on plain tables.
 //!
 //! `cargo bench --bench topology` prints, before Criterion's own figures, one line per case with
 //! the ratio of the two.

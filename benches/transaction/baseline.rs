@@ -1,5 +1,4 @@
-//! Transactions on a plain table: what has to be looked up, stored and written, and nothing around
-//! it.
+//! Transactions on a plain table: only the necessary lookups, stores and records.
 
 use foldhash::fast::FixedState;
 use hashbrown::HashTable;
@@ -7,7 +6,7 @@ use kafka_coordination::TopicName;
 use std::hash::BuildHasher as _;
 use std::hint::black_box;
 
-/// The fields of a record, besides the partitions.
+/// The fields of a `TransactionLogValue`, except the partitions.
 #[derive(Clone, Copy, Default)]
 struct Values {
     producer_id: i64,
@@ -70,8 +69,8 @@ impl Baseline {
         position
     }
 
-    /// Two partitions are added one after the other, the transaction is committed, both are marked,
-    /// and it is complete.
+    /// Runs one transaction: adds two partitions one at a time, commits, writes both markers, and
+    /// completes it.
     pub(crate) fn cycle(&mut self, id: &str, topic: &TopicName, now: i64) {
         for partition in [0, 1] {
             let index = self.find(id);
@@ -148,7 +147,8 @@ impl Baseline {
         black_box(&out);
     }
 
-    /// Reads a record of an id without open partitions, with the fields at fixed positions.
+    /// Loads the record of a transactional id without partitions, whose fields are at fixed
+    /// positions.
     pub(crate) fn load(&mut self, key: &[u8], value: &[u8]) {
         let id = str::from_utf8(&key[4..]).expect("a string");
         let index = self.find_or_insert(id);

@@ -1,4 +1,5 @@
-//! Whole transactions of known ids, expiration checks with nothing due, and loads.
+//! Whole transactions of existing transactional ids, expiration checks with nothing due, and
+//! coordinator loads.
 
 use crate::baseline::Baseline;
 use crate::ratio::{is_measuring, paired};
@@ -19,11 +20,11 @@ const HOUR: i64 = 3_600_000;
 /// One coordinator, whose writes and markers succeed immediately.
 pub(crate) struct Host {
     coordinator: TransactionCoordinator,
-    /// Milliseconds for deadlines. The wall clock stands still.
+    /// The monotonic clock, in milliseconds. The wall clock does not advance.
     now: i64,
     slot: ProducerIdSlot,
     next_producer_id: i64,
-    /// The bytes that were written.
+    /// The number of bytes written.
     log: usize,
 }
 
@@ -90,8 +91,8 @@ impl Host {
         producer
     }
 
-    /// Two partitions are added one after the other, the transaction is committed, both are marked,
-    /// and it is complete.
+    /// Runs one transaction: adds two partitions one at a time, commits, writes both markers, and
+    /// completes it.
     pub(crate) fn cycle(
         &mut self,
         id: &str,
@@ -111,7 +112,7 @@ impl Host {
         next.expect("it was committed")
     }
 
-    /// An hour passes, and the coordinator does what is due.
+    /// Advances the clock by an hour, and handles the deadlines that are due.
     fn sweep(&mut self) {
         self.now += HOUR;
         let now = Monotonic::from_millis(self.now);
@@ -121,7 +122,7 @@ impl Host {
     }
 }
 
-/// Key and value of the last record of each id's first transaction.
+/// Returns the key and value of a `CompleteCommit` record for the first transaction of each id.
 pub(crate) fn records(ids: &[String]) -> Vec<(Vec<u8>, Vec<u8>)> {
     let records = ids.iter().enumerate().map(|(number, id)| {
         let key = [&[0, 0], &(id.len() as i16).to_be_bytes()[..], id.as_bytes()].concat();
@@ -150,7 +151,7 @@ pub(crate) fn bench(criterion: &mut Criterion) {
             continue;
         }
         let ids: Vec<String> = (0..count).map(|id| format!("transactional-id-{id:08}")).collect();
-        // Ids are visited in an order without pattern.
+        // Transactional ids are visited in a scattered order.
         let step = |at: &mut usize| {
             *at = (*at + 611_953) % count;
             *at

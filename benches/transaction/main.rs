@@ -1,4 +1,4 @@
-//! The transaction coordinator beside a baseline on plain tables.
+//! The transaction coordinator, compared with a baseline on plain tables.
 //!
 //! `cargo bench --bench transaction` prints, before Criterion's own figures, one line per case with
 //! the ratio of the two.

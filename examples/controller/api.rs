@@ -12,11 +12,11 @@ use std::ops::RangeInclusive;
 /// The first version of `Fetch` that names topics by id, as replicas do.
 const FETCH_BY_ID: i16 = 13;
 
-/// The APIs beside those of the quorum.
+/// The APIs that are served in addition to the Raft APIs.
 const OTHERS: [(ApiKey, RangeInclusive<i16>); 3] =
     [(ApiKey::Produce, 3..=13), (ApiKey::UpdateFeatures, 0..=2), (ApiKey::DescribeCluster, 0..=2)];
 
-/// A decoded request, by its handler.
+/// A decoded request, classified by its handler.
 #[derive(Debug)]
 pub(crate) enum Body {
     /// A request of the Raft protocol.
@@ -28,13 +28,13 @@ pub(crate) enum Body {
 /// The result of decoding a request.
 #[derive(Debug)]
 pub(crate) enum Decoded {
-    /// The node has to handle it.
+    /// A request that the node has to handle.
     Request(Body),
     /// The response, which does not need the node.
     Response(Bytes),
 }
 
-/// Everything that is served, which is everything that is advertised.
+/// Returns the API keys and versions that are served and advertised.
 pub(crate) fn versions() -> impl Iterator<Item = (i16, RangeInclusive<i16>)> {
     let others = OTHERS.map(|(key, versions)| (key as i16, versions));
     served_versions().chain(others)
@@ -43,7 +43,7 @@ pub(crate) fn versions() -> impl Iterator<Item = (i16, RangeInclusive<i16>)> {
 /// Decodes a request.
 ///
 /// # Errors
-/// It is invalid, or is not served: the connection is to be closed.
+/// The request is invalid or unsupported. The caller must close the connection.
 pub(crate) fn decode(frame: Bytes) -> Result<Decoded, WireError> {
     let preamble = Preamble::read(&frame)?;
     let Preamble { api_key, api_version: version, .. } = preamble;
@@ -68,7 +68,8 @@ pub(crate) fn decode(frame: Bytes) -> Result<Decoded, WireError> {
     }
 }
 
-/// The offset from which a client reads the state machine; `None` for any other request.
+/// Returns the offset at which a client reads the state machine, or `None` unless the request is
+/// for the metadata partition alone.
 pub(crate) fn read_from(request: &FetchRequest) -> Option<i64> {
     let [topic] = request.topics.as_slice() else { return None };
     let [partition] = topic.partitions.as_slice() else { return None };

@@ -10,13 +10,13 @@ use std::time::Duration;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-/// Why a client cannot continue.
+/// An error that ends the operation.
 pub(crate) type Failure = Box<dyn Error + Send + Sync>;
 
 /// The largest response that is accepted.
 const MAX_RESPONSE: usize = 64 << 20;
 
-/// How long a response may take. An append is acknowledged when it is committed.
+/// The request timeout. It includes the time to commit an append.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A connection to a node.

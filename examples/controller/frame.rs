@@ -1,4 +1,4 @@
-//! Frames on a connection: a length of four bytes, then the payload.
+//! Frames on a connection: a four-byte length prefix, then the payload.
 
 #[path = "../broker/net/frame.rs"]
 mod incoming;

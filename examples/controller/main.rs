@@ -9,9 +9,9 @@
 //! cargo run --release --example controller --features wire -- --status 127.0.0.1:9093
 //! ```
 //!
-//! It uses Kafka's protocol and keeps Kafka's files, so it can be a voter beside Kafka's own
-//! controllers; see `--help`. It implements only the quorum of a controller: its state machine
-//! collects records and decides nothing.
+//! It uses Kafka's protocol and file formats, so it can be a voter in a quorum with Kafka's own
+//! controllers; see `--help`. It implements only the Raft part of a controller: its state machine
+//! collects records and does not manage a cluster.
 //!
 //! # How a replica is embedded
 //!
@@ -25,18 +25,18 @@
 //! - `node/mod.rs` owns the replica: it passes in requests, responses and the time, and after each
 //!   executes the replica's effects in order. It is one loop on one thread, which may block on the
 //!   disk; nothing is locked.
-//! - `node/effects.rs` has a line for each effect: the contract of a host.
+//! - `node/effects.rs` has a match arm for each effect, which shows what a host must do.
 //! - `node/requests.rs` and `node/replies.rs` translate between Kafka's messages and the replica's.
-//! - `peers/` has a connection for each node that the replica talks to, and reports the outcome of
-//!   each request.
+//! - `peers/` has a connection for each node that the replica sends requests to, and reports the
+//!   outcome of each request.
 //! - `storage/recovery.rs` rebuilds the replica's state from the files that a crash has left.
 //!
 //! All queues are bounded: a request is not read before there is room for it.
 //!
-//! Two APIs are its own, so that clients can write and check records: `Produce` to partition 0 of
-//! `__cluster_metadata` appends (`node/appends.rs`), and `Fetch` by that name reads the node's
-//! state machine (`node/reads.rs`). A leader writes no other data records, so beside Kafka's
-//! controllers it only takes part in elections and replication.
+//! It adds two APIs, so that clients can write and check records: `Produce` to partition 0 of
+//! `__cluster_metadata` appends (`node/appends.rs`), and `Fetch` by that topic name reads the
+//! node's state machine (`node/reads.rs`). A leader writes no other data records, so in a quorum
+//! with Kafka's controllers it only takes part in elections and replication.
 
 #![allow(
     clippy::std_instead_of_alloc,
@@ -121,7 +121,7 @@ async fn serve(args: Args) -> Result<bool, Failure> {
     let connections = args.connections;
     let address = listener.local_addr()?;
     let node = Node::start(&args, address, inputs.clone())?;
-    // Signal handlers are installed before the node announces itself.
+    // Install the signal handlers before printing the "listening" line.
     let mut signals = Signals::new()?;
     print_line(&format!("listening on {address}"));
     let mut running = tokio::task::spawn_blocking(move || node.run(received));
@@ -140,7 +140,7 @@ async fn serve(args: Args) -> Result<bool, Failure> {
     }
 }
 
-/// Prints a line. A closed standard output is no reason to exit.
+/// Prints a line, and ignores a closed standard output.
 fn print_line(line: &str) {
     drop(writeln!(io::stdout(), "{line}"));
 }

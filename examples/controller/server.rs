@@ -11,13 +11,13 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Semaphore, mpsc, oneshot};
 use tokio::time::{sleep, timeout};
 
-/// How long a connection may stay silent between two requests (Kafka's `connections.max.idle.ms`).
+/// The idle timeout of a connection (Kafka's `connections.max.idle.ms`).
 const IDLE: Duration = Duration::from_secs(600);
 
-/// How long a peer may take to accept a response.
+/// The timeout for writing a response.
 const WRITE: Duration = Duration::from_secs(60);
 
-/// Accepts connections forever; at the limit it accepts the next one when one has ended.
+/// Accepts connections forever. At the connection limit, it waits until a connection closes.
 pub(crate) async fn run(listener: TcpListener, connections: usize, node: mpsc::Sender<Input>) {
     let slots = Arc::new(Semaphore::new(connections.clamp(1, Semaphore::MAX_PERMITS)));
     loop {
@@ -47,7 +47,8 @@ async fn serve(mut stream: TcpStream, node: &mpsc::Sender<Input>) -> io::Result<
     Ok(())
 }
 
-/// The response to a request; none if there is none, or the node has ended.
+/// Returns the response to a request, or `None` if the request is invalid or gets no response, or
+/// the node has shut down.
 async fn forward(node: &mpsc::Sender<Input>, request: Bytes) -> Option<Bytes> {
     match api::decode(request).ok()? {
         Decoded::Response(response) => Some(response),

@@ -12,11 +12,11 @@ use kafka_protocol::messages::describe_quorum_response::{
 use kafka_protocol::messages::{DescribeQuorumRequest, DescribeQuorumResponse};
 use kafka_protocol::protocol::StrBytes;
 
-/// The version of `DescribeQuorum` that has directories and listeners.
+/// The version of `DescribeQuorum` that has directory ids and listeners.
 const VERSION: i16 = 2;
 
-/// Finds the leader through these nodes, and prints its description. Returns whether there is a
-/// leader.
+/// Finds the leader through these nodes, and prints its `DescribeQuorum` response. Returns whether
+/// there is a leader.
 pub(crate) async fn run(nodes: &BootstrapServers) -> Result<bool, Failure> {
     let nodes: Vec<_> = nodes.iter().map(|(_, address)| address.clone()).collect();
     for address in &nodes {
@@ -45,7 +45,7 @@ pub(crate) async fn describe(address: &Address) -> Result<DescribeQuorumResponse
     Client::connect(address).await?.call(VERSION, &request).await
 }
 
-/// The description of the partition.
+/// Returns the metadata partition of a `DescribeQuorum` response.
 pub(crate) fn partition(response: &DescribeQuorumResponse) -> Option<&Described> {
     response.topics.first()?.partitions.first()
 }

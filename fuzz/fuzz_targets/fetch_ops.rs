@@ -10,11 +10,11 @@ use proptest::test_runner::{Config, RngAlgorithm, TestRng, TestRunner};
 #[path = "../../tests/fetch/model/mod.rs"]
 mod model;
 
-/// How many bytes stand for one operation.
+/// The number of input bytes per operation.
 const CHUNK: usize = 4;
 
-// The first byte chooses the comparison, the next ones the cache, and then each chunk an operation:
-// a list is cut, copied and joined as its bytes are.
+// The first byte selects the comparison, the next two the cache's setup, and each further chunk one
+// operation. So mutations that cut, copy or splice bytes do the same to the operations.
 fuzz_target!(|input: &[u8]| {
     let [comparison, a, b, rest @ ..] = input else { return };
     let chunks = rest.chunks(CHUNK);
@@ -35,7 +35,7 @@ fuzz_target!(|input: &[u8]| {
     }
 });
 
-/// What a strategy of the tests draws for these bytes.
+/// Generates a value from a proptest strategy, seeded with these bytes.
 fn drawn<S: Strategy>(strategy: &S, bytes: &[u8]) -> S::Value {
     let mut seed = [0; 32];
     seed[..bytes.len()].copy_from_slice(bytes);

@@ -1,5 +1,5 @@
-//! Arbitrary operations and records on a coordinator of groups of all protocols: nothing panics,
-//! each request gets one response, and the next coordinator can load what was written.
+//! Arbitrary operations and records on a group coordinator, with all group protocols: nothing
+//! panics, each request gets one response, and the next coordinator can load what was written.
 #![no_main]
 
 #[path = "../support/input.rs"]
@@ -35,13 +35,13 @@ impl Input<'_> {
     }
 }
 
-/// The coordinator, and all that happens outside of it.
+/// The coordinator and its simulated host.
 struct World {
     groups: GroupCoordinator,
     image: ClusterImage,
     random: SeededRandom,
     now: i64,
-    /// Ids that members have.
+    /// The member ids that requests choose from.
     ids: Vec<String>,
     waiting: BTreeSet<u64>,
     requests: u64,
@@ -110,7 +110,7 @@ impl World {
     }
 }
 
-/// A heartbeat of a streams group, which is mostly valid.
+/// Sends a `StreamsGroupHeartbeat` that is usually valid.
 #[allow(clippy::cast_possible_truncation, reason = "any number will do")]
 fn streams_heartbeat(
     world: &mut World,

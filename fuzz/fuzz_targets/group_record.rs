@@ -1,5 +1,5 @@
-//! Records of groups of any bytes: nothing panics, memory stays within a bound, what is read is
-//! written back in no more bytes and read as the same.
+//! Arbitrary bytes as group records: decoding does not panic and takes bounded memory, and a
+//! decoded record survives a round trip without growing.
 #![no_main]
 
 use kafka_coordination::group::protocol::{Assignment, Subscription, subscribed_topics};
@@ -10,14 +10,15 @@ use kafka_coordination::group_record::{
 };
 use libfuzzer_sys::fuzz_target;
 
-/// A config entry takes three bytes and becomes two strings in a list that grows by doubling.
+/// The bound on allocated bytes per input byte. A config entry takes three bytes and becomes two
+/// strings in a list that grows by doubling.
 const BYTES_A_BYTE: u64 = 64;
 
-/// The same for a subtopology of eight bytes, and for an empty string, in lists that begin with
-/// room for four.
+/// The same bound for streams records. The worst cases are a subtopology of eight bytes and an
+/// empty string, in lists with an initial capacity of four.
 const STREAMS_BYTES_A_BYTE: u64 = 128;
 
-/// Reads a record of a streams group, and configures a topology.
+/// Round-trips a streams group record, and configures its topology if it has one.
 fn streams_record(key: &[u8], value: &[u8]) {
     let mut record = None;
     let memory =
@@ -29,7 +30,7 @@ fn streams_record(key: &[u8], value: &[u8]) {
     assert!(record.encode_value(&mut value));
     assert_eq!(StreamsGroupRecord::decode(&key, Some(&value)).as_ref(), Ok(&record));
     if let StreamsRecordValue::Topology(Some(topology)) = &record.value {
-        // Topics exist by the length of their names.
+        // The length of a topic's name decides whether it exists, and its partition count.
         let partitions = |topic: &str| [Some(1), Some(3), None][topic.len() % 3];
         if let Ok(configured) = configure(topology, partitions) {
             assert!(

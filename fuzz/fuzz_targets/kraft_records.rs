@@ -10,7 +10,7 @@ use kafka_coordination::kraft::log::{
 use kafka_coordination::kraft::voters::VoterSet;
 use libfuzzer_sys::fuzz_target;
 
-/// The most bytes that are allocated for a byte, beside what a message itself takes.
+/// The bound on allocated bytes per input byte, in addition to the fixed `SLACK`.
 const AMPLIFICATION: u64 = 64;
 const SLACK: u64 = 4_096;
 
@@ -23,7 +23,7 @@ fuzz_target!(|input: &[u8]| {
 fn check(input: &[u8]) {
     values(input);
     batches(input);
-    // With length and checksum made right, so that the records are reached.
+    // Fix up the length, magic and checksum, so that decoding reaches the records.
     if let Some(mut batch) = input.get(..61).map(|_| input.to_vec()) {
         let length = u32::try_from(batch.len() - 12).unwrap();
         batch[8..12].copy_from_slice(&length.to_be_bytes());

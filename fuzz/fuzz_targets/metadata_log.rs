@@ -1,5 +1,5 @@
-//! Records, batches and snapshots of the metadata log of any bytes: no panic, memory within a
-//! bound, an error changes nothing, and what is decoded is encoded and decoded again.
+//! Arbitrary bytes as records, batches and snapshots of the metadata log: decoding does not panic
+//! and takes bounded memory, an error changes nothing, and a decoded record survives a round trip.
 #![no_main]
 
 #[path = "../../tests/support/metadata_log.rs"]
@@ -10,7 +10,7 @@ use kafka_coordination::metadata::{Fault, LoadError, MetadataLoader};
 use libfuzzer_sys::fuzz_target;
 use metadata_log::{batch, snapshot};
 
-/// The most bytes that are allocated for a byte of a batch, beside a fixed amount.
+/// The bound on allocated bytes per input byte, in addition to the fixed `SLACK`.
 const AMPLIFICATION: u64 = 64;
 const SLACK: u64 = 16_384;
 
@@ -18,7 +18,8 @@ fuzz_target!(|input: &[u8]| {
     record(input);
     load(input, MetadataLoader::load_batches);
     load(input, |loader, bytes| loader.load_snapshot(1, 1, bytes));
-    // As values with a byte of length each, in intact batches, so that the records are reached.
+    // Split the input into length-prefixed values and wrap them in valid batches, so that decoding
+    // reaches the records.
     let (mut rest, mut values) = (input, Vec::new());
     while let Some((&length, after)) = rest.split_first() {
         let (value, after) = after.split_at(after.len().min(length.into()));

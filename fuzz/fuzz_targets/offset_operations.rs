@@ -1,5 +1,5 @@
 //! Arbitrary operations and records on committed offsets: nothing panics, each request gets one
-//! response, a refused write leaves no trace, and a replay of the log gives the same offsets.
+//! response, a failed write is rolled back, and a replay of the log gives the same offsets.
 #![no_main]
 
 #[path = "../support/input.rs"]

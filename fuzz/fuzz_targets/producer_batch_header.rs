@@ -1,5 +1,5 @@
-//! Record batches of any bytes: reading neither panics nor allocates, what is read lies within the
-//! bytes, and a producer state takes or refuses it.
+//! Arbitrary bytes as record batches: parsing neither panics nor allocates, the result stays within
+//! the input, and the producer state accepts or rejects each batch.
 #![no_main]
 
 use kafka_coordination::Timestamp;
@@ -9,7 +9,7 @@ use libfuzzer_sys::fuzz_target;
 
 fuzz_target!(|input: &[u8]| {
     check(input);
-    // With length, format and checksum made right, so that the rest is reached.
+    // Fix up the length, magic and checksum, so that parsing reaches the records.
     if input.len() < 61 {
         return;
     }

@@ -1,5 +1,5 @@
-//! Arbitrary operations on producer states: nothing panics, a refused call changes nothing, and
-//! every reachable state can be exported, imported and saved.
+//! Arbitrary operations on producer states: nothing panics, a rejected call changes nothing, and
+//! every reachable state can be exported, imported and written to a snapshot.
 #![no_main]
 
 #[path = "../support/input.rs"]

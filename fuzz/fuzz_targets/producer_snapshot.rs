@@ -1,5 +1,5 @@
-//! Snapshots of any bytes: parsing neither panics nor allocates; what parses is written back as it
-//! was, and what a state loads it writes by ascending id.
+//! Arbitrary bytes as producer snapshots: parsing neither panics nor allocates, a parsed snapshot
+//! re-encodes to the same bytes, and a loaded state survives a round trip.
 #![no_main]
 
 use kafka_coordination::Timestamp;
@@ -8,7 +8,7 @@ use libfuzzer_sys::fuzz_target;
 
 fuzz_target!(|input: &[u8]| {
     check(input);
-    // With the header made right, so that the entries are reached.
+    // Prepend a valid header, so that parsing reaches the entries.
     let entries = input.len() / 46;
     let mut bytes = vec![0, 1, 0, 0, 0, 0];
     bytes.extend_from_slice(&u32::try_from(entries).unwrap().to_be_bytes());
@@ -27,7 +27,8 @@ fn check(bytes: &[u8]) {
     };
     let mut written = Vec::new();
     encode_snapshot(snapshot.iter(), &mut written);
-    // A batch without offset is none: its other numbers are kept here, but not by a state.
+    // An entry with a negative last offset has no batch. Re-encoding keeps its other batch fields,
+    // but `ProducerStates` drops them.
     assert_eq!(written, bytes);
 
     let mut states = ProducerStates::new(ProducerConfig::default());

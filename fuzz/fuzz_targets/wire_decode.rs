@@ -17,22 +17,22 @@ use kafka_protocol::messages::RequestKind;
 use libfuzzer_sys::fuzz_target;
 use std::ops::RangeInclusive;
 
-/// What is done with the bytes.
+/// The decoder that gets the input.
 #[derive(Clone)]
 enum Decoder {
     Request,
     Response,
     /// A request of the quorum.
     QuorumRequest,
-    /// A response to one.
+    /// A response of the quorum.
     QuorumResponse,
     Batches,
     /// A request of a streams group.
     Streams,
 }
 
-// The first byte chooses what the bytes are and of which API, the second one its version; the rest
-// follows both on the wire.
+// The first byte selects the decoder and the API key, and the second the API version. The remaining
+// bytes are the message after those two header fields.
 fuzz_target!(|input: &[u8]| {
     let [way, version, rest @ ..] = input else {
         return;

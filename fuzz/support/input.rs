@@ -1,4 +1,4 @@
-//! Draws the values of operations from a fuzzer's bytes.
+//! Generates the arguments of operations from the fuzzer's input.
 
 /// The unread bytes. Once they are exhausted, every byte is 0.
 pub(crate) struct Input<'a>(pub(crate) &'a [u8]);
@@ -14,7 +14,7 @@ impl Input<'_> {
         i64::from_be_bytes(std::array::from_fn(|_| self.byte()))
     }
 
-    /// Mostly small, sometimes just below `edge`, sometimes any.
+    /// Returns a value that is usually small, sometimes just below `edge`, and sometimes arbitrary.
     pub(crate) fn small_or_near(&mut self, edge: i64) -> i64 {
         match self.byte() {
             255 => self.wide(),

@@ -14,10 +14,10 @@ use kafka_protocol::protocol::StrBytes;
 /// own state machine.
 const VERSION: i16 = 12;
 
-/// Bytes that are fetched at a time.
+/// The `max_bytes` of each fetch.
 const FETCH: i32 = 4 << 20;
 
-/// The records of a node that the writers have written, if nothing is wrong with them.
+/// Reads the writers' records from a node, and returns them if they pass the check.
 pub(crate) async fn records(node: &Address, logs: &[Log]) -> Result<Vec<String>, Failure> {
     let mut records = read(node).await?;
     records.retain(|record| logs.iter().any(|log| record.starts_with(&log.prefix)));
@@ -25,13 +25,13 @@ pub(crate) async fn records(node: &Address, logs: &[Log]) -> Result<Vec<String>,
     Ok(records)
 }
 
-/// How many records the state machine of a node has.
+/// Returns the number of records in a node's state machine.
 pub(crate) async fn count(node: &Address) -> Result<i64, Failure> {
     let mut client = Client::connect(node).await?;
     Ok(fetch(&mut client, 0).await?.high_watermark)
 }
 
-/// All records that the state machine of a node has.
+/// Reads all records of a node's state machine.
 async fn read(node: &Address) -> Result<Vec<String>, Failure> {
     let mut client = Client::connect(node).await?;
     let mut records = Vec::new();
@@ -65,8 +65,8 @@ async fn fetch(client: &mut Client, offset: usize) -> Result<PartitionData, Fail
     }
 }
 
-/// Whether the records of each writer are in order, each at most once, and those that were
-/// acknowledged all there.
+/// Checks that each writer's records are in order and not duplicated, and that no acknowledged
+/// record is missing.
 fn check(records: &[String], logs: &[Log]) -> Result<(), String> {
     for Log { prefix, acknowledged } in logs {
         let numbers = records.iter().filter_map(|record| record.strip_prefix(prefix.as_str()));
@@ -92,8 +92,7 @@ fn check(records: &[String], logs: &[Log]) -> Result<(), String> {
 mod tests {
     use super::{Log, check};
 
-    /// Whether a log with these records passes, of a writer whose records 1, 2 and 4 were
-    /// acknowledged.
+    /// Whether these records pass the check, if records 1, 2 and 4 were acknowledged.
     fn passes(records: &[&str]) -> bool {
         let log = Log { prefix: "run/".to_owned(), acknowledged: vec![1, 2, 4] };
         let records: Vec<_> = records.iter().map(|record| (*record).to_owned()).collect();

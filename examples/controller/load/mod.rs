@@ -15,7 +15,7 @@ use writer::{Log, Run};
 /// Concurrent writers, each with one request in flight.
 pub(crate) const WRITERS: usize = 4;
 
-/// How long nothing may be acknowledged before the run fails.
+/// The run fails if no record is acknowledged for this long.
 const STALLED: Duration = Duration::from_secs(30);
 
 /// How long the nodes may take to catch up at the end.
@@ -90,13 +90,13 @@ async fn check_once(nodes: &[Address], logs: &[Log]) -> Result<usize, Failure> {
     Ok(found.map_or(0, |records| records.len()))
 }
 
-/// A controller's view of the cluster: the voters and the leader.
+/// Sends `DescribeCluster` to a controller, which returns the voters and the leader.
 pub(crate) async fn describe_cluster(node: &Address) -> Result<DescribeClusterResponse, Failure> {
     let request = DescribeClusterRequest::default().with_endpoint_type(CONTROLLER);
     Client::connect(node).await?.call(DESCRIBE_CLUSTER, &request).await
 }
 
-/// The leader's address, from the first node that knows it.
+/// Returns the leader's id and address, from the first node that knows them.
 pub(crate) async fn leader(nodes: &[Address]) -> Option<(i32, Address)> {
     for node in nodes {
         let Ok(cluster) = describe_cluster(node).await else { continue };

@@ -20,10 +20,10 @@ use tokio::time::sleep;
 /// The version of `Produce` that is sent.
 const VERSION: i16 = 12;
 
-/// How many records an append has.
+/// The number of records per append.
 const BATCH: u64 = 20;
 
-/// How long a writer waits before it looks for a leader again.
+/// The backoff after a failed append, before the writer rediscovers the leader.
 const PAUSE: Duration = Duration::from_millis(50);
 
 /// The acknowledged records of a writer.
@@ -31,7 +31,7 @@ const PAUSE: Duration = Duration::from_millis(50);
 pub(crate) struct Log {
     /// The prefix of its records.
     pub(crate) prefix: String,
-    /// The numbers, ascending.
+    /// The numbers of the acknowledged records, ascending.
     pub(crate) acknowledged: Vec<u64>,
 }
 

@@ -1,9 +1,9 @@
 //! The state machine that the log feeds: it keeps every record, in order.
 //!
-//! A real state machine keeps the result of the records. This one lets tests see that no record was
-//! lost, duplicated or reordered. Its snapshot is all records, which is right for what `--load`
-//! writes but not for a cluster's metadata, whose transactions do not belong in a snapshot. So a
-//! node whose peers are Kafka's controllers must not take snapshots.
+//! A real state machine keeps only the state that results from the records. This one lets tests
+//! check that no record was lost, duplicated or reordered. Its snapshot contains all records. That
+//! is right for the records of `--load`, but not for cluster metadata, whose transaction records do
+//! not belong in a snapshot. So a node whose peers are Kafka's controllers must not take snapshots.
 
 #[cfg(test)]
 mod tests;
@@ -17,10 +17,10 @@ use kafka_coordination::kraft::log::{
 use kafka_coordination::wire::producer::RecordBatch;
 use std::error::Error;
 
-/// Records in one batch of a snapshot.
+/// The maximum number of records in one batch of a snapshot.
 const BATCH: usize = 1_000;
 
-/// Bytes of records in one batch of a snapshot, the last record not counted.
+/// The maximum size of the records in one batch of a snapshot. A single record may exceed it.
 const BATCH_BYTES: usize = 1 << 20;
 
 /// The state after applying the log up to an offset.
@@ -31,7 +31,7 @@ pub(crate) struct Machine {
 }
 
 impl Machine {
-    /// The next offset that it needs.
+    /// Returns the next offset to apply.
     pub(crate) const fn next_offset(&self) -> i64 {
         self.next_offset
     }
@@ -60,7 +60,7 @@ impl Machine {
         Ok(())
     }
 
-    /// Control records concern only the replica.
+    /// Stores the records of a data batch. Control records concern only the replica.
     fn take(&mut self, batch: &MetadataBatch<'_>) -> Result<(), Box<dyn Error>> {
         if batch.control_records.is_none() {
             for record in RecordBatch::read(batch.bytes)?.records()? {
@@ -70,7 +70,7 @@ impl Machine {
         Ok(())
     }
 
-    /// The bytes of a snapshot that ends where the state machine is.
+    /// Encodes a snapshot whose end offset is the next offset to apply.
     pub(crate) fn snapshot(
         &self,
         header: &SnapshotHeader,
@@ -91,7 +91,7 @@ impl Machine {
     }
 }
 
-/// How many of these records go into one batch: one at least.
+/// Returns how many of these records fit into one batch, at least one.
 fn batch_length(records: &[Bytes]) -> usize {
     let mut bytes = 0;
     let full = records.iter().take(BATCH).position(|record| {

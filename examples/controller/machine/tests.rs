@@ -16,7 +16,7 @@ const HEADER: SnapshotHeader = SnapshotHeader {
     voters: None,
 };
 
-/// A machine that was fed these records, after a control record.
+/// Returns a state machine that has applied a control record and then these records.
 fn with_records(records: &[Vec<u8>]) -> Machine {
     let mut log = Vec::new();
     let change = ControlRecord::LeaderChange(LeaderChange::default());

@@ -1,9 +1,9 @@
 //! Appends by clients, which Kafka's controllers do not serve: `Produce` to partition 0 of
 //! `__cluster_metadata`.
 //!
-//! An append is acknowledged when it is committed. One that a leader had accepted when it lost its
-//! leadership may or may not be committed later. It gets `NOT_LEADER_OR_FOLLOWER` either way, and
-//! the client has to check.
+//! An append is acknowledged when it is committed. If the leader loses its leadership first, the
+//! append may or may not be committed later. It gets `NOT_LEADER_OR_FOLLOWER` either way, and the
+//! client has to check.
 
 use super::requests::send_response;
 use super::{METADATA_ID, METADATA_TOPIC, Node};
@@ -21,7 +21,7 @@ use kafka_protocol::protocol::StrBytes;
 use std::collections::VecDeque;
 use tokio::sync::oneshot;
 
-/// The first version that names topics by id.
+/// The first version of `Produce` that names topics by id.
 const FIRST_BY_ID: i16 = 13;
 
 /// Appends that wait until they are committed; a connection has at most one.
@@ -85,8 +85,8 @@ impl Node {
 }
 
 impl Appends {
-    /// Responds to those that are committed, or to all of them if the leadership in which they were
-    /// accepted is over.
+    /// Responds to the committed appends, and fails the appends of an epoch in which this node is
+    /// no longer the leader.
     pub(super) fn complete_appends(&mut self, replica: &Replica) {
         let leads = (replica.role() == ReplicaRole::Leader).then_some(replica.epoch());
         let committed = replica.log().high_watermark();

@@ -35,8 +35,8 @@ impl Node {
             .with_finalized_features(finalized.into_iter().collect())
     }
 
-    /// The voters, their endpoints, and the leader: what clients with `bootstrap.controllers`
-    /// request first.
+    /// Returns the voters, their endpoints, and the leader. Clients with `bootstrap.controllers`
+    /// send this request first.
     pub(super) fn describe_cluster(
         &self,
         version: i16,
@@ -76,7 +76,7 @@ impl Node {
         self.replica.describe_quorum(version, now, timestamp)
     }
 
-    /// The state, for observers of the node.
+    /// Returns the node's state as JSON, which is printed on SIGUSR1.
     pub(super) fn report(&self) -> String {
         let (replica, log) = (&self.replica, self.replica.log());
         let voters: Vec<_> = replica.control_log().voters().ids().collect();

@@ -11,7 +11,7 @@ use kafka_coordination::kraft::ReplicaEffect;
 use kafka_coordination::kraft::log::{MetadataBatches, OffsetAndEpoch, encode_log_batch};
 use kafka_coordination::kraft::message::LogBatch;
 
-/// Bytes of the log that are handed to the state machine at a time.
+/// The maximum number of log bytes that are read for the state machine at a time.
 const DELIVERY: usize = 1 << 20;
 
 impl Node {
@@ -58,7 +58,7 @@ impl Node {
         Ok(self.disk.log.append(&bytes)?)
     }
 
-    /// A snapshot was received. If it is valid and ahead of the log, it replaces the log.
+    /// Installs a fetched snapshot. If it is valid and ahead of the log, it replaces the log.
     fn install(&mut self, id: OffsetAndEpoch) -> Result<(), Failure> {
         let records = self.disk.snapshots.complete_part()?;
         if self.replica.log().is_behind(id) {
@@ -69,8 +69,9 @@ impl Node {
         Ok(())
     }
 
-    /// A snapshot replaces the state. The records of the bootstrap checkpoint were never committed:
-    /// the first leader's state machine has to write them, and this one has none to write.
+    /// Loads a snapshot into the state machine. The bootstrap checkpoint is skipped: its records
+    /// were never committed, so the first leader has to append them, and this state machine has no
+    /// bootstrap records.
     fn load(&mut self, id: OffsetAndEpoch) -> Result<(), Failure> {
         if id != OffsetAndEpoch::BOOTSTRAP {
             let bytes = self.disk.snapshots.read(id)?;

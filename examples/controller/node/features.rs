@@ -1,4 +1,4 @@
-//! `UpdateFeatures`: the level of `kraft.version`, which is the one feature here.
+//! `UpdateFeatures` for `kraft.version`, the only feature that this node supports.
 
 use super::Node;
 use kafka_coordination::kraft::UpgradeMode;
@@ -9,13 +9,13 @@ use kafka_protocol::messages::update_features_response::UpdatableFeatureResult;
 use kafka_protocol::messages::{UpdateFeaturesRequest, UpdateFeaturesResponse};
 use kafka_protocol::protocol::StrBytes;
 
-/// The feature.
+/// The name of the feature.
 pub(super) const KRAFT_VERSION: &str = "kraft.version";
 
 /// The last version of the response that has a result for each feature.
 const LAST_WITH_RESULTS: i16 = 1;
 
-/// An upgrade, in contrast to the two kinds of downgrades.
+/// The `UpgradeType` of an upgrade. Types 2 and 3 are the safe and the unsafe downgrade.
 const UPGRADE: i8 = 1;
 
 impl Node {
@@ -33,7 +33,7 @@ impl Node {
                 Err((error, message)) => (error, Some(StrBytes::from_string(message))),
             };
             if version > LAST_WITH_RESULTS || error == ErrorCode::NotController {
-                // The first error applies to all.
+                // The first error becomes the top-level error.
                 if !error.is_none() {
                     return response.with_error_code(error.code()).with_error_message(message);
                 }

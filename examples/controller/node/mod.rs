@@ -1,8 +1,8 @@
 //! The node: a replica and its host.
 //!
 //! One loop owns everything. It passes an input or a timeout to the replica, and then executes all
-//! effects before it takes the next input. It runs on a thread of its own, so that the disk blocks
-//! no other task.
+//! effects before it takes the next input. It runs on its own thread, so that disk I/O blocks no
+//! other task.
 
 mod appends;
 mod describe;
@@ -39,7 +39,7 @@ use uuid::Uuid;
 /// The topic of the metadata log, which has one partition.
 pub(crate) const METADATA_TOPIC: &str = "__cluster_metadata";
 
-/// Its id.
+/// The topic id of the metadata log.
 const METADATA_ID: Uuid = Uuid::from_u128(1);
 
 /// How long a leader may take to resign at a shutdown, in milliseconds.
@@ -48,9 +48,9 @@ const SHUTDOWN_MS: u32 = 5_000;
 /// The inputs of the node.
 #[derive(Debug)]
 pub(crate) enum Input {
-    /// A request has come in.
+    /// An inbound request.
     Request(Request),
-    /// A request that was sent has its response, or has failed.
+    /// The response to an outbound request, or its failure.
     Response(Correlation, Response),
     /// Print the state.
     Report,
@@ -77,13 +77,13 @@ pub(crate) struct Node {
     random: HostRandom,
     cluster_id: String,
     listener: ListenerName,
-    /// Records of the log after which a snapshot is made.
+    /// The number of records between snapshots; 0 disables snapshots.
     snapshot_records: u64,
     next_request: u64,
     /// Requests that await the replica's response; at most one per connection.
     pending_requests: HashMap<RequestId, PendingRequest>,
     appends: Appends,
-    /// The node has shut down, and whether it handed over in time.
+    /// `Some` once the shutdown has completed: whether it was graceful.
     is_over: Option<bool>,
 }
 

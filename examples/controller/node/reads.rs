@@ -10,7 +10,7 @@ use kafka_protocol::messages::fetch_response::{FetchableTopicResponse, Partition
 use kafka_protocol::messages::{FetchRequest, FetchResponse};
 use kafka_protocol::protocol::StrBytes;
 
-/// Bytes of records that a response carries at most, the last record not counted.
+/// The maximum size of the records in a response. A single record may exceed it.
 const MAX_READ: usize = 1 << 20;
 
 impl Node {
@@ -31,7 +31,7 @@ impl Node {
         FetchResponse::default().with_responses(vec![topic])
     }
 
-    /// A batch of the records from the offset on that a request names; nothing at their end.
+    /// Encodes a batch of the records from the fetch offset on. Returns no bytes at the end offset.
     fn records_from(&self, request: &FetchRequest) -> Result<Vec<u8>, ErrorCode> {
         let offset = api::read_from(request).ok_or(ErrorCode::UnknownTopicOrPartition)?;
         let first = usize::try_from(offset).map_err(|_| ErrorCode::OffsetOutOfRange)?;

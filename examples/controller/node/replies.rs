@@ -8,8 +8,8 @@ use kafka_coordination::kraft::{ReadRecords, ReadSnapshot, Reply};
 use kafka_coordination::wire::kraft::ReplyTo;
 use tokio::sync::oneshot;
 
-/// The most bytes in a response, unless a single batch is larger. A request's own limit is not
-/// trusted.
+/// The maximum size of the records or snapshot bytes in a response, unless a single batch is
+/// larger. It caps the request's own `max_bytes`.
 const MAX_READ: usize = 8 << 20;
 
 /// A request that awaits the replica's response.

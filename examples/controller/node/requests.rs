@@ -11,8 +11,8 @@ use kafka_coordination::{Clock, ErrorCode};
 use kafka_protocol::messages::RequestKind;
 use tokio::sync::oneshot;
 
-/// How long a fetch may wait: its sender may disconnect long before, and the number of delayed
-/// fetches is limited.
+/// The cap on a fetch's `max_wait_ms`: the sender may disconnect long before it expires, and the
+/// number of delayed fetches is limited.
 const MAX_WAIT_MS: i32 = 30_000;
 
 impl Node {
@@ -101,7 +101,7 @@ impl Node {
 /// Passes a response to the waiting connection; without a response the connection is closed.
 pub(super) fn send_response(reply: oneshot::Sender<Bytes>, response: Result<Bytes, WireError>) {
     if let Ok(response) = response {
-        // A closed connection needs none.
+        // The connection may have closed already.
         drop(reply.send(response));
     }
 }

@@ -1,4 +1,4 @@
-//! The start of a node, from the command line and from its disk.
+//! Starts a node from its command line and its data directory.
 
 use super::{Failure, Input, Node};
 use crate::args::Args;
@@ -24,7 +24,7 @@ impl Node {
     /// `inputs`.
     ///
     /// # Errors
-    /// The command line lacks something, or does not fit what is on the disk, or that cannot be
+    /// An argument is missing or does not match the data directory, or the directory cannot be
     /// read.
     pub(crate) fn start(
         args: &Args,
@@ -105,7 +105,7 @@ impl Node {
     }
 }
 
-/// The bootstrap servers: those of the command line, or else the voters in the log.
+/// Returns the bootstrap servers from the command line, or else the voters in the log.
 fn bootstrap(args: &Args, storage: &Storage, listener: &ListenerName) -> Vec<Address> {
     if !args.bootstrap.is_empty() {
         let addresses = args.bootstrap.iter();

@@ -18,8 +18,7 @@ use tokio::net::TcpStream;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep_until, timeout};
 
-/// The largest response that is accepted: a batch of the log is 8 MiB at most, and a response has
-/// room for one in any case.
+/// The largest response that is accepted. It leaves room for the largest batch of the log, 8 MiB.
 const MAX_RESPONSE: usize = 64 << 20;
 
 /// How long a connection may be idle before its task ends.
@@ -66,7 +65,7 @@ struct Connection {
     open: Option<Open>,
     /// The earliest time of the next attempt.
     next_attempt: Instant,
-    /// The last error that was reported for it.
+    /// The last error that was printed for this peer.
     last_error: Option<String>,
 }
 
@@ -136,7 +135,8 @@ impl Connection {
         let stream = TcpStream::connect((self.peer.host.as_str(), self.peer.port)).await?;
         stream.set_nodelay(true)?;
         let mut open = Open { stream, versions: PeerVersions::default(), next_id: 0 };
-        // A peer that does not know our version returns the one to retry with (KIP-35).
+        // A peer that does not support this `ApiVersions` version returns the version to retry with
+        // (KIP-35).
         for _ in 0..2 {
             let sent = open.encode(&self.context, &Request::ApiVersions);
             let (sent, bytes) = sent.map_err(ErrorCode::name)?;

@@ -14,12 +14,12 @@ use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 use tokio::sync::mpsc::error::TrySendError;
 
-/// The maximum number of peers. A quorum has fewer, but any node that claims to lead becomes one
-/// too.
+/// The maximum number of peers. A quorum is smaller, but any node that claims to be the leader also
+/// becomes a peer.
 const MAX_PEERS: usize = 100;
 
-/// Requests that may wait for a connection. There is a second one only when the first has timed
-/// out.
+/// The capacity of a connection's request queue. The replica sends a second request only after the
+/// first has timed out.
 const REQUESTS: usize = 4;
 
 /// The state that all connections share.
@@ -28,7 +28,7 @@ pub(crate) struct Context {
     pub(crate) cluster_id: String,
     pub(crate) client_id: String,
     pub(crate) listener: ListenerName,
-    /// How long connecting may take, and a response.
+    /// The request timeout, which includes connecting.
     pub(crate) timeout: Duration,
     /// Receives the results of requests.
     pub(crate) inputs: mpsc::Sender<Input>,
@@ -50,7 +50,7 @@ struct Peer {
 }
 
 impl Peers {
-    /// No peers yet; connections live on this runtime.
+    /// Creates an empty set of peers, whose connection tasks will run on `runtime`.
     pub(crate) fn new(context: Context, runtime: Handle) -> Self {
         Self { context: Arc::new(context), runtime, connections: BTreeMap::new() }
     }
@@ -64,12 +64,12 @@ impl Peers {
         };
         // If the queue is full the request is dropped, as if it were lost in the network.
         if let Err(TrySendError::Closed(request)) = sent {
-            // The connection was idle for long.
+            // The connection task has ended after its idle timeout.
             drop(self.connect(to).try_send(request));
         }
     }
 
-    /// Starts a task for a connection to this peer, in place of any other.
+    /// Starts a connection task for this peer, replacing any previous task.
     fn connect(&mut self, to: &Node) -> &mpsc::Sender<(Correlation, Request)> {
         if self.connections.len() >= MAX_PEERS {
             // A connection that is still needed is reopened on demand.

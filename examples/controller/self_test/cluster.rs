@@ -16,7 +16,7 @@ use std::process::{Child, Command, Stdio};
 
 const CLUSTER_ID: &str = "ZzZzZzZzZzZzZzZzZzZzZg";
 
-/// The maximum number of nodes.
+/// The ids of all nodes that a test can start.
 const NODES: [i32; 5] = [1, 2, 3, 4, 5];
 
 /// The nodes. They are killed when this value is dropped.
@@ -89,7 +89,7 @@ impl Cluster {
         self.directory.join(id.to_string())
     }
 
-    /// Starts one of the first voters, which are these.
+    /// Starts node `id` with `voters` as its `--initial-controllers`.
     pub(super) fn start_voter(&mut self, id: i32, voters: &[i32]) -> Result<(), Failure> {
         let voter = |id: &i32| {
             let Node { address, directory_id, .. } = self.nodes.get(id)?;
@@ -105,7 +105,7 @@ impl Cluster {
         self.start(id, &["--bootstrap-servers".to_owned(), servers])
     }
 
-    /// The nodes that run, as a configuration names them.
+    /// Returns the addresses of the running nodes as a `--bootstrap-servers` value.
     fn servers(&self) -> String {
         let addresses = self.addresses();
         let servers: Vec<_> =
@@ -184,7 +184,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// The leader, once there is one.
+    /// Waits until there is a leader, and returns its id and address.
     pub(super) async fn leader(&self) -> Result<(i32, Address), Failure> {
         let addresses = self.addresses();
         let mut found = None;
@@ -223,7 +223,7 @@ impl Cluster {
         .await
     }
 
-    /// Waits until this node is a voter with another directory than this one.
+    /// Waits until node `id` is a voter with a directory id other than `old`.
     pub(super) async fn has_replaced(&self, id: i32, old: DirectoryId) -> Result<(), Failure> {
         until(&format!("{id} is a voter again"), async || {
             let (_, leader) = self.leader().await?;
@@ -236,8 +236,8 @@ impl Cluster {
         .await
     }
 
-    /// Kills a node, appends half a batch to its log, and restarts it: it recovers what
-    /// it had.
+    /// Kills a node, appends a torn write to its log, restarts it, and checks that it truncates the
+    /// torn write and catches up.
     pub(super) async fn tear(&mut self, id: i32) -> Result<(), Failure> {
         self.kill(id)?;
         let directory = self.data_dir(id).join("__cluster_metadata-0");
@@ -266,7 +266,7 @@ fn signal(process: &Child, name: &str) -> Result<(), Failure> {
 impl Node {
     fn end(&mut self) {
         if let Some(mut process) = self.process.take() {
-            // One that has ended by itself needs no killing.
+            // The process may have exited already.
             drop(process.kill());
             drop(process.wait());
         }

@@ -16,7 +16,7 @@ use tokio::time::sleep;
 /// The timeout of every wait.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Records that have to be acknowledged after something has gone wrong.
+/// The number of records that must be acknowledged after each fault.
 const PROGRESS: u64 = 400;
 
 /// Runs all scenarios. Returns whether they have passed.
@@ -87,7 +87,8 @@ async fn scenario(cluster: &mut Cluster) -> Result<usize, Failure> {
     Ok(found + more)
 }
 
-/// Kills each node while records are written, and then the leader; at last a leader is shut down.
+/// Kills each node in turn while records are written, and then the leader. Finally shuts down one
+/// leader gracefully and, on Unix, suspends another.
 async fn kill_each(cluster: &mut Cluster, run: &Run, ids: &[i32]) -> Result<(), Failure> {
     for id in ids {
         let (leader, _) = cluster.leader().await?;
@@ -137,8 +138,8 @@ async fn kill_together(cluster: &mut Cluster, run: &Run, all: &[i32]) -> Result<
     Ok(())
 }
 
-/// Records are written without these nodes, which then are started again and get what they have
-/// missed.
+/// Waits until records are acknowledged without these nodes, then restarts them and waits until
+/// they have caught up.
 async fn restart_and_catch_up(
     cluster: &mut Cluster,
     run: &Run,
@@ -152,7 +153,7 @@ async fn restart_and_catch_up(
     Ok(())
 }
 
-/// Removes two voters, each while it leads. Returns those that are left.
+/// Removes the current leader from the voters, twice. Returns the remaining voters.
 async fn shrink(cluster: &Cluster, run: &Run, all: &[i32]) -> Result<Vec<i32>, Failure> {
     let mut left = all.to_vec();
     for _ in 0..2 {
@@ -176,7 +177,7 @@ async fn progress(run: &Run) -> Result<(), Failure> {
     until("records are acknowledged", async || Ok(run.acknowledged() >= goal)).await
 }
 
-/// Waits until a condition holds. An error counts as not yet.
+/// Polls until a condition holds. Errors are retried until the timeout.
 async fn until(
     what: &str,
     mut holds: impl AsyncFnMut() -> Result<bool, Failure>,

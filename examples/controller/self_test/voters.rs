@@ -8,7 +8,7 @@ use kafka_protocol::messages::add_raft_voter_request::Listener;
 use kafka_protocol::messages::{AddRaftVoterRequest, RemoveRaftVoterRequest};
 use kafka_protocol::protocol::StrBytes;
 
-/// Errors after which the request is sent again: another leader, or a change that is in progress.
+/// Retriable errors: the leader has changed, or another voter change is in progress.
 const AGAIN: [ErrorCode; 3] =
     [ErrorCode::NotLeaderOrFollower, ErrorCode::RequestTimedOut, ErrorCode::BrokerNotAvailable];
 
@@ -28,7 +28,7 @@ pub(super) async fn add(cluster: &Cluster, id: i32) -> Result<(), Failure> {
     until(&format!("{id} is added"), async || {
         let (_, leader) = cluster.leader().await?;
         let response = Client::connect(&leader).await?.call(0, &request).await?;
-        // It was added by a request whose response did not come.
+        // An earlier attempt added the voter, but its response was lost.
         let is_there = response.error_code == ErrorCode::DuplicateVoter.code();
         Ok(is_there || is_done(response.error_code)?)
     })

@@ -20,7 +20,7 @@ use std::path::Path;
 #[derive(Clone, Debug)]
 pub(crate) struct Identity {
     pub(crate) node_id: i32,
-    /// None: that of the directory, or a new one.
+    /// If `None`, the id in `meta.properties` is used. Formatting requires an id.
     pub(crate) cluster_id: Option<String>,
     /// The advertised endpoint.
     pub(crate) advertised: Endpoint,
@@ -98,8 +98,8 @@ pub(super) fn format(
     Ok(meta)
 }
 
-/// Refuses a directory that a node has used: under a new identity it would treat those records as
-/// its own.
+/// Rejects a directory that has a log or a quorum state: under a new identity, the node would treat
+/// that data as its own.
 fn refuse_used(root: &Path) -> io::Result<()> {
     let directory = root.join(METADATA);
     if Log::exists(&directory)? || quorum_state::read(&directory)?.is_some() {
@@ -108,7 +108,7 @@ fn refuse_used(root: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// The bootstrap checkpoint: the first voters, and no metadata.
+/// Encodes the bootstrap checkpoint, with the initial voters and no metadata records.
 fn checkpoint_bytes(plan: &FormatPlan, now: Timestamp) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
     let epoch = OffsetAndEpoch::BOOTSTRAP.epoch;

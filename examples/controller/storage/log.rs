@@ -1,5 +1,4 @@
-//! The log: record batches of format 2 in one file, named as Kafka names the segment that starts
-//! there.
+//! The log: v2 record batches in a single segment file, named by its base offset as in Kafka.
 //!
 //! The position of each batch is kept in memory, 40 bytes per batch. When a prefix is deleted, the
 //! remaining batches are copied into a new file, which is renamed once it is complete.
@@ -13,17 +12,17 @@ use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read, Seek, SeekFrom, Write};
 use std::path::{Path, PathBuf};
 
-/// The size of a batch's offset and length fields.
+/// The size of a batch's offset and length fields (Kafka's `LOG_OVERHEAD`).
 const LENGTH_END: usize = 12;
 
-/// The bytes behind the last valid batch that are examined. A batch has 8 MiB at most, so a damaged
-/// one and the next are in there.
+/// How many bytes after the last valid batch are examined. A batch has at most 8 MiB, so this
+/// covers a corrupt batch and the next one.
 const TAIL: u64 = 17 << 20;
 
 /// The suffix of a file while it is written.
 const NEW: &str = ".log.new";
 
-/// A batch in the file.
+/// The index entry of a batch in the file.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Stored {
     pub(crate) base_offset: i64,
@@ -51,18 +50,18 @@ pub(crate) struct Log {
 }
 
 impl Log {
-    /// Whether there is one.
+    /// Whether the directory has a log segment.
     pub(super) fn exists(directory: &Path) -> io::Result<bool> {
         Ok(files::names(directory)?.iter().any(|name| segment_offset(name).is_some()))
     }
 
     /// Opens or creates the log, and truncates an incomplete batch at its end. Also returns the
-    /// number of truncated bytes. `may_start_at` is whether records before an offset may be
-    /// missing. No batch has a later epoch than `max_epoch`.
+    /// number of truncated bytes. `may_start_at` returns whether an offset is a valid log start
+    /// offset. A batch with an epoch above `max_epoch` is invalid.
     ///
     /// # Errors
-    /// Records before the first one are missing; the file has other damage than a torn write;
-    /// or a file cannot be read.
+    /// The log starts at an invalid offset; the file has corruption other than a torn write; or a
+    /// file cannot be read.
     pub(super) fn open(
         directory: &Path,
         may_start_at: impl Fn(i64) -> bool,
@@ -113,7 +112,7 @@ impl Log {
         Ok(Self { directory, file, start_offset, batches: Vec::new(), bytes: 0 })
     }
 
-    /// Reads the file up to the first batch that is not whole or does not continue the log.
+    /// Indexes the file up to the first batch that is incomplete, invalid or out of sequence.
     fn read_index(&mut self, length: u64, max_epoch: i32) -> io::Result<()> {
         let mut buffer = Vec::new();
         while read_batch(&mut self.file, self.bytes, length, &mut buffer)? {
@@ -212,7 +211,8 @@ impl Log {
         segment(&self.directory, self.start_offset)
     }
 
-    /// Whole batches, from the one on that holds `from`: up to `max_bytes`, but at least one.
+    /// Reads whole batches, starting with the batch that contains `from`: up to `max_bytes`, but at
+    /// least one.
     pub(crate) fn read(&mut self, from: i64, max_bytes: usize) -> io::Result<Bytes> {
         let first = self.batch_index(from);
         let Some(start) = self.batches.get(first).map(|batch| batch.position) else {
@@ -220,7 +220,7 @@ impl Log {
         };
         let limit = start.saturating_add(max_bytes as u64);
         let rest = self.batches.get(first + 1..).unwrap_or_default();
-        // Those that end within the limit: the next one starts there.
+        // Count the batches that end within the limit. Each ends where the next one starts.
         let more = rest.partition_point(|batch| batch.position <= limit);
         let mut last = first + more;
         if last > first && self.end_position(last) > limit {
@@ -255,7 +255,8 @@ impl Log {
         self.delete_segment(old)
     }
 
-    /// Drops the records before an offset at which a batch starts, or the log ends.
+    /// Deletes the records before `start_offset`, which must be a batch's base offset or the log
+    /// end offset.
     pub(crate) fn delete_before(&mut self, start_offset: i64) -> io::Result<()> {
         let first = self.batch_index(start_offset);
         let position = self.batches.get(first).map_or(self.bytes, |batch| batch.position);
@@ -312,7 +313,7 @@ fn segment(directory: &Path, start_offset: i64) -> PathBuf {
     directory.join(format!("{start_offset:020}.log"))
 }
 
-/// Where the segment of that name starts.
+/// Parses the base offset from a segment's file name.
 fn segment_offset(name: &str) -> Option<i64> {
     let offset = name.strip_suffix(".log")?.parse().ok().filter(|offset| *offset >= 0)?;
     (name == format!("{offset:020}.log")).then_some(offset)

@@ -55,7 +55,7 @@ impl Meta {
     }
 }
 
-/// Reads the format of `java.util.Properties`, in which the last value of a key counts.
+/// Parses the format of `java.util.Properties`, in which the last value of a key wins.
 fn properties(content: &str) -> Result<HashMap<String, String>, String> {
     let content = content.replace("\r\n", "\n");
     let mut lines = content.split(['\n', '\r']).map(str::trim_ascii_start);
@@ -76,8 +76,8 @@ fn properties(content: &str) -> Result<HashMap<String, String>, String> {
     Ok(properties)
 }
 
-/// Resolves escapes up to the first unescaped character that `ends` the text. Also returns the
-/// rest.
+/// Unescapes up to the first unescaped character for which `ends` is true. Also returns the
+/// remaining input.
 fn unescape(mut rest: &str, ends: impl Fn(char) -> bool) -> Result<(String, &str), String> {
     let mut string = String::new();
     loop {

@@ -39,10 +39,10 @@ use std::fs::{self, File, TryLockError};
 use std::io;
 use std::path::{Path, PathBuf};
 
-/// Where the metadata log is.
+/// The directory of the metadata log, within the data directory.
 const METADATA: &str = "__cluster_metadata-0";
 
-/// The directory, of which this process has the lock.
+/// The data directory, locked by this process.
 #[derive(Debug)]
 pub(crate) struct Disk {
     pub(crate) log: Log,
@@ -57,7 +57,7 @@ impl Disk {
         quorum_state::write(&self.directory, persist)
     }
 
-    /// The log starts where this snapshot ends, which has just been received and is ahead of it.
+    /// Empties the log and starts it at the end offset of a fetched snapshot that is ahead of it.
     pub(crate) fn restart_at(&mut self, snapshot: OffsetAndEpoch) -> io::Result<()> {
         self.log.restart_at(snapshot.offset)?;
         self.snapshots.delete_before(snapshot)

@@ -1,11 +1,11 @@
 //! Recovery from the disk at startup.
 //!
-//! 1. `meta.properties` identifies the directory; one without it is formatted.
-//! 2. The log is read, batch after batch, and a torn write at its end is cut off. If it has other
-//!    damage, or there is no log beside an election state, the disk has lost data.
-//! 3. If the latest snapshot is ahead of the log, a crash has come between the two: the log starts
-//!    there.
-//! 4. [`ControlLog::next_read`] names the snapshot and the batches whose control records are read.
+//! 1. `meta.properties` identifies the directory. A directory without that file is formatted.
+//! 2. The log is read batch by batch, and a torn write at its end is truncated. If it has other
+//!    corruption, or there is an election state but no log, the disk has lost data.
+//! 3. If the latest snapshot is ahead of the log, the node crashed before it could replace the log.
+//!    The log is emptied and starts at the snapshot's end offset.
+//! 4. [`ControlLog::next_read`] returns the snapshot and the batches to read control records from.
 
 use super::format::{self, First, Identity};
 use super::log::Log;
@@ -83,7 +83,7 @@ impl Disk {
         Ok(Recovered { meta, disk, storage: Storage { election, log: index, control }, bytes_cut })
     }
 
-    /// The bounds and epochs of the log, which is brought in line with the snapshots.
+    /// Builds the index of the log's offsets and epochs, and reconciles the log with the snapshots.
     fn index(&mut self) -> io::Result<LogIndex> {
         let start = self.log.start_offset();
         let at_start = self.snapshots.ids().iter().find(|id| id.offset == start);

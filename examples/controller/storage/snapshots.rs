@@ -7,11 +7,11 @@ use std::fs::{self, File};
 use std::io::{self, Read, Seek, SeekFrom, Write};
 use std::path::{Path, PathBuf};
 
-/// The files, and one that is being received.
+/// The snapshot files, and the snapshot that is being fetched.
 #[derive(Debug)]
 pub(crate) struct Snapshots {
     directory: PathBuf,
-    /// Ascending.
+    /// The snapshot ids, ascending.
     ids: Vec<OffsetAndEpoch>,
     receiving: Option<Receiving>,
 }
@@ -23,7 +23,7 @@ struct Receiving {
 }
 
 impl Snapshots {
-    /// Looks for the files, and deletes those that a crash has left unfinished.
+    /// Lists the snapshot files, and deletes the partial files that a crash has left.
     pub(super) fn open(directory: &Path) -> io::Result<Self> {
         let mut ids = Vec::new();
         for name in files::names(directory)? {
@@ -50,12 +50,12 @@ impl Snapshots {
         fs::read(&path).map(Bytes::from).map_err(files::at(&path))
     }
 
-    /// The control records of a snapshot, all of which is checked.
+    /// Validates a whole snapshot, and returns its control records.
     pub(crate) fn control_records(&self, id: OffsetAndEpoch) -> io::Result<Vec<ControlRecord>> {
         control_records(&self.path(id))
     }
 
-    /// A part of the file.
+    /// Reads a chunk of a snapshot file, for `FetchSnapshot`.
     pub(crate) fn read_part(
         &self,
         id: OffsetAndEpoch,
@@ -76,7 +76,7 @@ impl Snapshots {
         self.complete(id, &file)
     }
 
-    /// Begins to receive a snapshot, in place of any other.
+    /// Starts receiving a snapshot, and discards any other partial snapshot.
     pub(crate) fn open_part(&mut self, id: OffsetAndEpoch) -> io::Result<()> {
         self.drop_part()?;
         let file = File::create(self.part(id))?;
@@ -150,7 +150,7 @@ pub(super) fn file_name(id: OffsetAndEpoch) -> String {
     format!("{:020}-{:010}.checkpoint", id.offset, id.epoch)
 }
 
-/// The id of the snapshot of that name.
+/// Parses the snapshot id from a file name.
 fn snapshot_id(name: &str) -> Option<OffsetAndEpoch> {
     let (offset, epoch) = name.strip_suffix(".checkpoint")?.split_once('-')?;
     let id = OffsetAndEpoch::new(offset.parse().ok()?, epoch.parse().ok()?);

@@ -1,4 +1,4 @@
-//! Disks that a crash has left.
+//! Recovery of the data directory after a crash.
 
 mod damage;
 
@@ -27,7 +27,7 @@ impl TempDir {
         Self(std::env::temp_dir().join(own))
     }
 
-    /// Starts the node, a standalone one if the directory is new.
+    /// Opens the directory. A new one is formatted for a standalone node.
     fn open(&self) -> io::Result<Recovered> {
         let identity = Identity {
             node_id: 1,
@@ -64,7 +64,7 @@ fn batch(base_offset: i64, epoch: i32, count: usize) -> Vec<u8> {
     bytes
 }
 
-/// Appends batches of three records, from where the log ends.
+/// Appends batches of three records at the log end offset.
 fn append(disk: &mut Disk, epoch: i32, batches: usize) {
     for _ in 0..batches {
         let bytes = batch(disk.log.end_offset(), epoch, 3);
@@ -181,7 +181,7 @@ fn the_election_state_survives_a_restart() {
     let election = ElectionState::with_voted_candidate(7, key, []).unwrap();
     disk.persist(&Persist { election: election.clone(), version: KRaftVersion::V1 }).unwrap();
     drop(disk);
-    // A crash while the next one was written.
+    // A crash while the next election state was being written.
     fs::write(index.file("quorum-state.tmp"), "{").unwrap();
     assert_eq!(index.open().unwrap().storage.election, Some(election));
     fs::write(index.file("quorum-state"), "{").unwrap();
@@ -241,7 +241,7 @@ fn a_crash_between_the_new_file_and_the_old_one_loses_nothing() {
         ["00000000000000000006-0000000001.checkpoint", "00000000000000000006.log"]
     );
     drop(disk);
-    // And before the new one had its name.
+    // A crash before the new segment was renamed.
     fs::rename(index.file("00000000000000000006.log"), index.file("00000000000000000006.log.new"))
         .unwrap();
     fs::write(index.file("00000000000000000000.log"), old).unwrap();
@@ -259,7 +259,7 @@ fn a_snapshot_ahead_of_the_log_replaces_it() {
     disk.snapshots.open_part(id).unwrap();
     disk.snapshots.write_part(&bytes[..70]).unwrap();
     drop(disk);
-    // It was not whole.
+    // The partial snapshot is discarded.
     let mut disk = index.open().unwrap().disk;
     assert_eq!(
         (disk.log.end_offset(), disk.snapshots.ids()),
