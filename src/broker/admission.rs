@@ -1,4 +1,6 @@
-//! Admission of a partition to a transaction (KIP-890), so that each transaction gets its marker.
+//! Transaction verification (KIP-890): before a producer's first transactional write to a
+//! partition, the coordinator verifies or adds the partition, so that the transaction gets its
+//! marker there.
 
 use super::batch::LogError;
 use super::log::PartitionLog;
@@ -10,7 +12,8 @@ use crate::topic::TopicPartition;
 use crate::transaction::{AddPartitions, ProducerKey, TopicPartitions};
 use crate::transaction_version::TransactionVersion;
 
-/// A request to the transaction coordinator: may this producer start a transaction in a partition?
+/// A pending transaction verification (KIP-890): it asks the transaction coordinator whether a
+/// producer may start a transaction in a partition.
 ///
 /// Pass it to [`TransactionShard::admit`](super::TransactionShard::admit), or send
 /// [its request](Self::with_request) to another broker. [`PartitionLog::admit`] takes the response.
@@ -33,8 +36,9 @@ pub struct Admission {
     is_offset_commit: bool,
 }
 
-/// The coordinator's consent, for one producer in one partition and leader epoch. It is void once
-/// that transaction has ended.
+/// A verification guard that the coordinator has confirmed, for one producer in one partition and
+/// leader epoch. It is invalid once that transaction has ended.
+#[doc(alias = "VerificationGuard")]
 #[derive(Debug)]
 #[must_use = "the append has to present it"]
 pub struct Admitted {
@@ -45,7 +49,7 @@ pub struct Admitted {
 }
 
 impl Admission {
-    /// The partition that is to be admitted.
+    /// The partition to verify or to add to the transaction.
     pub const fn partition(&self) -> &TopicPartition {
         &self.token.partition
     }
@@ -69,8 +73,9 @@ impl Admission {
 }
 
 impl PartitionLog {
-    /// What a batch needs from its transaction coordinator before the [append](Self::append).
-    /// `None` if it is not transactional, or its transaction is open here. O(1).
+    /// Starts the transaction verification that a batch needs before the [append](Self::append).
+    /// Returns `None` if the batch is not transactional, or its transaction is already open in this
+    /// partition. O(1).
     ///
     /// # Errors
     /// [`LogError::NotLeader`], [`LogError::Verification`].
@@ -87,8 +92,9 @@ impl PartitionLog {
         self.start_admission(producer, header.base_sequence, batch.support, now)
     }
 
-    /// The same for a `TxnOffsetCommit` request of this version, on the group's partition of
-    /// `__consumer_offsets`, before [`stage_offsets`](super::GroupShard::stage_offsets).
+    /// Starts the transaction verification for a `TxnOffsetCommit` request of this version. Call it
+    /// on the group's partition of `__consumer_offsets`, before
+    /// [`stage_offsets`](super::GroupShard::stage_offsets).
     ///
     /// # Errors
     /// [`LogError::NotAdmitted`], with the code for that request.
@@ -125,8 +131,8 @@ impl PartitionLog {
         }))
     }
 
-    /// Takes the coordinator's error code for the partition: `NONE` if it consents, and
-    /// `NETWORK_EXCEPTION` if there was no response. O(1).
+    /// Completes a transaction verification with the coordinator's error code for the partition:
+    /// `NONE` on success, and `NETWORK_EXCEPTION` if there was no response. O(1).
     ///
     /// # Errors
     /// [`LogError::NotAdmitted`], with the code that Kafka returns for the client's request.
@@ -147,7 +153,8 @@ impl PartitionLog {
         Err(LogError::NotAdmitted { code })
     }
 
-    /// The verification guard, if the consent is for this producer, partition and leader epoch.
+    /// Returns the verification guard, if `admitted` is for this producer, partition and leader
+    /// epoch.
     pub(super) fn guard(&self, admitted: &Admitted, producer: ProducerKey) -> Option<Guard> {
         let applies = admitted.producer == producer
             && admitted.partition == *self.partition()

@@ -1,4 +1,4 @@
-//! A record batch on its way into a log, and the error of an append.
+//! Record batches that are being appended to a log, and the errors of an append.
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -17,20 +17,20 @@ pub enum LogError {
     /// The bytes are not one valid record batch.
     #[error(transparent)]
     Batch(#[from] RecordBatchError),
-    /// The batch as a whole breaks a rule of the protocol or of the topic.
+    /// The batch as a whole violates the protocol or the topic config.
     #[error("{reason}")]
     Invalid {
         /// The error for the client.
         code: ErrorCode,
-        /// The rule.
+        /// The check that failed.
         reason: &'static str,
     },
-    /// Some records break a rule of the topic. The client may send the others again.
+    /// Some records are invalid for the topic config. The client may retry the valid records.
     #[error("{reason}")]
     Records {
         /// The error for the client.
         code: ErrorCode,
-        /// The rule that decides the code.
+        /// The failed check that determines `code`.
         reason: &'static str,
         /// The `record_errors` of the response.
         errors: Vec<RecordError>,
@@ -50,7 +50,7 @@ pub enum LogError {
     /// The producer may not start a transaction in this partition.
     #[error(transparent)]
     Verification(#[from] VerificationError),
-    /// The transaction coordinator has not admitted the partition to the transaction.
+    /// Transaction verification failed: the coordinator has not verified or added the partition.
     #[error("the partition is not admitted to the transaction: {code}")]
     NotAdmitted {
         /// The coordinator's error, translated for the client's request.
@@ -59,7 +59,7 @@ pub enum LogError {
     /// This broker does not lead the partition, or not in the epoch of the request.
     #[error("this broker is not the leader")]
     NotLeader,
-    /// The host's storage has refused the batch.
+    /// The host's storage failed to store the batch.
     #[error("the batch was not stored: {code}")]
     Storage {
         /// The host's error.
@@ -73,7 +73,7 @@ pub enum LogError {
 pub struct RecordError {
     /// The index of the record in its batch.
     pub index: i32,
-    /// The rule that it breaks.
+    /// The check that the record failed.
     pub reason: &'static str,
 }
 
@@ -104,7 +104,7 @@ impl From<LogError> for ErrorCode {
     }
 }
 
-/// The header of a batch, decoded and as bytes with the checksum.
+/// A batch header, both as decoded fields and as encoded bytes with the checksum.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct SealedHeader {
     pub(super) fields: BatchHeader,
@@ -112,14 +112,14 @@ pub(super) struct SealedHeader {
 }
 
 impl SealedHeader {
-    /// The header of these encoded records. O(bytes), for the checksum.
+    /// Encodes the header for these encoded records. O(bytes), for the checksum.
     pub(super) fn new(fields: BatchHeader, records: &[u8]) -> Self {
         let mut bytes = fields.to_bytes();
         seal_header(&mut bytes, records);
         Self { fields, bytes }
     }
 
-    /// The header and the encoded records of a batch with a valid checksum. O(1).
+    /// Splits a batch with a valid checksum into its header and its encoded records. O(1).
     pub(super) fn split<'a>(batch: &RecordBatch<'a>) -> EncodedBatch<'a> {
         let fields = *batch.header();
         match batch.bytes().split_first_chunk() {
@@ -163,8 +163,8 @@ impl<'a> LogBatch<'a> {
         [&self.header.bytes, self.records]
     }
 
-    /// The log without this batch. If the batch starts a segment, take the segment's producer
-    /// snapshot from it.
+    /// The log as it is before this batch. If the batch starts a segment, take the segment's
+    /// producer snapshot from this log.
     pub const fn log(&self) -> &'a PartitionLog {
         self.log
     }
@@ -180,7 +180,7 @@ pub(super) struct BatchEncoder {
 
 impl BatchEncoder {
     pub(super) fn clear(&mut self) {
-        /// A rare large write does not keep its memory.
+        /// Limits the capacity that the buffer retains after a rare large write.
         const KEPT: usize = 64 << 10;
         self.records.clear();
         self.records.shrink_to(KEPT);

@@ -24,9 +24,11 @@ use crate::transaction::{ProducerKey, TransactionMarker};
 ///
 /// [Replay](Self::replay) the stored batches, call [`end_replay`](Self::end_replay), then
 /// [poll](Self::poll). Pass `TxnOffsetCommit` to [`stage_offsets`](Self::stage_offsets), markers to
-/// [`write_marker`](Self::write_marker), `JoinGroup` and the requests of streams groups to the
-/// methods of their names, and all else to the [`coordinator`](Self::coordinator). Poll after each.
-/// Timeouts go through [`Shard`](super::Shard).
+/// [`write_marker`](Self::write_marker), `JoinGroup` and streams group requests to the
+/// corresponding methods of the shard, and all other requests to the
+/// [`coordinator`](Self::coordinator). Poll after each call. Timeouts go through
+/// [`Shard`](super::Shard).
+#[doc(alias = "GroupCoordinatorShard")]
 #[derive(Debug)]
 pub struct GroupShard {
     pub(super) coordinator: GroupCoordinator,
@@ -35,23 +37,24 @@ pub struct GroupShard {
     leader_epoch: Option<i32>,
     replayed_end_offset: i64,
     encoder: BatchEncoder,
-    /// The transactional requests since the last poll, with what the log needs for their writes.
+    /// The transactional requests since the last poll, with the verification guard or the marker
+    /// that the log needs for their writes.
     commits: Vec<(RequestId, ProducerKey, Option<Admitted>)>,
     markers: Vec<(RequestId, TransactionMarker)>,
 }
 
 impl GroupShard {
-    /// The coordinator of a log that this broker leads in this epoch.
+    /// Creates the shard for a partition that this broker leads in `leader_epoch`.
     pub fn new(config: GroupConfig, leader_epoch: i32) -> Self {
         Self::with_topology(config, TopologyConfig::default(), leader_epoch)
     }
 
-    /// The same for a host whose [plugin](TopologyConfig::with_plugin) stores the topology
-    /// descriptions of streams groups. The shard runs the [barrier](crate::topology), and the host
-    /// executes the [calls](Self::poll_plugin_call).
+    /// Like [`new`](Self::new), for a host whose [plugin](TopologyConfig::with_plugin) stores the
+    /// topology descriptions of streams groups. The shard runs the [topology
+    /// manager](crate::topology), and the host executes the [plugin calls](Self::poll_plugin_call).
     ///
-    /// Fencing tokens begin with the leader epoch, so a plugin that keeps tokens needs a higher one
-    /// for each new shard of a partition.
+    /// Fencing tokens begin with the leader epoch, so a plugin that stores tokens needs a higher
+    /// leader epoch for each new shard of a partition.
     pub fn with_topology(
         mut config: GroupConfig,
         topology: TopologyConfig,
@@ -77,7 +80,7 @@ impl GroupShard {
     /// skipped and counted. O(bytes).
     ///
     /// # Errors
-    /// [`LogError`], if the batch is corrupt. Records before the damage are replayed.
+    /// [`LogError`], if the batch is corrupt. Records before the corruption are replayed.
     pub fn replay(
         &mut self,
         batch: &RecordBatch<'_>,
@@ -118,8 +121,11 @@ impl GroupShard {
         &mut self.coordinator
     }
 
-    /// `TxnOffsetCommit`. `admitted` is needed if the request has an
-    /// [admission](PartitionLog::offset_commit_admission); otherwise the log refuses the offsets.
+    /// Handles `TxnOffsetCommit`, which writes pending transactional offsets. `admitted` is
+    /// required if the request needs [transaction
+    /// verification](PartitionLog::offset_commit_admission); without it the log rejects the
+    /// offsets.
+    #[doc(alias = "TxnOffsetCommit")]
     pub fn stage_offsets(
         &mut self,
         request: RequestId,
@@ -132,7 +138,8 @@ impl GroupShard {
         self.coordinator.stage_offsets(request, producer.into(), commit, env);
     }
 
-    /// `WriteTxnMarkers`, for this partition. The response comes when the marker is committed.
+    /// Handles `WriteTxnMarkers` for this partition. The response is emitted when the marker is
+    /// committed.
     pub fn write_marker(
         &mut self,
         request: RequestId,
@@ -143,11 +150,11 @@ impl GroupShard {
         self.coordinator.end_transaction(request, &(*marker).into(), env);
     }
 
-    /// The next output; never an `Append`. Poll until there is none: after each call, and whenever
-    /// the log's high watermark or leader epoch has changed.
+    /// Returns the next output, which is never an `Append`. Poll until `None` after each call, and
+    /// whenever the log's high watermark or leader epoch has changed.
     ///
-    /// It appends the coordinator's writes to `log`, which calls `store`, and completes those below
-    /// the high watermark. In another leader epoch it closes the coordinator.
+    /// Appends the coordinator's writes to `log`, which calls `store`, and completes the writes
+    /// below the high watermark. Closes the coordinator if the log's leader epoch has changed.
     pub fn poll(
         &mut self,
         log: &mut PartitionLog,
@@ -170,7 +177,7 @@ impl GroupShard {
                 return Some(GroupOutput::Respond { request, response });
             }
             let Some(output) = self.coordinator.poll() else {
-                // These requests wrote nothing. A later write must not present what they brought.
+                // These requests wrote nothing. A later write must not use their guards or markers.
                 self.commits.clear();
                 self.markers.clear();
                 return None;

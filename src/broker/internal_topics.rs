@@ -1,4 +1,4 @@
-//! Which internal topics of streams groups the host creates.
+//! Decides which internal topics of streams groups the host creates.
 
 use alloc::collections::BTreeMap;
 use alloc::string::String;
@@ -10,16 +10,18 @@ use crate::group::streams::{StatusCode, StreamsHeartbeatResponse};
 use crate::group_record::InternalTopic;
 use crate::time::Monotonic;
 
-/// The most topics that are remembered. Others are attempted with each heartbeat.
+/// The maximum number of topics with a tracked backoff. Further topics are retried with each
+/// heartbeat.
 const MAX_ATTEMPTS: usize = 1_000;
-/// The most errors that one response names.
+/// The maximum number of errors that one response lists.
 const MAX_ERRORS: usize = 3;
 
 /// The attempts of one broker to create changelog and repartition topics. Kafka:
 /// `AutoTopicCreationManager.createStreamsInternalTopics`.
 ///
-/// Each heartbeat response names the topics that its group misses. This type limits the attempts to
-/// one in two heartbeat intervals, and reports the errors to the application.
+/// Each heartbeat response lists the group's missing internal topics. This type limits the attempts
+/// to one per topic in two heartbeat intervals, and reports the errors to the application.
+#[doc(alias = "AutoTopicCreationManager")]
 #[derive(Debug, Default)]
 pub struct InternalTopics {
     attempts: BTreeMap<String, Attempt>,
@@ -33,9 +35,9 @@ struct Attempt {
 }
 
 impl InternalTopics {
-    /// The topics to create now, as `CreateTopics` of the heartbeat's client would. The response
-    /// need not wait for them. Recent errors are added to its status. O(missing topics + 1,000);
-    /// O(1) if none is missing.
+    /// Returns the topics to create now, as if the heartbeat's client had sent `CreateTopics`. The
+    /// response need not wait for them. Recent errors are added to the response's status. O(missing
+    /// topics + 1,000); O(1) if none is missing.
     #[must_use = "the group waits for these topics"]
     pub fn to_create(
         &mut self,
@@ -76,8 +78,8 @@ impl InternalTopics {
         due
     }
 
-    /// Reports that a topic could not be created. One that exists already has not failed.
-    /// O(log topics).
+    /// Reports that a topic could not be created. Do not report a topic that already exists. O(log
+    /// topics).
     pub fn failed(&mut self, topic: &str, message: &str, now: Monotonic) {
         warn!(topic, error = message, "internal topic of a streams group not created");
         if let Some(attempt) = self.attempts.get_mut(topic) {

@@ -23,34 +23,36 @@ use crate::transaction::{ProducerKey, TransactionMarker};
 /// The topics that only their coordinators write to.
 const COORDINATOR_TOPICS: [&str; 2] = ["__consumer_offsets", "__transaction_state"];
 
-/// Where a batch is in the log. Respond once the high watermark has reached the end of its offsets,
-/// or at once for `acks=1`.
+/// The result of an append: Kafka's `LogAppendInfo`. Respond once the high watermark has reached
+/// the end of `offsets`, or immediately for `acks=1`.
+#[doc(alias = "LogAppendInfo")]
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Appended {
-    /// The offsets of its records.
+    /// The offsets of the batch's records.
     pub offsets: Range<i64>,
-    /// Its highest timestamp, which is the append time if the topic keeps that.
+    /// The batch's maximum timestamp, which is the append time if the topic uses `LogAppendTime`.
     pub max_timestamp: Timestamp,
     /// Whether the log had the batch already, so that nothing was stored.
     pub is_duplicate: bool,
 }
 
 /// An entry of the transaction index: Kafka's `AbortedTxn`.
+#[doc(alias = "AbortedTxn")]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[allow(clippy::exhaustive_structs, reason = "the fields of Kafka's index")]
 pub struct AbortedTransaction {
     /// The producer id.
     pub producer_id: i64,
-    /// The offset of its first record.
+    /// The offset of the transaction's first record.
     pub first_offset: i64,
-    /// The offset of its marker.
+    /// The offset of the abort marker.
     pub last_offset: i64,
-    /// The last stable offset when it ended. No later entry starts below it.
+    /// The last stable offset when the transaction ended. No later entry starts below it.
     pub last_stable_offset: i64,
 }
 
-/// What a consumer may see.
+/// A consumer's `isolation.level`: which records it may read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[allow(clippy::exhaustive_enums, reason = "Kafka's two isolation levels")]
 pub enum IsolationLevel {
@@ -61,7 +63,7 @@ pub enum IsolationLevel {
 }
 
 impl IsolationLevel {
-    /// The level of a request's `isolation_level`. Every id but 1 is `ReadUncommitted`.
+    /// Converts a request's `isolation_level`. Every id but 1 is `ReadUncommitted`.
     pub const fn from_id(id: i8) -> Self {
         if id == 1 { Self::ReadCommitted } else { Self::ReadUncommitted }
     }
@@ -72,7 +74,7 @@ impl IsolationLevel {
 #[must_use]
 #[non_exhaustive]
 pub struct Fetched<R> {
-    /// What the host has read.
+    /// The records that the host has read.
     pub records: R,
     /// The transactions among these records that the consumer skips. `None` for
     /// [`ReadUncommitted`](IsolationLevel::ReadUncommitted).
@@ -85,11 +87,12 @@ pub struct Fetched<R> {
     pub log_start_offset: i64,
 }
 
-/// The state of a log up to an offset, which saves replaying the batches below it.
+/// The producer snapshot and the transaction index of a log at an offset. With it, recovery need
+/// not replay the batches below that offset.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[allow(clippy::exhaustive_structs, reason = "Kafka's producer snapshot and transaction index")]
 pub struct Checkpoint {
-    /// The log end offset at that time.
+    /// The log end offset when the checkpoint was taken.
     pub offset: i64,
     /// The producer snapshot.
     pub producers: Vec<SnapshotEntry>,
@@ -114,12 +117,14 @@ pub enum CheckpointError {
     Producers(#[from] ProducerLoadError),
 }
 
-/// Everything of a partition's log but its bytes, on a leader or a follower: Kafka's `UnifiedLog`.
+/// The state of a partition's log without the stored batches, on a leader or a follower: Kafka's
+/// `UnifiedLog`.
 ///
 /// Each append calls the host's `store` at most once. `Ok` means that the batch is *appended*: it
 /// is in the leader's log, or in a queue that keeps its order. `Err` means that it never will be.
 /// If a queued batch is lost, [recover](Self::replay) the log. The batch is *committed* when the
 /// host [advances the high watermark](Self::advance_high_watermark) past it.
+#[doc(alias = "UnifiedLog")]
 #[derive(Debug)]
 pub struct PartitionLog {
     partition: TopicPartition,
@@ -135,8 +140,8 @@ pub struct PartitionLog {
 }
 
 impl PartitionLog {
-    /// An empty log at offset 0, as a follower. Transactions are always verified, whatever the
-    /// config has.
+    /// Creates an empty follower log at offset 0. Transaction verification is always enabled,
+    /// regardless of `config`.
     pub fn new(partition: TopicPartition, config: ProducerConfig) -> Self {
         Self {
             partition,
@@ -151,12 +156,12 @@ impl PartitionLog {
         }
     }
 
-    /// A follower's log as it was at a checkpoint, which must not be above the partition's high
+    /// Restores a follower log from a checkpoint, which must not be above the partition's high
     /// watermark. O(producers and aborted transactions).
     ///
-    /// After a restart or a truncation, replace the log by this one or a [new](Self::new) one, and
-    /// [replay](Self::replay) the stored batches from its [end](Self::end_offset) on. Then advance
-    /// the log start offset and the high watermark.
+    /// After a restart or a truncation, replace the log with a restored or a [new](Self::new) log,
+    /// and [replay](Self::replay) the stored batches from its [end offset](Self::end_offset). Then
+    /// advance the log start offset and the high watermark.
     ///
     /// # Errors
     /// [`CheckpointError`].
@@ -178,7 +183,7 @@ impl PartitionLog {
         Ok(log)
     }
 
-    /// The state up to the log end offset. O(producers and aborted transactions).
+    /// Takes a checkpoint at the log end offset. O(producers and aborted transactions).
     pub fn checkpoint(&self) -> Checkpoint {
         let producers = self.producers.producers().map(|(id, entry)| SnapshotEntry::new(id, entry));
         Checkpoint {
@@ -213,8 +218,9 @@ impl PartitionLog {
         self.leader_epoch
     }
 
-    /// This broker leads the partition in this epoch, or follows (`None`). Admissions of another
-    /// epoch are void, and its coordinator closes when it is polled.
+    /// Makes the log the leader in this epoch, or a follower (`None`). Transaction verifications of
+    /// another epoch become invalid, and a coordinator shard of another epoch closes when it is
+    /// polled.
     pub fn set_leader_epoch(&mut self, leader_epoch: Option<i32>) {
         #[cfg(feature = "cluster")]
         debug_assert!(self.replica.is_none(), "only `Replication` changes an open log");
@@ -249,7 +255,7 @@ impl PartitionLog {
     }
 
     /// Raises the high watermark, at most to the log end offset, and with it the last stable
-    /// offset. Without replicas, pass the log end offset after each append.
+    /// offset. Without followers, pass the log end offset after each append.
     pub fn advance_high_watermark(&mut self, offset: i64) {
         #[cfg(feature = "cluster")]
         debug_assert!(self.replica.is_none(), "only `Replication` changes an open log");
@@ -257,8 +263,9 @@ impl PartitionLog {
         self.producers.on_high_watermark(self.high_watermark);
     }
 
-    /// Raises the log start offset: the records below it are committed and deleted. Above the log
-    /// end offset it leaves an empty log there. O(aborted transactions that are dropped).
+    /// Raises the log start offset: the records below it are committed and deleted. An offset above
+    /// the log end offset leaves an empty log at that offset. O(aborted transactions that are
+    /// dropped).
     pub fn advance_start_offset(&mut self, offset: i64) {
         self.start_offset = self.start_offset.max(offset);
         self.end_offset = self.end_offset.max(offset);
@@ -278,7 +285,7 @@ impl PartitionLog {
         self.aborted.range(index(markers.start)..index(markers.end.max(markers.start)))
     }
 
-    /// Forgets the aborted transactions for which `keep` is false. Call it when compaction has
+    /// Removes the aborted transactions for which `keep` returns false. Call it when compaction has
     /// removed their records. O(aborted transactions).
     pub fn retain_aborted(&mut self, keep: impl FnMut(&AbortedTransaction) -> bool) {
         self.aborted.retain(keep);
@@ -291,10 +298,12 @@ impl PartitionLog {
         }
     }
 
-    /// Serves a consumer's fetch. `read` gets the offsets that the consumer may see. It returns
-    /// whole batches that end within them, or their position, and the offset after the last one.
-    /// O(log n) in the aborted transactions, and O(1) for each that ends among the batches or
-    /// before a transaction among them does.
+    /// Serves a consumer's fetch. `read` gets the range of offsets that the consumer may read. It
+    /// returns whole batches that end within that range, or their position in a file, and the
+    /// offset after the last batch.
+    ///
+    /// O(log n) in the aborted transactions, plus O(1) for each aborted transaction that ends
+    /// within the batches, or before a transaction that overlaps them ends.
     ///
     /// # Errors
     /// `OFFSET_OUT_OF_RANGE`.
@@ -318,7 +327,7 @@ impl PartitionLog {
         })
     }
 
-    /// The aborted transactions that may have records from offset `from` on and below `until`, as a
+    /// Returns the aborted transactions that may have records in `from..until`, as a
     /// [fetch](Self::fetch) of these offsets lists them.
     pub fn aborted_between(&self, from: i64, until: i64) -> Vec<AbortedTransaction> {
         let first = self.aborted.partition_point(|it| it.last_offset < from);
@@ -334,8 +343,9 @@ impl PartitionLog {
         found
     }
 
-    /// Appends a produced batch, unless the log has it already. `admitted` is needed if the batch
-    /// has an [admission](Self::admission). O(1), and allocates nothing for a known producer.
+    /// Appends a produced batch, unless it is a duplicate. `admitted` is required if the batch
+    /// needs [transaction verification](Self::admission). O(1), and allocates nothing for a known
+    /// producer.
     ///
     /// # Errors
     /// [`LogError`].
@@ -353,7 +363,7 @@ impl PartitionLog {
     /// Appends a transaction's marker. Report its result to the coordinator once it is committed.
     ///
     /// # Errors
-    /// [`LogError`]. A marker for `__consumer_offsets` is refused: it belongs to
+    /// [`LogError`]. A marker for `__consumer_offsets` is rejected: pass it to
     /// [`GroupShard::write_marker`](super::GroupShard::write_marker).
     pub fn append_marker(
         &mut self,
@@ -381,7 +391,7 @@ impl PartitionLog {
         now: Timestamp,
         store: impl FnOnce(&LogBatch<'_>) -> Result<(), ErrorCode>,
     ) -> Result<Appended, LogError> {
-        // Only the transaction coordinator writes as with `acks=all` (KIP-98).
+        // Of the coordinators, only the transaction coordinator writes with `acks=all` (KIP-98).
         #[cfg(feature = "cluster")]
         if self.replica.is_some_and(|replica| replica.is_under_min_isr)
             && self.partition.topic.as_str() == CoordinatorType::Transaction.topic()
@@ -449,8 +459,8 @@ impl PartitionLog {
         Ok(Appended { offsets, max_timestamp: header.max_timestamp, is_duplicate: false })
     }
 
-    /// Takes a batch that the host stores as it is: one that a follower has fetched, or one that
-    /// is read back for recovery. O(bytes).
+    /// Updates the log's state with a batch that the host stores unchanged: a batch that a follower
+    /// has fetched, or that is read from storage for recovery. O(bytes).
     ///
     /// # Errors
     /// [`LogError`], if the batch is corrupt or starts below the log end offset.

@@ -1,7 +1,7 @@
 //! The state machines wired together, so that a broker gets exactly-once by construction.
 //!
-//! The layer is as pure as the state machines. The host stores and reads bytes, moves the high
-//! watermark, and delivers requests and markers, each of which may cross the network.
+//! Like the state machines, this layer does no I/O. The host stores and reads bytes, advances the
+//! high watermark, and delivers requests and markers, each of which may cross the network.
 //!
 //! | one for each | type | Kafka's class |
 //! | --- | --- | --- |
@@ -11,8 +11,8 @@
 //! | led partition of `__transaction_state` | [`TransactionShard`] | `TransactionStateManager` |
 //!
 //! Keep a shard under the lock of its partition's log, and find it with
-//! [`Coordinators`](crate::Coordinators). Both are a [`Shard`], so one loop can host them. With the
-//! feature `wire`, `wire::dispatch` turns their requests into calls.
+//! [`Coordinators`](crate::Coordinators). Both shard types implement [`Shard`], so one loop can
+//! host them. With the feature `wire`, `wire::dispatch` turns their requests into calls.
 //!
 //! # A produced batch
 //!
@@ -59,9 +59,9 @@
 //! | `Fetch`, `ListOffsets` | [`fetch`](PartitionLog::fetch), [`latest_offset`](PartitionLog::latest_offset) |
 //! | a marker arrives | [`append_marker`](PartitionLog::append_marker), or for `__consumer_offsets` [`write_marker`](GroupShard::write_marker) |
 //! | a follower fetches a batch, or the log is recovered | [`replay`](PartitionLog::replay), after a truncation on a [restored](PartitionLog::restore) log |
-//! | a streams group has a [plugin](GroupShard::with_topology) for its topology description | [`poll_plugin_call`](GroupShard::poll_plugin_call) after each poll, and report the end of each call |
-//! | a streams group misses internal topics | [`InternalTopics::to_create`] with the response to its heartbeat |
-//! | the leader changes | [`set_leader_epoch`](PartitionLog::set_leader_epoch); poll the old shard to its end, replay the log into a new one, and call [`end_replay`](Shard::end_replay) |
+//! | a streams group has a [plugin](GroupShard::with_topology) for its topology description | [`poll_plugin_call`](GroupShard::poll_plugin_call) after each poll, and report the result of each call |
+//! | internal topics of a streams group are missing | [`InternalTopics::to_create`] with the response to its heartbeat |
+//! | the leader changes | [`set_leader_epoch`](PartitionLog::set_leader_epoch); poll the old shard until `None`, replay the log into a new shard, and call [`end_replay`](Shard::end_replay) |
 //! | the high watermark moves | [`advance_high_watermark`](PartitionLog::advance_high_watermark), then poll the shard |
 //!
 //! `tests/cluster_simulation/broker` is a complete host.

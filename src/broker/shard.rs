@@ -1,4 +1,5 @@
-//! What the two coordinators have in common, so that one host loop serves both.
+//! The common interface of the group and transaction coordinators, so that one host loop serves
+//! both.
 
 use super::batch::{LogBatch, LogError};
 use super::log::PartitionLog;
@@ -15,9 +16,9 @@ use crate::transaction::{TransactionEnv, TransactionOutput};
 pub trait Shard: sealed::Sealed + Send + Sync + Sized + 'static {
     /// The internal topic.
     const TOPIC: &'static str;
-    /// What a call depends on beside the shard's state.
+    /// The environment passed to each call: a [`GroupEnv`] or a [`TransactionEnv`].
     type Env<'a>;
-    /// What the host has to do.
+    /// An action for the host, as returned by [`poll`](Self::poll).
     type Output;
 
     /// Replays the next stored batch.
@@ -36,8 +37,8 @@ pub trait Shard: sealed::Sealed + Send + Sync + Sized + 'static {
     /// compaction has left. Without this call the shard would then wait for more batches forever.
     fn end_replay(&mut self, log_end_offset: i64);
 
-    /// Appends the coordinator's writes to `log`, and returns the next output. Poll until there is
-    /// none: after each call, and whenever the log's high watermark or leader epoch has changed.
+    /// Appends the coordinator's writes to `log`, and returns the next output. Poll until `None`
+    /// after each call, and whenever the log's high watermark or leader epoch has changed.
     fn poll(
         &mut self,
         log: &mut PartitionLog,

@@ -1,7 +1,8 @@
-//! Joins the streams groups of a [`GroupShard`] to the barrier of [`topology`](crate::topology).
+//! Connects the streams groups of a [`GroupShard`] to the [topology manager](crate::topology).
 //!
-//! The coordinator refuses to delete or convert a group whose description may be stored. The shard
-//! holds such a response back, has the plugin delete the description, and repeats the request.
+//! The coordinator rejects the deletion or conversion of a group whose topology description may be
+//! stored. The shard withholds that response, has the plugin delete the description, and retries
+//! the request.
 
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -28,8 +29,8 @@ use crate::topology::{
     StreamsGroup, TopologyConfig, TopologyEffect, TopologyEpoch, TopologyManager,
 };
 
-/// A call of the plugin that stores topology descriptions (KIP-1331). Calls may run concurrently,
-/// and outside the shard's lock. Report the end of each to the shard, and poll it afterwards.
+/// A call to the plugin that stores topology descriptions (KIP-1331). Calls may run concurrently,
+/// and outside the shard's lock. Report the result of each call to the shard, then poll the shard.
 #[derive(Debug, PartialEq, Eq)]
 #[must_use = "a request waits for the end of the call"]
 #[allow(clippy::exhaustive_enums, reason = "the methods of Kafka's plugin interface")]
@@ -43,7 +44,7 @@ pub enum PluginCall {
     Get(GetCall),
 }
 
-/// A call that reads the description of a group, if it is of this topology epoch.
+/// A plugin call that reads a group's topology description for one topology epoch.
 #[derive(Debug, PartialEq, Eq)]
 pub struct GetCall {
     request: RequestId,
@@ -52,26 +53,27 @@ pub struct GetCall {
 }
 
 impl GetCall {
-    /// The group.
+    /// The group id.
     pub fn group_id(&self) -> &str {
         &self.group_id
     }
 
-    /// The epoch of the description.
+    /// The topology epoch of the description.
     pub const fn epoch(&self) -> TopologyEpoch {
         self.epoch
     }
 }
 
-/// The barrier of one shard, and the requests that depend on it.
+/// The topology manager of one shard, and the requests that depend on it.
 #[derive(Debug)]
 pub(super) struct Descriptions {
     manager: TopologyManager,
-    /// Requests that the coordinator has, whose responses concern the barrier.
+    /// Requests in progress in the coordinator, whose responses the shard intercepts for the
+    /// manager.
     watched: BTreeMap<RequestId, Watched>,
     /// Requests that wait for an operation of the manager.
     waiting: BTreeMap<OperationId, (RequestId, Waiting)>,
-    /// Groups that wait for a [`GetCall`].
+    /// `StreamsGroupDescribe` results that wait for a [`GetCall`].
     described: BTreeMap<RequestId, Box<StreamsGroupDescription>>,
     calls: VecDeque<PluginCall>,
     responses: VecDeque<(RequestId, GroupResponse)>,
@@ -91,17 +93,17 @@ enum Watched {
 
 #[derive(Debug)]
 enum Waiting {
-    /// With the description, until the plugin is called.
+    /// A description update. Holds the description until the plugin is called.
     Push(Option<TopologyDescription>),
-    /// With the response of the first attempt.
+    /// A `JoinGroup`, with the response of the first attempt.
     Join(Box<OwnedJoin>, JoinAnswer),
-    /// With the results of the first attempt.
+    /// A `DeleteGroups`, with the results of the first attempt.
     Deletion(DeleteResults),
 }
 
 impl GroupShard {
-    /// `StreamsGroupHeartbeat`. Unlike the coordinator's method, it asks a member for the
-    /// description of its topology if the plugin needs it. That adds O(1), and allocates nothing
+    /// Handles `StreamsGroupHeartbeat`. Unlike the coordinator's method, it requests the topology
+    /// description from the member if the plugin needs it. That adds O(1), and allocates nothing
     /// while the description is stored.
     pub fn streams_heartbeat(
         &mut self,
@@ -120,8 +122,8 @@ impl GroupShard {
         }
     }
 
-    /// `JoinGroup`. Unlike the coordinator's method, it has the plugin delete the description of an
-    /// empty streams group, so that the group can become a classic group.
+    /// Handles `JoinGroup`. Unlike the coordinator's method, it has the plugin delete the topology
+    /// description of an empty streams group, so that the group can become a classic group.
     pub fn join(&mut self, request: RequestId, join: &JoinGroup<'_>, env: &mut GroupEnv<'_>) {
         let group = Coordinated(&self.coordinator).latest(join.group_id);
         if group.is_some_and(|group| group.wants_cleanup()) {
@@ -130,8 +132,9 @@ impl GroupShard {
         self.coordinator.join(request, join, env);
     }
 
-    /// `StreamsGroupTopologyDescriptionUpdate`. The response comes when the plugin has stored the
-    /// description, and the record of that is committed. O(n log n) in the description.
+    /// Handles `StreamsGroupTopologyDescriptionUpdate`. The response is emitted when the plugin has
+    /// stored the description and the record with the stored epoch is committed. O(n log n) in the
+    /// size of the description.
     pub fn push_topology_description(
         &mut self,
         request: RequestId,
@@ -153,8 +156,8 @@ impl GroupShard {
         descriptions.run(coordinator, env);
     }
 
-    /// One group of `StreamsGroupDescribe`. The response comes with the next poll, or after a
-    /// [`PluginCall::Get`] if the description of the topology is requested and stored.
+    /// Handles one group of `StreamsGroupDescribe`. The response is emitted by the next poll, or
+    /// after a [`PluginCall::Get`] if the topology description is requested and stored.
     pub fn describe_streams_group(
         &mut self,
         request: RequestId,
@@ -185,29 +188,29 @@ impl GroupShard {
         }
     }
 
-    /// The next call of the plugin. Check for one whenever [`poll`](Self::poll) has returned
-    /// `None`. There are none unless the shard was made [with a plugin](Self::with_topology). O(1).
+    /// Returns the next plugin call. Call this whenever [`poll`](Self::poll) has returned `None`.
+    /// There are no calls unless the shard was created [with a plugin](Self::with_topology). O(1).
     pub fn poll_plugin_call(&mut self) -> Option<PluginCall> {
         self.descriptions.calls.pop_front()
     }
 
-    /// Reports the end of a [`PluginCall::Set`]. A call that has timed out is ignored.
+    /// Reports the result of a [`PluginCall::Set`]. A call that has timed out is ignored.
     pub fn set_ended(&mut self, call: &SetCall, ending: Ending, env: &mut GroupEnv<'_>) {
         let groups = Coordinated(&self.coordinator);
         self.descriptions.manager.set_ended(call, ending, &groups, env.random, env.now);
         self.descriptions.run(&mut self.coordinator, env);
     }
 
-    /// Reports the end of a [`PluginCall::Delete`]. A call that has timed out is ignored.
+    /// Reports the result of a [`PluginCall::Delete`]. A call that has timed out is ignored.
     pub fn delete_ended(&mut self, call: &DeleteCall, ending: Ending, env: &mut GroupEnv<'_>) {
         let groups = Coordinated(&self.coordinator);
         self.descriptions.manager.delete_ended(call, ending, &groups, env.random, env.now);
         self.descriptions.run(&mut self.coordinator, env);
     }
 
-    /// Reports the end of a [`PluginCall::Get`]: the description, `None` if the plugin has none of
-    /// that epoch, or the plugin's error, which is logged. After `None` a member's heartbeat
-    /// response requests the description again. This call has no timeout in the shard.
+    /// Reports the result of a [`PluginCall::Get`]: the description, `None` if the plugin has no
+    /// description for that epoch, or the plugin's error, which is logged. After `None` a member's
+    /// heartbeat response requests the description again. The shard does not time out this call.
     pub fn get_ended(
         &mut self,
         call: GetCall,
@@ -233,7 +236,7 @@ impl GroupShard {
         descriptions.run(coordinator, env);
     }
 
-    /// The barrier, for its [counters](TopologyManager::counters).
+    /// The topology manager, for its [counters](TopologyManager::counters).
     pub const fn topology(&self) -> &TopologyManager {
         &self.descriptions.manager
     }
@@ -251,13 +254,13 @@ impl Descriptions {
         }
     }
 
-    /// The log is replayed. Only the first call has an effect.
+    /// Reports that the log is replayed. Only the first call has an effect.
     pub(super) fn loaded(&mut self, leader_epoch: i32, now: Monotonic) {
         _ = self.manager.loaded(leader_epoch, now);
     }
 
-    /// Fails every request that waits here. Calls in flight end unrecorded: their groups are
-    /// uncertain in the log, and the next coordinator repairs them.
+    /// Fails every waiting request. The results of plugin calls in flight are not recorded: their
+    /// groups stay marked as uncertain in the log, and the next coordinator repairs them.
     pub(super) fn close(&mut self) {
         let code = ErrorCode::NotCoordinator;
         self.manager.unloaded();
@@ -279,7 +282,7 @@ impl Descriptions {
         self.run(groups, env);
     }
 
-    /// The next response that does not come from the coordinator.
+    /// Returns the next response that does not come from the coordinator.
     pub(super) fn poll(
         &mut self,
         groups: &mut GroupCoordinator,
@@ -289,8 +292,9 @@ impl Descriptions {
         self.responses.pop_front()
     }
 
-    /// Passes events and effects between the two until neither has any. It follows each call of the
-    /// manager, so that no request finds a group between a decision and its record.
+    /// Passes events and effects between the coordinator and the manager until neither has any. It
+    /// runs after each call to the manager, so that no request sees a group before the manager's
+    /// decision is written.
     fn run(&mut self, groups: &mut GroupCoordinator, env: &mut GroupEnv<'_>) {
         loop {
             if let Some(effect) = self.manager.poll_effect() {
@@ -343,7 +347,7 @@ impl Descriptions {
                 }
             }
             TopologyEffect::DeleteGroups { operation, remaining, .. } => {
-                // The groups whose call has failed keep their first result.
+                // The groups whose plugin call has failed keep their first result.
                 if let Some((request, Waiting::Deletion(first))) = self.waiting.remove(&operation) {
                     self.watched.insert(request, Watched::Deletion(first));
                     let group_ids: Vec<&str> = remaining.iter().map(Arc::as_ref).collect();
@@ -361,10 +365,11 @@ impl Descriptions {
         }
     }
 
-    /// Takes a response of the coordinator. Returns it, unless its request continues.
+    /// Intercepts a response of the coordinator. Returns it, unless the request is retried or waits
+    /// for the manager.
     ///
     /// Deviation: `DeleteGroups` deletes the groups without a description first. In Kafka they fail
-    /// too if the barrier of another group cannot be written.
+    /// too if the barrier record of another group cannot be written.
     pub(super) fn on_response(
         &mut self,
         request: RequestId,
@@ -401,7 +406,7 @@ impl Descriptions {
                 return None;
             }
             (Some(Watched::Deletion(mut first)), GroupResponse::DeleteGroups(second)) => {
-                // Both are in the order of the request.
+                // Both result lists are in the order of the request.
                 let mut repeated = second.drain(..).peekable();
                 for (group_id, result) in &mut first {
                     if let Some((_, second)) = repeated.next_if(|(id, _)| id == group_id) {
@@ -464,8 +469,8 @@ fn is_blocked((_, result): &(Box<str>, Result<(), DeleteGroupError>)) -> bool {
     *result == Err(DeleteGroupError::DescriptionStored)
 }
 
-/// Checks the node types. As Kafka does, it drops repeated names, and the fields that the type of
-/// their node does not have.
+/// Checks the node types. As Kafka does, it drops duplicate names, and the fields that do not apply
+/// to a node's type.
 fn normalize(description: &mut TopologyDescription) -> Description {
     let TopologyDescription { subtopologies, global_stores } = description;
     let of_stores = global_stores.iter_mut().flat_map(|(source, processor)| [source, processor]);
@@ -519,7 +524,7 @@ fn streams_group(epochs: TopologyEpochs) -> StreamsGroup {
     }
 }
 
-/// A [`JoinGroup`] that waits for a conversion.
+/// A [`JoinGroup`] that waits for a streams group to be converted to a classic group.
 #[derive(Debug)]
 struct OwnedJoin {
     version: i16,

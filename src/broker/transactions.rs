@@ -17,6 +17,7 @@ use crate::transaction::{
 /// [Replay](Self::replay) the stored batches, call [`end_replay`](Self::end_replay), then
 /// [poll](Self::poll). Pass requests, the results of markers and timeouts to the
 /// [`coordinator`](Self::coordinator), and poll after each.
+#[doc(alias = "TransactionStateManager")]
 #[derive(Debug)]
 pub struct TransactionShard {
     pub(super) coordinator: TransactionCoordinator,
@@ -27,7 +28,7 @@ pub struct TransactionShard {
 }
 
 impl TransactionShard {
-    /// The coordinator of a log that this broker leads in this epoch.
+    /// Creates the shard for a partition that this broker leads in `leader_epoch`.
     pub fn new(config: TransactionConfig, leader_epoch: i32) -> Self {
         let coordinator = TransactionCoordinator::new(config, leader_epoch);
         Self {
@@ -43,7 +44,7 @@ impl TransactionShard {
     /// logged. O(bytes).
     ///
     /// # Errors
-    /// [`LogError`], if the batch is corrupt. Records before the damage are replayed.
+    /// [`LogError`], if the batch is corrupt. Records before the corruption are replayed.
     pub fn replay(
         &mut self,
         batch: &RecordBatch<'_>,
@@ -75,9 +76,10 @@ impl TransactionShard {
         &mut self.coordinator
     }
 
-    /// Adds the partition of an admission to the transaction or verifies it, as the client's
-    /// request demands. Returns the code for [`PartitionLog::admit`], or `None` if it comes later,
-    /// in the `AddPartitions` response to `request`.
+    /// Runs a transaction verification (KIP-890): adds the partition to the transaction or only
+    /// verifies it, depending on the version of the client's request. Returns the error code for
+    /// [`PartitionLog::admit`], or `None` if the code follows in the `AddPartitions` response to
+    /// `request`.
     #[must_use = "a verification has no other response"]
     pub fn admit(
         &mut self,
@@ -96,11 +98,11 @@ impl TransactionShard {
         })
     }
 
-    /// The next response or marker; never an `Append`. Poll until there is none: after each call,
+    /// Returns the next response or marker, never an `Append`. Poll until `None` after each call,
     /// and whenever the log's high watermark or leader epoch has changed.
     ///
-    /// It appends the coordinator's writes to `log`, which calls `store`, and completes those below
-    /// the high watermark. In another leader epoch it closes the coordinator.
+    /// Appends the coordinator's writes to `log`, which calls `store`, and completes the writes
+    /// below the high watermark. Closes the coordinator if the log's leader epoch has changed.
     pub fn poll(
         &mut self,
         log: &mut PartitionLog,
@@ -139,10 +141,11 @@ impl TransactionShard {
     }
 }
 
-/// The coordinator's code for a write that the log has refused.
+/// Maps the error of a failed append to the error code for the coordinator.
 ///
-/// After these two errors the coordinator leaves an unfinished transaction to its successor. But
-/// while the shard is open this broker still leads, as with a full disk, so it has to retry.
+/// After `KAFKA_STORAGE_ERROR` or `NOT_LEADER_OR_FOLLOWER` the coordinator leaves an unfinished
+/// transaction to the next leader. But while the shard is open this broker is still the leader, for
+/// example with a full disk, so the coordinator has to retry.
 const fn refusal(error: &LogError) -> ErrorCode {
     match error.code() {
         ErrorCode::KafkaStorageError | ErrorCode::NotLeaderOrFollower => {

@@ -17,8 +17,9 @@ const MAX_RECORD_ERRORS: usize = 10_000;
 
 const NO_TIMESTAMP: Timestamp = Timestamp::from_millis(-1);
 
-/// The host's decompression: the encoded records in these compressed bytes, or `None` if the bytes
-/// are damaged or expand beyond the host's limit. `&mut |_, _| None` refuses compressed batches.
+/// The host's decompression function. It returns the encoded records in the compressed bytes, or
+/// `None` if the bytes are corrupt or expand beyond the host's limit. `&mut |_, _| None` rejects
+/// compressed batches.
 pub type Decompress<'a> = &'a mut dyn FnMut(Compression, &[u8]) -> Option<Vec<u8>>;
 
 /// Calls `read` with the records of a batch, compressed or not.
@@ -55,8 +56,8 @@ impl From<Record<'_>> for RecordSummary {
     }
 }
 
-/// The compression of a host that decodes batches as streams, or encodes them again. Other hosts
-/// need only a [`Decompress`].
+/// The compression codec of a host that decompresses batches as streams, or re-encodes them. Other
+/// hosts need only a [`Decompress`].
 pub trait RecordCodec {
     /// Checks the format of each record of a compressed batch, and passes it to `each`.
     ///
@@ -68,8 +69,8 @@ pub trait RecordCodec {
         each: &mut dyn FnMut(RecordSummary) -> Result<(), LogError>,
     ) -> Result<(), LogError>;
 
-    /// The bytes behind the header of a batch with the same records, this compression, and offset
-    /// deltas that count up from 0.
+    /// Re-encodes the batch's records with `compression` and with consecutive offset deltas from 0.
+    /// Returns the bytes that follow the batch header.
     ///
     /// # Errors
     /// [`LogError::Codec`].
@@ -96,7 +97,7 @@ impl RecordCodec for DecompressOnly<'_> {
     }
 }
 
-/// A topic's rules for produced batches. The defaults are Kafka's.
+/// The topic configs against which produced batches are validated. The defaults are Kafka's.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct LogValidator {
@@ -112,7 +113,7 @@ pub struct LogValidator {
     pub timestamp_before_max_ms: i64,
     /// `message.timestamp.after.max.ms`.
     pub timestamp_after_max_ms: i64,
-    /// `compression.type`; `None` for `producer`. Any other needs a [`RecordCodec`].
+    /// `compression.type`; `None` for `producer`. Any other value needs a [`RecordCodec`].
     pub compression: Option<Compression>,
 }
 
@@ -145,21 +146,21 @@ impl ValidBatch<'_> {
         &self.header.fields
     }
 
-    /// Whether its records were encoded again, so that it owns them instead of borrowing the
-    /// request's.
+    /// Whether the records were re-encoded, so that the batch owns them instead of borrowing them
+    /// from the request.
     pub const fn is_reencoded(&self) -> bool {
         matches!(self.records, Cow::Owned(_))
     }
 }
 
-/// What the records of a batch have shown so far.
+/// The state of validating the records of one batch.
 struct RecordCheck<'a> {
     validator: &'a LogValidator,
     now: Timestamp,
     index: i32,
     max_timestamp: Timestamp,
     has_consecutive_offsets: bool,
-    /// The code and the reason for the whole batch, if a record is invalid.
+    /// The error code and the reason for the whole batch, if a record is invalid.
     refusal: Option<(ErrorCode, &'static str)>,
     errors: Vec<RecordError>,
 }
@@ -203,7 +204,7 @@ impl LogValidator {
     /// lock on the log, and allocates nothing but what `decompress` does. O(bytes).
     ///
     /// # Errors
-    /// [`LogError`]. A batch that would have to be [encoded again](Self::validate_with) is refused.
+    /// [`LogError`]. A batch that would have to be [re-encoded](Self::validate_with) is rejected.
     pub fn validate<'a>(
         &self,
         records: &'a [u8],
@@ -214,11 +215,11 @@ impl LogValidator {
         self.validate_with(records, version, now, &mut DecompressOnly(decompress))
     }
 
-    /// As [`validate`](Self::validate). The records are encoded again if the topic has another
-    /// compression, or if their offsets are not consecutive.
+    /// Like [`validate`](Self::validate), but re-encodes the records if the topic has another
+    /// compression type, or if their offsets are not consecutive.
     ///
-    /// Deviation: Kafka stores the false offsets of an uncompressed batch, on which consumers
-    /// repeat or skip records.
+    /// Deviation: Kafka stores an uncompressed batch with non-consecutive offset deltas, which make
+    /// consumers repeat or skip records.
     ///
     /// # Errors
     /// [`LogError`].
@@ -282,7 +283,8 @@ impl LogValidator {
         if header.is_transactional && header.producer_id < 0 {
             return Err(LogError::invalid("a transactional batch needs a producer id"));
         }
-        // Kafka clears the flag only where the producer's timestamps count.
+        // Kafka clears the `LogAppendTime` flag only if the topic uses `CreateTime` and the batch
+        // has a timestamp.
         let has_own_time = self.timestamp_type == TimestampType::CreateTime
             && header.max_timestamp != NO_TIMESTAMP;
         if header.timestamp_type == TimestampType::LogAppendTime && !has_own_time {

@@ -1,4 +1,4 @@
-//! What a broker registers with, and the timeouts of its lifecycle.
+//! A broker's registration, and the timeouts of its lifecycle.
 
 use crate::id_text;
 use crate::log_directory::LogDirectoryId;
@@ -14,8 +14,8 @@ use uuid::Uuid;
 
 /// The features of Kafka 4.4.0, with the levels that its brokers support.
 ///
-/// A new cluster enables all of them, and refuses a broker that lacks one. A broker without share
-/// groups either lists `share.version` all the same, or the operator lowers its level to 0.
+/// A new cluster enables all of them, and rejects a broker that lacks one. A broker without share
+/// groups either lists `share.version` anyway, or the operator lowers that feature's level to 0.
 pub fn kafka_features() -> Vec<SupportedFeature> {
     let features = [
         (METADATA_VERSION, METADATA_VERSIONS),
@@ -33,7 +33,7 @@ pub fn kafka_features() -> Vec<SupportedFeature> {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct AdvertisedListener {
-    /// The name, in upper case, which must be the one that the other brokers use.
+    /// The listener name, in upper case. It must match the name that the other brokers use.
     pub name: String,
     /// The host.
     pub host: String,
@@ -54,11 +54,11 @@ impl AdvertisedListener {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Registration {
-    /// `node.id`. It must differ from those of the controllers, which do not check that.
+    /// `node.id`. It must differ from the node ids of the controllers, which do not check that.
     pub broker_id: i32,
     /// The cluster id.
     pub cluster_id: String,
-    /// The id of this process, new at each start.
+    /// The incarnation id of this process, new at each start.
     pub incarnation_id: Uuid,
     /// At least one listener.
     pub listeners: Vec<AdvertisedListener>,
@@ -74,7 +74,7 @@ pub struct Registration {
 }
 
 impl Registration {
-    /// A new incarnation, without listeners and directories yet.
+    /// Creates a registration with a new incarnation id, and no listeners or directories yet.
     pub fn new(broker_id: i32, cluster_id: &str, random: &mut (impl Random + ?Sized)) -> Self {
         Self {
             broker_id,
@@ -90,8 +90,9 @@ impl Registration {
 
     /// The features whose level in the cluster this broker does not support, with that level.
     ///
-    /// The controller refuses such a registration with `UNSUPPORTED_VERSION` and names no feature.
-    /// A broker can follow the log without being registered, so it can report this to the operator.
+    /// The controller rejects such a registration with `UNSUPPORTED_VERSION` and names no feature.
+    /// A broker can fetch the metadata log without being registered, so it can report these
+    /// features to the operator.
     pub fn unsupported_features<'a>(&'a self, image: &'a ClusterImage) -> Vec<(&'a str, i16)> {
         let is_listed = |name: &str| self.features.iter().any(|feature| &*feature.name == name);
         let listed = self.features.iter().filter_map(|feature| {
@@ -107,7 +108,7 @@ impl Registration {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct LifecycleConfig {
-    /// What the broker registers with.
+    /// The content of the broker's `BrokerRegistration` request.
     pub registration: Registration,
     /// `broker.heartbeat.interval.ms`: 2,000.
     pub heartbeat_interval_ms: u32,
@@ -128,7 +129,7 @@ impl LifecycleConfig {
         }
     }
 
-    /// Checks what the controller would refuse without a message, or would fail to check.
+    /// Checks for errors that the controller would reject without a message, or would not detect.
     ///
     /// # Errors
     /// [`LifecycleConfigError`].

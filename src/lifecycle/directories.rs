@@ -1,4 +1,4 @@
-//! Telling the controller which directory holds a replica (KIP-858).
+//! Reporting to the controller which log directory holds a replica (KIP-858).
 
 use crate::log_directory::LogDirectoryId;
 use crate::metadata::ImageUpdate;
@@ -16,13 +16,14 @@ pub struct DirectoryAssignment {
     pub partition: TopicIdPartition,
 }
 
-/// The broker's replicas in an update whose directory in the image is not the one that holds them,
-/// which `directory_of` returns. O(changed partitions).
+/// Returns the assignments for `AssignReplicasToDirs`: the broker's replicas in an update whose
+/// directory in the image differs from their actual directory, which `directory_of` returns.
+/// O(changed partitions).
 ///
-/// Such a replica is offline until the controller has the assignment, so retry it after an error.
-/// A broker with one directory needs this too, whenever that directory has a new id. The assignment
-/// elects no leader, but unfencing does: wait for the first ones before
-/// [`ready`](super::BrokerLifecycle::ready).
+/// Such a replica is offline until the controller has the assignment, so retry the request after an
+/// error. A broker with one directory needs this too, whenever that directory has a new id. An
+/// assignment triggers no leader election, but unfencing does: wait for the initial assignments
+/// before calling [`ready`](super::BrokerLifecycle::ready).
 pub fn directory_assignments(
     update: &ImageUpdate,
     broker: i32,

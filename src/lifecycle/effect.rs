@@ -13,11 +13,12 @@ pub enum BrokerState {
     Starting,
     /// Caught up, and still fenced.
     Recovery,
-    /// Unfenced once. The controller may fence it again, which does not change this state.
+    /// The broker has been unfenced. The controller may fence it again, which does not change this
+    /// state.
     Running,
     /// Waiting for the controller to move its partitions.
     PendingControlledShutdown,
-    /// Ended: nothing is sent any more, and all inputs are ignored.
+    /// The final state: no more requests are sent, and all inputs are ignored.
     ShuttingDown,
 }
 
@@ -54,13 +55,13 @@ pub struct HeartbeatResponse {
 }
 
 impl HeartbeatResponse {
-    /// The response with these flags, in the order of the message.
+    /// Creates a response. The flags are in the order of the message's fields.
     pub const fn new(is_caught_up: bool, is_fenced: bool, should_shut_down: bool) -> Self {
         Self { is_caught_up, is_fenced, should_shut_down }
     }
 }
 
-/// What the host does for a [`BrokerLifecycle`](super::BrokerLifecycle).
+/// An action that the host executes for a [`BrokerLifecycle`](super::BrokerLifecycle).
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[must_use = "an effect must be executed"]
 #[non_exhaustive]
@@ -81,10 +82,11 @@ pub enum LifecycleEffect {
     },
     /// The broker has entered this state.
     Entered(BrokerState),
-    /// A request has failed, and will be retried. No error is final, so log it for the operator.
+    /// A request has failed, and will be retried. Every error is retried, so log it for the
+    /// operator.
     Failed(ErrorCode),
-    /// The controller has not learnt of a failed directory in time, and will not move its
-    /// partitions. Shut the broker down.
+    /// The controller has not acknowledged a failed log directory within
+    /// `log.dir.failure.timeout.ms`, and will not move its partitions. Shut the broker down.
     Halt {
         /// The directory.
         directory: LogDirectoryId,

@@ -1,4 +1,5 @@
-//! The two files in each log directory of a broker, in Kafka's formats.
+//! `meta.properties` and `.kafka_cleanshutdown`, the two files in each log directory of a broker,
+//! in Kafka's formats.
 
 use crate::log_directory::LogDirectoryId;
 use alloc::format;
@@ -13,7 +14,7 @@ pub struct MetaProperties {
     pub cluster_id: String,
     /// `node.id`.
     pub node_id: i32,
-    /// `directory.id`. If it is missing, the broker draws one and rewrites the file.
+    /// `directory.id`. If it is missing, the broker generates an id and rewrites the file.
     pub directory_id: Option<LogDirectoryId>,
 }
 
@@ -94,7 +95,7 @@ impl CleanShutdown {
     /// The file's name.
     pub const FILE: &'static str = ".kafka_cleanshutdown";
 
-    /// Parses the file. `None` for a damaged one, which counts as an unclean shutdown.
+    /// Parses the file. Returns `None` for a corrupt file, which counts as an unclean shutdown.
     pub fn parse(content: &str) -> Option<Self> {
         let members = content.trim().strip_prefix('{')?.strip_suffix('}')?;
         let get = |key: &str| {
@@ -110,8 +111,9 @@ impl CleanShutdown {
         format!("{{\"version\":0,\"brokerEpoch\":{}}}", self.broker_epoch)
     }
 
-    /// The previous epoch of a registration, given the file of each directory: their epoch, if all
-    /// have the same. Without one, the controller removes the broker from all ELRs.
+    /// Returns the previous broker epoch for a registration, given the file of each log directory:
+    /// the files' epoch, if all have the same epoch. Without a previous epoch, the controller
+    /// removes the broker from all ELRs.
     pub fn previous_epoch(files: impl IntoIterator<Item = Option<Self>>) -> Option<i64> {
         let mut files = files.into_iter();
         let first = files.next()??;

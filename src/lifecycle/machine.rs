@@ -1,4 +1,4 @@
-//! The state machine.
+//! The state machine of a broker's lifecycle.
 
 use super::config::{LifecycleConfig, LifecycleConfigError, Registration};
 use super::effect::{BrokerState, Heartbeat, HeartbeatResponse, LifecycleEffect, LifecycleStats};
@@ -14,9 +14,9 @@ use alloc::vec::Vec;
 use core::mem;
 use tracing::{error, info, warn};
 
-/// The pause between heartbeats while the broker catches up.
+/// The heartbeat interval while the broker catches up.
 const CATCH_UP_MS: u32 = 10;
-/// The pause after the first response during a controlled shutdown.
+/// The delay of the next heartbeat after the first response during a controlled shutdown.
 const SHUTDOWN_MS: u32 = 50;
 
 /// The lifecycle of one incarnation of a broker. The [module](super) has an example.
@@ -33,14 +33,15 @@ pub struct BrokerLifecycle {
     is_registered: bool,
     is_ready: bool,
     has_shutdown_response: bool,
-    /// A request became due while another was in flight, so the next one is sent without a pause.
+    /// A request became due while another was in flight, so the next request is sent without a
+    /// delay.
     is_overdue: bool,
     in_flight: Option<InFlight>,
     next_request: Option<Monotonic>,
     registration_deadline: Option<Monotonic>,
     metadata_offset: i64,
     metadata_version: i16,
-    /// In the order of their failures.
+    /// The failed log directories, in the order of their failures.
     offline: Vec<OfflineDirectory>,
     cordoned: Vec<LogDirectoryId>,
     effects: VecDeque<LifecycleEffect>,
@@ -50,14 +51,16 @@ pub struct BrokerLifecycle {
 #[derive(Clone, Copy, Debug)]
 struct InFlight {
     request: RequestId,
-    /// For a heartbeat, how many of the offline directories it reports.
+    /// For a heartbeat, the number of offline directories that it reports. `None` for a
+    /// registration.
     reported: Option<usize>,
 }
 
 #[derive(Clone, Copy, Debug)]
 struct OfflineDirectory {
     id: LogDirectoryId,
-    /// Until the controller has acknowledged the failure.
+    /// When to halt the broker. `None` once the controller has acknowledged the failure, or the
+    /// deadline has expired.
     deadline: Option<Monotonic>,
 }
 
@@ -65,7 +68,7 @@ impl BrokerLifecycle {
     /// Enters [`BrokerState::Starting`] and sends the first registration.
     ///
     /// # Errors
-    /// Those of [`LifecycleConfig::validate`].
+    /// The same as [`LifecycleConfig::validate`].
     pub fn start(
         mut config: LifecycleConfig,
         now: Monotonic,
@@ -95,7 +98,7 @@ impl BrokerLifecycle {
         Ok(lifecycle)
     }
 
-    /// The next effect to execute.
+    /// Returns the next effect to execute.
     pub fn poll_effect(&mut self) -> Option<LifecycleEffect> {
         self.effects.pop_front()
     }
@@ -106,7 +109,7 @@ impl BrokerLifecycle {
         directories.chain(self.next_request).chain(self.registration_deadline).min()
     }
 
-    /// Runs all deadlines that are due. Calling it early or twice is harmless.
+    /// Handles all deadlines that are due. Calling it early or twice is harmless.
     pub fn handle_timeout(&mut self, now: Monotonic) {
         let expire = |deadline: &mut Option<Monotonic>| deadline.take_if(|at| *at <= now).is_some();
         if expire(&mut self.registration_deadline) {
@@ -184,8 +187,8 @@ impl BrokerLifecycle {
 
     /// Reports an update after the host has applied it. Heartbeats carry its offset from now on.
     ///
-    /// The broker registers again if `metadata.version` now has directories and its registration
-    /// has none (KAFKA-16162).
+    /// The broker re-registers if `metadata.version` now supports directory ids and its
+    /// registration has none (KAFKA-16162).
     pub fn handle_update(&mut self, update: &ImageUpdate, now: Monotonic) {
         let image = update.image();
         self.published(update.offset(), image.metadata_version().unwrap_or(0));
@@ -201,12 +204,13 @@ impl BrokerLifecycle {
         }
     }
 
-    /// The part of [`handle_update`](Self::handle_update) that a host with its own image needs.
+    /// Sets the metadata offset for heartbeats, and the `metadata.version`. A host with its own
+    /// image calls this instead of [`handle_update`](Self::handle_update).
     pub const fn published(&mut self, offset: i64, metadata_version: i16) {
         (self.metadata_offset, self.metadata_version) = (offset, metadata_version);
     }
 
-    /// Sends the registration again. The broker keeps its epoch and its state.
+    /// Re-registers the broker. It keeps its epoch and its state.
     pub fn register_again(&mut self, now: Monotonic) {
         self.is_registered = false;
         self.schedule(0, now);
@@ -220,8 +224,9 @@ impl BrokerLifecycle {
 
     /// Reports that a log directory has failed. A broker with only one directory just stops.
     ///
-    /// Deviation: each failure has its own timeout, which only a heartbeat that reported it ends.
-    /// In Kafka any heartbeat in flight ends it, and so does a second failure.
+    /// Deviation: each failure has its own timeout, which is cancelled only by the response to a
+    /// heartbeat that reported the failure. In Kafka any heartbeat in flight cancels it, and so
+    /// does a second failure.
     pub fn directory_failed(&mut self, id: LogDirectoryId, now: Monotonic) {
         if self.state == BrokerState::ShuttingDown {
             return;
@@ -264,7 +269,7 @@ impl BrokerLifecycle {
         }
     }
 
-    /// Enters [`BrokerState::ShuttingDown`] without telling the controller.
+    /// Enters [`BrokerState::ShuttingDown`] without notifying the controller.
     pub fn close(&mut self) {
         if self.state != BrokerState::ShuttingDown {
             (self.in_flight, self.next_request, self.registration_deadline) = (None, None, None);
@@ -313,7 +318,7 @@ impl BrokerLifecycle {
         self.schedule(self.config.heartbeat_interval_ms, now);
     }
 
-    /// Replaces the scheduled request by one after `pause_ms`.
+    /// Reschedules the next request to be sent after `delay_ms`.
     fn schedule(&mut self, pause_ms: u32, now: Monotonic) {
         if self.state == BrokerState::ShuttingDown {
             return;

@@ -13,8 +13,8 @@
 //! | `PendingControlledShutdown` | keeps serving and applying updates while its partitions move |
 //! | `ShuttingDown` | stops, flushes its logs, and writes the [`CleanShutdown`] file |
 //!
-//! Requests go to the active controller, `Replica::leader_node`, on a connection of their own.
-//! The host gives each one a heartbeat interval in all, and then reports `REQUEST_TIMED_OUT`.
+//! Requests go to the active controller, `Replica::leader_node`, on a dedicated connection. The
+//! host allows each request one heartbeat interval in total, and then reports `REQUEST_TIMED_OUT`.
 //!
 //! ```
 //! use kafka_coordination::lifecycle::{

@@ -11,12 +11,12 @@ use alloc::vec::Vec;
 use core::ops::Bound;
 use rpds::RedBlackTreeMapSync;
 
-/// Identifies an entry: the bytes of the record that removes it.
+/// The key of an entry: the encoded record that would remove it.
 ///
 /// So keys sort by record type, in the order of a snapshot: quotas, ACLs, credentials, tokens.
 pub(super) type Key = Arc<[u8]>;
 
-/// The bytes of the record that set each entry. Without `Debug`, since credentials are secret.
+/// The encoded record that set each entry. It has no `Debug`, since credentials are secret.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub(super) struct AccessRecords(RedBlackTreeMapSync<Key, Arc<[u8]>>);
 

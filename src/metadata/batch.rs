@@ -4,7 +4,7 @@ use super::error::LoadError;
 use super::record::MetadataRecord;
 use crate::codec::{Reader, RecordBatch, RecordBatchError};
 
-/// An intact batch with one record for each offset.
+/// A batch with a valid checksum and one record for each offset.
 #[derive(Clone, Copy)]
 pub(super) struct Batch<'a>(pub(super) RecordBatch<'a>);
 
@@ -26,7 +26,7 @@ impl<'a> Value<'a> {
 }
 
 impl<'a> Batch<'a> {
-    /// Takes the first batch off `bytes`. `offset` is where it is expected, for errors.
+    /// Splits the first batch off `bytes`. `offset` is its expected base offset, for errors.
     pub(super) fn split(bytes: &mut &'a [u8], offset: i64) -> Result<Self, LoadError> {
         let invalid = |source| LoadError::Batch { offset, source };
         let (batch, rest) = RecordBatch::read_first(bytes).map_err(invalid)?;

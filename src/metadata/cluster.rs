@@ -14,14 +14,14 @@ use rpds::{RedBlackTreeMapSync, VectorSync};
 
 /// The cluster's metadata in memory, changed by [`ImageDelta`]s.
 ///
-/// A clone is O(1), shares everything, and does not change with the original. A delta copies only
-/// the paths to what it changes: it costs as much on an image of 100,000 topics as on a small one,
-/// apart from the logarithm.
+/// A clone is O(1), shares all its data, and does not change with the original. A delta copies only
+/// the tree paths to what it changes, so its cost grows only logarithmically with the image, even
+/// at 100,000 topics.
 ///
-/// With the feature `cluster` it holds the whole content of the metadata log, and a
-/// `MetadataLoader` builds it. What a delta creates has plain values then: a partition is led by
-/// its first replica, with all replicas in sync and epochs of 0; a broker is alive and has no
-/// listener.
+/// With the feature `cluster` the image holds the whole content of the metadata log, and a
+/// `MetadataLoader` builds it. Partitions and brokers that a delta creates then get default values:
+/// a partition is led by its first replica, with all replicas in sync and epochs of 0; a broker is
+/// unfenced and has no listener.
 #[derive(Clone, Default)]
 pub struct ClusterImage {
     pub(super) offset: i64,
@@ -36,7 +36,7 @@ pub struct ClusterImage {
 #[derive(Clone)]
 pub(super) struct Topic {
     pub(super) name: TopicName,
-    /// By index. Invariant: no more than `i32::MAX` of them.
+    /// By partition index. Invariant: there are at most `i32::MAX` partitions.
     pub(super) partitions: VectorSync<PartitionRegistration>,
 }
 
@@ -46,10 +46,10 @@ impl ClusterImage {
         Self::default()
     }
 
-    /// Changes the image. Returns the changes.
+    /// Applies a delta to the image. Returns the changes.
     ///
     /// Either all changes take effect, in their order, or none does. A topic may be deleted and
-    /// created again under its name. O(*c* log *n*) for *c* changes to *n* topics, partitions and
+    /// recreated under the same name. O(*c* log *n*) for *c* changes to *n* topics, partitions and
     /// brokers.
     ///
     /// # Errors
@@ -75,12 +75,12 @@ impl ClusterImage {
         self.topics.size()
     }
 
-    /// All topics, by name.
+    /// All topics, sorted by name.
     pub fn topics(&self) -> impl Iterator<Item = TopicView<'_>> {
         self.ids.values().filter_map(|&id| self.topic_by_id(id))
     }
 
-    /// All registered brokers with their racks, by id.
+    /// All registered brokers with their racks, sorted by id.
     pub fn brokers(&self) -> impl Iterator<Item = (i32, Option<&str>)> {
         self.brokers.iter().map(|(&id, broker)| (id, broker.rack()))
     }
@@ -232,7 +232,7 @@ impl Touched {
             };
             match (named(before), named(after)) {
                 (Some(before), Some(after)) if before == after => changes.changed.push(after),
-                // An id that was freed and taken by a topic of another name is in both lists.
+                // An id that was reused for a topic with another name is in both lists.
                 (before, after) => {
                     changes.deleted.extend(before);
                     changes.created.extend(after);
@@ -442,7 +442,7 @@ mod tests {
         assert_eq!((before.rack(1), before.offset()), (Some("north"), 10));
     }
 
-    /// The error for a delta that is tried on [`image`].
+    /// The error from applying a delta to [`image`].
     fn rejection(describe: impl FnOnce(&mut ImageDelta) -> &mut ImageDelta) -> ImageError {
         image().apply(&delta(11, describe)).unwrap_err()
     }

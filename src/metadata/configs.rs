@@ -11,7 +11,7 @@ pub struct ConfigResourceType(pub i8);
 impl ConfigResourceType {
     /// A topic, by name.
     pub const TOPIC: Self = Self(2);
-    /// A broker, by its id in decimal. The empty name has the defaults of all brokers.
+    /// A broker, by its id in decimal. The empty name holds the cluster-wide defaults.
     pub const BROKER: Self = Self(4);
     /// A subscription to client metrics (KIP-714).
     pub const CLIENT_METRICS: Self = Self(16);
@@ -24,7 +24,7 @@ type ByName<T> = RedBlackTreeMapSync<Arc<str>, T>;
 /// The keys and values of one resource.
 pub(super) type Entries = ByName<Arc<str>>;
 
-/// Invariant: no map within is empty. Without `Debug`, since values may be passwords.
+/// Invariant: no nested map is empty. It has no `Debug`, since values may be passwords.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub(super) struct Configs(RedBlackTreeMapSync<ConfigResourceType, ByName<Entries>>);
 

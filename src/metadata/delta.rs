@@ -31,7 +31,7 @@ pub(super) enum Change {
 }
 
 impl ImageDelta {
-    /// A delta without changes. `offset` is the offset of its last record in the metadata log.
+    /// Creates an empty delta. `offset` is the offset of its last record in the metadata log.
     pub const fn new(offset: i64) -> Self {
         Self { offset, changes: Vec::new() }
     }
@@ -41,7 +41,7 @@ impl ImageDelta {
         self.push(Change::CreateTopic { id, name: name.into() })
     }
 
-    /// Deletes a topic and its partitions. Its name is free again. Kafka: `RemoveTopicRecord`.
+    /// Deletes a topic and its partitions. Its name can then be reused. Kafka: `RemoveTopicRecord`.
     pub fn delete_topic(&mut self, id: TopicId) -> &mut Self {
         self.push(Change::DeleteTopic { id })
     }
@@ -87,8 +87,8 @@ pub struct ChangedTopic {
 
 /// The difference between the images before and after a delta.
 ///
-/// A topic that was created and deleted within the delta does not appear. Topics and brokers are
-/// ordered by id, and each list has them once.
+/// A topic that was created and deleted within the delta does not appear. Each list is sorted by id
+/// and has no duplicates.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ImageChanges {
     pub(super) created: Vec<ChangedTopic>,
@@ -103,20 +103,20 @@ impl ImageChanges {
         &self.created
     }
 
-    /// Topics with new partitions or other replicas. A change of replicas that was undone within
-    /// the delta counts.
+    /// Topics with new partitions or changed replicas, even if the delta has undone the change of
+    /// replicas.
     pub fn changed(&self) -> &[ChangedTopic] {
         &self.changed
     }
 
-    /// Topics that existed before and do not now. A topic that was created again under its name is
-    /// here with its old id, and among the [`created`](Self::created) with its new one.
+    /// Topics that existed before and do not now. A topic that was recreated under the same name is
+    /// here with its old id, and in [`created`](Self::created) with its new id.
     pub fn deleted(&self) -> &[ChangedTopic] {
         &self.deleted
     }
 
-    /// Brokers with another [rack](super::MetadataImage::rack) than before. Topics with replicas on
-    /// them are not among the [`changed`](Self::changed) for that reason.
+    /// Brokers whose [rack](super::MetadataImage::rack) has changed. This alone does not put the
+    /// topics with replicas on these brokers into [`changed`](Self::changed).
     pub fn racks(&self) -> &[i32] {
         &self.racks
     }
@@ -134,7 +134,7 @@ impl ImageChanges {
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum ImageError {
-    /// The offset of the delta is lower than that of the image.
+    /// The delta's offset is lower than the image's offset.
     #[error("a delta to offset {offset} on an image at offset {image}")]
     OffsetGoesBack {
         /// The delta's offset.
@@ -154,7 +154,7 @@ pub enum ImageError {
         /// The topic's id.
         id: TopicId,
     },
-    /// A new topic has the id of an existing one.
+    /// A new topic has the id of an existing topic.
     #[error("topic {name} has the id {id} of topic {existing}")]
     TopicIdInUse {
         /// The id.
@@ -164,7 +164,7 @@ pub enum ImageError {
         /// The name of the topic that has the id.
         existing: TopicName,
     },
-    /// A new topic has the name of an existing one.
+    /// A new topic has the name of an existing topic.
     #[error("topic {name} exists with the id {existing}, and was to be created with {id}")]
     TopicExists {
         /// The name.
@@ -180,7 +180,7 @@ pub enum ImageError {
         /// The id.
         id: TopicId,
     },
-    /// A new partition is not the next one of its topic.
+    /// A new partition does not have the next index of its topic.
     #[error("partition {partition} of topic {id} cannot be added, the next one is {next}")]
     NotNextPartition {
         /// The topic's id.
@@ -197,7 +197,7 @@ pub enum ImageError {
         id: TopicId,
         /// The partition's index.
         partition: i32,
-        /// How many partitions the topic has.
+        /// The topic's partition count.
         count: i32,
     },
     /// A partition has a replica on a negative broker id, or two on one broker.

@@ -21,20 +21,23 @@ pub enum LoadError {
     /// A record cannot be decoded. In a snapshot, `offset` counts from the start of the file.
     #[error("the record at offset {offset} is invalid: {source}")]
     Record { offset: i64, source: MetadataRecordError },
-    /// Records are missing. Epochs are counted, so they would be wrong from here on.
+    /// Records are missing. Leader and partition epochs are derived by counting records, so they
+    /// would be wrong from here on.
     #[error("a batch at offset {base_offset} does not follow a log that ends at {next_offset}")]
     Gap { base_offset: i64, next_offset: i64 },
     /// A snapshot does not start with its header, or does not end with its footer.
     ///
-    /// Deviation: Kafka loads a snapshot without its footer, and so one that was truncated.
+    /// Deviation: Kafka loads a snapshot without its footer, and therefore a truncated snapshot
+    /// too.
     #[error("the snapshot lacks its {missing}")]
     IncompleteSnapshot { missing: &'static str },
 }
 
-/// A record that was decoded but cannot be applied. It was skipped, and changed nothing.
+/// A metadata loading fault: a record that was decoded but cannot be applied. It was skipped, and
+/// changed nothing.
 ///
-/// Controllers do not write such records. The image may now differ from the controller's, so the
-/// operator should know. Kafka counts these in `metadata-load-error-count`.
+/// Controllers do not write such records. The image may now differ from the controller's image, so
+/// report the fault to the operator. Kafka counts faults in `metadata-load-error-count`.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[error("{record_type} at offset {offset} was skipped: {error}")]
 #[non_exhaustive]
@@ -82,7 +85,8 @@ pub enum ReplayError {
     /// No ACL has this id.
     #[error("no ACL has the id {id}")]
     UnknownAcl { id: Uuid },
-    /// A transaction begins within another one, or ends without having begun. A snapshot has none.
+    /// A metadata transaction begins within another, or ends without having begun. A snapshot must
+    /// not contain transactions.
     #[error("it does not fit the state of the metadata transaction")]
     Transaction,
     /// A string is too long once U+FFFD replaces its bytes that are not UTF-8.

@@ -1,8 +1,8 @@
-//! Names of features, and the levels of `metadata.version` from which something exists.
+//! Feature names, and the `metadata.version` levels that introduce record fields.
 
 use core::ops::RangeInclusive;
 
-/// The levels of `metadata.version` whose records the loader understands: those of Kafka 4.4.0.
+/// The levels of `metadata.version` that the loader supports, the same as in Kafka 4.4.0.
 pub const METADATA_VERSIONS: RangeInclusive<i16> = 7..=33;
 
 pub(crate) const METADATA_VERSION: &str = "metadata.version";
@@ -10,7 +10,7 @@ pub(crate) const KRAFT_VERSION: &str = "kraft.version";
 pub(crate) const TRANSACTION_VERSION: &str = "transaction.version";
 pub(crate) const ELR_VERSION: &str = "eligible.leader.replicas.version";
 
-/// Registrations have the flag of a migration from `ZooKeeper`.
+/// Broker registrations have the `ZooKeeper` migration flag.
 pub(crate) const MIGRATION: i16 = 8;
 /// Registrations and partitions have log directories (KIP-858).
 pub(crate) const DIRECTORIES: i16 = 17;

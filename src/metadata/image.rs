@@ -6,8 +6,8 @@ use core::fmt;
 
 /// The cluster's metadata as of one offset of the metadata log.
 ///
-/// Hosts with metadata of their own implement this trait. The image must not change while a call
-/// borrows it. [`ClusterImage`](super::ClusterImage) is a ready implementation.
+/// Hosts with their own metadata implement this trait. The image must not change while a call
+/// borrows it. [`ClusterImage`](super::ClusterImage) is the crate's implementation.
 pub trait MetadataImage {
     /// The offset of the last record in the metadata log that the image contains. 0 for an empty
     /// image.
@@ -26,7 +26,7 @@ pub trait MetadataImage {
 
 /// The partitions of one topic.
 pub trait Partitions: Sync {
-    /// How many partitions the topic has; not negative.
+    /// The topic's partition count; not negative.
     fn count(&self) -> i32;
 
     /// The brokers that hold a replica of this partition, the preferred leader first; `None` if
@@ -54,7 +54,7 @@ pub struct TopicView<'a> {
 }
 
 impl<'a> TopicView<'a> {
-    /// The topic with this id, name and partitions.
+    /// Creates a view of a topic.
     pub const fn new(id: TopicId, name: &'a str, partitions: &'a dyn Partitions) -> Self {
         Self { id, name, partitions }
     }
@@ -69,7 +69,7 @@ impl<'a> TopicView<'a> {
         self.name
     }
 
-    /// How many partitions the topic has.
+    /// The topic's partition count.
     pub fn partition_count(self) -> i32 {
         self.partitions.count()
     }

@@ -1,4 +1,4 @@
-//! From the metadata log to published images.
+//! Loads the metadata log and publishes images.
 
 use super::batch::Batch;
 use super::cluster::ClusterImage;
@@ -18,7 +18,7 @@ use tracing::{error, info};
 /// | `Deliver` | [`load_batches`](Self::load_batches), then [`publish`](Self::publish) |
 /// | `LoadSnapshot` | [`load_snapshot`](Self::load_snapshot), then [`publish`](Self::publish) |
 ///
-/// A batch is one decision of the controller, and takes effect as a whole. So does a metadata
+/// A batch is one operation of the controller, and takes effect atomically. So does a metadata
 /// transaction (KIP-868), which may span batches. The loader verifies the checksums of batches.
 ///
 /// ```
@@ -52,7 +52,7 @@ use tracing::{error, info};
 #[derive(Clone, Default)]
 pub struct MetadataLoader {
     published: ClusterImage,
-    /// All records outside of the open transaction.
+    /// The image with all loaded records, except the records of the open transaction.
     committed: Draft,
     /// Where `committed` ends; `None` before the first record.
     position: Option<Position>,
@@ -66,7 +66,7 @@ pub struct MetadataLoader {
 #[derive(Clone, Default)]
 struct Draft {
     image: ClusterImage,
-    /// What may differ from the image that this one started as.
+    /// What may have changed since this draft was started.
     dirty: Dirty,
 }
 
@@ -87,13 +87,13 @@ pub struct LoaderStats {
 }
 
 impl MetadataLoader {
-    /// A loader at offset 0 of the log, with an empty image.
+    /// Creates a loader at offset 0 of the log, with an empty image.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Loads committed batches: the bytes of any number of whole ones, in order. Records that are
-    /// loaded already are ignored. Returns the records that had to be skipped.
+    /// Loads committed batches. `bytes` holds any number of complete batches, in order. Records
+    /// that are already loaded are ignored. Returns a fault for each record that had to be skipped.
     ///
     /// O(bytes), plus O(log *n*) for each record. A `ClearElrRecord` visits the partitions that it
     /// refers to. A `NoOpRecord` allocates nothing.
@@ -148,12 +148,12 @@ impl MetadataLoader {
         Ok(self.report(faults))
     }
 
-    /// Loads records that are in no log, for a single broker that is its own controller. They count
-    /// as one batch that ends at `offset`, or at [`next_offset`](Self::next_offset) if that is
-    /// higher. Returns the records that had to be skipped. O(log *n*) for each record.
+    /// Loads records that do not come from a log, for a single broker that is its own controller.
+    /// They count as one batch that ends at `offset`, or at [`next_offset`](Self::next_offset) if
+    /// that is higher. Returns the records that had to be skipped. O(log *n*) for each record.
     ///
-    /// Groups store the offsets of images, so offsets must keep rising across restarts. A timestamp
-    /// does that.
+    /// Groups store the offsets of images, so offsets must keep increasing across restarts. A
+    /// timestamp is a suitable `offset`.
     pub fn load_records<'a>(
         &mut self,
         offset: i64,
@@ -173,7 +173,7 @@ impl MetadataLoader {
 
     /// Publishes what was loaded since the last call, if anything was. O(1).
     ///
-    /// While a transaction is open, the image is the one from before it began.
+    /// While a metadata transaction is open, the published image is the image from before it began.
     pub fn publish(&mut self) -> Option<ImageUpdate> {
         let position = self.position.filter(|_| mem::take(&mut self.is_unpublished))?;
         let Draft { image, dirty } = &mut self.committed;
@@ -245,7 +245,7 @@ impl MetadataLoader {
         Ok(())
     }
 
-    /// Notes that the log is loaded up to `position`.
+    /// Records that the log is loaded up to `position`.
     fn advance(&mut self, position: Position) {
         self.stats.next_offset = position.offset.saturating_add(1);
         if self.transaction.is_none() {

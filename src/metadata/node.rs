@@ -14,8 +14,8 @@ use uuid::Uuid;
 
 /// The security protocol of a listener.
 ///
-/// Deviation: a broker can register with any number, and an unknown one makes Kafka's active
-/// controller resign. This type cannot hold one.
+/// Deviation: in Kafka a broker can register with any protocol id, and an unknown id makes the
+/// active controller resign. This type cannot hold an unknown id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 #[repr(i16)]
@@ -31,13 +31,13 @@ pub enum SecurityProtocol {
 }
 
 impl SecurityProtocol {
-    /// The protocol with this number in records and messages.
+    /// The protocol with this id, as used in records and requests.
     pub fn from_id(id: i16) -> Option<Self> {
         let all = [Self::Plaintext, Self::Ssl, Self::SaslPlaintext, Self::SaslSsl];
         all.into_iter().find(|protocol| protocol.id() == id)
     }
 
-    /// The number in records and messages.
+    /// The protocol's id, as used in records and requests.
     pub const fn id(self) -> i16 {
         self as i16
     }
@@ -54,7 +54,7 @@ pub struct Listener {
     pub host: Arc<str>,
     /// The port.
     pub port: u16,
-    /// The number of its [`SecurityProtocol`].
+    /// The id of its [`SecurityProtocol`].
     pub security_protocol: i16,
 }
 
@@ -89,12 +89,12 @@ impl BrokerRegistration {
         self.epoch
     }
 
-    /// The id that the broker's process drew at its start.
+    /// The incarnation id, which the broker process generates at startup.
     pub const fn incarnation_id(&self) -> Uuid {
         self.incarnation_id
     }
 
-    /// The listeners, by name.
+    /// The listeners, sorted by name.
     pub fn listeners(&self) -> &[Listener] {
         &self.listeners
     }
@@ -105,7 +105,7 @@ impl BrokerRegistration {
         self.listeners.get(index.ok()?)
     }
 
-    /// The supported features, by name.
+    /// The supported features, sorted by name.
     pub fn features(&self) -> &[SupportedFeature] {
         &self.features
     }
@@ -149,7 +149,8 @@ impl BrokerRegistration {
         }
     }
 
-    /// The broker of an [`ImageDelta`](super::ImageDelta): alive, without listeners.
+    /// The registration for a broker of an [`ImageDelta`](super::ImageDelta): unfenced, without
+    /// listeners.
     pub(super) fn with_rack(rack: Option<Arc<str>>) -> Self {
         Self { rack, ..Self::default() }
     }
@@ -172,7 +173,7 @@ impl BrokerRegistration {
         })
     }
 
-    /// The registration after a change.
+    /// Returns the registration with a change record applied.
     pub(super) fn merge(
         &self,
         record: &BrokerRegistrationChangeRecord<'_>,
@@ -204,15 +205,16 @@ impl BrokerRegistration {
     }
 }
 
-/// A registered controller (KIP-919). It need not be a voter: [`kraft`](crate::kraft) has those.
+/// A registered controller (KIP-919). It need not be a voter: [`kraft`](crate::kraft) has the voter
+/// set.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ControllerRegistration {
-    /// The id that the controller's process drew at its start.
+    /// The incarnation id, which the controller process generates at startup.
     pub incarnation_id: Uuid,
-    /// The listeners, by name.
+    /// The listeners, sorted by name.
     pub listeners: Arc<[Listener]>,
-    /// The supported features, by name.
+    /// The supported features, sorted by name.
     pub features: Arc<[SupportedFeature]>,
     /// Whether the controller is configured for a migration from `ZooKeeper`.
     pub is_zk_migration_ready: bool,
@@ -239,7 +241,7 @@ fn sorted(directories: List<'_, LogDirectoryId>) -> Arc<[LogDirectoryId]> {
     directories.into()
 }
 
-/// Of two entries with the same name the later one counts.
+/// Sorts the listeners by name. If several entries have the same name, the last one wins.
 fn listeners<'a>(entries: List<'a, EndpointEntry<'a>>) -> Arc<[Listener]> {
     let mut by_name = BTreeMap::new();
     by_name.extend(entries.iter().map(|entry| (shared(entry.name), entry)));
@@ -252,7 +254,7 @@ fn listeners<'a>(entries: List<'a, EndpointEntry<'a>>) -> Arc<[Listener]> {
     by_name.into_iter().map(listener).collect()
 }
 
-/// Of two entries with the same name the later one counts.
+/// Sorts the features by name. If several entries have the same name, the last one wins.
 fn features<'a>(entries: List<'a, FeatureEntry<'a>>) -> Arc<[SupportedFeature]> {
     let mut by_name = BTreeMap::new();
     by_name.extend(entries.iter().map(|entry| {

@@ -7,10 +7,10 @@ use alloc::boxed::Box;
 use alloc::sync::Arc;
 use core::fmt;
 
-/// The most replicas that are stored without an allocation of their own.
+/// The maximum number of replicas that are stored inline, without an allocation.
 const INLINE: usize = 3;
 
-/// A partition as the controller has decided it: its replicas, leader, ISR and epochs.
+/// The controller's state of a partition: its replicas, leader, ISR and epochs.
 #[derive(Clone, PartialEq, Eq)]
 pub struct PartitionRegistration {
     leader: i32,
@@ -33,7 +33,7 @@ enum StoredLists {
         directories: [LogDirectoryId; INLINE],
     },
     Boxed {
-        /// The lists of [`Lists::brokers`], one after the other.
+        /// The lists of [`Lists::brokers`], concatenated.
         brokers: Box<[i32]>,
         /// Where each list ends in `brokers`.
         ends: [u32; 6],
@@ -88,7 +88,7 @@ impl<'a> Lists<'a> {
         }
     }
 
-    /// Checks that the directories match the replicas. Directories that are all migrating match
+    /// Checks that the directories match the replicas. Directories that are all `MIGRATING` match
     /// any number of replicas, unless one record has both lists (`is_from_one_record`).
     #[inline]
     fn check_directories(&mut self, is_from_one_record: bool) -> Result<(), ReplayError> {
@@ -205,8 +205,8 @@ impl PartitionRegistration {
         list.unwrap_or_default()
     }
 
-    /// The partition of an [`ImageDelta`](super::ImageDelta): in sync, and led by its first
-    /// replica.
+    /// The registration for a partition of an [`ImageDelta`](super::ImageDelta): all replicas are
+    /// in sync, and the first is the leader.
     pub(super) fn with_replicas(replicas: &Arc<[i32]>) -> Self {
         let list = List::from(&**replicas);
         Self {
@@ -239,7 +239,8 @@ impl PartitionRegistration {
         })
     }
 
-    /// The partition after a change. The record has no epochs: they are counted here.
+    /// Returns the registration with a change record applied. The record has no epochs: they are
+    /// incremented here.
     pub(super) fn merge(&self, record: &PartitionChangeRecord<'_>) -> Result<Self, ReplayError> {
         let mut lists = Lists {
             replicas: record.replicas.unwrap_or_else(|| self.replicas().into()),

@@ -1,4 +1,4 @@
-//! What an image stores of partitions and brokers without the feature `cluster`.
+//! The minimal partition and broker registrations that an image has without the feature `cluster`.
 
 use alloc::sync::Arc;
 

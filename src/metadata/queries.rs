@@ -34,7 +34,7 @@ impl ClusterImage {
         self.topics.get(&topic)?.partition(partition)
     }
 
-    /// The partitions of a topic with their indexes, in order. None for an unknown topic.
+    /// The partitions of a topic with their indexes, in order. Empty for an unknown topic.
     pub fn partitions(
         &self,
         topic: TopicId,
@@ -53,7 +53,7 @@ impl ClusterImage {
         self.brokers.get(&id)
     }
 
-    /// All registered brokers, by id.
+    /// All registered brokers, sorted by id.
     pub fn broker_registrations(&self) -> impl Iterator<Item = (i32, &BrokerRegistration)> {
         self.brokers.iter().map(|(&id, broker)| (id, broker))
     }
@@ -63,7 +63,7 @@ impl ClusterImage {
         self.broker_registrations().filter(|(_, broker)| !broker.is_fenced()).map(|(id, _)| id)
     }
 
-    /// All registered controllers, by id.
+    /// All registered controllers, sorted by id.
     pub fn controllers(&self) -> impl Iterator<Item = (i32, &ControllerRegistration)> {
         self.state.controllers.iter().map(|(&id, controller)| (id, controller))
     }
@@ -75,7 +75,7 @@ impl ClusterImage {
         self.state.features.get(name).copied().unwrap_or(0)
     }
 
-    /// The enabled features with their levels, by name.
+    /// The enabled features with their levels, sorted by name.
     pub fn features(&self) -> impl Iterator<Item = (&str, i16)> {
         self.state.features.iter().map(|(name, &level)| (&**name, level))
     }
@@ -96,9 +96,10 @@ impl ClusterImage {
         self.state.configs.get(kind, resource)?.get(key).map(|value| &**value)
     }
 
-    /// The dynamic configs of one resource, by key. Values may be passwords: do not log them.
+    /// The dynamic configs of one resource, sorted by key. Values may be passwords: do not log
+    /// them.
     ///
-    /// Deviation: Kafka drops the configs whose keys it does not know, except those of brokers.
+    /// Deviation: Kafka drops configs with unknown keys, except for broker configs.
     pub fn configs(
         &self,
         kind: ConfigResourceType,
@@ -108,22 +109,23 @@ impl ClusterImage {
         entries.map(|(key, value)| (&**key, &**value))
     }
 
-    /// The resources that have dynamic configs, by type and name.
+    /// The resources that have dynamic configs, sorted by type and name.
     pub fn config_resources(&self) -> impl Iterator<Item = (ConfigResourceType, &str)> {
         self.state.configs.iter().map(|(kind, name, _)| (kind, &**name))
     }
 
-    /// A broker's dynamic config: its own, or else the default of all brokers.
+    /// A broker's dynamic config: the per-broker value, or else the cluster-wide default.
     ///
-    /// A topic without a config of its own inherits this one, under the broker's key of the same
-    /// meaning, such as `log.retention.ms` for `retention.ms`. The host's static config comes last.
+    /// A topic without an override inherits this value, from the synonymous broker config, such as
+    /// `log.retention.ms` for `retention.ms`. The host's static config has the lowest precedence.
     pub fn broker_config(&self, broker: i32, key: &str) -> Option<&str> {
         let mut id = ArrayString::<11>::new();
         write!(id, "{broker}").ok()?;
         [&id, ""].iter().find_map(|name| self.config(ConfigResourceType::BROKER, name, key))
     }
 
-    /// The first producer id that no broker has been given, once a block has been allocated.
+    /// The first producer id that is not allocated to a broker. `None` until the first block is
+    /// allocated.
     pub const fn next_producer_id(&self) -> Option<i64> {
         self.state.next_producer_id
     }

@@ -17,10 +17,11 @@ use crate::topic::{TopicId, TopicName};
 use alloc::vec::Vec;
 
 impl ClusterImage {
-    /// Applies a record, and notes in `dirty` what it may have changed. An error changes nothing.
+    /// Applies a record, and adds to `dirty` what it may have changed. An error changes nothing.
     ///
-    /// Deviation: in Kafka, a partition record of an unknown topic loses all records since the last
-    /// publication, and a removed topic keeps the configs that were set since then.
+    /// Deviation: after a partition record of an unknown topic, Kafka loses all records since the
+    /// last published image. It also keeps the configs of a removed topic that were set since that
+    /// image.
     pub(super) fn replay(
         &mut self,
         record: &MetadataRecord<'_>,
@@ -89,7 +90,7 @@ impl ClusterImage {
             }
 
             MetadataRecord::NoOp(_) | MetadataRecord::ZkMigrationState(_) => {}
-            // The loader handles these where they are valid.
+            // The loader handles transaction records where they are valid.
             MetadataRecord::BeginTransaction(_)
             | MetadataRecord::EndTransaction(_)
             | MetadataRecord::AbortTransaction(_) => return Err(ReplayError::Transaction),

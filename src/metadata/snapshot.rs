@@ -1,4 +1,4 @@
-//! Reading an image from a snapshot, and writing the records of one.
+//! Reading an image from a snapshot, and encoding an image as the records of a snapshot.
 
 use super::batch::{Batch, Value};
 use super::cluster::ClusterImage;
@@ -44,9 +44,9 @@ pub(super) fn read(mut bytes: &[u8]) -> Result<(ClusterImage, Vec<Fault>), LoadE
 struct SnapshotReader<'a> {
     image: ClusterImage,
     faults: Vec<Fault>,
-    /// Partitions that came before their predecessors: Kafka writes them from a hash table.
+    /// Partition records that arrived out of index order: Kafka writes them from a hash table.
     deferred: Vec<(i32, Value<'a>)>,
-    /// Not needed afterwards, since all of a snapshot is compared.
+    /// Required by `replay`, but discarded: after a snapshot the whole image is compared.
     dirty: Dirty,
 }
 

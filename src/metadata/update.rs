@@ -13,10 +13,11 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::fmt;
 
-/// What may differ between two images. Only this is compared, so an update costs what changed.
+/// What may differ between two images. Only these entries are compared, so the cost of an update is
+/// proportional to its changes.
 #[derive(Clone, Default)]
 pub(super) struct Dirty {
-    /// The indexes of partitions; `None` for the whole topic.
+    /// The changed partition indexes of each topic; `None` for the whole topic.
     topics: BTreeMap<TopicId, Option<BTreeSet<i32>>>,
     pub(super) brokers: BTreeSet<i32>,
     pub(super) configs: BTreeSet<(ConfigResourceType, Arc<str>)>,
@@ -24,7 +25,7 @@ pub(super) struct Dirty {
 }
 
 impl Dirty {
-    /// Everything in either image.
+    /// Marks everything in either image as dirty.
     pub(super) fn all(images: [&ClusterImage; 2]) -> Self {
         let mut dirty = Self::default();
         for image in images {
@@ -108,10 +109,11 @@ pub struct ChangedPartition<'a> {
     pub after: Option<&'a PartitionRegistration>,
 }
 
-/// What an update means for the replicas of one broker. Kafka: `LocalReplicaChanges`.
+/// The changes of an update to the replicas of one broker. Kafka: `LocalReplicaChanges`.
 ///
-/// Apply the lists in the order of the fields. A topic that was deleted and created again is among
-/// the deleted with its old id, and in another list with its new one.
+/// Apply the lists in the order of the fields. A topic that was deleted and recreated is in
+/// `deleted` with its old id, and in another list with its new id.
+#[doc(alias = "LocalReplicaChanges")]
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct LocalChanges<'a> {
@@ -157,10 +159,10 @@ impl ImageUpdate {
         Self { previous, image, position, has_faults, dirty }
     }
 
-    /// The same image as the difference from an empty one.
+    /// Returns an update from an empty image to this update's image.
     ///
     /// A starting broker ignores updates until it has caught up, since they would make it create,
-    /// lead and delete replicas of the past. Then it applies this one.
+    /// lead and delete replicas according to stale assignments. Then it applies this update.
     #[allow(clippy::wrong_self_convention, reason = "it names where the difference starts")]
     pub fn from_empty(&self) -> Self {
         let previous = ClusterImage::new();
@@ -198,8 +200,9 @@ impl ImageUpdate {
         (ends_batch && !self.has_faults).then_some((offset.saturating_add(1), epoch))
     }
 
-    /// What group coordinators need to know: topics that were created or deleted, or have new
-    /// partitions or other replicas, and brokers with another rack. Leaders and ISRs do not count.
+    /// The changes that affect group coordinators: topics that were created or deleted, or have new
+    /// partitions or changed replicas, and brokers whose rack has changed. Changes of leaders and
+    /// ISRs are not included.
     pub fn topics(&self) -> ImageChanges {
         let is_changed = |id: TopicId, indexes| {
             let (before, after) = (self.previous.topics.get(&id), self.image.topics.get(&id));
@@ -219,7 +222,7 @@ impl ImageUpdate {
         touched.difference(&self.previous, &self.image)
     }
 
-    /// The partitions that differ in any way, by topic id and index.
+    /// The partitions that differ in any way, sorted by topic id and index.
     pub fn partitions(&self) -> impl Iterator<Item = ChangedPartition<'_>> {
         self.dirty.topics.iter().flat_map(|(&id, indexes)| {
             let (before, after) = (self.previous.topics.get(&id), self.image.topics.get(&id));
@@ -233,7 +236,7 @@ impl ImageUpdate {
     /// The replicas that this broker must delete, lead and follow.
     ///
     /// Deviation: after a snapshot, Kafka reports all of a broker's replicas as new, and does not
-    /// delete those that were moved away in the meantime.
+    /// delete the replicas that were reassigned in the meantime.
     pub fn local(&self, broker: i32) -> LocalChanges<'_> {
         let is_local = |partition: &&PartitionRegistration| partition.replicas().contains(&broker);
         let mut changes = LocalChanges::default();
@@ -260,13 +263,13 @@ impl ImageUpdate {
         changes
     }
 
-    /// The brokers whose registration is new, changed or gone, by id.
+    /// The brokers whose registration is new, changed or removed, sorted by id.
     pub fn brokers(&self) -> impl Iterator<Item = i32> {
         let brokers = self.dirty.brokers.iter().copied();
         brokers.filter(|&id| self.previous.broker(id) != self.image.broker(id))
     }
 
-    /// The resources whose configs have changed, by type and name.
+    /// The resources whose configs have changed, sorted by type and name.
     pub fn configs(&self) -> impl Iterator<Item = (ConfigResourceType, &str)> {
         let (before, after) = (&self.previous.state.configs, &self.image.state.configs);
         let resources = self.dirty.configs.iter().map(|(kind, name)| (*kind, &**name));
@@ -289,7 +292,8 @@ impl ImageUpdate {
     }
 }
 
-/// The partitions that differ between two versions of a topic, among `indexes` or else among all.
+/// The partitions that differ between two versions of a topic. Compares only `indexes`, or all
+/// partitions if it is `None`.
 fn compare<'a>(
     topic_id: TopicId,
     before: Option<&'a Topic>,

@@ -34,9 +34,9 @@ pub struct BrokerNode<'a> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum CoordinatorType {
-    /// Of a group id.
+    /// The group coordinator, for a group id.
     Group,
-    /// Of a transactional id.
+    /// The transaction coordinator, for a transactional id.
     Transaction,
 }
 
@@ -50,14 +50,15 @@ impl CoordinatorType {
     }
 }
 
-/// The numbers of partitions by which ids are mapped to coordinators.
+/// The partition counts of `__consumer_offsets` and `__transaction_state`, which map group ids and
+/// transactional ids to coordinators.
 ///
-/// A broker keeps one, and passes each image that it applies to [`observe`](Self::observe). Ids
-/// then keep their coordinators even if an operator adds partitions to an internal topic. The
-/// default follows the image.
+/// A broker keeps one instance, and passes each image that it applies to
+/// [`observe`](Self::observe). Ids then keep their coordinators even if an operator adds partitions
+/// to an internal topic. The default value uses the image's current partition counts.
 ///
-/// Deviation: Kafka fixes the numbers when a broker starts, from its own config if a topic does
-/// not exist yet. Brokers with different configs then disagree about coordinators.
+/// Deviation: Kafka pins the partition counts when a broker starts, from the broker's config if a
+/// topic does not exist yet. Brokers with different configs then disagree about coordinators.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct CoordinatorPartitions {
     groups: Option<(TopicId, u32)>,
@@ -65,13 +66,14 @@ pub struct CoordinatorPartitions {
 }
 
 impl CoordinatorPartitions {
-    /// Fixes the number of each internal topic that has appeared, until that topic is deleted.
+    /// Pins the partition count of each internal topic that exists, until that topic is deleted.
     pub fn observe(&mut self, image: &ClusterImage) {
         self.groups = self.get(image, CoordinatorType::Group);
         self.transactions = self.get(image, CoordinatorType::Transaction);
     }
 
-    /// The id of the internal topic and the number for [`partition_of`], if the topic exists.
+    /// The id of the internal topic and the partition count for [`partition_of`], if the topic
+    /// exists.
     pub fn get(&self, image: &ClusterImage, kind: CoordinatorType) -> Option<(TopicId, u32)> {
         let topic =
             image.topic_by_name(kind.topic()).filter(|topic| topic.partition_count() > 0)?;
@@ -108,7 +110,7 @@ impl<'a> ListenerView<'a> {
         self.node(id).filter(|node| !node.is_fenced)
     }
 
-    /// The brokers that have this listener, by id, including the fenced ones.
+    /// The brokers that have this listener, including fenced brokers, sorted by id.
     pub fn nodes(self) -> impl Iterator<Item = BrokerNode<'a>> {
         self.image.broker_registrations().filter_map(move |(id, broker)| self.node_of(id, broker))
     }
@@ -131,7 +133,7 @@ impl<'a> ListenerView<'a> {
         self.alive_node(partition.leader()?)
     }
 
-    /// The replicas whose broker is not alive on this listener, or lacks their directory.
+    /// The replicas whose broker is not alive on this listener, or whose log directory is offline.
     pub fn offline_replicas(self, partition: &PartitionRegistration) -> impl Iterator<Item = i32> {
         let replicas = partition.replicas().iter().zip(partition.directories());
         replicas.filter_map(move |(&id, &directory)| {

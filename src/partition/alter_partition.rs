@@ -14,7 +14,7 @@ use alloc::collections::BTreeMap;
 use alloc::collections::btree_map::Entry;
 use alloc::vec::Vec;
 
-/// How long to wait after an error of a whole request.
+/// The backoff after a top-level error of an `AlterPartition` request.
 const RETRY_BACKOFF_MS: i64 = 50;
 
 /// An `AlterPartition` request. At most one is in flight.
@@ -40,7 +40,7 @@ pub struct IsrProposal {
     pub partition: TopicIdPartition,
     /// The leader epoch in which the proposal was made.
     pub leader_epoch: i32,
-    /// The partition epoch on which it is based.
+    /// The partition epoch on which the proposal is based.
     pub partition_epoch: i32,
     /// The new ISR, by ascending broker id.
     pub isr: Vec<IsrMember>,
@@ -71,8 +71,9 @@ pub struct AcceptedIsr {
 
 /// The proposals that have no response yet, at most one for each partition.
 ///
-/// A proposal stays here even if its partition changes role or is removed, and blocks newer ones.
-/// So if a partition has both a pending change and an entry here, they are the same proposal.
+/// A proposal stays here even if its partition changes role or is removed, and blocks newer
+/// proposals. So if a partition has both a pending ISR change and an entry here, they are the same
+/// proposal.
 #[derive(Debug, Default)]
 pub(super) struct AlterPartitionQueue {
     proposals: BTreeMap<TopicIdPartition, QueuedProposal>,
@@ -84,7 +85,7 @@ pub(super) struct AlterPartitionQueue {
 #[derive(Debug)]
 struct QueuedProposal {
     proposal: IsrProposal,
-    /// The last request that contained it.
+    /// The last request that contained the proposal.
     sent_in: Option<RequestId>,
 }
 
@@ -126,8 +127,8 @@ impl AlterPartitionQueue {
 }
 
 impl Partition {
-    /// Proposes an ISR of the leader and the followers that are `included`, unless an earlier
-    /// proposal is unresolved. The next fetch or lag check tries again then.
+    /// Proposes an ISR of the leader and the followers that are `included`. Does nothing while an
+    /// earlier proposal is unresolved: the next fetch or lag check retries.
     pub(super) fn propose_isr(
         &mut self,
         included: impl Fn(&RemoteReplica) -> bool,
@@ -155,7 +156,7 @@ impl Partition {
         cx.alter_partition.retry_at = None;
     }
 
-    /// Applies the controller's result for the pending change. Returns whether to send it again.
+    /// Applies the controller's result for the pending ISR change. Returns whether to retry it.
     ///
     /// Unless the result shows whether the change was applied, it stays pending, and the high
     /// watermark keeps waiting for the maximal ISR, until a newer registration arrives.
@@ -175,7 +176,7 @@ impl Partition {
         tracing::info!(topic = %self.topic, partition = self.id.partition, ?error, "ISR change failed");
         cx.stats.failed_isr_updates += 1;
         match error {
-            // Only these two prove that no attempt was applied.
+            // Only these two errors prove that no attempt was applied.
             ErrorCode::IneligibleReplica | ErrorCode::OperationNotAttempted => {
                 if let Role::Leader(leader) = &mut self.role {
                     leader.clear_pending_isr_change();
@@ -236,9 +237,9 @@ impl Partition {
 impl ReplicaManager {
     /// Handles an `AlterPartition` response without a top-level error.
     ///
-    /// A partition that the response lacks is sent again. Partitions that were not in the request
-    /// are ignored, and so is the response to a request that is no longer in flight. After
-    /// `NOT_CONTROLLER`, look up the controller again before the next request.
+    /// A partition that is missing from the response is retried. Partitions that were not in the
+    /// request are ignored, and so is the response to a request that is no longer in flight. After
+    /// `NOT_CONTROLLER`, rediscover the controller before the next request.
     ///
     /// O(log proposals + replicas) for each partition.
     pub fn handle_alter_partition_response(
@@ -268,7 +269,7 @@ impl ReplicaManager {
     }
 
     /// Handles an `AlterPartition` request that got a top-level error or no response. Its proposals
-    /// are sent again after 50 ms, or with the next new proposal. O(1).
+    /// are retried after 50 ms, or with the next new proposal. O(1).
     ///
     /// Close the connection before reporting a timeout: the request must not reach the controller
     /// after its retry.

@@ -1,4 +1,4 @@
-//! The brokers of the cluster, as far as a leader's decisions depend on them.
+//! The state of the cluster's brokers that a partition leader's decisions depend on.
 
 use crate::time::Monotonic;
 use alloc::boxed::Box;
@@ -33,11 +33,11 @@ pub(super) struct Broker {
     pub(super) last_fetch: Option<(i64, Monotonic)>,
 }
 
-/// A position in [`Brokers`], so that a fetch needs no lookup by id.
+/// An index into [`Brokers`], so that a fetch needs no lookup by id.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct BrokerIndex(usize);
 
-/// All brokers. An entry is never removed, since followers refer to it by position.
+/// All brokers. An entry is never removed, since followers refer to it by index.
 #[derive(Debug, Default)]
 pub(super) struct Brokers {
     entries: Vec<Broker>,
@@ -58,7 +58,7 @@ impl Broker {
 
 #[allow(clippy::indexing_slicing, reason = "positions come from `intern`, and stay valid")]
 impl Brokers {
-    /// The position of a broker, which is added as unregistered if it is unknown.
+    /// Returns the index of a broker. An unknown broker is added as unregistered.
     pub(super) fn intern(&mut self, id: i32) -> BrokerIndex {
         *self.by_id.entry(id).or_insert_with(|| {
             self.entries.push(Broker::default());

@@ -22,13 +22,13 @@ use core::fmt::Write as _;
 use core::iter;
 use thiserror::Error;
 
-/// The file of a partition's leader epochs, in its directory.
+/// The name of the file with a partition's leader epochs, in the partition's directory.
 pub const LEADER_EPOCH_FILE: &str = "leader-epoch-checkpoint";
 
-/// The file of a partition's topic id, in its directory.
+/// The name of the file with a partition's topic id, in the partition's directory.
 pub const PARTITION_METADATA_FILE: &str = "partition.metadata";
 
-/// The file of the high watermarks of all partitions of a log directory.
+/// The name of the file with the high watermarks of all partitions of a log directory.
 /// `log-start-offset-checkpoint` and `recovery-point-offset-checkpoint` have the same format.
 pub const HIGH_WATERMARK_FILE: &str = "replication-offset-checkpoint";
 
@@ -41,7 +41,7 @@ pub enum CheckpointError {
     /// A line is missing or has the wrong form.
     #[error("line {line} is not {expected}")]
     MalformedLine {
-        /// The line's number, from 1.
+        /// The line number, starting at 1.
         line: usize,
         /// What the line should be.
         expected: &'static str,
@@ -49,7 +49,7 @@ pub enum CheckpointError {
     /// The file has this unknown version.
     #[error("version {0} is not supported")]
     UnsupportedVersion(i32),
-    /// The number of entries is not the one that the file declares.
+    /// The number of entries differs from the count that the file declares.
     #[error("the file declares {declared} entries, but has {found}")]
     WrongCount {
         /// The count in the second line.
@@ -62,7 +62,7 @@ pub enum CheckpointError {
     InvalidTopicName(String),
 }
 
-/// The content of [`LEADER_EPOCH_FILE`].
+/// Encodes the content of [`LEADER_EPOCH_FILE`].
 pub fn encode_leader_epochs(epochs: &LeaderEpochs) -> String {
     let mut text = format!("0\n{}\n", epochs.entries().len());
     for entry in epochs.entries() {
@@ -72,7 +72,8 @@ pub fn encode_leader_epochs(epochs: &LeaderEpochs) -> String {
     text
 }
 
-/// Reads [`LEADER_EPOCH_FILE`]. An entry that is out of order replaces those that conflict with it.
+/// Decodes [`LEADER_EPOCH_FILE`]. An entry that is out of order replaces the entries that conflict
+/// with it.
 ///
 /// # Errors
 ///
@@ -85,7 +86,8 @@ pub fn decode_leader_epochs(text: &str) -> Result<LeaderEpochs, CheckpointError>
     Ok(epochs)
 }
 
-/// The content of [`HIGH_WATERMARK_FILE`], from the topic, index and offset of each partition.
+/// Encodes the content of [`HIGH_WATERMARK_FILE`] from the topic, index and offset of each
+/// partition.
 ///
 /// # Errors
 ///
@@ -106,7 +108,7 @@ pub fn encode_offsets<'a>(
     Ok(text)
 }
 
-/// Reads [`HIGH_WATERMARK_FILE`]. Of two entries for one partition the later one counts.
+/// Decodes [`HIGH_WATERMARK_FILE`]. If a partition has several entries, the last one wins.
 ///
 /// # Errors
 ///
@@ -121,12 +123,12 @@ pub fn decode_offsets(text: &str) -> Result<BTreeMap<TopicPartition, i64>, Check
     Ok(offsets)
 }
 
-/// The content of [`PARTITION_METADATA_FILE`].
+/// Encodes the content of [`PARTITION_METADATA_FILE`].
 pub fn encode_partition_metadata(topic_id: TopicId) -> String {
     format!("version: 0\ntopic_id: {topic_id}")
 }
 
-/// Reads [`PARTITION_METADATA_FILE`]. Like Kafka it accepts later versions, and ignores the keys
+/// Decodes [`PARTITION_METADATA_FILE`]. Like Kafka it accepts later versions, and ignores the keys
 /// and any further lines.
 ///
 /// # Errors
@@ -174,7 +176,7 @@ fn decode_entries<'a, const N: usize>(
     Ok(())
 }
 
-/// The fields of a line that has exactly `N`, and no blank before the first.
+/// Splits a line into exactly `N` fields. Returns `None` for any other count, or a leading blank.
 fn fields<const N: usize>(line: &str) -> Option<[&str; N]> {
     let mut words = line.split(BLANKS).filter(|word| !word.is_empty());
     let mut fields = [""; N];
@@ -184,7 +186,7 @@ fn fields<const N: usize>(line: &str) -> Option<[&str; N]> {
     (words.next().is_none() && !line.starts_with(BLANKS)).then_some(fields)
 }
 
-/// Lines as Java reads them: each ends with `\n`, `\r`, `\r\n` or the end of the text.
+/// Splits lines as Java does: each ends with `\n`, `\r`, `\r\n` or the end of the input.
 fn lines(mut text: &str) -> impl Iterator<Item = &str> {
     iter::from_fn(move || {
         let (line, rest) = text.split_at(text.find(['\n', '\r']).unwrap_or(text.len()));

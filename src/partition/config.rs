@@ -6,27 +6,28 @@ use thiserror::Error;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ReplicationConfig {
-    /// `replica.lag.time.max.ms`: how long a follower may be behind before the leader removes it
-    /// from the ISR. The leader checks every half of this. At least 2; 30,000 by default.
+    /// `replica.lag.time.max.ms`: how long a follower may lag before the leader removes it from the
+    /// ISR. The leader checks at intervals of half this time. At least 2; 30,000 by default.
     pub replica_lag_time_max_ms: i64,
     /// `replica.fetch.backoff.ms`: how long a follower leaves a partition out of its requests after
     /// an error. At least 0; 1,000 by default.
     pub replica_fetch_backoff_ms: i64,
-    /// `replica.fetch.max.bytes`: how much a follower requests of one partition. At least 0; 1 MiB
-    /// by default.
+    /// `replica.fetch.max.bytes`: the maximum bytes that a follower fetches per partition. At least
+    /// 0; 1 MiB by default.
     pub replica_fetch_max_bytes: i32,
-    /// `replica.fetch.response.max.bytes`: how much it requests in all. At least 0; 10 MiB by
-    /// default.
+    /// `replica.fetch.response.max.bytes`: the maximum bytes of a whole fetch response. At least 0;
+    /// 10 MiB by default.
     pub replica_fetch_response_max_bytes: i32,
-    /// `replica.fetch.min.bytes`: how many bytes its request waits for. At least 0; 1 by default.
+    /// `replica.fetch.min.bytes`: the minimum bytes that a follower's fetch waits for. At least 0;
+    /// 1 by default.
     pub replica_fetch_min_bytes: i32,
-    /// `replica.fetch.wait.max.ms`: how long its request waits. Keep it well below the lag time. At
-    /// least 0; 500 by default.
+    /// `replica.fetch.wait.max.ms`: the maximum time that a follower's fetch waits. Keep it well
+    /// below `replica.lag.time.max.ms`. At least 0; 500 by default.
     pub replica_fetch_wait_max_ms: i32,
-    /// `min.insync.replicas`, for topics for which the metadata has none. At least 1, which is the
-    /// default.
+    /// `min.insync.replicas`, for topics for which the metadata has no value. At least 1, which is
+    /// the default.
     pub min_insync_replicas: u32,
-    /// `replica.selector.class`: which replica a consumer is sent to.
+    /// `replica.selector.class`: how a consumer's preferred read replica is chosen.
     pub replica_selector: ReplicaSelector,
     /// How many `acks=all` writes and `DeleteRecords` requests may wait for replication at once.
     /// Each takes about 150 bytes. At least 1; 1,000,000 by default.

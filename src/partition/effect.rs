@@ -1,4 +1,4 @@
-//! What the host has to do, in order.
+//! The effects that the host executes, in order.
 
 use super::alter_partition::AlterPartitionRequest;
 use super::follower::{ListOffsetsTarget, LogUpdate, PendingListOffsets};
@@ -10,7 +10,7 @@ use crate::request_id::RequestId;
 use alloc::collections::VecDeque;
 use core::mem;
 
-/// Something that the host has to do. See [`ReplicaManager::poll_effect`].
+/// An action that the host must execute. See [`ReplicaManager::poll_effect`].
 #[derive(Debug)]
 #[non_exhaustive]
 #[must_use = "replication stalls unless each effect is executed"]
@@ -44,8 +44,8 @@ pub enum Effect {
         key: PartitionKey,
         /// As in a [`ProduceResponse`](Self::ProduceResponse).
         error: ErrorCode,
-        /// The smallest log start offset of the live replicas, or -1. After a timeout it is that of
-        /// when the request arrived.
+        /// The smallest log start offset of the live replicas, or -1. After a timeout it is the low
+        /// watermark at the time the request arrived.
         low_watermark: i64,
     },
     /// Send this request to the active controller. Then call
@@ -65,8 +65,8 @@ pub enum Effect {
     UpdateLog(LogUpdate),
 }
 
-/// An effect that has not been polled. Most are built when they are polled, from the state of that
-/// moment, so that the host never receives one that is out of date.
+/// An effect that has not been polled. Most effects are built from the current state when they are
+/// polled, so that the host never receives a stale effect.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Queued {
     Changed(PartitionKey),
@@ -92,8 +92,8 @@ impl EffectQueue {
 }
 
 impl Partition {
-    /// Runs `change`, and queues [`Effect::Changed`] if it reports the first changes since the last
-    /// one was polled.
+    /// Runs `change`. Queues [`Effect::Changed`] if `change` sets a flag in `Changes`, unless that
+    /// effect is already queued for the partition.
     #[inline]
     pub(super) fn change<T>(
         &mut self,
@@ -112,8 +112,8 @@ impl Partition {
 }
 
 impl ReplicaManager {
-    /// The next effect. Poll until `None` after each call that takes `&mut self`, and execute the
-    /// effects in order.
+    /// Returns the next effect. Poll until `None` after each call that takes `&mut self`, and
+    /// execute the effects in order.
     ///
     /// O(1), amortized; O(proposals) for [`Effect::AlterPartition`], which comes last so that all
     /// pending ISR changes share one request.

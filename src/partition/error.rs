@@ -1,4 +1,4 @@
-//! Why a request for a partition, or a call of the host, is rejected.
+//! The errors of requests for a partition, and of the host's calls.
 
 use crate::error_code::ErrorCode;
 use thiserror::Error;
@@ -38,11 +38,11 @@ pub enum PartitionError {
     /// `acks` is not -1, 0 or 1.
     #[error("acks must be -1, 0 or 1")]
     InvalidRequiredAcks,
-    /// An `acks=all` write finds the ISR smaller than `min.insync.replicas`.
+    /// The ISR is smaller than `min.insync.replicas`, so an `acks=all` write is rejected.
     #[error("the ISR is smaller than min.insync.replicas")]
     NotEnoughReplicas,
-    /// An `acks=all` write finds
-    /// [`max_delayed_operations`](super::ReplicationConfig::max_delayed_operations) reached.
+    /// [`max_delayed_operations`](super::ReplicationConfig::max_delayed_operations) is reached, so
+    /// an `acks=all` write is rejected.
     #[error("too many requests are waiting for replication")]
     TooManyDelayedOperations,
 }
@@ -87,15 +87,15 @@ pub enum OpenError {
 
 /// Why the result of a write to the log is rejected. Nothing has changed.
 ///
-/// If the host has modified the log, the log and the partition now disagree: remove the partition,
-/// and open it again from its log.
+/// If the host has modified the log, the log and the partition are now inconsistent: remove the
+/// partition, and reopen it from its log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Error)]
 #[non_exhaustive]
 pub enum LogWriteError {
     /// The partition was removed, or got a new leader epoch or another append, after the decision.
     #[error("the partition changed between the decision and its completion")]
     Superseded,
-    /// The offsets are not those of an append at the log end, or of a duplicate within the log.
+    /// The offsets fit neither an append at the log end offset nor a duplicate within the log.
     #[error("a batch cannot have the offsets {base_offset} to {last_offset}")]
     InvalidOffsets {
         /// The offset of the first record.

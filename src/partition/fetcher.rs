@@ -40,7 +40,7 @@ pub struct FetchPartitions<'a> {
     fetcher: &'a Fetcher,
 }
 
-/// What a follower requests of one partition.
+/// The fetch position of a follower in one partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct FetchPosition<'a> {
@@ -69,17 +69,17 @@ impl<'a> FetchPartitions<'a> {
         self.positions(self.fetcher.sent.changed.iter())
     }
 
-    /// The partitions of the previous request that are no longer fetched. One that is fetched again
-    /// in a new leader epoch is also among the [`changed`](Self::changed) ones. O(1) each.
+    /// The partitions of the previous request that are no longer fetched. A partition that is
+    /// re-added in a new leader epoch is also in [`changed`](Self::changed). O(1) each.
     pub fn removed(self) -> impl Iterator<Item = (TopicIdPartition, &'a TopicName)> {
         self.fetcher.sent.removed.iter().map(|(id, topic)| (*id, topic))
     }
 
-    /// Whether a partition is among both the [`removed`](Self::removed) and the
-    /// [`changed`](Self::changed) ones. O(log n) for each removed partition.
+    /// Whether a partition is in both [`removed`](Self::removed) and [`changed`](Self::changed).
+    /// O(log n) for each removed partition.
     ///
-    /// Send a full request then. The leader's session counts its high watermark as reported, but
-    /// another leader may have lowered the follower's in between.
+    /// If so, send a full fetch request. The leader's session counts the partition's high watermark
+    /// as reported, but another leader may have lowered the follower's high watermark in between.
     pub fn has_readded(self) -> bool {
         let mut removed = self.removed().filter_map(|(id, _)| self.partitions.find(id));
         removed.any(|it| it.is_ready() && self.fetcher.members.contains(&it.key))
@@ -123,7 +123,8 @@ pub(super) struct FollowerState {
     has_unsent_change: bool,
     /// Whether the last request to the leader contained the partition.
     is_in_request: bool,
-    /// Whether the partition has also stayed ready since, so that the response applies to it.
+    /// Whether the partition has also stayed ready since that request, so that the response applies
+    /// to it.
     is_request_current: bool,
 }
 
@@ -137,7 +138,7 @@ impl FollowerState {
 #[derive(Debug, Default)]
 struct Fetcher {
     members: BTreeSet<PartitionKey>,
-    /// How many members are ready.
+    /// The number of partitions in the state `Ready`.
     ready: usize,
     unsent: Difference,
     /// What the last request changed.
@@ -170,8 +171,8 @@ impl Fetcher {
         self.unsent.changed.clear();
         self.unsent.removed.clear();
         let Difference { changed, removed } = &mut self.sent;
-        // The list may still have partitions that have moved to another leader, and has those that
-        // have moved back twice.
+        // The list may still contain partitions that have moved to another leader. A partition that
+        // has moved away and back is in it twice.
         changed.retain(|key| {
             let partition = partitions.get_mut(*key).filter(|it| it.leader_id == Some(leader_id));
             let Some(Partition { role: Role::Follower(follower), id, topic, .. }) = partition
@@ -193,9 +194,10 @@ impl Fetcher {
 
 #[derive(Debug, Default)]
 pub(super) struct Fetchers {
-    /// A fetcher stays without members too, since the host's session still has its last request.
+    /// A fetcher is kept even without partitions, since the host's fetch session still has the
+    /// partitions of its last request.
     by_leader: BTreeMap<i32, Fetcher>,
-    /// The ends of the backoffs. All have the same length, so this is sorted.
+    /// The backoff deadlines. All backoffs have the same duration, so the queue is sorted.
     backoffs: VecDeque<(Monotonic, PartitionKey)>,
 }
 
@@ -245,7 +247,8 @@ impl Partition {
         self.list_in_next_fetch(cx);
     }
 
-    /// Has the next request to the leader report this follower's position or removal.
+    /// Marks the partition as changed, so that the next request to the leader reports its fetch
+    /// position or its removal.
     pub(super) fn list_in_next_fetch(&mut self, cx: &mut Context) {
         let key = self.key;
         if let Some((follower, fetcher)) = self.fetcher(&mut cx.fetchers)
@@ -271,7 +274,8 @@ impl Partition {
             && self.follower().is_some_and(|follower| follower.is_request_current)
     }
 
-    /// Whether this follower is still waiting for something that it began in `leader_epoch`.
+    /// Whether this follower is still waiting for a log update or a `ListOffsets` response that it
+    /// began in `leader_epoch`.
     pub(super) fn is_busy_in(&self, leader_epoch: i32) -> bool {
         self.leader_epoch == leader_epoch && self.is_in(FetchState::Busy)
     }
@@ -327,7 +331,7 @@ impl ReplicaManager {
     }
 
     /// Ends a fetch that could not be sent or got no response. All partitions that are fetched from
-    /// its leader back off. O(those partitions).
+    /// its leader back off. O(partitions that are fetched from that leader).
     pub fn fail_fetch(&mut self, fetch: PendingFetch, now: Monotonic) {
         tracing::warn!(leader = fetch.leader_id, "fetch request failed");
         self.end_backoffs(now);

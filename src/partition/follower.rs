@@ -23,7 +23,7 @@ pub struct FetchedPartition {
     pub high_watermark: i64,
     /// The leader's log start offset.
     pub log_start_offset: i64,
-    /// The diverging epoch. One with the epoch -1 counts as absent.
+    /// The diverging epoch. A value with epoch -1 counts as absent.
     pub diverging_epoch: Option<OffsetAndEpoch>,
 }
 
@@ -63,11 +63,11 @@ pub struct LogUpdate {
 pub enum LogOperation {
     /// Append batches of the response unchanged, whatever their size. Offsets may have gaps.
     Append {
-        /// How many batches, from the first one.
+        /// The number of batches to append, from the start of the response.
         batches: usize,
     },
-    /// Remove each batch that has a record at or above `end_offset`. The log then ends there, and
-    /// starts no later.
+    /// Remove each batch that has a record at or above `end_offset`, which becomes the log end
+    /// offset. A log start offset above it is lowered to it.
     Truncate {
         /// The new log end offset. It may equal the current one.
         end_offset: i64,
@@ -77,12 +77,13 @@ pub enum LogOperation {
     TruncateFully {
         /// The new log start offset.
         start_offset: i64,
-        /// How many batches to append, from the first one. It may be 0.
+        /// The number of batches to append, from the start of the response. It may be 0.
         batches: usize,
     },
 }
 
-/// What follows from the appended batches, and from the rest of their response.
+/// The offsets and new leader epochs of the batches to append, and the response that contained
+/// them.
 #[derive(Debug)]
 struct Append {
     base_offset: i64,
@@ -113,11 +114,13 @@ impl LogUpdate {
         self.append.as_ref().map_or(&[], |append| &append.new_epochs)
     }
 
-    /// Adds the log start offset of the leader's diverging response. If the update truncates the
-    /// log to or below it, the log then also starts at its new end.
+    /// Adds the log start offset from the leader's response with the diverging epoch. If the update
+    /// truncates the log to that offset or below, the log start offset also moves to the new log
+    /// end offset.
     ///
-    /// A leader knows no epochs below its start, so the follower's records there may never have
-    /// been committed. The follower may join the ISR with its next fetch, and be elected with them.
+    /// A leader has no epochs below its log start offset, so the follower's records there may never
+    /// have been committed. The follower may join the ISR with its next fetch, and be elected with
+    /// those records.
     ///
     /// Deviation: Kafka's follower keeps those records until it processes the next response.
     pub const fn with_leader_start_offset(mut self, offset: i64) -> Self {
@@ -135,7 +138,7 @@ impl LogUpdate {
 /// A `ListOffsets` request of a follower whose fetch offset is out of range. Send it with this
 /// broker's id as the replica id.
 ///
-/// The partition is not fetched until it is passed to
+/// The partition is not fetched until this request is passed to
 /// [`ReplicaManager::handle_list_offsets_response`]; other partitions are.
 #[derive(Debug)]
 #[must_use = "the partition is not fetched until this is passed to `handle_list_offsets_response`"]
@@ -192,8 +195,7 @@ enum BatchError {
 }
 
 impl ReplicaManager {
-    /// Handles one partition of the response to `fetch`. Returns what to do to its log, if
-    /// anything.
+    /// Handles one partition of the response to `fetch`. Returns the update for its log, if any.
     ///
     /// `batches` are the complete batches of the partition's records; leave out a partial one at
     /// the end. The response is ignored if the request did not contain the partition, or the
@@ -231,8 +233,8 @@ impl ReplicaManager {
     }
 
     /// Handles the result of an [`Effect::ListOffsets`](super::Effect::ListOffsets): the offset, or
-    /// the error, which is `NETWORK_EXCEPTION` if there was no response. Returns what to do to the
-    /// log, if anything. The result is ignored after a new leader epoch. O(log brokers).
+    /// the error, which is `NETWORK_EXCEPTION` if there was no response. Returns the update for the
+    /// log, if any. The result is ignored after a new leader epoch. O(log brokers).
     #[must_use = "the partition is not fetched until its log is updated"]
     #[allow(clippy::needless_pass_by_value, reason = "a request has one response")]
     pub fn handle_list_offsets_response(
@@ -342,7 +344,8 @@ impl ReplicaManager {
         }
         self.log_updated(update)?;
         let Some(partition) = self.partitions.get_mut(key) else { return Ok(()) };
-        // The leader's log start offset may be what makes room.
+        // Adopt the leader's log start offset anyway: deleting records may free space for the
+        // retry.
         if let Some(append) = refused.filter(|_| continues_log) {
             partition.follow_offsets(&append.response, &mut self.cx);
         }
@@ -353,8 +356,9 @@ impl ReplicaManager {
     }
 
     /// Reports that the host cannot execute a log update now, and has left the log unchanged. The
-    /// partition backs off, and its next fetch leads to the update again. Only a refused truncation
-    /// of records without leader epochs [fails](Self::log_update_failed) it.
+    /// partition backs off, and its next fetch leads to the same update. The exception is a
+    /// truncation of records without leader epochs: it marks the partition as
+    /// [failed](Self::log_update_failed).
     pub fn log_update_refused(&mut self, update: LogUpdate, now: Monotonic) {
         let partition = self.partitions.get_mut(update.key);
         match partition.filter(|it| it.is_busy_in(update.leader_epoch)) {
@@ -496,7 +500,7 @@ fn plan_append(
     // The first batch overlaps this log if the leader's log starts inside that batch.
     //
     // Deviation: Kafka replaces only an empty log. A follower that has truncated to the leader's
-    // log start offset then fails, again in each leader epoch, though it has nothing worth keeping.
+    // log start offset then fails in every leader epoch, though it has no records worth keeping.
     let is_obsolete = log.start_offset().max(response.log_start_offset) >= log.end_offset();
     let operation = if !overlaps {
         LogOperation::Append { batches: count }

@@ -7,7 +7,7 @@ use crate::time::Monotonic;
 use alloc::vec::Vec;
 use core::mem;
 
-/// The partitions that the next check visits, and its time.
+/// The partitions that the next lag check visits, and its deadline.
 ///
 /// Checks are at fixed intervals, not at each follower's exact deadline. Under min ISR a follower
 /// joins as soon as it reaches the frozen high watermark, though it may be out of sync
@@ -18,7 +18,7 @@ pub(super) struct LagCheck {
     interval_ms: i64,
     /// `None` while no partition is watched.
     deadline: Option<Monotonic>,
-    /// A partition stays until the next check, so that fetches never have to remove one.
+    /// A partition stays in the list until the next check, so that fetches never have to remove it.
     watched: Vec<PartitionKey>,
     /// An empty list, kept for its capacity.
     spare: Vec<PartitionKey>,

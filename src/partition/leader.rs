@@ -31,7 +31,7 @@ impl LeaderState {
         }
     }
 
-    /// Forgets the pending ISR change, once it is known whether the controller applied it.
+    /// Clears the pending ISR change, once it is known whether the controller applied it.
     pub(super) fn clear_pending_isr_change(&mut self) {
         self.has_pending_isr_change = false;
         for follower in &mut self.followers {
@@ -51,7 +51,7 @@ impl LeaderState {
         }
     }
 
-    /// The position of a follower in `followers`.
+    /// The index of a follower in `followers`.
     #[inline]
     pub(super) fn position(&self, replica_id: i32) -> Option<usize> {
         self.followers.binary_search_by_key(&replica_id, RemoteReplica::id).ok()
@@ -73,8 +73,8 @@ impl LeaderState {
 
     /// The smallest log end offset of the replicas that the high watermark waits for.
     ///
-    /// Those are all that the controller may have in the ISR, and those that are about to join it:
-    /// a follower could otherwise chase the high watermark forever.
+    /// These are the maximal ISR, and the caught-up followers that are eligible to join the ISR.
+    /// Otherwise such a follower might never reach the high watermark.
     #[inline]
     fn replicated_offset(&self, log_end_offset: i64, cx: &Context, now: Monotonic) -> i64 {
         let max_lag_ms = cx.config.replica_lag_time_max_ms;
@@ -120,7 +120,7 @@ impl Partition {
             cx.complete_reached(&mut leader.deletes, low_watermark);
         }
 
-        // Otherwise neither time nor the state of a broker can change anything in this partition.
+        // Only in these cases can time or the state of a broker change anything in this partition.
         let is_behind = |it: &RemoteReplica| it.is_in_isr && it.log_end_offset != end_offset;
         if !self.is_watched
             && (can_commit && high_watermark < end_offset
@@ -143,7 +143,8 @@ impl Context {
 }
 
 impl ReplicaManager {
-    /// Has a leader delay an operation for at most `timeout_ms`, and updates its watermarks.
+    /// Puts a leader's operation into the purgatory for at most `timeout_ms`, and updates the
+    /// partition's watermarks.
     pub(super) fn delay(&mut self, operation: DelayedOperation, timeout_ms: i32, now: Monotonic) {
         let Some(partition) = self.partitions.get_mut(operation.key) else { return };
         if let Role::Leader(leader) = &mut partition.role {

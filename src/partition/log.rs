@@ -1,11 +1,12 @@
-//! What a replica knows about its log without reading it.
+//! The offsets and leader epochs of a replica's log, which are kept in memory.
 
 use super::error::{OpenError, PartitionError};
 use crate::leader_epoch::{EpochEntry, LeaderEpochs, OffsetAndEpoch};
 
 /// The offsets and leader epochs of a partition's log. Kafka: part of `UnifiedLog`.
 ///
-/// The high watermark is between the start and the end, and no epoch starts above the end.
+/// The high watermark is between the log start offset and the log end offset, and no epoch starts
+/// above the log end offset.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LogState {
     start_offset: i64,
@@ -40,12 +41,12 @@ pub struct Changes {
 }
 
 impl LogState {
-    /// The state of a log that the host has recovered from disk. [`LogState::default`] is that of a
-    /// new log.
+    /// Creates the state of a log that the host has recovered from disk. Use [`LogState::default`]
+    /// for a new log.
     ///
-    /// `epochs` is the content of `leader-epoch-checkpoint`, plus the epoch of each recovered batch
-    /// that is above the latest one. It is trimmed to the log. `high_watermark` is the entry of
-    /// `replication-offset-checkpoint`, of any age. O(epochs).
+    /// `epochs` is the content of `leader-epoch-checkpoint`, plus each epoch of the recovered
+    /// batches that is above the file's latest epoch. It is trimmed to the log. `high_watermark` is
+    /// the entry of `replication-offset-checkpoint`, which may be stale. O(epochs).
     ///
     /// # Errors
     ///
@@ -97,7 +98,8 @@ impl LogState {
         fetch_offset: i64,
         last_fetched_epoch: Option<i32>,
     ) -> Result<Option<OffsetAndEpoch>, PartitionError> {
-        // Checked first: a fetcher cannot truncate its way into the log (KAFKA-12996).
+        // Checked first: an offset below the log start offset gets `OFFSET_OUT_OF_RANGE`, not a
+        // diverging epoch, since truncation cannot bring it into range (KAFKA-12996).
         if fetch_offset < self.start_offset {
             return Err(PartitionError::OffsetOutOfRange);
         }
@@ -150,7 +152,8 @@ impl LogState {
         self.high_watermark = offset;
     }
 
-    /// Raises the log start offset to `offset`, if it is lower. Only committed records are deleted.
+    /// Raises the log start offset to `offset`; it never decreases. Only committed records are
+    /// deleted.
     pub(super) fn advance_start(
         &mut self,
         offset: i64,
@@ -167,8 +170,9 @@ impl LogState {
         Ok(())
     }
 
-    /// Truncates the log. An epoch without records is removed even if the end does not move, or the
-    /// follower would report it, and diverge, forever (KAFKA-10706).
+    /// Truncates the log. An epoch without records is removed even if the log end offset does not
+    /// move. Otherwise the follower would keep sending that epoch, and diverge forever
+    /// (KAFKA-10706).
     pub(super) fn truncate(&mut self, offset: i64, changes: &mut Changes) {
         debug_assert!((0..=self.end_offset).contains(&offset));
         changes.leader_epochs |= self.epochs.truncate_from_end(offset);
@@ -182,15 +186,15 @@ impl LogState {
         self.set_bounds(offset, offset, changes);
     }
 
-    /// Empties a log that was truncated to the leader's log start offset or below: its start offset
-    /// and its high watermark move to its end.
+    /// Empties a log that was truncated to the leader's log start offset or below: the log start
+    /// offset and the high watermark move to the log end offset.
     pub(super) fn restart_at_end(&mut self, changes: &mut Changes) {
         let offset = self.end_offset;
         self.set_high_watermark(offset, changes);
         let advanced = self.advance_start(offset, changes);
         debug_assert!(advanced.is_ok(), "the high watermark is there");
-        // The diverged epoch now has no records. A later leader that still has earlier ones would
-        // truncate the log below its high watermark for it.
+        // Remove the diverged epoch, which now has no records. Otherwise a later leader whose log
+        // starts earlier would report a divergence, and truncate this log below its high watermark.
         self.truncate(offset, changes);
     }
 

@@ -1,4 +1,4 @@
-//! The replicas of one broker: opening and removing them, the brokers, and time.
+//! The replica manager: opening and removing partitions, broker updates, and timeouts.
 
 use super::alter_partition::AlterPartitionQueue;
 use super::brokers::{BrokerState, Brokers, NO_BROKER_EPOCH};
@@ -28,7 +28,8 @@ pub struct ReplicaManager {
     pub(super) cx: Context,
 }
 
-/// Everything but the partitions, so that a partition can borrow it.
+/// The manager's state without the partitions, so that it can be borrowed together with a
+/// partition.
 #[derive(Debug)]
 pub(super) struct Context {
     pub(super) config: ReplicationConfig,
@@ -77,7 +78,7 @@ pub struct ReplicationStats {
 }
 
 impl ReplicaManager {
-    /// A manager for the broker with this id, without partitions.
+    /// Creates the manager of a broker, without partitions.
     ///
     /// # Errors
     ///
@@ -125,8 +126,9 @@ impl ReplicaManager {
         &self.cx.config
     }
 
-    /// Applies a change of a broker, this one included. `None` means that it is not registered.
-    /// O(watched partitions): idle ones do not depend on brokers.
+    /// Applies a change of a broker, which may be this broker. `None` means that it is not
+    /// registered. O(partitions that the lag check watches): idle partitions do not depend on
+    /// brokers.
     pub fn update_broker(&mut self, id: i32, state: Option<BrokerState<'_>>, now: Monotonic) {
         let index = self.cx.brokers.intern(id);
         self.cx.brokers.get_mut(index).update(state);
@@ -218,9 +220,9 @@ impl ReplicaManager {
         self.cx.effects.is_checkpoint_due = false;
     }
 
-    /// Runs everything that is due: timeouts of delayed operations, the lag check, and the ends of
-    /// backoffs. A late call runs one lag check, not each that it missed. An early call is
-    /// harmless.
+    /// Runs everything that is due: timeouts of delayed operations, the lag check, and expired
+    /// backoffs. A late call runs one lag check, however many intervals it has missed. An early
+    /// call is harmless.
     ///
     /// O(what is due); the lag check is O(watched partitions).
     pub fn handle_timeout(&mut self, now: Monotonic) {

@@ -29,9 +29,9 @@
 //! | after each of these | [`poll_effect`](ReplicaManager::poll_effect), [`next_deadline`](ReplicaManager::next_deadline) |
 //! | shutdown | [`begin_controlled_shutdown`](ReplicaManager::begin_controlled_shutdown), [`close`](ReplicaManager::close) |
 //!
-//! The host responds itself for a partition that is not open: `NOT_LEADER_OR_FOLLOWER` if the
-//! metadata has it, otherwise `UNKNOWN_TOPIC_OR_PARTITION`. It also keeps the fetches that wait for
-//! data, since only it can count bytes.
+//! The host itself responds for a partition that is not open: `NOT_LEADER_OR_FOLLOWER` if the
+//! partition is in the metadata, otherwise `UNKNOWN_TOPIC_OR_PARTITION`. The host also keeps the
+//! delayed fetches, since only it can count bytes.
 //!
 //! # Example
 //!

@@ -27,7 +27,8 @@ pub(super) enum DelayedKind {
 }
 
 impl DelayedOperation {
-    /// The response. `watermark` is the one that the operation waited for, or -1.
+    /// Builds the response. `watermark` is the high or low watermark that the operation waited for,
+    /// or -1.
     pub(super) fn complete(self, error: ErrorCode, watermark: i64) -> Queued {
         let Self { request, key, kind, .. } = self;
         match kind {
@@ -82,8 +83,8 @@ struct Timer {
 #[derive(Debug, Default)]
 pub(super) struct Purgatory {
     nodes: Slab<Node>,
-    /// The timer of a completed operation stays until it reaches the top, or until such timers are
-    /// the majority. The top timer is always live.
+    /// The timer of a completed operation stays until it reaches the top of the heap, or until such
+    /// timers are the majority. The top timer always belongs to a pending operation.
     timers: BinaryHeap<Reverse<Timer>>,
     len: usize,
     sequence: u64,
@@ -157,7 +158,7 @@ impl Purgatory {
         Some(node.operation)
     }
 
-    /// Makes two slots neighbors. Either may be [`NIL`].
+    /// Links two slots as adjacent nodes. Either may be [`NIL`].
     fn link(&mut self, list: &mut WaitList, previous: u32, next: u32) {
         *self.nodes.get_mut(previous).map_or(&mut list.head, |node| &mut node.next) = next;
         *self.nodes.get_mut(next).map_or(&mut list.tail, |node| &mut node.previous) = previous;

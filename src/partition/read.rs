@@ -45,7 +45,7 @@ pub struct ConsumerFetch<'a> {
     pub last_stable_offset: Option<i64>,
 }
 
-/// What to respond to one partition of a `Fetch` request.
+/// The response for one partition of a `Fetch` request.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub struct FetchRead {
@@ -55,9 +55,9 @@ pub struct FetchRead {
     pub log_start_offset: i64,
     /// The records, or what the fetcher gets instead.
     pub data: FetchData,
-    /// Whether a session with change tracking must visit the partition again even if nothing marks
-    /// it: pass it on with `fetch::PartitionRead::with_revisit`. A follower outside the ISR could
-    /// otherwise never join it.
+    /// Whether a fetch session with change tracking must visit the partition again even if it is
+    /// not marked as changed: pass the flag on with `fetch::PartitionRead::with_revisit`. A
+    /// follower outside the ISR could otherwise never join the ISR.
     pub revisit: bool,
 }
 
@@ -65,9 +65,10 @@ pub struct FetchRead {
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 #[allow(clippy::exhaustive_enums, reason = "a host must handle each")]
 pub enum FetchData {
-    /// Return the batches with these offsets, within the request's byte limits. It may be empty.
+    /// Return the batches with these offsets, within the request's byte limits. The range may be
+    /// empty.
     Records(Range<i64>),
-    /// The fetcher's log differs from this one, at the latest from this offset on (KIP-595).
+    /// The fetcher's log diverges from this log, at this offset or earlier (KIP-595).
     DivergingEpoch(OffsetAndEpoch),
     /// The consumer should fetch from this broker (KIP-392).
     PreferredReadReplica(i32),
@@ -79,7 +80,8 @@ pub enum FetchData {
 pub struct ListOffsets {
     /// The version of the request.
     pub version: i16,
-    /// A follower's broker id; -1 for a consumer; -2 for a tool, which a follower serves too.
+    /// A follower's broker id; -1 for a consumer; -2 for a debugging tool, which a follower serves
+    /// too.
     pub replica_id: i32,
     /// The leader epoch in the client's metadata.
     pub current_leader_epoch: Option<i32>,
@@ -95,10 +97,10 @@ pub struct ListOffsets {
 pub enum OffsetSpec {
     /// The log start offset.
     Earliest,
-    /// The end of what the client may read.
+    /// The offset after the last record that the client may read.
     Latest,
-    /// A lookup by timestamp, or of the largest timestamp, with the offset and the epoch of the
-    /// record that the host found in the log.
+    /// A lookup by timestamp or by `MAX_TIMESTAMP`, with the offset and the epoch of the record
+    /// that the host found in the log.
     Found(Option<OffsetAndEpoch>),
 }
 
@@ -113,7 +115,7 @@ impl ReplicaManager {
     ///
     /// # Errors
     ///
-    /// The partition's error; respond with -1 for both offsets.
+    /// The partition's error; respond with -1 for the high watermark and the log start offset.
     pub fn follower_fetch(
         &mut self,
         key: PartitionKey,
@@ -128,8 +130,8 @@ impl ReplicaManager {
         Ok(read)
     }
 
-    /// Handles a later read of a follower's fetch that has waited. It records nothing, because the
-    /// follower may have died since it sent the request. O(log replicas).
+    /// Handles a later read of a follower's delayed fetch. It does not update the follower's state,
+    /// because the follower may have died since it sent the request. O(log replicas).
     ///
     /// # Errors
     ///
@@ -149,8 +151,8 @@ impl ReplicaManager {
     /// one that visits no partition. Without change tracking, never call it.
     ///
     /// Deviation: Kafka reads every partition of the session instead. A follower that drops an idle
-    /// partition from its session, and still fetches others, leaves that ISR up to one lag time
-    /// later than in Kafka.
+    /// partition from its session, and still fetches other partitions, leaves that ISR up to
+    /// `replica.lag.time.max.ms` later than in Kafka.
     pub fn record_fetch_request(&mut self, replica_id: i32, broker_epoch: i64, now: Monotonic) {
         if let Some(index) = self.cx.brokers.find(replica_id) {
             self.cx.brokers.get_mut(index).last_fetch = Some((broker_epoch, now));
@@ -161,7 +163,7 @@ impl ReplicaManager {
     ///
     /// # Errors
     ///
-    /// The partition's error; respond with -1 for both offsets.
+    /// The partition's error; respond with -1 for the high watermark and the log start offset.
     pub fn consumer_fetch(
         &self,
         key: PartitionKey,
@@ -249,7 +251,8 @@ impl ReplicaManager {
         Ok(partition)
     }
 
-    /// The most caught-up in-sync follower in `rack` that has `offset`, unless the leader is there.
+    /// Selects the preferred read replica: the most caught-up in-sync follower in `rack` that has
+    /// `offset`. Returns `None` if the leader is in that rack.
     fn select_in(&self, rack: &str, partition: &Partition, offset: i64) -> Option<i32> {
         let brokers = &self.cx.brokers;
         if brokers.find(self.cx.broker_id).is_some_and(|own| brokers.get(own).is_alive_in(rack)) {
@@ -316,8 +319,8 @@ impl Partition {
         };
         let offsets = fetch.fetch_offset..self.log.end_offset();
         let data = self.fetch_data(offsets, fetch.last_fetched_epoch)?;
-        // The high watermark may be waiting for a follower outside the ISR. Any other follower's
-        // fetch releases it once that one has fallen behind, so the partition is not idle yet.
+        // The high watermark may be waiting for a follower outside the ISR. Once that follower has
+        // fallen behind, any other follower's fetch advances it, so the partition is not idle yet.
         let is_committing = self.log.high_watermark() < self.log.end_offset()
             && !leader.is_under_min_isr(self.min_insync_replicas);
         Ok(self.fetch_read(data, !follower.is_in_isr || is_committing))

@@ -15,6 +15,7 @@ use thiserror::Error;
 
 /// The controller's record of a partition, from the cluster metadata. Kafka:
 /// `PartitionRegistration`.
+#[doc(alias = "PartitionRegistration")]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[allow(clippy::exhaustive_structs, reason = "metadata, constructed by hosts")]
 pub struct Registration<'a> {
@@ -30,12 +31,13 @@ pub struct Registration<'a> {
     pub isr: &'a [i32],
 }
 
-/// What a registration means for this broker, and for a coordinator on the partition.
+/// The role change that a registration causes for this broker, and for a coordinator on the
+/// partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[allow(clippy::exhaustive_enums, reason = "a host must handle each")]
 #[must_use = "coordinators are elected and resign by it, and a removed replica's log is deleted"]
 pub enum Transition {
-    /// The leader and its epoch are unchanged, or the registration is older than the partition.
+    /// The leader and its epoch are unchanged, or the registration has a stale partition epoch.
     Unchanged,
     /// This broker leads in a new leader epoch. Drop the partition's coordinator, if there is one,
     /// and load a new one up to the log end offset.
@@ -46,7 +48,8 @@ pub enum Transition {
     Removed,
 }
 
-/// A registration that no controller writes was rejected. Nothing has changed.
+/// Why a registration is rejected. No controller writes an invalid registration. Nothing has
+/// changed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Error)]
 #[non_exhaustive]
 pub enum RegistrationError {
@@ -102,9 +105,9 @@ impl ReplicaManager {
     /// Applies a partition's changed registration. Registrations may be skipped, as when one
     /// metadata delta contains several. O(replicas · log replicas + operations that complete).
     ///
-    /// Of one delta, pass the changed brokers first, then the deleted topics, then the
-    /// registrations. After a restart, pass none before the metadata contains this broker's new
-    /// registration.
+    /// From one delta, pass the changed brokers first, then the deleted topics, then the partition
+    /// registrations. After a restart, pass none of these until the metadata contains this broker's
+    /// new broker registration.
     ///
     /// # Errors
     ///
@@ -185,7 +188,8 @@ impl Partition {
                 for follower in &mut leader.followers {
                     follower.start_epoch(keeps_positions, end_offset, now);
                 }
-                // Before any record, so that followers can learn where the previous epoch ends.
+                // Start the epoch before its first record, so that followers can look up where the
+                // previous epoch ends.
                 let entry = EpochEntry { epoch: self.leader_epoch, start_offset: end_offset };
                 self.change(&mut cx.effects, |log, changes| log.start_epoch(entry, changes));
             }

@@ -1,17 +1,17 @@
-//! The leader's record of one follower.
+//! The leader's state of one follower.
 
 use super::brokers::{Broker, BrokerIndex, NO_BROKER_EPOCH};
 use super::read::FollowerFetch;
 use crate::time::Monotonic;
 
-/// A time before all others. Kafka uses 0, at which a monotonic clock may start.
+/// A time before all others. Kafka uses 0, but a monotonic clock may start at 0.
 const NEVER: Monotonic = Monotonic::from_millis(i64::MIN);
 
 /// An offset of a follower that has not fetched. It is below all others, so it holds back the high
 /// watermark and the low watermark.
 const UNKNOWN_OFFSET: i64 = -1;
 
-/// What the leader knows about a follower. Kafka: `Replica`, `ReplicaState`.
+/// The leader's state of a follower. Kafka: `Replica`, `ReplicaState`.
 #[derive(Clone, Copy, Debug)]
 pub struct RemoteReplica {
     pub(super) id: i32,
@@ -61,7 +61,7 @@ impl RemoteReplica {
         self.is_in_isr || self.is_joining
     }
 
-    /// A follower outside the ISR that has not fetched.
+    /// Creates the state of a follower that is outside the ISR and has not fetched.
     pub(super) const fn new(id: i32, broker: BrokerIndex) -> Self {
         Self {
             id,
@@ -78,7 +78,8 @@ impl RemoteReplica {
         }
     }
 
-    /// Starts a leader epoch, in which a member of the ISR has one full lag time to fetch.
+    /// Starts a leader epoch, in which a member of the ISR has the full `replica.lag.time.max.ms`
+    /// to fetch.
     pub(super) fn start_epoch(&mut self, keeps_position: bool, leader_end: i64, now: Monotonic) {
         let time = if self.is_in_isr { now } else { NEVER };
         if keeps_position {
@@ -114,8 +115,9 @@ impl RemoteReplica {
         self.is_idle = fetch.fetch_offset == leader_end;
     }
 
-    /// Credits the follower with the fetch requests that skipped this partition while it was idle.
-    /// Otherwise the first append after a long silence would make the follower look out of sync.
+    /// Updates the last caught-up time with the fetch requests that skipped this partition while it
+    /// was idle. Otherwise the first append after a long idle period would make the follower look
+    /// out of sync.
     #[inline]
     pub(super) fn end_idle_period(&mut self, broker: &Broker) {
         self.last_caught_up_time = self.last_caught_up_time(broker);
@@ -132,14 +134,15 @@ impl RemoteReplica {
         }
     }
 
-    /// Whether it has the whole log, or had what the leader had at most `max_lag_ms` ago.
+    /// Whether the follower is at the leader's log end offset, or was last caught up at most
+    /// `max_lag_ms` ago.
     #[inline]
     pub(super) fn is_caught_up(&self, leader_end: i64, max_lag_ms: i64, now: Monotonic) -> bool {
         let time = self.last_caught_up_time;
         self.log_end_offset == leader_end || time != NEVER && now.millis_since(time) <= max_lag_ms
     }
 
-    /// Whether the controller would accept it into the ISR (KIP-841, KIP-903).
+    /// Whether the controller would accept the follower into the ISR (KIP-841, KIP-903).
     #[inline]
     pub(super) fn is_isr_eligible(&self, broker: &Broker) -> bool {
         let is_registered = |epoch| [NO_BROKER_EPOCH, epoch].contains(&self.broker_epoch);

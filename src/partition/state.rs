@@ -1,4 +1,4 @@
-//! One partition, and the table of all that are open.
+//! One partition, and the table of open partitions.
 
 use super::fetcher::FollowerState;
 use super::leader::LeaderState;
@@ -22,7 +22,7 @@ pub struct PartitionKey {
 
 /// This broker's replica of a partition. Kafka: `Partition`.
 ///
-/// All queries are O(1), except for those about the ISR, which are O(replicas).
+/// All queries are O(1), except for ISR queries, which are O(replicas).
 #[derive(Debug)]
 #[allow(clippy::struct_field_names, reason = "`partition_epoch` is Kafka's term")]
 pub struct Partition {
@@ -92,8 +92,8 @@ impl Partition {
 
     /// The high watermark, if this broker leads in `leader_epoch`.
     ///
-    /// Use this one to report to a coordinator what is committed. A follower's high watermark may
-    /// cover records that have replaced the coordinator's own (KAFKA-20634).
+    /// Use this method to report to a coordinator what is committed. A follower's high watermark
+    /// may cover records that have replaced the coordinator's records (KAFKA-20634).
     pub fn high_watermark_as_leader(&self, leader_epoch: i32) -> Option<i64> {
         (self.is_leader() && self.leader_epoch == leader_epoch).then(|| self.log.high_watermark())
     }
@@ -213,7 +213,7 @@ impl PartitionTable {
     }
 }
 
-/// The controller draws topic ids at random, so a fixed seed is safe.
+/// The controller generates topic ids at random, so a fixed seed is safe.
 fn hash(id: TopicIdPartition) -> u64 {
     let hasher = FixedState::default();
     hasher.hash_one((id.topic_id.seeded_hash(&hasher), id.partition))

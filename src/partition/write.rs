@@ -76,7 +76,7 @@ impl ReplicaManager {
     /// Decides whether the leader may append, and at which offset. O(replicas).
     ///
     /// A coordinator passes the leader epoch in which it was elected as `coordinator_epoch`, so
-    /// that it cannot write in a later one. A client's write has none.
+    /// that it cannot write in a later epoch. Pass `None` for a client's write.
     ///
     /// # Errors
     ///
@@ -134,7 +134,7 @@ impl ReplicaManager {
         Ok(())
     }
 
-    /// Reports that nothing was appended, because the batch is a retry of the one with these
+    /// Reports that nothing was appended, because the batch is a duplicate of the batch with these
     /// offsets.
     ///
     /// With [`Acks::All`] the retry waits like the original, which may not be committed yet.
@@ -161,7 +161,7 @@ impl ReplicaManager {
     }
 
     /// Handles `DeleteRecords`: raises the log start offset to `offset`, or to the high watermark
-    /// if that is -1.
+    /// if `offset` is -1.
     ///
     /// One [`Effect::DeleteRecordsResponse`](super::Effect::DeleteRecordsResponse) follows when all
     /// live replicas have done the same. At the limit of delayed operations the records are still
@@ -199,8 +199,8 @@ impl ReplicaManager {
         Ok(())
     }
 
-    /// Raises the log start offset of a leader or a follower to `offset`, if it is lower. Call this
-    /// before retention deletes records. O(epochs).
+    /// Raises the log start offset of a leader or a follower to `offset`; it never decreases. Call
+    /// this before retention deletes records. O(epochs).
     ///
     /// # Errors
     ///

@@ -1,4 +1,4 @@
-//! What the host of a [`Replication`] has to do.
+//! The effects that the host of a [`Replication`] executes.
 
 use super::Replication;
 use super::fetcher::ReplicaListOffsets;
@@ -9,13 +9,14 @@ use crate::partition::{AlterPartitionRequest, Changes, Effect};
 use crate::request_id::RequestId;
 use crate::topic::{TopicIdPartition, TopicName};
 
-/// Something that the host has to do. See [`Replication::poll_effect`].
+/// An action that the host must execute. See [`Replication::poll_effect`].
 #[derive(Debug)]
 #[non_exhaustive]
 #[must_use = "replication stalls unless each effect is executed"]
 pub enum ReplicationEffect {
-    /// A partition has changed. [Mark](PartitionChange::mark) it, store what has to be stored, and
-    /// if it has a coordinator shard, [sync](Replication::sync) its log and poll the shard.
+    /// A partition has changed. [Mark](PartitionChange::mark) it in the fetch sessions, and persist
+    /// the changes that require it. If it has a coordinator shard, [sync](Replication::sync) its
+    /// log and poll the shard.
     Changed(PartitionChange),
     /// An `acks=all` write has completed. After an error its records may still be committed.
     ProduceResponse {
@@ -63,12 +64,13 @@ pub struct PartitionChange {
 
 impl PartitionChange {
     /// Marks the partition in the fetch sessions that the change affects, and calls `on_marked` for
-    /// each: wake the fetch if it waits. O(sessions that have the topic).
+    /// each session, so that the host can wake its delayed fetch. O(sessions that have the topic).
     pub fn mark(&self, cache: &mut FetchCache, on_marked: impl FnMut(Marked)) {
         let Changes {
             leadership, isr, truncated, appended, high_watermark, log_start_offset, ..
         } = self.changes;
-        // Each of the others affects all sessions. The last stable offset moves only with them.
+        // Every change but an append affects all sessions. The last stable offset moves only with
+        // such a change.
         let change = if leadership || isr || truncated || high_watermark || log_start_offset {
             Change::Unspecified
         } else if appended {
@@ -81,7 +83,8 @@ impl PartitionChange {
 }
 
 impl Replication {
-    /// The next effect. Poll until `None` after each call that takes `&mut self`. O(1), amortized.
+    /// Returns the next effect. Poll until `None` after each call that takes `&mut self`. O(1),
+    /// amortized.
     pub fn poll_effect(&mut self) -> Option<ReplicationEffect> {
         if let Some(change) = self.changes.pop_front() {
             return Some(ReplicationEffect::Changed(change));

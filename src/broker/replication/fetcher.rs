@@ -81,7 +81,7 @@ impl<'a> FetchedRecords<'a> {
     }
 }
 
-/// The whole batches at the start of these bytes.
+/// Iterates over the complete batches at the start of `bytes`.
 pub(super) fn batches(mut bytes: &[u8]) -> impl Iterator<Item = RecordBatch<'_>> {
     iter::from_fn(move || {
         let (batch, rest) = RecordBatch::read_first(bytes).ok()?;
@@ -126,15 +126,15 @@ impl ReplicaListOffsets {
 
 impl Replication {
     /// Begins the next fetch request to a leader, and returns its session and partitions. Returns
-    /// `None` if one is in flight or no partition is ready;
+    /// `None` if a request is in flight or no partition is ready;
     /// [`ReplicationEffect::Fetch`](super::ReplicationEffect::Fetch) signals when that changes.
     ///
     /// O(partitions that have changed since the last request), without allocation, while the
     /// session has the same partitions.
     ///
-    /// Deviation: the request is a full one if a partition has left the session and returned since
-    /// the last one. Kafka's follower may keep the lower high watermark of the leader in between
-    /// until the next write.
+    /// Deviation: the request is a full fetch if a partition was removed from the session and
+    /// re-added since the last request. Until the next write, Kafka's follower may keep the lower
+    /// high watermark of the leader that it followed in between.
     #[must_use = "fetching from this leader stalls until the request is finished"]
     pub fn begin_fetch(
         &mut self,
@@ -178,12 +178,12 @@ impl Replication {
         fetch.verdict.is_some_and(ResponseVerdict::is_processable)
     }
 
-    /// Handles one partition of the response. Returns what to do to its log, if anything: keep the
-    /// log locked, and pass it to [`PartitionLog::update`]. O(batches).
+    /// Handles one partition of the response. Returns the update for its log, if any: keep the log
+    /// locked, and pass the update to [`PartitionLog::update`]. O(batches).
     ///
     /// Deviation: if the partition's high watermark cannot be used, because the response is stale
-    /// or has a diverging epoch, the next request is a full one. The leader's session counts that
-    /// high watermark as reported, so Kafka's follower learns it only with the next write.
+    /// or has a diverging epoch, the next request is a full fetch. The leader's session counts that
+    /// high watermark as reported, so Kafka's follower receives it only with the next write.
     #[must_use = "the partition is not fetched until its log is updated"]
     pub fn handle_fetched<'a>(
         &mut self,
@@ -228,7 +228,7 @@ impl Replication {
     }
 
     /// Ends a fetch that could not be sent or got no response. Its partitions back off, and the
-    /// next request is a full one. O(partitions that are fetched from that leader).
+    /// next request is a full fetch. O(partitions that are fetched from that leader).
     pub fn fail_fetch(&mut self, fetch: ReplicaFetch, now: Monotonic) {
         self.reset_session(fetch.leader_id());
         self.manager.fail_fetch(fetch.pending, now);

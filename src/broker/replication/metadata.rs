@@ -18,7 +18,7 @@ use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use thiserror::Error;
 
-/// The key for topics and for brokers.
+/// The name of both the topic config and the broker config.
 const MIN_INSYNC_REPLICAS: &str = "min.insync.replicas";
 
 /// One step of a metadata update. See [`Replication::apply`].
@@ -44,7 +44,7 @@ pub enum MetadataStep {
     /// Call [`Replication::update`].
     Update(ReplicaChange),
     /// This broker does not lead this partition of a coordinator's topic. If there is a shard, poll
-    /// it to its end and drop it.
+    /// it until `None` and drop it.
     Resign {
         /// The kind of the coordinator.
         kind: CoordinatorType,
@@ -54,7 +54,7 @@ pub enum MetadataStep {
         leader_epoch: Option<i32>,
     },
     /// This broker leads this partition of a coordinator's topic in a new epoch. Poll the previous
-    /// shard to its end, replay the whole log into a new one, and call
+    /// shard until `None`, replay the whole log into a new shard, and call
     /// [`end_replay`](crate::broker::Shard::end_replay). The replay need not finish before the next
     /// step.
     Elect {
@@ -65,7 +65,7 @@ pub enum MetadataStep {
         /// The epoch of the new shard.
         leader_epoch: i32,
     },
-    /// Pass these changes to each group coordinator, also to those that are loading.
+    /// Pass these changes to each group coordinator, including coordinators that are loading.
     TopicsChanged(ImageChanges),
 }
 
@@ -85,25 +85,26 @@ pub struct ReplicaChange {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum ReplicaError {
-    /// The log is that of another partition.
+    /// The log belongs to another partition.
     #[error("the log belongs to another partition")]
     WrongLog,
     /// The partition cannot be opened.
     #[error(transparent)]
     Open(#[from] OpenError),
-    /// No controller writes this registration. The partition keeps its previous one, if any.
+    /// The registration is invalid: no controller would write it. The partition keeps its previous
+    /// registration, if any.
     #[error(transparent)]
     Registration(#[from] RegistrationError),
 }
 
 impl Replication {
-    /// Applies the brokers of an update, and returns the steps for the rest of it. Execute them in
-    /// order, and before the next update. O(changes · log *n*).
+    /// Applies the broker changes of an update, and returns the steps for its other changes.
+    /// Execute the steps in order, and before the next update. O(changes · log *n*).
     ///
-    /// There are no steps until the image has this broker's registration with
-    /// [its epoch](Self::set_broker_epoch): older images would make it lead and delete replicas of
-    /// the past. The first update that has it is applied as a whole. If the epoch becomes known
-    /// after that update, pass the latest update again.
+    /// There are no steps until the image has this broker's registration with [its
+    /// epoch](Self::set_broker_epoch): older images would make the broker lead and delete replicas
+    /// according to stale assignments. The first update with that registration is applied as a full
+    /// image. If the epoch becomes known after that update, pass the latest update again.
     #[must_use = "the broker acts on old metadata unless each step is executed"]
     pub fn apply(&mut self, update: &ImageUpdate, now: Monotonic) -> Vec<MetadataStep> {
         let mut steps = Vec::new();
@@ -129,8 +130,8 @@ impl Replication {
     /// Executes [`MetadataStep::Open`]. From now on only this type changes the log's leader epoch,
     /// high watermark and start offset. O(epochs).
     ///
-    /// `epochs` is the content of `leader-epoch-checkpoint`, plus the epoch of each stored batch
-    /// that is above the latest one. It is empty for a new log.
+    /// `epochs` is the content of `leader-epoch-checkpoint`, plus each epoch of the stored batches
+    /// that is above the file's latest epoch. It is empty for a new log.
     ///
     /// # Errors
     /// [`ReplicaError`].
@@ -189,8 +190,9 @@ impl Replication {
             isr: change.registration.isr(),
         };
         self.sync(log, now);
-        // One update may change both the ISR and its minimum. Nothing may be committed by the new
-        // value of one and the old value of the other, so a full ISR is required in between.
+        // One update may change both the ISR and `min.insync.replicas`. Nothing may be committed
+        // under the new value of one and the old value of the other, so a full ISR is required in
+        // between.
         let _ = self.manager.set_min_insync_replicas(key, u32::MAX, now);
         let applied = self.manager.apply_registration(key, &registration, now);
         let _ = self.manager.set_min_insync_replicas(key, change.min_insync_replicas, now);
@@ -198,10 +200,10 @@ impl Replication {
         applied.map(drop).map_err(ReplicaError::from)
     }
 
-    /// Executes [`MetadataStep::Remove`], or gives up a log whose storage has failed. Requests that
-    /// wait for the partition fail, and its coordinator shard closes when it is polled.
+    /// Executes [`MetadataStep::Remove`], or takes a log offline after a storage failure. Delayed
+    /// requests for the partition fail, and its coordinator shard closes when it is polled.
     ///
-    /// If the partition is still a replica, it is opened again in its next leader epoch.
+    /// If this broker is still a replica, the partition is reopened in its next leader epoch.
     pub fn remove(&mut self, log: &mut PartitionLog, reason: RemovalReason) {
         if let Some(partition) = self.partition(log) {
             let (key, id, topic) = (partition.key(), partition.id(), partition.topic().clone());
@@ -302,7 +304,8 @@ impl Replication {
         partitions
     }
 
-    /// The config of a topic, or the default for topics without one.
+    /// The `min.insync.replicas` of a topic, or the broker's default if the topic does not override
+    /// it.
     fn min_insync_replicas(&self, image: &ClusterImage, topic: Option<&str>) -> u32 {
         topic
             .and_then(|topic| image.config(ConfigResourceType::TOPIC, topic, MIN_INSYNC_REPLICAS))
@@ -312,7 +315,8 @@ impl Replication {
     }
 }
 
-/// A change of the ISR alone concerns no coordinator (KAFKA-15468).
+/// Adds the `Elect` and `Resign` steps. A change of the ISR alone affects no coordinator
+/// (KAFKA-15468).
 fn plan_coordinators(
     kind: CoordinatorType,
     local: &LocalChanges<'_>,

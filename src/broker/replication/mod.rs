@@ -1,4 +1,4 @@
-//! Replication joined to the logs, the fetch sessions and the metadata of one broker.
+//! Connects replication to the logs, the fetch sessions and the metadata of one broker.
 
 mod effect;
 mod fetcher;
@@ -25,11 +25,12 @@ use crate::time::Monotonic;
 use crate::topic::TopicIdPartition;
 use alloc::collections::{BTreeMap, VecDeque};
 
-/// The replicas of one broker (feature `cluster`): a [`ReplicaManager`] that keeps each
-/// [`PartitionLog`] in step with it, and a fetch session with each leader.
+/// The replicas of one broker (feature `cluster`): a [`ReplicaManager`], whose state is copied to
+/// each [`PartitionLog`], and a fetch session with each leader.
 ///
-/// A host keeps one, behind one lock. A call that takes a log needs that log's lock too, which is
-/// taken first. No call does I/O: storage is accessed by methods of the log, between two calls.
+/// A host has one instance, behind one lock. A call that takes a log needs that log's lock too,
+/// which is taken first. No call does I/O: storage is accessed by methods of the log, between two
+/// calls.
 ///
 /// | when | call |
 /// | --- | --- |
@@ -48,26 +49,27 @@ use alloc::collections::{BTreeMap, VecDeque};
 #[derive(Debug)]
 pub struct Replication {
     manager: ReplicaManager,
-    /// By the id of the leader.
+    /// The fetch sessions, by the leader's broker id.
     sessions: BTreeMap<i32, FetcherSession>,
     hash_seed: u64,
     /// Whether an image with this broker's registration has been applied.
     has_metadata: bool,
-    /// The changes by opening and removing partitions, which the manager does not report.
+    /// The changes from opening and removing partitions, which the manager does not report.
     changes: VecDeque<PartitionChange>,
 }
 
-/// What a log knows about its partition in a [`Replication`], as of the last call that took it.
+/// A log's copy of its partition's state in a [`Replication`], as of the last call that took the
+/// log.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct OpenReplica {
     key: PartitionKey,
-    /// Also on a follower.
+    /// The partition's leader epoch, on a follower as well as on the leader.
     leader_epoch: i32,
     pub(super) is_under_min_isr: bool,
 }
 
 impl Replication {
-    /// The replication of the broker with this id, without partitions. `hash_seed` is for the hash
+    /// Creates the replication state of a broker, without partitions. `hash_seed` seeds the hash
     /// tables of its fetch sessions.
     ///
     /// # Errors
@@ -87,7 +89,7 @@ impl Replication {
         })
     }
 
-    /// Sets this broker's epoch, once it has registered. No metadata is applied before.
+    /// Sets this broker's epoch, once it has registered. No metadata is applied until then.
     pub const fn set_broker_epoch(&mut self, broker_epoch: i64) {
         self.manager.set_broker_epoch(broker_epoch);
     }
@@ -117,8 +119,8 @@ impl Replication {
         self.refresh(log)
     }
 
-    /// Handles the result of a [`ReplicationEffect::AlterPartition`]: that of each partition, or
-    /// the error of the whole request, which is `NETWORK_EXCEPTION` if there was no response.
+    /// Handles the response to a [`ReplicationEffect::AlterPartition`]: the result of each
+    /// partition, or the top-level error, which is `NETWORK_EXCEPTION` if there was no response.
     ///
     /// Close the connection before reporting a timeout: the request must not reach the controller
     /// after its retry.
@@ -161,8 +163,8 @@ impl Replication {
         self.manager.begin_controlled_shutdown();
     }
 
-    /// Removes all partitions. Write the last checkpoints before, and poll the effects afterwards.
-    /// A log stops leading with its next [`sync`](Self::sync).
+    /// Removes all partitions. Write the last checkpoints first, and poll the effects afterwards. A
+    /// log stops being the leader at its next [`sync`](Self::sync).
     pub fn close(&mut self) {
         self.manager.close();
     }
@@ -174,7 +176,7 @@ impl Replication {
         }
         let before = (log.leader_epoch(), log.high_watermark());
         let partition = self.partition(log);
-        // Detached meanwhile, since the log accepts these calls only while it is not open.
+        // Detach the log temporarily: it accepts the calls below only while it is not open.
         log.replica = None;
         log.set_leader_epoch(partition.filter(|it| it.is_leader()).map(Partition::leader_epoch));
         if let Some(partition) = partition {
@@ -182,7 +184,7 @@ impl Replication {
             if state.start_offset() > log.start_offset() {
                 log.advance_start_offset(state.start_offset());
             }
-            // A follower's may move down.
+            // A follower's high watermark may decrease.
             log.high_watermark = log.high_watermark.min(state.high_watermark());
             log.advance_high_watermark(state.high_watermark());
             log.replica = Some(OpenReplica::of(partition));

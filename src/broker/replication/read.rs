@@ -17,7 +17,7 @@ use foldhash::fast::FixedState;
 
 /// The first version of `Fetch` in which followers serve consumers (KIP-392).
 const FOLLOWER_READS_VERSION: i16 = 11;
-/// The first version of `Fetch` whose errors name the current leader (KIP-951).
+/// The first version of `Fetch` whose error responses include the current leader (KIP-951).
 const CURRENT_LEADER_VERSION: i16 = 16;
 
 /// The sender of one `Fetch` request, and what all its partitions have in common.
@@ -25,7 +25,7 @@ const CURRENT_LEADER_VERSION: i16 = 16;
 pub struct FetchOrigin {
     version: i16,
     sender: Sender,
-    /// Whether the request has been read before, and has waited since.
+    /// Whether this is a delayed fetch, whose partitions have been read before.
     is_delayed: bool,
 }
 
@@ -48,14 +48,14 @@ impl FetchOrigin {
         Self { version, sender: Sender::Consumer { is_read_committed, rack }, is_delayed: false }
     }
 
-    /// A fingerprint for [`Profile::host`](crate::fetch::Profile::host), so that a session is read
-    /// whole when its sender changes.
+    /// A fingerprint for [`Profile::host`](crate::fetch::Profile::host), so that all partitions of
+    /// a session are read when its sender changes.
     pub fn profile(&self) -> u64 {
         FixedState::default().hash_one(&self.sender)
     }
 }
 
-/// What a fetch may read of one partition. Keep the log locked until it is passed to
+/// What a fetch may read from one partition. Keep the log locked until this value is passed to
 /// [`PartitionLog::read`].
 #[derive(Debug)]
 #[must_use = "pass it to `PartitionLog::read`"]
@@ -90,24 +90,26 @@ pub struct FetchResult<R> {
     pub last_stable_offset: i64,
     /// The log start offset, or -1.
     pub log_start_offset: i64,
-    /// What the host has read. `None` if there was nothing to read.
+    /// The records that the host has read. `None` if there was nothing to read.
     pub records: Option<R>,
     /// The size of the records.
     pub size_bytes: u32,
     /// For `read_committed`, the transactions among the records that the consumer skips.
     pub aborted_transactions: Option<Vec<AbortedTransaction>>,
-    /// Where the fetcher's log differs from this one (KIP-595).
+    /// The epoch and end offset at which the fetcher's log diverges from this log (KIP-595).
     pub diverging_epoch: Option<OffsetAndEpoch>,
     /// The broker from which the consumer should fetch (KIP-392).
     pub preferred_read_replica: Option<i32>,
-    /// The leader's id, or -1, and its epoch, with an error that calls for them (KIP-951).
+    /// The leader's id, or -1, and the leader epoch. Set with `NOT_LEADER_OR_FOLLOWER` and
+    /// `FENCED_LEADER_EPOCH` (KIP-951).
     pub current_leader: Option<(i32, i32)>,
     revisit: bool,
 }
 
 impl<R> FetchResult<R> {
-    /// A partition that cannot be read. One without a log on this broker gets
-    /// `NOT_LEADER_OR_FOLLOWER` if the metadata has it, otherwise `UNKNOWN_TOPIC_OR_PARTITION`.
+    /// The result for a partition that cannot be read. If this broker has no log for it, pass
+    /// `NOT_LEADER_OR_FOLLOWER` if the partition is in the metadata, otherwise
+    /// `UNKNOWN_TOPIC_OR_PARTITION`.
     pub const fn failed(error: ErrorCode) -> Self {
         Self {
             error,
@@ -124,14 +126,14 @@ impl<R> FetchResult<R> {
         }
     }
 
-    /// Whether the fetch is responded to at once, however few bytes it has.
+    /// Whether the fetch completes immediately, regardless of `min_bytes`.
     pub fn completes_fetch(&self) -> bool {
         self.error != ErrorCode::None
             || self.diverging_epoch.is_some()
             || self.preferred_read_replica.is_some()
     }
 
-    /// This result for [`FetchCache::finish`](crate::fetch::FetchCache::finish).
+    /// Converts this result for [`FetchCache::finish`](crate::fetch::FetchCache::finish).
     pub fn session_read(&self, slot: Slot) -> PartitionRead {
         let mut read = PartitionRead::new(slot, self.high_watermark, self.log_start_offset)
             .with_error(self.error)
@@ -158,11 +160,11 @@ impl<R> FetchResult<R> {
 pub struct ListOffsetsQuery {
     /// The version of the request.
     pub version: i16,
-    /// A follower's broker id; -1 for a consumer; -2 for a tool.
+    /// A follower's broker id; -1 for a consumer; -2 for a debugging tool.
     pub replica_id: i32,
     /// The leader epoch in the client's metadata.
     pub current_leader_epoch: Option<i32>,
-    /// What a consumer may see.
+    /// The consumer's isolation level.
     pub isolation: IsolationLevel,
     /// The offset that is requested.
     pub spec: OffsetSpec,
@@ -191,8 +193,9 @@ impl Replication {
 
     /// Ends one pass over the partitions of a fetch, even one that visited none. O(log brokers).
     ///
-    /// It keeps a follower in sync in the idle partitions that its session does not visit. Later
-    /// passes acknowledge nothing, since the follower may have died while its request waited.
+    /// It keeps a follower in sync for the idle partitions that its fetch session skips. The later
+    /// passes of a delayed fetch acknowledge nothing, since the follower may have died in the
+    /// meantime.
     pub fn finish_read(&mut self, origin: &mut FetchOrigin, now: Monotonic) {
         if let Sender::Follower { replica_id, broker_epoch } = origin.sender
             && !origin.is_delayed
@@ -239,7 +242,7 @@ impl Replication {
         params: &FetchParams,
         now: Monotonic,
     ) -> Result<FetchRead, PartitionError> {
-        // The last stable offset of the response belongs to the high watermark before this fetch.
+        // The response's last stable offset must match the high watermark from before this fetch.
         self.refresh(log);
         let key = log.key()?;
         let FetchParams { fetch_offset, log_start_offset, .. } = *params;
@@ -277,9 +280,9 @@ impl Replication {
 }
 
 impl PartitionLog {
-    /// Completes a [read](Replication::read). `read` is called unless there is nothing to read. It
-    /// returns whole batches within the request's byte limits: from the one that contains the first
-    /// of the offsets, and none that ends beyond them.
+    /// Completes a [read](Replication::read). `read` is called with a range of offsets, unless
+    /// there is nothing to read. It returns whole batches within the request's byte limits,
+    /// starting with the batch that contains the first offset. No batch may end beyond the range.
     #[allow(clippy::needless_pass_by_value, reason = "a decision holds for one read")]
     pub fn read<R>(
         &self,

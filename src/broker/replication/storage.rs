@@ -16,8 +16,9 @@ use tracing::{debug, warn};
 /// The stored batches and checkpoints of one partition (feature `cluster`). Nothing has to be
 /// flushed before a method returns.
 pub trait LogStorage {
-    /// Appends a fetched batch as it is, whatever its size. Its base offset may be above the log
-    /// end offset. `log` has the state before the batch, for a checkpoint at the end of a segment.
+    /// Appends a fetched batch unchanged, regardless of its size. Its base offset may be above the
+    /// log end offset. `log` has the state before the batch, for a checkpoint at the end of a
+    /// segment.
     ///
     /// # Errors
     /// The batch is not stored. The follower backs off and fetches it again, so a lack of space
@@ -36,11 +37,13 @@ pub trait LogStorage {
     /// Nothing is removed. The follower backs off and tries again.
     fn truncate_fully(&mut self, start_offset: i64) -> Result<(), ErrorCode>;
 
-    /// A checkpoint at or below this offset after which no batch has been deleted, if there is one.
+    /// Returns a checkpoint at or below `at_most` after which no batch has been deleted, if there
+    /// is one.
     ///
-    /// Keep one at the first stored batch, or the producers of deleted batches are forgotten. A
-    /// checkpoint has only the last batch of each producer, so an older one recognizes more retries.
-    /// Its aborted transactions are used only at startup.
+    /// Keep a checkpoint at the first stored batch, or the producer state of deleted batches is
+    /// lost. A checkpoint has only the last batch of each producer, so replaying from an older
+    /// checkpoint detects more duplicates. A checkpoint's aborted transactions are used only at
+    /// startup.
     fn checkpoint(&mut self, at_most: i64) -> Option<Checkpoint>;
 
     /// Calls `each` with the stored batches from this offset on, in order, including any below the
@@ -97,7 +100,7 @@ impl<'a> FollowerUpdate<'a> {
     }
 }
 
-/// The result of [`PartitionLog::update`]. Keep the log locked until it is passed to
+/// The result of [`PartitionLog::update`]. Keep the log locked until this value is passed to
 /// [`Replication::log_updated`].
 #[derive(Debug)]
 #[must_use = "the partition is not fetched until this is passed to `Replication::log_updated`"]
@@ -109,20 +112,20 @@ pub struct UpdatedLog {
 #[derive(Debug)]
 enum Outcome {
     Complete,
-    /// A batch was not appended; those before it were.
+    /// A batch was not appended; the batches before it were.
     Incomplete,
-    /// The storage has refused a truncation. The log is unchanged.
+    /// The storage failed to truncate. The log is unchanged.
     Refused,
     /// The partition has a new leader epoch or has been removed. The log is unchanged.
     Superseded,
-    /// The log and its storage may disagree.
+    /// The log and its storage may be inconsistent.
     Failed(ErrorCode),
 }
 
 impl PartitionLog {
     /// Rebuilds a log that is not open from its storage, at startup: from a checkpoint, and the
-    /// batches after it. `high_watermark` is that of the checkpoint file, of any age. O(bytes after
-    /// the checkpoint).
+    /// batches after it. `high_watermark` is the value in `replication-offset-checkpoint`, which
+    /// may be stale. O(bytes after the checkpoint).
     ///
     /// # Errors
     /// [`LogError`], if the storage fails or a batch is corrupt. The log is unchanged.
@@ -172,7 +175,8 @@ impl PartitionLog {
             }
         };
         if let Err(outcome) = truncated {
-            // The host knows why its storage refuses, and the update is repeated after each backoff.
+            // Only `debug`: the host knows the cause of its storage error, and the update is
+            // retried after each backoff.
             if matches!(outcome, Outcome::Refused) {
                 debug!(partition = ?self.partition(), "the storage has refused a truncation");
             } else {
@@ -229,7 +233,8 @@ impl PartitionLog {
         Ok(())
     }
 
-    /// This log at the storage's latest checkpoint that is not corrupt, or else empty.
+    /// Restores this log from the storage's latest checkpoint that is not corrupt. Returns an empty
+    /// log if there is none.
     fn restore_from(
         &self,
         storage: &mut impl LogStorage,

@@ -10,7 +10,8 @@ impl Replication {
     /// Decides whether a produced batch or a marker may be appended. Keep the log locked until the
     /// result is passed to [`appended`](Self::appended), or dropped. O(replicas).
     ///
-    /// A marker is written with [`Acks::All`]. Each partition of a request needs an id of its own.
+    /// A marker is written with [`Acks::All`]. Each partition of a request needs its own request
+    /// id.
     ///
     /// # Errors
     /// As [`ReplicaManager::begin_append`](crate::partition::ReplicaManager::begin_append).

@@ -10,7 +10,7 @@ use alloc::vec::Vec;
 use core::fmt;
 use uuid::Uuid;
 
-/// A value that `Debug` does not show: a config, which may be a password, or a SCRAM key.
+/// A value that `Debug` does not show: a config value, which may be a password, or a SCRAM key.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 #[allow(clippy::exhaustive_structs, reason = "a wrapper")]
 pub struct Secret<T>(pub T);

@@ -1,6 +1,6 @@
 //! Generates the types and codecs of the records from their schemas.
 
-/// The first argument, or else the second.
+/// Expands to its first argument, so that an optional argument can precede a default.
 macro_rules! first {
     ($value:expr $(, $otherwise:expr)?) => {
         $value
@@ -45,8 +45,8 @@ pub struct $name<'a> {
 /// Defines a struct for each record, `RecordType` and `MetadataRecord`.
 ///
 /// A record is `Variant = type, ..=highest version, Struct { fields } + tagged { fields }`. Fields
-/// are in the order of their bytes, and tagged fields in the order of their tags. `[since N]` is a
-/// field's first version, and `= value` its default.
+/// are in wire order, and tagged fields in the order of their tags. `[since N]` is a field's first
+/// version, and `= value` its default.
 macro_rules! records {
     ($(
         $(#[$doc:meta])*
@@ -131,7 +131,7 @@ pub struct $name $(<$life>)? {
             }
         )*
 
-        /// The type of a record. The discriminant is its number in the log.
+        /// The type of a record. The discriminant is its type id (`apiKey`) in the log.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
         #[doc(alias = "MetadataRecordType")]
         #[non_exhaustive]
@@ -141,7 +141,7 @@ pub struct $name $(<$life>)? {
         }
 
         impl RecordType {
-            /// The type with this number, if Kafka 4.4.0 has one.
+            /// The record type with this id, if Kafka 4.4.0 has one.
             pub const fn from_id(id: u32) -> Option<Self> {
                 match id {
                     $($id => Some(Self::$variant),)*

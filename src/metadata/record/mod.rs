@@ -81,10 +81,10 @@ impl<'a> MetadataRecord<'a> {
         })
     }
 
-    /// The value of the record in this version: [`encode`](Self::encode) into a new vector.
+    /// Encodes the record in this version into a new vector, as [`encode`](Self::encode) does.
     ///
     /// # Errors
-    /// Those of [`encode`](Self::encode).
+    /// The same as [`encode`](Self::encode).
     pub fn to_bytes(&self, version: i16) -> Result<Vec<u8>, MetadataRecordError> {
         let mut value = Vec::new();
         self.encode(version, &mut value)?;

@@ -70,7 +70,7 @@ records! {
         broker_id: i32,
         /// Whether the broker is migrating from `ZooKeeper`.
         is_migrating_zk_broker [since 2]: bool,
-        /// The id of the broker's process.
+        /// The incarnation id of the broker process.
         incarnation_id: Uuid,
         /// The epoch that the controller assigned.
         broker_epoch: i64,
@@ -348,7 +348,7 @@ records! {
     RegisterController = 27, ..=0, RegisterControllerRecord<'a> {
         /// The controller's id.
         controller_id: i32,
-        /// The id of the controller's process.
+        /// The incarnation id of the controller process.
         incarnation_id: Uuid,
         /// Whether the controller is configured for a migration from `ZooKeeper`.
         zk_migration_ready: bool,
