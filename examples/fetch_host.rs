@@ -40,7 +40,7 @@ mod wire {
         pub(crate) forgotten: Vec<Topic<i32>>,
     }
 
-    pub(crate) struct Found {
+    pub(crate) struct FetchedPartition {
         pub(crate) index: i32,
         pub(crate) error: ErrorCode,
         pub(crate) high_watermark: i64,
@@ -50,7 +50,7 @@ mod wire {
     pub(crate) struct FetchResponse {
         pub(crate) error: ErrorCode,
         pub(crate) session_id: i32,
-        pub(crate) topics: Vec<Topic<Found>>,
+        pub(crate) topics: Vec<Topic<FetchedPartition>>,
     }
 }
 
@@ -68,11 +68,11 @@ async fn fetch(broker: &Arc<Broker>, request: wire::FetchRequest) -> wire::Fetch
     let (session_id, epoch) = request.session;
     let mut head = FetchRequest::new(request.version, FetchMetadata { session_id, epoch });
     head.fetcher = FetcherKind::of_replica(request.replica_id);
-    let to_read = listed(&request.topics).map(|(id, name, it)| {
+    let to_read = flatten_topics(&request.topics).map(|(id, name, it)| {
         let params = FetchParams::new(it.offset, it.max_bytes);
         (id, name, PartitionRequest { partition: it.index, params })
     });
-    let forgotten = listed(&request.forgotten).map(|(id, name, &partition)| (id, name, partition));
+    let forgotten = flatten_topics(&request.forgotten).map(|(id, name, &partition)| (id, name, partition));
     let (context, partitions) = head.with_lists(to_read, forgotten, |request| {
         let (cache, _) = &mut *broker.sessions();
         let context = cache.begin(request, &broker.names, broker.clock.monotonic());
@@ -109,14 +109,14 @@ async fn fetch(broker: &Arc<Broker>, request: wire::FetchRequest) -> wire::Fetch
 }
 
 /// Iterates over the partitions of a message, each with its topic id and name.
-fn listed<P>(topics: &[wire::Topic<P>]) -> impl Iterator<Item = (TopicId, &str, &P)> {
+fn flatten_topics<P>(topics: &[wire::Topic<P>]) -> impl Iterator<Item = (TopicId, &str, &P)> {
     topics.iter().flat_map(|topic| {
         topic.partitions.iter().map(|it| (TopicId::from_bytes(topic.id), &*topic.name, it))
     })
 }
 
-const fn failed(index: i32, error: ErrorCode) -> wire::Found {
-    wire::Found { index, error, high_watermark: -1, records: Vec::new() }
+const fn failed(index: i32, error: ErrorCode) -> wire::FetchedPartition {
+    wire::FetchedPartition { index, error, high_watermark: -1, records: Vec::new() }
 }
 
 impl Broker {
@@ -124,7 +124,7 @@ impl Broker {
         self.sessions.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    async fn read(&self, topic: Option<TopicName>, index: i32, offset: i64) -> wire::Found {
+    async fn read(&self, topic: Option<TopicName>, index: i32, offset: i64) -> wire::FetchedPartition {
         // Stands in for a disk read.
         tokio::task::yield_now().await;
         let Some(topic) = topic else { return failed(index, ErrorCode::UnknownTopicId) };
@@ -133,7 +133,7 @@ impl Broker {
         };
         let records = log.iter().skip(usize::try_from(offset).unwrap_or(0)).copied().collect();
         let high_watermark = i64::try_from(log.len()).unwrap_or(i64::MAX);
-        wire::Found { index, error: ErrorCode::None, high_watermark, records }
+        wire::FetchedPartition { index, error: ErrorCode::None, high_watermark, records }
     }
 }
 
@@ -161,7 +161,7 @@ async fn main() {
         let response = fetch(&broker, request).await;
         println!("response of session {}: {}", response.session_id, response.error);
         for found in response.topics.iter().flat_map(|topic| &topic.partitions) {
-            let wire::Found { index, error, high_watermark, records } = found;
+            let wire::FetchedPartition { index, error, high_watermark, records } = found;
             println!(
                 "    partition {index}: {error}, high watermark {high_watermark}, {records:?}"
             );

@@ -12,7 +12,7 @@ use kafka_coordination::fetch::{
 };
 use kafka_coordination::{Monotonic, SeededRandom, TopicId, TopicName};
 
-const PARTITIONS_A_TOPIC: i32 = 10;
+const PARTITIONS_PER_TOPIC: i32 = 10;
 const SESSIONS: u32 = 100;
 
 fn main() {
@@ -22,16 +22,16 @@ fn main() {
     );
     for topics in [1, 10, 100, 1_000] {
         let [off, on] =
-            [ChangeTracking::Off, ChangeTracking::On].map(|it| bytes_a_partition(topics, it));
-        let partitions = topics * u128::from(PARTITIONS_A_TOPIC.cast_unsigned());
+            [ChangeTracking::Off, ChangeTracking::On].map(|it| bytes_per_partition(topics, it));
+        let partitions = topics * u128::from(PARTITIONS_PER_TOPIC.cast_unsigned());
         println!("{SESSIONS:>10} {partitions:>10} {off:>22} {on:>22}");
     }
 }
 
 /// Measures the bytes per partition of sessions that have `topics` topics each and have been used.
-fn bytes_a_partition(topics: u128, tracking: ChangeTracking) -> String {
+fn bytes_per_partition(topics: u128, tracking: ChangeTracking) -> String {
     let name = TopicName::from("a-topic-of-eighteen");
-    let partitions: Vec<_> = (0..PARTITIONS_A_TOPIC).map(partition).collect();
+    let partitions: Vec<_> = (0..PARTITIONS_PER_TOPIC).map(partition).collect();
     let requested: Vec<_> = (1..=topics)
         .map(|id| RequestTopic { id: TopicId::from_u128(id), name: "", partitions: &partitions })
         .collect();

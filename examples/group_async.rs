@@ -91,7 +91,7 @@ impl Task {
             while self.groups.next_deadline().is_some_and(|due| due <= now) {
                 self.call(GroupCoordinator::handle_timeout);
             }
-            self.carry_out_effects();
+            self.execute_effects();
             let due = self.groups.next_deadline();
             let wait = due.map_or(i64::MAX, |due| due.millis_since(self.clock.monotonic()));
             tokio::select! {
@@ -121,11 +121,11 @@ impl Task {
             }
         }
         self.call(GroupCoordinator::close);
-        self.carry_out_effects();
+        self.execute_effects();
         self.log
     }
 
-    fn carry_out_effects(&mut self) {
+    fn execute_effects(&mut self) {
         while let Some(effect) = self.groups.poll_effect() {
             match effect {
                 GroupEffect::Append(write) => self.append(&write),

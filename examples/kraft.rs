@@ -114,7 +114,7 @@ impl Node {
     }
 
     /// Executes the effects on the log and the state machine. The network executes `Send`.
-    fn carry_out(&mut self, effect: ReplicaEffect, now: Monotonic) {
+    fn execute_effect(&mut self, effect: ReplicaEffect, now: Monotonic) {
         let Self { replica, random, log, applied, .. } = self;
         match effect {
             ReplicaEffect::Append(batch) => log.push(batch),
@@ -216,7 +216,7 @@ impl Quorum {
                             self.messages.push_back(Message { from: id, to, correlation, content });
                         }
                     }
-                    effect => node.carry_out(effect, self.now),
+                    effect => node.execute_effect(effect, self.now),
                 }
             }
             if node.replica.next_deadline().is_none_or(|deadline| deadline > self.now) {

@@ -73,12 +73,12 @@ impl Log {
         let mut rebuild = log.states.rebuild(segments, 0, end, missing, from);
         while let Some(step) = rebuild.next_step(&mut log.states) {
             println!("{step:?}");
-            log.follow(step)?;
+            log.execute_step(step)?;
         }
         Ok(log)
     }
 
-    fn follow(&mut self, step: RebuildStep) -> Result<(), Box<dyn Error>> {
+    fn execute_step(&mut self, step: RebuildStep) -> Result<(), Box<dyn Error>> {
         match step {
             RebuildStep::Delete(offsets) => {
                 self.disk.snapshots.retain(|offset, _| !offsets.contains(offset));

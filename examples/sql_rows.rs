@@ -42,14 +42,14 @@ struct Produce {
 
 /// The response to the client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Answer {
+enum ProduceResult {
     Written { base_offset: i64 },
     WrittenBefore { base_offset: i64 },
     Refused(ProducerAppendError),
 }
 
 /// Appends a batch in its own database transaction.
-fn append(database: &mut Connection, log: i64, batch: &Produce) -> rusqlite::Result<Answer> {
+fn append(database: &mut Connection, log: i64, batch: &Produce) -> rusqlite::Result<ProduceResult> {
     let transaction = database.transaction()?;
     let response = append_within(&transaction, log, batch)?;
     transaction.commit()?;
@@ -61,8 +61,8 @@ fn append_within(
     transaction: &Transaction<'_>,
     log: i64,
     produce: &Produce,
-) -> rusqlite::Result<Answer> {
-    let base_offset = end_of(transaction, log)?;
+) -> rusqlite::Result<ProduceResult> {
+    let base_offset = log_end_offset(transaction, log)?;
     let batch = ProducerBatch {
         producer_id: produce.producer_id,
         producer_epoch: produce.producer_epoch,
@@ -78,11 +78,11 @@ fn append_within(
     let mut entry = read_producer(transaction, log, batch.producer_id)?;
     let verdict = match judge(&entry, &batch, &Circumstances::new(Origin::Client)) {
         Ok(verdict) => verdict,
-        Err(error) => return Ok(Answer::Refused(error)),
+        Err(error) => return Ok(ProduceResult::Refused(error)),
     };
     match verdict {
         ProducerVerdict::Duplicate(known) => {
-            return Ok(Answer::WrittenBefore { base_offset: known.first_offset() });
+            return Ok(ProduceResult::WrittenBefore { base_offset: known.first_offset() });
         }
         ProducerVerdict::NoProducer => {}
         ProducerVerdict::New => {
@@ -98,11 +98,11 @@ fn append_within(
         batch.last_offset,
         produce.records
     ])?;
-    Ok(Answer::Written { base_offset })
+    Ok(ProduceResult::Written { base_offset })
 }
 
 /// Returns the log end offset.
-fn end_of(database: &Connection, log: i64) -> rusqlite::Result<i64> {
+fn log_end_offset(database: &Connection, log: i64) -> rusqlite::Result<i64> {
     database
         .prepare_cached("SELECT coalesce(max(last_offset) + 1, 0) FROM batch WHERE log = ?")?
         .query_one([log], |row| row.get(0))
@@ -237,16 +237,16 @@ mod tests {
         let mut database = database();
         for number in 0..7 {
             let written = append(&mut database, LOG, &produce(0, 3 * number, 3)).unwrap();
-            assert_eq!(written, Answer::Written { base_offset: i64::from(3 * number) });
+            assert_eq!(written, ProduceResult::Written { base_offset: i64::from(3 * number) });
         }
         for number in 2..7 {
             let again = append(&mut database, LOG, &produce(0, 3 * number, 3)).unwrap();
-            assert_eq!(again, Answer::WrittenBefore { base_offset: i64::from(3 * number) });
+            assert_eq!(again, ProduceResult::WrittenBefore { base_offset: i64::from(3 * number) });
         }
         let old = append(&mut database, LOG, &produce(0, 3, 3)).unwrap();
         assert!(matches!(
             old,
-            Answer::Refused(ProducerAppendError::OutOfOrder { last_sequence: 20, .. })
+            ProduceResult::Refused(ProducerAppendError::OutOfOrder { last_sequence: 20, .. })
         ));
         assert_eq!(read_log(&database, LOG).unwrap().len(), 7);
     }
@@ -259,7 +259,7 @@ mod tests {
         let fenced = append(&mut database, LOG, &produce(0, 0, 3)).unwrap();
         assert!(matches!(
             fenced,
-            Answer::Refused(ProducerAppendError::StaleEpoch { current: 1, .. })
+            ProduceResult::Refused(ProducerAppendError::StaleEpoch { current: 1, .. })
         ));
         assert_eq!(read_producer(&database, LOG, 7).unwrap().window().len(), 1);
     }
@@ -269,7 +269,7 @@ mod tests {
         let mut database = database();
         append(&mut database, LOG, &produce(0, 0, 3)).unwrap();
         let other = append(&mut database, LOG + 1, &produce(0, 0, 3)).unwrap();
-        assert_eq!(other, Answer::Written { base_offset: 0 });
+        assert_eq!(other, ProduceResult::Written { base_offset: 0 });
     }
 
     #[test]
@@ -279,16 +279,16 @@ mod tests {
         append(&mut database, LOG, &produce(0, 0, 3)).unwrap();
         let transaction = database.transaction().unwrap();
         let lost = append_within(&transaction, LOG, &produce(0, 3, 2)).unwrap();
-        assert_eq!(lost, Answer::Written { base_offset: 3 });
+        assert_eq!(lost, ProduceResult::Written { base_offset: 3 });
         drop(transaction);
         drop(database);
 
         let mut database = open(&file.0).unwrap();
         assert_eq!(read_log(&database, LOG).unwrap(), [(0, 2, "r".to_owned())]);
         let again = append(&mut database, LOG, &produce(0, 3, 2)).unwrap();
-        assert_eq!(again, Answer::Written { base_offset: 3 });
+        assert_eq!(again, ProduceResult::Written { base_offset: 3 });
         let known = append(&mut database, LOG, &produce(0, 0, 3)).unwrap();
-        assert_eq!(known, Answer::WrittenBefore { base_offset: 0 });
+        assert_eq!(known, ProduceResult::WrittenBefore { base_offset: 0 });
     }
 
     #[test]

@@ -169,7 +169,7 @@ impl Broker {
                     return (call, self.log);
                 }
                 Some(effect) => {
-                    self.carry_out(happens, effect);
+                    self.execute_effect(happens, effect);
                     happens = "";
                 }
                 None => panic!("the push ends in a call"),
@@ -181,12 +181,12 @@ impl Broker {
     fn drain(&mut self, happens: &str) {
         let mut happens = happens;
         while let Some(effect) = self.manager.poll_effect() {
-            self.carry_out(happens, effect);
+            self.execute_effect(happens, effect);
             happens = "";
         }
     }
 
-    fn carry_out(&mut self, happens: &str, effect: TopologyEffect) {
+    fn execute_effect(&mut self, happens: &str, effect: TopologyEffect) {
         match effect {
             TopologyEffect::Write { operation, beliefs, .. } => {
                 if let (Some(group), Some(write)) = (&mut self.log.0, beliefs.first()) {

@@ -183,9 +183,9 @@ fn committed(broker: &Broker) -> Vec<&'static str> {
 
 fn main() {
     // The first run has no crash, and counts the steps.
-    let mut calm = Broker::new(usize::MAX);
-    produce(&mut calm);
-    let steps = usize::MAX - calm.steps_left;
+    let mut without_crash = Broker::new(usize::MAX);
+    produce(&mut without_crash);
+    let steps = usize::MAX - without_crash.steps_left;
     for step in 0..steps {
         let mut broker = Broker::new(step);
         produce(&mut broker);

@@ -1,6 +1,6 @@
 //! The baselines: plain arrays and tables, no API, and no more checks than the response needs.
 
-use crate::cache::{Log, PARTITIONS_A_TOPIC, topic_id};
+use crate::cache::{Log, PARTITIONS_PER_TOPIC, topic_id};
 use foldhash::fast::FixedState;
 use hashbrown::HashTable;
 use hashbrown::hash_table::Entry::Vacant;
@@ -31,7 +31,7 @@ struct Entry {
 
 /// The result of reading a partition: 32 bytes.
 #[derive(Clone, Copy)]
-struct Found {
+struct ReadResult {
     slot: u32,
     records: u32,
     high_watermark: i64,
@@ -44,7 +44,7 @@ pub(crate) struct Baseline {
     ids: Vec<TopicId>,
     entries: Vec<Entry>,
     index: HashTable<u32>,
-    found: Vec<Found>,
+    found: Vec<ReadResult>,
     head: u32,
 }
 
@@ -63,8 +63,8 @@ fn hash(topic: TopicId, partition: i32) -> u64 {
 
 impl Baseline {
     pub(crate) fn new(partitions: usize) -> Self {
-        let topics = partitions.div_ceil(PARTITIONS_A_TOPIC);
-        let ids = (0..topics).map(|topic| topic_id(topic * PARTITIONS_A_TOPIC)).collect();
+        let topics = partitions.div_ceil(PARTITIONS_PER_TOPIC);
+        let ids = (0..topics).map(|topic| topic_id(topic * PARTITIONS_PER_TOPIC)).collect();
         let (entries, index, found) = (Vec::new(), HashTable::new(), Vec::new());
         let mut baseline = Self { ids, entries, index, found, head: 0 };
         baseline.fill(partitions);
@@ -81,8 +81,8 @@ impl Baseline {
                 fetcher_log_start_offset: -1,
                 high_watermark: 0,
                 log_start_offset: 0,
-                topic: slot / PARTITIONS_A_TOPIC as u32,
-                partition: slot as i32 % PARTITIONS_A_TOPIC as i32,
+                topic: slot / PARTITIONS_PER_TOPIC as u32,
+                partition: slot as i32 % PARTITIONS_PER_TOPIC as i32,
                 max_bytes: 1 << 20,
                 leader_epoch: 1,
                 last_fetched_epoch: -1,
@@ -93,11 +93,11 @@ impl Baseline {
             // A request may name a partition twice, so each is looked up before it is added.
             let id = self.ids[entry.topic as usize];
             let (entries, ids) = (&self.entries, &self.ids);
-            let is_it = |&slot: &u32| {
+            let is_match = |&slot: &u32| {
                 let other: &Entry = &entries[slot as usize];
                 other.partition == entry.partition && ids[other.topic as usize] == id
             };
-            if let Vacant(index) = self.index.entry(hash(id, entry.partition), is_it, |_| 0) {
+            if let Vacant(index) = self.index.entry(hash(id, entry.partition), is_match, |_| 0) {
                 index.insert(slot);
                 self.entries.push(entry);
             }
@@ -124,10 +124,10 @@ impl Baseline {
             let Log { high_watermark, start_offset: log_start_offset, records } =
                 logs[slot as usize];
             let is_included = false;
-            self.found.push(Found { slot, records, high_watermark, log_start_offset, is_included });
+            self.found.push(ReadResult { slot, records, high_watermark, log_start_offset, is_included });
             slot = entry.next;
         }
-        self.decide();
+        self.select_partitions();
     }
 
     /// Like `run`, but looks up each read result by topic id and partition.
@@ -137,14 +137,14 @@ impl Baseline {
             let Some(slot) = self.slot(partition) else { continue };
             let &Log { high_watermark, start_offset: log_start_offset, records } = log;
             let is_included = false;
-            self.found.push(Found { slot, records, high_watermark, log_start_offset, is_included });
+            self.found.push(ReadResult { slot, records, high_watermark, log_start_offset, is_included });
         }
-        self.decide();
+        self.select_partitions();
     }
 
     /// Selects the partitions for the response, computes its size for quotas, and updates the
     /// cached offsets.
-    fn decide(&mut self) {
+    fn select_partitions(&mut self) {
         let (mut bytes, mut topic) = (0, u32::MAX);
         for found in &mut self.found {
             let entry = &self.entries[found.slot as usize];
@@ -173,12 +173,12 @@ impl Baseline {
     }
 
     fn slot(&self, partition: usize) -> Option<u32> {
-        let (id, index) = (topic_id(partition), (partition % PARTITIONS_A_TOPIC) as i32);
-        let is_it = |&slot: &u32| {
+        let (id, index) = (topic_id(partition), (partition % PARTITIONS_PER_TOPIC) as i32);
+        let is_match = |&slot: &u32| {
             let entry = &self.entries[slot as usize];
             entry.partition == index && self.ids[entry.topic as usize] == id
         };
-        self.index.find(hash(id, index), is_it).copied()
+        self.index.find(hash(id, index), is_match).copied()
     }
 
     /// Finds one partition and flags it.
@@ -209,7 +209,7 @@ impl Changed {
             let Log { high_watermark, start_offset: log_start_offset, records } =
                 logs[slot as usize];
             let is_included = false;
-            baseline.found.push(Found {
+            baseline.found.push(ReadResult {
                 slot,
                 records,
                 high_watermark,
@@ -217,20 +217,20 @@ impl Changed {
                 is_included,
             });
         }
-        baseline.decide();
+        baseline.select_partitions();
     }
 }
 
 /// Sessions indexed by id, in an LRU list.
 pub(crate) struct Lru {
     by_id: HashTable<(i32, u32)>,
-    sessions: Vec<Listed>,
+    sessions: Vec<LruNode>,
     tail: u32,
     head: u32,
 }
 
 #[derive(Clone, Copy)]
-struct Listed {
+struct LruNode {
     id: i32,
     epoch: i32,
     previous: u32,
@@ -242,13 +242,13 @@ impl Lru {
         let mut random = Pcg64Mcg::new(7);
         let last = count as u32 - 1;
         let mut by_id = HashTable::with_capacity(count);
-        let listed = |index: u32| Listed {
+        let listed = |index: u32| LruNode {
             id: random.next_u32() as i32 & i32::MAX,
             epoch: 1,
             previous: index.wrapping_sub(1),
             next: if index == last { u32::MAX } else { index + 1 },
         };
-        let sessions: Vec<Listed> = (0..=last).map(listed).collect();
+        let sessions: Vec<LruNode> = (0..=last).map(listed).collect();
         for (index, session) in sessions.iter().enumerate() {
             by_id.insert_unique(hash_of(session.id), (session.id, index as u32), |_| 0);
         }
@@ -264,7 +264,7 @@ impl Lru {
     pub(crate) fn touch(&mut self, id: i32) {
         let found = self.by_id.find(hash_of(id), |&(other, _)| other == id);
         let Some(&(_, session)) = found else { return };
-        let Listed { previous, next, .. } = self.sessions[session as usize];
+        let LruNode { previous, next, .. } = self.sessions[session as usize];
         self.sessions[session as usize].epoch += 1;
         if session == self.tail {
             return;
@@ -307,7 +307,7 @@ impl Sessions {
             random: Pcg64Mcg::new(7),
         };
         for index in 0..count as u32 {
-            sessions.partitions.push(Baseline::new(PARTITIONS_A_TOPIC));
+            sessions.partitions.push(Baseline::new(PARTITIONS_PER_TOPIC));
             sessions.insert(index);
         }
         sessions
@@ -317,18 +317,18 @@ impl Sessions {
         self.now += 1;
         let id = self.random.next_u32() as i32 & i32::MAX;
         self.by_use.insert((self.now, id), index);
-        self.by_size.insert((false, PARTITIONS_A_TOPIC as u32, id), index);
+        self.by_size.insert((false, PARTITIONS_PER_TOPIC as u32, id), index);
         self.by_id.insert_unique(hash_of(id), (id, index), |&(id, _)| hash_of(id));
     }
 
     /// Replaces the least recently used session with a new one.
     pub(crate) fn replace_stalest(&mut self) {
         let Some(((_, id), index)) = self.by_use.pop_first() else { return };
-        self.by_size.remove(&(false, PARTITIONS_A_TOPIC as u32, id));
+        self.by_size.remove(&(false, PARTITIONS_PER_TOPIC as u32, id));
         if let Ok(found) = self.by_id.find_entry(hash_of(id), |&(other, _)| other == id) {
             found.remove();
         }
-        self.partitions[index as usize] = Baseline::new(PARTITIONS_A_TOPIC);
+        self.partitions[index as usize] = Baseline::new(PARTITIONS_PER_TOPIC);
         self.insert(index);
     }
 }

@@ -16,10 +16,10 @@ use rand_pcg::Pcg64Mcg;
 use rand_pcg::rand_core::Rng;
 use std::hint::black_box;
 
-pub(crate) const PARTITIONS_A_TOPIC: usize = 10;
+pub(crate) const PARTITIONS_PER_TOPIC: usize = 10;
 const VERSION: i16 = 18;
 /// How many other sessions the cache holds.
-const OTHERS: usize = 100;
+const OTHER_SESSIONS: usize = 100;
 
 /// The state of a partition's log that a fetch reads.
 #[derive(Clone, Copy, Default)]
@@ -106,13 +106,13 @@ enum ReadKey {
 }
 
 /// The host visits every partition, and `percent` of them return records in each fetch.
-fn visited(criterion: &mut Criterion, partitions: usize, percent: usize, comes_back: ReadKey) {
+fn visited(criterion: &mut Criterion, partitions: usize, percent: usize, read_key: ReadKey) {
     let mut host = Host::new(partitions, ChangeTracking::Off);
     let mut baseline = Baseline::new(partitions);
     let mut baseline_logs = host.logs.clone();
     let step = 100_usize.checked_div(percent).unwrap_or(usize::MAX);
     let (mut baseline_watermark, mut watermark) = (0, 0);
-    let by_key = match comes_back {
+    let by_key = match read_key {
         ReadKey::BySlot => "",
         ReadKey::ByKey => " by key",
     };
@@ -123,7 +123,7 @@ fn visited(criterion: &mut Criterion, partitions: usize, percent: usize, comes_b
         || {
             baseline_watermark += 1;
             advance(&mut baseline_logs, step, baseline_watermark);
-            match comes_back {
+            match read_key {
                 ReadKey::BySlot => baseline.run(&baseline_logs),
                 ReadKey::ByKey => baseline.run_by_key(&baseline_logs),
             }
@@ -131,7 +131,7 @@ fn visited(criterion: &mut Criterion, partitions: usize, percent: usize, comes_b
         || {
             watermark += 1;
             advance(&mut host.logs, step, watermark);
-            match comes_back {
+            match read_key {
                 ReadKey::BySlot => host.fetch(),
                 ReadKey::ByKey => host.fetch_by_key(),
             }
@@ -200,13 +200,13 @@ fn accepted(criterion: &mut Criterion, sessions: usize) {
 
 /// Returns the topic id of the partition with this index in the session.
 pub(crate) fn topic_id(partition: usize) -> TopicId {
-    let topic = (partition / PARTITIONS_A_TOPIC) as u128 + 1;
+    let topic = (partition / PARTITIONS_PER_TOPIC) as u128 + 1;
     TopicId::from_u128(topic.wrapping_mul(0x9e37_79b9_7f4a_7c15_f39c_c060_5ced_c835))
 }
 
 fn partition_request(partition: usize) -> PartitionRequest {
     PartitionRequest {
-        partition: (partition % PARTITIONS_A_TOPIC) as i32,
+        partition: (partition % PARTITIONS_PER_TOPIC) as i32,
         params: FetchParams { leader_epoch: Some(1), ..FetchParams::new(0, 1 << 20) },
     }
 }
@@ -226,7 +226,7 @@ struct Host {
 
 impl Host {
     fn new(partitions: usize, tracking: ChangeTracking) -> Self {
-        let ids = (0..partitions).step_by(PARTITIONS_A_TOPIC).map(topic_id);
+        let ids = (0..partitions).step_by(PARTITIONS_PER_TOPIC).map(topic_id);
         let mut host = Self {
             cache: FetchCache::new(CacheConfig::default().with_change_tracking(tracking)),
             random: Pcg64Mcg::new(7),
@@ -234,16 +234,16 @@ impl Host {
             next: FetchMetadata::INITIAL,
             requested: Vec::new(),
             names: ids.map(|id| (id, TopicName::from(id.to_string().as_str()))).collect(),
-            logs: vec![Log::default(); partitions.max(PARTITIONS_A_TOPIC)],
+            logs: vec![Log::default(); partitions.max(PARTITIONS_PER_TOPIC)],
             reads: Vec::new(),
             keys: Vec::new(),
         };
         // Other clients have sessions too, for another topic.
-        host.requested = topics(PARTITIONS_A_TOPIC);
+        host.requested = topics(PARTITIONS_PER_TOPIC);
         for topic in &mut host.requested {
             topic.id = TopicId::from_u128(1);
         }
-        for _ in 0..OTHERS {
+        for _ in 0..OTHER_SESSIONS {
             host.next = FetchMetadata::INITIAL;
             host.recreate();
         }
@@ -317,7 +317,7 @@ impl Host {
     }
 
     fn mark(&mut self, partition: usize) {
-        let index = (partition % PARTITIONS_A_TOPIC) as i32;
+        let index = (partition % PARTITIONS_PER_TOPIC) as i32;
         self.cache.mark(topic_id(partition), "", index, Change::Unspecified, |marked| {
             black_box(marked);
         });
@@ -327,10 +327,10 @@ impl Host {
 /// Returns the decoded topics of a request. Their partitions are leaked to make them `'static`.
 fn topics(partitions: usize) -> Vec<RequestTopic<'static>> {
     let requested: &[_] = (0..partitions).map(partition_request).collect::<Vec<_>>().leak();
-    let topics = requested.chunks(PARTITIONS_A_TOPIC).enumerate();
+    let topics = requested.chunks(PARTITIONS_PER_TOPIC).enumerate();
     topics
         .map(|(topic, partitions)| RequestTopic {
-            id: topic_id(topic * PARTITIONS_A_TOPIC),
+            id: topic_id(topic * PARTITIONS_PER_TOPIC),
             name: "",
             partitions,
         })
@@ -367,7 +367,7 @@ impl ManySessions {
             now: 0,
             sessions: Vec::new(),
             stalest: 0,
-            requested: topics(PARTITIONS_A_TOPIC),
+            requested: topics(PARTITIONS_PER_TOPIC),
             reads: Vec::new(),
             name: TopicName::from("a-topic-of-eighteen"),
         };

@@ -16,7 +16,7 @@ use kafka_coordination::fetch::{
 use kafka_coordination::{ErrorCode, TopicId};
 use std::hint::black_box;
 
-const PARTITIONS_A_TOPIC: u32 = 10;
+const PARTITIONS_PER_TOPIC: u32 = 10;
 const SEED: u64 = 0x5eed;
 
 /// Benchmarks building requests, by partition count and percentage of changed partitions.
@@ -60,8 +60,8 @@ struct PartitionParams {
 }
 
 fn requested_partitions(partitions: u32) -> Vec<PartitionParams> {
-    let builder = |number: u32| {
-        let topic = number / PARTITIONS_A_TOPIC;
+    let entry = |number: u32| {
+        let topic = number / PARTITIONS_PER_TOPIC;
         PartitionParams {
             // Any odd factor spreads the ids.
             id: TopicId::from_u128(
@@ -70,27 +70,27 @@ fn requested_partitions(partitions: u32) -> Vec<PartitionParams> {
             topic,
             name: format!("topic-{topic}"),
             request: PartitionRequest {
-                partition: i32::try_from(number % PARTITIONS_A_TOPIC).unwrap_or_default(),
+                partition: i32::try_from(number % PARTITIONS_PER_TOPIC).unwrap_or_default(),
                 params: FetchParams::new(0, 200),
             },
         }
     };
-    (0..partitions).map(builder).collect()
+    (0..partitions).map(entry).collect()
 }
 
 /// Returns the list that Kafka's benchmark repeats, with the updated partitions at its end.
 fn repeated(partitions: u32, percent: usize) -> Vec<PartitionParams> {
     let mut list = requested_partitions(partitions);
     change(&mut list, percent);
-    list.sort_by_key(|builder| builder.request.params.fetch_offset);
+    list.sort_by_key(|entry| entry.request.params.fetch_offset);
     list
 }
 
 /// Advances the fetch offset of `percent` of the partitions.
 fn change(list: &mut [PartitionParams], percent: usize) {
     if let Some(step) = 100_usize.checked_div(percent) {
-        for builder in list.iter_mut().step_by(step) {
-            builder.request.params.fetch_offset += 1;
+        for entry in list.iter_mut().step_by(step) {
+            entry.request.params.fetch_offset += 1;
         }
     }
 }
@@ -101,10 +101,10 @@ fn session(list: &[PartitionParams]) -> FetcherSession {
     build(&mut session, list);
     let head =
         ResponseHead { version: 18, error: ErrorCode::None, session_id: 1, throttle_time_ms: 0 };
-    let topics = list.iter().map(|builder| AnsweredTopic {
-        id: builder.id,
+    let topics = list.iter().map(|entry| AnsweredTopic {
+        id: entry.id,
         name: "",
-        partitions: [builder.request.partition],
+        partitions: [entry.request.partition],
     });
     let verdict = session.handle_response(head, topics);
     assert!(verdict.is_processable(), "{verdict:?}");
@@ -128,8 +128,8 @@ struct Baseline {
 impl Baseline {
     fn of(list: &[PartitionParams]) -> Self {
         let mut table = HashMap::with_hasher(FixedState::with_seed(SEED));
-        for builder in list {
-            table.insert((builder.topic, builder.request.partition), (builder.request.params, 0));
+        for entry in list {
+            table.insert((entry.topic, entry.request.partition), (entry.request.params, 0));
         }
         Self { table, round: 0 }
     }

@@ -57,8 +57,8 @@ fn assign(criterion: &mut Criterion, name: &str, members: usize, subscriptions: 
     let owned = (0..members).map(|index| {
         let topics = before.of_member(index).chunk_by(|(one, _), (next, _)| one == next);
         let owned = topics.map(|topic| {
-            let (partitions, behind) = rest.split_at(topic.len());
-            rest = behind;
+            let (partitions, after) = rest.split_at(topic.len());
+            rest = after;
             (topic[0].0, partitions)
         });
         owned.collect()

@@ -20,7 +20,7 @@ use crate::ratio::{is_measuring, paired};
 
 /// The size of a rebalancing group, and the number of such groups.
 const MEMBERS: usize = 100;
-const LARGE: usize = 20;
+const LARGE_GROUPS: usize = 20;
 
 /// Two protocols. Their metadata has 17 bytes, and an assignment has 50.
 const PROTOCOLS: [&str; 2] = ["range", "roundrobin"];
@@ -49,7 +49,7 @@ impl Host {
     fn new(small: usize) -> Self {
         let mut groups = GroupCoordinator::new(GroupConfig::default());
         let (mut key, mut value) = (Vec::new(), Vec::new());
-        for group in 0..small + LARGE {
+        for group in 0..small + LARGE_GROUPS {
             let members = if group < small { 1 } else { MEMBERS };
             let ids: Vec<String> = (0..members).map(|member| member_id(group, member)).collect();
             let members = ids.iter().map(|id| GroupMetadataMember {
@@ -149,7 +149,7 @@ impl Host {
     /// Runs a rebalance: all members re-join, the leader first, and then sync.
     fn rebalance(&mut self, group_id: &str, members: &[String]) {
         let protocols = PROTOCOLS.map(|name| GroupProtocol { name, metadata: &METADATA });
-        let (mut generation, mut led) = (0, None);
+        let (mut generation, mut leader_members) = (0, None);
         for (at, member_id) in members.iter().enumerate() {
             let join = JoinGroup {
                 version: 9,
@@ -170,13 +170,13 @@ impl Host {
                     let JoinAnswer { generation: joined, members, .. } = response;
                     generation = joined;
                     if !members.is_empty() {
-                        led = Some(members);
+                        leader_members = Some(members);
                     }
                 },
             );
         }
-        let led = led.expect("one of them leads");
-        let assignments: Vec<_> = { led.iter() }
+        let leader_members = leader_members.expect("one of them leads");
+        let assignments: Vec<_> = { leader_members.iter() }
             .map(|it| MemberAssignment { member_id: &it.member_id, assignment: &ASSIGNMENT })
             .collect();
         for (at, member_id) in members.iter().enumerate() {
@@ -204,9 +204,9 @@ pub(crate) fn bench(criterion: &mut Criterion) {
         if !is_measuring(&heartbeat) && !is_measuring(&rebalance) && count > 1_000 {
             continue;
         }
-        let small = count - LARGE;
+        let small = count - LARGE_GROUPS;
         let (mut baseline, mut host) =
-            (Baseline::new(small, LARGE, MEMBERS, PROTOCOLS), Host::new(small));
+            (Baseline::new(small, LARGE_GROUPS, MEMBERS, PROTOCOLS), Host::new(small));
         let ids: Vec<_> = (0..small).map(|group| (group_id(group), member_id(group, 0))).collect();
         // Groups are visited in a scattered order.
         let step = |at: &mut usize| {

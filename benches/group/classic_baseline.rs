@@ -24,16 +24,16 @@ struct Group {
 }
 
 /// A `JoinGroup` response.
-struct Joined {
+struct JoinResponse {
     request: u64,
     generation: i32,
-    texts: [Arc<str>; 4],
+    strings: [Arc<str>; 4],
     members: Vec<(Arc<str>, Bytes)>,
 }
 
 pub(crate) struct Baseline {
     groups: Table<Group>,
-    responses: VecDeque<Joined>,
+    responses: VecDeque<JoinResponse>,
     heartbeats: VecDeque<(u64, i16)>,
     syncs: VecDeque<(u64, [Arc<str>; 2], Bytes)>,
     now: i64,
@@ -90,11 +90,11 @@ impl Baseline {
             }
             member.awaiting = request;
         }
-        let led = self.begin_generation(group_id);
+        let leader_members = self.begin_generation(group_id);
         for (request, member) in (0..).zip(members) {
             let group = self.groups.get(group_id);
             if request == 0 {
-                for (member, _) in &led {
+                for (member, _) in &leader_members {
                     group.members.get(member).assignment = assignment.clone();
                 }
                 black_box(record(group));
@@ -118,23 +118,23 @@ impl Baseline {
         let mut all: Vec<_> = all.collect();
         for (id, member) in members {
             member.deadline = self.now + 45_000;
-            self.responses.push_back(Joined {
+            self.responses.push_back(JoinResponse {
                 request: member.awaiting,
                 generation: group.generation,
-                texts: [&group.protocol_type, &group.protocol, &leader, &*id].map(Arc::clone),
+                strings: [&group.protocol_type, &group.protocol, &leader, &*id].map(Arc::clone),
                 members: std::mem::take(&mut all),
             });
         }
-        let mut led = Vec::new();
-        while let Some(Joined { request, generation, texts: strings, members }) =
+        let mut leader_members = Vec::new();
+        while let Some(JoinResponse { request, generation, strings, members }) =
             self.responses.pop_front()
         {
             black_box((request, generation, strings));
             if !members.is_empty() {
-                led = members;
+                leader_members = members;
             }
         }
-        led
+        leader_members
     }
 }
 

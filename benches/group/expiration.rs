@@ -14,7 +14,7 @@ use crate::classic::{Host, group_id};
 use crate::offsets::parts;
 use crate::ratio::{is_measuring, paired};
 
-const OFFSETS_A_GROUP: usize = 20;
+const OFFSETS_PER_GROUP: usize = 20;
 
 /// `offsets.retention.check.interval.ms`.
 const INTERVAL_MS: i64 = 600_000;
@@ -25,12 +25,12 @@ pub(crate) fn bench(criterion: &mut Criterion) {
         if !is_measuring(&name) && offsets > 20_000 {
             continue;
         }
-        let groups = offsets / OFFSETS_A_GROUP;
+        let groups = offsets / OFFSETS_PER_GROUP;
         let (mut due, mut host) = (BTreeSet::new(), Host::empty(ClusterImage::new()));
-        let offsets_of_a_group = parts(OFFSETS_A_GROUP as i32);
+        let group_offsets = parts(OFFSETS_PER_GROUP as i32);
         for group in 0..groups {
             let caller = Caller { version: 9, member_id: "", instance_id: None, epoch: -1 };
-            let (group_id, offsets) = (&*group_id(group), &*offsets_of_a_group);
+            let (group_id, offsets) = (&*group_id(group), &*group_offsets);
             let commit = CommitOffsets { group_id, caller, retention_ms: None, offsets };
             host.call(|groups, env| groups.commit_offsets(RequestId(1), &commit, env), |_| {});
             due.insert((1, group));

@@ -23,7 +23,7 @@ const NOW: Monotonic = Monotonic::from_millis(0);
 const TIME: Timestamp = Timestamp::from_millis(1_700_000_000_000);
 
 /// How many groups commit 10 and 100 partitions.
-pub(crate) const WIDE: usize = 1_000;
+pub(crate) const MULTI_PARTITION_GROUPS: usize = 1_000;
 
 /// Benchmarks three group counts.
 pub(crate) fn bench(criterion: &mut Criterion) {
@@ -46,7 +46,7 @@ fn offsets(criterion: &mut Criterion, groups: usize) {
         crate_.commit(name, &parts[..1]);
     }
     for count in [1, 10, 100] {
-        let used = if count == 1 { groups } else { WIDE };
+        let used = if count == 1 { groups } else { MULTI_PARTITION_GROUPS };
         // Far apart, so that a lookup does not bring the next group into the CPU cache.
         let (mut one, mut other) = (0, 0);
         let next = |at: &mut usize| {
@@ -54,7 +54,7 @@ fn offsets(criterion: &mut Criterion, groups: usize) {
             &names[*at]
         };
         let parts = &parts[..count];
-        for name in &names[..WIDE] {
+        for name in &names[..MULTI_PARTITION_GROUPS] {
             baseline.commit(name, parts);
             crate_.commit(name, parts);
         }
@@ -67,7 +67,7 @@ fn offsets(criterion: &mut Criterion, groups: usize) {
         .map(|partition| OffsetToFetch { topic: TOPIC, topic_id: TopicId::ZERO, partition })
         .collect();
     let fetch = FetchOffsets {
-        group_id: &names[WIDE / 2],
+        group_id: &names[MULTI_PARTITION_GROUPS / 2],
         member_id: None,
         epoch: -1,
         require_stable: false,

@@ -24,8 +24,8 @@ impl<T> Table<T> {
     }
 
     pub(crate) fn get(&mut self, name: &str) -> &mut T {
-        let is_it = |&index: &u32| *self.entries[index as usize].0 == *name;
-        let index = self.index.find(HASHER.hash_one(name), is_it).expect("it was made");
+        let is_match = |&index: &u32| *self.entries[index as usize].0 == *name;
+        let index = self.index.find(HASHER.hash_one(name), is_match).expect("it was made");
         &mut self.entries[*index as usize].1
     }
 }

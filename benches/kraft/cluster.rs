@@ -22,12 +22,12 @@ use std::num::NonZeroU32;
 const LISTENER: &str = "CONTROLLER";
 const NODES: usize = 3;
 /// The number of recent batches that a node keeps for fetches.
-const KEPT: usize = 8;
+const RETAINED_BATCHES: usize = 8;
 
 /// A generator that returns a constant, to give each replica a different election timeout.
-struct Always(u32);
+struct ConstantRandom(u32);
 
-impl Random for Always {
+impl Random for ConstantRandom {
     fn below(&mut self, bound: NonZeroU32) -> u32 {
         self.0 % bound
     }
@@ -69,7 +69,7 @@ enum Message {
 
 struct Node {
     replica: Replica,
-    random: Always,
+    random: ConstantRandom,
     /// The most recent batches.
     log: VecDeque<LogBatch>,
     disk: Disk,
@@ -127,7 +127,7 @@ fn start(index: usize, now: Monotonic) -> Node {
     control.load_snapshot(0, records).expect("it is sound");
     let mut log = LogIndex::new();
     log.add_snapshot(OffsetAndEpoch::BOOTSTRAP);
-    let mut random = Always(u32::try_from(index * 300).expect("a small number"));
+    let mut random = ConstantRandom(u32::try_from(index * 300).expect("a small number"));
     let storage = Storage { election: None, log, control };
     let replica = Replica::start(config, storage, &mut random, now).expect("it starts");
     Node { replica, random, log: VecDeque::new(), disk: Disk::new(), awaiting: Vec::new() }
@@ -145,7 +145,7 @@ impl Node {
             BatchContent::Encoded { bytes, .. } => self.disk.write(bytes),
             BatchContent::Control(_) => {}
         }
-        if self.log.len() == KEPT {
+        if self.log.len() == RETAINED_BATCHES {
             self.log.pop_front();
         }
         self.log.push_back(batch);
@@ -236,7 +236,7 @@ impl Cluster {
     }
 
     fn run(&mut self) {
-        (0..NODES).for_each(|index| self.settle(index));
+        (0..NODES).for_each(|index| self.execute_effects(index));
         while let Some(message) = self.messages.pop_front() {
             let (now, header) = (self.now, &self.header);
             self.events += 1;
@@ -261,23 +261,23 @@ impl Cluster {
                             node.awaiting.pop();
                         }
                     }
-                    self.settle(to);
+                    self.execute_effects(to);
                 }
                 Message::Response { to, correlation, response } => {
                     let Node { replica, random, .. } = &mut self.nodes[to];
                     replica.handle_response(correlation, response, random, now);
-                    self.settle(to);
+                    self.execute_effects(to);
                 }
             }
         }
     }
 
     /// Executes a replica's effects until there are none.
-    fn settle(&mut self, index: usize) {
+    fn execute_effects(&mut self, index: usize) {
         let now = self.now;
         loop {
             while let Some(effect) = self.nodes[index].replica.poll_effect() {
-                self.carry_out(index, effect);
+                self.execute_effect(index, effect);
             }
             let Node { replica, random, .. } = &mut self.nodes[index];
             if replica.next_deadline().is_none_or(|deadline| deadline > now) {
@@ -288,7 +288,7 @@ impl Cluster {
         }
     }
 
-    fn carry_out(&mut self, index: usize, effect: ReplicaEffect) {
+    fn execute_effect(&mut self, index: usize, effect: ReplicaEffect) {
         let now = self.now;
         let node = &mut self.nodes[index];
         match effect {

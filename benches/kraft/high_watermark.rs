@@ -14,17 +14,17 @@ use std::hint::black_box;
 
 const NOW: Monotonic = Monotonic::from_millis(1_000);
 /// The largest number of voters.
-const MOST: usize = 21;
+const MAX_VOTERS: usize = 21;
 
 /// Benchmarks four counts of voters.
 pub(crate) fn bench(criterion: &mut Criterion) {
-    for voters in [3, 5, 9, MOST] {
+    for voters in [3, 5, 9, MAX_VOTERS] {
         let mut baseline = Baseline::new(voters);
         let (mut leader, set) = leader(voters);
-        let mut turns = FetchOrder::new(voters);
-        let mut baseline_turns = turns.clone();
+        let mut order = FetchOrder::new(voters);
+        let mut baseline_order = order.clone();
         let baseline = || {
-            let (follower, end, is_new) = baseline_turns.next();
+            let (follower, end, is_new) = baseline_order.next();
             if is_new {
                 baseline.fetched(0, end);
             }
@@ -32,7 +32,7 @@ pub(crate) fn bench(criterion: &mut Criterion) {
         };
         let keys: Vec<_> = set.keys().collect();
         let case = || {
-            let (follower, end, is_new) = turns.next();
+            let (follower, end, is_new) = order.next();
             if is_new {
                 leader.appended(end, &set).expect("it grows");
                 leader.flushed(end).expect("it grows");
@@ -69,13 +69,13 @@ impl FetchOrder {
 
 struct Baseline {
     voters: usize,
-    ends: [i64; MOST],
-    mark: i64,
+    ends: [i64; MAX_VOTERS],
+    high_watermark: i64,
 }
 
 impl Baseline {
     const fn new(voters: usize) -> Self {
-        Self { voters, ends: [0; MOST], mark: 0 }
+        Self { voters, ends: [0; MAX_VOTERS], high_watermark: 0 }
     }
 
     fn fetched(&mut self, voter: usize, end: i64) -> bool {
@@ -92,8 +92,8 @@ impl Baseline {
             sorted[hole] = end;
         }
         let candidate = sorted[self.voters / 2];
-        let moves = candidate > self.mark;
-        self.mark = self.mark.max(candidate);
+        let moves = candidate > self.high_watermark;
+        self.high_watermark = self.high_watermark.max(candidate);
         moves
     }
 }

@@ -3,7 +3,7 @@
 //! Baseline: a table from ids to indexes and states in a vector. The sequence is checked first, and
 //! duplicates are searched only if it is wrong.
 
-use crate::baseline::{Batch as Saved, Slab};
+use crate::baseline::{BatchMetadata, Slab};
 use crate::ratio::paired;
 use criterion::Criterion;
 use kafka_coordination::Timestamp;
@@ -111,13 +111,13 @@ impl Visits {
 
 /// Appends one record to the baseline. Returns whether it is a duplicate.
 fn baseline_append(slab: &mut Slab, producer_id: i64, sequence: i32) -> bool {
-    let saved = Saved {
+    let metadata = BatchMetadata {
         last_offset: i64::from(sequence),
         timestamp: NOW.as_millis(),
         last_sequence: sequence,
         offset_delta: 0,
     };
-    black_box(slab.append(producer_id, sequence, saved)).is_some()
+    black_box(slab.append(producer_id, sequence, metadata)).is_some()
 }
 
 /// Appends one record. Returns whether it is a duplicate.

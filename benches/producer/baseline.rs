@@ -8,7 +8,7 @@ const SEED: u64 = 0x5eed;
 
 /// Kafka's `BatchMetadata`: the fields of a batch that the producer state retains.
 #[derive(Clone, Copy, Default)]
-pub(crate) struct Batch {
+pub(crate) struct BatchMetadata {
     pub(crate) last_offset: i64,
     pub(crate) timestamp: i64,
     pub(crate) last_sequence: i32,
@@ -18,7 +18,7 @@ pub(crate) struct Batch {
 /// A producer with its last five batches.
 #[derive(Clone, Copy)]
 pub(crate) struct State {
-    pub(crate) batches: [Batch; 5],
+    pub(crate) batches: [BatchMetadata; 5],
     pub(crate) producer_id: i64,
     pub(crate) timestamp: i64,
     pub(crate) transaction: i64,
@@ -45,12 +45,12 @@ impl Slab {
         &mut self,
         producer_id: i64,
         sequence: i32,
-        batch: Batch,
-    ) -> Option<Batch> {
+        batch: BatchMetadata,
+    ) -> Option<BatchMetadata> {
         let states = &mut self.states;
         let slot = *self.index.entry(producer_id).or_insert_with(|| {
             states.push(State {
-                batches: [Batch::default(); 5],
+                batches: [BatchMetadata::default(); 5],
                 producer_id,
                 timestamp: -1,
                 transaction: -1,
@@ -64,11 +64,11 @@ impl Slab {
         let state = &mut states[slot as usize];
         let newest = state.batches[usize::from(state.newest)];
         if state.len > 0 && newest.last_sequence.wrapping_add(1) & i32::MAX != sequence {
-            let is_it = |known: &&Batch| {
+            let is_match = |known: &&BatchMetadata| {
                 known.last_sequence == batch.last_sequence
                     && known.offset_delta == batch.offset_delta
             };
-            return state.batches.iter().find(is_it).copied().or_else(|| Some(Batch::default()));
+            return state.batches.iter().find(is_match).copied().or_else(|| Some(BatchMetadata::default()));
         }
         state.newest = if state.newest == 4 { 0 } else { state.newest + 1 };
         state.batches[usize::from(state.newest)] = batch;

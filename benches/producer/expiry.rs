@@ -14,18 +14,18 @@ use std::time::Instant;
 
 use crate::ratio::{is_measuring, median, paired};
 
-const THEN: i64 = 1_000_000;
-const AGE_MS: i64 = 86_400_000;
+const LAST_TIMESTAMP: i64 = 1_000_000;
+const EXPIRATION_MS: i64 = 86_400_000;
 const ROUNDS: usize = 11;
 
 /// Benchmarks three counts of producers.
 pub(crate) fn bench(criterion: &mut Criterion) {
     for producers in [10_000, 100_000, 1_000_000] {
-        let early = Timestamp::from_millis(THEN + AGE_MS - 1);
+        let early = Timestamp::from_millis(LAST_TIMESTAMP + EXPIRATION_MS - 1);
         let mut states = loaded(producers);
-        let stamps = vec![THEN; producers as usize];
+        let stamps = vec![LAST_TIMESTAMP; producers as usize];
         let baseline = || {
-            let last = black_box(THEN - 1);
+            let last = black_box(LAST_TIMESTAMP - 1);
             black_box(stamps.iter().filter(|&&stamp| stamp <= last).count());
         };
         let case = || assert_eq!(states.expire(early), 0);
@@ -36,13 +36,13 @@ pub(crate) fn bench(criterion: &mut Criterion) {
 
 fn all_due(criterion: &mut Criterion, producers: i64) {
     let name = format!("expiry/all due/{producers}");
-    let due = Timestamp::from_millis(THEN + AGE_MS);
+    let due = Timestamp::from_millis(LAST_TIMESTAMP + EXPIRATION_MS);
     if is_measuring(&name) {
         let mut rounds: Vec<_> = (0..ROUNDS)
             .map(|_| {
                 let mut table = table(producers);
                 let start = Instant::now();
-                let left = table.iter().filter(|(_, stamp)| **stamp > black_box(THEN));
+                let left = table.iter().filter(|(_, stamp)| **stamp > black_box(LAST_TIMESTAMP));
                 table = left.map(|(id, stamp)| (*id, *stamp)).collect();
                 black_box(&table);
                 let baseline = start.elapsed();
@@ -74,7 +74,7 @@ fn all_due(criterion: &mut Criterion, producers: i64) {
 
 fn table(producers: i64) -> HashMap<i64, i64, FixedState> {
     let mut table = HashMap::with_hasher(FixedState::with_seed(1));
-    table.extend((0..producers).map(|id| (id, THEN)));
+    table.extend((0..producers).map(|id| (id, LAST_TIMESTAMP)));
     table
 }
 
@@ -87,10 +87,10 @@ fn loaded(producers: i64) -> ProducerStates {
         last_sequence: -1,
         last_offset: -1,
         offset_delta: 0,
-        timestamp: THEN,
+        timestamp: LAST_TIMESTAMP,
         coordinator_epoch: -1,
         current_txn_first_offset: -1,
     });
-    states.load_snapshot(i64::MAX, entries, Timestamp::from_millis(THEN)).expect("legal");
+    states.load_snapshot(i64::MAX, entries, Timestamp::from_millis(LAST_TIMESTAMP)).expect("legal");
     states
 }

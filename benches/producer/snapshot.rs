@@ -3,7 +3,7 @@
 //! The baseline for encoding writes the fields into a reused buffer and computes the checksum. The
 //! baseline for loading verifies the checksum and reads the fields into new states and a new table.
 
-use crate::baseline::{Batch, State};
+use crate::baseline::{BatchMetadata, State};
 use crate::ratio::paired;
 use criterion::Criterion;
 use foldhash::fast::FixedState;
@@ -72,8 +72,8 @@ fn entry(number: i64) -> SnapshotEntry {
 }
 
 fn state(entry: SnapshotEntry) -> State {
-    let mut batches = [Batch::default(); 5];
-    batches[0] = Batch {
+    let mut batches = [BatchMetadata::default(); 5];
+    batches[0] = BatchMetadata {
         last_offset: entry.last_offset,
         timestamp: entry.timestamp,
         last_sequence: entry.last_sequence,

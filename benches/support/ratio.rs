@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 /// medians.
 const ROUNDS: usize = 101;
 /// The minimum duration of a sample: short enough to be seldom interrupted.
-const TURN: Duration = Duration::from_micros(300);
+const SAMPLE_TIME: Duration = Duration::from_micros(300);
 
 /// Returns the Criterion configuration of all benches, with the command-line options applied.
 pub(crate) fn criterion() -> Criterion {
@@ -30,10 +30,10 @@ pub(crate) fn paired(
     mut case: impl FnMut(),
 ) {
     if is_measuring(name) {
-        let (baseline_turns, case_turns) = (turns(&mut baseline), turns(&mut case));
+        let (baseline_iterations, case_iterations) = (iterations(&mut baseline), iterations(&mut case));
         let mut rounds: Vec<_> = (0..ROUNDS)
             .map(|_| {
-                (nanoseconds(&mut baseline, baseline_turns), nanoseconds(&mut case, case_turns))
+                (nanoseconds(&mut baseline, baseline_iterations), nanoseconds(&mut case, case_iterations))
             })
             .collect();
         let ratio = median(&mut rounds, |(baseline, case)| case / baseline);
@@ -63,24 +63,24 @@ pub(crate) fn is_measuring(name: &str) -> bool {
 /// Calibrates the iterations per sample, which is also the warm-up. Three tries in a row must reach
 /// `SAMPLE_TIME`: a single interrupted try would make samples so short that they run with cold
 /// caches.
-fn turns(work: &mut impl FnMut()) -> u32 {
-    let mut turns = 1;
-    while (0..3).any(|_| time(work, turns) < TURN) {
-        turns *= 2;
+fn iterations(work: &mut impl FnMut()) -> u32 {
+    let mut iterations = 1;
+    while (0..3).any(|_| time(work, iterations) < SAMPLE_TIME) {
+        iterations *= 2;
     }
-    turns
+    iterations
 }
 
-fn time(work: &mut impl FnMut(), turns: u32) -> Duration {
+fn time(work: &mut impl FnMut(), iterations: u32) -> Duration {
     let start = Instant::now();
-    for _ in 0..turns {
+    for _ in 0..iterations {
         work();
     }
     start.elapsed()
 }
 
-fn nanoseconds(work: &mut impl FnMut(), turns: u32) -> f64 {
-    time(work, turns).as_secs_f64() * 1e9 / f64::from(turns)
+fn nanoseconds(work: &mut impl FnMut(), iterations: u32) -> f64 {
+    time(work, iterations).as_secs_f64() * 1e9 / f64::from(iterations)
 }
 
 pub(crate) fn median(rounds: &mut [(f64, f64)], of: impl Fn((f64, f64)) -> f64) -> f64 {

@@ -73,9 +73,9 @@ pub(crate) fn bench(criterion: &mut Criterion) {
 
         let baseline = || assert!(windows.is_active(&ids[baseline_visits.next()], EPOCH, 1));
         let case = || {
-            let requested = heartbeat(&ids[visits.next()], Belief::NEW);
+            let request = heartbeat(&ids[visits.next()], Belief::NEW);
             let now = Monotonic::from_millis(1);
-            assert!(!black_box(manager.heartbeat(&requested, &All, &mut random, now)));
+            assert!(!black_box(manager.heartbeat(&request, &All, &mut random, now)));
         };
         paired(criterion, &format!("gate/in a window/{groups}"), baseline, case);
 
@@ -87,9 +87,9 @@ pub(crate) fn bench(criterion: &mut Criterion) {
         };
         let case = || {
             now += 4_000_000;
-            let requested = heartbeat(&ids[visits.next()], Belief::NEW);
+            let request = heartbeat(&ids[visits.next()], Belief::NEW);
             let now = Monotonic::from_millis(now);
-            assert!(manager.heartbeat(&requested, &All, &mut random, now));
+            assert!(manager.heartbeat(&request, &All, &mut random, now));
         };
         paired(criterion, &format!("gate/asks/{groups}"), baseline, case);
 
@@ -99,9 +99,9 @@ pub(crate) fn bench(criterion: &mut Criterion) {
             assert!(black_box(id.len()) == 21);
         };
         let case = || {
-            let is_requested = heartbeat(&ids[visits.next()], stored);
+            let request = heartbeat(&ids[visits.next()], stored);
             let now = Monotonic::from_millis(1);
-            assert!(!black_box(manager.heartbeat(&is_requested, &All, &mut random, now)));
+            assert!(!black_box(manager.heartbeat(&request, &All, &mut random, now)));
         };
         paired(criterion, &format!("gate/has what it needs/{groups}"), baseline, case);
     }

@@ -59,9 +59,9 @@ impl Baseline {
 
     fn find_or_insert(&mut self, id: &str) -> usize {
         let Self { entries, index, hasher, .. } = self;
-        let is_it = |&position: &u32| *entries[position as usize].id == *id;
+        let is_match = |&position: &u32| *entries[position as usize].id == *id;
         let hash = |&position: &u32| hasher.hash_one(&*entries[position as usize].id);
-        let entry = index.entry(hasher.hash_one(id), is_it, hash);
+        let entry = index.entry(hasher.hash_one(id), is_match, hash);
         let position = *entry.or_insert(entries.len() as u32).get() as usize;
         if position == entries.len() {
             entries.push(Entry { id: id.into(), ..Entry::default() });

@@ -113,7 +113,7 @@ impl Host {
     }
 
     /// Advances the clock by an hour, and handles the deadlines that are due.
-    fn sweep(&mut self) {
+    fn handle_timeouts(&mut self) {
         self.now += HOUR;
         let now = Monotonic::from_millis(self.now);
         while self.coordinator.next_deadline().is_some_and(|due| due <= now) {
@@ -177,7 +177,7 @@ pub(crate) fn bench(criterion: &mut Criterion) {
                 criterion,
                 &name("nothing due"),
                 || assert!(black_box(due).into_iter().all(|due| due > black_box(NOW))),
-                || host.sweep(),
+                || host.handle_timeouts(),
             );
         }
 

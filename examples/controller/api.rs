@@ -13,7 +13,7 @@ use std::ops::RangeInclusive;
 const FETCH_BY_ID: i16 = 13;
 
 /// The APIs that are served in addition to the Raft APIs.
-const OTHERS: [(ApiKey, RangeInclusive<i16>); 3] =
+const OTHER_APIS: [(ApiKey, RangeInclusive<i16>); 3] =
     [(ApiKey::Produce, 3..=13), (ApiKey::UpdateFeatures, 0..=2), (ApiKey::DescribeCluster, 0..=2)];
 
 /// A decoded request, classified by its handler.
@@ -36,7 +36,7 @@ pub(crate) enum Decoded {
 
 /// Returns the API keys and versions that are served and advertised.
 pub(crate) fn versions() -> impl Iterator<Item = (i16, RangeInclusive<i16>)> {
-    let others = OTHERS.map(|(key, versions)| (key as i16, versions));
+    let others = OTHER_APIS.map(|(key, versions)| (key as i16, versions));
     served_versions().chain(others)
 }
 
@@ -48,7 +48,7 @@ pub(crate) fn decode(frame: Bytes) -> Result<Decoded, WireError> {
     let preamble = Preamble::read(&frame)?;
     let Preamble { api_key, api_version: version, .. } = preamble;
     let is_other =
-        OTHERS.iter().any(|(key, versions)| *key as i16 == api_key && versions.contains(&version));
+        OTHER_APIS.iter().any(|(key, versions)| *key as i16 == api_key && versions.contains(&version));
     // Replicas name the topic only by its id. A request by name reads the state machine of this
     // node.
     let is_read = api_key == ApiKey::Fetch as i16 && version < FETCH_BY_ID;

@@ -74,7 +74,7 @@ use tokio::net::TcpListener;
 use tokio::sync::mpsc;
 
 /// The capacity of the replica's input queue.
-const INPUTS: usize = 256;
+const INPUT_CAPACITY: usize = 256;
 
 fn main() -> ExitCode {
     let args = match Args::parse() {
@@ -117,7 +117,7 @@ async fn run(args: Args) -> Result<bool, Failure> {
 async fn serve(args: Args) -> Result<bool, Failure> {
     let listen = &args.listen;
     let listener = TcpListener::bind(listen).await.map_err(|error| format!("{listen}: {error}"))?;
-    let (inputs, received) = mpsc::channel(INPUTS);
+    let (inputs, received) = mpsc::channel(INPUT_CAPACITY);
     let connections = args.connections;
     let address = listener.local_addr()?;
     let node = Node::start(&args, address, inputs.clone())?;

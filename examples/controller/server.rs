@@ -12,10 +12,10 @@ use tokio::sync::{Semaphore, mpsc, oneshot};
 use tokio::time::{sleep, timeout};
 
 /// The idle timeout of a connection (Kafka's `connections.max.idle.ms`).
-const IDLE: Duration = Duration::from_secs(600);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// The timeout for writing a response.
-const WRITE: Duration = Duration::from_secs(60);
+const WRITE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Accepts connections forever. At the connection limit, it waits until a connection closes.
 pub(crate) async fn run(listener: TcpListener, connections: usize, node: mpsc::Sender<Input>) {
@@ -40,9 +40,9 @@ pub(crate) async fn run(listener: TcpListener, connections: usize, node: mpsc::S
 /// Serves one connection until the peer disconnects or sends an invalid request.
 async fn serve(mut stream: TcpStream, node: &mpsc::Sender<Input>) -> io::Result<()> {
     stream.set_nodelay(true)?;
-    while let Some(request) = timeout(IDLE, frame::read(&mut stream, frame::MAX_REQUEST)).await?? {
+    while let Some(request) = timeout(IDLE_TIMEOUT, frame::read(&mut stream, frame::MAX_REQUEST)).await?? {
         let response = forward(node, request).await.ok_or(io::ErrorKind::InvalidData)?;
-        timeout(WRITE, frame::write(&mut stream, &response)).await??;
+        timeout(WRITE_TIMEOUT, frame::write(&mut stream, &response)).await??;
     }
     Ok(())
 }

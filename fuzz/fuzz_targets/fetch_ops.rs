@@ -19,15 +19,15 @@ fuzz_target!(|input: &[u8]| {
     let [comparison, a, b, rest @ ..] = input else { return };
     let chunks = rest.chunks(CHUNK);
     let result = if comparison % 3 == 0 {
-        let setup = drawn(&model::operation::setup(), &[*a, *b]);
+        let setup = generate(&model::operation::setup(), &[*a, *b]);
         let strategy = model::operation::timed_operation();
-        let operations: Vec<_> = chunks.map(|chunk| drawn(&strategy, chunk)).collect();
+        let operations: Vec<_> = chunks.map(|chunk| generate(&strategy, chunk)).collect();
         model::differential::follow(&setup, &operations).map_err(|error| error.to_string())
     } else {
         let topics =
             if comparison % 3 == 1 { model::tracking::FEW } else { model::tracking::TOPICS.len() };
         let strategy = model::tracking::fetcher::timed_operation(topics);
-        let operations: Vec<_> = chunks.map(|chunk| drawn(&strategy, chunk)).collect();
+        let operations: Vec<_> = chunks.map(|chunk| generate(&strategy, chunk)).collect();
         model::tracking::CachePair::new(None).run(&operations)
     };
     if let Err(difference) = result {
@@ -36,7 +36,7 @@ fuzz_target!(|input: &[u8]| {
 });
 
 /// Generates a value from a proptest strategy, seeded with these bytes.
-fn drawn<S: Strategy>(strategy: &S, bytes: &[u8]) -> S::Value {
+fn generate<S: Strategy>(strategy: &S, bytes: &[u8]) -> S::Value {
     let mut seed = [0; 32];
     seed[..bytes.len()].copy_from_slice(bytes);
     let random = TestRng::from_seed(RngAlgorithm::ChaCha, &seed);

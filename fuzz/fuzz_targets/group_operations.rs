@@ -26,7 +26,7 @@ const TOPICS: [&str; 2] = ["x", "y"];
 const METADATA: [&[u8]; 2] = [b"\0\0\0\0\0\x01\0\x01x\xff\xff\xff\xff", b"what?"];
 
 impl Input<'_> {
-    fn of<T: Copy>(&mut self, choices: &[T]) -> T {
+    fn choose<T: Copy>(&mut self, choices: &[T]) -> T {
         choices[usize::from(self.byte()) % choices.len()]
     }
 
@@ -46,10 +46,10 @@ struct World {
     waiting: BTreeSet<u64>,
     requests: u64,
     /// The write in flight.
-    out: Option<GroupWrite>,
+    in_flight: Option<GroupWrite>,
     log: Vec<(Vec<u8>, Option<Vec<u8>>)>,
     /// Groups whose regexes are being resolved.
-    look_ups: Vec<Box<str>>,
+    pending_regexes: Vec<Box<str>>,
 }
 
 impl World {
@@ -64,7 +64,7 @@ impl World {
         while let Some(output) = self.groups.poll() {
             match output {
                 GroupOutput::Append(write) => {
-                    assert!(self.out.replace(write).is_none(), "two writes are out");
+                    assert!(self.in_flight.replace(write).is_none(), "two writes are out");
                 }
                 GroupOutput::Respond { request, response } => {
                     assert!(
@@ -75,7 +75,7 @@ impl World {
                         self.ids.extend(response.member_id.map(|id| id.to_string()));
                     }
                 }
-                GroupOutput::ResolveRegexes { group_id, .. } => self.look_ups.push(group_id),
+                GroupOutput::ResolveRegexes { group_id, .. } => self.pending_regexes.push(group_id),
                 output => panic!("unknown output {output:?}"),
             }
         }
@@ -93,16 +93,16 @@ impl World {
     }
 
     /// Completes the write in flight.
-    fn write(&mut self, refusal: Option<ErrorCode>, is_replicated: bool) {
-        let Some(write) = self.out.take() else { return };
+    fn write(&mut self, error: Option<ErrorCode>, is_replicated: bool) {
+        let Some(write) = self.in_flight.take() else { return };
         let first = i64::try_from(self.log.len()).expect("a short log");
-        if refusal.is_none() {
+        if error.is_none() {
             let records = write.records();
             self.log.extend(records.map(|(key, value)| (key.into(), value.map(Into::into))));
         }
         let end = i64::try_from(self.log.len()).expect("a short log");
         self.call(self.now, |groups, env| {
-            groups.appended(write.id(), refusal.map_or(Ok(first), Err), env);
+            groups.appended(write.id(), error.map_or(Ok(first), Err), env);
             if is_replicated {
                 groups.committed(end, env);
             }
@@ -119,7 +119,7 @@ fn streams_heartbeat(
     time: i64,
 ) {
     let changelog =
-        InternalTopic { name: input.of(&["y", "y", "y", "z"]).into(), ..Default::default() };
+        InternalTopic { name: input.choose(&["y", "y", "y", "z"]).into(), ..Default::default() };
     let subtopology = Subtopology {
         id: "0".into(),
         source_topics: vec!["x".into()],
@@ -127,21 +127,21 @@ fn streams_heartbeat(
         ..Default::default()
     };
     let topology =
-        StreamsTopology { epoch: input.of(&[1, 1, 1, 0]), subtopologies: vec![subtopology] };
+        StreamsTopology { epoch: input.choose(&[1, 1, 1, 0]), subtopologies: vec![subtopology] };
     let known = world.groups.inspect().streams_groups().find_map(|(id, group)| {
         let members = group.description.members;
         members.into_iter().find(|it| (id, &*it.member_id) == (sender.group_id, sender.member_id))
     });
     let (known, any) = (known.map_or(0, |member| member.epoch), input.number() as i32);
-    let member_epoch = input.of(&[0, 0, known, known, known, known.saturating_sub(1), -1, -2, any]);
+    let member_epoch = input.choose(&[0, 0, known, known, known, known.saturating_sub(1), -1, -2, any]);
     let lists: [&[(&str, &[i32])]; 4] = [&[], &[("0", &[0])], &[("0", &[1, 0])], &[("0", &[any])]];
-    let has_report = member_epoch == 0 || input.of(&[false, true]);
+    let has_report = member_epoch == 0 || input.choose(&[false, true]);
     let mut list =
-        || has_report.then(|| if member_epoch == 0 { lists[0] } else { input.of(&lists) });
+        || has_report.then(|| if member_epoch == 0 { lists[0] } else { input.choose(&lists) });
     let (active_tasks, standby_tasks, warmup_tasks) =
         (list(), list(), has_report.then_some(lists[0]));
     let offsets =
-        [TaskOffset { subtopology: "0", partition: input.of(&[0, any]), offset: input.number() }];
+        [TaskOffset { subtopology: "0", partition: input.choose(&[0, any]), offset: input.number() }];
     let heartbeat = StreamsHeartbeat {
         member_epoch,
         endpoint_epoch: input.number() as i32,
@@ -150,9 +150,9 @@ fn streams_heartbeat(
         active_tasks,
         standby_tasks,
         warmup_tasks,
-        process_id: input.of(&[None, None, Some("p"), Some("q")]),
-        user_endpoint: input.of(&[None, None, Some(("host", 80))]),
-        task_offsets: input.of(&[None, Some(&offsets[..])]),
+        process_id: input.choose(&[None, None, Some("p"), Some("q")]),
+        user_endpoint: input.choose(&[None, None, Some(("host", 80))]),
+        task_offsets: input.choose(&[None, Some(&offsets[..])]),
         shutdown_application: input.byte() == 1,
         ..sender
     };
@@ -162,11 +162,11 @@ fn streams_heartbeat(
 #[allow(clippy::cast_possible_truncation, reason = "any number will do")]
 fn run(mut input: Input<'_>) {
     let streams = StreamsConfig::default()
-        .with_initial_rebalance_delay_ms(input.of(&[0, 100]))
-        .with_assignment_interval_ms(input.of(&[0, 100]), (0, 100))
-        .with_session_timeout_ms(input.of(&[1_000, 45_000]), (0, 45_000))
-        .with_standby_replicas(input.of(&[0, 1, i32::MAX]), i32::MAX)
-        .with_description_plugin(input.of(&[false, true]));
+        .with_initial_rebalance_delay_ms(input.choose(&[0, 100]))
+        .with_assignment_interval_ms(input.choose(&[0, 100]), (0, 100))
+        .with_session_timeout_ms(input.choose(&[1_000, 45_000]), (0, 45_000))
+        .with_standby_replicas(input.choose(&[0, 1, i32::MAX]), i32::MAX)
+        .with_description_plugin(input.choose(&[false, true]));
     let config = GroupConfig::default()
         .with_streams_groups(streams)
         .with_group_max_size(3)
@@ -186,9 +186,9 @@ fn run(mut input: Input<'_>) {
         ids: vec![String::new(), "one".into(), "two".into()],
         waiting: BTreeSet::new(),
         requests: 0,
-        out: None,
+        in_flight: None,
         log: Vec::new(),
-        look_ups: Vec::new(),
+        pending_regexes: Vec::new(),
     };
     while input.byte() % 4 != 0 {
         let length = usize::from(input.byte()).min(input.0.len());
@@ -203,9 +203,9 @@ fn run(mut input: Input<'_>) {
         let operation = input.byte();
         world.now = world.now.saturating_add(input.number());
         let time = if operation & 128 == 0 { world.now } else { input.number() };
-        let group_id = input.of(&["a", "b", ""]);
+        let group_id = input.choose(&["a", "b", ""]);
         let member = world.ids[usize::from(input.byte()) % world.ids.len()].clone();
-        let instance_id = input.of(&[None, None, Some("i")]);
+        let instance_id = input.choose(&[None, None, Some("i")]);
         match operation % 24 {
             0..=2 => {
                 let metadata = METADATA.map(Bytes::from_static);
@@ -220,21 +220,21 @@ fn run(mut input: Input<'_>) {
                     client_host: "/",
                     session_timeout_ms: input.number() as i32,
                     rebalance_timeout_ms: input.number() as i32,
-                    protocol_type: input.of(&["consumer", "consumer", "connect", ""]),
+                    protocol_type: input.choose(&["consumer", "consumer", "connect", ""]),
                     protocols: &protocols[..usize::from(input.byte() % 3)],
                 };
                 world.send(time, |groups, request, env| groups.join(request, &join, env));
             }
             3 | 4 => {
-                let assignment = Bytes::from_static(input.of(&METADATA));
+                let assignment = Bytes::from_static(input.choose(&METADATA));
                 let of_member = MemberAssignment { member_id: &member, assignment: &assignment };
                 let sync = SyncGroup {
                     group_id,
                     member_id: &member,
                     instance_id,
                     generation: input.number() as i32,
-                    protocol_type: input.of(&[None, Some("consumer")]),
-                    protocol: input.of(&[None, Some("p")]),
+                    protocol_type: input.choose(&[None, Some("consumer")]),
+                    protocol: input.choose(&[None, Some("p")]),
                     assignments: &[of_member],
                 };
                 world.send(time, |groups, request, env| groups.sync(request, &sync, env));
@@ -252,7 +252,7 @@ fn run(mut input: Input<'_>) {
             7..=10 => {
                 let numbers = [input.number() as i32, input.number() as i32];
                 let owned = [(TopicId::from_u128(u128::from(input.byte() % 4)), &numbers[..])];
-                let text = input.of(&["x.*", ""]);
+                let text = input.choose(&["x.*", ""]);
                 let expression = TopicExpression { text, compiles: input.byte() % 4 != 0 };
                 let heartbeat = ConsumerHeartbeat {
                     group_id,
@@ -261,10 +261,10 @@ fn run(mut input: Input<'_>) {
                     instance_id,
                     rack_id: None,
                     rebalance_timeout_ms: input.number() as i32,
-                    topics: input.of(&[None, Some(&TOPICS[..]), Some(&TOPICS[..1]), Some(&[])]),
+                    topics: input.choose(&[None, Some(&TOPICS[..]), Some(&TOPICS[..1]), Some(&[])]),
                     expression: (operation & 64 == 0).then_some(expression),
-                    assignor: input.of(&[None, Some("range"), Some("none")]),
-                    owned: input.of(&[None, Some(&[][..]), Some(&owned[..])]),
+                    assignor: input.choose(&[None, Some("range"), Some("none")]),
+                    owned: input.choose(&[None, Some(&[][..]), Some(&owned[..])]),
                     client_id: "c",
                     client_host: "/",
                     version: i16::from(input.byte() % 2),
@@ -278,12 +278,12 @@ fn run(mut input: Input<'_>) {
             }),
             12 => {
                 let code = ErrorCode::from_code(input.number() as i16);
-                let refusal = code.filter(|code| input.byte() % 4 == 0 && !code.is_none());
-                world.write(refusal, input.byte() % 4 != 0);
+                let error = code.filter(|code| input.byte() % 4 == 0 && !code.is_none());
+                world.write(error, input.byte() % 4 != 0);
             }
             13 => world.call(time, GroupCoordinator::handle_timeout),
             14 => {
-                if let Some(group) = world.look_ups.pop() {
+                if let Some(group) = world.pending_regexes.pop() {
                     let found = [("x.*", &TOPICS[..1])];
                     let resolved = ResolvedExpressions {
                         image_offset: world.image.offset(),
@@ -305,7 +305,7 @@ fn run(mut input: Input<'_>) {
             }
             22 => {
                 let epochs = DescriptionEpochs {
-                    stored: input.of(&[-2, -1, 0]),
+                    stored: input.choose(&[-2, -1, 0]),
                     failed: input.number() as i32,
                 };
                 world.call(time, |groups, env| {
@@ -324,7 +324,7 @@ fn run(mut input: Input<'_>) {
     for (key, value) in &world.log {
         next.replay(key, value.as_deref()).expect("a record that can be read");
     }
-    world.out = None;
+    world.in_flight = None;
     world.call(world.now, GroupCoordinator::close);
     assert!(world.waiting.is_empty(), "requests without a response: {:?}", world.waiting);
 }

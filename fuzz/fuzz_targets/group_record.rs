@@ -12,18 +12,18 @@ use libfuzzer_sys::fuzz_target;
 
 /// The bound on allocated bytes per input byte. A config entry takes three bytes and becomes two
 /// strings in a list that grows by doubling.
-const BYTES_A_BYTE: u64 = 64;
+const AMPLIFICATION: u64 = 64;
 
 /// The same bound for streams records. The worst cases are a subtopology of eight bytes and an
 /// empty string, in lists with an initial capacity of four.
-const STREAMS_BYTES_A_BYTE: u64 = 128;
+const STREAMS_AMPLIFICATION: u64 = 128;
 
 /// Round-trips a streams group record, and configures its topology if it has one.
 fn streams_record(key: &[u8], value: &[u8]) {
     let mut record = None;
     let memory =
         allocation_counter::measure(|| record = StreamsGroupRecord::decode(key, Some(value)).ok());
-    assert!(memory.bytes_max <= 1024 + STREAMS_BYTES_A_BYTE * value.len() as u64);
+    assert!(memory.bytes_max <= 1024 + STREAMS_AMPLIFICATION * value.len() as u64);
     let Some(record) = record else { return };
     let (mut key, mut value) = (Vec::new(), Vec::new());
     record.encode_key(&mut key).unwrap();
@@ -92,7 +92,7 @@ fuzz_target!(|bytes: &[u8]| {
     let mut streams = None;
     let memory =
         allocation_counter::measure(|| streams = StreamsGroupMetadataValue::decode(bytes).ok());
-    assert!(memory.bytes_max <= 256 + BYTES_A_BYTE * bytes.len() as u64);
+    assert!(memory.bytes_max <= 256 + AMPLIFICATION * bytes.len() as u64);
     if let Some(value) = streams {
         written.clear();
         value.encode(&mut written);

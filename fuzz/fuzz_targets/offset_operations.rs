@@ -62,7 +62,7 @@ fn run(mut input: Input<'_>) {
     }
     offsets.loaded();
     let (mut requests, mut waiting) = (0, BTreeSet::new());
-    let mut out: Option<GroupWrite> = None;
+    let mut in_flight: Option<GroupWrite> = None;
     while !input.0.is_empty() {
         let operation = input.byte();
         let (now, time) =
@@ -141,7 +141,7 @@ fn run(mut input: Input<'_>) {
             }
             8 => offsets.handle_timeout(now),
             _ => {
-                if let Some(write) = out.take() {
+                if let Some(write) = in_flight.take() {
                     if input.byte() % 3 == 0 {
                         offsets.appended(write.id(), Err(ErrorCode::NotEnoughReplicas));
                     } else {
@@ -152,13 +152,13 @@ fn run(mut input: Input<'_>) {
                 }
             }
         }
-        carry_out(&mut offsets, &mut out, &mut waiting);
+        execute_effects(&mut offsets, &mut in_flight, &mut waiting);
     }
-    while let Some(write) = out.take() {
+    while let Some(write) = in_flight.take() {
         replay(&mut copy, &write);
         offsets.appended(write.id(), Ok(0));
         offsets.committed(i64::MAX);
-        carry_out(&mut offsets, &mut out, &mut waiting);
+        execute_effects(&mut offsets, &mut in_flight, &mut waiting);
     }
     assert!(waiting.is_empty(), "requests without a response: {waiting:?}");
     let visible = |offsets: &Offsets| {
@@ -169,11 +169,11 @@ fn run(mut input: Input<'_>) {
     assert_eq!(visible(&offsets), visible(&copy));
 }
 
-fn carry_out(offsets: &mut Offsets, out: &mut Option<GroupWrite>, waiting: &mut BTreeSet<u64>) {
+fn execute_effects(offsets: &mut Offsets, in_flight: &mut Option<GroupWrite>, waiting: &mut BTreeSet<u64>) {
     while let Some(effect) = offsets.poll_effect() {
         match effect {
             OffsetsEffect::Append(write) => {
-                assert!(out.replace(write).is_none(), "two writes are out");
+                assert!(in_flight.replace(write).is_none(), "two writes are out");
             }
             OffsetsEffect::Answer { request, .. } => {
                 assert!(waiting.remove(&request.0), "a second response, or one without a request");

@@ -26,8 +26,8 @@ fn check(bytes: &[u8]) {
     let mut rest = bytes;
     let mut batches = Vec::with_capacity(bytes.len() / 61);
     let memory = allocation_counter::measure(|| {
-        while let Ok((batch, behind)) = RecordBatch::read_first(rest) {
-            assert_eq!(batch.bytes().len() + behind.len(), rest.len());
+        while let Ok((batch, after)) = RecordBatch::read_first(rest) {
+            assert_eq!(batch.bytes().len() + after.len(), rest.len());
             if batch.check_checksum().is_ok()
                 && let Ok(records) = batch.records()
             {
@@ -40,7 +40,7 @@ fn check(bytes: &[u8]) {
             if let Ok(read) = batch.producer_batch() {
                 batches.push(read);
             }
-            rest = behind;
+            rest = after;
         }
     });
     assert_eq!(memory.count_total, 0);

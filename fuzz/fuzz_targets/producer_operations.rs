@@ -108,8 +108,8 @@ fuzz_target!(|bytes: &[u8]| {
             }
         }
         let state = states.export();
-        let entered = ProducerStates::import(config.clone(), &state).unwrap();
-        assert_eq!(entered.export(), state);
+        let imported = ProducerStates::import(config.clone(), &state).unwrap();
+        assert_eq!(imported.export(), state);
         let mut bytes = Vec::new();
         states.encode_snapshot(&mut bytes);
         assert_eq!(Snapshot::parse(&bytes).unwrap().len(), states.producer_count());

@@ -43,7 +43,7 @@ fn check(bytes: &[u8]) {
         assert!(states.producers().eq(again.producers()));
         assert!(states.ongoing_transactions().eq(again.ongoing_transactions()));
         let exported = states.export();
-        let entered = ProducerStates::import(ProducerConfig::default(), &exported).unwrap();
-        assert_eq!(entered.export(), exported);
+        let imported = ProducerStates::import(ProducerConfig::default(), &exported).unwrap();
+        assert_eq!(imported.export(), exported);
     }
 }

@@ -34,16 +34,16 @@ enum Decoder {
 // The first byte selects the decoder and the API key, and the second the API version. The remaining
 // bytes are the message after those two header fields.
 fuzz_target!(|input: &[u8]| {
-    let [way, version, rest @ ..] = input else {
+    let [decoder, version, rest @ ..] = input else {
         return;
     };
     let table = table();
-    let (way, key, versions) = table[usize::from(*way) % table.len()].clone();
+    let (decoder, key, versions) = table[usize::from(*decoder) % table.len()].clone();
     let count = i16::try_from(versions.clone().count()).unwrap();
     let version = versions.start() + i16::from(*version) % count;
     let start = [key.to_be_bytes(), version.to_be_bytes()].concat();
     let listener = ListenerName::new("CONTROLLER");
-    match way {
+    match decoder {
         Decoder::Request => bounded([&start, rest].concat(), |bytes| {
             if let Ok((_, RequestKind::Fetch(message))) = decode_request(bytes) {
                 with_request(&message, version, Sender::default(), |request| {

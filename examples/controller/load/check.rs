@@ -15,7 +15,7 @@ use kafka_protocol::protocol::StrBytes;
 const VERSION: i16 = 12;
 
 /// The `max_bytes` of each fetch.
-const FETCH: i32 = 4 << 20;
+const FETCH_MAX_BYTES: i32 = 4 << 20;
 
 /// Reads the writers' records from a node, and returns them if they pass the check.
 pub(crate) async fn records(node: &Address, logs: &[Log]) -> Result<Vec<String>, Failure> {
@@ -51,11 +51,11 @@ async fn read(node: &Address) -> Result<Vec<String>, Failure> {
 async fn fetch(client: &mut Client, offset: usize) -> Result<PartitionData, Failure> {
     let partition = FetchPartition::default()
         .with_fetch_offset(i64::try_from(offset)?)
-        .with_partition_max_bytes(FETCH);
+        .with_partition_max_bytes(FETCH_MAX_BYTES);
     let topic = FetchTopic::default()
         .with_topic(StrBytes::from_static_str(METADATA_TOPIC).into())
         .with_partitions(vec![partition]);
-    let request = FetchRequest::default().with_max_bytes(FETCH).with_topics(vec![topic]);
+    let request = FetchRequest::default().with_max_bytes(FETCH_MAX_BYTES).with_topics(vec![topic]);
     let response = client.call(VERSION, &request).await?;
     let mut partitions = response.responses.into_iter().flat_map(|topic| topic.partitions);
     let partition = partitions.next().ok_or("the response has no partition")?;

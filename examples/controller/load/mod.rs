@@ -16,10 +16,10 @@ use writer::{Log, Run};
 pub(crate) const WRITERS: usize = 4;
 
 /// The run fails if no record is acknowledged for this long.
-const STALLED: Duration = Duration::from_secs(30);
+const STALL_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// How long the nodes may take to catch up at the end.
-const CATCH_UP: Duration = Duration::from_secs(30);
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The version of `DescribeCluster`, and the endpoint type of controllers.
 const DESCRIBE_CLUSTER: i16 = 1;
@@ -31,7 +31,7 @@ pub(crate) async fn run(nodes: &BootstrapServers, records: u64) -> Result<bool, 
     let start = Instant::now();
     let run = Run::start(nodes.clone(), HostRandom::new().draw(), WRITERS);
     let (mut last, mut since) = (0, Instant::now());
-    while last < records && since.elapsed() < STALLED {
+    while last < records && since.elapsed() < STALL_TIMEOUT {
         sleep(Duration::from_millis(50)).await;
         let acknowledged = run.acknowledged();
         if acknowledged > last {
@@ -43,10 +43,10 @@ pub(crate) async fn run(nodes: &BootstrapServers, records: u64) -> Result<bool, 
     let seconds = start.elapsed().as_secs_f64();
     print_line(&format!("{acknowledged} records acknowledged in {seconds:.1} s"));
     if last < records {
-        print_line(&format!("FAILED  nothing was acknowledged for {} s", STALLED.as_secs()));
+        print_line(&format!("FAILED  nothing was acknowledged for {} s", STALL_TIMEOUT.as_secs()));
         return Ok(false);
     }
-    match check_nodes(&nodes, &logs, CATCH_UP).await {
+    match check_nodes(&nodes, &logs, CATCH_UP_TIMEOUT).await {
         Ok(found) => {
             let nodes = nodes.len();
             print_line(&format!(

@@ -24,7 +24,7 @@ const VERSION: i16 = 12;
 const BATCH: u64 = 20;
 
 /// The backoff after a failed append, before the writer rediscovers the leader.
-const PAUSE: Duration = Duration::from_millis(50);
+const RETRY_BACKOFF: Duration = Duration::from_millis(50);
 
 /// The acknowledged records of a writer.
 #[derive(Clone, Debug)]
@@ -47,7 +47,7 @@ pub(crate) struct Run {
 struct Shared {
     /// The bootstrap servers.
     nodes: Mutex<Vec<Address>>,
-    is_over: AtomicBool,
+    is_stopped: AtomicBool,
     acknowledged: AtomicU64,
 }
 
@@ -56,7 +56,7 @@ impl Run {
     pub(crate) fn start(nodes: Vec<Address>, run: u64, writers: usize) -> Self {
         let shared = Arc::new(Shared {
             nodes: Mutex::new(nodes),
-            is_over: AtomicBool::new(false),
+            is_stopped: AtomicBool::new(false),
             acknowledged: AtomicU64::new(0),
         });
         let spawn = |writer| {
@@ -79,7 +79,7 @@ impl Run {
 
     /// Ends the run. Returns the acknowledged records.
     pub(crate) async fn stop(self) -> Vec<Log> {
-        self.shared.is_over.store(true, Ordering::Relaxed);
+        self.shared.is_stopped.store(true, Ordering::Relaxed);
         let mut logs = Vec::new();
         for writer in self.writers {
             logs.extend(writer.await);
@@ -91,7 +91,7 @@ impl Run {
 async fn write(shared: Arc<Shared>, mut log: Log) -> Log {
     let mut next = 0;
     let mut connection = None;
-    while !shared.is_over.load(Ordering::Relaxed) {
+    while !shared.is_stopped.load(Ordering::Relaxed) {
         let numbers = next..next + BATCH;
         next += BATCH;
         if append(&shared, &mut connection, &log.prefix, numbers.clone()).await.is_ok() {
@@ -99,7 +99,7 @@ async fn write(shared: Arc<Shared>, mut log: Log) -> Log {
             log.acknowledged.extend(numbers);
         } else {
             connection = None;
-            sleep(PAUSE).await;
+            sleep(RETRY_BACKOFF).await;
         }
     }
     log

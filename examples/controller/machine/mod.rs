@@ -44,7 +44,7 @@ impl Machine {
     /// Applies a committed batch of the log, unless it was applied before.
     pub(crate) fn apply(&mut self, batch: &MetadataBatch<'_>) -> Result<(), Box<dyn Error>> {
         if batch.base_offset >= self.next_offset {
-            self.take(batch)?;
+            self.store_records(batch)?;
             self.next_offset = batch.last_offset.saturating_add(1);
         }
         Ok(())
@@ -54,14 +54,14 @@ impl Machine {
     pub(crate) fn load(&mut self, id: OffsetAndEpoch, bytes: &[u8]) -> Result<(), Box<dyn Error>> {
         let mut loaded = Self { next_offset: id.offset, records: Vec::new() };
         for batch in SnapshotReader::open(bytes)? {
-            loaded.take(&batch?)?;
+            loaded.store_records(&batch?)?;
         }
         *self = loaded;
         Ok(())
     }
 
     /// Stores the records of a data batch. Control records concern only the replica.
-    fn take(&mut self, batch: &MetadataBatch<'_>) -> Result<(), Box<dyn Error>> {
+    fn store_records(&mut self, batch: &MetadataBatch<'_>) -> Result<(), Box<dyn Error>> {
         if batch.control_records.is_none() {
             for record in RecordBatch::read(batch.bytes)?.records()? {
                 self.records.extend(record?.value.map(Bytes::copy_from_slice));
@@ -81,10 +81,10 @@ impl Machine {
         let mut next = encode_snapshot_header(header, epoch, now, &mut bytes)?;
         let mut rest = self.records.as_slice();
         while !rest.is_empty() {
-            let (batch, behind) = rest.split_at(batch_length(rest));
+            let (batch, after) = rest.split_at(batch_length(rest));
             encode_data_batch(next, epoch, now, batch, &mut bytes)?;
             next += i64::try_from(batch.len()).unwrap_or(i64::MAX);
-            rest = behind;
+            rest = after;
         }
         encode_snapshot_footer(next, epoch, now, &mut bytes)?;
         Ok(bytes)

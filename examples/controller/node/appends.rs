@@ -38,7 +38,7 @@ struct Append {
 }
 
 impl Node {
-    pub(super) fn take_append(
+    pub(super) fn handle_produce(
         &mut self,
         to: ReplyTo,
         request: &ProduceRequest,

@@ -16,7 +16,7 @@ use kafka_protocol::protocol::StrBytes;
 use serde_json::json;
 
 /// The first version of `ApiVersions` with features.
-const FEATURES: i16 = 3;
+const FIRST_WITH_FEATURES: i16 = 3;
 
 /// The endpoint type of controllers (KIP-919).
 const CONTROLLER: i8 = 2;
@@ -29,7 +29,7 @@ impl Node {
             .with_name(StrBytes::from_static_str(KRAFT_VERSION))
             .with_min_version_level(level)
             .with_max_version_level(level);
-        let finalized = Some(finalized).filter(|_| version >= FEATURES && level > 0);
+        let finalized = Some(finalized).filter(|_| version >= FIRST_WITH_FEATURES && level > 0);
         api_versions_response(api::versions(), SupportedVersions::ALL, version)
             .with_finalized_features_epoch(self.replica.log().high_watermark())
             .with_finalized_features(finalized.into_iter().collect())

@@ -12,10 +12,10 @@ use kafka_coordination::kraft::log::{MetadataBatches, OffsetAndEpoch, encode_log
 use kafka_coordination::kraft::message::LogBatch;
 
 /// The maximum number of log bytes that are read for the state machine at a time.
-const DELIVERY: usize = 1 << 20;
+const DELIVERY_BYTES: usize = 1 << 20;
 
 impl Node {
-    pub(super) fn carry_out(&mut self, effect: ReplicaEffect) -> Result<(), Failure> {
+    pub(super) fn execute_effect(&mut self, effect: ReplicaEffect) -> Result<(), Failure> {
         match effect {
             ReplicaEffect::Persist(persist) => self.disk.persist(&persist)?,
             ReplicaEffect::Send { correlation, to, request } => {
@@ -43,7 +43,7 @@ impl Node {
             ReplicaEffect::LeaderChanged { leader_id: None, epoch } => {
                 print_line(&format!("no leader in epoch {epoch}"));
             }
-            ReplicaEffect::ShutdownCompleted { is_graceful } => self.is_over = Some(is_graceful),
+            ReplicaEffect::ShutdownCompleted { is_graceful } => self.shutdown_result = Some(is_graceful),
             // The epochs are read from the batches at startup, and the replica tracks the high
             // watermark.
             ReplicaEffect::StartEpoch { .. } | ReplicaEffect::HighWatermark(_) => {}
@@ -84,7 +84,7 @@ impl Node {
     fn deliver(&mut self, from: i64, to: i64) -> Result<(), Failure> {
         let mut next = from;
         while next < to {
-            let bytes: Bytes = self.disk.log.read(next, DELIVERY)?;
+            let bytes: Bytes = self.disk.log.read(next, DELIVERY_BYTES)?;
             for batch in MetadataBatches::new(&bytes) {
                 let batch = batch?;
                 if batch.base_offset >= to {

@@ -84,7 +84,7 @@ pub(crate) struct Node {
     pending_requests: HashMap<RequestId, PendingRequest>,
     appends: Appends,
     /// `Some` once the shutdown has completed: whether it was graceful.
-    is_over: Option<bool>,
+    shutdown_result: Option<bool>,
 }
 
 impl Node {
@@ -106,13 +106,13 @@ impl Node {
                 self.replica.handle_timeout(&mut self.random, now);
                 self.execute_effects()?;
             }
-            if let Some(is_graceful) = self.is_over {
+            if let Some(is_graceful) = self.shutdown_result {
                 print_line(if is_graceful { "ended" } else { "ended, and nobody leads" });
                 return Ok(());
             }
             tokio::select! {
                 input = inputs.recv() => match input {
-                    Some(input) => self.take(input),
+                    Some(input) => self.handle_input(input),
                     None => return Ok(()),
                 },
                 () = self.wait() => {}
@@ -132,10 +132,10 @@ impl Node {
         }
     }
 
-    fn take(&mut self, input: Input) {
+    fn handle_input(&mut self, input: Input) {
         let now = self.clock.monotonic();
         match input {
-            Input::Request(request) => self.take_request(request),
+            Input::Request(request) => self.handle_request(request),
             Input::Response(correlation, response) => {
                 self.replica.handle_response(correlation, response, &mut self.random, now);
             }
@@ -147,7 +147,7 @@ impl Node {
     /// Executes the replica's effects until there are none.
     fn execute_effects(&mut self) -> Result<(), Failure> {
         while let Some(effect) = self.replica.poll_effect() {
-            self.carry_out(effect)?;
+            self.execute_effect(effect)?;
         }
         if let Some(fatal) = self.replica.fatal() {
             return Err(fatal.to_string().into());

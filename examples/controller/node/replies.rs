@@ -21,7 +21,7 @@ pub(super) struct PendingRequest {
 
 impl Node {
     pub(super) fn reply(&mut self, request: RequestId, reply: &Reply) -> Result<(), Failure> {
-        let Some(pending_requests) = self.pending_requests.remove(&request) else { return Ok(()) };
+        let Some(pending) = self.pending_requests.remove(&request) else { return Ok(()) };
         let bytes = match reply {
             Reply::Fetch(response) => {
                 let partition = response.partition.as_ref();
@@ -46,7 +46,7 @@ impl Node {
             }
             _ => Bytes::new(),
         };
-        send_response(pending_requests.reply, pending_requests.to.encode_reply(reply, bytes));
+        send_response(pending.reply, pending.to.encode_reply(reply, bytes));
         Ok(())
     }
 }

@@ -16,18 +16,18 @@ use tokio::sync::oneshot;
 const MAX_WAIT_MS: i32 = 30_000;
 
 impl Node {
-    pub(super) fn take_request(&mut self, request: Request) {
+    pub(super) fn handle_request(&mut self, request: Request) {
         let Request { body, reply } = request;
         match body {
-            Body::Quorum(received) => self.take_received(&received, reply),
+            Body::Quorum(received) => self.handle_raft_request(&received, reply),
             Body::Other(to, request) => match &*request {
-                RequestKind::Produce(request) => self.take_append(to, request, reply),
+                RequestKind::Produce(request) => self.handle_produce(to, request, reply),
                 request => send_response(reply, self.handle_other(&to, request)),
             },
         }
     }
 
-    fn take_received(&mut self, received: &Received, reply: oneshot::Sender<Bytes>) {
+    fn handle_raft_request(&mut self, received: &Received, reply: oneshot::Sender<Bytes>) {
         let to = received.reply_to();
         let listener = self.listener.clone();
         let Ok(requested) = received.asked(&listener) else {

@@ -6,7 +6,7 @@ use crate::machine::Machine;
 use crate::peers::{Context, Peers};
 use crate::print_line;
 use crate::random::HostRandom;
-use crate::storage::{Disk, First, Identity, Meta, Recovered};
+use crate::storage::{Disk, InitialVoters, Identity, Meta, Recovered};
 use kafka_coordination::kraft::message::Node as Address;
 use kafka_coordination::kraft::voters::{
     Endpoint, Endpoints, ListenerName, SupportedVersions, VoterSet,
@@ -38,8 +38,8 @@ impl Node {
             Some(at) => Endpoint::new(listener.clone(), at.host.clone(), at.port),
             None => Endpoint::new(listener.clone(), address.ip().to_string(), address.port()),
         };
-        let is_nowhere = advertised.host.parse::<IpAddr>().is_ok_and(|ip| ip.is_unspecified());
-        if is_nowhere {
+        let is_wildcard = advertised.host.parse::<IpAddr>().is_ok_and(|ip| ip.is_unspecified());
+        if is_wildcard {
             let host = &advertised.host;
             return Err(
                 format!("{host} is no address to reach the node at: see --advertised").into()
@@ -50,7 +50,7 @@ impl Node {
             cluster_id: args.cluster_id.clone(),
             advertised: advertised.clone(),
         };
-        let first = First {
+        let first = InitialVoters {
             quorum: args.initial_quorum.clone(),
             voters: args.voters.clone(),
             bootstrap: args.bootstrap.clone(),
@@ -100,7 +100,7 @@ impl Node {
             next_request: 0,
             pending_requests: HashMap::new(),
             appends: super::Appends::default(),
-            is_over: None,
+            shutdown_result: None,
         })
     }
 }

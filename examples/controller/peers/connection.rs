@@ -1,7 +1,7 @@
 //! A connection to a peer: it connects on demand, negotiates versions first, and reconnects after a
 //! failure.
 
-use super::{BROKEN, Context};
+use super::{DISCONNECTED, Context};
 use crate::client::Failure;
 use crate::frame;
 use crate::node::Input;
@@ -22,10 +22,10 @@ use tokio::time::{Instant, sleep_until, timeout};
 const MAX_RESPONSE: usize = 64 << 20;
 
 /// How long a connection may be idle before its task ends.
-const IDLE: Duration = Duration::from_secs(600);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// The time between two attempts to connect (Kafka: `reconnect.backoff.ms`).
-const RECONNECT: Duration = Duration::from_millis(50);
+const RECONNECT_BACKOFF: Duration = Duration::from_millis(50);
 
 /// Sends requests to a peer and returns their outcomes, until the sender is dropped.
 pub(super) async fn run(
@@ -46,7 +46,7 @@ pub(super) async fn run(
                 if connection.context.inputs.send(input).await.is_err() {
                     return;
                 }
-                timeout(IDLE, requests.recv()).await.ok().flatten()
+                timeout(IDLE_TIMEOUT, requests.recv()).await.ok().flatten()
             }
         };
         // The replica sends a second request only after it has abandoned the first. The peer might
@@ -84,16 +84,16 @@ impl Connection {
         match timeout(self.context.timeout, self.try_call(open, request)).await {
             Ok(Ok((open, response))) => {
                 self.open = Some(open);
-                self.report(refusal(&response).map(|error| error.name().to_owned()));
+                self.report(top_level_error(&response).map(|error| error.name().to_owned()));
                 response
             }
             Ok(Err(error)) => {
                 self.report(Some(error.to_string()));
-                BROKEN
+                DISCONNECTED
             }
             Err(_) => {
                 self.report(Some("the request timed out".to_owned()));
-                BROKEN
+                DISCONNECTED
             }
         }
     }
@@ -131,7 +131,7 @@ impl Connection {
 
     async fn connect(&mut self) -> Result<Open, Failure> {
         sleep_until(self.next_attempt).await;
-        self.next_attempt = Instant::now() + RECONNECT;
+        self.next_attempt = Instant::now() + RECONNECT_BACKOFF;
         let stream = TcpStream::connect((self.peer.host.as_str(), self.peer.port)).await?;
         stream.set_nodelay(true)?;
         let mut open = Open { stream, versions: PeerVersions::default(), next_id: 0 };
@@ -154,7 +154,7 @@ impl Connection {
 }
 
 /// The top-level error of a peer's response, such as a wrong cluster id.
-fn refusal(response: &Response) -> Option<ErrorCode> {
+fn top_level_error(response: &Response) -> Option<ErrorCode> {
     let (Response::Failed(error)
     | Response::Vote(Answer { error, .. })
     | Response::BeginQuorumEpoch(Answer { error, .. })

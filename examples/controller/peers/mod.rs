@@ -20,7 +20,7 @@ const MAX_PEERS: usize = 100;
 
 /// The capacity of a connection's request queue. The replica sends a second request only after the
 /// first has timed out.
-const REQUESTS: usize = 4;
+const QUEUE_CAPACITY: usize = 4;
 
 /// The state that all connections share.
 #[derive(Debug)]
@@ -75,7 +75,7 @@ impl Peers {
             // A connection that is still needed is reopened on demand.
             self.connections.clear();
         }
-        let (requests, received) = mpsc::channel(REQUESTS);
+        let (requests, received) = mpsc::channel(QUEUE_CAPACITY);
         let context = Arc::clone(&self.context);
         self.runtime.spawn(connection::run(context, to.clone(), received));
         self.connections.remove(&to.id);
@@ -84,4 +84,4 @@ impl Peers {
 }
 
 /// The failure that the replica gets for a request that did not reach its peer, or got no response.
-const BROKEN: Response = Response::Failed(ErrorCode::BrokerNotAvailable);
+const DISCONNECTED: Response = Response::Failed(ErrorCode::BrokerNotAvailable);

@@ -238,7 +238,7 @@ impl Cluster {
 
     /// Kills a node, appends a torn write to its log, restarts it, and checks that it truncates the
     /// torn write and catches up.
-    pub(super) async fn tear(&mut self, id: i32) -> Result<(), Failure> {
+    pub(super) async fn check_torn_write(&mut self, id: i32) -> Result<(), Failure> {
         self.kill(id)?;
         let directory = self.data_dir(id).join("__cluster_metadata-0");
         for entry in fs::read_dir(directory)? {

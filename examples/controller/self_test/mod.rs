@@ -70,7 +70,7 @@ async fn scenario(cluster: &mut Cluster) -> Result<usize, Failure> {
     let logs = run.stop().await;
     let found = check_nodes(&cluster.addresses(), &logs, WAIT_TIMEOUT).await?;
     ok("all that was acknowledged is on all five, once and in order");
-    cluster.tear(left.first().copied().unwrap_or(1)).await?;
+    cluster.check_torn_write(left.first().copied().unwrap_or(1)).await?;
     ok("a torn batch is cut off");
     cluster.terminate(&all).await?;
     for id in all {

@@ -9,7 +9,7 @@ use kafka_protocol::messages::{AddRaftVoterRequest, RemoveRaftVoterRequest};
 use kafka_protocol::protocol::StrBytes;
 
 /// Retriable errors: the leader has changed, or another voter change is in progress.
-const AGAIN: [ErrorCode; 3] =
+const RETRIABLE_ERRORS: [ErrorCode; 3] =
     [ErrorCode::NotLeaderOrFollower, ErrorCode::RequestTimedOut, ErrorCode::BrokerNotAvailable];
 
 /// Adds a node to the voters.
@@ -29,8 +29,8 @@ pub(super) async fn add(cluster: &Cluster, id: i32) -> Result<(), Failure> {
         let (_, leader) = cluster.leader().await?;
         let response = Client::connect(&leader).await?.call(0, &request).await?;
         // An earlier attempt added the voter, but its response was lost.
-        let is_there = response.error_code == ErrorCode::DuplicateVoter.code();
-        Ok(is_there || is_done(response.error_code)?)
+        let is_voter = response.error_code == ErrorCode::DuplicateVoter.code();
+        Ok(is_voter || is_done(response.error_code)?)
     })
     .await
 }
@@ -55,7 +55,7 @@ fn is_done(code: i16) -> Result<bool, Failure> {
     let error = ErrorCode::from_code(code).unwrap_or(ErrorCode::UnknownServerError);
     match error {
         ErrorCode::None => Ok(true),
-        error if AGAIN.contains(&error) => Ok(false),
+        error if RETRIABLE_ERRORS.contains(&error) => Ok(false),
         error => Err(error.name().into()),
     }
 }

@@ -28,7 +28,7 @@ pub(crate) struct Identity {
 
 /// The initial voters, from the command line.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct First {
+pub(crate) struct InitialVoters {
     pub(crate) quorum: InitialQuorum,
     pub(crate) voters: StaticVoters,
     pub(crate) bootstrap: BootstrapServers,
@@ -38,11 +38,11 @@ pub(crate) struct First {
 pub(super) fn format(
     root: &Path,
     identity: &Identity,
-    first: &First,
+    first: &InitialVoters,
     now: Timestamp,
     random: &mut impl Random,
 ) -> io::Result<Meta> {
-    refuse_used(root)?;
+    check_unused(root)?;
     let node = NodeConfig {
         roles: Some(ProcessRoles::Controller),
         node_id: identity.node_id,
@@ -59,18 +59,18 @@ pub(super) fn format(
         quorum => quorum.clone(),
     };
     if quorum == InitialQuorum::NoControllers && first.bootstrap.is_empty() {
-        return Err(refused(
+        return Err(invalid_input(
             "a new node needs --standalone or --initial-controllers, or else --bootstrap-servers to ask",
         ));
     }
     let cluster_id = identity.cluster_id.as_deref().unwrap_or_default();
     if cluster_id.is_empty() {
-        return Err(refused("a new node needs --cluster-id"));
+        return Err(invalid_input("a new node needs --cluster-id"));
     }
     // Kafka's cluster ids are 16 bytes in Base64. Characters that a properties file would have to
     // escape are refused.
-    if !cluster_id.chars().all(|letter| letter.is_ascii_alphanumeric() || "-_.".contains(letter)) {
-        return Err(refused("--cluster-id has other characters than letters, digits, - _ and ."));
+    if !cluster_id.chars().all(|character| character.is_ascii_alphanumeric() || "-_.".contains(character)) {
+        return Err(invalid_input("--cluster-id has other characters than letters, digits, - _ and ."));
     }
     let path = root.to_string_lossy();
     let request = FormatRequest {
@@ -100,7 +100,7 @@ pub(super) fn format(
 
 /// Rejects a directory that has a log or a quorum state: under a new identity, the node would treat
 /// that data as its own.
-fn refuse_used(root: &Path) -> io::Result<()> {
+fn check_unused(root: &Path) -> io::Result<()> {
     let directory = root.join(METADATA);
     if Log::exists(&directory)? || quorum_state::read(&directory)?.is_some() {
         return Err(files::invalid(&directory, "in use, but meta.properties is missing"));
@@ -118,10 +118,10 @@ fn checkpoint_bytes(plan: &FormatPlan, now: Timestamp) -> io::Result<Vec<u8>> {
     Ok(bytes)
 }
 
-fn refused(reason: &str) -> io::Error {
+fn invalid_input(reason: &str) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidInput, reason)
 }
 
 fn invalid(error: &dyn std::error::Error) -> io::Error {
-    refused(&error.to_string())
+    invalid_input(&error.to_string())
 }

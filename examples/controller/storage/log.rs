@@ -12,19 +12,19 @@ use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read, Seek, SeekFrom, Write};
 use std::path::{Path, PathBuf};
 
-/// The size of a batch's offset and length fields (Kafka's `LOG_OVERHEAD`).
-const LENGTH_END: usize = 12;
+/// The size of a batch's offset and length fields.
+const LOG_OVERHEAD: usize = 12;
 
 /// How many bytes after the last valid batch are examined. A batch has at most 8 MiB, so this
 /// covers a corrupt batch and the next one.
-const TAIL: u64 = 17 << 20;
+const TAIL_BYTES: u64 = 17 << 20;
 
 /// The suffix of a file while it is written.
-const NEW: &str = ".log.new";
+const NEW_SUFFIX: &str = ".log.new";
 
 /// The index entry of a batch in the file.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Stored {
+pub(crate) struct BatchEntry {
     pub(crate) base_offset: i64,
     pub(crate) last_offset: i64,
     pub(crate) epoch: i32,
@@ -32,7 +32,7 @@ pub(crate) struct Stored {
     position: u64,
 }
 
-impl Stored {
+impl BatchEntry {
     pub(crate) const fn end_offset(&self) -> i64 {
         self.last_offset.saturating_add(1)
     }
@@ -44,7 +44,7 @@ pub(crate) struct Log {
     directory: PathBuf,
     file: File,
     start_offset: i64,
-    batches: Vec<Stored>,
+    batches: Vec<BatchEntry>,
     /// The length of the file.
     bytes: u64,
 }
@@ -68,7 +68,7 @@ impl Log {
         max_epoch: i32,
     ) -> io::Result<(Self, u64)> {
         let names = files::names(directory)?;
-        for name in names.iter().filter(|name| name.ends_with(NEW)) {
+        for name in names.iter().filter(|name| name.ends_with(NEW_SUFFIX)) {
             files::remove(&directory.join(name))?;
         }
         let mut segments: Vec<_> = names.iter().filter_map(|name| segment_offset(name)).collect();
@@ -122,7 +122,7 @@ impl Log {
             if batch.base_offset != self.end_offset() || !epochs.contains(&batch.epoch) {
                 break;
             }
-            self.note(&batch);
+            self.index_batch(&batch);
         }
         Ok(())
     }
@@ -131,7 +131,7 @@ impl Log {
     fn check_tail(&mut self) -> io::Result<()> {
         let mut tail = Vec::new();
         self.file.seek(SeekFrom::Start(self.bytes))?;
-        (&self.file).take(TAIL).read_to_end(&mut tail)?;
+        (&self.file).take(TAIL_BYTES).read_to_end(&mut tail)?;
         let end_offset = self.end_offset();
         if !is_torn(&tail, end_offset) {
             let reason = format!(
@@ -143,8 +143,8 @@ impl Log {
         Ok(())
     }
 
-    fn note(&mut self, batch: &MetadataBatch<'_>) {
-        self.batches.push(Stored {
+    fn index_batch(&mut self, batch: &MetadataBatch<'_>) {
+        self.batches.push(BatchEntry {
             base_offset: batch.base_offset,
             last_offset: batch.last_offset,
             epoch: batch.epoch,
@@ -159,21 +159,21 @@ impl Log {
     }
 
     pub(crate) fn end_offset(&self) -> i64 {
-        self.batches.last().map_or(self.start_offset, Stored::end_offset)
+        self.batches.last().map_or(self.start_offset, BatchEntry::end_offset)
     }
 
-    pub(crate) fn batches(&self) -> &[Stored] {
+    pub(crate) fn batches(&self) -> &[BatchEntry] {
         &self.batches
     }
 
     /// The batch that holds an offset.
-    pub(crate) fn batch_at(&self, offset: i64) -> Option<&Stored> {
+    pub(crate) fn batch_at(&self, offset: i64) -> Option<&BatchEntry> {
         let index = self.batch_index(offset);
         self.batches.get(index).filter(|batch| batch.base_offset <= offset)
     }
 
     /// The batch that ends at an offset, exclusive.
-    pub(crate) fn batch_before(&self, end_offset: i64) -> Option<&Stored> {
+    pub(crate) fn batch_before(&self, end_offset: i64) -> Option<&BatchEntry> {
         let index = self.batch_index(end_offset).checked_sub(1)?;
         self.batches.get(index).filter(|batch| batch.end_offset() == end_offset)
     }
@@ -199,7 +199,7 @@ impl Log {
         }
         self.file.seek(SeekFrom::Start(self.bytes))?;
         self.file.write_all(bytes).map_err(files::at(&self.path()))?;
-        self.note(&batch);
+        self.index_batch(&batch);
         Ok(())
     }
 
@@ -261,7 +261,7 @@ impl Log {
         let first = self.batch_index(start_offset);
         let position = self.batches.get(first).map_or(self.bytes, |batch| batch.position);
         let path = segment(&self.directory, start_offset);
-        let new = self.directory.join(format!("{start_offset:020}{NEW}"));
+        let new = self.directory.join(format!("{start_offset:020}{NEW_SUFFIX}"));
         let mut file =
             OpenOptions::new().create(true).truncate(true).read(true).write(true).open(&new)?;
         self.file.seek(SeekFrom::Start(position))?;
@@ -290,7 +290,7 @@ impl Log {
 
 /// Reads the bytes of a batch according to its length field. Returns whether they are complete.
 fn read_batch(file: &mut File, position: u64, end: u64, buffer: &mut Vec<u8>) -> io::Result<bool> {
-    let mut head = [0; LENGTH_END];
+    let mut head = [0; LOG_OVERHEAD];
     let rest = end.saturating_sub(position);
     if rest < head.len() as u64 {
         return Ok(false);
@@ -299,13 +299,13 @@ fn read_batch(file: &mut File, position: u64, end: u64, buffer: &mut Vec<u8>) ->
     file.read_exact(&mut head)?;
     let length = head.last_chunk().map_or(0, |length| i32::from_be_bytes(*length));
     let Ok(length) = usize::try_from(length) else { return Ok(false) };
-    if rest < (LENGTH_END + length) as u64 {
+    if rest < (LOG_OVERHEAD + length) as u64 {
         return Ok(false);
     }
     buffer.clear();
     buffer.extend_from_slice(&head);
-    buffer.resize(LENGTH_END + length, 0);
-    file.read_exact(buffer.get_mut(LENGTH_END..).unwrap_or_default())?;
+    buffer.resize(LOG_OVERHEAD + length, 0);
+    file.read_exact(buffer.get_mut(LOG_OVERHEAD..).unwrap_or_default())?;
     Ok(true)
 }
 

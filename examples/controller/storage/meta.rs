@@ -67,7 +67,7 @@ fn properties(content: &str) -> Result<HashMap<String, String>, String> {
             line.pop();
             line.push_str(lines.next().unwrap_or_default());
         }
-        let is_separator = |letter: char| letter.is_ascii_whitespace() || "=:".contains(letter);
+        let is_separator = |character: char| character.is_ascii_whitespace() || "=:".contains(character);
         let (key, rest) = unescape(&line, is_separator)?;
         let rest = rest.trim_ascii_start();
         let rest = rest.strip_prefix(['=', ':']).unwrap_or(rest).trim_ascii_start();
@@ -81,25 +81,25 @@ fn properties(content: &str) -> Result<HashMap<String, String>, String> {
 fn unescape(mut rest: &str, ends: impl Fn(char) -> bool) -> Result<(String, &str), String> {
     let mut string = String::new();
     loop {
-        let mut letters = rest.chars();
-        let letter = match letters.next().filter(|letter| !ends(*letter)) {
+        let mut characters = rest.chars();
+        let character = match characters.next().filter(|character| !ends(*character)) {
             None => return Ok((string, rest)),
-            Some('\\') => match letters.next().unwrap_or_default() {
+            Some('\\') => match characters.next().unwrap_or_default() {
                 't' => '\t',
                 'n' => '\n',
                 'r' => '\r',
                 'f' => '\x0c',
                 'u' => {
-                    let digits: String = letters.by_ref().take(4).collect();
+                    let digits: String = characters.by_ref().take(4).collect();
                     let unit = u32::from_str_radix(&digits, 16).ok().filter(|_| digits.len() == 4);
                     let unit = unit.ok_or_else(|| format!("a malformed escape \\u{digits}"))?;
                     char::from_u32(unit).unwrap_or(char::REPLACEMENT_CHARACTER)
                 }
                 other => other,
             },
-            Some(letter) => letter,
+            Some(character) => character,
         };
-        string.push(letter);
-        rest = letters.as_str();
+        string.push(character);
+        rest = characters.as_str();
     }
 }

@@ -7,7 +7,7 @@
 //!    The log is emptied and starts at the snapshot's end offset.
 //! 4. [`ControlLog::next_read`] returns the snapshot and the batches to read control records from.
 
-use super::format::{self, First, Identity};
+use super::format::{self, InitialVoters, Identity};
 use super::log::Log;
 use super::meta::Meta;
 use super::snapshots::Snapshots;
@@ -21,7 +21,7 @@ use std::io;
 use std::path::Path;
 
 /// Bytes of the log that are read at a time.
-const READ: usize = 1 << 20;
+const READ_BYTES: usize = 1 << 20;
 
 /// The file that some versions of Kafka write when they format a node, instead of a log directory.
 const OLD_BOOTSTRAP: &str = "bootstrap.checkpoint";
@@ -41,7 +41,7 @@ impl Disk {
     pub(crate) fn open(
         root: &Path,
         identity: &Identity,
-        first: &First,
+        first: &InitialVoters,
         static_voters: VoterSet,
         now: Timestamp,
         random: &mut impl Random,
@@ -125,7 +125,7 @@ impl Disk {
                     control.load_snapshot(id.offset, records).map_err(|error| bad(&error))?;
                 }
                 NextRead::Log { from } => {
-                    for batch in MetadataBatches::new(&self.log.read(from, READ)?) {
+                    for batch in MetadataBatches::new(&self.log.read(from, READ_BYTES)?) {
                         let batch = batch.map_err(|error| bad(&error))?;
                         control.on_batch(&batch).map_err(|error| bad(&error))?;
                     }

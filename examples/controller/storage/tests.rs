@@ -2,7 +2,7 @@
 
 mod damage;
 
-use super::{Disk, First, Identity, METADATA, Recovered};
+use super::{Disk, InitialVoters, Identity, METADATA, Recovered};
 use crate::random::HostRandom;
 use kafka_coordination::Timestamp;
 use kafka_coordination::kraft::format::InitialQuorum;
@@ -35,7 +35,7 @@ impl TempDir {
             advertised: Endpoint::new("CONTROLLER", "localhost", 9093),
         };
         let bootstrap = "localhost:9093".parse().unwrap();
-        let first = First { quorum: InitialQuorum::Standalone, bootstrap, ..First::default() };
+        let first = InitialVoters { quorum: InitialQuorum::Standalone, bootstrap, ..InitialVoters::default() };
         Disk::open(&self.0, &identity, &first, VoterSet::empty(), NOW, &mut HostRandom::new())
     }
 
@@ -87,8 +87,8 @@ fn snapshot(id: OffsetAndEpoch, voters: &VoterSet) -> Vec<u8> {
 
 #[test]
 fn a_new_directory_is_formatted_once() {
-    let index = TempDir::new("formatted");
-    let Recovered { meta, disk, storage, bytes_cut } = index.open().unwrap();
+    let dir = TempDir::new("formatted");
+    let Recovered { meta, disk, storage, bytes_cut } = dir.open().unwrap();
     assert_eq!((meta.node_id, meta.cluster_id.as_str(), bytes_cut), (1, "cluster", 0));
     let voters = storage.control.voters();
     assert_eq!(
@@ -96,20 +96,20 @@ fn a_new_directory_is_formatted_once() {
         [(1, Some(meta.directory_id))]
     );
     assert_eq!((storage.log.end_offset(), storage.election), (0, None));
-    assert!(index.open().is_err(), "another process has the lock");
+    assert!(dir.open().is_err(), "another process has the lock");
     drop(disk);
-    assert_eq!(index.open().unwrap().meta, meta);
+    assert_eq!(dir.open().unwrap().meta, meta);
     assert_eq!(
-        index.files(),
+        dir.files(),
         ["00000000000000000000-0000000000.checkpoint", "00000000000000000000.log"]
     );
 }
 
 #[test]
 fn a_log_that_is_cut_anywhere_keeps_the_batches_before() {
-    let index = TempDir::new("cut");
-    let mut disk = index.open().unwrap().disk;
-    let log = index.file("00000000000000000000.log");
+    let dir = TempDir::new("cut");
+    let mut disk = dir.open().unwrap().disk;
+    let log = dir.file("00000000000000000000.log");
     let mut ends = Vec::new();
     for _ in 0..3 {
         append(&mut disk, 1, 1);
@@ -119,7 +119,7 @@ fn a_log_that_is_cut_anywhere_keeps_the_batches_before() {
     let whole = fs::read(&log).unwrap();
     for length in 0..=whole.len() {
         fs::write(&log, &whole[..length]).unwrap();
-        let Recovered { disk, storage, bytes_cut, .. } = index.open().unwrap();
+        let Recovered { disk, storage, bytes_cut, .. } = dir.open().unwrap();
         let kept = ends.iter().filter(|end| **end <= length as u64).count();
         assert_eq!(storage.log.end_offset(), 3 * i64::try_from(kept).unwrap(), "{length} bytes");
         assert_eq!(storage.control.next_offset(), storage.log.end_offset());
@@ -132,9 +132,9 @@ fn a_log_that_is_cut_anywhere_keeps_the_batches_before() {
 
 #[test]
 fn meta_properties_is_read_as_java_reads_it() {
-    let index = TempDir::new("properties");
-    let meta = index.open().unwrap().meta;
-    let path = index.0.join("meta.properties");
+    let dir = TempDir::new("properties");
+    let meta = dir.open().unwrap().meta;
+    let path = dir.0.join("meta.properties");
     let string = fs::read_to_string(&path).unwrap();
     for content in [
         format!("node.id=2\n{string}").into_bytes(),
@@ -146,16 +146,16 @@ fn meta_properties_is_read_as_java_reads_it() {
         [b"# caf\xe9\\\n", string.replace("#\n", "").as_bytes()].concat(),
     ] {
         fs::write(&path, &content).unwrap();
-        assert_eq!(index.open().unwrap().meta, meta, "{}", content.escape_ascii());
+        assert_eq!(dir.open().unwrap().meta, meta, "{}", content.escape_ascii());
     }
     fs::write(&path, format!("{string}node.id=2\n")).unwrap();
-    assert!(index.open().is_err(), "the last value counts");
+    assert!(dir.open().is_err(), "the last value counts");
 }
 
 #[test]
 fn voters_in_the_log_are_read_again() {
-    let index = TempDir::new("voters");
-    let Recovered { mut disk, storage, .. } = index.open().unwrap();
+    let dir = TempDir::new("voters");
+    let Recovered { mut disk, storage, .. } = dir.open().unwrap();
     let voters = storage.control.voters().clone();
     let other = "2@localhost:9094:AAAAAAAAAAcAAAAAAAAAyQ"
         .parse::<kafka_coordination::kraft::format::DynamicVoter>();
@@ -166,45 +166,45 @@ fn voters_in_the_log_are_read_again() {
     encode_control_batch(3, 1, NOW, &records, &mut bytes).unwrap();
     disk.log.append(&bytes).unwrap();
     drop(disk);
-    let Recovered { mut disk, storage, .. } = index.open().unwrap();
+    let Recovered { mut disk, storage, .. } = dir.open().unwrap();
     assert_eq!((storage.control.voters(), storage.control.voters_offset()), (&both, Some(3)));
     assert_eq!(disk.log.truncate(3).unwrap(), 3);
     drop(disk);
-    assert_eq!(index.open().unwrap().storage.control.voters(), &voters);
+    assert_eq!(dir.open().unwrap().storage.control.voters(), &voters);
 }
 
 #[test]
 fn the_election_state_survives_a_restart() {
-    let index = TempDir::new("promise");
-    let Recovered { disk, meta, .. } = index.open().unwrap();
+    let dir = TempDir::new("promise");
+    let Recovered { disk, meta, .. } = dir.open().unwrap();
     let key = kafka_coordination::kraft::voters::ReplicaKey::new(2, meta.directory_id);
     let election = ElectionState::with_voted_candidate(7, key, []).unwrap();
     disk.persist(&Persist { election: election.clone(), version: KRaftVersion::V1 }).unwrap();
     drop(disk);
     // A crash while the next election state was being written.
-    fs::write(index.file("quorum-state.tmp"), "{").unwrap();
-    assert_eq!(index.open().unwrap().storage.election, Some(election));
-    fs::write(index.file("quorum-state"), "{").unwrap();
-    assert!(index.open().is_err(), "a promise that cannot be read is not forgotten");
+    fs::write(dir.file("quorum-state.tmp"), "{").unwrap();
+    assert_eq!(dir.open().unwrap().storage.election, Some(election));
+    fs::write(dir.file("quorum-state"), "{").unwrap();
+    assert!(dir.open().is_err(), "a promise that cannot be read is not forgotten");
 }
 
 #[test]
 fn a_log_is_truncated_at_a_batch_boundary() {
-    let index = TempDir::new("truncated");
-    let mut disk = index.open().unwrap().disk;
+    let dir = TempDir::new("truncated");
+    let mut disk = dir.open().unwrap().disk;
     append(&mut disk, 1, 3);
     assert_eq!(disk.log.truncate(7).unwrap(), 6);
     append(&mut disk, 2, 1);
     drop(disk);
-    let storage = index.open().unwrap().storage;
+    let storage = dir.open().unwrap().storage;
     assert_eq!((storage.log.end_offset(), storage.log.last_fetched_epoch()), (9, 2));
     assert_eq!(storage.log.end_offset_for_epoch(1), OffsetAndEpoch::new(6, 1));
 }
 
 #[test]
 fn the_log_before_a_snapshot_is_deleted() {
-    let index = TempDir::new("dropped");
-    let Recovered { mut disk, storage, .. } = index.open().unwrap();
+    let dir = TempDir::new("dropped");
+    let Recovered { mut disk, storage, .. } = dir.open().unwrap();
     append(&mut disk, 1, 3);
     let id = OffsetAndEpoch::new(6, 1);
     disk.snapshots.write(id, &snapshot(id, storage.control.voters())).unwrap();
@@ -212,47 +212,47 @@ fn the_log_before_a_snapshot_is_deleted() {
     append(&mut disk, 1, 1);
     assert_eq!(disk.log.read(6, 1).unwrap(), batch(6, 1, 3));
     drop(disk);
-    let storage = index.open().unwrap().storage;
+    let storage = dir.open().unwrap().storage;
     assert_eq!((storage.log.start_offset(), storage.log.end_offset()), (6, 12));
     assert_eq!(storage.log.snapshots(), [id]);
     assert_eq!(
-        index.files(),
+        dir.files(),
         ["00000000000000000006-0000000001.checkpoint", "00000000000000000006.log"]
     );
 }
 
 #[test]
 fn a_crash_between_the_new_file_and_the_old_one_loses_nothing() {
-    let index = TempDir::new("between");
-    let Recovered { mut disk, storage, .. } = index.open().unwrap();
+    let dir = TempDir::new("between");
+    let Recovered { mut disk, storage, .. } = dir.open().unwrap();
     append(&mut disk, 1, 3);
     let id = OffsetAndEpoch::new(6, 1);
     disk.snapshots.write(id, &snapshot(id, storage.control.voters())).unwrap();
-    let old = fs::read(index.file("00000000000000000000.log")).unwrap();
-    let first = fs::read(index.file("00000000000000000000-0000000000.checkpoint")).unwrap();
+    let old = fs::read(dir.file("00000000000000000000.log")).unwrap();
+    let first = fs::read(dir.file("00000000000000000000-0000000000.checkpoint")).unwrap();
     disk.delete_before(id).unwrap();
     drop(disk);
-    fs::write(index.file("00000000000000000000.log"), &old).unwrap();
-    fs::write(index.file("00000000000000000000-0000000000.checkpoint"), first).unwrap();
-    let Recovered { disk, storage, .. } = index.open().unwrap();
+    fs::write(dir.file("00000000000000000000.log"), &old).unwrap();
+    fs::write(dir.file("00000000000000000000-0000000000.checkpoint"), first).unwrap();
+    let Recovered { disk, storage, .. } = dir.open().unwrap();
     assert_eq!((storage.log.start_offset(), storage.log.end_offset()), (6, 9));
     assert_eq!(
-        index.files(),
+        dir.files(),
         ["00000000000000000006-0000000001.checkpoint", "00000000000000000006.log"]
     );
     drop(disk);
     // A crash before the new segment was renamed.
-    fs::rename(index.file("00000000000000000006.log"), index.file("00000000000000000006.log.new"))
+    fs::rename(dir.file("00000000000000000006.log"), dir.file("00000000000000000006.log.new"))
         .unwrap();
-    fs::write(index.file("00000000000000000000.log"), old).unwrap();
-    let storage = index.open().unwrap().storage;
+    fs::write(dir.file("00000000000000000000.log"), old).unwrap();
+    let storage = dir.open().unwrap().storage;
     assert_eq!((storage.log.start_offset(), storage.log.end_offset()), (0, 9));
 }
 
 #[test]
 fn a_snapshot_ahead_of_the_log_replaces_it() {
-    let index = TempDir::new("ahead");
-    let Recovered { mut disk, storage, .. } = index.open().unwrap();
+    let dir = TempDir::new("ahead");
+    let Recovered { mut disk, storage, .. } = dir.open().unwrap();
     append(&mut disk, 1, 1);
     let id = OffsetAndEpoch::new(50, 4);
     let bytes = snapshot(id, storage.control.voters());
@@ -260,7 +260,7 @@ fn a_snapshot_ahead_of_the_log_replaces_it() {
     disk.snapshots.write_part(&bytes[..70]).unwrap();
     drop(disk);
     // The partial snapshot is discarded.
-    let mut disk = index.open().unwrap().disk;
+    let mut disk = dir.open().unwrap().disk;
     assert_eq!(
         (disk.log.end_offset(), disk.snapshots.ids()),
         (3, &[OffsetAndEpoch::BOOTSTRAP][..])
@@ -271,41 +271,41 @@ fn a_snapshot_ahead_of_the_log_replaces_it() {
     disk.snapshots.complete_part().unwrap();
     drop(disk);
     // The process ended before the log was replaced.
-    let Recovered { mut disk, storage, .. } = index.open().unwrap();
+    let Recovered { mut disk, storage, .. } = dir.open().unwrap();
     assert_eq!((storage.log.start_offset(), storage.log.end()), (50, id));
     append(&mut disk, 4, 1);
     drop(disk);
-    assert_eq!(index.open().unwrap().storage.log.end_offset(), 53);
+    assert_eq!(dir.open().unwrap().storage.log.end_offset(), 53);
 }
 
 #[test]
 fn a_log_with_a_missing_prefix_is_refused() {
-    let index = TempDir::new("start");
-    drop(index.open().unwrap());
-    fs::write(index.file("00000000000000000006.log"), batch(6, 1, 3)).unwrap();
-    assert!(index.open().is_err());
-    assert!(index.files().contains(&"00000000000000000000.log".to_owned()), "nothing is deleted");
+    let dir = TempDir::new("start");
+    drop(dir.open().unwrap());
+    fs::write(dir.file("00000000000000000006.log"), batch(6, 1, 3)).unwrap();
+    assert!(dir.open().is_err());
+    assert!(dir.files().contains(&"00000000000000000000.log".to_owned()), "nothing is deleted");
 }
 
 #[test]
 fn another_nodes_directory_is_refused() {
-    let index = TempDir::new("other");
-    drop(index.open().unwrap());
-    let meta = index.0.join("meta.properties");
+    let dir = TempDir::new("other");
+    drop(dir.open().unwrap());
+    let meta = dir.0.join("meta.properties");
     let content = fs::read_to_string(&meta).unwrap();
     fs::write(&meta, content.replace("node.id=1", "node.id=2")).unwrap();
-    assert!(index.open().is_err());
+    assert!(dir.open().is_err());
     fs::write(&meta, content.replace("cluster.id=cluster", "cluster.id=another")).unwrap();
-    assert!(index.open().is_err());
+    assert!(dir.open().is_err());
     fs::write(&meta, content).unwrap();
     OpenOptions::new().append(true).open(&meta).unwrap().write_all(b"more=1\n").unwrap();
-    assert!(index.open().is_ok(), "what is not known is passed over");
+    assert!(dir.open().is_ok(), "what is not known is passed over");
 }
 
 #[test]
 fn whole_batches_are_read_up_to_a_limit() {
-    let index = TempDir::new("read");
-    let mut disk = index.open().unwrap().disk;
+    let dir = TempDir::new("read");
+    let mut disk = dir.open().unwrap().disk;
     append(&mut disk, 1, 3);
     let size = batch(0, 1, 3).len();
     for (from, limit, batches) in [

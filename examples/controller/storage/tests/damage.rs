@@ -2,7 +2,7 @@
 
 use super::{NOW, TempDir, append, snapshot};
 use crate::random::HostRandom;
-use crate::storage::{Disk, First, Identity, METADATA, Recovered};
+use crate::storage::{Disk, InitialVoters, Identity, METADATA, Recovered};
 use kafka_coordination::kraft::format::InitialQuorum;
 use kafka_coordination::kraft::log::{OffsetAndEpoch, encode_snapshot_footer};
 use kafka_coordination::kraft::voters::{Endpoint, KRaftVersion, VoterSet};
@@ -11,60 +11,60 @@ use std::fs;
 
 #[test]
 fn damage_in_any_batch_is_refused_and_left_as_it_is() {
-    let index = TempDir::new("middle");
-    let mut disk = index.open().unwrap().disk;
+    let dir = TempDir::new("middle");
+    let mut disk = dir.open().unwrap().disk;
     append(&mut disk, 1, 3);
     let election = ElectionState::with_elected_leader(1, 1, None, []).unwrap();
     disk.persist(&Persist { election, version: KRaftVersion::V1 }).unwrap();
     drop(disk);
-    let log = index.file("00000000000000000000.log");
+    let log = dir.file("00000000000000000000.log");
     let whole = fs::read(&log).unwrap();
     for at in 0..whole.len() {
         let mut bytes = whole.clone();
         bytes[at] ^= 0x40;
         fs::write(&log, &bytes).unwrap();
-        assert!(index.open().is_err(), "byte {at}");
+        assert!(dir.open().is_err(), "byte {at}");
         assert!(fs::read(&log).unwrap() == bytes, "byte {at}");
     }
 }
 
 #[test]
 fn a_directory_that_lacks_a_file_is_refused() {
-    let index = TempDir::new("lacking");
-    let Recovered { mut disk, meta, .. } = index.open().unwrap();
+    let dir = TempDir::new("lacking");
+    let Recovered { mut disk, meta, .. } = dir.open().unwrap();
     append(&mut disk, 1, 1);
     let election = ElectionState::with_elected_leader(1, 1, None, []).unwrap();
     disk.persist(&Persist { election, version: KRaftVersion::V1 }).unwrap();
     drop(disk);
-    let missing = [index.file("00000000000000000000.log"), index.0.join("meta.properties")];
-    for file in missing.iter().chain([&index.0.join(METADATA)]) {
-        let away = index.0.join("away");
+    let missing = [dir.file("00000000000000000000.log"), dir.0.join("meta.properties")];
+    for file in missing.iter().chain([&dir.0.join(METADATA)]) {
+        let away = dir.0.join("away");
         fs::rename(file, &away).unwrap();
-        assert!(index.open().is_err(), "without {}", file.display());
+        assert!(dir.open().is_err(), "without {}", file.display());
         fs::rename(&away, file).unwrap();
     }
-    fs::copy(&missing[0], index.file("00000000000000000002.log")).unwrap();
-    assert!(index.open().is_err(), "two segments, of which only one would be read");
-    fs::remove_file(index.file("00000000000000000002.log")).unwrap();
-    let Recovered { meta: again, storage, .. } = index.open().unwrap();
+    fs::copy(&missing[0], dir.file("00000000000000000002.log")).unwrap();
+    assert!(dir.open().is_err(), "two segments, of which only one would be read");
+    fs::remove_file(dir.file("00000000000000000002.log")).unwrap();
+    let Recovered { meta: again, storage, .. } = dir.open().unwrap();
     assert_eq!((again, storage.log.end_offset()), (meta, 3));
 }
 
 #[test]
 fn a_directory_that_an_older_kafka_formatted_is_accepted() {
-    let index = TempDir::new("older");
-    drop(index.open().unwrap());
-    fs::remove_dir_all(index.0.join(METADATA)).unwrap();
-    fs::write(index.0.join("bootstrap.checkpoint"), "").unwrap();
-    assert_eq!(index.open().unwrap().storage.log.end_offset(), 0);
+    let dir = TempDir::new("older");
+    drop(dir.open().unwrap());
+    fs::remove_dir_all(dir.0.join(METADATA)).unwrap();
+    fs::write(dir.0.join("bootstrap.checkpoint"), "").unwrap();
+    assert_eq!(dir.open().unwrap().storage.log.end_offset(), 0);
 }
 
 #[test]
 fn a_damaged_snapshot_replaces_no_log() {
-    let index = TempDir::new("unsound");
-    let Recovered { mut disk, storage, .. } = index.open().unwrap();
+    let dir = TempDir::new("unsound");
+    let Recovered { mut disk, storage, .. } = dir.open().unwrap();
     append(&mut disk, 1, 1);
-    let log = fs::read(index.file("00000000000000000000.log")).unwrap();
+    let log = fs::read(dir.file("00000000000000000000.log")).unwrap();
     let id = OffsetAndEpoch::new(100, 2);
     let whole = snapshot(id, storage.control.voters());
     let mut flipped = whole.clone();
@@ -78,14 +78,14 @@ fn a_damaged_snapshot_replaces_no_log() {
         assert!(!disk.snapshots.ids().contains(&id));
     }
     drop(disk);
-    let path = index.file("00000000000000000100-0000000002.checkpoint");
+    let path = dir.file("00000000000000000100-0000000002.checkpoint");
     for bytes in [&flipped[..], &whole[..header], &[]] {
         fs::write(&path, bytes).unwrap();
-        assert!(index.open().is_err(), "{} bytes", bytes.len());
-        assert_eq!(fs::read(index.file("00000000000000000000.log")).unwrap(), log);
+        assert!(dir.open().is_err(), "{} bytes", bytes.len());
+        assert_eq!(fs::read(dir.file("00000000000000000000.log")).unwrap(), log);
     }
     fs::write(&path, &whole).unwrap();
-    assert_eq!(index.open().unwrap().storage.log.start_offset(), 100);
+    assert_eq!(dir.open().unwrap().storage.log.start_offset(), 100);
 }
 
 fn footer_length() -> usize {
@@ -96,20 +96,20 @@ fn footer_length() -> usize {
 
 #[test]
 fn an_unreachable_node_is_not_formatted() {
-    let index = TempDir::new("refused");
+    let dir = TempDir::new("refused");
     let formatted = |cluster_id: Option<&str>, quorum| {
         let identity = Identity {
             node_id: 1,
             cluster_id: cluster_id.map(str::to_owned),
             advertised: Endpoint::new("CONTROLLER", "localhost", 9093),
         };
-        let first = First { quorum, ..First::default() };
+        let first = InitialVoters { quorum, ..InitialVoters::default() };
         let random = &mut HostRandom::new();
-        Disk::open(&index.0, &identity, &first, VoterSet::empty(), NOW, random).is_ok()
+        Disk::open(&dir.0, &identity, &first, VoterSet::empty(), NOW, random).is_ok()
     };
     assert!(!formatted(Some("cluster"), InitialQuorum::Unspecified), "nobody to ask");
     assert!(!formatted(None, InitialQuorum::Standalone), "no cluster");
     assert!(!formatted(Some("a\nnode.id=2"), InitialQuorum::Standalone), "two properties");
-    assert!(!index.0.join("meta.properties").exists());
+    assert!(!dir.0.join("meta.properties").exists());
     assert!(formatted(Some("cluster"), InitialQuorum::Standalone));
 }
