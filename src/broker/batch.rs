@@ -106,12 +106,12 @@ impl From<LogError> for ErrorCode {
 
 /// A batch header, both as decoded fields and as encoded bytes with the checksum.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct SealedHeader {
+pub(super) struct EncodedHeader {
     pub(super) fields: BatchHeader,
     bytes: [u8; HEADER],
 }
 
-impl SealedHeader {
+impl EncodedHeader {
     /// Encodes the header for these encoded records. O(bytes), for the checksum.
     pub(super) fn new(fields: BatchHeader, records: &[u8]) -> Self {
         let mut bytes = fields.to_bytes();
@@ -137,12 +137,12 @@ impl SealedHeader {
 }
 
 /// A batch that has no offsets yet: its header, and its encoded records.
-pub(super) type EncodedBatch<'a> = (SealedHeader, &'a [u8]);
+pub(super) type EncodedBatch<'a> = (EncodedHeader, &'a [u8]);
 
 /// A batch with its offsets and leader epoch, for the host to store.
 #[derive(Clone, Copy, Debug)]
 pub struct LogBatch<'a> {
-    pub(super) header: &'a SealedHeader,
+    pub(super) header: &'a EncodedHeader,
     pub(super) records: &'a [u8],
     pub(super) log: &'a PartitionLog,
 }
@@ -181,9 +181,9 @@ pub(super) struct BatchEncoder {
 impl BatchEncoder {
     pub(super) fn clear(&mut self) {
         /// Limits the capacity that the buffer retains after a rare large write.
-        const KEPT: usize = 64 << 10;
+        const MAX_RETAINED_CAPACITY: usize = 64 << 10;
         self.records.clear();
-        self.records.shrink_to(KEPT);
+        self.records.shrink_to(MAX_RETAINED_CAPACITY);
         (self.count, self.is_too_large) = (0, false);
     }
 
@@ -198,6 +198,6 @@ impl BatchEncoder {
             return Err(RecordBatchError::TooLarge { bytes }.into());
         }
         let header = BatchHeader { count, last_offset_delta: count - 1, ..header };
-        Ok((SealedHeader::new(header, &self.records), &self.records))
+        Ok((EncodedHeader::new(header, &self.records), &self.records))
     }
 }

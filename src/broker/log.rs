@@ -6,7 +6,7 @@ use core::ops::Range;
 use thiserror::Error;
 
 use super::admission::Admitted;
-use super::batch::{EncodedBatch, LogBatch, LogError, SealedHeader};
+use super::batch::{EncodedBatch, LogBatch, LogError, EncodedHeader};
 use super::validation::ValidBatch;
 use crate::codec::{RecordBatch, RecordBatchError};
 use crate::error_code::ErrorCode;
@@ -424,7 +424,7 @@ impl PartitionLog {
         let kind = if commit { MarkerKind::Commit } else { MarkerKind::Abort };
         let end = EndMarker { kind, coordinator_epoch, timestamp: now };
         let bytes = encode_marker(0, 0, producer.id, producer.epoch, end);
-        let batch = SealedHeader::split(&RecordBatch::read(&bytes)?);
+        let batch = EncodedHeader::split(&RecordBatch::read(&bytes)?);
         let append = self.producers.begin(Origin::Coordinator);
         let append = append.with_transaction_version(transaction_version);
         self.append_as_leader(append, batch, Content::Marker(end), now, store)
@@ -433,13 +433,13 @@ impl PartitionLog {
     fn append_as_leader(
         &mut self,
         mut append: Append,
-        (mut sealed, records): EncodedBatch<'_>,
+        (mut encoded, records): EncodedBatch<'_>,
         content: Content,
         now: Timestamp,
         store: impl FnOnce(&LogBatch<'_>) -> Result<(), ErrorCode>,
     ) -> Result<Appended, LogError> {
-        sealed.set_offset_and_epoch(self.end_offset, self.leader_epoch.ok_or(LogError::NotLeader)?);
-        let header = &sealed.fields;
+        encoded.set_offset_and_epoch(self.end_offset, self.leader_epoch.ok_or(LogError::NotLeader)?);
+        let header = &encoded.fields;
         let pushed = ProducerBatch {
             producer_id: header.producer_id,
             producer_epoch: header.producer_epoch,
@@ -452,7 +452,7 @@ impl PartitionLog {
             let offsets = known.first_offset()..known.last_offset + 1;
             return Ok(Appended { offsets, max_timestamp: known.timestamp, is_duplicate: true });
         }
-        let batch = LogBatch { header: &sealed, records, log: self };
+        let batch = LogBatch { header: &encoded, records, log: self };
         let offsets = batch.offsets();
         store(&batch).map_err(|code| LogError::Storage { code })?;
         self.commit(append, now);

@@ -70,11 +70,11 @@ pub(super) struct Descriptions {
     manager: TopologyManager,
     /// Requests in progress in the coordinator, whose responses the shard intercepts for the
     /// manager.
-    watched: BTreeMap<RequestId, Watched>,
+    intercepted: BTreeMap<RequestId, Intercepted>,
     /// Requests that wait for an operation of the manager.
     waiting: BTreeMap<OperationId, (RequestId, Waiting)>,
     /// `StreamsGroupDescribe` results that wait for a [`GetCall`].
-    described: BTreeMap<RequestId, Box<StreamsGroupDescription>>,
+    pending_describes: BTreeMap<RequestId, Box<StreamsGroupDescription>>,
     calls: VecDeque<PluginCall>,
     responses: VecDeque<(RequestId, GroupResponse)>,
 }
@@ -82,7 +82,7 @@ pub(super) struct Descriptions {
 type DeleteResults = Vec<(Box<str>, Result<(), DeleteGroupError>)>;
 
 #[derive(Debug)]
-enum Watched {
+enum Intercepted {
     /// A heartbeat of a group whose description is not stored.
     Heartbeat { group_id: Box<str>, version: i16, member_epoch: i32 },
     /// A classic join of an empty streams group whose description may be stored.
@@ -114,20 +114,20 @@ impl GroupShard {
         let StreamsHeartbeat { group_id, version, member_epoch, .. } = *heartbeat;
         self.coordinator.streams_heartbeat(request, heartbeat, env);
         if self.descriptions.manager.config().has_plugin()
-            && let Some(group) = Coordinated(&self.coordinator).latest(group_id)
+            && let Some(group) = CoordinatorGroups(&self.coordinator).latest(group_id)
             && group.current.is_some_and(|epoch| group.belief.stored.wants_push(epoch))
         {
-            let heartbeat = Watched::Heartbeat { group_id: group_id.into(), version, member_epoch };
-            self.descriptions.watched.insert(request, heartbeat);
+            let heartbeat = Intercepted::Heartbeat { group_id: group_id.into(), version, member_epoch };
+            self.descriptions.intercepted.insert(request, heartbeat);
         }
     }
 
     /// Handles `JoinGroup`. Unlike the coordinator's method, it has the plugin delete the topology
     /// description of an empty streams group, so that the group can become a classic group.
     pub fn join(&mut self, request: RequestId, join: &JoinGroup<'_>, env: &mut GroupEnv<'_>) {
-        let group = Coordinated(&self.coordinator).latest(join.group_id);
+        let group = CoordinatorGroups(&self.coordinator).latest(join.group_id);
         if group.is_some_and(|group| group.wants_cleanup()) {
-            self.descriptions.watched.insert(request, Watched::Join(OwnedJoin::new(join).into()));
+            self.descriptions.intercepted.insert(request, Intercepted::Join(OwnedJoin::new(join).into()));
         }
         self.coordinator.join(request, join, env);
     }
@@ -151,7 +151,7 @@ impl GroupShard {
         let checked = normalize(&mut description);
         let push = PushRequest { group_id, member_id, topology_epoch, description: checked };
         let operation =
-            descriptions.manager.push(&push, &Coordinated(coordinator), env.random, env.now);
+            descriptions.manager.push(&push, &CoordinatorGroups(coordinator), env.random, env.now);
         descriptions.waiting.insert(operation, (request, Waiting::Push(Some(description))));
         descriptions.run(coordinator, env);
     }
@@ -181,7 +181,7 @@ impl GroupShard {
                 descriptions.respond_to_describe(request, Ok(group));
             }
             Describe::Ask(epoch) => {
-                descriptions.described.insert(request, group);
+                descriptions.pending_describes.insert(request, group);
                 let call = GetCall { request, group_id: group_id.into(), epoch };
                 descriptions.calls.push_back(PluginCall::Get(call));
             }
@@ -196,14 +196,14 @@ impl GroupShard {
 
     /// Reports the result of a [`PluginCall::Set`]. A call that has timed out is ignored.
     pub fn set_ended(&mut self, call: &SetCall, ending: Ending, env: &mut GroupEnv<'_>) {
-        let groups = Coordinated(&self.coordinator);
+        let groups = CoordinatorGroups(&self.coordinator);
         self.descriptions.manager.set_ended(call, ending, &groups, env.random, env.now);
         self.descriptions.run(&mut self.coordinator, env);
     }
 
     /// Reports the result of a [`PluginCall::Delete`]. A call that has timed out is ignored.
     pub fn delete_ended(&mut self, call: &DeleteCall, ending: Ending, env: &mut GroupEnv<'_>) {
-        let groups = Coordinated(&self.coordinator);
+        let groups = CoordinatorGroups(&self.coordinator);
         self.descriptions.manager.delete_ended(call, ending, &groups, env.random, env.now);
         self.descriptions.run(&mut self.coordinator, env);
     }
@@ -219,7 +219,7 @@ impl GroupShard {
     ) {
         let Self { coordinator, descriptions, .. } = self;
         let GetCall { request, group_id, epoch } = call;
-        let Some(mut group) = descriptions.described.remove(&request) else { return };
+        let Some(mut group) = descriptions.pending_describes.remove(&request) else { return };
         let ending = match &result {
             Ok(Some(_)) => GetEnding::Found,
             Ok(None) => GetEnding::Missing,
@@ -229,7 +229,7 @@ impl GroupShard {
             }
         };
         let status =
-            descriptions.manager.described(&group_id, epoch, ending, &Coordinated(coordinator));
+            descriptions.manager.described(&group_id, epoch, ending, &CoordinatorGroups(coordinator));
         group.topology_description = result.unwrap_or_default();
         group.topology_description_status = status.code();
         descriptions.respond_to_describe(request, Ok(group));
@@ -246,9 +246,9 @@ impl Descriptions {
     pub(super) fn new(config: TopologyConfig) -> Self {
         Self {
             manager: TopologyManager::new(config),
-            watched: BTreeMap::new(),
+            intercepted: BTreeMap::new(),
             waiting: BTreeMap::new(),
-            described: BTreeMap::new(),
+            pending_describes: BTreeMap::new(),
             calls: VecDeque::new(),
             responses: VecDeque::new(),
         }
@@ -266,9 +266,9 @@ impl Descriptions {
         self.manager.unloaded();
         self.calls.clear();
         while let Some(&operation) = self.waiting.keys().next() {
-            self.refuse(operation, code);
+            self.fail_waiting(operation, code);
         }
-        while let Some((request, _)) = self.described.pop_first() {
+        while let Some((request, _)) = self.pending_describes.pop_first() {
             self.respond_to_describe(request, Err(StreamsGroupError::Unavailable { code }));
         }
     }
@@ -278,7 +278,7 @@ impl Descriptions {
     }
 
     pub(super) fn handle_timeout(&mut self, groups: &mut GroupCoordinator, env: &mut GroupEnv<'_>) {
-        self.manager.handle_timeout(&Coordinated(groups), env.random, env.now);
+        self.manager.handle_timeout(&CoordinatorGroups(groups), env.random, env.now);
         self.run(groups, env);
     }
 
@@ -303,10 +303,10 @@ impl Descriptions {
             }
             match groups.poll_description_event() {
                 Some(DescriptionEvent::Changed { group_id }) => {
-                    self.manager.observe(&group_id, Coordinated(groups).latest(&group_id).as_ref());
+                    self.manager.observe(&group_id, CoordinatorGroups(groups).latest(&group_id).as_ref());
                 }
                 Some(DescriptionEvent::Written { tag, result }) => {
-                    let (operation, groups) = (OperationId::from_number(tag), Coordinated(groups));
+                    let (operation, groups) = (OperationId::from_number(tag), CoordinatorGroups(groups));
                     self.manager.written(operation, result, &groups, env.random, env.now);
                 }
                 None => return,
@@ -349,7 +349,7 @@ impl Descriptions {
             TopologyEffect::DeleteGroups { operation, remaining, .. } => {
                 // The groups whose plugin call has failed keep their first result.
                 if let Some((request, Waiting::Deletion(first))) = self.waiting.remove(&operation) {
-                    self.watched.insert(request, Watched::Deletion(first));
+                    self.intercepted.insert(request, Intercepted::Deletion(first));
                     let group_ids: Vec<&str> = remaining.iter().map(Arc::as_ref).collect();
                     groups.delete_groups(request, &group_ids, env);
                 }
@@ -360,7 +360,7 @@ impl Descriptions {
                 }
             }
             TopologyEffect::RefuseDeleteGroups { operation, code }
-            | TopologyEffect::RefuseJoin { operation, code } => self.refuse(operation, code),
+            | TopologyEffect::RefuseJoin { operation, code } => self.fail_waiting(operation, code),
             TopologyEffect::CleanupEnded { .. } => {}
         }
     }
@@ -377,9 +377,9 @@ impl Descriptions {
         groups: &mut GroupCoordinator,
         env: &mut GroupEnv<'_>,
     ) -> Option<GroupResponse> {
-        match (self.watched.remove(&request), &mut response) {
+        match (self.intercepted.remove(&request), &mut response) {
             (
-                Some(Watched::Heartbeat { group_id, version, member_epoch }),
+                Some(Intercepted::Heartbeat { group_id, version, member_epoch }),
                 GroupResponse::StreamsGroupHeartbeat(Ok(heartbeat)),
             ) => {
                 let StreamsHeartbeatResponse { status, topology_epochs, .. } = &*heartbeat;
@@ -389,12 +389,12 @@ impl Descriptions {
                 let seen =
                     Heartbeat { group_id, version, member_epoch, error, statuses, current, belief };
                 heartbeat.is_description_required =
-                    self.manager.heartbeat(&seen, &Coordinated(groups), env.random, env.now);
+                    self.manager.heartbeat(&seen, &CoordinatorGroups(groups), env.random, env.now);
             }
-            (Some(Watched::Join(join)), GroupResponse::JoinGroup(first))
+            (Some(Intercepted::Join(join)), GroupResponse::JoinGroup(first))
                 if first.result == Err(ClassicGroupError::Rebalancing) =>
             {
-                match self.manager.classic_join(&join.group_id, &Coordinated(groups), env.now) {
+                match self.manager.classic_join(&join.group_id, &CoordinatorGroups(groups), env.now) {
                     ClassicJoin::Refused => return Some(response),
                     // The group has changed while the response waited for a commit.
                     ClassicJoin::Admitted => join.with(|join| groups.join(request, join, env)),
@@ -405,7 +405,7 @@ impl Descriptions {
                 }
                 return None;
             }
-            (Some(Watched::Deletion(mut first)), GroupResponse::DeleteGroups(second)) => {
+            (Some(Intercepted::Deletion(mut first)), GroupResponse::DeleteGroups(second)) => {
                 // Both result lists are in the order of the request.
                 let mut repeated = second.drain(..).peekable();
                 for (group_id, result) in &mut first {
@@ -417,7 +417,7 @@ impl Descriptions {
             }
             (None, GroupResponse::DeleteGroups(first)) if first.iter().any(is_blocked) => {
                 let blocked = first.iter().filter(|it| is_blocked(it)).map(|(id, _)| &**id);
-                let operation = self.manager.delete_groups(blocked, &Coordinated(groups), env.now);
+                let operation = self.manager.delete_groups(blocked, &CoordinatorGroups(groups), env.now);
                 self.waiting
                     .insert(operation, (request, Waiting::Deletion(core::mem::take(first))));
                 return None;
@@ -428,7 +428,7 @@ impl Descriptions {
     }
 
     /// Fails the request that waits for an operation.
-    fn refuse(&mut self, operation: OperationId, code: ErrorCode) {
+    fn fail_waiting(&mut self, operation: OperationId, code: ErrorCode) {
         match self.waiting.remove(&operation) {
             Some((request, Waiting::Push(_))) => {
                 self.respond_to_push(request, Err(PushError::Write(code)));
@@ -479,13 +479,13 @@ fn normalize(description: &mut TopologyDescription) -> Description {
         let TopologyNode { node_type, source_topics, sink_topic, stores, successors, .. } = node;
         types.push(*node_type);
         sink_topic.take_if(|_| *node_type != TopologyNode::SINK);
-        for (names, is_kept) in [
+        for (names, applies_to_node) in [
             (source_topics, *node_type == TopologyNode::SOURCE),
             (stores, *node_type == TopologyNode::PROCESSOR),
             (successors, true),
         ] {
             let mut seen = BTreeSet::new();
-            names.retain(|name| is_kept && seen.insert(name.clone()));
+            names.retain(|name| applies_to_node && seen.insert(name.clone()));
         }
     }
     let stores = global_stores.iter().map(|it| (it.0.node_type, it.1.node_type));
@@ -493,9 +493,9 @@ fn normalize(description: &mut TopologyDescription) -> Description {
 }
 
 /// The coordinator's streams groups, as the manager reads them.
-struct Coordinated<'a>(&'a GroupCoordinator);
+struct CoordinatorGroups<'a>(&'a GroupCoordinator);
 
-impl Groups for Coordinated<'_> {
+impl Groups for CoordinatorGroups<'_> {
     fn latest(&self, group_id: &str) -> Option<StreamsGroup> {
         self.0.topology_epochs(group_id).map(streams_group)
     }

@@ -127,7 +127,7 @@ impl TransactionShard {
                         self.encoder.finish(BatchHeader::new(timestamp)).and_then(|it| {
                             log.append_records(it, Origin::Coordinator, None, timestamp, &mut store)
                         });
-                    let result = appended.map(|it| it.offsets.start).map_err(|it| refusal(&it));
+                    let result = appended.map(|it| it.offsets.start).map_err(|it| append_error_code(&it));
                     self.coordinator.appended_at(write, result, env);
                 }
                 TransactionEffect::Answer { request, answer } => {
@@ -146,7 +146,7 @@ impl TransactionShard {
 /// After `KAFKA_STORAGE_ERROR` or `NOT_LEADER_OR_FOLLOWER` the coordinator leaves an unfinished
 /// transaction to the next leader. But while the shard is open this broker is still the leader, for
 /// example with a full disk, so the coordinator has to retry.
-const fn refusal(error: &LogError) -> ErrorCode {
+const fn append_error_code(error: &LogError) -> ErrorCode {
     match error.code() {
         ErrorCode::KafkaStorageError | ErrorCode::NotLeaderOrFollower => {
             ErrorCode::CoordinatorNotAvailable

@@ -3,7 +3,7 @@
 use alloc::borrow::Cow;
 use alloc::vec::Vec;
 
-use super::batch::{LogError, RecordError, SealedHeader};
+use super::batch::{LogError, RecordError, EncodedHeader};
 use crate::codec::{BatchHeader, Compression, HEADER, Record, RecordBatch, Records, TimestampType};
 use crate::error_code::ErrorCode;
 use crate::producer::TransactionSupport;
@@ -135,7 +135,7 @@ impl Default for LogValidator {
 #[derive(Clone, Debug)]
 #[must_use = "a batch is not in the log until it is appended"]
 pub struct ValidBatch<'a> {
-    pub(super) header: SealedHeader,
+    pub(super) header: EncodedHeader,
     pub(super) records: Cow<'a, [u8]>,
     pub(super) support: TransactionSupport,
 }
@@ -161,7 +161,7 @@ struct RecordCheck<'a> {
     max_timestamp: Timestamp,
     has_consecutive_offsets: bool,
     /// The error code and the reason for the whole batch, if a record is invalid.
-    refusal: Option<(ErrorCode, &'static str)>,
+    batch_error: Option<(ErrorCode, &'static str)>,
     errors: Vec<RecordError>,
 }
 
@@ -172,15 +172,15 @@ impl RecordCheck<'_> {
         let is_out_of_range = self.now.millis_since(timestamp)
             > self.validator.timestamp_before_max_ms
             || timestamp.millis_since(self.now) > self.validator.timestamp_after_max_ms;
-        let is_kept = self.validator.timestamp_type == TimestampType::CreateTime;
+        let uses_create_time = self.validator.timestamp_type == TimestampType::CreateTime;
         if self.validator.is_compacted && !record.has_key {
-            self.refuse(
+            self.reject_record(
                 ErrorCode::InvalidRecord,
                 "Compacted topic cannot accept message without key",
             );
-        } else if is_out_of_range && is_kept && timestamp != NO_TIMESTAMP {
+        } else if is_out_of_range && uses_create_time && timestamp != NO_TIMESTAMP {
             let reason = "Timestamp of message is out of range of the topic's timestamp limits";
-            self.refuse(ErrorCode::InvalidTimestamp, reason);
+            self.reject_record(ErrorCode::InvalidTimestamp, reason);
         }
         self.max_timestamp = self.max_timestamp.max(timestamp);
         self.has_consecutive_offsets &= record.offset_delta == self.index;
@@ -189,9 +189,9 @@ impl RecordCheck<'_> {
 
     /// As in Kafka, an invalid timestamp in any record decides the error code.
     #[cold]
-    fn refuse(&mut self, code: ErrorCode, reason: &'static str) {
-        if self.refusal.is_none() || code == ErrorCode::InvalidTimestamp {
-            self.refusal = Some((code, reason));
+    fn reject_record(&mut self, code: ErrorCode, reason: &'static str) {
+        if self.batch_error.is_none() || code == ErrorCode::InvalidTimestamp {
+            self.batch_error = Some((code, reason));
         }
         if self.errors.len() < MAX_RECORD_ERRORS {
             self.errors.push(RecordError { index: self.index, reason });
@@ -248,14 +248,14 @@ impl LogValidator {
         let timestamp_type = self.timestamp_type;
         let fields = BatchHeader { compression, timestamp_type, max_timestamp, ..*sent.header() };
 
-        let (mut header, records) = SealedHeader::split(&sent);
+        let (mut header, records) = EncodedHeader::split(&sent);
         let mut records = Cow::Borrowed(records);
         if compression != sent_compression || !checked.has_consecutive_offsets {
             records = Cow::Owned(codec.encode(&batch, compression)?);
             self.check_size(HEADER.saturating_add(records.len()))?;
         }
         if fields != header.fields || matches!(records, Cow::Owned(_)) {
-            header = SealedHeader::new(fields, &records);
+            header = EncodedHeader::new(fields, &records);
         }
         Ok(ValidBatch { header, records, support: TransactionSupport::of_produce(version) })
     }
@@ -285,9 +285,9 @@ impl LogValidator {
         }
         // Kafka clears the `LogAppendTime` flag only if the topic uses `CreateTime` and the batch
         // has a timestamp.
-        let has_own_time = self.timestamp_type == TimestampType::CreateTime
+        let has_create_time = self.timestamp_type == TimestampType::CreateTime
             && header.max_timestamp != NO_TIMESTAMP;
-        if header.timestamp_type == TimestampType::LogAppendTime && !has_own_time {
+        if header.timestamp_type == TimestampType::LogAppendTime && !has_create_time {
             let reason = "producers may not set the append time";
             return Err(LogError::Invalid { code: ErrorCode::InvalidTimestamp, reason });
         }
@@ -306,7 +306,7 @@ impl LogValidator {
             index: 0,
             max_timestamp: NO_TIMESTAMP,
             has_consecutive_offsets: true,
-            refusal: None,
+            batch_error: None,
             errors: Vec::new(),
         };
         if batch.header().compression == Compression::None {
@@ -323,7 +323,7 @@ impl LogValidator {
                 Ok(())
             })?;
         }
-        match check.refusal {
+        match check.batch_error {
             Some((code, reason)) => Err(LogError::Records { code, reason, errors: check.errors }),
             None => Ok(check),
         }

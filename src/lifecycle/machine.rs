@@ -15,9 +15,9 @@ use core::mem;
 use tracing::{error, info, warn};
 
 /// The heartbeat interval while the broker catches up.
-const CATCH_UP_MS: u32 = 10;
+const CATCH_UP_INTERVAL_MS: u32 = 10;
 /// The delay of the next heartbeat after the first response during a controlled shutdown.
-const SHUTDOWN_MS: u32 = 50;
+const SHUTDOWN_HEARTBEAT_DELAY_MS: u32 = 50;
 
 /// The lifecycle of one incarnation of a broker. The [module](super) has an example.
 ///
@@ -166,10 +166,10 @@ impl BrokerLifecycle {
         for directory in self.offline.iter_mut().take(reported) {
             directory.deadline = None;
         }
-        let mut pause_ms = self.config.heartbeat_interval_ms;
+        let mut delay_ms = self.config.heartbeat_interval_ms;
         match self.state {
             BrokerState::Starting => {
-                pause_ms = CATCH_UP_MS;
+                delay_ms = CATCH_UP_INTERVAL_MS;
                 if response.is_caught_up {
                     self.enter(BrokerState::Recovery);
                 }
@@ -178,11 +178,11 @@ impl BrokerLifecycle {
             BrokerState::PendingControlledShutdown if response.should_shut_down => self.close(),
             BrokerState::PendingControlledShutdown if !self.has_shutdown_response => {
                 self.has_shutdown_response = true;
-                pause_ms = SHUTDOWN_MS;
+                delay_ms = SHUTDOWN_HEARTBEAT_DELAY_MS;
             }
             _ => {}
         }
-        self.schedule(pause_ms, now);
+        self.schedule(delay_ms, now);
     }
 
     /// Reports an update after the host has applied it. Heartbeats carry its offset from now on.
@@ -319,15 +319,15 @@ impl BrokerLifecycle {
     }
 
     /// Reschedules the next request to be sent after `delay_ms`.
-    fn schedule(&mut self, pause_ms: u32, now: Monotonic) {
+    fn schedule(&mut self, delay_ms: u32, now: Monotonic) {
         if self.state == BrokerState::ShuttingDown {
             return;
         }
-        if mem::take(&mut self.is_overdue) || pause_ms == 0 {
+        if mem::take(&mut self.is_overdue) || delay_ms == 0 {
             self.next_request = None;
             self.send();
         } else {
-            self.next_request = Some(now.saturating_add(pause_ms.into()));
+            self.next_request = Some(now.saturating_add(delay_ms.into()));
         }
     }
 

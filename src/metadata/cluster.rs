@@ -201,10 +201,10 @@ pub(super) fn check_replicas(
     replicas: &[i32],
 ) -> Result<(), ImageError> {
     /// Up to this many replicas are compared pairwise, which allocates nothing.
-    const FEW: usize = 16;
+    const MAX_PAIRWISE: usize = 16;
     let mut seen = BTreeSet::new();
     for (index, &broker) in replicas.iter().enumerate() {
-        let is_duplicate = if replicas.len() <= FEW {
+        let is_duplicate = if replicas.len() <= MAX_PAIRWISE {
             replicas.iter().take(index).any(|&earlier| earlier == broker)
         } else {
             !seen.insert(broker)

@@ -4,7 +4,7 @@ use super::batch::Batch;
 use super::cluster::ClusterImage;
 use super::error::{Fault, LoadError, ReplayError};
 use super::record::MetadataRecord;
-use super::snapshot::{self, note};
+use super::snapshot::{self, collect_fault};
 use super::update::{Dirty, ImageUpdate, Position};
 use alloc::vec::Vec;
 use core::{fmt, mem};
@@ -211,7 +211,7 @@ impl MetadataLoader {
             let value = value?;
             if value.offset >= self.stats.next_offset {
                 let record = value.decode()?;
-                note(faults, value, &record, self.replay(&record, value.offset));
+                collect_fault(faults, value, &record, self.replay(&record, value.offset));
                 self.advance(Position { offset: value.offset, epoch, ends_batch: false });
             }
         }

@@ -164,7 +164,7 @@ impl BrokerRegistration {
             incarnation_id: record.incarnation_id,
             listeners: listeners(record.end_points),
             features: features(record.features),
-            rack: record.rack.map(shared),
+            rack: record.rack.map(to_arc_str),
             is_fenced: record.fenced,
             is_in_controlled_shutdown: record.in_controlled_shutdown,
             is_migrating_zk_broker: record.is_migrating_zk_broker,
@@ -231,7 +231,7 @@ impl ControllerRegistration {
     }
 }
 
-pub(super) fn shared(string: Text<'_>) -> Arc<str> {
+pub(super) fn to_arc_str(string: Text<'_>) -> Arc<str> {
     Arc::from(&*string.to_str_lossy())
 }
 
@@ -244,10 +244,10 @@ fn sorted(directories: List<'_, LogDirectoryId>) -> Arc<[LogDirectoryId]> {
 /// Sorts the listeners by name. If several entries have the same name, the last one wins.
 fn listeners<'a>(entries: List<'a, EndpointEntry<'a>>) -> Arc<[Listener]> {
     let mut by_name = BTreeMap::new();
-    by_name.extend(entries.iter().map(|entry| (shared(entry.name), entry)));
+    by_name.extend(entries.iter().map(|entry| (to_arc_str(entry.name), entry)));
     let listener = |(name, EndpointEntry { host, port, security_protocol, .. })| Listener {
         name,
-        host: shared(host),
+        host: to_arc_str(host),
         port,
         security_protocol,
     };
@@ -258,7 +258,7 @@ fn listeners<'a>(entries: List<'a, EndpointEntry<'a>>) -> Arc<[Listener]> {
 fn features<'a>(entries: List<'a, FeatureEntry<'a>>) -> Arc<[SupportedFeature]> {
     let mut by_name = BTreeMap::new();
     by_name.extend(entries.iter().map(|entry| {
-        (shared(entry.name), entry.min_supported_version..=entry.max_supported_version)
+        (to_arc_str(entry.name), entry.min_supported_version..=entry.max_supported_version)
     }));
     by_name.into_iter().map(|(name, levels)| SupportedFeature { name, levels }).collect()
 }

@@ -6,7 +6,7 @@ use super::delta::ImageError;
 use super::error::ReplayError;
 use super::features::{KRAFT_VERSION, METADATA_VERSION, METADATA_VERSIONS};
 use super::image::Partitions as _;
-use super::node::{BrokerRegistration, ControllerRegistration, shared};
+use super::node::{BrokerRegistration, ControllerRegistration, to_arc_str};
 use super::partition::PartitionRegistration;
 use super::record::{
     BrokerRegistrationChangeRecord, FeatureLevelRecord, List, MetadataRecord,
@@ -29,7 +29,7 @@ impl ClusterImage {
     ) -> Result<(), ReplayError> {
         match record {
             MetadataRecord::Topic(topic) => {
-                self.create_topic(topic.topic_id, &shared(topic.name).into())?;
+                self.create_topic(topic.topic_id, &to_arc_str(topic.name).into())?;
                 dirty.add_topic(topic.topic_id);
             }
             MetadataRecord::RemoveTopic(topic) => {
@@ -56,10 +56,10 @@ impl ClusterImage {
                 self.change_broker(change, dirty)?;
             }
             MetadataRecord::FenceBroker(broker) => {
-                self.change_broker(&fencing(broker.id, broker.epoch, 1), dirty)?;
+                self.change_broker(&fencing_change(broker.id, broker.epoch, 1), dirty)?;
             }
             MetadataRecord::UnfenceBroker(broker) => {
-                self.change_broker(&fencing(broker.id, broker.epoch, -1), dirty)?;
+                self.change_broker(&fencing_change(broker.id, broker.epoch, -1), dirty)?;
             }
             MetadataRecord::RegisterController(controller) => {
                 let registration = ControllerRegistration::from_record(controller);
@@ -71,8 +71,8 @@ impl ClusterImage {
 
             MetadataRecord::Config(config) => {
                 let kind = ConfigResourceType(config.resource_type);
-                let (resource, value) = (shared(config.resource_name), config.value.0.map(shared));
-                self.state.configs.set(kind, &resource, shared(config.name), value);
+                let (resource, value) = (to_arc_str(config.resource_name), config.value.0.map(to_arc_str));
+                self.state.configs.set(kind, &resource, to_arc_str(config.name), value);
                 dirty.configs.insert((kind, resource));
             }
             MetadataRecord::FeatureLevel(feature) => self.set_feature(feature)?,
@@ -117,7 +117,7 @@ impl ClusterImage {
         let topics: Vec<TopicId> = if name.is_empty() {
             self.topics.keys().copied().collect()
         } else {
-            let name = TopicName::from(shared(name));
+            let name = TopicName::from(to_arc_str(name));
             Vec::from([*self.ids.get(&name).ok_or(ReplayError::UnknownTopicName { name })?])
         };
         for topic_id in topics {
@@ -152,7 +152,7 @@ impl ClusterImage {
     }
 
     fn set_feature(&mut self, feature: &FeatureLevelRecord<'_>) -> Result<(), ReplayError> {
-        let (name, level) = (shared(feature.name), feature.feature_level);
+        let (name, level) = (to_arc_str(feature.name), feature.feature_level);
         match (&*name, level) {
             (METADATA_VERSION, _) if !METADATA_VERSIONS.contains(&level) => {
                 return Err(ReplayError::UnsupportedMetadataVersion { level });
@@ -187,7 +187,7 @@ impl Topic {
     }
 }
 
-fn fencing(
+fn fencing_change(
     broker_id: i32,
     broker_epoch: i64,
     fenced: i8,

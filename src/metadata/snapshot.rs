@@ -75,7 +75,7 @@ impl<'a> SnapshotReader<'a> {
                 current = None;
                 self.image.replay(&record, &mut self.dirty)
             };
-            note(&mut self.faults, value, &record, result);
+            collect_fault(&mut self.faults, value, &record, result);
         }
         Ok(())
     }
@@ -85,7 +85,7 @@ impl<'a> SnapshotReader<'a> {
         for (_, value) in self.deferred {
             let record = value.decode()?;
             let result = self.image.replay(&record, &mut self.dirty);
-            note(&mut self.faults, value, &record, result);
+            collect_fault(&mut self.faults, value, &record, result);
         }
         Ok((self.image, self.faults))
     }
@@ -93,7 +93,7 @@ impl<'a> SnapshotReader<'a> {
 
 /// Adds a fault if the record could not be applied.
 #[inline]
-pub(super) fn note(
+pub(super) fn collect_fault(
     faults: &mut Vec<Fault>,
     value: Value<'_>,
     record: &MetadataRecord<'_>,

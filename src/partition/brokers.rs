@@ -51,7 +51,7 @@ impl Broker {
         self.rack = state.and_then(|state| state.rack).map(Box::from);
     }
 
-    pub(super) fn is_alive_in(&self, rack: &str) -> bool {
+    pub(super) fn is_alive_in_rack(&self, rack: &str) -> bool {
         self.alive_epoch.is_some() && self.rack.as_deref() == Some(rack)
     }
 }

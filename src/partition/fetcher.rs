@@ -140,15 +140,15 @@ struct Fetcher {
     members: BTreeSet<PartitionKey>,
     /// The number of partitions in the state `Ready`.
     ready: usize,
-    unsent: Difference,
+    unsent: RequestDelta,
     /// What the last request changed.
-    sent: Difference,
+    sent: RequestDelta,
     is_in_flight: bool,
     is_wakeup_queued: bool,
 }
 
 #[derive(Debug, Default)]
-struct Difference {
+struct RequestDelta {
     changed: Vec<PartitionKey>,
     removed: Vec<(TopicIdPartition, TopicName)>,
 }
@@ -170,7 +170,7 @@ impl Fetcher {
         mem::swap(&mut self.sent, &mut self.unsent);
         self.unsent.changed.clear();
         self.unsent.removed.clear();
-        let Difference { changed, removed } = &mut self.sent;
+        let RequestDelta { changed, removed } = &mut self.sent;
         // The list may still contain partitions that have moved to another leader. A partition that
         // has moved away and back is in it twice.
         changed.retain(|key| {
@@ -244,12 +244,12 @@ impl Partition {
         follower.state = state;
         follower.is_request_current = false;
         fetcher.wake(leader_id, &mut cx.effects);
-        self.list_in_next_fetch(cx);
+        self.include_in_next_fetch(cx);
     }
 
     /// Marks the partition as changed, so that the next request to the leader reports its fetch
     /// position or its removal.
-    pub(super) fn list_in_next_fetch(&mut self, cx: &mut Context) {
+    pub(super) fn include_in_next_fetch(&mut self, cx: &mut Context) {
         let key = self.key;
         if let Some((follower, fetcher)) = self.fetcher(&mut cx.fetchers)
             && !mem::replace(&mut follower.has_unsent_change, true)

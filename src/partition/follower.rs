@@ -317,7 +317,7 @@ impl ReplicaManager {
             partition.set_fetch_state(FetchState::Ready, cx);
         }
         if let Some(append) = append {
-            partition.follow_offsets(&append.response, cx);
+            partition.adopt_leader_offsets(&append.response, cx);
         }
         Ok(())
     }
@@ -347,7 +347,7 @@ impl ReplicaManager {
         // Adopt the leader's log start offset anyway: deleting records may free space for the
         // retry.
         if let Some(append) = refused.filter(|_| continues_log) {
-            partition.follow_offsets(&append.response, &mut self.cx);
+            partition.adopt_leader_offsets(&append.response, &mut self.cx);
         }
         if partition.is_ready() {
             partition.back_off(&mut self.cx, now);
@@ -403,7 +403,7 @@ impl Partition {
             Ok(Some((operation, append))) => {
                 return Some(self.begin_update(operation, Some(append), cx));
             }
-            Ok(None) => self.follow_offsets(response, cx),
+            Ok(None) => self.adopt_leader_offsets(response, cx),
             Err(BatchError::Corrupt) => self.handle_error(ErrorCode::CorruptMessage, cx, now),
             Err(BatchError::Invalid(reason)) => self.fail(reason, cx),
         }
@@ -411,7 +411,7 @@ impl Partition {
     }
 
     /// Adopts the leader's high watermark and log start offset.
-    fn follow_offsets(&mut self, response: &FetchedPartition, cx: &mut Context) {
+    fn adopt_leader_offsets(&mut self, response: &FetchedPartition, cx: &mut Context) {
         let start_offset = self.log.start_offset();
         let advanced = self.change(&mut cx.effects, |log, changes| {
             log.set_high_watermark(response.high_watermark, changes);
@@ -420,7 +420,7 @@ impl Partition {
         if advanced.is_err() {
             self.fail("the leader's log start offset is above the high watermark", cx);
         } else if self.log.start_offset() != start_offset {
-            self.list_in_next_fetch(cx);
+            self.include_in_next_fetch(cx);
         }
     }
 

@@ -169,10 +169,10 @@ impl ReplicaManager {
         key: PartitionKey,
         fetch: &ConsumerFetch<'_>,
     ) -> Result<FetchRead, PartitionError> {
-        let partition = self.checked(key, fetch.current_leader_epoch, fetch.rack.is_none())?;
+        let partition = self.checked_partition(key, fetch.current_leader_epoch, fetch.rack.is_none())?;
         let selects = self.cx.config.replica_selector == ReplicaSelector::RackAware;
         let rack = fetch.rack.filter(|rack| selects && partition.is_leader() && !rack.is_empty());
-        let preferred = rack.and_then(|rack| self.select_in(rack, partition, fetch.fetch_offset));
+        let preferred = rack.and_then(|rack| self.select_read_replica(rack, partition, fetch.fetch_offset));
         let data = if let Some(replica_id) = preferred {
             FetchData::PreferredReadReplica(replica_id)
         } else {
@@ -195,7 +195,7 @@ impl ReplicaManager {
         request: &ListOffsets,
     ) -> Result<Option<OffsetAndEpoch>, PartitionError> {
         let needs_leader = request.replica_id != DEBUGGING_REPLICA_ID;
-        let partition = self.checked(key, request.current_leader_epoch, needs_leader)?;
+        let partition = self.checked_partition(key, request.current_leader_epoch, needs_leader)?;
         let log = &partition.log;
         let (limit, is_limit_stale) = match partition.leader() {
             Some(leader) if request.replica_id == CONSUMER_REPLICA_ID => (
@@ -234,10 +234,10 @@ impl ReplicaManager {
         current_leader_epoch: Option<i32>,
         leader_epoch: i32,
     ) -> Result<Option<OffsetAndEpoch>, PartitionError> {
-        Ok(self.checked(key, current_leader_epoch, true)?.log.end_offset_for(leader_epoch))
+        Ok(self.checked_partition(key, current_leader_epoch, true)?.log.end_offset_for(leader_epoch))
     }
 
-    fn checked(
+    fn checked_partition(
         &self,
         key: PartitionKey,
         current_leader_epoch: Option<i32>,
@@ -253,15 +253,15 @@ impl ReplicaManager {
 
     /// Selects the preferred read replica: the most caught-up in-sync follower in `rack` that has
     /// `offset`. Returns `None` if the leader is in that rack.
-    fn select_in(&self, rack: &str, partition: &Partition, offset: i64) -> Option<i32> {
+    fn select_read_replica(&self, rack: &str, partition: &Partition, offset: i64) -> Option<i32> {
         let brokers = &self.cx.brokers;
-        if brokers.find(self.cx.broker_id).is_some_and(|own| brokers.get(own).is_alive_in(rack)) {
+        if brokers.find(self.cx.broker_id).is_some_and(|own| brokers.get(own).is_alive_in_rack(rack)) {
             return None;
         }
         let candidates = partition.followers().iter().filter(|it| {
             it.is_in_isr
                 && (it.log_start_offset..=it.log_end_offset).contains(&offset)
-                && brokers.get(it.broker).is_alive_in(rack)
+                && brokers.get(it.broker).is_alive_in_rack(rack)
         });
         let best = candidates.max_by_key(|it| {
             (it.log_end_offset, it.last_caught_up_time(brokers.get(it.broker)), it.id)

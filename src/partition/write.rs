@@ -214,7 +214,7 @@ impl ReplicaManager {
         let partition = self.partitions.get_mut(key).ok_or(PartitionError::NotOpen)?;
         partition
             .change(&mut self.cx.effects, |log, changes| log.advance_start(offset, changes))?;
-        partition.list_in_next_fetch(&mut self.cx);
+        partition.include_in_next_fetch(&mut self.cx);
         Ok(())
     }
 
