@@ -12,31 +12,31 @@ use kafka_protocol::messages::{
 };
 use kafka_protocol::protocol::Decodable;
 
-/// The maximum number of bytes that decoding allocates for a byte of the message, beside 16 KiB for
-/// a message.
+/// The maximum number of bytes that decoding allocates per byte of the message, in addition to 16
+/// KiB per message.
 ///
-/// Elements of few bytes decode into structures of many: an empty member of a `LeaveGroup` request
-/// has 3 bytes on the wire and 120 in memory. Byte strings add nothing, for they share the
-/// message's own bytes.
+/// Small elements decode into large structs: an empty member of a `LeaveGroup` request has 3 bytes
+/// on the wire and 120 in memory. Byte strings add nothing, because they share the message's
+/// buffer.
 pub const MAX_AMPLIFICATION: usize = 64;
 
-/// The start of every request, whatever its API and version.
+/// The fixed prefix of a `RequestHeader`, which is the same for all APIs and versions.
 ///
-/// For requests that get a response without being decoded: an `ApiVersions` request of an unknown
-/// version gets a response of version 0 with error 35 (KIP-511).
+/// It suffices to respond to a request without decoding it: an `ApiVersions` request of an unknown
+/// version gets a version 0 response with `UNSUPPORTED_VERSION` (KIP-511).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub struct Preamble {
     /// The API key.
     pub api_key: i16,
-    /// The API's version.
+    /// The API version.
     pub api_version: i16,
-    /// The number that the response repeats.
+    /// The correlation id, which the response echoes.
     pub correlation_id: i32,
 }
 
 impl Preamble {
-    /// The preamble of a request, given from its header on (behind the frame's length prefix).
+    /// Reads the preamble of a request. `request` starts at the header, after the length prefix.
     ///
     /// # Errors
     ///
@@ -58,24 +58,24 @@ impl Preamble {
     }
 }
 
-/// Decodes a request, header and body, given from its header on (behind the frame's length prefix).
+/// Decodes a request's header and body. `request` starts after the frame's length prefix.
 ///
-/// For each API that [`request_versions`](super::request_versions) has, it accepts what Apache
-/// Kafka 4.4.0 accepts, and reads the same from it, at each version that Kafka serves:
+/// For each API in [`request_versions`](super::request_versions), and each version that Apache
+/// Kafka 4.4.0 serves, it accepts the same input as Kafka and decodes the same values:
 ///
-/// - Bytes behind the last field are left unread.
-/// - A string that is not UTF-8 has U+FFFD in place of each sequence that is malformed.
-/// - Any negative length stands for null.
+/// - Trailing bytes after the last field are ignored.
+/// - Each invalid UTF-8 sequence in a string is replaced with U+FFFD.
+/// - Any negative length means null.
 /// - Tagged fields may come in any order.
 ///
-/// The request is given as the types of `kafka-protocol`. What they have no place for is in
+/// The result uses the types of `kafka-protocol`. The fields that those types lack are in
 /// [`fields`](super::fields).
 ///
-/// `kafka-protocol` alone allocates what a count claims: 21 bytes can make it request 200 GB. So
-/// all lengths and counts are checked before it decodes, and at most [`MAX_AMPLIFICATION`] bytes
-/// are allocated for a byte of the request; unknown tagged fields that would take more are left
-/// out. Strings, byte strings and records share `request`, unless something in the body had to be
-/// written again.
+/// `kafka-protocol` preallocates arrays from their declared length: 21 bytes can make it request
+/// 200 GB. So all lengths and counts are validated before it decodes, and at most
+/// [`MAX_AMPLIFICATION`] bytes are allocated per byte of the request; unknown tagged fields that
+/// would exceed this are dropped. Strings, byte strings and records share the buffer of `request`,
+/// unless the body had to be re-encoded.
 ///
 /// O(fields and elements of the request).
 ///
@@ -83,12 +83,11 @@ impl Preamble {
 ///
 /// - [`WireError::UnsupportedApi`], [`WireError::UnsupportedVersion`]: see
 ///   [`request_versions`](super::request_versions).
-/// - [`WireError::Malformed`]: the lengths fit, but a value is not what it should be.
-/// - Every other variant: a length or count that does not fit the bytes there, or more than Kafka
-///   reads.
+/// - [`WireError::Malformed`]: the lengths are valid, but a value is not.
+/// - Every other variant: a length or count exceeds the remaining bytes, or Kafka's limit.
 ///
-/// Deviation: Kafka reads a string at a version without compact lengths that takes more than 32,767
-/// bytes once U+FFFD stands in it, and fails when it writes it. It is refused here.
+/// Deviation: at a non-flexible version, Kafka accepts a string that exceeds 32,767 bytes after
+/// U+FFFD replacement, and fails when it writes the string. Such a string is rejected here.
 ///
 /// # Examples
 ///
@@ -122,7 +121,7 @@ pub fn decode_request(request: Bytes) -> Result<(RequestHeader, RequestKind), Wi
     Ok((header, body))
 }
 
-/// Whether an enum of the filter has the code 0, `UNKNOWN`. Kafka refuses that as it parses.
+/// Whether an enum of the filter has the code 0, `UNKNOWN`. Kafka rejects that while parsing.
 fn has_unknown_element(filter: &DescribeAclsRequest) -> bool {
     [
         filter.resource_type_filter,
@@ -134,14 +133,14 @@ fn has_unknown_element(filter: &DescribeAclsRequest) -> bool {
 }
 
 /// Counts the elements of all arrays of a request, and its unknown tagged fields, without decoding
-/// it. The decoded request and most responses grow with this number, so a host can budget its
-/// memory by it. It also takes the requests of [streams groups](super::streams).
+/// it. The decoded request and most responses grow with this count, so a host can use it to budget
+/// memory. It also accepts the requests of [streams groups](super::streams).
 ///
 /// O(fields and elements of the request). Allocates nothing.
 ///
 /// # Errors
 ///
-/// Those of [`decode_request`], except for values that only decoding refuses.
+/// Same as [`decode_request`], except for invalid values that only decoding detects.
 ///
 /// # Examples
 ///
@@ -159,12 +158,12 @@ pub fn request_elements(request: &[u8]) -> Result<usize, WireError> {
     Ok(check(request, api_key, api_version)?.elements())
 }
 
-/// Decodes a response to a fetch request of this version, header and body, under the same checks
-/// as [`decode_request`].
+/// Decodes the header and body of a `Fetch` response of this version, with the same checks as
+/// [`decode_request`].
 ///
 /// # Errors
 ///
-/// Those of [`decode_request`], except [`WireError::UnsupportedApi`].
+/// Same as [`decode_request`], except [`WireError::UnsupportedApi`].
 pub fn decode_fetch_response(
     response: Bytes,
     version: i16,
@@ -172,13 +171,13 @@ pub fn decode_fetch_response(
     decode_response_as(response, ApiKey::Fetch, version)
 }
 
-/// Decodes a response to a request of this API and version, header and body, as [`decode_request`]
-/// does requests. See [`supported_response_versions`](super::supported_response_versions) for the
-/// APIs.
+/// Decodes the header and body of a response of this API and version, with the same checks as
+/// [`decode_request`]. See [`supported_response_versions`](super::supported_response_versions) for
+/// the APIs.
 ///
 /// # Errors
 ///
-/// Those of [`decode_request`].
+/// Same as [`decode_request`].
 pub fn decode_response(
     response: Bytes,
     api_key: i16,
@@ -188,7 +187,7 @@ pub fn decode_response(
     decode_checked(response, key, version, |body, version| ResponseKind::decode(key, body, version))
 }
 
-/// As [`decode_response`], where the type of the response is known.
+/// Like [`decode_response`], for a statically known response type.
 pub(super) fn decode_response_as<R: Decodable>(
     response: Bytes,
     key: ApiKey,
@@ -198,7 +197,7 @@ pub(super) fn decode_response_as<R: Decodable>(
 }
 
 /// A peer that does not know the version of an `ApiVersions` request responds at version 0
-/// (KIP-511). So what does not decode at its own version is tried at that one.
+/// (KIP-511). So if that response fails to decode, it is retried as version 0.
 #[allow(clippy::needless_pass_by_value, reason = "what is decoded shares its bytes")]
 fn decode_checked<T, E: Display>(
     response: Bytes,

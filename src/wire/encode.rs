@@ -8,16 +8,16 @@ use core::fmt::Display;
 use kafka_protocol::messages::{ApiKey, RequestHeader, RequestKind, ResponseHeader, ResponseKind};
 use kafka_protocol::protocol::Encodable;
 
-/// Appends a request to `out`, header and body, at the API and version that the header names.
+/// Appends a request's header and body to `out`, at the API key and version in the header.
 ///
 /// # Errors
 ///
 /// - [`WireError::UnsupportedApi`], [`WireError::UnsupportedVersion`]: see
 ///   [`request_versions`](super::request_versions).
-/// - [`WireError::Malformed`]: the version lacks a field that the body sets, or something is too
-///   long to be sent.
+/// - [`WireError::Malformed`]: the version lacks a field that the body sets, or a field is too long
+///   to encode.
 ///
-/// What is in `out` is then to be thrown away.
+/// On error, discard the contents of `out`.
 pub fn encode_request(
     header: &RequestHeader,
     body: &RequestKind,
@@ -36,17 +36,17 @@ pub fn encode_request(
     })
 }
 
-/// Appends a response to `out`, header and body, without the frame's length prefix: that to the
-/// request which starts with `request`, at its version.
+/// Appends a response's header and body to `out`, without the frame's length prefix. `request`
+/// supplies the API key, version and correlation id.
 ///
 /// An `ApiVersions` request of an unknown version gets a response of version 0 (KIP-511).
 ///
 /// # Errors
 ///
 /// - [`WireError::UnsupportedApi`]: `kafka-protocol` does not know the API.
-/// - [`WireError::UnsupportedVersion`], [`WireError::Malformed`]: as [`encode_request`].
+/// - [`WireError::UnsupportedVersion`], [`WireError::Malformed`]: see [`encode_request`].
 ///
-/// What is in `out` is then to be thrown away.
+/// On error, discard the contents of `out`.
 pub fn encode_response(
     request: Preamble,
     body: &ResponseKind,
@@ -55,7 +55,7 @@ pub fn encode_response(
     encode_response_with(request, out, |out, version| body.encode(out, version))
 }
 
-/// As [`encode_response`], with a body that `encode` appends at the version that it is given.
+/// Like [`encode_response`], but `encode` appends the body, at the version passed to it.
 pub(super) fn encode_response_with<E: Display>(
     request: Preamble,
     out: &mut BytesMut,

@@ -1,18 +1,17 @@
-//! Why bytes were refused.
+//! Decoding and encoding errors.
 
 use crate::error_code::ErrorCode;
 use crate::kraft::log::{BatchError, InvalidControlRecord};
 use alloc::string::String;
 
-/// Why a message was refused before, or while, it was decoded.
+/// An error in validating, decoding or encoding a message.
 ///
-/// Offsets count bytes from the first byte of the header, behind the frame's length prefix; a
-/// `field` has its name of Kafka's protocol guide.
+/// Offsets count bytes from the start of the header, after the frame's length prefix. `field` is
+/// the field's name in Kafka's protocol guide.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum WireError {
-    /// The API is not among those that can be checked, see
-    /// [`supported_versions`](crate::wire::supported_versions).
+    /// The API is not supported: see [`request_versions`](crate::wire::request_versions).
     #[error("api key {api_key} is not supported")]
     UnsupportedApi {
         /// The API key received.
@@ -30,80 +29,80 @@ pub enum WireError {
         /// The last version supported.
         last: i16,
     },
-    /// A value or its claimed length reaches past the end.
+    /// A value, or its declared length, extends past the end of the message.
     #[error("{field} at byte {offset} needs {needed} bytes, {remaining} are left")]
     Truncated {
-        /// The field.
+        /// The field name.
         field: &'static str,
-        /// Where the value starts, behind its length if it has one.
+        /// The offset of the value, after its length prefix if it has one.
         offset: usize,
         /// The value's length in bytes.
         needed: usize,
-        /// The bytes that are left.
+        /// The number of bytes remaining.
         remaining: usize,
     },
     /// A length or count is below -1 where null is not allowed.
     #[error("{field} at byte {offset} has the length {length}")]
     NegativeLength {
-        /// The field.
+        /// The field name.
         field: &'static str,
-        /// Where the length is.
+        /// The offset of the length.
         offset: usize,
         /// The length received.
         length: i32,
     },
-    /// A count claims more elements than the bytes that are left can hold.
+    /// An array declares more elements than the remaining bytes can hold.
     #[error(
         "{field} at byte {offset} claims {count} elements of at least {element} bytes, {remaining} bytes are left"
     )]
     CountTooLarge {
-        /// The field.
+        /// The field name.
         field: &'static str,
-        /// Where the count is.
+        /// The offset of the count.
         offset: usize,
         /// The count received.
         count: u32,
-        /// The least number of bytes an element takes.
+        /// The minimum size of an element, in bytes.
         element: usize,
-        /// The bytes that are left behind the count.
+        /// The number of bytes remaining after the count.
         remaining: usize,
     },
     /// A varint has more than five bytes.
     #[error("{field} at byte {offset} is a varint of more than five bytes")]
     VarintTooLong {
-        /// The field.
+        /// The field name.
         field: &'static str,
-        /// Where the varint starts.
+        /// The offset of the varint.
         offset: usize,
     },
-    /// An array has more elements than Kafka reads.
+    /// An array has more elements than Kafka accepts.
     #[error("{field} at byte {offset} has {count} elements, at most {limit} are read")]
     TooManyElements {
-        /// The field.
+        /// The field name.
         field: &'static str,
-        /// Where the count is.
+        /// The offset of the count.
         offset: usize,
         /// The count received.
         count: usize,
-        /// The maximum number of elements that are read.
+        /// The maximum number of elements.
         limit: usize,
     },
-    /// A string is longer than Kafka reads, or would be with U+FFFD in place of what is not UTF-8.
+    /// A string exceeds Kafka's length limit, or would after invalid UTF-8 is replaced with U+FFFD.
     #[error("{field} at byte {offset} is a string of {length} bytes, at most 32767 are read")]
     TextTooLong {
-        /// The field.
+        /// The field name.
         field: &'static str,
-        /// Where the string is.
+        /// The offset of the string.
         offset: usize,
         /// The string's length in bytes.
         length: usize,
     },
-    /// A section of tagged fields has more of them than Kafka reads.
+    /// A tagged fields section has more fields than Kafka accepts.
     #[error("the section at byte {offset} has more than the {limit} tagged fields allowed")]
     TooManyUnknownTags {
-        /// Where the section is.
+        /// The offset of the section.
         offset: usize,
-        /// How many are read.
+        /// The maximum number of tagged fields.
         limit: usize,
     },
     /// No longer returned.
@@ -124,26 +123,26 @@ pub enum WireError {
     /// The response belongs to another request.
     #[error("the response to request {received}, not to {expected}")]
     Correlation {
-        /// The number that the request had.
+        /// The correlation id of the request.
         expected: i32,
         /// The correlation id of the response.
         received: i32,
     },
-    /// The records of a fetch are no batches that the quorum's log may hold.
+    /// The records of a `Fetch` response are not valid batches for the metadata log.
     #[error(transparent)]
     Batch(#[from] BatchError),
-    /// A control record of a fetch can be read, and is invalid.
+    /// A control record of a `Fetch` response parses, but is invalid.
     #[error(transparent)]
     ControlRecord(#[from] InvalidControlRecord),
-    /// The lengths fit, but a value is invalid: null where it is not allowed, a tag that this
-    /// version does not have.
+    /// The lengths are valid, but a value is not: for example null in a non-nullable field, or a
+    /// tag that this version does not have.
     #[error("version {version} of api key {api_key} does not decode: {reason}")]
     Malformed {
         /// The API key received.
         api_key: i16,
         /// The version received.
         version: i16,
-        /// What is wrong.
+        /// A description of the error.
         reason: String,
     },
 }
@@ -151,8 +150,8 @@ pub enum WireError {
 impl WireError {
     /// The error code for the client, if the response to its request has a field for one.
     ///
-    /// Kafka's brokers close the connection instead, but for an `ApiVersions` request of an unknown
-    /// version.
+    /// Kafka's brokers close the connection instead, except for an `ApiVersions` request of an
+    /// unknown version.
     pub const fn code(&self) -> ErrorCode {
         match self {
             Self::UnsupportedVersion { .. } => ErrorCode::UnsupportedVersion,

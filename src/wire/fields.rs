@@ -18,12 +18,12 @@
 //! assert_eq!(marker.transaction_version(), 2);
 //! ```
 //!
-//! Such a field is kept among the unknown tagged fields of its structure, under a tag that no
-//! message has. [`decode_request`](super::decode_request) and
+//! Such a field is stored in the `unknown_tagged_fields` of its struct, under a private tag that no
+//! message uses. [`decode_request`](super::decode_request) and
 //! [`decode_response`](super::decode_response) put it there;
 //! [`encode_request`](super::encode_request) and [`encode_response`](super::encode_response) write
-//! it where Kafka has it, and leave it out at versions without it. `kafka-protocol` itself writes
-//! it as a tagged field, which Kafka skips.
+//! it at its position in Kafka's schema, and omit it at versions that lack it. `kafka-protocol`
+//! itself writes it as a tagged field, which Kafka skips.
 
 use alloc::collections::BTreeMap;
 use bytes::Bytes;
@@ -36,15 +36,15 @@ use kafka_protocol::messages::{AddRaftVoterRequest, ApiVersionsRequest, RequestK
 use kafka_protocol::protocol::StrBytes;
 use uuid::Uuid;
 
-/// Where a field is kept.
+/// A field that `kafka-protocol` lacks, stored in `unknown_tagged_fields` under a private tag.
 #[derive(Debug)]
 pub(super) struct Kept {
     pub(super) tag: u32,
-    /// The value for which nothing is kept, as on the wire.
+    /// The encoded default value, which is not stored.
     pub(super) default: &'static [u8],
 }
 
-/// Tags from here on are none of Kafka's, and never come from outside.
+/// The first private tag. Kafka uses no tag in this range, and those from a peer are dropped.
 pub(super) const FIRST_KEPT_TAG: u32 = 0x7fff_fff0;
 
 pub(super) const TOPIC_ID: Kept = Kept { tag: FIRST_KEPT_TAG, default: &[0; 16] };
@@ -63,7 +63,7 @@ impl Kept {
         self.tag.cast_signed()
     }
 
-    /// The field, of a fixed size.
+    /// Returns the value of a fixed-size field.
     fn get<const N: usize>(&self, tagged: &Tagged) -> [u8; N] {
         let bytes = tagged.get(&self.key()).map_or(self.default, |bytes| bytes);
         bytes.first_chunk().copied().unwrap_or([0; N])
@@ -77,14 +77,14 @@ impl Kept {
         }
     }
 
-    /// Takes the field out, of a fixed size.
+    /// Removes and returns the value of a fixed-size field.
     fn take<const N: usize>(&self, tagged: &mut Tagged) -> [u8; N] {
         let value = self.get(tagged);
         tagged.remove(&self.key());
         value
     }
 
-    /// The field, a string; `None` for null.
+    /// Returns the value of a string field; `None` for null.
     fn string(&self, tagged: &Tagged) -> Option<StrBytes> {
         StrBytes::from_utf8(tagged.get(&self.key())?.clone()).ok()
     }
@@ -97,7 +97,8 @@ impl Kept {
     }
 }
 
-/// The id of a topic in `TxnOffsetCommit` from version 6 on, which has no name there; zero below.
+/// The topic id in `TxnOffsetCommit`. It replaces the topic name from version 6 on, and is zero
+/// below.
 ///
 /// The topics of `OffsetCommit` and `OffsetFetch` have a field for it.
 pub trait TopicIdField: Sized {
@@ -128,7 +129,7 @@ topic_id_field!(TxnOffsetCommitRequestTopic, TxnOffsetCommitResponseTopic);
 
 /// The transaction version of a marker in `WriteTxnMarkers` from version 2 on (KIP-1228); 0 below.
 pub trait TransactionVersionField: Sized {
-    /// 0 and 1 are legacy; from 2 on each transaction has an epoch of its own.
+    /// The transaction version. 0 and 1 are legacy; from 2 on every transaction bumps the epoch.
     fn transaction_version(&self) -> i8;
 
     /// Sets the transaction version.
@@ -147,15 +148,15 @@ impl TransactionVersionField for WritableTxnMarker {
     }
 }
 
-/// The node that an `ApiVersions` request is meant for, from version 5 on (KIP-1242).
+/// The intended recipient of an `ApiVersions` request, from version 5 on (KIP-1242).
 pub trait IntendedNodeFields: Sized {
-    /// The cluster that the client means to reach, if it knows.
+    /// The cluster id that the client expects, if known.
     fn cluster_id(&self) -> Option<StrBytes>;
 
-    /// The node that the client means to reach; -1 if it does not know.
+    /// The node id that the client expects; -1 if unknown.
     fn node_id(&self) -> i32;
 
-    /// Sets both.
+    /// Sets the cluster id and the node id.
     #[must_use]
     fn with_intended_node(self, cluster_id: Option<StrBytes>, node_id: i32) -> Self;
 }
@@ -176,7 +177,7 @@ impl IntendedNodeFields for ApiVersionsRequest {
     }
 }
 
-/// Why a group was not deleted, in the response to `DeleteGroups` from version 3 on.
+/// The error message of a group in a `DeleteGroups` response, from version 3 on.
 pub trait ErrorMessageField: Sized {
     /// The message, if there is one.
     fn error_message(&self) -> Option<StrBytes>;
@@ -197,12 +198,12 @@ impl ErrorMessageField for DeletableGroupResult {
     }
 }
 
-/// When `AddRaftVoter` wants its response, from version 1 on (KIP-1186).
+/// The `AckWhenCommitted` field of `AddRaftVoter`, from version 1 on (KIP-1186).
 pub trait AckWhenCommittedField: Sized {
-    /// Whether it waits until the new voters are committed, as it does below version 1.
+    /// Whether the leader responds only after the new voter set is committed, as in version 0.
     fn ack_when_committed(&self) -> bool;
 
-    /// Sets whether it waits.
+    /// Sets whether the leader waits for the commit.
     #[must_use]
     fn with_ack_when_committed(self, waits: bool) -> Self;
 }
@@ -218,13 +219,13 @@ impl AckWhenCommittedField for AddRaftVoterRequest {
     }
 }
 
-/// Whether a log directory takes new partitions, in the response to `DescribeLogDirs` from version
-/// 5 on (KIP-1066).
+/// The `IsCordoned` field of a log directory in a `DescribeLogDirs` response, from version 5 on
+/// (KIP-1066).
 pub trait IsCordonedField: Sized {
-    /// Whether no new partitions are put there.
+    /// Whether the directory is cordoned: it gets no new partitions.
     fn is_cordoned(&self) -> bool;
 
-    /// Sets whether no new partitions are put there.
+    /// Sets whether the directory is cordoned.
     #[must_use]
     fn with_is_cordoned(self, is_cordoned: bool) -> Self;
 }
@@ -240,8 +241,8 @@ impl IsCordonedField for DescribeLogDirsResult {
     }
 }
 
-/// Moves fields from their private tags into the fields that the types of a request have for them,
-/// after it was decoded.
+/// Moves topic ids from their private tag into the `topic_id` fields of a decoded request, where
+/// its type has them.
 pub(super) fn move_from_tags(request: &mut RequestKind) {
     let take_id =
         |id: &mut Uuid, tagged: &mut Tagged| *id = Uuid::from_bytes(TOPIC_ID.take(tagged));

@@ -1,12 +1,12 @@
 //! Conversions to and from the messages of the [`kafka_protocol`] crate (feature `wire`).
 //!
-//! [`decode_request`] decodes the requests of the APIs that [`request_versions`] has: about half of
-//! Kafka's, among them those of producers, consumers, groups, transactions, topics and the quorum.
-//! It has none for SASL, quotas or share groups, and streams groups are in [`streams`]. It accepts
+//! [`decode_request`] decodes the requests of the APIs in [`request_versions`]: about half of
+//! Kafka's, including the producer, consumer, group, transaction, topic and quorum APIs. SASL,
+//! quotas and share groups are not supported, and streams groups are in [`streams`]. It accepts
 //! what Apache Kafka 4.4.0 accepts, without letting the client choose how much memory that takes.
 //! [`encode_response`] encodes the response at the request's version. [`decode_response`] and
-//! [`encode_request`] are the client's side.
-//! [`fields`] has what the types of `kafka-protocol` lack.
+//! [`encode_request`] are the client's side. [`fields`] adds the fields that the types of
+//! `kafka-protocol` lack.
 //!
 //! [`dispatch`] serves all APIs of groups and transactions on the [`broker`](crate::broker) layer.
 //! The crates [`kafka_protocol`] and [`bytes`] are re-exported, in the versions that `wire` uses.
@@ -14,7 +14,7 @@
 //! [`fetch`], [`group`], [`kraft`] and [`transaction`] convert between messages and the inputs and
 //! outputs of [`crate::fetch`], [`crate::group`], [`crate::kraft`] and [`crate::transaction`]. With
 //! the feature `cluster`, `partition` does the same for replication. Records and other byte strings
-//! are moved or shared. Only what groups keep of their members is copied, so that it does not keep
+//! are moved or shared. Only the member data that groups retain is copied, so that it does not keep
 //! whole requests in memory.
 
 #[cfg(feature = "cluster")]

@@ -1,4 +1,4 @@
-//! Record batches, which are read without this feature.
+//! Deprecated re-exports of the record batch types, which do not need the `wire` feature.
 
 #[deprecated(note = "moved to `producer`, where it needs no feature `wire`")]
 pub use crate::producer::{

@@ -19,7 +19,7 @@ use kafka_protocol::protocol::{Decodable, Encodable as _, HeaderVersion as _, Re
 /// Encodes the requests of one connection to a controller, each in the latest common version.
 ///
 /// A method fails with [`WireError::UnsupportedVersion`] if there is no common version, and with
-/// [`WireError::Malformed`] if something is too long to be sent.
+/// [`WireError::Malformed`] if a field is too long to encode.
 #[derive(Clone, Debug)]
 pub struct ControllerConnection {
     client_id: StrBytes,
@@ -41,7 +41,7 @@ impl<T> Call<T> {
         &self.bytes
     }
 
-    /// Decodes the response, given from its header on, under the checks of
+    /// Decodes the response, starting at its header, with the checks of
     /// [`decode_response`](crate::wire::decode_response).
     ///
     /// # Errors
@@ -60,12 +60,13 @@ impl<T> fmt::Debug for Call<T> {
 
 #[allow(clippy::missing_errors_doc, reason = "the type documents the errors of all requests")]
 impl ControllerConnection {
-    /// A new connection. Kafka's client id is the broker's id.
+    /// Creates the state of a new connection. Kafka uses the broker id as the `client.id`.
     pub fn new(client_id: &str) -> Self {
         Self { client_id: text(client_id), correlation_id: 0, apis: Vec::new() }
     }
 
-    /// The first request. Pass its response to [`set_versions`](Self::set_versions).
+    /// Encodes `ApiVersions`, the first request on a connection. Pass its response to
+    /// [`set_versions`](Self::set_versions).
     pub fn api_versions(&mut self) -> Result<Call<ApiVersionsResponse>, WireError> {
         // Every controller has version 3.
         let request = ApiVersionsRequest::default()
@@ -74,13 +75,13 @@ impl ControllerConnection {
         self.call(3, &request, decode::<ApiVersionsRequest>)
     }
 
-    /// Notes the versions that the controller supports.
+    /// Stores the API versions that the controller supports.
     pub fn set_versions(&mut self, response: ApiVersionsResponse) {
         self.apis = response.api_keys;
     }
 
-    /// Those of `versions` that the controller supports too, if any. A broker advertises only these
-    /// for a forwarded API.
+    /// Returns the intersection of `versions` with the controller's versions, if it is not empty. A
+    /// broker advertises only this range for a forwarded API.
     pub fn common_versions(
         &self,
         api_key: i16,
@@ -91,7 +92,7 @@ impl ControllerConnection {
         (!common.is_empty()).then_some(common)
     }
 
-    /// `CreateTopics` in the broker's own name, as for an
+    /// Encodes a `CreateTopics` request on the broker's own behalf, for example for an
     /// [`internal_topic`](super::internal_topic).
     pub fn create_topics(
         &mut self,
@@ -104,7 +105,7 @@ impl ControllerConnection {
         )
     }
 
-    /// `AllocateProducerIds`, for [`ProducerIds`](crate::producer::ProducerIds).
+    /// Encodes `AllocateProducerIds`, for [`ProducerIds`](crate::producer::ProducerIds).
     pub fn allocate_producer_ids(
         &mut self,
         broker_id: i32,
@@ -116,8 +117,8 @@ impl ControllerConnection {
         })
     }
 
-    /// A request of any other API whose response [`decode_response`](crate::wire::decode_response)
-    /// takes, at a [`version`](Self::version) that the peer supports. The peer may be another
+    /// Encodes a request of any other API that [`decode_response`](crate::wire::decode_response)
+    /// supports, at a [`version`](Self::version) that the peer supports. The peer may be another
     /// broker, as for `Fetch`, `AddPartitionsToTxn` and `WriteTxnMarkers`.
     pub fn request<R: Request + Into<RequestKind>>(
         &mut self,
@@ -129,7 +130,7 @@ impl ControllerConnection {
         Ok(Call { sent: Preamble::read(&bytes)?, bytes: bytes.freeze(), decode: decode::<R> })
     }
 
-    /// The latest of `ours` that the peer supports for this request.
+    /// Returns the latest version in `ours` that the peer supports for this request.
     pub fn version<R: Request>(&self, ours: RangeInclusive<i16>) -> Result<i16, WireError> {
         let (api_key, version) = (R::KEY, *ours.end());
         self.common_versions(api_key, ours).map(|common| *common.end()).ok_or_else(|| {
@@ -159,8 +160,7 @@ impl ControllerConnection {
         header
             .encode(&mut bytes, R::header_version(version))
             .map_err(malformed(R::KEY, version))?;
-        // A version beyond those of `kafka-protocol` only adds tagged fields, which the caller
-        // sets.
+        // Versions that `kafka-protocol` lacks only add tagged fields, which the caller sets.
         body.encode(&mut bytes, version.min(R::VERSIONS.max))
             .map_err(malformed(R::KEY, version))?;
         Ok(Call { sent: Preamble::read(&bytes)?, bytes: bytes.freeze(), decode })

@@ -15,7 +15,8 @@ use kafka_protocol::messages::create_topics_request::{CreatableTopic, CreatableT
 
 /// The versions of an API that a broker forwards to the controller; `None` for other APIs.
 ///
-/// Decide by the [`Preamble`](crate::wire::Preamble): a forwarded request need not be decoded.
+/// Check the API key in the [`Preamble`](crate::wire::Preamble): a forwarded request need not be
+/// decoded.
 pub const fn forwarded_versions(api_key: i16) -> Option<RangeInclusive<i16>> {
     Some(match api_key {
         // CreateTopics
@@ -45,7 +46,7 @@ pub const fn forwarded_versions(api_key: i16) -> Option<RangeInclusive<i16>> {
 pub struct Principal<'a> {
     /// Usually `User`.
     pub principal_type: &'a str,
-    /// The name.
+    /// The principal name.
     pub name: &'a str,
     /// Whether the client authenticated with a delegation token.
     pub is_token_authenticated: bool,
@@ -56,7 +57,7 @@ impl Principal<'_> {
     pub const ANONYMOUS: Self =
         Self { principal_type: "User", name: "ANONYMOUS", is_token_authenticated: false };
 
-    /// The bytes that Kafka's default principal builder reads.
+    /// Serializes the principal as Kafka's `DefaultKafkaPrincipalBuilder` does.
     pub fn encode(&self) -> Bytes {
         let mut bytes = Vec::from(0_i16.to_be_bytes());
         put_compact_string(Some(self.principal_type), &mut bytes);
@@ -70,19 +71,21 @@ impl Principal<'_> {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Forwarded {
-    /// Send these bytes to the client, after their length. They include the header.
+    /// Send these bytes to the client, after a length prefix. They include the response header.
     Response(Bytes),
-    /// The node is not the active controller. Find that one and forward the request again.
+    /// The node is not the active controller. Find the active controller and retry.
     NotController,
     /// The controller cannot read the request. Close the client's connection.
     Close,
-    /// The controller refused the envelope with this error. The client gets `UNKNOWN_SERVER_ERROR`.
+    /// The controller rejected the envelope with this error. The client gets
+    /// `UNKNOWN_SERVER_ERROR`.
     Failed(ErrorCode),
 }
 
 #[allow(clippy::missing_errors_doc, reason = "the type documents the errors of all requests")]
 impl ControllerConnection {
-    /// `Envelope`, with a client's request from its header on, and its [`Principal::encode`].
+    /// Encodes an `Envelope` around a client's request (header and body) and its
+    /// [encoded](Principal::encode) principal.
     pub fn forward(
         &mut self,
         request: Bytes,
@@ -110,7 +113,7 @@ impl ControllerConnection {
     }
 }
 
-/// The internal topic of these coordinators with Kafka's default configs, for
+/// Returns the internal topic of this coordinator type with Kafka's default configs, for
 /// [`ControllerConnection::create_topics`]. Kafka's defaults are 50 partitions and 3 replicas.
 ///
 /// `min.insync.replicas` of `__transaction_state` is 2, or 1 if there is only one replica.

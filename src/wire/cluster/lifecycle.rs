@@ -22,7 +22,7 @@ use uuid::Uuid;
 /// The tag of `cordoned_log_dirs` in version 2 of `BrokerHeartbeat`, which `kafka-protocol` lacks.
 const CORDONED: i32 = 1;
 
-/// The assignments that the controller refused, or the error of the whole request.
+/// The assignments that the controller rejected, or the top-level error.
 type Refused = Result<Vec<(DirectoryAssignment, ErrorCode)>, ErrorCode>;
 
 fn uuids(directories: &[LogDirectoryId]) -> Vec<Uuid> {
@@ -31,9 +31,9 @@ fn uuids(directories: &[LogDirectoryId]) -> Vec<Uuid> {
 
 #[allow(clippy::missing_errors_doc, reason = "the type documents the errors of all requests")]
 impl ControllerConnection {
-    /// `BrokerRegistration`. The response has the broker epoch.
+    /// Encodes `BrokerRegistration`. The response contains the broker epoch.
     ///
-    /// Versions below 4 leave out the features whose lowest level is 0 (KAFKA-17492).
+    /// Versions below 4 omit the features whose minimum level is 0 (KAFKA-17492).
     pub fn register(
         &mut self,
         registration: &Registration,
@@ -68,7 +68,7 @@ impl ControllerConnection {
         })
     }
 
-    /// `BrokerHeartbeat`.
+    /// Encodes `BrokerHeartbeat`.
     pub fn heartbeat(
         &mut self,
         heartbeat: &Heartbeat,
@@ -97,7 +97,7 @@ impl ControllerConnection {
         })
     }
 
-    /// `AssignReplicasToDirs`. The response has the assignments that failed.
+    /// Encodes `AssignReplicasToDirs`. The response contains the assignments that failed.
     pub fn assign_replicas_to_dirs(
         &mut self,
         broker_id: i32,

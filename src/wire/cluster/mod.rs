@@ -8,12 +8,13 @@
 //! | `Envelope` 0, for the APIs of [`forwarded_versions`] | [`forward`](ControllerConnection::forward) |
 //! | `CreateTopics` 2–7, `AllocateProducerIds` 0 | [`create_topics`](ControllerConnection::create_topics), [`allocate_producer_ids`](ControllerConnection::allocate_producer_ids) |
 //!
-//! The host owns the socket. After a lost connection or `NOT_CONTROLLER` it looks up
-//! [`Replica::leader_node`](crate::kraft::Replica::leader_node), connects, and sends the request
-//! again. The lifecycle needs a connection of its own, since a forwarded request can take seconds.
+//! The host owns the socket. After a disconnect or `NOT_CONTROLLER` it looks up
+//! [`Replica::leader_node`](crate::kraft::Replica::leader_node), connects, and retries the request.
+//! Registration and heartbeats need a separate connection, since a forwarded request can take
+//! seconds.
 //!
-//! [`ClusterView`] makes the responses to `Metadata`, `DescribeCluster`, `DescribeTopicPartitions`
-//! and `FindCoordinator` from an image.
+//! [`ClusterView`] builds the responses to `Metadata`, `DescribeCluster`, `DescribeTopicPartitions`
+//! and `FindCoordinator` from a metadata image.
 
 mod connection;
 mod forward;
@@ -26,7 +27,7 @@ pub use responses::ClusterView;
 
 use crate::error_code::ErrorCode;
 
-/// `value`, unless the response has an error.
+/// Returns `value`, or the error if `error_code` is not `NONE`.
 fn result<T>(error_code: i16, value: T) -> Result<T, ErrorCode> {
     match ErrorCode::from_code(error_code).unwrap_or(ErrorCode::UnknownServerError) {
         ErrorCode::None => Ok(value),

@@ -1,4 +1,5 @@
-//! The responses that a broker makes from its image. Kafka: `KafkaApis`, `KRaftMetadataCache`.
+//! The responses that a broker builds from its metadata image. Kafka: `KafkaApis`,
+//! `KRaftMetadataCache`.
 
 use crate::error_code::ErrorCode;
 use crate::metadata::features::KRAFT_VERSION;
@@ -25,11 +26,11 @@ use kafka_protocol::messages::{
     FindCoordinatorResponse, MetadataRequest, MetadataResponse,
 };
 
-/// The authorized operations on a topic and on the cluster without an authorizer: all of them.
+/// The `authorized_operations` of a topic and of the cluster without an authorizer: all operations.
 const TOPIC_OPERATIONS: i32 = 3576;
 const CLUSTER_OPERATIONS: i32 = 8096;
 
-/// One image as the clients of one listener see it, with the broker's configs that matter to them.
+/// A metadata image as seen by the clients of one listener, with the relevant broker configs.
 ///
 /// The responses are those of a broker without an authorizer. Brokers, topics and partitions are in
 /// ascending order. Each response costs O(its size × log *n*).
@@ -40,14 +41,14 @@ pub struct ClusterView<'a> {
     pub view: ListenerView<'a>,
     /// The cluster id.
     pub cluster_id: &'a str,
-    /// The broker to which clients send admin requests: by default the lowest alive one. Kafka
-    /// draws one of [`ClusterImage::alive_brokers`] for each response.
+    /// The broker to which clients send admin requests: by default the alive broker with the lowest
+    /// id. Kafka picks one of [`ClusterImage::alive_brokers`] at random for each response.
     pub controller_id: Option<i32>,
     /// `auto.create.topics.enable`: true by default.
     pub auto_create_topics: bool,
     /// `max.request.partition.size.limit`: 2,000 by default.
     pub partitions_max: i32,
-    /// How ids are mapped to coordinators.
+    /// The partition counts that map group ids and transactional ids to coordinators.
     pub coordinator_partitions: CoordinatorPartitions,
 }
 
@@ -65,7 +66,7 @@ impl<'a> ClusterView<'a> {
     }
 
     /// The response to `Metadata`, and the topics that the broker should ask the controller to
-    /// create. The response does not wait for that.
+    /// create. The response does not wait for their creation.
     pub fn metadata(
         &self,
         request: &MetadataRequest,
@@ -272,7 +273,7 @@ impl<'a> ClusterView<'a> {
             .with_offline_replicas(broker_ids(self.view.offline_replicas(partition)))
     }
 
-    /// The response to `FindCoordinator`, and the coordinators whose
+    /// The response to `FindCoordinator`, and the coordinator type whose
     /// [`internal_topic`](super::internal_topic) the broker should ask the controller to create.
     ///
     /// Share groups have no coordinator.
@@ -297,8 +298,8 @@ impl<'a> ClusterView<'a> {
         (response, kind.ok().filter(|kind| has_keys && is_missing(kind)))
     }
 
-    /// Adds the features to a response to `ApiVersions`: those of the broker's registration, and
-    /// the finalized ones of the image, with the level of `kraft.version` from the quorum.
+    /// Adds features to an `ApiVersions` response: the supported features of the broker's
+    /// registration, the finalized features of the image, and the quorum's `kraft.version`.
     pub fn with_features(
         &self,
         response: ApiVersionsResponse,
@@ -336,7 +337,7 @@ fn missing_topic_error(name: &str) -> ErrorCode {
     }
 }
 
-/// The error of a whole `Metadata` request.
+/// The response to a `Metadata` request that fails as a whole.
 fn metadata_error(entries: &[MetadataRequestTopic], error: ErrorCode) -> MetadataResponse {
     let topics = entries.iter().map(|entry| {
         MetadataResponseTopic::default()

@@ -1,4 +1,4 @@
-//! The requests of admin clients, which name many ids or none, and so concern many coordinators.
+//! Admin requests. They list many group or transactional ids, or none, so they span coordinators.
 
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet};
@@ -28,8 +28,8 @@ use crate::wire::group::{
 use crate::wire::text;
 use crate::wire::transaction::{ListFilters, transaction_state};
 
-/// The ids of a request by the partition of their coordinator, and those that the client may not
-/// use. As in Kafka, the latter come first in the response.
+/// The ids of a request, grouped by coordinator partition, and the unauthorized ids. As in Kafka,
+/// the unauthorized ids come first in the response.
 pub(super) struct Split {
     unauthorized: Vec<(Box<str>, ErrorCode)>,
     by_partition: Vec<(u32, Arc<[Box<str>]>)>,
@@ -58,7 +58,7 @@ impl Split {
         })
     }
 
-    /// A call for each partition, which reads a `T` for each of its ids.
+    /// Returns one call per partition, which reads a `T` for each id of that partition.
     pub(super) fn queries<S: Shard, T: Any + Send + Sync>(
         &self,
         read: impl Fn(&mut S, &str, &S::Env<'_>) -> T + Copy + Send + Sync + 'static,
@@ -71,7 +71,7 @@ impl Split {
         calls.collect()
     }
 
-    /// The results for all ids, from the results of the calls.
+    /// Merges the results of the calls into one result per id.
     pub(super) fn merge<T>(
         self,
         results: impl IntoIterator<Item = Result<Vec<T>, ErrorCode>>,
@@ -166,7 +166,7 @@ pub(super) fn delete_groups(request: &DeleteGroupsRequest, context: &Context<'_>
     })
 }
 
-/// The lists of all partitions that this broker leads. It is an error if one of them is loading.
+/// Concatenates the lists of all partitions that this broker leads. Fails if one is loading.
 fn concatenate<T: Any>(replies: Vec<Reply>) -> Result<Vec<T>, ErrorCode> {
     let mut all = Vec::new();
     for reply in replies {
@@ -202,8 +202,8 @@ pub(super) fn list_groups(request: ListGroupsRequest, context: &Context<'_>) -> 
     })
 }
 
-/// Deviation: Kafka describes a transactional id as often as it is named. A small request could get
-/// a response of any size.
+/// Deviation: Kafka describes a transactional id once per occurrence in the request, so a small
+/// request could get a response of any size.
 pub(super) fn describe_transactions(
     request: &DescribeTransactionsRequest,
     context: &Context<'_>,

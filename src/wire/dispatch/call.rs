@@ -15,8 +15,8 @@ use crate::request_id::RequestId;
 use crate::topic::TopicPartition;
 use crate::transaction::{MarkOutcome, TransactionMarker, TransactionResponse};
 
-/// What the host does for a request. The result is a [`Reply`]. Any call may be refused, with an
-/// [`ErrorCode`] for its reply.
+/// One step of a request, which the host runs. The result is a [`Reply`]. The host may fail any
+/// call by replying with an [`ErrorCode`].
 #[derive(Debug)]
 #[must_use = "the request waits for its reply"]
 #[non_exhaustive]
@@ -25,18 +25,18 @@ pub enum Call {
     Group(GroupCall),
     /// [Start](ShardCall::start) it on the shard of a partition of `__transaction_state`.
     Transaction(TransactionCall),
-    /// Send an admission to its transaction coordinator, which may be on another broker, as for a
-    /// produced batch.
+    /// Send `AddPartitionsToTxn` to the transaction coordinator, which may be on another broker, to
+    /// verify or add the partition (KIP-890), as for a produced batch.
     Admission(AdmissionCall),
     /// [Append a marker](PartitionLog::append_marker) with `acks=all`. The reply is the error code,
     /// `NONE` once the marker is committed.
     Marker {
         /// The marker.
         marker: TransactionMarker,
-        /// The partition, which is not one of `__consumer_offsets`.
+        /// The partition. It never belongs to `__consumer_offsets`.
         partition: TopicPartition,
     },
-    /// Take an id for an idempotent producer, and reply with [`Reply::producer_id`].
+    /// Generate a producer id for an idempotent producer, and reply with [`Reply::producer_id`].
     NewProducerId,
 }
 
@@ -64,7 +64,7 @@ type Start<S> = Box<
 
 /// A call for the shard of one partition of an internal topic.
 ///
-/// It does not show the request, so a host cannot pass that to the wrong method, such as a
+/// It hides the request, so a host cannot pass the request to the wrong method, such as a
 /// `TxnOffsetCommit` to [`commit_offsets`](crate::group::GroupCoordinator::commit_offsets).
 #[must_use = "the request waits for its reply"]
 pub struct ShardCall<S: Shard> {
@@ -156,8 +156,8 @@ impl From<TransactionCall> for Call {
     }
 }
 
-/// The result of a [`Call`]: a coordinator's response, an [`ErrorCode`], or what the call has
-/// returned.
+/// The result of a [`Call`]: a coordinator's response, an [`ErrorCode`], or the call's return
+/// value.
 #[derive(Debug)]
 #[must_use = "the exchange waits for it"]
 pub struct Reply(pub(super) Outcome);
@@ -170,18 +170,19 @@ pub(super) enum Outcome {
     /// The result for each partition of a verification.
     Verified(Vec<Result<(), ErrorCode>>),
     Value(Box<dyn Any + Send + Sync>),
-    /// The call has another step.
+    /// The call continues with another call.
     Then(Box<Call>),
 }
 
 impl Reply {
-    /// The reply to [`Call::NewProducerId`], from
-    /// [`ProducerIds::take`](crate::producer::ProducerIds::take) or the like.
+    /// The reply to [`Call::NewProducerId`], for example from
+    /// [`ProducerIds::take`](crate::producer::ProducerIds::take).
     pub fn producer_id(id: Result<i64, ErrorCode>) -> Self {
         Self::value(id)
     }
 
-    /// The result of an [admission](TransactionCall::admit), for [`PartitionLog::admit`].
+    /// The error code of an [`AddPartitionsToTxn` call](TransactionCall::admit), for
+    /// [`PartitionLog::admit`].
     pub fn error_code(&self) -> ErrorCode {
         let result = match &self.0 {
             Outcome::Code(code) => Err(*code),
@@ -197,7 +198,8 @@ impl Reply {
         result.err().unwrap_or(ErrorCode::None)
     }
 
-    /// The result of a marker, as a partition's leader reports it.
+    /// The error code of a marker write, with coordinator errors mapped to
+    /// `NOT_LEADER_OR_FOLLOWER`.
     pub(super) fn marker_code(&self) -> ErrorCode {
         match self.error_code() {
             ErrorCode::NotCoordinator
@@ -235,7 +237,8 @@ impl Reply {
 }
 
 impl Outcome {
-    /// The error of a call that lacks the result it expects. A host cannot make that a success.
+    /// Converts an outcome other than the expected result to an error code. Never returns `NONE`,
+    /// so a host cannot turn such a call into a success.
     pub(super) fn refusal(self) -> ErrorCode {
         match self {
             Self::Code(code) if code != ErrorCode::None => code,

@@ -1,4 +1,4 @@
-//! What a request is served with: its client, the cluster's metadata, and the host's hooks.
+//! The request context: the client, the cluster metadata, and the host's hooks.
 
 use alloc::boxed::Box;
 use core::fmt;
@@ -9,7 +9,7 @@ use crate::coordinator::partition_of;
 use crate::error_code::ErrorCode;
 use crate::metadata::{MetadataImage, TopicView};
 
-/// What a client wants to do: Kafka's `AclOperation`, whose code is the discriminant.
+/// An ACL operation: Kafka's `AclOperation`. The discriminant is its code.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 #[doc(alias = "AclOperation")]
@@ -38,7 +38,7 @@ pub enum Operation {
     TwoPhaseCommit = 15,
 }
 
-/// What an [`Operation`] is done to.
+/// The ACL resource that an [`Operation`] applies to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum Resource<'a> {
@@ -54,11 +54,11 @@ pub enum Resource<'a> {
     TransactionalId(&'a str),
 }
 
-/// A compiled regular expression: whether it matches a whole transactional id.
+/// A compiled regular expression. Returns whether it matches a whole transactional id.
 pub type IdMatcher = Box<dyn Fn(&str) -> bool + Send + Sync>;
 
-/// What a request is served with. An [`Exchange`](super::Exchange) does not borrow it, and calls
-/// the hooks only when it is created and when it builds the response: never under a shard's lock.
+/// The context of a request. An [`Exchange`](super::Exchange) does not borrow it, and calls the
+/// hooks only when it is created and when it builds the response: never under a shard's lock.
 #[derive(Clone, Copy)]
 pub struct Context<'a> {
     pub(super) header: &'a RequestHeader,
@@ -72,10 +72,11 @@ pub struct Context<'a> {
 }
 
 impl<'a> Context<'a> {
-    /// The context of a request with this header, from a client that may do everything.
+    /// Creates the context of a request with this header. By default all operations are authorized.
     ///
-    /// The two numbers are the partitions that `__consumer_offsets` and `__transaction_state` have,
-    /// or will be created with. Pass 0 for a topic that is missing, if its size is not certain.
+    /// `group_partitions` and `transaction_partitions` are the partition counts that
+    /// `__consumer_offsets` and `__transaction_state` have, or will be created with. Pass 0 for a
+    /// missing topic whose partition count is not certain.
     pub fn new(
         header: &'a RequestHeader,
         client_address: IpAddr,
@@ -95,7 +96,7 @@ impl<'a> Context<'a> {
         }
     }
 
-    /// Sets the function that returns whether the client's principal is allowed an operation.
+    /// Sets the authorizer, which returns whether the client's principal may perform an operation.
     #[must_use]
     pub fn with_authorizer(
         self,
@@ -105,15 +106,15 @@ impl<'a> Context<'a> {
     }
 
     /// Lets consumers subscribe to the regular expressions that `is_valid` accepts. The host then
-    /// handles [`ResolveRegexes`](crate::group::GroupOutput::ResolveRegexes). By default they get
-    /// `INVALID_REGULAR_EXPRESSION`.
+    /// handles [`ResolveRegexes`](crate::group::GroupOutput::ResolveRegexes). By default a regex
+    /// subscription gets `INVALID_REGULAR_EXPRESSION`.
     #[must_use]
     pub fn with_topic_regexes(self, is_valid: &'a (dyn Fn(&str) -> bool + Sync)) -> Self {
         Self { is_valid_regex: is_valid, ..self }
     }
 
     /// Lets `ListTransactions` filter by the regular expressions, in RE2's syntax, that `compile`
-    /// accepts. By default they get `INVALID_REGULAR_EXPRESSION`.
+    /// accepts. By default a request with a pattern gets `INVALID_REGULAR_EXPRESSION`.
     #[must_use]
     pub fn with_id_patterns(self, compile: &'a (dyn Fn(&str) -> Option<IdMatcher> + Sync)) -> Self {
         Self { compile_id_pattern: compile, ..self }
@@ -127,7 +128,7 @@ impl<'a> Context<'a> {
         partition_of(group_id, self.group_partitions)
     }
 
-    /// The partition of a transactional id, if the client may use the id for this operation.
+    /// Authorizes the operation on a transactional id, and returns its coordinator's partition.
     pub(super) fn authorize_transaction(
         &self,
         operation: Operation,
@@ -174,7 +175,7 @@ impl<'a> Context<'a> {
         allowed.map(|it| 1 << it as u32).sum()
     }
 
-    /// Checks that the image has a partition.
+    /// Checks that the partition exists in the metadata image.
     pub(super) fn find_partition(&self, topic: &str, partition: i32) -> Result<(), ErrorCode> {
         let count = self.image.topic_by_name(topic).map_or(0, TopicView::partition_count);
         (0..count).contains(&partition).then_some(()).ok_or(ErrorCode::UnknownTopicOrPartition)

@@ -1,4 +1,4 @@
-//! How clients learn what a broker serves, and where their coordinator is.
+//! `ApiVersions` and `FindCoordinator`.
 
 use core::ops::RangeInclusive;
 use kafka_protocol::messages::api_versions_response::{
@@ -16,7 +16,8 @@ use crate::error_code::ErrorCode;
 use crate::wire::text;
 
 /// The APIs that [`Exchange`](super::Exchange) and [`find_coordinator`] serve, in all versions of
-/// Kafka 4.4.0. A host advertises them beside its own, of which clients need these versions:
+/// Kafka 4.4.0. A host advertises them in addition to its own APIs, of which clients need these
+/// versions:
 ///
 /// | API | from version | for |
 /// | --- | --- | --- |
@@ -47,10 +48,10 @@ pub const APIS: [(ApiKey, RangeInclusive<i16>); 21] = [
     (ApiKey::ConsumerGroupDescribe, 0..=1),
 ];
 
-/// The features that the coordinators support, each from level 0 up to this one.
+/// The features that the coordinators support, each with its maximum level. The minimum is 0.
 ///
-/// Clients choose their protocol by the finalized levels. That of `transaction.version` has to be
-/// the one in each [`TransactionEnv`](crate::transaction::TransactionEnv).
+/// Clients choose their protocol by the finalized levels. The finalized `transaction.version` must
+/// equal the level in each [`TransactionEnv`](crate::transaction::TransactionEnv).
 pub const FEATURES: [(&str, i16); 2] = [("group.version", 1), ("transaction.version", 2)];
 
 /// The response to an `ApiVersions` request of this version, from a broker that serves `apis`, and
@@ -71,7 +72,7 @@ pub fn api_versions_response(
 ) -> ApiVersionsResponse {
     let apis = apis.into_iter().map(|(key, versions)| {
         // librdkafka before 2.11.1 uses gzip, snappy and LZ4 only if Produce is advertised from
-        // version 0. Kafka does that too, and still refuses versions 0 to 2 (KAFKA-18659).
+        // version 0. Kafka advertises that too, and still rejects versions 0 to 2 (KAFKA-18659).
         let min = if key == ApiKey::Produce { 0 } else { *versions.start() };
         let api = ApiVersion::default().with_api_key(key as i16);
         api.with_min_version(min).with_max_version(*versions.end())
@@ -106,12 +107,12 @@ pub(in crate::wire) fn add_features<'a>(
         .with_finalized_features(finalized.collect())
 }
 
-/// The response to `FindCoordinator`. Keys of other types than groups and transactions get
+/// The response to `FindCoordinator`. Key types other than group and transaction get
 /// `INVALID_REQUEST`. O(keys).
 ///
-/// `leader` gets a partition of an internal topic, and returns the id, host and port of its leader.
-/// Its error is `COORDINATOR_NOT_AVAILABLE` if no leader is alive. A host that lacks the topic
-/// starts to create it.
+/// `leader` gets a partition of an internal topic, and returns the id, host and port of its leader,
+/// or `COORDINATOR_NOT_AVAILABLE` if no leader is alive. If the topic does not exist, the host
+/// starts creating it.
 #[allow(clippy::needless_pass_by_value, reason = "as `Exchange::new` takes its request")]
 pub fn find_coordinator<'a>(
     request: FindCoordinatorRequest,

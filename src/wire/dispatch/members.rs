@@ -1,6 +1,6 @@
-//! The requests of group members, of both protocols.
+//! The requests of group members, for the classic and the consumer protocol.
 //!
-//! A call owns its request, so nothing of its bytes is held while a member waits for the others.
+//! A call owns its request, so the request's buffer is freed while a member awaits the rebalance.
 
 use alloc::format;
 use alloc::string::String;
@@ -28,7 +28,7 @@ pub(super) struct Client {
 
 impl Client {
     pub(super) fn of(context: &Context<'_>) -> Self {
-        // As Java prints addresses, and so Kafka's tools.
+        // Java's `InetAddress` format, which Kafka's tools show.
         let host = format!("/{}", context.client_address);
         Self { id: context.header.client_id.clone().unwrap_or_default(), host }
     }
@@ -80,7 +80,7 @@ pub(super) fn heartbeat(request: HeartbeatRequest, context: &Context<'_>) -> Exc
     Exchange::one(call, |reply| {
         heartbeat_response(match reply.0 {
             Outcome::Group(GroupResponse::Heartbeat(result)) => result,
-            // As in Kafka, a load does not make members look for another coordinator.
+            // As in Kafka, members must not rediscover the coordinator while it is loading.
             Outcome::Code(ErrorCode::CoordinatorLoadInProgress) => Ok(()),
             other => refused(other),
         })

@@ -66,11 +66,11 @@
 //! # Authorization
 //!
 //! The [authorizer](Context::with_authorizer) gets the checks that Kafka makes.
-//! [`wire::group`](super::group#access-control) lists those of groups. These are the others:
+//! [`wire::group`](super::group#access-control) lists the checks of the group APIs. The others are:
 //!
 //! | API | needs |
 //! | --- | --- |
-//! | `InitProducerId` | `WRITE` on the transactional id, and `TWO_PHASE_COMMIT` for that. Without an id, `IDEMPOTENT_WRITE` on the cluster or `WRITE` on any topic |
+//! | `InitProducerId` | `WRITE` on the transactional id, and `TWO_PHASE_COMMIT` if the request enables 2PC. Without an id, `IDEMPOTENT_WRITE` on the cluster or `WRITE` on any topic |
 //! | `AddPartitionsToTxn` | `WRITE` on the transactional id and the topics. From version 4, `CLUSTER_ACTION` instead |
 //! | `AddOffsetsToTxn` | `WRITE` on the transactional id, `READ` on the group |
 //! | `EndTxn` | `WRITE` on the transactional id |
@@ -106,16 +106,16 @@ use kafka_protocol::messages::{RequestKind, ResponseKind};
 use super::group::error_response;
 use crate::error_code::ErrorCode;
 
-/// Names a [`Call`] within its [`Exchange`].
+/// Identifies a [`Call`] within its [`Exchange`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct CallId(usize);
 
 type Respond<R> = Box<dyn FnOnce(Vec<Reply>, &Context<'_>) -> R + Send + Sync>;
 
-/// One request until its response, of type `R`, is built.
+/// The state of one in-flight request, until its response of type `R` is built.
 ///
-/// Its calls are independent. Run them one after the other, or start all and complete them in any
-/// order: markers for many partitions then wait for their replication together.
+/// Its calls are independent. Run them sequentially, or start them all and complete them in any
+/// order, so that markers for many partitions replicate concurrently.
 #[must_use = "the client waits for the response"]
 pub struct Exchange<R = ResponseKind> {
     calls: VecDeque<(CallId, Call)>,
@@ -129,7 +129,7 @@ impl Exchange {
     /// of the internal topic) for `ListGroups` and `ListTransactions`.
     ///
     /// # Errors
-    /// The request, if it is not for a coordinator. That includes `FindCoordinator`: see
+    /// Returns the request if it is not for a coordinator. That includes `FindCoordinator`: see
     /// [`find_coordinator`].
     pub fn new(request: RequestKind, context: &Context<'_>) -> Result<Self, Box<RequestKind>> {
         if let Err(code) = authorize_group(&request, context)
@@ -164,7 +164,7 @@ impl Exchange {
 }
 
 impl<R> Exchange<R> {
-    /// `respond` gets a reply for each call, in their order.
+    /// `respond` gets one reply per call, in call order.
     fn of<T: Into<R>>(
         calls: impl IntoIterator<Item = impl Into<Call>>,
         respond: impl FnOnce(Vec<Reply>, &Context<'_>) -> T + Send + Sync + 'static,
@@ -190,12 +190,12 @@ impl<R> Exchange<R> {
         Self::of(None::<Call>, |_, _| response)
     }
 
-    /// The next call to run. A [completed](Self::complete) call may be followed by another. O(1).
+    /// Returns the next call to run. [Completing](Self::complete) a call may queue another. O(1).
     pub fn next_call(&mut self) -> Option<(CallId, Call)> {
         self.calls.pop_front()
     }
 
-    /// Takes the reply to a call. The first one counts. O(1).
+    /// Records the reply to a call. Later replies to the same call are ignored. O(1).
     pub fn complete(&mut self, id: CallId, reply: Reply) {
         let Some(slot @ None) = self.replies.get_mut(id.0) else { return };
         match reply.into_next_call() {
@@ -212,8 +212,8 @@ impl<R> Exchange<R> {
         self.missing == 0
     }
 
-    /// The response. A call without a reply has failed with a retriable error, so a host may call
-    /// this after a timeout. O(size of the response).
+    /// Builds the response. A call without a reply counts as failed with a retriable error, so a
+    /// host may call this after a timeout. O(size of the response).
     pub fn into_response(self, context: &Context<'_>) -> R {
         let replies = self.replies.into_iter().map(|it| it.unwrap_or_else(Reply::missing));
         (self.respond)(replies.collect(), context)
@@ -229,7 +229,7 @@ impl<R> fmt::Debug for Exchange<R> {
     }
 }
 
-/// The checks that refuse a request about one group as a whole.
+/// The authorization checks that fail a single-group request as a whole.
 fn authorize_group(request: &RequestKind, context: &Context<'_>) -> Result<(), ErrorCode> {
     let read = |group_id| context.authorize(Operation::Read, Resource::Group(group_id));
     match request {

@@ -1,4 +1,4 @@
-//! Committed offsets, alone and in transactions.
+//! `OffsetCommit`, `TxnOffsetCommit`, `OffsetFetch` and `OffsetDelete`.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -74,7 +74,8 @@ fn stage(
     None
 }
 
-/// The first `TxnOffsetCommit` of a transaction, which waits for the transaction coordinator.
+/// The first `TxnOffsetCommit` of a transaction, which waits for the transaction coordinator to
+/// verify or add the group's `__consumer_offsets` partition (KIP-890).
 #[derive(Debug)]
 #[must_use = "the request waits for its reply"]
 pub struct AdmissionCall {
@@ -89,12 +90,12 @@ impl AdmissionCall {
         self.commit.transactional_id()
     }
 
-    /// The request for the coordinator.
+    /// The `AddPartitionsToTxn` request for the transaction coordinator.
     pub const fn admission(&self) -> &Admission {
         &self.admission
     }
 
-    /// The reply, from the coordinator's error code: `NONE` if it consents, and
+    /// Builds the reply from the coordinator's error code: `NONE` on success, and
     /// `NETWORK_EXCEPTION` if there was no response.
     pub fn finish(self, code: ErrorCode) -> Reply {
         let Self { admission, partition, commit } = self;

@@ -19,8 +19,8 @@ use crate::wire::streams::{
 };
 
 impl Exchange<StreamsResponse> {
-    /// As [`new`](Exchange::new), for a request of [streams groups](crate::wire::streams). All its
-    /// calls are [`Call::Group`](super::Call::Group).
+    /// Like [`new`](Exchange::new), for a request of [streams groups](crate::wire::streams). All
+    /// its calls are [`Call::Group`](super::Call::Group).
     pub fn streams(request: StreamsRequest, context: &Context<'_>) -> Self {
         if let Err(code) = authorize(&request, context) {
             return Self::done(request.error_response(code));
@@ -38,7 +38,7 @@ fn authorize(request: &StreamsRequest, context: &Context<'_>) -> Result<(), Erro
     match request {
         StreamsRequest::Heartbeat(request) => {
             read(&request.group_id)?;
-            // The authorizer sees no invalid name: the coordinator refuses such a topology.
+            // Invalid topic names never reach the authorizer: the coordinator rejects the topology.
             let topics: BTreeSet<_> =
                 request.topology.iter().flat_map(StreamsTopology::topics).collect();
             if topics.iter().any(|topic| is_internal(topic) || !is_valid_name(topic)) {
@@ -93,8 +93,8 @@ fn authorize_creation(response: &mut StreamsHeartbeatResponse, context: &Context
     response.topics_to_create = SharedList::default();
 }
 
-/// Each group has a call of its own, since it may wait for the plugin. As in Kafka, the groups that
-/// are refused here come first in the response.
+/// Each group gets its own call, since it may wait for the topology description plugin. As in
+/// Kafka, the groups that are rejected here come first in the response.
 fn describe(request: &DescribeRequest, context: &Context<'_>) -> Exchange<StreamsResponse> {
     let has_operations = request.include_authorized_operations;
     let has_description = request.include_topology_description;

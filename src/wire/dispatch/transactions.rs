@@ -1,4 +1,4 @@
-//! The requests of transactional producers, and those that brokers send each other for them.
+//! The requests of transactional producers, and the related inter-broker requests.
 
 use alloc::boxed::Box;
 use alloc::collections::BTreeSet;
@@ -22,8 +22,9 @@ use crate::wire::transaction::{
 };
 
 impl TransactionCall {
-    /// The call that passes an admission to a coordinator on this broker. `partitions` is the
-    /// number that `__transaction_state` has. The reply has the [code](Reply::error_code).
+    /// The `AddPartitionsToTxn` call that verifies or adds a partition before an append (KIP-890),
+    /// for a coordinator on this broker. `partitions` is the partition count of
+    /// `__transaction_state`. The reply contains the [error code](Reply::error_code).
     pub fn admit(transactional_id: &str, admission: &Admission, partitions: u32) -> Self {
         admission.with_request(transactional_id, |add, verify_only| {
             Self::add_partitions(add, verify_only, partitions)
@@ -82,7 +83,7 @@ pub(super) fn init(request: InitProducerIdRequest, context: &Context<'_>) -> Exc
     })
 }
 
-/// The partition of the request's coordinator, or `None` if it needs none.
+/// Returns the partition of the request's coordinator, or `None` without a transactional id.
 fn authorize_init(
     request: &InitProducerIdRequest,
     context: &Context<'_>,
@@ -199,8 +200,8 @@ pub(super) fn end(request: EndTxnRequest, context: &Context<'_>) -> Exchange {
     })
 }
 
-/// Deviation: Kafka writes a marker as often as the request names its partition. A small request
-/// could fill a log.
+/// Deviation: Kafka writes a marker once per occurrence of its partition in the request, so a small
+/// request could fill a log.
 pub(super) fn write_markers(request: &WriteTxnMarkersRequest, context: &Context<'_>) -> Exchange {
     let allowed = context
         .authorize(Operation::Alter, Resource::Cluster)

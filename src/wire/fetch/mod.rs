@@ -5,8 +5,8 @@
 //! | request | [`decode_request`](super::decode_request), then [`with_request`] | [`RequestBuilder`], then [`encode_request`](super::encode_request) |
 //! | response | [`ResponseBuilder`], then [`encode_response`](super::encode_response) | [`decode_fetch_response`](super::decode_fetch_response), then [`response_head`] and [`answered_topics`] |
 //!
-//! [`partition_result`] converts what the `broker` layer has read. A broker responds to a request
-//! that it cannot serve at all with [`error_response`].
+//! [`partition_result`] converts the result of a read on the `broker` layer. [`error_response`]
+//! builds the response to a request that fails as a whole.
 //!
 //! # A fetch, from bytes to bytes
 //!
@@ -28,7 +28,7 @@
 //!
 //! const ORDERS: TopicId = TopicId::from_u128(7);
 //!
-//! /// Takes a request and returns its response, both from the header on, behind the length prefix.
+//! /// Takes a request and returns its response, both without the length prefix.
 //! fn respond(request: Bytes, cache: &mut FetchCache) -> Result<Bytes, Box<dyn Error>> {
 //!     let preamble = Preamble::read(&request)?;
 //!     let version = preamble.api_version;
@@ -61,7 +61,7 @@
 //!     }
 //!
 //!     // 3. Finish, and encode the partitions that the response carries.
-//!     let mut random = SeededRandom::new(1); // A broker takes a generator that is secure.
+//!     let mut random = SeededRandom::new(1); // A real broker uses a secure generator.
 //!     let answer = cache.finish(context, &mut reads, &mut random, now);
 //!     let mut response = ResponseBuilder::of(version, &answer);
 //!     for (read, (topic_id, name, data)) in reads.iter().zip(found) {

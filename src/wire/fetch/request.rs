@@ -1,4 +1,4 @@
-//! Fetch requests: from messages on the broker's side, to messages on the fetcher's.
+//! Fetch requests: conversion from messages on the broker, and to messages on the fetcher.
 
 use crate::fetch::{
     FetchMetadata, FetchParams, FetchPlan, FetchRequest, FetcherKind, ForgottenTopic,
@@ -14,7 +14,7 @@ use uuid::Uuid;
 
 use super::versions::{REPLICA_STATE, SESSIONS, TAGS, TOPIC_IDS};
 
-/// What only the host knows of the sender of a fetch request.
+/// The properties of a fetch request's sender that the host supplies.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 #[allow(clippy::exhaustive_structs, reason = "constructed by hosts")]
 pub struct FetchSender {
@@ -26,19 +26,19 @@ pub struct FetchSender {
 
 /// The replica id in a request of this version; negative for a consumer.
 ///
-/// It is at the top up to version 14, and in the replica's state from 15 on (KIP-903).
+/// It is a top-level field up to version 14, and in `ReplicaState` from version 15 on (KIP-903).
 pub fn replica_id(message: &Message, version: i16) -> i32 {
     if version >= REPLICA_STATE { *message.replica_state.replica_id } else { *message.replica_id }
 }
 
-/// Calls `then` with a view on a message of version 4 to 18, as decoded at that version.
+/// Calls `then` with a borrowed view of a `Fetch` request that was decoded at `version`, 4 to 18.
 ///
-/// Fields that the version lacks have the values that decoding gives them: below 7 no session is
-/// requested ([`FetchMetadata::LEGACY`]), below 5 the fetcher's log start offset is -1. Negative
-/// epochs become `None`. Isolation level 1, and no other, is read committed.
+/// Fields that the version lacks have their defaults: below 7 no session is requested
+/// ([`FetchMetadata::LEGACY`]), below 5 the fetcher's log start offset is -1. Negative epochs
+/// become `None`. Only isolation level 1 means `read_committed`.
 ///
-/// Names are borrowed. O(partitions in the request); allocates nothing for a request without
-/// partitions, and three arrays for others.
+/// Topic names are borrowed. O(partitions in the request); allocates nothing for a request without
+/// partitions, and three arrays otherwise.
 pub fn with_request<R>(
     message: &Message,
     version: i16,
@@ -99,10 +99,10 @@ fn topic_id(wire: Uuid) -> TopicId {
     TopicId::from_u128(wire.as_u128())
 }
 
-/// Puts a fetch request together, topic by topic.
+/// Builds a fetch request, topic by topic.
 ///
-/// Only what the version carries is kept: of topics the id from version 13 on and the name below,
-/// and no forgotten ones below 7.
+/// Fields that the version lacks are omitted: topics have an id from version 13 on and a name
+/// below, and there are no forgotten topics below version 7.
 #[derive(Clone, Debug)]
 pub struct RequestBuilder {
     version: i16,
@@ -110,9 +110,9 @@ pub struct RequestBuilder {
 }
 
 impl RequestBuilder {
-    /// Starts a request of version 4 to 18 on a session; below 7 without one.
+    /// Starts a request of version 4 to 18. The session `metadata` is ignored below version 7.
     ///
-    /// `message` has the rest of the request: waiting time, limits, isolation level, rack.
+    /// `message` supplies the other fields: `max_wait_ms`, byte limits, isolation level, rack id.
     pub fn new(version: i16, metadata: FetchMetadata, message: Message) -> Self {
         let metadata = if version < SESSIONS { FetchMetadata::LEGACY } else { metadata };
         Self {
@@ -139,7 +139,7 @@ impl RequestBuilder {
         builder
     }
 
-    /// Sets the id and the epoch of the replica that fetches. Without this call a consumer does.
+    /// Sets the replica id and broker epoch of the fetcher. By default the fetcher is a consumer.
     #[must_use]
     pub fn replica(mut self, id: i32, epoch: i64) -> Self {
         if self.version >= REPLICA_STATE {
@@ -181,7 +181,7 @@ impl RequestBuilder {
         self.message.forgotten_topics_data.push(topic);
     }
 
-    /// The request.
+    /// Returns the request.
     pub fn finish(self) -> Message {
         self.message
     }

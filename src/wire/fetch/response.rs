@@ -18,14 +18,14 @@ use uuid::Uuid;
 
 use super::versions::{NODE_ENDPOINTS, PREFERRED_REPLICA, SESSIONS, TAGS, TOPIC_IDS};
 
-/// Puts a fetch response together, partition by partition, in the order of the response.
+/// Builds a fetch response, partition by partition, in response order.
 ///
-/// Adjacent partitions of one topic share its element; the order stays, so a topic may have several
-/// elements. A topic is known by its id from version 13 on and by its name below. What the version
-/// does not carry is left out, so the response always encodes. Records are moved.
+/// Adjacent partitions of a topic share one topic entry. The order is preserved, so a topic may
+/// have several entries. Topics are identified by id from version 13 on, and by name below. Fields
+/// that the version lacks are omitted, so the response always encodes. Records are moved.
 ///
-/// Deviation: Kafka compares names where ids are zero, also at versions that carry no names, and
-/// fails if there are none.
+/// Deviation: Kafka compares topic names if the topic ids are zero, even at versions without names,
+/// and fails if the names are missing.
 #[derive(Clone, Debug)]
 pub struct ResponseBuilder {
     version: i16,
@@ -51,8 +51,8 @@ impl ResponseBuilder {
 
     /// Adds a partition.
     ///
-    /// A null record set becomes an empty one, as Kafka's brokers send it. The aborted transactions
-    /// are sent as they are: `None` is what a fetcher of uncommitted records expects.
+    /// A null record set becomes empty, as Kafka's brokers send it. The aborted transactions are
+    /// sent unchanged: a `read_uncommitted` fetcher expects `None`.
     ///
     /// O(1), and O(the name's length) for a topic's first partition below version 13.
     pub fn push(&mut self, id: TopicId, name: &str, mut partition: PartitionData) {
@@ -83,7 +83,8 @@ impl ResponseBuilder {
         }
     }
 
-    /// Adds where a leader that the partitions name listens (KIP-951). Nothing below version 16.
+    /// Adds the endpoint of a partition's `current_leader` (KIP-951). Does nothing below version
+    /// 16.
     pub fn endpoint(&mut self, node_id: i32, host: &str, port: i32, rack: Option<&str>) {
         if self.version < NODE_ENDPOINTS {
             return;
@@ -97,7 +98,7 @@ impl ResponseBuilder {
         );
     }
 
-    /// The response.
+    /// Returns the response.
     pub fn finish(self) -> FetchResponse {
         self.message
     }
@@ -105,8 +106,8 @@ impl ResponseBuilder {
 
 /// The response of version 4 to 18 to a request that as a whole failed with `error`.
 ///
-/// It repeats the request's session id. Below version 13 it also gives the error to each partition
-/// that the request lists, with high watermark -1 and no records.
+/// It echoes the request's session id. Below version 13 it also sets the error on each requested
+/// partition, with high watermark -1 and no records.
 ///
 /// O(partitions in the request).
 pub fn error_response(
@@ -127,8 +128,8 @@ pub fn error_response(
     response.finish()
 }
 
-/// Converts the result of [`PartitionLog::fetch`](broker::PartitionLog::fetch) for a partition
-/// that the cache has named: for [`FetchCache::finish`](crate::fetch::FetchCache::finish), and for
+/// Converts the result of [`PartitionLog::fetch`](broker::PartitionLog::fetch) for a partition of
+/// the fetch cache into the inputs of [`FetchCache::finish`](crate::fetch::FetchCache::finish) and
 /// [`ResponseBuilder::push`].
 pub fn partition_result(
     partition: &FetchPartition<'_>,
@@ -175,11 +176,10 @@ pub(in crate::wire) fn aborted_transactions(
     transactions.iter().map(convert).collect()
 }
 
-/// A response of this version but for its topics, for
+/// The top-level fields of a `FetchResponse` of this version, for
 /// [`FetcherSession::handle_response`](crate::fetch::FetcherSession::handle_response).
 ///
-/// An error that Kafka does not define counts as
-/// [`UnknownServerError`](ErrorCode::UnknownServerError).
+/// An unknown error code becomes [`UnknownServerError`](ErrorCode::UnknownServerError).
 pub fn response_head(response: &FetchResponse, version: i16) -> ResponseHead {
     ResponseHead {
         version,

@@ -1,4 +1,4 @@
-//! `JoinGroup`, `SyncGroup`, `Heartbeat` and `LeaveGroup`: what the members of classic groups send.
+//! `JoinGroup`, `SyncGroup`, `Heartbeat` and `LeaveGroup`: the classic group protocol.
 
 use alloc::vec::Vec;
 use bytes::Bytes;
@@ -17,27 +17,27 @@ use crate::group::{
     LeavingMember, MemberAssignment, SyncAnswer, SyncGroup,
 };
 
-/// The first version of `JoinGroup` with a timeout for rebalances of its own.
+/// The first version of `JoinGroup` with `rebalance_timeout_ms`.
 const REBALANCE_TIMEOUT: i16 = 1;
-/// The first version of `JoinGroup` whose response has null, and no empty string, where there is no
-/// protocol.
+/// The first version of `JoinGroup` whose response encodes a missing protocol as null instead of an
+/// empty string.
 const NULL_PROTOCOL: i16 = 7;
-/// The first version of `SyncGroup` that names the group's protocol type and protocol.
+/// The first version of `SyncGroup` with `protocol_type` and `protocol_name`.
 const NAMED_PROTOCOL: i16 = 5;
 /// The first version of `LeaveGroup` with several members.
 const MANY_LEAVE: i16 = 3;
 
-/// The client that sends a request, as the group shows it to administrators.
+/// The client id and client host of a request, which describing a group reports for each member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[allow(clippy::exhaustive_structs, reason = "what a group shows of a client")]
 pub struct GroupClient<'a> {
-    /// Its id, from the header of the request. Empty if it is null there.
+    /// The `client.id` from the request header. Empty if null.
     pub id: &'a str,
-    /// Its address as Java prints it: `/10.0.0.1`.
+    /// The client's address in Java's `InetAddress` format: `/10.0.0.1`.
     pub host: &'a str,
 }
 
-/// Calls `call` with what a `JoinGroup` request of this version contains.
+/// Calls `call` with the coordinator's view of a `JoinGroup` request of this version.
 ///
 /// The member's metadata is copied, so that the group does not keep the whole request in memory.
 pub fn with_join_group<T>(
@@ -100,13 +100,13 @@ fn no_protocol(version: i16) -> Option<StrBytes> {
     (version < NULL_PROTOCOL).then(StrBytes::default)
 }
 
-/// Calls `call` with what a `SyncGroup` request of this version contains.
+/// Calls `call` with the coordinator's view of a `SyncGroup` request of this version.
 ///
-/// Assignments are copied, so that no member keeps those of all others in memory.
+/// Assignments are copied, so that one member's assignment does not keep all others in memory.
 ///
 /// # Errors
-/// [`ClassicGroupError::Protocols`] if the request lacks the protocol, which it has from version 5
-/// on. `call` is not called then.
+/// [`ClassicGroupError::Protocols`] if the protocol type or name is null, from version 5 on. `call`
+/// is not called then.
 pub fn with_sync_group<T>(
     request: &SyncGroupRequest,
     version: i16,
@@ -159,8 +159,8 @@ pub fn heartbeat_response(result: Result<(), ClassicGroupError>) -> HeartbeatRes
     HeartbeatResponse::default().with_error_code(code(&result))
 }
 
-/// Calls `call` with what a `LeaveGroup` request of this version contains: one member leaves up to
-/// version 2, and any number later.
+/// Calls `call` with the coordinator's view of a `LeaveGroup` request of this version: one member
+/// up to version 2, and a batch of members from version 3 on.
 pub fn with_leave_group<T>(
     request: &LeaveGroupRequest,
     version: i16,
@@ -177,8 +177,8 @@ pub fn with_leave_group<T>(
     call(&LeaveGroup { group_id: &request.group_id, members })
 }
 
-/// The response to a `LeaveGroup` request of this version. Up to version 2 it has one error, that
-/// of the group or else of the member.
+/// The response to a `LeaveGroup` request of this version. Up to version 2 it has a single error
+/// code: the group's error if there is one, otherwise the member's.
 pub fn leave_group_response(
     result: Result<Vec<LeaveAnswer>, ClassicGroupError>,
     version: i16,

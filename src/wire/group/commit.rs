@@ -1,4 +1,4 @@
-//! `OffsetCommit`, `TxnOffsetCommit` and `OffsetDelete`: offsets that are written.
+//! `OffsetCommit`, `TxnOffsetCommit` and `OffsetDelete`: the requests that write offsets.
 
 use alloc::vec::Vec;
 use core::mem::take;
@@ -27,14 +27,14 @@ use crate::metadata::{MetadataImage, TopicView};
 use crate::topic::TopicId;
 use crate::wire::fields::TopicIdField as _;
 
-/// The first versions that name topics by their ids alone.
+/// The first versions of `OffsetCommit` and `TxnOffsetCommit` with topic ids instead of names.
 const COMMIT_BY_ID: i16 = 10;
 const STAGE_BY_ID: i16 = 6;
 /// The first version of `TxnOffsetCommit` whose clients know `COORDINATOR_LOAD_IN_PROGRESS`
 /// (KAFKA-7296).
 const KNOWS_LOADING: i16 = 2;
 
-/// An offset as both requests have it.
+/// The committed offset of a partition in `OffsetCommit` or `TxnOffsetCommit`.
 #[derive(Clone, Debug)]
 struct Committed {
     offset: i64,
@@ -42,7 +42,7 @@ struct Committed {
     metadata: Option<StrBytes>,
 }
 
-/// The topics of either request, whose types have the same fields.
+/// Converts the topics of `OffsetCommit` or `TxnOffsetCommit`, whose types have the same fields.
 macro_rules! topics {
     ($topics:expr, |$topic:ident| $id:expr) => {
         $topics.into_iter().map(|$topic| {
@@ -60,7 +60,7 @@ macro_rules! topics {
     };
 }
 
-/// An `OffsetCommit` request until its response is sent.
+/// An in-flight `OffsetCommit` request.
 ///
 /// ```
 /// use kafka_coordination::group::{GroupCoordinator, GroupEnv};
@@ -84,7 +84,7 @@ macro_rules! topics {
 /// ```
 #[derive(Clone, Debug)]
 pub struct PendingCommit {
-    /// Without its topics.
+    /// The request, with its topics moved to `topics`.
     request: OffsetCommitRequest,
     version: i16,
     topics: RequestedTopics<Committed>,
@@ -118,7 +118,7 @@ impl PendingCommit {
         Ok(Self { request, version, topics })
     }
 
-    /// The response to a request that is refused before it is looked at.
+    /// The response to a request that is rejected before its topics are looked up.
     pub(super) fn refused(
         request: OffsetCommitRequest,
         version: i16,
@@ -127,12 +127,13 @@ impl PendingCommit {
         Self::find(request, version, |_, _| Err(error)).err().unwrap_or_default()
     }
 
-    /// The group, by which the host finds the coordinator.
+    /// The group id, by which the host finds the coordinator.
     pub fn group_id(&self) -> &str {
         &self.request.group_id
     }
 
-    /// Calls `call` with the coordinator's request: the partitions that exist. O(partitions).
+    /// Calls `call` with the coordinator's request, which has the accepted partitions.
+    /// O(partitions).
     #[doc(alias = "with_request")]
     pub fn ask<T>(&self, call: impl FnOnce(&CommitOffsets<'_>) -> T) -> T {
         let request = &self.request;
@@ -149,7 +150,7 @@ impl PendingCommit {
         })
     }
 
-    /// The response. O(partitions).
+    /// Builds the response. O(partitions).
     pub fn response(self, result: Result<RefusedPartitions, OffsetsError>) -> OffsetCommitResponse {
         let result = result.map_err(|error| error.code());
         committed(self.topics, |position| code(&result, position))
@@ -168,7 +169,7 @@ fn offsets(topics: &RequestedTopics<Committed>) -> Vec<OffsetToCommit<'_>> {
     offsets.collect()
 }
 
-/// The code for a partition, by its position among those that have reached the coordinator.
+/// The error code of a partition, by its index among the partitions passed to the coordinator.
 fn code(result: &Result<RefusedPartitions, ErrorCode>, position: usize) -> ErrorCode {
     match result {
         Ok(refused) => refused.code(position),
@@ -194,16 +195,16 @@ fn committed(
     OffsetCommitResponse::default().with_topics(topics.collect())
 }
 
-/// A `TxnOffsetCommit` request until its response is sent.
+/// An in-flight `TxnOffsetCommit` request.
 ///
-/// Before the coordinator is [asked](Self::ask), the host has the coordinator of the
-/// [transaction](Self::transactional_id) add the group's partition of `__consumer_offsets` to the
-/// transaction, or up to version 4 verify that it is there. If that fails, the host passes
+/// Before it calls [`ask`](Self::ask), the host has the coordinator of the [transactional
+/// id](Self::transactional_id) add the group's `__consumer_offsets` partition to the transaction
+/// or, up to version 4, verify that it was added. If that fails, the host passes
 /// [`OffsetsError::NotWritten`] to [`response`](Self::response), with the code from
 /// [`TransactionSupport::offset_commit_error`](crate::producer::TransactionSupport::offset_commit_error).
 #[derive(Clone, Debug)]
 pub struct PendingTxnCommit {
-    /// Without its topics.
+    /// The request, with its topics moved to `topics`.
     request: TxnOffsetCommitRequest,
     version: i16,
     topics: RequestedTopics<Committed>,
@@ -237,7 +238,7 @@ impl PendingTxnCommit {
         Ok(Self { request, version, topics })
     }
 
-    /// The response to a request that is refused before it is looked at.
+    /// The response to a request that is rejected before its topics are looked up.
     pub(super) fn refused(
         request: TxnOffsetCommitRequest,
         version: i16,
@@ -246,22 +247,23 @@ impl PendingTxnCommit {
         Self::find(request, version, |_, _| Err(error)).err().unwrap_or_default()
     }
 
-    /// The group, by which the host finds the coordinator.
+    /// The group id, by which the host finds the coordinator.
     pub fn group_id(&self) -> &str {
         &self.request.group_id
     }
 
-    /// The id of the transaction.
+    /// The transactional id.
     pub fn transactional_id(&self) -> &str {
         &self.request.transactional_id
     }
 
-    /// Whose transaction it is.
+    /// The producer id and epoch.
     pub fn producer(&self) -> Producer {
         Producer { id: *self.request.producer_id, epoch: self.request.producer_epoch }
     }
 
-    /// Calls `call` with the coordinator's request: the partitions that exist. O(partitions).
+    /// Calls `call` with the coordinator's request, which has the accepted partitions.
+    /// O(partitions).
     #[doc(alias = "with_request")]
     pub fn ask<T>(&self, call: impl FnOnce(Producer, &CommitOffsets<'_>) -> T) -> T {
         let request = &self.request;
@@ -279,14 +281,13 @@ impl PendingTxnCommit {
         call(self.producer(), &commit)
     }
 
-    /// The response. Errors of a partition's leader, such as `NOT_ENOUGH_REPLICAS`, become those of
-    /// a coordinator. O(partitions).
+    /// Builds the response. Append errors, such as `NOT_ENOUGH_REPLICAS`, are mapped to coordinator
+    /// errors. O(partitions).
     pub fn response(
         self,
         result: Result<RefusedPartitions, OffsetsError>,
     ) -> TxnOffsetCommitResponse {
-        // The coordinator translates the errors of its own writes, but never sees those of a
-        // verification.
+        // The coordinator maps the errors of its own writes, but never sees verification errors.
         let result = result.map_err(|error| WriteFailure::Refused(error.code()).code());
         staged(self.topics, self.version, |position| code(&result, position))
     }
@@ -316,7 +317,7 @@ fn staged(
     TxnOffsetCommitResponse::default().with_topics(topics.collect())
 }
 
-/// An `OffsetDelete` request until its response is sent.
+/// An in-flight `OffsetDelete` request.
 #[derive(Clone, Debug)]
 pub struct PendingDelete {
     group_id: GroupId,
@@ -328,7 +329,7 @@ impl PendingDelete {
     /// O(partitions).
     ///
     /// # Errors
-    /// The response, if the request names no group.
+    /// The response, if the group id is empty.
     pub fn new(
         request: OffsetDeleteRequest,
         image: &dyn MetadataImage,
@@ -345,18 +346,18 @@ impl PendingDelete {
         Ok(Self { group_id: request.group_id, topics })
     }
 
-    /// The response to a request that is refused as a whole.
+    /// The response with a top-level error.
     pub(super) fn refused(error: ErrorCode) -> OffsetDeleteResponse {
         OffsetDeleteResponse::default().with_error_code(error.code())
     }
 
-    /// The group, by which the host finds the coordinator.
+    /// The group id, by which the host finds the coordinator.
     pub fn group_id(&self) -> &str {
         &self.group_id
     }
 
-    /// Calls `call` with the group and the partitions that exist, of which there may be none: the
-    /// coordinator reports whether the group does. O(partitions).
+    /// Calls `call` with the group id and the accepted partitions. The list may be empty: the
+    /// coordinator still reports whether the group exists. O(partitions).
     #[doc(alias = "with_request")]
     pub fn ask<T>(&self, call: impl FnOnce(&str, &[(&str, i32)]) -> T) -> T {
         let partitions = self.topics.accepted();
@@ -365,7 +366,7 @@ impl PendingDelete {
         call(&self.group_id, &partitions)
     }
 
-    /// The response. O(partitions).
+    /// Builds the response. O(partitions).
     pub fn response(self, result: Result<RefusedPartitions, OffsetsError>) -> OffsetDeleteResponse {
         let refused = match result {
             Ok(refused) => refused,

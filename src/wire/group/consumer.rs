@@ -20,14 +20,14 @@ use crate::group::{
 use crate::metadata::MetadataImage;
 use crate::topic::{TopicId, TopicIdPartition};
 
-/// How `ConsumerGroupDescribe` calls members of the two protocols.
+/// The `member_type` values of `ConsumerGroupDescribe`.
 const CLASSIC_MEMBER: i8 = 0;
 const CONSUMER_MEMBER: i8 = 1;
 
-/// Calls `call` with what a `ConsumerGroupHeartbeat` request of this version contains.
+/// Calls `call` with the coordinator's view of a `ConsumerGroupHeartbeat` request of this version.
 ///
-/// `compiles` returns whether the host's engine accepts a regular expression. It is not called for
-/// the empty one, which clears an earlier expression. A host that does not handle
+/// `compiles` returns whether the host's regex engine accepts a regex. It is not called for the
+/// empty regex, which clears the regex subscription. A host that does not handle
 /// [`Resolve`](crate::group::GroupEffect::Resolve) effects returns `false`, or else the member
 /// joins and is never assigned the topics.
 pub fn with_consumer_heartbeat<T>(
@@ -95,7 +95,7 @@ pub fn consumer_heartbeat_response(
         .with_assignment(assignment)
 }
 
-/// The error message. Errors of the coordinator itself have their code alone, as in Kafka.
+/// The error message. As in Kafka, it is null for the coordinator's own failures.
 fn message(error: ConsumerGroupError) -> Option<StrBytes> {
     match error {
         ConsumerGroupError::Failed | ConsumerGroupError::Unavailable { .. } => None,
@@ -103,12 +103,12 @@ fn message(error: ConsumerGroupError) -> Option<StrBytes> {
     }
 }
 
-/// The part of a `ConsumerGroupDescribe` response about one group, from what
-/// [`describe_consumer_group`](crate::group::GroupCoordinator::describe_consumer_group) returns for
-/// the same `image`. O(members and partitions).
+/// One group's entry in a `ConsumerGroupDescribe` response, from the result of
+/// [`describe_consumer_group`](crate::group::GroupCoordinator::describe_consumer_group) for the
+/// same `image`. O(members and partitions).
 ///
-/// If the request includes authorized operations, and there is no error, the host adds them, as for
-/// [`described_group`](super::described_group).
+/// If the request sets `include_authorized_operations` and there is no error, the host adds the
+/// operations, as for [`described_group`](super::described_group).
 pub fn described_consumer_group(
     group_id: &str,
     result: Result<ConsumerGroupDescription, ConsumerGroupError>,

@@ -1,4 +1,4 @@
-//! `OffsetFetch`: of one group up to version 7, and of several later.
+//! `OffsetFetch`: one group up to version 7, and a batch of groups from version 8 on.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
@@ -19,14 +19,14 @@ use crate::group::offsets::{
 };
 use crate::metadata::{MetadataImage, TopicView};
 
-/// The first version whose response has an error for a group. Before, each partition has it.
+/// The first version with a group-level error code. Earlier versions set it on each partition.
 const GROUP_ERROR: i16 = 2;
 /// The first version with several groups.
 const MANY_GROUPS: i16 = 8;
-/// The first version that names topics by their ids alone.
+/// The first version with topic ids instead of names.
 const BY_ID: i16 = 10;
 
-/// One group of an `OffsetFetch` request until its response is sent.
+/// One group of an in-flight `OffsetFetch` request.
 ///
 /// ```
 /// use kafka_coordination::group::offsets::{FetchOffsets, FetchedOffsets, OffsetsError};
@@ -55,23 +55,24 @@ const BY_ID: i16 = 10;
 pub struct PendingFetch {
     version: i16,
     require_stable: bool,
-    /// With the names and the present ids of its topics, and without those that are refused.
+    /// The requested group, with topic names and current topic ids resolved, and without the
+    /// rejected topics.
     group: OffsetFetchRequestGroup,
     refused: Vec<OffsetFetchResponseTopics>,
 }
 
 impl PendingFetch {
-    /// The groups of a request of this version. O(n log n) in the number of partitions.
+    /// Splits a request of this version into its groups. O(n log n) in the number of partitions.
     ///
-    /// `may_describe` returns whether the client may see a topic that the request names. A request
-    /// for all partitions names none, so a host with access control passes it to
+    /// `may_describe` returns whether the client may describe a requested topic. A request for all
+    /// partitions lists no topics, so a host with access control passes `may_describe` to
     /// [`response_for`](Self::response_for) as well.
     ///
-    /// Deviation: a group or partition that is named twice is in the response once. A small request
-    /// could get a response of any size.
+    /// Deviation: a duplicate group or partition appears once in the response. Otherwise a small
+    /// request could get a response of any size.
     ///
-    /// Deviation: a topic that is requested by name stands for the topic that has this name now.
-    /// Kafka also returns an offset that was committed for a deleted topic of the same name.
+    /// Deviation: a topic name refers to the topic that currently has this name. Kafka also returns
+    /// an offset that was committed for a deleted topic of the same name.
     pub fn each(
         request: OffsetFetchRequest,
         version: i16,
@@ -97,7 +98,7 @@ impl PendingFetch {
         groups.collect()
     }
 
-    /// The group, by which the host finds the coordinator.
+    /// The group id, by which the host finds the coordinator.
     pub fn group_id(&self) -> &str {
         &self.group.group_id
     }
@@ -124,8 +125,8 @@ impl PendingFetch {
         })
     }
 
-    /// As [`response_for`](Self::response_for), on a broker without access control: the client may
-    /// see every topic.
+    /// Like [`response_for`](Self::response_for), on a broker without access control: the client
+    /// may describe every topic.
     pub fn response(
         self,
         result: Result<FetchedOffsets, OffsetsError>,
@@ -134,12 +135,12 @@ impl PendingFetch {
         self.response_for(result, image, |_| true)
     }
 
-    /// The group's part of the response. O(partitions).
+    /// Builds the group's entry in the response. O(partitions).
     ///
-    /// If the request is for all partitions, this leaves out the topics for which `may_describe`
-    /// returns `false`, and from version 10 on those that `image` does not have.
+    /// If the request is for all partitions, this omits the topics for which `may_describe` returns
+    /// `false`, and from version 10 on the topics that are not in `image`.
     ///
-    /// To refuse this group alone, pass [`OffsetsError::NotWritten`] with the code.
+    /// To fail only this group, pass [`OffsetsError::NotWritten`] with the error code.
     pub fn response_for(
         self,
         result: Result<FetchedOffsets, OffsetsError>,
@@ -184,7 +185,7 @@ impl PendingFetch {
 }
 
 /// The response to an `OffsetFetch` request of this version, from the
-/// [parts](PendingFetch::response) of its groups.
+/// [entries](PendingFetch::response) of its groups.
 pub fn offset_fetch_response(
     groups: Vec<OffsetFetchResponseGroup>,
     version: i16,
@@ -210,7 +211,7 @@ pub fn offset_fetch_response(
     response.with_error_code(group.error_code).with_topics(topics.collect())
 }
 
-/// The response to a request that is refused before it is looked at.
+/// The response to a request that is rejected before its topics are looked up.
 pub(super) fn refused_fetch(
     request: OffsetFetchRequest,
     version: i16,
@@ -221,7 +222,7 @@ pub(super) fn refused_fetch(
     offset_fetch_response(groups.collect(), version)
 }
 
-/// The groups of a request, as later versions have them.
+/// The groups of a request, in the batched form of version 8 and later.
 fn groups(request: OffsetFetchRequest, version: i16) -> Vec<OffsetFetchRequestGroup> {
     if version >= MANY_GROUPS {
         return request.groups;
@@ -238,7 +239,7 @@ fn groups(request: OffsetFetchRequest, version: i16) -> Vec<OffsetFetchRequestGr
     [group.with_group_id(request.group_id).with_topics(topics)].into()
 }
 
-/// Drops partitions that were named before.
+/// Removes duplicate partitions, keeping the first occurrence.
 fn keep_first(topics: &mut [OffsetFetchRequestTopics]) {
     let mut named: BTreeMap<_, BTreeSet<i32>> = BTreeMap::new();
     for topic in topics {
@@ -247,8 +248,8 @@ fn keep_first(topics: &mut [OffsetFetchRequestTopics]) {
     }
 }
 
-/// Fills in the name of a topic, or its present id. The topic need not exist if the request has its
-/// name.
+/// Resolves a topic's name from its id, or its current id from its name. A topic that is requested
+/// by name need not exist.
 ///
 /// # Errors
 /// `UNKNOWN_TOPIC_ID`, `TOPIC_AUTHORIZATION_FAILED`.
@@ -268,7 +269,7 @@ fn complete(
     if may_describe(&topic.name) { Ok(()) } else { Err(ErrorCode::TopicAuthorizationFailed) }
 }
 
-/// The same error for all partitions of a topic.
+/// A topic entry with the same error for all partitions.
 fn refusal(topic: &OffsetFetchRequestTopics, error: ErrorCode) -> OffsetFetchResponseTopics {
     let partitions = topic.partition_indexes.iter();
     let partitions =

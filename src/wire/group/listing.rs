@@ -19,24 +19,24 @@ use crate::group::{
 use crate::topology::DELETE_FAILED;
 use crate::wire::fields::ErrorMessageField as _;
 
-/// The first version of `DescribeGroups` in which it is an error that there is no such group.
+/// The first version of `DescribeGroups` that returns `GROUP_ID_NOT_FOUND` for an unknown group.
 const NOT_FOUND: i16 = 6;
 
-/// The groups that a `DescribeGroups`, `ConsumerGroupDescribe` or `DeleteGroups` request names,
-/// each once. O(n log n).
+/// The distinct group ids of a `DescribeGroups`, `ConsumerGroupDescribe` or `DeleteGroups` request.
+/// O(n log n).
 ///
-/// Deviation: Kafka describes a group as often as it is named. A small request could get a response
-/// of any size.
+/// Deviation: Kafka describes a group once per occurrence in the request, so a small request could
+/// get a response of any size.
 pub fn named_groups(group_ids: &[GroupId]) -> Vec<&str> {
     let mut named = BTreeSet::new();
     group_ids.iter().map(|id| id.as_str()).filter(|id| named.insert(*id)).collect()
 }
 
-/// The part of a `DescribeGroups` response of this version about one group, from what
-/// [`describe`](crate::group::GroupCoordinator::describe) returns. O(members).
+/// One group's entry in a `DescribeGroups` response of this version, from the result of
+/// [`describe`](crate::group::GroupCoordinator::describe). O(members).
 ///
-/// If the request includes authorized operations, and there is no error, the host adds them.
-/// Without access control these are all operations on a group, 3400 as a bit field.
+/// If the request sets `include_authorized_operations` and there is no error, the host adds the
+/// operations. Without access control these are all group operations, 3400 as a bit field.
 pub fn described_group(
     group_id: &str,
     result: Result<ClassicGroupView<'_>, ClassicGroupError>,
@@ -73,8 +73,8 @@ pub fn described_group(
         .with_members(members.collect())
 }
 
-/// What Kafka's tools show of a group that does not exist, or that is not of the type that the
-/// request describes.
+/// The error message for a group that does not exist, or is not of the requested type. Kafka's
+/// tools print it.
 pub(super) fn not_found(group_id: &str, exists: bool, group_type: &str) -> StrBytes {
     StrBytes::from_string(if exists {
         format!("Group {group_id} is not a {group_type} group.")
@@ -117,8 +117,8 @@ pub fn with_group_filter<T>(
     call(&GroupFilter { states: &states, types: &types })
 }
 
-/// The part of a `ListGroups` response about one group. Versions below 4 lack the state, and those
-/// below 5 the type.
+/// One group's entry in a `ListGroups` response. The state is encoded from version 4 on, and the
+/// type from version 5 on.
 pub fn listed_group(group: ListedGroup<'_>) -> Listed {
     Listed::default()
         .with_group_id(text(group.group_id).into())
@@ -127,9 +127,9 @@ pub fn listed_group(group: ListedGroup<'_>) -> Listed {
         .with_group_type(StrBytes::from_static_str(group.group_type))
 }
 
-/// The part of a `DeleteGroups` response about the groups of one coordinator, from its
+/// The `DeleteGroups` results for the groups of one coordinator, from its
 /// [response](crate::group::GroupAnswer::Delete). Clients below version 3 do not know
-/// `GROUP_DELETION_FAILED`, which only a host with a plugin for topology descriptions returns.
+/// `GROUP_DELETION_FAILED`, which only a host with a topology description plugin returns.
 pub fn deleted_groups(
     results: Vec<(Box<str>, Result<(), DeleteGroupError>)>,
 ) -> impl Iterator<Item = DeletableGroupResult> {

@@ -17,14 +17,14 @@
 //! | `ConsumerGroupDescribe` | 0 and 1 | [`named_groups`] | [`described_consumer_group`], for each group |
 //! | `ListGroups` | 0 to 5 | [`with_group_filter`] | [`listed_group`], for each group |
 //! | `DeleteGroups` | 0 to 3 | [`named_groups`] | [`deleted_groups`] |
-//! | all of them | | | [`error_response`], if the host refuses the whole request |
+//! | all of them | | | [`error_response`], if the host rejects the whole request |
 //!
-//! Requests with lists are lent to a closure, which hands them to the coordinator. Functions take
-//! the version of the request where messages differ in more than their fields.
+//! The `with_*` functions pass a borrowed view of a request to a closure, which calls the
+//! coordinator. Functions take the request version where versions differ in more than their fields.
 //!
-//! Requests about offsets name topics, and the coordinator knows none. So the `Pending` types look
-//! them up: they fill in names and ids, keep back the partitions that do not exist, and put their
-//! errors into the response.
+//! Offset requests refer to topics, which the coordinator does not look up. The `Pending` types do:
+//! they resolve topic names and ids, filter out the partitions that do not exist, and add the
+//! errors of those partitions to the response.
 //!
 //! The host serves `FindCoordinator` itself, with the leader of the group's
 //! [partition](crate::partition_of).
@@ -32,9 +32,9 @@
 //! # Requests with several groups
 //!
 //! The groups of one request may have different coordinators. The host passes each coordinator its
-//! groups, and refuses the other groups one by one. [`error_response`] would refuse them all.
+//! groups, and fails the other groups individually. [`error_response`] would fail them all.
 //!
-//! | API | result that refuses one group with `code` |
+//! | API | result that fails one group with `code` |
 //! | --- | --- |
 //! | `OffsetFetch` | [`OffsetsError::NotWritten`](crate::group::offsets::OffsetsError::NotWritten) |
 //! | `DescribeGroups` | [`ClassicGroupError::Coordinator`](crate::group::ClassicGroupError::Coordinator) |
@@ -43,13 +43,13 @@
 //!
 //! # Access control
 //!
-//! This module checks only the rights that the host passes as closures. The host checks the others,
-//! and refuses a group with `GROUP_AUTHORIZATION_FAILED`.
+//! This module checks only the permissions that the host passes as closures. The host checks the
+//! others, and fails an unauthorized group with `GROUP_AUTHORIZATION_FAILED`.
 //!
-//! | API | right on the group | other rights |
+//! | API | permission on the group | other permissions |
 //! | --- | --- | --- |
 //! | `JoinGroup`, `SyncGroup`, `Heartbeat`, `LeaveGroup` | READ | |
-//! | `ConsumerGroupHeartbeat` | READ | DESCRIBE on each topic that it names, or else `TOPIC_AUTHORIZATION_FAILED` |
+//! | `ConsumerGroupHeartbeat` | READ | DESCRIBE on each subscribed topic, or else `TOPIC_AUTHORIZATION_FAILED` |
 //! | `OffsetCommit` | READ | `may_read` |
 //! | `TxnOffsetCommit` | READ | first WRITE on the transactional id, or else `TRANSACTIONAL_ID_AUTHORIZATION_FAILED`; `may_read` |
 //! | `OffsetFetch` | DESCRIBE | `may_describe` |
@@ -87,7 +87,7 @@
 //! };
 //! let mut groups = GroupCoordinator::new(GroupConfig::default());
 //! groups.loaded(env);
-//! // Requests that wait for a response, under the ids that the coordinator knows them by.
+//! // In-flight requests, by the request id passed to the coordinator.
 //! let mut waiting: HashMap<RequestId, (Preamble, PendingCommit)> = HashMap::new();
 //!
 //! // OffsetCommit (8) version 2 of the group "billing": it continues at offset 42 of orders-0.
@@ -109,7 +109,7 @@
 //! let mut response = BytesMut::new();
 //! while let Some(effect) = groups.poll_effect() {
 //!     match effect {
-//!         // This log takes and replicates everything at once.
+//!         // This log appends and commits every write immediately.
 //!         GroupEffect::Append(write) => {
 //!             groups.appended(write.id(), Ok(0), env);
 //!             groups.committed(1, env);

@@ -1,4 +1,4 @@
-//! Requests that the host refuses by itself.
+//! Error responses to requests that the host rejects without calling a coordinator.
 
 use kafka_protocol::messages::consumer_group_describe_response::DescribedGroup as DescribedConsumerGroup;
 use kafka_protocol::messages::delete_groups_response::DeletableGroupResult;
@@ -16,10 +16,11 @@ use super::{
 use crate::error_code::ErrorCode;
 use crate::group::{ClassicGroupError, ConsumerGroupError};
 
-/// The response to a request that the host refuses without a coordinator: there is none for the
-/// group, or the client lacks a right. `None` if the request is not of an API of this module.
+/// The response to a request that the host rejects without calling a coordinator: the group has no
+/// coordinator here, or authorization failed. `None` if this module does not handle the request's
+/// API.
 ///
-/// While a coordinator is being loaded, heartbeats of classic members get no error, as Kafka does.
+/// As in Kafka, a classic `Heartbeat` gets no error while the coordinator is loading.
 ///
 /// ```
 /// use kafka_coordination::wire::group::error_response;

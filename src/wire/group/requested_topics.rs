@@ -1,5 +1,5 @@
-//! The topics that a request about offsets names: which of their partitions reach the coordinator,
-//! and which errors the response has for the others.
+//! The topics of an offset request: which partitions are passed to the coordinator, and which
+//! errors the other partitions get.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -14,12 +14,12 @@ use crate::topic::TopicId;
 /// The topics of a request, with `P` for each partition.
 #[derive(Clone, Debug)]
 pub(super) struct RequestedTopics<P> {
-    /// Whether request and response name topics by their ids alone.
+    /// Whether the request and the response use topic ids instead of names.
     by_id: bool,
     topics: Vec<RequestedTopic<P>>,
 }
 
-/// A topic as the request names it, completed by what the metadata has.
+/// A requested topic, with its name and id resolved from the metadata image.
 #[derive(Clone, Debug)]
 pub(super) struct RequestedTopic<P> {
     pub(super) name: TopicName,
@@ -31,7 +31,7 @@ pub(super) struct RequestedTopic<P> {
 #[derive(Clone, Debug)]
 struct RequestedPartition<P> {
     index: i32,
-    /// Why it does not reach the coordinator.
+    /// The error, if the partition is not passed to the coordinator.
     refused: Option<ErrorCode>,
     data: P,
 }
@@ -39,17 +39,17 @@ struct RequestedPartition<P> {
 /// The results for some partitions of a topic.
 #[derive(Clone, Debug)]
 pub(super) struct TopicResult {
-    /// Its name. Empty if the response has the id.
+    /// The topic name. Empty if the response uses topic ids.
     pub(super) name: TopicName,
-    /// Its id. Zero if the response has the name.
+    /// The topic id. Zero if the response uses topic names.
     pub(super) id: Uuid,
     /// The indexes of the partitions, each with an error code.
     pub(super) partitions: Vec<(i32, i16)>,
 }
 
 impl<P> RequestedTopics<P> {
-    /// The topics of a request by name and id, of which one is empty. `find` returns what the host
-    /// knows of a topic. Partitions that the topic does not have are refused.
+    /// Resolves the topics of a request, each of which has either a name or an id. `find` looks up
+    /// a topic's metadata. Partitions that the topic does not have are rejected.
     pub(super) fn new<'i>(
         topics: impl Iterator<Item = (TopicName, Uuid, Vec<(i32, P)>)>,
         by_id: bool,
@@ -80,7 +80,7 @@ impl<P> RequestedTopics<P> {
         Self { by_id, topics: topics.collect() }
     }
 
-    /// What reaches the coordinator, in the order of the request.
+    /// The partitions that are passed to the coordinator, in request order.
     pub(super) fn accepted(&self) -> impl Iterator<Item = (&RequestedTopic<P>, i32, &P)> {
         self.topics.iter().flat_map(|topic| {
             let accepted = topic.partitions.iter().filter(|it| it.refused.is_none());
@@ -88,16 +88,16 @@ impl<P> RequestedTopics<P> {
         })
     }
 
-    /// Whether nothing reaches the coordinator.
+    /// Whether no partition is passed to the coordinator.
     pub(super) fn is_refused(&self) -> bool {
         self.accepted().next().is_none()
     }
 
-    /// All results. `code` returns that of a partition which has reached the coordinator, by its
-    /// place among these.
+    /// Returns the results of all partitions. `code` returns the error code of an accepted
+    /// partition, by its index among the accepted partitions.
     ///
-    /// The order is Kafka's. If all partitions have reached the coordinator, it is that of the
-    /// request. Otherwise those that were refused before stand first, and each topic once.
+    /// The order is Kafka's: request order if all partitions were accepted. Otherwise the rejected
+    /// partitions come first, and each topic appears once.
     pub(super) fn results(self, code: impl Fn(usize) -> ErrorCode) -> Vec<TopicResult> {
         let (mut refused, mut results) = (Vec::new(), Vec::new());
         let mut position = 0;
@@ -127,7 +127,7 @@ impl<P> RequestedTopics<P> {
     }
 }
 
-/// Puts the partitions of each topic together, at its first place.
+/// Merges the entries of each topic into its first occurrence.
 fn merge(topics: impl Iterator<Item = TopicResult>) -> Vec<TopicResult> {
     let mut merged: Vec<TopicResult> = Vec::new();
     let mut positions = BTreeMap::new();
@@ -141,7 +141,7 @@ fn merge(topics: impl Iterator<Item = TopicResult>) -> Vec<TopicResult> {
     merged
 }
 
-/// Finds topics in an image, for a client that `may_read` some of them.
+/// Returns a function that looks up a topic in `image` and authorizes it with `may_read`.
 ///
 /// The errors are `UNKNOWN_TOPIC_ID`, `TOPIC_AUTHORIZATION_FAILED` and
 /// `UNKNOWN_TOPIC_OR_PARTITION`, in this order.

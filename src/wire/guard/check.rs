@@ -1,4 +1,4 @@
-//! The walk over a message's bytes, along its schema.
+//! Validation of a message's bytes against its schema.
 
 use super::cursor::Cursor;
 use super::schema::{Field, Kind, Layout, with_tag};
@@ -6,15 +6,15 @@ use crate::wire::WireError;
 use crate::wire::fields::FIRST_KEPT_TAG;
 use alloc::format;
 
-/// What Kafka reads at most, the longest string in bytes.
+/// Kafka's limits on array elements, tagged fields per section, and string length in bytes.
 const MAX_ELEMENTS: usize = 1_000_000;
 const MAX_TAGS: usize = 10_000;
 const MAX_STRING: usize = 32_767;
 
-/// Checks a part of a message, from the cursor on. Returns whether `kafka-protocol` reads the bytes
-/// as Kafka does, as long as all strings are UTF-8, which is not looked at.
+/// Validates a header or body, starting at the cursor. Returns whether `kafka-protocol` decodes the
+/// bytes as Kafka does, provided that all strings are UTF-8, which is not checked here.
 ///
-/// O(fields and elements that are there); allocates nothing.
+/// O(fields and elements present); allocates nothing.
 pub(super) fn check(cursor: &mut Cursor<'_>, layout: &Layout) -> Result<Walked, WireError> {
     let unknown = UnknownTags::of(cursor.remaining());
     let mut check = Check { cursor, layout, unknown, is_plain: true, elements: 0 };
@@ -22,25 +22,25 @@ pub(super) fn check(cursor: &mut Cursor<'_>, layout: &Layout) -> Result<Walked, 
     Ok(Walked { is_plain: check.is_plain, elements: check.elements })
 }
 
-/// What [`check`] has found.
+/// The result of [`check`].
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Walked {
     pub(super) is_plain: bool,
-    /// The elements of all arrays, and the unknown tagged fields.
+    /// The number of array elements and unknown tagged fields.
     pub(super) elements: usize,
 }
 
-/// How many sections may have unknown tagged fields that are decoded.
+/// A budget for the number of tagged fields sections whose unknown fields are decoded.
 ///
-/// `kafka-protocol` keeps them in a map, whose first node takes 408 bytes; what follows is paid for
-/// by its own bytes.
+/// `kafka-protocol` stores them in a map, whose first node takes 408 bytes. Further fields in a
+/// section stay within the amplification bound of their own encoded size.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct UnknownTags {
     sections_left: usize,
 }
 
 impl UnknownTags {
-    /// What each message may have, and the bytes for each further one.
+    /// Every message gets `FREE_SECTIONS`, plus one section per `BYTES_PER_SECTION` bytes.
     const FREE_SECTIONS: usize = 16;
     const BYTES_PER_SECTION: usize = 32;
 
@@ -48,10 +48,10 @@ impl UnknownTags {
         Self { sections_left: Self::FREE_SECTIONS + length / Self::BYTES_PER_SECTION }
     }
 
-    /// Of a message that the caller has made.
+    /// The budget for a message that the caller built, which is trusted.
     pub(super) const UNLIMITED: Self = Self { sections_left: usize::MAX };
 
-    /// Whether those of one more section are decoded.
+    /// Takes one section from the budget. Returns whether its unknown fields are decoded.
     pub(super) const fn admit(&mut self) -> bool {
         let is_admitted = self.sections_left > 0;
         self.sections_left = self.sections_left.saturating_sub(1);
@@ -89,7 +89,7 @@ impl Check<'_, '_> {
         self.kind(field.name, &field.kind, field.is_nullable(self.layout.version))
     }
 
-    /// Recursion ends with the schema, which is a constant of a few levels.
+    /// The recursion depth is bounded by the schema, which is a constant of a few levels.
     fn kind(
         &mut self,
         name: &'static str,
@@ -166,7 +166,7 @@ impl Check<'_, '_> {
         Ok(())
     }
 
-    /// The length; 0 for null.
+    /// Validates a length, and returns it; 0 for null.
     fn not_null(
         &mut self,
         field: &'static str,
@@ -194,7 +194,8 @@ impl Check<'_, '_> {
         }
     }
 
-    /// A section of tagged fields, in any order. The size that a known one claims is ignored.
+    /// Validates a tagged fields section. Tags may come in any order, and the declared size of a
+    /// known field is ignored.
     fn tags(&mut self, name: &'static str, fields: &'static [Field]) -> Result<(), WireError> {
         let mut has_unknown = false;
         for _ in 0..tag_count(self.cursor, name)? {
@@ -220,7 +221,7 @@ impl Check<'_, '_> {
     }
 }
 
-/// The number of fields in a section of tagged ones.
+/// Reads the field count of a tagged fields section.
 pub(super) fn tag_count(cursor: &mut Cursor<'_>, name: &'static str) -> Result<usize, WireError> {
     let offset = cursor.offset();
     let count = to_usize(cursor.varint(name)?);
@@ -230,7 +231,7 @@ pub(super) fn tag_count(cursor: &mut Cursor<'_>, name: &'static str) -> Result<u
     Ok(count)
 }
 
-/// Saturates where `usize` has 16 bits, and is then refused as longer than what is there.
+/// Saturates where `usize` has 16 bits. The length then exceeds the input and is rejected.
 pub(super) fn to_usize(length: u32) -> usize {
     usize::try_from(length).unwrap_or(usize::MAX)
 }

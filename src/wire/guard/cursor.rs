@@ -3,7 +3,7 @@
 use super::schema::Kind;
 use crate::wire::WireError;
 
-/// A position in a message, from which nothing is read past the end.
+/// A bounds-checked read position in a message.
 #[derive(Clone, Debug)]
 pub(super) struct Cursor<'a> {
     bytes: &'a [u8],
@@ -30,7 +30,7 @@ impl<'a> Cursor<'a> {
         self.bytes.len().saturating_sub(self.at)
     }
 
-    /// The next `length` bytes.
+    /// Reads the next `length` bytes.
     pub(super) fn take(
         &mut self,
         field: &'static str,
@@ -42,7 +42,7 @@ impl<'a> Cursor<'a> {
         Ok(taken)
     }
 
-    /// The length of a string of this kind, as Kafka reads it: any negative number stands for null.
+    /// Reads the length of a string of this kind. As in Kafka, any negative length means null.
     pub(super) fn string_length(
         &mut self,
         field: &'static str,
@@ -54,7 +54,7 @@ impl<'a> Cursor<'a> {
         self.array(field).map(|bytes| i16::from_be_bytes(bytes).into())
     }
 
-    /// As [`string_length`](Self::string_length), of bytes and arrays.
+    /// Like [`string_length`](Self::string_length), for bytes and arrays.
     pub(super) fn length(&mut self, field: &'static str) -> Result<i32, WireError> {
         if self.is_flexible {
             self.compact_length(field)
@@ -67,7 +67,7 @@ impl<'a> Cursor<'a> {
         self.varint(field).map(|length| length.cast_signed().wrapping_sub(1))
     }
 
-    /// An unsigned varint. Of the fifth byte the lowest four bits count.
+    /// Reads an unsigned varint. Only the low four bits of the fifth byte are used.
     pub(super) fn varint(&mut self, field: &'static str) -> Result<u32, WireError> {
         let offset = self.at;
         let mut value = 0;

@@ -1,10 +1,10 @@
-//! Between the bytes of a message and `kafka-protocol`.
+//! Validates and normalizes the bytes of a message before `kafka-protocol` decodes them.
 //!
-//! `kafka-protocol` allocates what a count claims, before it looks whether so many elements can
-//! follow, and it refuses much that Kafka reads. So a message is walked first, along a table of its
-//! fields ([`messages`]): [`check`](mod@check) refuses what Kafka refuses, and bounds what decoding
-//! allocates. Most messages are then decoded as they are. The others are written again in the form
-//! that `kafka-protocol` reads ([`translate`]).
+//! `kafka-protocol` preallocates an array from its declared length without checking the remaining
+//! input, and it rejects much that Kafka accepts. So a message is first validated against its
+//! schema ([`messages`]): [`check`](mod@check) rejects what Kafka rejects, and bounds what decoding
+//! allocates. Most messages are then decoded unchanged. The others are re-encoded in the form that
+//! `kafka-protocol` accepts ([`translate`]).
 
 mod check;
 mod cursor;
@@ -25,23 +25,23 @@ use bytes::{Bytes, BytesMut};
 use core::fmt::Display;
 use core::ops::{Range, RangeInclusive};
 
-/// The versions of an API whose requests [`decode_request`](super::decode_request) decodes, if it
-/// does: those that Apache Kafka 4.4.0 serves.
+/// The request versions of an API that [`decode_request`](super::decode_request) supports, which
+/// are those of Apache Kafka 4.4.0. `None` for an unsupported API.
 ///
 /// O(log n) in the number of APIs.
 pub fn request_versions(api_key: i16) -> Option<RangeInclusive<i16>> {
     find(REQUESTS, api_key).map(Message::versions)
 }
 
-/// The versions of an API whose requests the types of `kafka-protocol` alone decode and encode.
+/// The request versions of an API that `kafka-protocol` supports by itself.
 #[doc(hidden)]
 #[deprecated(note = "use `request_versions`, and `encode_response` for the responses")]
 pub fn supported_versions(api_key: i16) -> Option<RangeInclusive<i16>> {
     find(REQUESTS, api_key).map(|message| message.first_version..=message.last_of_type)
 }
 
-/// The versions of an API whose responses [`decode_response`](super::decode_response) decodes, if
-/// it does.
+/// The response versions of an API that [`decode_response`](super::decode_response) supports.
+/// `None` for an unsupported API.
 ///
 /// O(log n) in the number of APIs.
 pub fn supported_response_versions(api_key: i16) -> Option<RangeInclusive<i16>> {
@@ -66,14 +66,14 @@ struct Part {
 }
 
 impl Checked {
-    /// The elements of all arrays, and the unknown tagged fields.
+    /// The number of array elements and unknown tagged fields.
     pub(super) const fn elements(&self) -> usize {
         self.header.elements + self.body.elements
     }
 
-    /// Decodes `message`, which is the one that was checked: each part at the version that `header`
-    /// or `body` is given. What is decoded shares the message's bytes, unless they had to be
-    /// written again.
+    /// Decodes `message`, which must be the checked message. `header` and `body` decode their part
+    /// at the version passed to them. The result shares the message's buffer, unless a part had to
+    /// be re-encoded.
     pub(super) fn decode<H, B, E: Display, F: Display>(
         &self,
         message: &Bytes,
@@ -87,8 +87,7 @@ impl Checked {
     }
 }
 
-/// Checks a request, given from its header on. O(fields and elements that are there); allocates
-/// nothing.
+/// Validates a request, starting at its header. O(fields and elements present); allocates nothing.
 pub(super) fn check_request(
     bytes: &[u8],
     api_key: i16,
@@ -98,8 +97,8 @@ pub(super) fn check_request(
     check_parts(bytes, message.request_header(version), message.body(version))
 }
 
-/// As [`check_request`], for streams groups. The body is always written again before it is decoded,
-/// which replaces what is not UTF-8 as Java does.
+/// Like [`check_request`], for streams groups. The body is always re-encoded before it is decoded,
+/// which replaces invalid UTF-8 as Java does.
 pub(super) fn check_streams_request(
     bytes: &[u8],
     api_key: i16,
@@ -111,7 +110,7 @@ pub(super) fn check_streams_request(
     Ok(checked)
 }
 
-/// As [`check_request`], of a response.
+/// Like [`check_request`], for a response.
 pub(super) fn check_response(
     bytes: &[u8],
     api_key: i16,
@@ -121,7 +120,7 @@ pub(super) fn check_response(
     check_parts(bytes, message.response_header(version), message.body(version))
 }
 
-/// As [`check_response`], also for the APIs that only a broker sends to the controller.
+/// Like [`check_response`], but also covers the APIs that only a broker sends to the controller.
 #[cfg(feature = "cluster")]
 pub(super) fn check_controller_response(
     bytes: &[u8],
@@ -135,8 +134,8 @@ pub(super) fn check_controller_response(
     check_parts(bytes, message.response_header(version), message.body(version))
 }
 
-/// Appends the body of a request to `out`. `encode` appends what stands for it at the version that
-/// it is given.
+/// Appends the body of a request to `out`. `encode` appends the `kafka-protocol` encoding at the
+/// version passed to it, which is then translated to `version`.
 pub(super) fn encode_request<E: Display>(
     api_key: i16,
     version: i16,
@@ -146,8 +145,8 @@ pub(super) fn encode_request<E: Display>(
     encode_body(at_version(REQUESTS, api_key, version)?, version, out, encode)
 }
 
-/// As [`encode_request`], of a response. Those that have no table are known to `kafka-protocol` at
-/// each version.
+/// Like [`encode_request`], for a response. If a response has no schema here, `kafka-protocol`
+/// supports all its versions.
 pub(super) fn encode_response<E: Display>(
     api_key: i16,
     version: i16,
@@ -178,7 +177,7 @@ fn encode_body<E: Display>(
     Ok(())
 }
 
-/// Both tables are in the order of their keys.
+/// `messages` must be sorted by API key.
 fn find(messages: &'static [Message], api_key: i16) -> Option<&'static Message> {
     let index = messages.binary_search_by_key(&api_key, |message| message.api_key);
     index.ok().and_then(|index| messages.get(index))
@@ -197,7 +196,7 @@ fn at_version(
     Ok(message)
 }
 
-/// Bytes behind the end are left unread.
+/// Trailing bytes after the body are ignored.
 fn check_parts(bytes: &[u8], header: Layout, body: Layout) -> Result<Checked, WireError> {
     let header = Part::check(bytes, 0, header)?;
     let body = Part::check(bytes, header.range.end, body)?;
@@ -211,7 +210,7 @@ impl Part {
         Ok(Self { layout, range: start..cursor.offset(), is_plain, elements })
     }
 
-    /// Decodes this part of `message`, with which `rest` begins, and takes it off `rest`.
+    /// Decodes this part of `message`, which starts at `rest`, and advances `rest` past it.
     fn decode<T, E: Display>(
         &self,
         message: &Bytes,
@@ -225,7 +224,7 @@ impl Part {
             debug_assert_eq!(rest.len(), message.len() - self.range.end, "read to the end");
             return Ok(decoded);
         }
-        // If it is plain, there is a string that is not UTF-8.
+        // A canonical part gets here only if a string is not UTF-8.
         let part = message.get(self.range.clone()).unwrap_or_default();
         let mut anew = Bytes::from(translate::to_type(part, &self.layout)?);
         *rest = message.slice(self.range.end..);

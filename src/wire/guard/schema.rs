@@ -1,4 +1,4 @@
-//! What a message looks like at each of its versions.
+//! Message schemas: the fields of a message at each version.
 
 use crate::wire::fields::Kept;
 use crate::wire::streams::StreamsApi;
@@ -6,7 +6,7 @@ use core::ops::RangeInclusive;
 use kafka_protocol::messages::ApiVersionsRequest;
 use kafka_protocol::protocol::{Message as _, Request, VersionRange};
 
-/// A message: a table of fields in wire order.
+/// The schema of a message: its fields in wire order.
 #[derive(Debug)]
 pub(super) struct Message {
     pub(super) api_key: i16,
@@ -23,18 +23,18 @@ pub(super) struct Message {
 /// For messages that are flexible at no version.
 pub(super) const NEVER: i16 = i16::MAX;
 
-/// A request without fields that is flexible at each version. The versions are those of its type; a
-/// table names the last one where Kafka 4.4.0 has later ones.
+/// The base schema of a request: no fields, flexible at every version, and the versions of its
+/// `kafka-protocol` type. A schema overrides `last_version` if Kafka 4.4.0 has later versions.
 pub(super) const fn request<R: Request>() -> Message {
     Message::empty(R::KEY, R::VERSIONS)
 }
 
-/// As [`request`], for the response to it.
+/// Like [`request`], for the response.
 pub(super) const fn response<R: Request>() -> Message {
     Message::empty(R::KEY, R::Response::VERSIONS)
 }
 
-/// As [`request`], of a message that the crate reads itself.
+/// Like [`request`], for a message that has no `kafka-protocol` type.
 pub(super) const fn untyped(api: StreamsApi) -> Message {
     let versions = api.versions();
     Message::empty(api as i16, VersionRange { min: *versions.start(), max: *versions.end() })
@@ -65,7 +65,7 @@ impl Message {
         self.last_version > self.last_of_type && self.fields.iter().any(Field::keeps)
     }
 
-    /// The layout of its body.
+    /// The layout of the body.
     pub(super) const fn body(&self, version: i16) -> Layout {
         Layout {
             name: "body",
@@ -82,8 +82,8 @@ impl Message {
         Layout { name: "header", fields: REQUEST_HEADER, ..self.body(version) }
     }
 
-    /// The layout of the header of a response. That to `ApiVersions` has tagged fields at no
-    /// version, so that it can be read by a client that knows no later one (KIP-511).
+    /// The layout of the header of a response. The `ApiVersions` response header never has tagged
+    /// fields, so that a client can parse it without knowing the version (KIP-511).
     pub(super) const fn response_header(&self, version: i16) -> Layout {
         const API_VERSIONS: i16 = ApiVersionsRequest::KEY;
         let is_flexible = self.is_flexible(version) && self.api_key != API_VERSIONS;
@@ -108,8 +108,8 @@ pub(super) struct Layout {
     pub(super) is_flexible: bool,
     pub(super) api_key: i16,
     pub(super) version: i16,
-    /// The version at which `kafka-protocol` reads and writes what stands for a message of this
-    /// one.
+    /// The version at which `kafka-protocol` decodes and encodes the message: `version`, capped at
+    /// the last version of its type.
     pub(super) version_of_type: i16,
 }
 
@@ -122,7 +122,7 @@ pub(super) struct Field {
     until: i16,
     nullable_since: i16,
     tag: Option<u32>,
-    /// Where the field is kept if it is later than the type in `kafka-protocol`.
+    /// The private tag of the field, if the `kafka-protocol` type lacks the field.
     pub(super) kept: Option<&'static Kept>,
 }
 
@@ -147,17 +147,17 @@ impl Field {
         Self { until: version, ..self }
     }
 
-    /// It may be null.
+    /// Makes the field nullable.
     pub(super) const fn nullable(self) -> Self {
         self.nullable_since(0)
     }
 
-    /// It may be null from this version on.
+    /// Makes the field nullable from this version on.
     pub(super) const fn nullable_since(self, version: i16) -> Self {
         Self { nullable_since: version, ..self }
     }
 
-    /// The type in `kafka-protocol` lacks the field.
+    /// Marks a field that the `kafka-protocol` type lacks.
     pub(super) const fn kept(self, kept: &'static Kept) -> Self {
         Self { kept: Some(kept), ..self }
     }
@@ -175,7 +175,7 @@ impl Field {
         self.kept.is_some() || self.kind.fields().iter().any(Self::keeps)
     }
 
-    /// Whether the field is there at this version, untagged or tagged.
+    /// Whether the field exists at this version, untagged or tagged.
     pub(super) const fn exists(&self, version: i16) -> bool {
         self.since <= version && version <= self.until
     }
@@ -184,18 +184,18 @@ impl Field {
 /// A field's type. Lengths of strings, bytes and arrays are compact at flexible versions.
 #[derive(Debug)]
 pub(super) enum Kind {
-    /// A number or uuid of this many bytes.
+    /// An integer or UUID of this many bytes.
     Fixed(usize),
-    /// A byte; any but 0 is true.
+    /// One byte; any nonzero value is true.
     Boolean,
     String,
-    /// A string whose length is compact at no version.
+    /// A string with an `i16` length, even at flexible versions.
     ShortString,
     /// Bytes or records.
     Bytes,
     Array(&'static Self),
     Struct(&'static [Field]),
-    /// A structure that may be null, which a negative byte in front of it marks.
+    /// A nullable struct. A negative prefix byte means null.
     Option(&'static [Field]),
 }
 
@@ -207,7 +207,7 @@ pub(super) const INT32: Kind = Kind::Fixed(4);
 pub(super) const INT64: Kind = Kind::Fixed(8);
 pub(super) const UUID: Kind = Kind::Fixed(16);
 
-/// The field with this tag, at whatever versions.
+/// Returns the field with this tag, regardless of version.
 pub(super) fn with_tag(fields: &'static [Field], tag: u32) -> Option<&'static Field> {
     fields.iter().find(|field| field.tag == Some(tag))
 }
@@ -222,7 +222,7 @@ impl Kind {
         }
     }
 
-    /// The least number of bytes that a value takes; at least 1.
+    /// The minimum encoded size of a value in bytes; at least 1.
     pub(super) fn min_size(&self, version: i16, flexible: bool) -> usize {
         match self {
             Self::Fixed(size) => *size,

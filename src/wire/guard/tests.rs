@@ -1,6 +1,6 @@
-//! Every array of every message at every version, filled with the smallest elements there are and
-//! with counts that lie. The messages are made along the same tables, so a new API is covered as
-//! soon as it has its table, and a table that differs from `kafka-protocol` fails here.
+//! Tests every array of every message at every version, with minimal elements and with false
+//! counts. The messages are generated from the schemas, so a new API is covered as soon as it has a
+//! schema, and a schema that differs from `kafka-protocol` fails here.
 
 use super::messages::{REQUESTS, RESPONSES};
 use super::schema::{Field, Kind, Message, with_tag};
@@ -11,7 +11,7 @@ use alloc::{format, vec};
 use bytes::Bytes;
 use kafka_protocol::messages::ApiKey;
 
-/// What [`MAX_AMPLIFICATION`] leaves for each message.
+/// The per-message allowance in addition to [`MAX_AMPLIFICATION`].
 const SLACK: u64 = 16 * 1024;
 
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -20,12 +20,12 @@ enum Side {
     Response,
 }
 
-/// A message with as little in it as possible, but for one array.
+/// Builds a message that is minimal except for one array.
 struct Sparse {
     version: i16,
     flexible: bool,
     bytes: Vec<u8>,
-    /// Number of the next array, in the order of the schema.
+    /// The index of the next array, in schema order.
     next: usize,
     target: Option<(usize, Fill)>,
 }
@@ -36,7 +36,7 @@ enum Fill {
     Elements(usize),
     /// This many elements, each with an unknown tagged field if that is possible.
     Tagged(usize),
-    /// A count, and nothing behind it but the rest of the message.
+    /// This declared count, without any elements.
     Claim(u32),
 }
 
@@ -119,7 +119,7 @@ impl Sparse {
 
     fn value(&mut self, kind: &'static Kind) {
         match kind {
-            // As an enum's code, 0 is `UNKNOWN`, which `DescribeAcls` may not have.
+            // In an enum field, 0 is `UNKNOWN`, which `DescribeAcls` rejects.
             Kind::Fixed(1) => self.bytes.push(1),
             Kind::Fixed(size) => self.bytes.extend(vec![0; *size]),
             Kind::Boolean => self.bytes.push(0),

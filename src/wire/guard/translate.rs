@@ -1,4 +1,4 @@
-//! From the bytes of Kafka to those that `kafka-protocol` reads, and back.
+//! Translates between Kafka's wire format and the encoding that `kafka-protocol` accepts.
 
 use super::check::{UnknownTags, tag_count, to_usize};
 use super::cursor::Cursor;
@@ -10,20 +10,20 @@ use alloc::borrow::Cow;
 use alloc::vec::Vec;
 use core::mem::{replace, take};
 
-/// Writes a part of a message again, so that `kafka-protocol` reads at the version of its type what
-/// Kafka reads at that of the message. The part must have passed [`check`](super::check::check).
+/// Re-encodes a header or body, so that `kafka-protocol` decodes at `codec_version` the values that
+/// Kafka decodes at `version`. The input must have passed [`check`](super::check::check).
 ///
-/// - Each bad sequence of a string that is not UTF-8 becomes U+FFFD.
-/// - Null has the length -1.
-/// - Unknown tagged fields that would take too much memory are left out.
-/// - A field that the type lacks moves to the tagged fields, where [`crate::wire::fields`] finds
-///   it.
+/// - Each invalid UTF-8 sequence becomes U+FFFD.
+/// - Null gets the length -1.
+/// - Unknown tagged fields that would take too much memory are dropped.
+/// - A field that the `kafka-protocol` type lacks moves to the tagged fields, where
+///   [`crate::wire::fields`] finds it.
 pub(super) fn to_type(bytes: &[u8], layout: &Layout) -> Result<Vec<u8>, WireError> {
     let Layout { version, version_of_type, .. } = *layout;
     translate(bytes, layout, version, version_of_type, UnknownTags::of(bytes.len()))
 }
 
-/// The reverse for a part that `kafka-protocol` has written at the version of its type.
+/// The reverse: re-encodes the output of `kafka-protocol` from `codec_version` to `version`.
 pub(super) fn of_type(bytes: &[u8], layout: &Layout) -> Result<Vec<u8>, WireError> {
     let Layout { version, version_of_type, .. } = *layout;
     translate(bytes, layout, version_of_type, version, UnknownTags::UNLIMITED)
@@ -43,7 +43,7 @@ fn translate(
     Ok(translation.out)
 }
 
-/// The longest string whose length has 16 bits.
+/// The maximum length of a string with an `i16` length prefix.
 const MAX_SHORT: usize = 32_767;
 
 struct Translation<'a> {
@@ -71,7 +71,7 @@ impl<'a> Translation<'a> {
                 (true, false) => moved.extend(self.moved(field)?),
                 (false, true) => match field.kept {
                     Some(kept) => gaps.push(Gap { at: self.out.len(), kind: &field.kind, kept }),
-                    // A name in whose place an id has come.
+                    // A topic name that the input version replaces with a topic id.
                     None => self.put_length(&field.kind, Some(0)),
                 },
                 (false, false) => {}
@@ -136,9 +136,9 @@ impl<'a> Translation<'a> {
         Ok(string.map(utf8::read))
     }
 
-    /// The tagged field that a field becomes; none if it has its default. Of a string it has the
-    /// bytes alone. That may be too short to pay for its untagged form, so it counts as an unknown
-    /// one.
+    /// Converts an untagged field to its private tagged field; `None` if it has its default value.
+    /// A string is stored without its length prefix. It may be too short to stay within the
+    /// amplification bound, so it counts against the budget for unknown tagged fields.
     fn moved(&mut self, field: &'static Field) -> Result<Option<(u32, Vec<u8>)>, WireError> {
         let value = if let Kind::String = field.kind {
             let string = self.string(field.name, &field.kind)?.filter(|_| self.unknown.admit());
@@ -167,7 +167,7 @@ impl<'a> Translation<'a> {
                 unknown.push((tag, self.cursor.take(name, to_usize(size))?));
             }
         }
-        // From the last one on, for each moves what follows it.
+        // Fill the gaps in reverse order, since each insertion shifts the bytes after it.
         for Gap { at, kind, kept } in gaps.iter().rev() {
             let value = unknown.iter().find(|(tag, _)| *tag == kept.tag).map(|(_, value)| *value);
             let value = self.apart(|this| {
@@ -193,7 +193,7 @@ impl<'a> Translation<'a> {
         Ok(())
     }
 
-    /// What `write` writes, kept apart from the rest.
+    /// Runs `write` on an empty buffer, and returns its output. `self.out` is unchanged.
     fn apart(
         &mut self,
         write: impl FnOnce(&mut Self) -> Result<(), WireError>,
@@ -204,7 +204,7 @@ impl<'a> Translation<'a> {
         written.map(|()| apart)
     }
 
-    /// The length of a value of this kind; `None` for null.
+    /// Writes the length of a value of this kind; `None` for null.
     fn put_length(&mut self, kind: &Kind, length: Option<usize>) {
         match kind {
             Kind::ShortString => self.put_short(length),

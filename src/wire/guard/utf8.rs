@@ -1,14 +1,14 @@
-//! Strings that are not UTF-8, as Java's `String` reads them.
+//! Lossy UTF-8 decoding that matches Java's `String`.
 
 use alloc::borrow::Cow;
 use alloc::string::String;
 use core::char::REPLACEMENT_CHARACTER;
 
-/// The string of these bytes, with U+FFFD in place of each sequence that is malformed.
+/// Decodes `bytes`, replacing each malformed sequence with U+FFFD.
 ///
-/// How many bytes such a sequence has is Java's own rule. It differs from that of
+/// The length of a malformed sequence follows Java's rule. It differs from
 /// [`String::from_utf8_lossy`] for surrogates, which are one sequence of three bytes each, and for
-/// a character that the end cuts short.
+/// a character that is truncated by the end of the input.
 pub(super) fn read(bytes: &[u8]) -> Cow<'_, str> {
     let malformed = match core::str::from_utf8(bytes) {
         Ok(string) => return Cow::Borrowed(string),
@@ -37,7 +37,7 @@ fn malformed_length(bytes: &[u8]) -> usize {
         Some(0xe0) if second < 0xa0 => 1,
         Some(0xf0) if second < 0x90 => 1,
         Some(0xf4) if second >= 0x90 => 1,
-        // Of 0xed and the like all three bytes are there: a surrogate.
+        // A truncated character, or a three-byte surrogate, which starts with 0xed.
         Some(0xe0..=0xf4) if is_continuation(1) => 2 + usize::from(is_continuation(2)),
         _ => 1,
     }

@@ -11,11 +11,11 @@ use super::partition::{is_metadata, listeners, only, topic_name};
 use crate::error_code::ErrorCode;
 use crate::kraft::{NodeDescription, QuorumDescription, ReplicaDescription};
 
-/// The response to `DescribeQuorum`: of a replica that leads, its description at the version of the
-/// request; of another, that it does not lead. Every other partition than that of the metadata log
-/// is unknown.
+/// The response to `DescribeQuorum`. The leader passes its `description` for the request's version;
+/// other replicas pass `None`, which yields `NOT_LEADER_OR_FOLLOWER`. A request for anything but
+/// the metadata partition gets `UNKNOWN_TOPIC_OR_PARTITION`.
 ///
-/// What the version does not carry must not be in the description: see
+/// The description must not set fields that the version lacks: see
 /// [`describe_quorum`](crate::kraft::voter_changes::Leader::describe_quorum).
 pub fn describe_quorum_response(
     request: &DescribeQuorumRequest,
@@ -33,7 +33,7 @@ pub fn describe_quorum_response(
     DescribeQuorumResponse::default().with_topics([topic].into()).with_nodes(nodes)
 }
 
-/// Whether the request is about the partition of the metadata log, and nothing else.
+/// Whether the request lists only the metadata partition.
 fn asks_for_metadata(request: &DescribeQuorumRequest) -> bool {
     let Some(topic) = only(&request.topics) else { return false };
     let Some(partition) = only(&topic.partitions) else { return false };

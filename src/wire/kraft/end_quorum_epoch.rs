@@ -36,7 +36,7 @@ pub(super) fn parse_request<'m>(
     Ok((header, request))
 }
 
-/// Ids alone in version 0.
+/// The preferred candidates. Version 0 has only their node ids, in `preferred_successors`.
 fn candidates(partition: &end_quorum_epoch_request::PartitionData) -> Vec<ReplicaKey> {
     if partition.preferred_candidates.is_empty() {
         let successors = partition.preferred_successors.iter().copied();
@@ -64,7 +64,7 @@ pub(super) fn response(reply: &Answer<()>, version: i16) -> EndQuorumEpochRespon
         .with_node_endpoints(endpoints(&reply.nodes, version))
 }
 
-/// Each version encodes the candidates in its own way and skips the other one.
+/// Sets both `preferred_successors` and `preferred_candidates`. Each version encodes only one.
 pub(super) fn request(end: &EndQuorumEpochRequest, cluster_id: &str) -> Message {
     let candidate = |key: &ReplicaKey| {
         ReplicaInfo::default()

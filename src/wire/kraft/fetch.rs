@@ -1,7 +1,7 @@
 //! `Fetch` of the metadata partition, versions 13 to 18, and the batches that its response carries.
 //!
-//! It names the topic by its id alone. A request of a lower version is treated as one that names
-//! another topic, as Kafka's controllers do.
+//! The topic is identified only by its id. As on Kafka's controllers, a request below version 13 is
+//! treated as a request for another topic.
 
 use super::partition::{self, METADATA_TOPIC_ID, Origin, only};
 use crate::kraft::ReadRecords;
@@ -24,10 +24,10 @@ use kafka_protocol::messages::fetch_response::{
 use kafka_protocol::messages::{FetchRequest as Message, FetchResponse};
 use uuid::Uuid;
 
-/// The first version of the response that reports whether the request as a whole failed.
+/// The first version of the response with a top-level error code.
 const TOP_LEVEL_ERROR: i16 = 7;
 
-/// The first version in which the replica is named in its state (KIP-903).
+/// The first version with the replica id in `ReplicaState` (KIP-903).
 const REPLICA_STATE: i16 = 15;
 
 /// The first version of the response with endpoints.
@@ -39,10 +39,10 @@ const DIRECTORY_ID: i16 = 17;
 /// The first version with the high watermark that the replica knows (KIP-1166).
 const HIGH_WATERMARK: i16 = 18;
 
-/// The field's value if the sender omits it.
+/// The value of `high_watermark` if the sender omits the field.
 const UNSUPPORTED: i64 = i64::MAX;
 
-/// What stands for an offset or an epoch that is not known.
+/// The sentinel for an unknown offset or epoch.
 const UNKNOWN: i64 = -1;
 
 pub(super) fn parse_request<'m>(
@@ -169,7 +169,8 @@ pub(super) fn parse_response(
 fn fetched(partition: &PartitionData) -> Result<FetchedRecords<Vec<LogBatch>>, WireError> {
     let (diverging, snapshot) = (&partition.diverging_epoch, &partition.snapshot_id);
     let diverging = OffsetAndEpoch::new(diverging.end_offset, diverging.epoch);
-    // One of the two alone is invalid, which is for the replica to see.
+    // A snapshot id with only one of its fields set is invalid. Pass it on for the replica to
+    // reject.
     let is_snapshot = snapshot.end_offset >= 0 || snapshot.epoch >= 0;
     let snapshot = OffsetAndEpoch::new(snapshot.end_offset, snapshot.epoch);
     Ok(FetchedRecords {
@@ -188,17 +189,17 @@ fn endpoint(node: &Node) -> NodeEndpoint {
         .with_port(node.port.into())
 }
 
-/// None if the port is none.
+/// Returns `None` if the port is out of range.
 fn node(endpoint: &NodeEndpoint) -> Option<Node> {
     let port = u16::try_from(endpoint.port).ok()?;
     Some(Node { id: endpoint.node_id.0, host: Host::from(endpoint.host.as_str()), port })
 }
 
-/// The batches in bytes of the quorum's log: each as it is, checksum verified, with its control
-/// records beside it if it is a control batch. What is compressed, which only data can be, is not
-/// looked into.
+/// Splits bytes of the metadata log into record batches, and verifies their checksums. Each batch
+/// keeps its encoded bytes, and a control batch also has its decoded control records. Compressed
+/// batches, which can only be data batches, are not decompressed.
 ///
-/// A last batch that is cut is skipped. The batches share `records`. O(bytes).
+/// A truncated last batch is skipped. The batches share the buffer of `records`. O(bytes).
 ///
 /// # Errors
 /// [`WireError::Batch`], [`WireError::ControlRecord`].

@@ -43,19 +43,20 @@ pub(super) fn parse_request<'m>(
     (header, request)
 }
 
-/// The only partition that a request names.
+/// The partition of a request that has exactly one.
 fn named(message: &Message) -> Option<(&TopicName, &RequestedPartition)> {
     let topic = only(&message.topics)?;
     only(&topic.partitions).map(|partition| (&topic.name, partition))
 }
 
-/// The only partition that a request names, if it is another one than that of the metadata log.
+/// The single partition of a request, if it is not the metadata partition.
 pub(super) fn other_partition(message: &Message) -> Option<(TopicName, i32)> {
     let (topic, it) = named(message)?;
     (!partition::is_metadata(topic, it.partition)).then(|| (topic.clone(), it.partition))
 }
 
-/// Reports another partition as unknown: not at the top, as of requests that name none or several.
+/// Reports `UNKNOWN_TOPIC_OR_PARTITION` at the partition level. Only a request with no or several
+/// partitions gets a top-level error.
 pub(super) fn unknown_partition(topic: TopicName, index: i32) -> FetchSnapshotResponse {
     let partition = PartitionSnapshot::default()
         .with_index(index)
@@ -76,7 +77,7 @@ pub(super) fn response(
         let mut partition = PartitionSnapshot::default()
             .with_error_code(it.error.code())
             .with_current_leader(leader);
-        // An error carries no part of the snapshot.
+        // An error response has no snapshot chunk.
         if it.error.is_none() {
             let FetchedSnapshot {
                 snapshot: OffsetAndEpoch { offset, epoch }, size, position, ..

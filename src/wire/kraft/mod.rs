@@ -1,13 +1,13 @@
-//! The messages of a [`Replica`](crate::kraft::Replica), from and to bytes: frames without their
-//! length prefix.
+//! Encodes and decodes the messages of a [`Replica`](crate::kraft::Replica), as frames without
+//! their length prefix.
 //!
 //! | when | call |
 //! | --- | --- |
-//! | a request came in | [`Received::decode`], [`Received::asked`]; the [`ReplyTo`] is kept under the `RequestId` |
+//! | a request arrives | [`Received::decode`], [`Received::asked`]; store the [`ReplyTo`] under the `RequestId` |
 //! | [`ReplicaEffect::Reply`](crate::kraft::ReplicaEffect::Reply) | [`ReplyTo::encode_reply`] |
-//! | a connection was made | [`encode_request`] of [`Request::ApiVersions`](crate::kraft::message::Request::ApiVersions), [`PeerVersions::decode`] |
-//! | [`ReplicaEffect::Send`](crate::kraft::ReplicaEffect::Send) | [`encode_request`]; the preamble is kept with the `Correlation` |
-//! | a response came in | [`decode_answer`] |
+//! | a connection is established | [`encode_request`] of [`Request::ApiVersions`](crate::kraft::message::Request::ApiVersions), [`PeerVersions::decode`] |
+//! | [`ReplicaEffect::Send`](crate::kraft::ReplicaEffect::Send) | [`encode_request`]; store the preamble with the `Correlation` |
+//! | a response arrives | [`decode_answer`] |
 //! | [`ReplicaEffect::Append`](crate::kraft::ReplicaEffect::Append) | [`encode_log_batch`](crate::kraft::log::encode_log_batch) |
 //!
 //! | API | versions |
@@ -16,7 +16,7 @@
 //! | `ApiVersions` | 0 to 4 |
 //! | `Vote` | 0 to 2 |
 //! | `BeginQuorumEpoch`, `EndQuorumEpoch`, `FetchSnapshot` | 0 and 1 |
-//! | `DescribeQuorum` | 0 to 2, received alone |
+//! | `DescribeQuorum` | 0 to 2; received, but never sent |
 //! | `AddRaftVoter` | 0 and 1; sent at 1 |
 //! | `RemoveRaftVoter`, `UpdateRaftVoter` | 0 |
 //!
@@ -44,7 +44,7 @@
 //! let sender = RequestSender { cluster_id: "cluster", client_id: "raft-client-1" };
 //! let (_sent, bytes) = encode_request(&request, &sender, &peer, 7)?;
 //!
-//! // On the other side, behind the length prefix.
+//! // On the receiver, after it has stripped the length prefix.
 //! let received = Received::decode(bytes)?;
 //! let Asked::Vote(header, vote) = received.asked(&ListenerName::new("CONTROLLER"))? else {
 //!     return Err("another request".into());
@@ -54,13 +54,13 @@
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 //!
-//! # Changes of voters without a replica
+//! # Voter changes without a replica
 //!
 //! [`add_voter`](fn@add_voter), [`remove_voter`] and [`update_voter`] convert requests to the
-//! arguments of [`VoterChanges`](crate::kraft::voter_changes::VoterChanges), and
-//! [`add_voter_response`] and its like convert its responses. [`add_voter_request`] and its like
-//! are the requests of a tool. `kafka-protocol` lacks version 1 of `AddRaftVoter` (KIP-1186):
-//! [`decode_add_voter`] and [`encode_add_voter`] have it.
+//! arguments of [`VoterChanges`](crate::kraft::voter_changes::VoterChanges). The `*_voter_response`
+//! functions, such as [`add_voter_response`], convert its results. The `*_voter_request` functions,
+//! such as [`add_voter_request`], build an admin client's requests. `kafka-protocol` lacks version
+//! 1 of `AddRaftVoter` (KIP-1186): [`decode_add_voter`] and [`encode_add_voter`] support it.
 
 mod begin_quorum_epoch;
 mod describe;

@@ -1,4 +1,4 @@
-//! What messages about the metadata partition have in common.
+//! Helpers shared by the messages about the metadata partition.
 
 use alloc::vec::Vec;
 use kafka_protocol::messages::TopicName;
@@ -12,13 +12,13 @@ use crate::kraft::voters::ListenerName;
 /// The topic of the metadata log, which has one partition, 0.
 pub(super) const METADATA_TOPIC: &str = "__cluster_metadata";
 
-/// Its id.
+/// The topic id of the metadata log.
 pub(super) const METADATA_TOPIC_ID: Uuid = Uuid::from_u128(1);
 
-/// What stands for no leader.
+/// The sentinel for an unknown leader.
 const NO_LEADER: i32 = -1;
 
-/// The fields of a request's header.
+/// The version of a request, and the listener on which it arrived.
 pub(super) struct Origin<'a> {
     pub(super) version: i16,
     pub(super) listener: &'a ListenerName,
@@ -39,7 +39,7 @@ impl Origin<'_> {
     }
 }
 
-/// The element of a list that has one and no more.
+/// Returns the element of a list that has exactly one.
 pub(super) const fn only<T>(list: &[T]) -> Option<&T> {
     match list {
         [only] => Some(only),
@@ -56,7 +56,7 @@ pub(super) fn is_metadata(topic: &TopicName, partition: i32) -> bool {
     topic.as_str() == METADATA_TOPIC && partition == 0
 }
 
-/// An error that Kafka does not define counts as [`ErrorCode::UnknownServerError`].
+/// An unknown error code becomes [`ErrorCode::UnknownServerError`].
 pub(super) fn error(code: i16) -> ErrorCode {
     ErrorCode::from_code(code).unwrap_or(ErrorCode::UnknownServerError)
 }
@@ -65,8 +65,7 @@ pub(super) fn leader_id(leader: Option<i32>) -> i32 {
     leader.unwrap_or(NO_LEADER)
 }
 
-/// A response about the metadata partition, read off a message: its error, the leader, the epoch,
-/// and the rest.
+/// Builds the result for the metadata partition from the fields of a response.
 pub(super) fn partition_response<T>(
     code: i16,
     leader_id: i32,
@@ -85,10 +84,11 @@ pub(super) fn quorum_response<T>(
     Answer { error: error(code), partition, nodes }
 }
 
-/// Node endpoints with a port of 16 bits, of which every response has a type of its own.
+/// Defines conversions for node endpoints with a `u16` port. Every response has its own type for
+/// them.
 macro_rules! node_endpoints {
     ($endpoint:ty) => {
-        /// Where nodes are, in a response from version 1 on.
+        /// The `node_endpoints` of a response; empty below version 1.
         fn endpoints(nodes: &[Node], version: i16) -> Vec<$endpoint> {
             let nodes = if version >= 1 { nodes } else { &[] };
             let endpoint = |node: &Node| {
@@ -113,7 +113,7 @@ macro_rules! node_endpoints {
 
 pub(super) use node_endpoints;
 
-/// Endpoints as listeners of a message, of which each has a type of its own.
+/// Converts endpoints to the listeners of a message. Every message has its own listener type.
 macro_rules! listeners {
     ($listener:ty, $endpoints:expr) => {{
         let listener = |endpoint: &$crate::kraft::voters::Endpoint| {

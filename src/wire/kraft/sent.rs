@@ -21,24 +21,24 @@ use core::fmt::Display;
 use kafka_protocol::messages::{ApiKey, RequestHeader, ResponseKind};
 use kafka_protocol::protocol::Encodable;
 
-/// The sender of a request, as every request names it.
+/// The sender's identity, which requests carry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[allow(clippy::exhaustive_structs, reason = "released as exhaustive")]
 pub struct RequestSender<'a> {
-    /// The cluster.
+    /// The cluster id.
     pub cluster_id: &'a str,
-    /// The client id of the header. Kafka: `raft-client-` and the node's id.
+    /// The `client.id` of the header. Kafka uses `raft-client-` followed by the node id.
     pub client_id: &'a str,
 }
 
-/// The bytes of a request of the replica, header and body, without the frame's length prefix, at
-/// the latest version that `peer` understands. The preamble is kept, for [`decode_answer`].
+/// Encodes the header and body of a replica's request, without the frame's length prefix, at the
+/// latest version that `peer` supports. Keep the returned preamble for [`decode_answer`].
 ///
 /// # Errors
-/// [`WireError::UnsupportedVersion`]: the peer has no version that can express this. Hand
-/// [`Response::Failed`] with `UNSUPPORTED_VERSION` to the replica, which has a response to that: if
-/// a peer lacks pre-votes, it starts an election at once. [`WireError::Malformed`]: something is
-/// too long to be sent.
+/// - [`WireError::UnsupportedVersion`]: no version of the peer can express the request. Pass
+///   [`Response::Failed`] with `UNSUPPORTED_VERSION` to the replica, which handles it: if a peer
+///   lacks pre-vote, the replica starts an election at once.
+/// - [`WireError::Malformed`]: a field is too long to encode.
 pub fn encode_request(
     request: &Request,
     sender: &RequestSender<'_>,
@@ -92,7 +92,7 @@ pub fn encode_request(
     }
 }
 
-/// A request that is being written.
+/// A request that is being encoded.
 struct Outgoing<'a> {
     key: ApiKey,
     version: i16,
@@ -101,7 +101,7 @@ struct Outgoing<'a> {
 }
 
 impl<'a> Outgoing<'a> {
-    /// At the latest version in common, which must be at least `needed`.
+    /// Selects the latest common version, which must be at least `needed`.
     fn new(
         key: ApiKey,
         needed: i16,
@@ -128,7 +128,7 @@ impl<'a> Outgoing<'a> {
         Ok((preamble, bytes.freeze()))
     }
 
-    /// The header, with room for a body of this size.
+    /// Encodes the header into a buffer with capacity for `body` more bytes.
     fn header(&self, body: usize) -> Result<(Preamble, BytesMut), WireError> {
         let Self { key, version, sender, correlation_id } = *self;
         let (api_key, malformed) = (key as i16, |error| self.malformed(&error));
@@ -150,21 +150,21 @@ impl<'a> Outgoing<'a> {
     }
 }
 
-/// A peer's response to the request that was sent with this preamble, given from the response's
-/// header on; `listener` is the one by which replicas talk. For
-/// [`Replica::handle_response`](crate::kraft::Replica::handle_response).
+/// Decodes a peer's response, starting at its header, for
+/// [`Replica::handle_response`](crate::kraft::Replica::handle_response). `sent` is the preamble of
+/// the request, and `listener` is the controller listener that the replicas use.
 ///
 /// Lengths, counts and batches are checked before anything is allocated for them, as in
 /// [`decode_request`](crate::wire::decode_request): a leader cannot choose how much memory its
-/// response takes. Records and parts of snapshots share `response`. An error that Kafka does not
-/// define counts as `UNKNOWN_SERVER_ERROR`.
+/// response takes. Records and snapshot chunks share the buffer of `response`. An unknown error
+/// code becomes `UNKNOWN_SERVER_ERROR`.
 ///
 /// # Errors
-/// - [`WireError::Correlation`]: it is the response to another request.
-/// - [`WireError::Batch`], [`WireError::ControlRecord`]: of the records of a fetch.
-/// - Those of [`decode_request`](crate::wire::decode_request).
+/// - [`WireError::Correlation`]: the response belongs to another request.
+/// - [`WireError::Batch`], [`WireError::ControlRecord`]: a `Fetch` response has invalid records.
+/// - The errors of [`decode_request`](crate::wire::decode_request).
 ///
-/// After any of them, close the connection, and hand [`Response::Failed`] to the replica.
+/// After any error, close the connection, and pass [`Response::Failed`] to the replica.
 #[doc(alias = "decode_response")]
 pub fn decode_answer(
     sent: Preamble,
@@ -208,7 +208,7 @@ pub fn decode_answer(
     })
 }
 
-/// Whether a response belongs to a request.
+/// Checks that a response has the correlation id of the request.
 pub(super) fn check_correlation(sent: Preamble, response: &[u8]) -> Result<(), WireError> {
     let Some(received) = response.first_chunk().copied().map(i32::from_be_bytes) else {
         let remaining = response.len();

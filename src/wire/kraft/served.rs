@@ -23,7 +23,7 @@ use kafka_protocol::messages::{
 };
 use kafka_protocol::protocol::Encodable;
 
-/// A request of the quorum's APIs that came in, decoded.
+/// A decoded inbound request of one of the quorum's APIs.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Received {
     message: RequestKind,
@@ -58,12 +58,12 @@ pub enum Asked<'a> {
 }
 
 impl Received {
-    /// Decodes a request, header and body, given from its header on, under the checks of
-    /// [`decode_request`]: see [`served_versions`](super::served_versions) for the APIs and versions.
+    /// Decodes a request's header and body, with the checks of [`decode_request`]. See
+    /// [`served_versions`](super::served_versions) for the APIs and versions.
     ///
     /// # Errors
-    /// Those of [`decode_request`]. Kafka closes the connection, unless the request was
-    /// `ApiVersions` of a version that it does not know: see
+    /// Same as [`decode_request`]. Kafka closes the connection, unless the request was
+    /// `ApiVersions` of an unknown version: see
     /// [`unsupported_api_versions`](super::unsupported_api_versions).
     pub fn decode(request: Bytes) -> Result<Self, WireError> {
         let preamble = Preamble::read(&request)?;
@@ -76,17 +76,17 @@ impl Received {
         Ok(Self { message, reply_to })
     }
 
-    /// How to respond to it.
+    /// The state needed to encode the response.
     pub const fn reply_to(&self) -> &ReplyTo {
         &self.reply_to
     }
 
-    /// The contents of a request that came in on `listener`.
+    /// Converts the request, which arrived on `listener`, to the arguments of its handler.
     ///
     /// # Errors
     /// [`BlankListenerName`]: respond with [`ReplyTo::encode_error`] and `INVALID_REQUEST`.
     ///
-    /// `Deviation:` such a request ends Kafka's controller.
+    /// `Deviation:` such a request terminates Kafka's controller.
     #[doc(alias = "request")]
     pub fn asked(&self, listener: &ListenerName) -> Result<Asked<'_>, BlankListenerName> {
         let origin = Origin { version: self.reply_to.version(), listener };
@@ -119,23 +119,22 @@ impl Received {
                 Asked::UpdateVoter(update_voter(message, listener.clone())?)
             }
             RequestKind::DescribeQuorum(message) => Asked::DescribeQuorum(message),
-            // Nothing else is decoded.
+            // `decode` accepts no other API.
             _ => Asked::ApiVersions,
         })
     }
 }
 
-/// What is kept of a request until its response is sent.
+/// The state of an in-flight request that is needed to encode its response.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct ReplyTo {
     preamble: Preamble,
-    /// The partition that a `FetchSnapshot` names, if it is another one than that of the metadata
-    /// log.
+    /// The partition of a `FetchSnapshot` request, if it is not the metadata partition.
     other_partition: Option<(TopicName, i32)>,
 }
 
 impl ReplyTo {
-    /// How to respond to the request with this preamble, whatever its API.
+    /// Creates the state for the request with this preamble, for any API.
     pub const fn new(preamble: Preamble) -> Self {
         Self { preamble, other_partition: None }
     }
@@ -149,15 +148,14 @@ impl ReplyTo {
         self.preamble.api_version
     }
 
-    /// The bytes of a reply of the replica, header and body, without the frame's length prefix.
+    /// Encodes the header and body of a replica's reply, without the frame's length prefix.
     ///
-    /// `bytes` are the records that a response to `Fetch` carries, or the part of a snapshot that a
-    /// response to `FetchSnapshot` does, as the host has read them; otherwise they are not looked
-    /// at. O(bytes).
+    /// `bytes` are the records for a `Fetch` response, or the snapshot chunk for a `FetchSnapshot`
+    /// response, as the host has read them. Other APIs ignore them. O(bytes).
     ///
     /// # Errors
-    /// [`WireError::UnsupportedApi`] if the reply is to another API; [`WireError::Malformed`] if
-    /// something is too long to be sent.
+    /// [`WireError::UnsupportedApi`] if the reply is for another API; [`WireError::Malformed`] if a
+    /// field is too long to encode.
     pub fn encode_reply(&self, reply: &Reply, bytes: Bytes) -> Result<Bytes, WireError> {
         let version = self.version();
         match (self.api()?, reply) {
@@ -190,11 +188,10 @@ impl ReplyTo {
         }
     }
 
-    /// The bytes of a response to one of the quorum's requests that has only this error, at its
-    /// top.
+    /// Encodes a response that has only this top-level error code.
     ///
     /// # Errors
-    /// As [`encode_reply`](Self::encode_reply).
+    /// Same as [`encode_reply`](Self::encode_reply).
     pub fn encode_error(&self, error: ErrorCode) -> Result<Bytes, WireError> {
         let reply = match self.api()? {
             ApiKey::Vote => Reply::Vote(Answer::failed(error)),
@@ -228,8 +225,7 @@ impl ReplyTo {
         }
     }
 
-    /// The bytes of a response of the request's API, header and body, at the version of the
-    /// request.
+    /// Encodes the header and `body` of a response, at the request's API and version.
     ///
     /// # Errors
     /// [`WireError::UnsupportedApi`]; [`WireError::Malformed`] if the version lacks a field that

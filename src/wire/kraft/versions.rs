@@ -1,4 +1,4 @@
-//! The APIs by which the quorum talks, their versions, and what two nodes have in common.
+//! The quorum's APIs, their versions, and version negotiation between two nodes.
 
 use super::partition::error;
 use super::sent::check_correlation;
@@ -13,11 +13,11 @@ use kafka_protocol::messages::api_versions_response::{ApiVersion, SupportedFeatu
 use kafka_protocol::messages::{ApiKey, ApiVersionsRequest, ApiVersionsResponse};
 use kafka_protocol::protocol::StrBytes;
 
-/// An API with the first and the last version of it.
+/// An API key with its minimum and maximum version.
 type Api = (ApiKey, i16, i16);
 
-/// The APIs that a replica serves, by key. `Fetch` below version 13 has no topic id, and is refused
-/// with an unknown topic.
+/// The APIs that a replica serves, sorted by key. `Fetch` below version 13 has no topic id, and
+/// gets an unknown topic error.
 const SERVED: [Api; 10] = [
     (ApiKey::Fetch, 4, 18),
     (ApiKey::ApiVersions, 0, 4),
@@ -44,8 +44,8 @@ pub(super) const SENT: [Api; 9] = [
     (ApiKey::UpdateRaftVoter, 0, 0),
 ];
 
-/// The API keys and versions of the requests that [`Received::decode`](super::Received::decode)
-/// takes, by ascending key: the versions that a node reports to its peers.
+/// The API keys and versions that [`Received::decode`](super::Received::decode) accepts, sorted by
+/// key. A node advertises them to its peers.
 pub fn served_versions() -> impl Iterator<Item = (i16, RangeInclusive<i16>)> {
     SERVED.into_iter().map(|(key, first, last)| (key as i16, first..=last))
 }
@@ -63,23 +63,23 @@ pub(super) fn check_served(api_key: i16, version: i16) -> Result<(), WireError> 
     }
 }
 
-/// The first and the last version of an API whose requests are sent.
+/// The minimum and maximum version at which a replica sends requests of this API.
 pub(super) fn sent(api: ApiKey) -> (i16, i16) {
     let mut sent = SENT.into_iter();
     sent.find(|(key, ..)| *key == api).map_or((0, 0), |(_, first, last)| (first, last))
 }
 
-/// The feature whose level decides whether the log has the voters.
+/// The feature whose level decides whether the voter set is stored in the log (KIP-853).
 const KRAFT_VERSION: &str = "kraft.version";
 
 /// The first version of the response with features.
 const FEATURES: i16 = 3;
 
-/// The first version of the response with features of which level 0 is supported (KAFKA-17011).
+/// The first version of the response that may list features with minimum level 0 (KAFKA-17011).
 const LEVEL_ZERO: i16 = 4;
 
-/// The response to `ApiVersions`: these APIs with their versions, and of the features
-/// `kraft.version`.
+/// The response to `ApiVersions`: these APIs with their versions, and `kraft.version` as the only
+/// supported feature.
 pub fn api_versions_response(
     apis: impl IntoIterator<Item = (i16, RangeInclusive<i16>)>,
     supported: SupportedVersions,
@@ -97,11 +97,11 @@ pub fn api_versions_response(
         .with_supported_features(feature.into_iter().collect())
 }
 
-/// The bytes of the response to an `ApiVersions` request of an unknown version: the known versions,
-/// in the form of version 0 (KIP-511).
+/// Encodes the response to an `ApiVersions` request of an unknown version: a version 0 response
+/// with the supported versions of `ApiVersions` (KIP-511).
 ///
 /// # Errors
-/// As [`ReplyTo::encode`]; none in fact.
+/// Same as [`ReplyTo::encode`]. None occurs in practice.
 pub fn unsupported_api_versions(request: Preamble) -> Result<Bytes, WireError> {
     let key = ApiKey::ApiVersions as i16;
     let known = served_versions().filter(|(served, _)| *served == key).map(api);
@@ -131,24 +131,24 @@ pub(super) fn supported(response: &ApiVersionsResponse) -> Option<SupportedVersi
     SupportedVersions::new(feature.min_version, feature.max_version).ok()
 }
 
-/// The latest versions that both ends of a connection understand, of the requests that a replica
-/// sends: what a peer's response to `ApiVersions` lists. Before there is one, [`Default`] has
-/// `ApiVersions` itself and nothing else.
+/// The negotiated version of each API that a replica sends: the latest version that both ends of a
+/// connection support, according to the peer's `ApiVersions` response. Until that response arrives,
+/// use [`Default`], which supports only `ApiVersions`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PeerVersions {
-    /// One for each of [`SENT`].
+    /// One entry for each API in [`SENT`].
     latest: [Option<i16>; SENT.len()],
 }
 
 impl PeerVersions {
-    /// Reads the response to an `ApiVersions` request, given from its header on: its error, and the
-    /// versions.
+    /// Decodes an `ApiVersions` response, starting at its header. Returns its error code and the
+    /// negotiated versions.
     ///
-    /// `UNSUPPORTED_VERSION` comes with the versions of `ApiVersions` that the peer has: the
-    /// request is to be sent once more. Any other error comes with none.
+    /// With `UNSUPPORTED_VERSION`, the result has the peer's versions of `ApiVersions`: retry the
+    /// request. With any other error it has no versions.
     ///
     /// # Errors
-    /// As [`decode_answer`](super::decode_answer).
+    /// Same as [`decode_answer`](super::decode_answer).
     pub fn decode(sent: Preamble, response: Bytes) -> Result<(ErrorCode, Self), WireError> {
         check_correlation(sent, &response)?;
         let (_, response): (_, ApiVersionsResponse) =
@@ -156,8 +156,7 @@ impl PeerVersions {
         Ok((error(response.error_code), Self::of(&response)))
     }
 
-    /// What a replica and a peer with this response to `ApiVersions` have in common. O(APIs in the
-    /// response).
+    /// Negotiates the versions from a peer's `ApiVersions` response. O(APIs in the response).
     pub fn of(response: &ApiVersionsResponse) -> Self {
         let latest = SENT.map(|(key, first, last)| {
             let mut apis = response.api_keys.iter();

@@ -21,13 +21,13 @@ use kafka_protocol::messages::{
 use kafka_protocol::protocol::{Encodable, StrBytes};
 use uuid::Uuid;
 
-/// The contents of an `AddRaftVoter` request; [`decode_add_voter`] returns when it wants its
-/// response.
+/// The contents of an `AddRaftVoter` request. [`decode_add_voter`] returns the value for
+/// `acknowledge`.
 ///
 /// # Errors
 /// [`BlankListenerName`], respond with `INVALID_REQUEST`.
 ///
-/// `Deviation:` such a request ends Kafka's controller.
+/// `Deviation:` such a request terminates Kafka's controller.
 pub fn add_voter(
     request: &AddRaftVoterRequest,
     acknowledge: Acknowledge,
@@ -50,10 +50,10 @@ pub fn remove_voter(request: &RemoveRaftVoterRequest) -> RemoveVoter<'_> {
     }
 }
 
-/// The contents of an `UpdateRaftVoter` request that came in on `listener`.
+/// The contents of an `UpdateRaftVoter` request that arrived on `listener`.
 ///
 /// # Errors
-/// [`BlankListenerName`], as of [`add_voter`].
+/// [`BlankListenerName`], as for [`add_voter`].
 pub fn update_voter(
     request: &UpdateRaftVoterRequest,
     listener: ListenerName,
@@ -71,8 +71,8 @@ pub fn update_voter(
     })
 }
 
-/// The `AddRaftVoter` request for this change. When it wants its response is encoded separately:
-/// see [`encode_add_voter`]. Kafka's leaders ignore the timeout.
+/// The `AddRaftVoter` request for this change. `AckWhenCommitted` is encoded separately: see
+/// [`encode_add_voter`]. Kafka's leaders ignore the timeout.
 pub fn add_voter_request(add: &AddVoter<'_>, timeout_ms: i32) -> AddRaftVoterRequest {
     AddRaftVoterRequest::default()
         .with_cluster_id(add.cluster_id.map(text))
@@ -97,7 +97,7 @@ pub fn update_voter_request(update: &UpdateVoter<'_>) -> UpdateRaftVoterRequest 
     message.with_cluster_id(update.cluster_id.map(text))
 }
 
-/// The same without the cluster id.
+/// An `UpdateRaftVoter` request without the cluster id.
 pub(super) fn update_message(
     leader_epoch: i32,
     voter: ReplicaKey,
@@ -120,20 +120,19 @@ fn key(id: i32, directory_id: Uuid) -> ReplicaKey {
     ReplicaKey::from_wire(id, directory_id.as_u128())
 }
 
-/// The response to `AddRaftVoter`: with a message unless it went well, then with none
-/// (KAFKA-18061).
+/// The response to `AddRaftVoter`. The error message is null on success (KAFKA-18061).
 pub fn add_voter_response(result: &Result<(), ChangeError>) -> AddRaftVoterResponse {
     let (code, message) = error(result);
     AddRaftVoterResponse::default().with_error_code(code).with_error_message(message)
 }
 
-/// The response to `RemoveRaftVoter`, as that to `AddRaftVoter`.
+/// The response to `RemoveRaftVoter`. The error message is null on success.
 pub fn remove_voter_response(result: &Result<(), ChangeError>) -> RemoveRaftVoterResponse {
     let (code, message) = error(result);
     RemoveRaftVoterResponse::default().with_error_code(code).with_error_message(message)
 }
 
-/// The response to `UpdateRaftVoter`. It has no message, but names the leader.
+/// The response to `UpdateRaftVoter`. It has the current leader, but no error message.
 pub fn update_voter_response(
     result: &Result<(), ChangeError>,
     leader: Option<&CurrentLeader>,
@@ -152,8 +151,8 @@ pub fn update_voter_response(
         .with_current_leader(leader.unwrap_or_default())
 }
 
-/// The leader's id, epoch and address in a response to `UpdateRaftVoter` that came by `listener`.
-/// What is unknown is -1 or empty.
+/// The leader's id, epoch and endpoint in an `UpdateRaftVoter` response that arrived on `listener`.
+/// Unknown values are -1 or empty.
 pub fn updated_leader(
     response: &UpdateRaftVoterResponse,
     listener: &ListenerName,
@@ -170,15 +169,15 @@ fn error(result: &Result<(), ChangeError>) -> (i16, Option<StrBytes>) {
     }
 }
 
-/// The first version that specifies when it wants its response.
+/// The first version of `AddRaftVoter` with `AckWhenCommitted`.
 pub(super) const ACKNOWLEDGE: i16 = 1;
 
-/// Decodes an `AddRaftVoter` request of version 0 or 1 as [`decode_request`], and returns when it
-/// wants its response: at version 0 when the new voters are committed. Unknown tagged fields of the
-/// body are skipped.
+/// Decodes an `AddRaftVoter` request of version 0 or 1 like [`decode_request`], and also returns
+/// its `AckWhenCommitted`, which is [`Acknowledge::Committed`] at version 0. Unknown tagged fields
+/// of the body are skipped.
 ///
 /// # Errors
-/// Those of [`decode_request`].
+/// Same as [`decode_request`].
 pub fn decode_add_voter(
     request: Bytes,
 ) -> Result<(RequestHeader, AddRaftVoterRequest, Acknowledge), WireError> {
@@ -194,17 +193,17 @@ pub fn decode_add_voter(
     Ok((header, body, acknowledge))
 }
 
-/// When a request that [`decode_request`] has decoded wants its response.
+/// The `AckWhenCommitted` of a request that [`decode_request`] has decoded.
 pub(super) fn acknowledge(request: &AddRaftVoterRequest) -> Acknowledge {
     if request.ack_when_committed() { Acknowledge::Committed } else { Acknowledge::Appended }
 }
 
-/// Appends to `out` the body of an `AddRaftVoter` request at version 0 or 1; version 0 has no place
-/// for `acknowledge`. Unknown tagged fields of the body itself are left out.
+/// Appends the body of an `AddRaftVoter` request to `out`, at version 0 or 1. Version 0 omits
+/// `acknowledge`. Top-level unknown tagged fields are dropped.
 ///
 /// # Errors
-/// [`WireError::UnsupportedVersion`]; [`WireError::Malformed`] if a string is too long. What is in
-/// `out` is then to be thrown away.
+/// [`WireError::UnsupportedVersion`]; [`WireError::Malformed`] if a string is too long. On error,
+/// discard the contents of `out`.
 pub fn encode_add_voter(
     request: &AddRaftVoterRequest,
     acknowledge: Acknowledge,

@@ -23,7 +23,7 @@ use kafka_protocol::messages::{
 };
 
 /// The versions of `Fetch` that a follower sends: those with topic ids and broker epochs. Every
-/// broker from Kafka 3.5 on serves one.
+/// broker from Kafka 3.5 on supports at least one of them.
 pub const REPLICA_FETCH_VERSIONS: RangeInclusive<i16> = 15..=18;
 
 /// The sender of a request of version 4 to 18, for [`Replication::read`]. A follower's request

@@ -30,8 +30,8 @@ use kafka_protocol::messages::{
     OffsetForLeaderEpochResponse, alter_partition_request, alter_partition_response,
 };
 
-/// The message for an [`Effect::AlterPartition`](partition::Effect::AlterPartition).
-/// O(members of all proposals).
+/// The message for an [`Effect::AlterPartition`](partition::Effect::AlterPartition). O(total size
+/// of the proposed ISRs).
 ///
 /// Use version 3 if the controller supports it. Version 2 has no broker epochs, so it cannot keep a
 /// follower that has restarted out of the ISR (KIP-903).

@@ -1,16 +1,16 @@
 //! The messages of streams groups (KIP-1071) and of their topology descriptions (KIP-1331).
 //!
-//! `kafka-protocol` has none of them, so they have types and functions of their own. A host tests
-//! the API key of each request with [`StreamsApi::from_key`], and then takes this path:
+//! `kafka-protocol` has no types for them, so this module has its own. A host tests the API key of
+//! each request with [`StreamsApi::from_key`], and on a match takes these steps:
 //!
 //! 1. [`decode_request`].
-//! 2. [`Exchange::streams`](super::dispatch::Exchange::streams), which is run like any other.
+//! 2. [`Exchange::streams`](super::dispatch::Exchange::streams). Run it like any other exchange.
 //! 3. For a [heartbeat](StreamsResponse::heartbeat_mut), create the
 //!    [internal topics](crate::broker::InternalTopics) that are missing.
 //! 4. [`encode_response`].
 //!
 //! Clients need the [APIs](StreamsApi::ALL) in `ApiVersions`, and Kafka's controller needs the
-//! [feature](FEATURE). While its level is 0, [refuse](StreamsRequest::error_response) the requests
+//! [feature](FEATURE). While its level is 0, [reject](StreamsRequest::error_response) the requests
 //! with `UNSUPPORTED_VERSION`.
 //!
 //! ```
@@ -50,7 +50,7 @@ use super::WireError;
 /// The feature that enables streams groups, with its highest level.
 pub const FEATURE: (&str, i16) = ("streams.version", 1);
 
-/// An API of streams groups. The discriminant is its key.
+/// An API of streams groups. The discriminant is its API key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 #[repr(i16)]
@@ -64,15 +64,15 @@ pub enum StreamsApi {
 }
 
 impl StreamsApi {
-    /// All of them, by key. Each converts to its entry of an `ApiVersions` response.
+    /// All streams group APIs, sorted by key. Each converts to its `ApiVersions` response entry.
     pub const ALL: &[Self] = &[Self::Heartbeat, Self::Describe, Self::TopologyDescriptionUpdate];
 
-    /// The API with this key, if it is one of streams groups.
+    /// The streams group API with this key, if any.
     pub fn from_key(api_key: i16) -> Option<Self> {
         Self::ALL.iter().copied().find(|&api| api as i16 == api_key)
     }
 
-    /// Its name in Kafka's protocol guide.
+    /// The API's name in Kafka's protocol guide.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Heartbeat => "StreamsGroupHeartbeat",
@@ -81,7 +81,7 @@ impl StreamsApi {
         }
     }
 
-    /// Its versions in Kafka 4.4.0, all of which are supported.
+    /// The API's versions in Kafka 4.4.0, all of which are supported.
     pub const fn versions(self) -> RangeInclusive<i16> {
         match self {
             Self::Heartbeat | Self::Describe => 0..=1,
@@ -89,7 +89,7 @@ impl StreamsApi {
         }
     }
 
-    /// Checks that a message of this API may be sent under a header with these numbers.
+    /// Checks that a header's API key and version are valid for this API.
     fn check(self, api_key: i16, version: i16) -> Result<(), WireError> {
         let (first, last) = self.versions().into_inner();
         if api_key != self as i16 {

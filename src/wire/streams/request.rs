@@ -60,9 +60,9 @@ pub struct HeartbeatRequest {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct DescribeRequest {
-    /// The groups.
+    /// The group ids.
     pub group_ids: Vec<String>,
-    /// Whether the response has the operations that the client may do on each group.
+    /// Whether the response includes the client's authorized operations for each group.
     pub include_authorized_operations: bool,
     /// Whether the response has the description of each topology. From version 1.
     pub include_topology_description: bool,
@@ -72,13 +72,13 @@ pub struct DescribeRequest {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct DescriptionUpdateRequest {
-    /// The group.
+    /// The group id.
     pub group_id: String,
-    /// The member.
+    /// The member id.
     pub member_id: String,
     /// The epoch of the topology that is described.
     pub topology_epoch: i32,
-    /// The description.
+    /// The topology description.
     pub description: TopologyDescription,
 }
 
@@ -159,7 +159,7 @@ fn view<'a, T, V>(list: Option<&'a [T]>, of: impl Fn(&'a T) -> V) -> Option<Vec<
 }
 
 impl StreamsRequest {
-    /// Its API.
+    /// The request's API.
     pub const fn api(&self) -> StreamsApi {
         match self {
             Self::Heartbeat(_) => StreamsApi::Heartbeat,
@@ -168,7 +168,7 @@ impl StreamsRequest {
         }
     }
 
-    /// The response that refuses the whole request. Kafka: `getErrorResponse`.
+    /// The response that fails the whole request with `code`. Kafka: `getErrorResponse`.
     pub fn error_response(&self, code: ErrorCode) -> StreamsResponse {
         match self {
             Self::Heartbeat(_) => StreamsResponse::Heartbeat {
@@ -188,12 +188,12 @@ impl StreamsRequest {
     }
 }
 
-/// Decodes a request of a [`StreamsApi`], given from its header on. It accepts and refuses what
-/// [`wire::decode_request`](crate::wire::decode_request) does for other APIs, within the same bound
-/// on memory. Unknown tagged fields of the body are dropped. O(bytes).
+/// Decodes a request of a [`StreamsApi`], starting at its header. It has the same validation rules
+/// and memory bound as [`wire::decode_request`](crate::wire::decode_request). Unknown tagged fields
+/// of the body are dropped. O(bytes).
 ///
 /// # Errors
-/// Those of [`wire::decode_request`](crate::wire::decode_request).
+/// Same as [`wire::decode_request`](crate::wire::decode_request).
 #[allow(clippy::needless_pass_by_value, reason = "the header shares its bytes")]
 pub fn decode_request(request: Bytes) -> Result<(RequestHeader, StreamsRequest), WireError> {
     let Preamble { api_key, api_version: version, .. } = Preamble::read(&request)?;
@@ -216,11 +216,11 @@ pub fn decode_request(request: Bytes) -> Result<(RequestHeader, StreamsRequest),
     )
 }
 
-/// Appends a request to `out`, header and body, at the version that the header names.
+/// Appends a request's header and body to `out`, at the version in the header.
 ///
 /// # Errors
-/// [`WireError::UnsupportedApi`] or [`WireError::UnsupportedVersion`] if the header does not fit
-/// the body, and [`WireError::Malformed`] if it cannot be encoded.
+/// [`WireError::UnsupportedApi`] or [`WireError::UnsupportedVersion`] if the header does not match
+/// the body, and [`WireError::Malformed`] if the header cannot be encoded.
 pub fn encode_request(
     header: &RequestHeader,
     body: &StreamsRequest,

@@ -22,16 +22,16 @@ use crate::wire::{Preamble, WireError};
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum StreamsResponse {
-    /// To `StreamsGroupHeartbeat`.
+    /// The response to `StreamsGroupHeartbeat`.
     Heartbeat {
         /// The member id of the request.
         member_id: String,
         /// The coordinator's response.
         result: Result<StreamsHeartbeatResponse, StreamsGroupError>,
     },
-    /// To `StreamsGroupDescribe`.
+    /// The response to `StreamsGroupDescribe`.
     Describe(Vec<DescribedGroup>),
-    /// To `StreamsGroupTopologyDescriptionUpdate`.
+    /// The response to `StreamsGroupTopologyDescriptionUpdate`.
     TopologyDescriptionUpdate {
         /// The error code.
         code: ErrorCode,
@@ -57,9 +57,9 @@ impl StreamsResponse {
 pub struct DescribedGroup {
     /// The group's id.
     pub group_id: String,
-    /// The group, or why it is not described.
+    /// The group's description, or the error.
     pub result: Result<Box<StreamsGroupDescription>, StreamsGroupError>,
-    /// The operations that the client may do on the group (KIP-430), if it has requested them.
+    /// The client's authorized operations on the group (KIP-430), if requested.
     pub authorized_operations: Option<i32>,
 }
 
@@ -77,12 +77,12 @@ impl DescribedGroup {
     }
 }
 
-/// Appends a response to `out`, header and body, without the frame's length prefix: that to the
-/// request which starts with `request`, at its version. Its throttle time is 0. O(bytes).
+/// Appends a response's header and body to `out`, without the frame's length prefix. `request`
+/// supplies the version and correlation id. The throttle time is 0. O(bytes).
 ///
 /// # Errors
-/// [`WireError::UnsupportedApi`] or [`WireError::UnsupportedVersion`] if `request` does not fit the
-/// body. Nothing is appended then.
+/// [`WireError::UnsupportedApi`] or [`WireError::UnsupportedVersion`] if `request` does not match
+/// the body. Nothing is appended then.
 pub fn encode_response(
     request: Preamble,
     body: &StreamsResponse,
@@ -111,7 +111,7 @@ pub fn encode_response(
     Ok(())
 }
 
-/// The error message. Errors of the broker itself have their code alone, as in Kafka.
+/// The error message. As in Kafka, it is null for broker-side errors.
 fn message(error: &StreamsGroupError) -> Option<String> {
     match error.code() {
         ErrorCode::UnknownServerError | ErrorCode::UnsupportedVersion => None,
@@ -131,20 +131,20 @@ impl Writer {
         self
     }
 
-    /// Ends a structure, without tagged fields.
+    /// Ends a struct with an empty tagged fields section.
     fn end(&mut self) -> &mut Self {
         put_uvarint(0, &mut self.out);
         self
     }
 
-    /// A null string or array.
+    /// Writes a null string or array.
     fn null(&mut self) -> &mut Self {
         put_compact_count(None, &mut self.out);
         self
     }
 
-    /// Deviation: a message that quotes a request is cut at `SHORT_STRING_MAX`, the most that
-    /// clients read. Kafka fails to encode its response.
+    /// Deviation: an error message that quotes the request is truncated to `SHORT_STRING_MAX`, the
+    /// longest string that clients accept. Kafka fails to encode such a response.
     fn string(&mut self, string: &str) -> &mut Self {
         let cut = (0..=string.len().min(SHORT_STRING_MAX)).rev().find_map(|end| string.get(..end));
         put_compact_string(cut, &mut self.out);
@@ -159,7 +159,7 @@ impl Writer {
         }
     }
 
-    /// An array of structures, whose fields `fields` writes.
+    /// Writes an array of structs. `fields` writes the fields of one element.
     fn structs<T>(&mut self, list: &[T], fields: impl Fn(&mut Self, &T)) -> &mut Self {
         put_compact_count(Some(list.len()), &mut self.out);
         for element in list {
@@ -190,7 +190,7 @@ impl Writer {
         let response = result.unwrap_or(&blank);
         self.put(&response.member_epoch).put(&response.heartbeat_interval_ms);
         if self.version == 0 {
-            // The recovery lag of 32 bits, which Kafka leaves at 0.
+            // The 32-bit acceptable recovery lag of version 0, which Kafka leaves at 0.
             self.put(&0_i32).put(&response.task_offset_interval_ms);
         } else {
             self.put(&response.task_offset_interval_ms).put(&response.acceptable_recovery_lag);
@@ -288,6 +288,6 @@ impl Writer {
     }
 }
 
-/// The byte in front of a structure that may be null.
+/// The prefix byte of a nullable struct.
 const NULL_STRUCT: i8 = -1;
 const PRESENT_STRUCT: i8 = 1;

@@ -13,8 +13,9 @@ use crate::topic::TopicPartition;
 use crate::transaction::{AddPartitions, ProducerKey, TopicPartitions};
 use crate::transaction_version::TransactionVersion;
 
-/// The admissions for the coordinators on one broker, which one `AddPartitionsToTxn` request
-/// carries: Kafka's `AddPartitionsToTxnManager`. `W` is what waits for the result of each.
+/// Batches the partition verifications and additions (KIP-890) for the coordinators on one broker
+/// into one `AddPartitionsToTxn` request: Kafka's `AddPartitionsToTxnManager`. `W` is the host's
+/// waiter for the result of each [`Admission`].
 ///
 /// ```
 /// use kafka_coordination::ErrorCode;
@@ -35,6 +36,7 @@ use crate::transaction_version::TransactionVersion;
 ///     batch.results(response.as_ref()).map(|((), code)| code).collect()
 /// }
 /// ```
+#[doc(alias = "AddPartitionsToTxnManager")]
 #[derive(Clone, Debug)]
 pub struct AdmissionBatch<W> {
     admissions: Vec<(Batched, W)>,
@@ -71,7 +73,7 @@ impl<W> AdmissionBatch<W> {
         self.admissions.push((batched, waiter));
     }
 
-    /// The request, for version 4 or 5. O(n log n).
+    /// Builds the request, for version 4 or 5. O(n log n).
     pub fn request(&self) -> AddPartitionsToTxnRequest {
         let topics = self.admissions.iter().map(|(it, _)| TopicPartitions {
             topic: &it.partition.topic,
@@ -89,12 +91,13 @@ impl<W> AdmissionBatch<W> {
         }))
     }
 
-    /// Each waiter with the code for [`admit`](crate::broker::PartitionLog::admit), in the order of
-    /// the admissions. O(n log n), with n partitions in the batch and the response.
+    /// Returns each waiter with the error code for [`admit`](crate::broker::PartitionLog::admit),
+    /// in push order. O(n log n), with n partitions in the batch and the response.
     ///
-    /// The request has one producer for each transactional id, and its result counts for that one
-    /// alone. An earlier epoch gets `INVALID_PRODUCER_EPOCH`. `NETWORK_EXCEPTION`, which leads to a
-    /// retry, is for any other admission that the coordinator has not decided.
+    /// The request has one producer id and epoch per transactional id, and the result applies only
+    /// to that producer. An admission with an earlier epoch gets `INVALID_PRODUCER_EPOCH`. Any
+    /// other admission without a result from the coordinator gets the retriable
+    /// `NETWORK_EXCEPTION`.
     pub fn results(
         self,
         response: Option<&AddPartitionsToTxnResponse>,

@@ -1,5 +1,4 @@
-//! The requests of producers about themselves and the end of their transactions, and the blocks
-//! from which producer ids come.
+//! `InitProducerId`, `AddOffsetsToTxn`, `EndTxn` and `AllocateProducerIds`.
 
 use kafka_protocol::messages::{
     AddOffsetsToTxnRequest, AddOffsetsToTxnResponse, AllocateProducerIdsRequest,
@@ -17,21 +16,21 @@ use crate::transaction::{
 };
 use crate::transaction_version::TransactionVersion;
 
-/// The first version of `EndTxn` after which the client continues with a new epoch (KIP-890).
+/// The first version of `EndTxn` that bumps the producer epoch (KIP-890).
 const NEW_EPOCH: i16 = 5;
 
-/// The first versions whose clients know `PRODUCER_FENCED`.
+/// The first versions whose clients know `PRODUCER_FENCED`. `InitProducerId` has its own.
 pub(super) const FENCED: i16 = 2;
 const FENCED_AT_START: i16 = 4;
 
-/// In place of a producer, where there is none.
+/// Kafka's `NO_PRODUCER_ID` and `NO_PRODUCER_EPOCH`.
 const NO_PRODUCER: ProducerKey = ProducerKey::new(-1, -1);
 
-/// What an `InitProducerId` request asks of the coordinator. `None` if it has no transactional id:
+/// Converts an `InitProducerId` request for the coordinator. `None` if it has no transactional id:
 /// respond with a new producer id and epoch 0.
 ///
 /// # Errors
-/// [`TransactionError::HalfProducer`].
+/// [`TransactionError::HalfProducer`] if only one of the producer id and epoch is set.
 pub fn init_producer_id(
     request: &InitProducerIdRequest,
 ) -> Result<Option<InitProducerId<'_>>, TransactionError> {
@@ -69,17 +68,17 @@ fn parts<T>(result: Result<T, ErrorCode>, nothing: T) -> (ErrorCode, T) {
     }
 }
 
-/// Calls `call` with what an `AddOffsetsToTxn` request asks of the coordinator: to add the
-/// partition of `__consumer_offsets` that belongs to the request's group.
+/// Calls `call` with the coordinator's view of an `AddOffsetsToTxn` request, which adds the group's
+/// `__consumer_offsets` partition to the transaction.
 ///
-/// `topic` is the name of that topic, and `partitions` the number of its partitions.
+/// `topic` is the name of that topic, and `partitions` is its partition count.
 pub fn with_add_offsets<T>(
     request: &AddOffsetsToTxnRequest,
     topic: &TopicName,
     partitions: u32,
     call: impl FnOnce(&AddPartitions<'_>) -> T,
 ) -> T {
-    // Topics have far fewer partitions than a number has values.
+    // Partition counts are far below `i32::MAX`.
     let partition = i32::try_from(partition_of(&request.group_id, partitions)).unwrap_or(i32::MAX);
     call(&AddPartitions {
         transactional_id: &request.transactional_id,
@@ -98,7 +97,7 @@ pub fn add_offsets_response(
     AddOffsetsToTxnResponse::default().with_error_code(code_for(error, version, FENCED))
 }
 
-/// What an `EndTxn` request of this version asks of the coordinator.
+/// Converts an `EndTxn` request of this version for the coordinator.
 pub fn end_transaction(request: &EndTxnRequest, version: i16) -> EndTransaction<'_> {
     let has_new_epoch = version >= NEW_EPOCH;
     EndTransaction {
@@ -122,8 +121,8 @@ pub fn end_transaction_response(
         .with_producer_epoch(producer.epoch)
 }
 
-/// The `AllocateProducerIds` request by which a broker asks the controller for the next block of
-/// producer ids, when [`ProducerIds`](crate::producer::ProducerIds) wants one.
+/// The `AllocateProducerIds` request for the next block of producer ids. A broker sends it to the
+/// controller when [`ProducerIds`](crate::producer::ProducerIds) needs a block.
 ///
 /// `broker_epoch` is the epoch that the broker got when it was registered.
 pub fn allocate_producer_ids(broker_id: i32, broker_epoch: i64) -> AllocateProducerIdsRequest {
@@ -135,8 +134,7 @@ pub fn allocate_producer_ids(broker_id: i32, broker_epoch: i64) -> AllocateProdu
 /// The block of producer ids in the controller's response.
 ///
 /// # Errors
-/// The controller's error. `UNKNOWN_SERVER_ERROR` if the response has none, and its numbers are no
-/// block.
+/// The controller's error, or `UNKNOWN_SERVER_ERROR` if a successful response has an invalid block.
 pub fn allocated_producer_ids(
     response: &AllocateProducerIdsResponse,
 ) -> Result<ProducerIdBlock, ErrorCode> {
@@ -161,7 +159,7 @@ pub fn allocate_producer_ids_response(
     }
 }
 
-/// The string of a transactional id.
+/// Converts a transactional id to its `kafka-protocol` type.
 pub(super) fn id(transactional_id: &str) -> TransactionalId {
     TransactionalId(super::text(transactional_id))
 }

@@ -13,12 +13,12 @@ use super::client::id;
 use crate::error_code::ErrorCode;
 use crate::transaction::{ProducerKey, TransactionEntry, TransactionFilter, TransactionState};
 
-/// The part of a `DescribeTransactions` response about one transactional id, from what
-/// [`describe`](crate::transaction::TransactionCoordinator::describe) returns, or the error of the
-/// host. O(partitions).
+/// One transactional id's entry in a `DescribeTransactions` response, from the result of
+/// [`describe`](crate::transaction::TransactionCoordinator::describe) or from the host's error.
+/// O(partitions).
 ///
-/// It names all topics of the transaction. A host with access control takes out those that the
-/// client may not see.
+/// It lists all topics of the transaction. A host with access control removes the topics that the
+/// client may not describe.
 pub fn transaction_state(
     transactional_id: &str,
     entry: Result<&TransactionEntry, ErrorCode>,
@@ -73,7 +73,7 @@ pub struct ListFilters<'m> {
 }
 
 impl<'m> ListFilters<'m> {
-    /// The filters of this request. O(n log n) in their number.
+    /// Parses the filters of this request. O(n log n) in the number of filters.
     pub fn new(request: &'m ListTransactionsRequest) -> Self {
         let (mut states, mut unknown_states) = (Vec::new(), Vec::new());
         for name in &request.state_filters {
@@ -96,8 +96,8 @@ impl<'m> ListFilters<'m> {
     }
 
     /// The regular expression that a whole transactional id has to match. It has RE2's syntax,
-    /// since Kafka compiles it with RE2J: use an engine that does not backtrack. A host refuses one
-    /// that does not compile with `INVALID_REGULAR_EXPRESSION`.
+    /// since Kafka compiles it with RE2J: use an engine that does not backtrack. A host rejects an
+    /// invalid pattern with `INVALID_REGULAR_EXPRESSION`.
     pub const fn pattern(&self) -> Option<&'m str> {
         self.pattern
     }
@@ -113,8 +113,8 @@ impl<'m> ListFilters<'m> {
         }
     }
 
-    /// The response with the ids that pass, from all coordinators of the broker. If one of them is
-    /// being loaded, respond with `COORDINATOR_LOAD_IN_PROGRESS` alone.
+    /// Builds the response from the matching transactions of all coordinators on the broker. If a
+    /// coordinator is loading, respond with only `COORDINATOR_LOAD_IN_PROGRESS` instead.
     pub fn response<'t>(
         &self,
         transactions: impl IntoIterator<Item = (&'t str, ProducerKey, TransactionState)>,

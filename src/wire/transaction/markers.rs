@@ -1,5 +1,4 @@
-//! `WriteTxnMarkers`: the ends of transactions, from their coordinators to the leaders of
-//! partitions.
+//! `WriteTxnMarkers`: commit and abort markers, from coordinators to partition leaders.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -18,10 +17,9 @@ use crate::transaction::{MarkId, MarkOutcome, ProducerKey, TransactionMarker};
 use crate::transaction_version::TransactionVersion;
 use crate::wire::fields::TransactionVersionField as _;
 
-/// The markers for the partitions that one broker leads, which one `WriteTxnMarkers` request
-/// carries.
+/// Batches the markers for the partitions that one broker leads into one `WriteTxnMarkers` request.
 ///
-/// `C` is how the host names a coordinator, such as its partition of `__transaction_state` with the
+/// `C` is the host's key for a coordinator, such as its partition of `__transaction_state` with the
 /// coordinator epoch. Markers of many coordinators may share a request.
 ///
 /// ```
@@ -54,7 +52,7 @@ pub struct MarkerBatch<C> {
     markers: Vec<Batched<C>>,
 }
 
-/// One marker, with the partitions that lack it.
+/// One marker, with the partitions to write it to.
 #[derive(Clone, Debug)]
 struct Batched<C> {
     coordinator: C,
@@ -74,7 +72,7 @@ impl<C: PartialEq> MarkerBatch<C> {
         self.markers.is_empty()
     }
 
-    /// Adds the parts of a [`Mark`](crate::transaction::TransactionEffect::Mark) effect. O(1).
+    /// Adds the fields of a [`Mark`](crate::transaction::TransactionEffect::Mark) effect. O(1).
     pub fn push(
         &mut self,
         coordinator: C,
@@ -93,7 +91,7 @@ impl<C: PartialEq> MarkerBatch<C> {
         }
     }
 
-    /// The request. At version 1 it lacks the transaction versions. O(partitions).
+    /// Builds the request. Version 1 does not encode the transaction versions. O(partitions).
     pub fn request(&self) -> WriteTxnMarkersRequest {
         let markers = self.markers.iter().map(|it| {
             let topics = by_topic(&it.partitions).map(|(name, partitions)| {
@@ -111,15 +109,16 @@ impl<C: PartialEq> MarkerBatch<C> {
         WriteTxnMarkersRequest::default().with_markers(markers.collect())
     }
 
-    /// What happened to each marker, for
+    /// Returns the outcomes of each marker, for
     /// [`marked`](crate::transaction::TransactionCoordinator::marked) of its coordinator. Without a
-    /// response the markers are lost. O(n log n), with n partitions in the batch and the response.
+    /// response every outcome is [`MarkOutcome::Lost`]. O(n log n), with n partitions in the batch
+    /// and the response.
     ///
-    /// A response names producers, not markers. So each marker is judged by its own partitions. A
-    /// partition that the response leaves out, or for which it has different results of one
-    /// producer, counts as refused with `UNKNOWN_SERVER_ERROR`, and its marker is sent again after
-    /// a pause. Deviation: Kafka applies the results of one marker to another of the same producer,
-    /// and fails if the response leaves out a producer.
+    /// A response is keyed by producer id, not by marker, so each marker gets the results of its
+    /// own partitions. A partition that is missing from the response, or has conflicting results
+    /// for one producer, gets `UNKNOWN_SERVER_ERROR`, and its marker is retried after a backoff.
+    /// Deviation: Kafka applies the results of one marker to another of the same producer, and
+    /// fails if the response omits a producer.
     pub fn outcomes<'b>(
         &'b self,
         response: Option<&'b WriteTxnMarkersResponse>,
@@ -157,7 +156,7 @@ impl<C: PartialEq> MarkerBatch<C> {
 
 /// The markers in a `WriteTxnMarkers` request, each with a partition to which it is to be written.
 ///
-/// At version 1 the transaction version is missing, and counts as 0.
+/// Version 1 has no transaction version, which then defaults to 0.
 pub fn markers(
     request: &WriteTxnMarkersRequest,
 ) -> impl Iterator<Item = (TransactionMarker, &str, i32)> {
@@ -176,8 +175,8 @@ pub fn markers(
     })
 }
 
-/// The response to `WriteTxnMarkers`, from the producer id of each marker, a partition, and what
-/// happened there. They may come in any order. O(n log n).
+/// The response to `WriteTxnMarkers`, from `(producer id, topic, partition, result)` tuples in any
+/// order. O(n log n).
 pub fn markers_response<'r>(
     results: impl IntoIterator<Item = (i64, &'r str, i32, Result<(), ErrorCode>)>,
 ) -> WriteTxnMarkersResponse {
@@ -189,8 +188,8 @@ pub fn markers_response<'r>(
             .with_error_code(error.code());
         producers.entry(producer_id).or_default().entry(topic).or_default().push(result);
     }
-    // Kafka's coordinator looks at one marker of a producer alone, so that all results of a
-    // producer have to be in one.
+    // Kafka's coordinator reads only one entry per producer id, so that entry must have all results
+    // of the producer.
     let markers = producers.into_iter().map(|(producer_id, topics)| {
         let topics = topics.into_iter().map(|(topic, partitions)| {
             WritableTxnMarkerTopicResult::default()

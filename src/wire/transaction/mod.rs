@@ -16,8 +16,8 @@
 //! | `WriteTxnMarkers`, at a partition's leader | 1 and 2 | [`markers()`] | [`markers_response`] |
 //! | `AllocateProducerIds` | 0 | [`allocate_producer_ids`] | [`allocated_producer_ids`] |
 //!
-//! Old clients do not know `PRODUCER_FENCED`. The functions that make responses take the version of
-//! the request, and replace it by `INVALID_PRODUCER_EPOCH` where Kafka does.
+//! Old clients do not know `PRODUCER_FENCED`. The functions that build responses take the request
+//! version, and replace that error with `INVALID_PRODUCER_EPOCH` where Kafka does.
 //!
 //! # A request, from bytes to bytes
 //!
@@ -33,7 +33,7 @@
 //! use kafka_protocol::messages::{RequestKind, ResponseKind};
 //! use std::collections::HashMap;
 //!
-//! // Requests that wait for a response, under the ids that the coordinator knows them by.
+//! // In-flight requests, by the request id passed to the coordinator.
 //! let mut waiting: HashMap<RequestId, Preamble> = HashMap::new();
 //! let mut producer_id = Some(Ok(4_000));
 //! let env = &mut TransactionEnv {
@@ -106,7 +106,7 @@ use super::text;
 use crate::error_code::ErrorCode;
 use crate::topic::TopicPartition;
 
-/// The partitions of an ordered list by topic, each with its name.
+/// Groups a sorted list of partitions by topic.
 fn by_topic(partitions: &[TopicPartition]) -> impl Iterator<Item = (TopicName, Vec<i32>)> {
     let topics = partitions.chunk_by(|one, other| one.topic == other.topic);
     topics.map(|partitions| {
@@ -115,13 +115,13 @@ fn by_topic(partitions: &[TopicPartition]) -> impl Iterator<Item = (TopicName, V
     })
 }
 
-/// The error with this number. One that Kafka does not define counts as `UNKNOWN_SERVER_ERROR`.
+/// The error with this code. An unknown code becomes `UNKNOWN_SERVER_ERROR`.
 fn error_of(code: i16) -> ErrorCode {
     ErrorCode::from_code(code).unwrap_or(ErrorCode::UnknownServerError)
 }
 
-/// The number of an error for a client whose request has this version, of an API that knows
-/// `PRODUCER_FENCED` from `fenced` on.
+/// The error code for a request of this version. Below version `fenced`, `PRODUCER_FENCED` becomes
+/// `INVALID_PRODUCER_EPOCH`.
 fn code_for(error: ErrorCode, version: i16, fenced: i16) -> i16 {
     let is_known = version >= fenced || error != ErrorCode::ProducerFenced;
     let error = if is_known { error } else { ErrorCode::InvalidProducerEpoch };

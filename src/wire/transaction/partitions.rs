@@ -71,8 +71,8 @@ pub struct AddedPartitions<'m> {
 }
 
 /// The transactions of an `AddPartitionsToTxn` request of this version: one up to version 3, which
-/// clients send. Later versions come from brokers, and need no right to write to the topics but
-/// that to act on the cluster.
+/// clients send. Later versions come from brokers, and need `CLUSTER_ACTION` on the cluster instead
+/// of `WRITE` on the topics.
 pub fn added_partitions(
     request: &AddPartitionsToTxnRequest,
     version: i16,
@@ -113,16 +113,16 @@ impl<'m> AddedPartitions<'m> {
         self.verify_only
     }
 
-    /// Checks every partition by `find`, which returns the topic's name as the host's metadata has
-    /// it, or an error such as `UNKNOWN_TOPIC_OR_PARTITION` or `TOPIC_AUTHORIZATION_FAILED`.
-    /// Returns a name for each topic. O(partitions).
+    /// Checks every partition with `find`, which returns the topic name from the host's metadata,
+    /// or an error such as `UNKNOWN_TOPIC_OR_PARTITION` or `TOPIC_AUTHORIZATION_FAILED`. Returns a
+    /// name for each topic. O(partitions).
     ///
     /// Up to version 3, which clients send, Kafka's internal topics get
     /// `TOPIC_AUTHORIZATION_FAILED` without a call of `find`, also on a broker without ACLs.
     ///
     /// # Errors
-    /// If `find` refuses a partition, none is added: the errors for all partitions, in their order,
-    /// with `OPERATION_NOT_ATTEMPTED` for those that `find` takes.
+    /// If `find` rejects a partition, no partition is added. The error has a code for each
+    /// partition, in request order, with `OPERATION_NOT_ATTEMPTED` for the valid partitions.
     pub fn check(
         &self,
         mut find: impl FnMut(&str, i32) -> Result<TopicName, ErrorCode>,
@@ -160,7 +160,7 @@ impl<'m> AddedPartitions<'m> {
         topics.map(|(topic, it)| TopicPartitions { topic, partitions: &it.partitions }).collect()
     }
 
-    /// What the transaction asks of the coordinator.
+    /// Builds the coordinator's request for this transaction.
     pub const fn request<'a>(&self, partitions: &'a [TopicPartitions<'a>]) -> AddPartitions<'a>
     where
         'm: 'a,
@@ -183,7 +183,7 @@ impl<'m> AddedPartitions<'m> {
 #[derive(Clone, Debug)]
 pub struct AddPartitionsReply {
     version: i16,
-    /// The results of each transaction, and whether they are known.
+    /// The results of each transaction, and whether they have been set.
     results: Vec<(AddPartitionsToTxnResult, bool)>,
     missing: usize,
 }
@@ -209,14 +209,16 @@ impl AddPartitionsReply {
         Self { version, missing: results.len(), results }
     }
 
-    /// Sets the same result for all partitions of a transaction, by its number in the request. The
-    /// first result counts.
+    /// Sets the same result for all partitions of the transaction at index `number` in the request.
+    /// Later calls for that transaction are ignored.
+    #[doc(alias = "set_result")]
     pub fn answer(&mut self, number: usize, result: Result<(), ErrorCode>) {
         self.answer_each(number, core::iter::repeat(result));
     }
 
-    /// Sets the results of a transaction, one for each partition in the order of the request. The
-    /// first ones count.
+    /// Sets the results of the transaction at index `number`, one per partition in request order.
+    /// Later calls for that transaction are ignored.
+    #[doc(alias = "set_partition_results")]
     pub fn answer_each(
         &mut self,
         number: usize,
@@ -238,7 +240,7 @@ impl AddPartitionsReply {
         self.missing == 0
     }
 
-    /// The response.
+    /// Returns the response.
     pub fn finish(self) -> AddPartitionsToTxnResponse {
         let results = self.results.into_iter().map(|(result, _)| result);
         let response = AddPartitionsToTxnResponse::default();
@@ -290,7 +292,7 @@ pub fn add_partitions_request<'a>(
     AddPartitionsToTxnRequest::default().with_transactions(transactions.collect())
 }
 
-/// Each topic and each of its partitions once, in the order of their first occurrence.
+/// Merges duplicate topics and partitions, in the order of their first occurrence.
 fn merge_topics(topics: &[TopicPartitions<'_>]) -> Vec<AddPartitionsToTxnTopic> {
     let mut merged = Vec::new();
     let (mut indexes, mut seen) = (BTreeMap::new(), BTreeSet::new());
@@ -306,14 +308,14 @@ fn merge_topics(topics: &[TopicPartitions<'_>]) -> Vec<AddPartitionsToTxnTopic> 
     merged
 }
 
-/// The results in a response to [`add_partitions_request`]: transactional id, topic, partition, and
-/// the code for it.
+/// The results in a response to [`add_partitions_request`]: transactional id, topic, partition and
+/// error code.
 ///
-/// These are the coordinator's codes, which the producer must not get as they are: translate them
-/// with [`TransactionSupport`](crate::producer::TransactionSupport).
+/// These are the coordinator's error codes, which must not reach the producer unchanged: translate
+/// them with [`TransactionSupport`](crate::producer::TransactionSupport).
 ///
 /// # Errors
-/// The coordinator's broker refused the request as a whole.
+/// The response's top-level error.
 pub fn add_partitions_results(
     response: &AddPartitionsToTxnResponse,
 ) -> Result<impl Iterator<Item = (&str, &str, i32, ErrorCode)>, ErrorCode> {

@@ -1,7 +1,7 @@
-//! The fields of the messages that are read here, at the versions that Apache Kafka 4.4.0 serves.
+//! The schemas of the supported messages, at the versions that Apache Kafka 4.4.0 serves.
 //!
-//! An API is added by its table, in the file of its family, and by its line below; the tests then
-//! cover it.
+//! To add an API, put its schema in the matching submodule and list it below. The tests then cover
+//! it.
 
 mod cluster;
 mod configs;
@@ -18,7 +18,7 @@ mod voters;
 
 use super::schema::Message;
 
-/// All requests, by API key.
+/// All requests, sorted by API key.
 pub(super) const REQUESTS: &[Message] = &[
     data::PRODUCE,
     data::FETCH,
@@ -72,8 +72,8 @@ pub(super) const REQUESTS: &[Message] = &[
     voters::UPDATE_RAFT_VOTER,
 ];
 
-/// Responses, by API key: those that are decoded, and those whose type in `kafka-protocol` lacks a
-/// version.
+/// Responses, sorted by API key: those that this crate decodes, and those whose `kafka-protocol`
+/// type lacks a version.
 pub(super) const RESPONSES: &[Message] = &[
     data::FETCH_RESPONSE,
     data::LIST_OFFSETS_RESPONSE,

@@ -1,4 +1,4 @@
-//! The messages between replicas of the metadata quorum, beside `Fetch`.
+//! The messages between replicas of the metadata quorum, other than `Fetch`.
 
 use crate::wire::guard::schema::Kind::{Array, Bytes, String, Struct};
 use crate::wire::guard::schema::{
@@ -29,7 +29,7 @@ const LEADER_ENDPOINTS: Field = Field::new(
 )
 .since(1);
 
-/// The response to a message of a leader.
+/// The fields of the `BeginQuorumEpoch` and `EndQuorumEpoch` responses.
 const EPOCH_RESPONSE: &[Field] = &[
     Field::new("error_code", INT16),
     Field::new(

@@ -6,7 +6,7 @@ use crate::wire::guard::schema::{
 };
 use crate::wire::streams::StreamsApi;
 
-/// Their requests, by API key.
+/// The streams group requests, sorted by API key.
 pub(in crate::wire::guard) const REQUESTS: &[Message] = &[HEARTBEAT, DESCRIBE, DESCRIPTION_UPDATE];
 
 const STRINGS: Kind = Array(&String);

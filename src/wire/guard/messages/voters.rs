@@ -1,4 +1,4 @@
-//! The metadata quorum's voters, and changes of them.
+//! `DescribeQuorum`, and the voter changes of the metadata quorum.
 
 use crate::wire::fields::ACK_WHEN_COMMITTED;
 use crate::wire::guard::schema::Kind::{Array, String, Struct};
