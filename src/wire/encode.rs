@@ -26,13 +26,13 @@ pub fn encode_request(
     let (api_key, version) = (header.request_api_key, header.request_api_version);
     let key = api(api_key)?;
     header.encode(out, key.request_header_version(version)).map_err(malformed(api_key, version))?;
-    guard::encode_request(api_key, version, out, |out, version_of_type| {
-        if version == version_of_type {
+    guard::encode_request(api_key, version, out, |out, codec_version| {
+        if version == codec_version {
             return body.encode(out, version);
         }
         let mut body = body.clone();
         move_to_tags(&mut body);
-        body.encode(out, version_of_type)
+        body.encode(out, codec_version)
     })
 }
 

@@ -53,6 +53,6 @@ pub use guard::{request_versions, supported_response_versions};
 use alloc::borrow::ToOwned as _;
 use kafka_protocol::protocol::StrBytes;
 
-fn text(text: &str) -> StrBytes {
-    StrBytes::from_string(text.to_owned())
+fn str_bytes(string: &str) -> StrBytes {
+    StrBytes::from_string(string.to_owned())
 }

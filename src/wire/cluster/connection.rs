@@ -4,7 +4,7 @@ use crate::error_code::ErrorCode;
 use crate::producer::ProducerIdBlock;
 use crate::wire::encode::malformed;
 use crate::wire::transaction::{allocate_producer_ids, allocated_producer_ids};
-use crate::wire::{Preamble, WireError, encode_request, guard, text};
+use crate::wire::{Preamble, WireError, encode_request, guard, str_bytes};
 use alloc::vec::Vec;
 use bytes::{Bytes, BytesMut};
 use core::fmt;
@@ -62,7 +62,7 @@ impl<T> fmt::Debug for Call<T> {
 impl ControllerConnection {
     /// Creates the state of a new connection. Kafka uses the broker id as the `client.id`.
     pub fn new(client_id: &str) -> Self {
-        Self { client_id: text(client_id), correlation_id: 0, apis: Vec::new() }
+        Self { client_id: str_bytes(client_id), correlation_id: 0, apis: Vec::new() }
     }
 
     /// Encodes `ApiVersions`, the first request on a connection. Pass its response to
@@ -70,8 +70,8 @@ impl ControllerConnection {
     pub fn api_versions(&mut self) -> Result<Call<ApiVersionsResponse>, WireError> {
         // Every controller has version 3.
         let request = ApiVersionsRequest::default()
-            .with_client_software_name(text(env!("CARGO_PKG_NAME")))
-            .with_client_software_version(text(env!("CARGO_PKG_VERSION")));
+            .with_client_software_name(str_bytes(env!("CARGO_PKG_NAME")))
+            .with_client_software_version(str_bytes(env!("CARGO_PKG_VERSION")));
         self.call(3, &request, decode::<ApiVersionsRequest>)
     }
 

@@ -5,7 +5,7 @@ use super::result;
 use crate::codec::put_compact_string;
 use crate::error_code::ErrorCode;
 use crate::metadata::CoordinatorType;
-use crate::wire::{WireError, text};
+use crate::wire::{WireError, str_bytes};
 use alloc::vec::Vec;
 use bytes::Bytes;
 use core::net::IpAddr;
@@ -128,10 +128,10 @@ pub fn internal_topic(kind: CoordinatorType, partitions: i32, replicas: i16) -> 
     };
     let configs = [("cleanup.policy", "compact"), ("segment.bytes", "104857600")];
     let configs = configs.iter().chain(own).map(|(name, value)| {
-        CreatableTopicConfig::default().with_name(text(name)).with_value(Some(text(value)))
+        CreatableTopicConfig::default().with_name(str_bytes(name)).with_value(Some(str_bytes(value)))
     });
     CreatableTopic::default()
-        .with_name(text(kind.topic()).into())
+        .with_name(str_bytes(kind.topic()).into())
         .with_num_partitions(partitions)
         .with_replication_factor(replicas)
         .with_configs(configs.collect())

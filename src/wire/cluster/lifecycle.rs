@@ -8,7 +8,7 @@ use crate::lifecycle::{DirectoryAssignment, Heartbeat, HeartbeatResponse, Regist
 use crate::log_directory::LogDirectoryId;
 use crate::sort::sort;
 use crate::topic::TopicIdPartition;
-use crate::wire::{WireError, text};
+use crate::wire::{WireError, str_bytes};
 use alloc::vec::Vec;
 use kafka_protocol::messages::assign_replicas_to_dirs_request::{
     DirectoryData, PartitionData, TopicData,
@@ -23,7 +23,7 @@ use uuid::Uuid;
 const CORDONED: i32 = 1;
 
 /// The assignments that the controller rejected, or the top-level error.
-type Refused = Result<Vec<(DirectoryAssignment, ErrorCode)>, ErrorCode>;
+type AssignReplicasResult = Result<Vec<(DirectoryAssignment, ErrorCode)>, ErrorCode>;
 
 fn uuids(directories: &[LogDirectoryId]) -> Vec<Uuid> {
     directories.iter().copied().map(Uuid::from).collect()
@@ -41,25 +41,25 @@ impl ControllerConnection {
         let version = self.version::<BrokerRegistrationRequest>(0..=4)?;
         let listeners = registration.listeners.iter().map(|listener| {
             Listener::default()
-                .with_name(text(&listener.name))
-                .with_host(text(&listener.host))
+                .with_name(str_bytes(&listener.name))
+                .with_host(str_bytes(&listener.host))
                 .with_port(listener.port)
                 .with_security_protocol(listener.security_protocol.id())
         });
         let features = registration.features.iter();
         let features = features.filter(|it| version >= 4 || *it.levels.start() != 0).map(|it| {
             Feature::default()
-                .with_name(text(&it.name))
+                .with_name(str_bytes(&it.name))
                 .with_min_supported_version(*it.levels.start())
                 .with_max_supported_version(*it.levels.end())
         });
         let request = BrokerRegistrationRequest::default()
             .with_broker_id(registration.broker_id.into())
-            .with_cluster_id(text(&registration.cluster_id))
+            .with_cluster_id(str_bytes(&registration.cluster_id))
             .with_incarnation_id(registration.incarnation_id)
             .with_listeners(listeners.collect())
             .with_features(features.collect())
-            .with_rack(registration.rack.as_deref().map(text))
+            .with_rack(registration.rack.as_deref().map(str_bytes))
             .with_log_dirs(uuids(&registration.directories))
             .with_previous_broker_epoch(registration.previous_epoch.unwrap_or(-1));
         self.call(version, &request, |sent, bytes| {
@@ -103,7 +103,7 @@ impl ControllerConnection {
         broker_id: i32,
         broker_epoch: i64,
         assignments: &[DirectoryAssignment],
-    ) -> Result<Call<Refused>, WireError> {
+    ) -> Result<Call<AssignReplicasResult>, WireError> {
         let version = self.version::<AssignReplicasToDirsRequest>(0..=0)?;
         let mut sorted = assignments.to_vec();
         sort(&mut sorted);
@@ -124,10 +124,10 @@ impl ControllerConnection {
             .with_directories(directories.collect());
         self.call(version, &request, |sent, bytes| {
             let response = decode::<AssignReplicasToDirsRequest>(sent, bytes)?;
-            let mut refused = Vec::new();
+            let mut failed = Vec::new();
             for directory in &response.directories {
                 for topic in &directory.topics {
-                    refused.extend(topic.partitions.iter().filter_map(|it| {
+                    failed.extend(topic.partitions.iter().filter_map(|it| {
                         let partition =
                             TopicIdPartition::new(topic.topic_id.into(), it.partition_index);
                         let assignment =
@@ -136,7 +136,7 @@ impl ControllerConnection {
                     }));
                 }
             }
-            Ok(result(response.error_code, refused))
+            Ok(result(response.error_code, failed))
         })
     }
 }

@@ -10,7 +10,7 @@ use crate::metadata::{
 use crate::sort::sort;
 use crate::topic::{TopicId, TopicName, is_internal, is_valid_name};
 use crate::wire::dispatch::{add_features, coordinators_response};
-use crate::wire::text;
+use crate::wire::str_bytes;
 use alloc::vec::Vec;
 use kafka_protocol::messages::describe_cluster_response::DescribeClusterBroker;
 use kafka_protocol::messages::describe_topic_partitions_response::{
@@ -104,7 +104,7 @@ impl<'a> ClusterView<'a> {
         for name in names {
             let found = image.topic_by_name(name);
             let mut topic = MetadataResponseTopic::default()
-                .with_name(Some(text(name).into()))
+                .with_name(Some(str_bytes(name).into()))
                 .with_topic_id(found.map(TopicView::id).unwrap_or_default().into())
                 .with_is_internal(is_internal(name));
             if let Some(found) = found.filter(|topic| topic.partition_count() > 0) {
@@ -127,13 +127,13 @@ impl<'a> ClusterView<'a> {
         let brokers = self.view.nodes().filter(|node| !node.is_fenced).map(|node| {
             MetadataResponseBroker::default()
                 .with_node_id(node.id.into())
-                .with_host(text(node.host))
+                .with_host(str_bytes(node.host))
                 .with_port(node.port.into())
-                .with_rack(node.rack.map(text))
+                .with_rack(node.rack.map(str_bytes))
         });
         let mut response = MetadataResponse::default()
             .with_brokers(brokers.collect())
-            .with_cluster_id(Some(text(self.cluster_id)))
+            .with_cluster_id(Some(str_bytes(self.cluster_id)))
             .with_controller_id(self.controller_id.unwrap_or(-1).into())
             .with_topics(topics);
         if request.include_cluster_authorized_operations {
@@ -151,14 +151,14 @@ impl<'a> ClusterView<'a> {
         let is_listed = |&id: &i32| version > 0 || self.view.alive_node(id).is_some();
         let listed = |list: &[i32]| broker_ids(list.iter().copied().filter(is_listed));
         let (replicas, isr) = (listed(partition.replicas()), listed(partition.isr()));
-        let is_whole =
+        let has_all_replicas =
             replicas.len() + isr.len() == partition.replicas().len() + partition.isr().len();
         let registered = partition.leader().filter(|&id| self.view.image().broker(id).is_some());
         let leader = registered.filter(|&id| self.view.node(id).is_some());
         let error = match (registered, leader) {
             (Some(_), None) if version >= 6 => ErrorCode::ListenerNotFound,
             (_, None) => ErrorCode::LeaderNotAvailable,
-            _ if is_whole => ErrorCode::None,
+            _ if has_all_replicas => ErrorCode::None,
             _ => ErrorCode::ReplicaNotAvailable,
         };
         MetadataResponsePartition::default()
@@ -179,7 +179,7 @@ impl<'a> ClusterView<'a> {
                 2 => ErrorCode::MismatchedEndpointType,
                 _ => ErrorCode::UnsupportedEndpointType,
             };
-            let message = text("A broker describes only endpoints of type BROKER.");
+            let message = str_bytes("A broker describes only endpoints of type BROKER.");
             return response.with_error_code(error.code()).with_error_message(Some(message));
         }
         let nodes =
@@ -188,14 +188,14 @@ impl<'a> ClusterView<'a> {
         let brokers = nodes().map(|node| {
             DescribeClusterBroker::default()
                 .with_broker_id(node.id.into())
-                .with_host(text(node.host))
+                .with_host(str_bytes(node.host))
                 .with_port(node.port.into())
-                .with_rack(node.rack.map(text))
+                .with_rack(node.rack.map(str_bytes))
                 .with_is_fenced(node.is_fenced)
         });
         let operations = request.include_cluster_authorized_operations;
         response
-            .with_cluster_id(text(self.cluster_id))
+            .with_cluster_id(str_bytes(self.cluster_id))
             .with_controller_id(controller.unwrap_or(-1).into())
             .with_brokers(brokers.collect())
             .with_cluster_authorized_operations(if operations {
@@ -212,7 +212,7 @@ impl<'a> ClusterView<'a> {
     ) -> DescribeTopicPartitionsResponse {
         let image = self.view.image();
         let named = |name| {
-            DescribeTopicPartitionsResponseTopic::default().with_name(Some(text(name).into()))
+            DescribeTopicPartitionsResponseTopic::default().with_name(Some(str_bytes(name).into()))
         };
         let requested = || request.topics.iter().map(|topic| topic.name.as_str());
         let cursor = request.cursor.as_ref().map(|it| (it.topic_name.as_str(), it.partition_index));
@@ -221,16 +221,16 @@ impl<'a> ClusterView<'a> {
         let is_all = request.topics.is_empty();
         if first_index < 0 || cursor.is_some() && !is_all && !requested().any(|it| it == first_name)
         {
-            let refuse = |name| named(name).with_error_code(ErrorCode::InvalidRequest.code());
-            return response.with_topics(requested().map(refuse).collect());
+            let invalid = |name| named(name).with_error_code(ErrorCode::InvalidRequest.code());
+            return response.with_topics(requested().map(invalid).collect());
         }
         let all = is_all.then(|| image.topic_names_from(first_name)).into_iter().flatten();
-        let mut room = request.response_partition_limit.min(self.partitions_max).max(1);
+        let mut remaining = request.response_partition_limit.min(self.partitions_max).max(1);
         for name in all.chain(distinct(requested().filter(|&name| name >= first_name))) {
             let cursor = |index| {
-                Cursor::default().with_topic_name(text(name).into()).with_partition_index(index)
+                Cursor::default().with_topic_name(str_bytes(name).into()).with_partition_index(index)
             };
-            if room == 0 {
+            if remaining == 0 {
                 return response.with_next_cursor(Some(cursor(0)));
             }
             let topic = named(name).with_topic_authorized_operations(TOPIC_OPERATIONS);
@@ -240,8 +240,8 @@ impl<'a> ClusterView<'a> {
                 continue;
             };
             let start = if name == first_name { first_index } else { 0 };
-            let end = start.saturating_add(room).min(found.partition_count());
-            room -= (end - start).max(0);
+            let end = start.saturating_add(remaining).min(found.partition_count());
+            remaining -= (end - start).max(0);
             let partitions = (start..end).filter_map(|index| {
                 Some(self.described_partition(index, image.partition(found.id(), index)?))
             });

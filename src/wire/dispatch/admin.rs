@@ -25,17 +25,17 @@ use crate::wire::group::{
     deleted_groups, described_consumer_group, described_group, listed_group, named_groups,
     with_group_filter,
 };
-use crate::wire::text;
+use crate::wire::str_bytes;
 use crate::wire::transaction::{ListFilters, transaction_state};
 
 /// The ids of a request, grouped by coordinator partition, and the unauthorized ids. As in Kafka,
 /// the unauthorized ids come first in the response.
-pub(super) struct Split {
+pub(super) struct IdsByPartition {
     unauthorized: Vec<(Box<str>, ErrorCode)>,
     by_partition: Vec<(u32, Arc<[Box<str>]>)>,
 }
 
-impl Split {
+impl IdsByPartition {
     fn new<'a>(
         ids: impl IntoIterator<Item = &'a str>,
         route: impl Fn(&str) -> Result<u32, ErrorCode>,
@@ -75,13 +75,13 @@ impl Split {
     pub(super) fn merge<T>(
         self,
         results: impl IntoIterator<Item = Result<Vec<T>, ErrorCode>>,
-        refuse: impl Fn(&str, ErrorCode) -> T,
+        error_result: impl Fn(&str, ErrorCode) -> T,
     ) -> Vec<T> {
-        let mut merged: Vec<T> = self.unauthorized.iter().map(|it| refuse(&it.0, it.1)).collect();
+        let mut merged: Vec<T> = self.unauthorized.iter().map(|it| error_result(&it.0, it.1)).collect();
         for ((_, ids), result) in self.by_partition.iter().zip(results) {
             match result {
                 Ok(results) => merged.extend(results),
-                Err(code) => merged.extend(ids.iter().map(|id| refuse(id, code))),
+                Err(code) => merged.extend(ids.iter().map(|id| error_result(id, code))),
             }
         }
         merged
@@ -90,7 +90,7 @@ impl Split {
 
 pub(super) fn describe_classic(request: &DescribeGroupsRequest, context: &Context<'_>) -> Exchange {
     let (version, has_operations) = (context.version(), request.include_authorized_operations);
-    let split = Split::groups(&request.groups, Operation::Describe, context);
+    let split = IdsByPartition::groups(&request.groups, Operation::Describe, context);
     let calls = split.queries(move |shard: &mut GroupShard, id, _| {
         described_group(id, shard.coordinator().describe(id), version)
     });
@@ -109,28 +109,28 @@ pub(super) fn describe_consumer(
     request: &ConsumerGroupDescribeRequest,
     context: &Context<'_>,
 ) -> Exchange {
-    const HIDDEN: &str =
+    const UNAUTHORIZED_TOPICS: &str =
         "The group has described topic(s) that the client is not authorized to describe.";
     let has_operations = request.include_authorized_operations;
-    let split = Split::groups(&request.group_ids, Operation::Describe, context);
+    let split = IdsByPartition::groups(&request.group_ids, Operation::Describe, context);
     let calls = split.queries(|shard: &mut GroupShard, id, env| {
         let group = shard.coordinator().describe_consumer_group(id, env.image);
         described_consumer_group(id, group, env.image)
     });
-    let refuse = |id: &str, code: ErrorCode| {
-        let group = DescribedConsumerGroup::default().with_group_id(text(id).into());
+    let error_result = |id: &str, code: ErrorCode| {
+        let group = DescribedConsumerGroup::default().with_group_id(str_bytes(id).into());
         group.with_error_code(code.code())
     };
     Exchange::of(calls, move |replies, context| {
-        let mut groups = split.merge(replies.into_iter().map(Reply::into_value), refuse);
+        let mut groups = split.merge(replies.into_iter().map(Reply::into_value), error_result);
         for group in groups.iter_mut().filter(|group| group.error_code == 0) {
             let assignments =
                 group.members.iter().flat_map(|it| [&it.assignment, &it.target_assignment]);
             let topics = assignments.flat_map(|it| &it.topic_partitions);
             let topics: BTreeSet<&str> = topics.map(|it| it.topic_name.as_str()).collect();
             if !topics.into_iter().all(|topic| context.may_describe(topic)) {
-                *group = refuse(&group.group_id, ErrorCode::TopicAuthorizationFailed)
-                    .with_error_message(Some(StrBytes::from_static_str(HIDDEN)));
+                *group = error_result(&group.group_id, ErrorCode::TopicAuthorizationFailed)
+                    .with_error_message(Some(StrBytes::from_static_str(UNAUTHORIZED_TOPICS)));
             } else if has_operations {
                 group.authorized_operations = context.group_operations(&group.group_id);
             }
@@ -140,7 +140,7 @@ pub(super) fn describe_consumer(
 }
 
 pub(super) fn delete_groups(request: &DeleteGroupsRequest, context: &Context<'_>) -> Exchange {
-    let split = Split::groups(&request.groups_names, Operation::Delete, context);
+    let split = IdsByPartition::groups(&request.groups_names, Operation::Delete, context);
     let calls = split.by_partition.iter().cloned().map(|(partition, ids)| {
         GroupCall::deferred(partition, move |shard, request, env| {
             let ids: Vec<&str> = ids.iter().map(|id| &**id).collect();
@@ -149,14 +149,14 @@ pub(super) fn delete_groups(request: &DeleteGroupsRequest, context: &Context<'_>
     });
     Exchange::of(calls.collect::<Vec<_>>(), |replies, context| {
         /// The first version with `GROUP_DELETION_FAILED`.
-        const KNOWS_PLUGINS: i16 = 3;
+        const DELETION_FAILED_VERSION: i16 = 3;
         let results = replies.into_iter().map(|reply| match reply.0 {
             Outcome::Group(GroupResponse::DeleteGroups(results)) => Ok(results),
-            other => Err(other.refusal()),
+            other => Err(other.into_error_code()),
         });
         let mut results = split
             .merge(results, |id, code| (id.into(), Err(DeleteGroupError::Coordinator { code })));
-        for (_, result) in results.iter_mut().filter(|_| context.version() < KNOWS_PLUGINS) {
+        for (_, result) in results.iter_mut().filter(|_| context.version() < DELETION_FAILED_VERSION) {
             if *result == Err(DeleteGroupError::DescriptionStored) {
                 *result =
                     Err(DeleteGroupError::Coordinator { code: ErrorCode::UnknownServerError });
@@ -208,9 +208,9 @@ pub(super) fn describe_transactions(
     request: &DescribeTransactionsRequest,
     context: &Context<'_>,
 ) -> Exchange {
-    let mut named = BTreeSet::new();
+    let mut seen = BTreeSet::new();
     let ids = request.transactional_ids.iter().map(|id| id.as_str());
-    let split = Split::new(ids.filter(|id| named.insert(*id)), |id| {
+    let split = IdsByPartition::new(ids.filter(|id| seen.insert(*id)), |id| {
         context.authorize_transaction(Operation::Describe, id)
     });
     let calls = split.queries(|shard: &mut TransactionShard, id, _| {
@@ -230,10 +230,10 @@ pub(super) fn list_transactions(
     request: ListTransactionsRequest,
     context: &Context<'_>,
 ) -> Exchange {
-    let refuse = |code: ErrorCode| ListTransactionsResponse::default().with_error_code(code.code());
+    let error_result = |code: ErrorCode| ListTransactionsResponse::default().with_error_code(code.code());
     let filters = ListFilters::new(&request);
     let compiled = match filters.pattern().map(context.compile_id_pattern) {
-        Some(None) => return Exchange::done(refuse(ErrorCode::InvalidRegularExpression)),
+        Some(None) => return Exchange::done(error_result(ErrorCode::InvalidRegularExpression)),
         compiled => compiled.flatten(),
     };
     let (response, shared) = (filters.response([]), Arc::new((request, compiled)));
@@ -254,6 +254,6 @@ pub(super) fn list_transactions(
             });
             response.with_transaction_states(listed)
         }
-        Err(code) => refuse(code),
+        Err(code) => error_result(code),
     })
 }

@@ -213,7 +213,7 @@ impl Reply {
         Self(Outcome::Code(ErrorCode::CoordinatorNotAvailable))
     }
 
-    pub(super) fn then(call: impl Into<Call>) -> Self {
+    pub(super) fn continue_with(call: impl Into<Call>) -> Self {
         Self(Outcome::Then(Box::new(call.into())))
     }
 
@@ -231,7 +231,7 @@ impl Reply {
             Outcome::Value(it) => {
                 it.downcast().map(|it| *it).or(Err(ErrorCode::UnknownServerError))
             }
-            other => Err(other.refusal()),
+            other => Err(other.into_error_code()),
         }
     }
 }
@@ -239,7 +239,7 @@ impl Reply {
 impl Outcome {
     /// Converts an outcome other than the expected result to an error code. Never returns `NONE`,
     /// so a host cannot turn such a call into a success.
-    pub(super) fn refusal(self) -> ErrorCode {
+    pub(super) fn into_error_code(self) -> ErrorCode {
         match self {
             Self::Code(code) if code != ErrorCode::None => code,
             reply => {

@@ -13,7 +13,7 @@ use super::{Context, Operation, Resource};
 use crate::broker::{GroupShard, Shard as _, TransactionShard};
 use crate::coordinator::partition_of;
 use crate::error_code::ErrorCode;
-use crate::wire::text;
+use crate::wire::str_bytes;
 
 /// The APIs that [`Exchange`](super::Exchange) and [`find_coordinator`] serve, in all versions of
 /// Kafka 4.4.0. A host advertises them in addition to its own APIs, of which clients need these
@@ -91,15 +91,15 @@ pub(in crate::wire) fn add_features<'a>(
     finalized: impl Iterator<Item = (&'a str, i16)>,
 ) -> ApiVersionsResponse {
     /// The first version whose clients can parse a supported level 0 (KAFKA-17011, KAFKA-17492).
-    const KNOWS_LEVEL_0: i16 = 4;
+    const LEVEL_ZERO_VERSION: i16 = 4;
     let supported =
-        supported.filter(|(_, levels)| version >= KNOWS_LEVEL_0 || *levels.start() != 0);
+        supported.filter(|(_, levels)| version >= LEVEL_ZERO_VERSION || *levels.start() != 0);
     let supported = supported.map(|(name, levels)| {
-        let feature = SupportedFeatureKey::default().with_name(text(name));
+        let feature = SupportedFeatureKey::default().with_name(str_bytes(name));
         feature.with_min_version(*levels.start()).with_max_version(*levels.end())
     });
     let finalized = finalized.map(|(name, level)| {
-        let feature = FinalizedFeatureKey::default().with_name(text(name));
+        let feature = FinalizedFeatureKey::default().with_name(str_bytes(name));
         feature.with_min_version_level(level).with_max_version_level(level)
     });
     response
@@ -147,7 +147,7 @@ pub(in crate::wire) fn coordinators_response<'a>(
             Err(error) => (error, -1, "", -1),
         };
         let coordinator = Coordinator::default().with_error_code(error.code());
-        coordinator.with_node_id(id.into()).with_host(text(host)).with_port(port)
+        coordinator.with_node_id(id.into()).with_host(str_bytes(host)).with_port(port)
     };
     let response = FindCoordinatorResponse::default();
     if version < BATCHED {

@@ -16,7 +16,7 @@ use crate::error_code::ErrorCode;
 use crate::group::{ClassicGroupError, ConsumerGroupError, GroupResponse};
 use crate::wire::group::{
     self, GroupClient, consumer_heartbeat_response, heartbeat_response, join_group_response,
-    leave_group_response, refused_join, sync_group_response, with_consumer_heartbeat,
+    leave_group_response, join_error_response, sync_group_response, with_consumer_heartbeat,
     with_join_group, with_leave_group, with_sync_group,
 };
 
@@ -38,8 +38,8 @@ impl Client {
     }
 }
 
-fn refused<T>(outcome: Outcome) -> Result<T, ClassicGroupError> {
-    Err(ClassicGroupError::Coordinator { code: outcome.refusal() })
+fn coordinator_error<T>(outcome: Outcome) -> Result<T, ClassicGroupError> {
+    Err(ClassicGroupError::Coordinator { code: outcome.into_error_code() })
 }
 
 pub(super) fn join(request: JoinGroupRequest, context: &Context<'_>) -> Exchange {
@@ -52,7 +52,7 @@ pub(super) fn join(request: JoinGroupRequest, context: &Context<'_>) -> Exchange
     });
     Exchange::one(call, move |reply| match reply.0 {
         Outcome::Group(GroupResponse::JoinGroup(joined)) => join_group_response(joined, version),
-        other => refused_join(other.refusal(), version),
+        other => join_error_response(other.into_error_code(), version),
     })
 }
 
@@ -67,7 +67,7 @@ pub(super) fn sync(request: SyncGroupRequest, context: &Context<'_>) -> Exchange
     Exchange::one(call, |reply| {
         sync_group_response(match reply.0 {
             Outcome::Group(GroupResponse::SyncGroup(result)) => result,
-            other => refused(other),
+            other => coordinator_error(other),
         })
     })
 }
@@ -82,7 +82,7 @@ pub(super) fn heartbeat(request: HeartbeatRequest, context: &Context<'_>) -> Exc
             Outcome::Group(GroupResponse::Heartbeat(result)) => result,
             // As in Kafka, members must not rediscover the coordinator while it is loading.
             Outcome::Code(ErrorCode::CoordinatorLoadInProgress) => Ok(()),
-            other => refused(other),
+            other => coordinator_error(other),
         })
     })
 }
@@ -96,7 +96,7 @@ pub(super) fn leave(request: LeaveGroupRequest, context: &Context<'_>) -> Exchan
     Exchange::one(call, move |reply| {
         let result = match reply.0 {
             Outcome::Group(GroupResponse::LeaveGroup(result)) => result,
-            other => refused(other),
+            other => coordinator_error(other),
         };
         leave_group_response(result, version)
     })
@@ -120,7 +120,7 @@ pub(super) fn consumer_heartbeat(
     Exchange::one(call, move |reply| {
         let result = match reply.0 {
             Outcome::Group(GroupResponse::ConsumerGroupHeartbeat(result)) => result,
-            other => Err(ConsumerGroupError::Unavailable { code: other.refusal() }),
+            other => Err(ConsumerGroupError::Unavailable { code: other.into_error_code() }),
         };
         consumer_heartbeat_response(&member_id, result)
     })

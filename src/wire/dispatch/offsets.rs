@@ -18,12 +18,12 @@ use crate::wire::group::{
 };
 
 /// The result of a commit or a deletion.
-fn written(reply: Reply) -> Result<RefusedPartitions, OffsetsError> {
+fn write_result(reply: Reply) -> Result<RefusedPartitions, OffsetsError> {
     match reply.0 {
         Outcome::Group(GroupResponse::Offsets(
             OffsetsAnswer::Commit(result) | OffsetsAnswer::Delete(result),
         )) => result,
-        other => Err(OffsetsError::NotWritten { code: other.refusal() }),
+        other => Err(OffsetsError::NotWritten { code: other.into_error_code() }),
     }
 }
 
@@ -37,7 +37,7 @@ pub(super) fn commit(request: OffsetCommitRequest, context: &Context<'_>) -> Exc
     let call = GroupCall::deferred(partition, move |shard, id, env| {
         shared.ask(|commit| shard.coordinator().commit_offsets(id, commit, env));
     });
-    Exchange::one(call, |reply| Arc::unwrap_or_clone(pending).response(written(reply)))
+    Exchange::one(call, |reply| Arc::unwrap_or_clone(pending).response(write_result(reply)))
 }
 
 pub(super) fn commit_in_transaction(
@@ -52,17 +52,17 @@ pub(super) fn commit_in_transaction(
     let (partition, commit) = (context.group_partition(pending.group_id()), Arc::clone(&pending));
     let call = GroupCall::new(partition, move |shard, log, id, env| {
         match log.offset_commit_admission(commit.producer().into(), version, env.time) {
-            Ok(None) => stage(shard, id, &commit, None, env),
+            Ok(None) => commit_txn_offsets(shard, id, &commit, None, env),
             Ok(Some(admission)) => {
-                Some(Reply::then(Call::Admission(AdmissionCall { admission, partition, commit })))
+                Some(Reply::continue_with(Call::Admission(AdmissionCall { admission, partition, commit })))
             }
             Err(error) => Some(error.code().into()),
         }
     });
-    Exchange::one(call, |reply| Arc::unwrap_or_clone(pending).response(written(reply)))
+    Exchange::one(call, |reply| Arc::unwrap_or_clone(pending).response(write_result(reply)))
 }
 
-fn stage(
+fn commit_txn_offsets(
     shard: &mut GroupShard,
     id: RequestId,
     commit: &PendingTxnCommit,
@@ -99,9 +99,9 @@ impl AdmissionCall {
     /// `NETWORK_EXCEPTION` if there was no response.
     pub fn finish(self, code: ErrorCode) -> Reply {
         let Self { admission, partition, commit } = self;
-        Reply::then(GroupCall::new(partition, move |shard, log, id, env| {
+        Reply::continue_with(GroupCall::new(partition, move |shard, log, id, env| {
             match log.admit(admission, code) {
-                Ok(admitted) => stage(shard, id, &commit, Some(admitted), env),
+                Ok(admitted) => commit_txn_offsets(shard, id, &commit, Some(admitted), env),
                 Err(error) => Some(error.code().into()),
             }
         }))
@@ -125,11 +125,11 @@ pub(super) fn fetch(request: OffsetFetchRequest, context: &Context<'_>) -> Excha
     }
     Exchange::of(calls, move |replies, context| {
         let mut replies = replies.into_iter();
-        let groups = groups.into_iter().map(|(pending, refusal)| {
-            let reply = refusal.map(Reply::from).or_else(|| replies.next());
+        let groups = groups.into_iter().map(|(pending, auth_error)| {
+            let reply = auth_error.map(Reply::from).or_else(|| replies.next());
             let result = match reply.unwrap_or_else(Reply::missing).0 {
                 Outcome::Group(GroupResponse::Offsets(OffsetsAnswer::Fetch(result))) => result,
-                other => Err(OffsetsError::NotWritten { code: other.refusal() }),
+                other => Err(OffsetsError::NotWritten { code: other.into_error_code() }),
             };
             let may_describe = |topic: &str| context.may_describe(topic);
             Arc::unwrap_or_clone(pending).response_for(result, context.image, may_describe)
@@ -147,5 +147,5 @@ pub(super) fn delete(request: OffsetDeleteRequest, context: &Context<'_>) -> Exc
     let call = GroupCall::deferred(partition, move |shard, id, env| {
         shared.ask(|group, offsets| shard.coordinator().delete_offsets(id, group, offsets, env));
     });
-    Exchange::one(call, |reply| Arc::unwrap_or_clone(pending).response(written(reply)))
+    Exchange::one(call, |reply| Arc::unwrap_or_clone(pending).response(write_result(reply)))
 }

@@ -28,7 +28,7 @@ impl Exchange<StreamsResponse> {
         match request {
             StreamsRequest::Heartbeat(request) => heartbeat(*request, context),
             StreamsRequest::Describe(request) => describe(&request, context),
-            StreamsRequest::TopologyDescriptionUpdate(request) => push(request, context),
+            StreamsRequest::TopologyDescriptionUpdate(request) => update_description(request, context),
         }
     }
 }
@@ -63,7 +63,7 @@ fn heartbeat(request: HeartbeatRequest, context: &Context<'_>) -> Exchange<Strea
     Exchange::of([call], |mut replies, context| {
         let mut result = match replies.pop().unwrap_or_else(Reply::missing).0 {
             Outcome::Group(GroupResponse::StreamsGroupHeartbeat(result)) => result,
-            other => Err(StreamsGroupError::Unavailable { code: other.refusal() }),
+            other => Err(StreamsGroupError::Unavailable { code: other.into_error_code() }),
         };
         if let Ok(response) = &mut result {
             authorize_creation(response, context);
@@ -99,15 +99,15 @@ fn describe(request: &DescribeRequest, context: &Context<'_>) -> Exchange<Stream
     let has_operations = request.include_authorized_operations;
     let has_description = request.include_topology_description;
     let (mut groups, mut empty, mut called) = (Vec::new(), None, Vec::new());
-    let mut named = BTreeSet::new();
-    for group_id in request.group_ids.iter().filter(|&id| named.insert(id)).cloned() {
+    let mut seen = BTreeSet::new();
+    for group_id in request.group_ids.iter().filter(|&id| seen.insert(id)).cloned() {
         match context.authorize(Operation::Describe, Resource::Group(&group_id)) {
-            Err(code) => groups.push(DescribedGroup::refused(group_id, code)),
+            Err(code) => groups.push(DescribedGroup::failed(group_id, code)),
             Ok(()) if group_id.is_empty() => empty = Some(group_id),
             Ok(()) => called.push(group_id),
         }
     }
-    groups.extend(empty.map(|id| DescribedGroup::refused(id, ErrorCode::InvalidGroupId)));
+    groups.extend(empty.map(|id| DescribedGroup::failed(id, ErrorCode::InvalidGroupId)));
     let calls = called.iter().cloned().map(|group_id: String| {
         GroupCall::deferred(context.group_partition(&group_id), move |shard, id, _| {
             shard.describe_streams_group(id, &group_id, has_description);
@@ -115,7 +115,7 @@ fn describe(request: &DescribeRequest, context: &Context<'_>) -> Exchange<Stream
     });
     Exchange::of(calls.collect::<Vec<_>>(), move |replies, context| {
         groups.extend(called.into_iter().zip(replies).map(|(group_id, reply)| {
-            let mut group = described(group_id, reply, context);
+            let mut group = described_group(group_id, reply, context);
             if has_operations && group.result.is_ok() {
                 group.authorized_operations = Some(context.group_operations(&group.group_id));
             }
@@ -125,21 +125,21 @@ fn describe(request: &DescribeRequest, context: &Context<'_>) -> Exchange<Stream
     })
 }
 
-fn described(group_id: String, reply: Reply, context: &Context<'_>) -> DescribedGroup {
+fn described_group(group_id: String, reply: Reply, context: &Context<'_>) -> DescribedGroup {
     match reply.0 {
         Outcome::Group(GroupResponse::StreamsGroupDescribe(Ok(group)))
             if !group.topology.topics().all(|topic| context.may_describe(topic)) =>
         {
-            DescribedGroup::refused(group_id, ErrorCode::TopicAuthorizationFailed)
+            DescribedGroup::failed(group_id, ErrorCode::TopicAuthorizationFailed)
         }
         Outcome::Group(GroupResponse::StreamsGroupDescribe(result)) => {
             DescribedGroup::new(group_id, result)
         }
-        other => DescribedGroup::refused(group_id, other.refusal()),
+        other => DescribedGroup::failed(group_id, other.into_error_code()),
     }
 }
 
-fn push(request: DescriptionUpdateRequest, context: &Context<'_>) -> Exchange<StreamsResponse> {
+fn update_description(request: DescriptionUpdateRequest, context: &Context<'_>) -> Exchange<StreamsResponse> {
     let DescriptionUpdateRequest { group_id, member_id, topology_epoch, description } = request;
     let call = GroupCall::deferred(context.group_partition(&group_id), move |shard, id, env| {
         shard.push_topology_description(
@@ -157,7 +157,7 @@ fn push(request: DescriptionUpdateRequest, context: &Context<'_>) -> Exchange<St
                 code,
                 message,
             }) => (code, message),
-            other => (other.refusal(), None),
+            other => (other.into_error_code(), None),
         };
         StreamsResponse::TopologyDescriptionUpdate { code, message }
     })

@@ -78,7 +78,7 @@ pub(super) fn init(request: InitProducerIdRequest, context: &Context<'_>) -> Exc
             Outcome::Transaction(TransactionResponse::InitProducerId(result)) => {
                 result.map_err(|error| error.code())
             }
-            other => Err(other.refusal()),
+            other => Err(other.into_error_code()),
         })
     })
 }
@@ -100,12 +100,12 @@ fn authorize_init(
     init_producer_id(request).map(|_| partition).map_err(|error| error.code())
 }
 
-fn added(outcome: Outcome) -> Result<(), ErrorCode> {
+fn add_partitions_result(outcome: Outcome) -> Result<(), ErrorCode> {
     match outcome {
         Outcome::Transaction(TransactionResponse::AddPartitions(result)) => {
             result.map_err(|error| error.code())
         }
-        other => Err(other.refusal()),
+        other => Err(other.into_error_code()),
     }
 }
 
@@ -150,7 +150,7 @@ pub(super) fn add_partitions(
         for (index, reply) in indexes.into_iter().zip(replies) {
             match reply.0 {
                 Outcome::Verified(results) => response.answer_each(index, results),
-                other => response.answer(index, added(other)),
+                other => response.answer(index, add_partitions_result(other)),
             }
         }
         response.finish()
@@ -176,7 +176,7 @@ pub(super) fn add_offsets(request: &AddOffsetsToTxnRequest, context: &Context<'_
     let call = with_add_offsets(request, &topic, context.group_partitions, |add| {
         TransactionCall::add_partitions(add, false, context.transaction_partitions)
     });
-    Exchange::one(call, move |reply| add_offsets_response(added(reply.0), version))
+    Exchange::one(call, move |reply| add_offsets_response(add_partitions_result(reply.0), version))
 }
 
 pub(super) fn end(request: EndTxnRequest, context: &Context<'_>) -> Exchange {
@@ -195,7 +195,7 @@ pub(super) fn end(request: EndTxnRequest, context: &Context<'_>) -> Exchange {
             Outcome::Transaction(TransactionResponse::EndTransaction(result)) => {
                 result.map_err(|error| error.code())
             }
-            other => Err(other.refusal()),
+            other => Err(other.into_error_code()),
         })
     })
 }
@@ -207,10 +207,10 @@ pub(super) fn write_markers(request: &WriteTxnMarkersRequest, context: &Context<
         .authorize(Operation::Alter, Resource::Cluster)
         .or_else(|_| context.authorize(Operation::ClusterAction, Resource::Cluster));
     let (mut calls, mut partitions) = (Vec::new(), Vec::new());
-    let (mut named, mut name) = (BTreeSet::new(), TopicName::from(""));
+    let (mut seen, mut name) = (BTreeSet::new(), TopicName::from(""));
     for (marker, topic, index) in markers(request) {
         let ProducerKey { id, epoch } = marker.producer;
-        if !named.insert((id, epoch, marker.commit, marker.coordinator_epoch, index, topic)) {
+        if !seen.insert((id, epoch, marker.commit, marker.coordinator_epoch, index, topic)) {
             continue;
         }
         if name.as_str() != topic {

@@ -10,7 +10,7 @@ use kafka_protocol::messages::{
 };
 use kafka_protocol::protocol::StrBytes;
 
-use super::text;
+use super::str_bytes;
 use crate::error_code::ErrorCode;
 use crate::group::{
     ClassicGroupError, GroupProtocol, Heartbeat, JoinAnswer, JoinGroup, LeaveAnswer, LeaveGroup,
@@ -25,7 +25,7 @@ const NULL_PROTOCOL: i16 = 7;
 /// The first version of `SyncGroup` with `protocol_type` and `protocol_name`.
 const NAMED_PROTOCOL: i16 = 5;
 /// The first version of `LeaveGroup` with several members.
-const MANY_LEAVE: i16 = 3;
+const BATCHED_LEAVE: i16 = 3;
 
 /// The client id and client host of a request, which describing a group reports for each member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -74,24 +74,24 @@ pub fn with_join_group<T>(
 pub fn join_group_response(outcome: JoinAnswer, version: i16) -> JoinGroupResponse {
     let members = outcome.members.into_iter().map(|it| {
         JoinGroupResponseMember::default()
-            .with_member_id(text(&it.member_id))
-            .with_group_instance_id(it.instance_id.as_deref().map(text))
+            .with_member_id(str_bytes(&it.member_id))
+            .with_group_instance_id(it.instance_id.as_deref().map(str_bytes))
             .with_metadata(it.metadata)
     });
-    let protocol = outcome.protocol.as_deref().filter(|name| !name.is_empty()).map(text);
+    let protocol = outcome.protocol.as_deref().filter(|name| !name.is_empty()).map(str_bytes);
     JoinGroupResponse::default()
         .with_error_code(code(&outcome.result))
         .with_generation_id(outcome.generation)
-        .with_protocol_type(outcome.protocol_type.as_deref().map(text))
+        .with_protocol_type(outcome.protocol_type.as_deref().map(str_bytes))
         .with_protocol_name(protocol.or_else(|| no_protocol(version)))
-        .with_leader(text(outcome.leader.as_deref().unwrap_or_default()))
+        .with_leader(str_bytes(outcome.leader.as_deref().unwrap_or_default()))
         .with_skip_assignment(outcome.skip_assignment)
-        .with_member_id(text(outcome.member_id.as_deref().unwrap_or_default()))
+        .with_member_id(str_bytes(outcome.member_id.as_deref().unwrap_or_default()))
         .with_members(members.collect())
 }
 
 /// The response to a `JoinGroup` request that does not reach the coordinator.
-pub(in crate::wire) fn refused_join(error: ErrorCode, version: i16) -> JoinGroupResponse {
+pub(in crate::wire) fn join_error_response(error: ErrorCode, version: i16) -> JoinGroupResponse {
     let response = JoinGroupResponse::default().with_error_code(error.code());
     response.with_protocol_name(no_protocol(version))
 }
@@ -137,8 +137,8 @@ pub fn sync_group_response(result: Result<SyncAnswer, ClassicGroupError>) -> Syn
     let response = SyncGroupResponse::default().with_error_code(code(&result));
     match result {
         Ok(outcome) => response
-            .with_protocol_type(outcome.protocol_type.as_deref().map(text))
-            .with_protocol_name(outcome.protocol.as_deref().map(text))
+            .with_protocol_type(outcome.protocol_type.as_deref().map(str_bytes))
+            .with_protocol_name(outcome.protocol.as_deref().map(str_bytes))
             .with_assignment(outcome.assignment),
         Err(_) => response,
     }
@@ -173,7 +173,7 @@ pub fn with_leave_group<T>(
             instance_id: it.group_instance_id.as_deref(),
         })
         .collect();
-    let members = if version >= MANY_LEAVE { many.as_slice() } else { &one };
+    let members = if version >= BATCHED_LEAVE { many.as_slice() } else { &one };
     call(&LeaveGroup { group_id: &request.group_id, members })
 }
 
@@ -185,7 +185,7 @@ pub fn leave_group_response(
 ) -> LeaveGroupResponse {
     let response = LeaveGroupResponse::default().with_error_code(code(&result));
     let members = result.unwrap_or_default();
-    if version < MANY_LEAVE {
+    if version < BATCHED_LEAVE {
         return match members.first() {
             Some(member) => response.with_error_code(code(&member.result)),
             None => response,
@@ -193,8 +193,8 @@ pub fn leave_group_response(
     }
     let members = members.into_iter().map(|it| {
         MemberResponse::default()
-            .with_member_id(text(&it.member_id))
-            .with_group_instance_id(it.instance_id.as_deref().map(text))
+            .with_member_id(str_bytes(&it.member_id))
+            .with_group_instance_id(it.instance_id.as_deref().map(str_bytes))
             .with_error_code(code(&it.result))
     });
     response.with_members(members.collect())

@@ -29,10 +29,10 @@ use crate::wire::fields::TopicIdField as _;
 
 /// The first versions of `OffsetCommit` and `TxnOffsetCommit` with topic ids instead of names.
 const COMMIT_BY_ID: i16 = 10;
-const STAGE_BY_ID: i16 = 6;
+const TXN_COMMIT_BY_ID: i16 = 6;
 /// The first version of `TxnOffsetCommit` whose clients know `COORDINATOR_LOAD_IN_PROGRESS`
 /// (KAFKA-7296).
-const KNOWS_LOADING: i16 = 2;
+const LOAD_IN_PROGRESS_VERSION: i16 = 2;
 
 /// The committed offset of a partition in `OffsetCommit` or `TxnOffsetCommit`.
 #[derive(Clone, Debug)]
@@ -112,14 +112,14 @@ impl PendingCommit {
     ) -> Result<Self, OffsetCommitResponse> {
         let topics = topics!(take(&mut request.topics), |topic| topic.topic_id);
         let topics = RequestedTopics::new(topics, version >= COMMIT_BY_ID, find);
-        if topics.is_refused() {
-            return Err(committed(topics, |_| ErrorCode::None));
+        if topics.is_all_rejected() {
+            return Err(commit_response(topics, |_| ErrorCode::None));
         }
         Ok(Self { request, version, topics })
     }
 
     /// The response to a request that is rejected before its topics are looked up.
-    pub(super) fn refused(
+    pub(super) fn error_response(
         request: OffsetCommitRequest,
         version: i16,
         error: ErrorCode,
@@ -153,7 +153,7 @@ impl PendingCommit {
     /// Builds the response. O(partitions).
     pub fn response(self, result: Result<RefusedPartitions, OffsetsError>) -> OffsetCommitResponse {
         let result = result.map_err(|error| error.code());
-        committed(self.topics, |position| code(&result, position))
+        commit_response(self.topics, |position| code(&result, position))
     }
 }
 
@@ -177,7 +177,7 @@ fn code(result: &Result<RefusedPartitions, ErrorCode>, position: usize) -> Error
     }
 }
 
-fn committed(
+fn commit_response(
     topics: RequestedTopics<Committed>,
     code: impl Fn(usize) -> ErrorCode,
 ) -> OffsetCommitResponse {
@@ -222,7 +222,7 @@ impl PendingTxnCommit {
         image: &dyn MetadataImage,
         may_read: impl FnMut(&str) -> bool,
     ) -> Result<Self, TxnOffsetCommitResponse> {
-        Self::find(request, version, find_in(image, version >= STAGE_BY_ID, may_read))
+        Self::find(request, version, find_in(image, version >= TXN_COMMIT_BY_ID, may_read))
     }
 
     fn find<'i>(
@@ -231,15 +231,15 @@ impl PendingTxnCommit {
         find: impl FnMut(&str, TopicId) -> Result<TopicView<'i>, ErrorCode>,
     ) -> Result<Self, TxnOffsetCommitResponse> {
         let topics = topics!(take(&mut request.topics), |topic| topic.topic_id());
-        let topics = RequestedTopics::new(topics, version >= STAGE_BY_ID, find);
-        if topics.is_refused() || request.group_id.is_empty() {
-            return Err(staged(topics, version, |_| ErrorCode::InvalidGroupId));
+        let topics = RequestedTopics::new(topics, version >= TXN_COMMIT_BY_ID, find);
+        if topics.is_all_rejected() || request.group_id.is_empty() {
+            return Err(txn_commit_response(topics, version, |_| ErrorCode::InvalidGroupId));
         }
         Ok(Self { request, version, topics })
     }
 
     /// The response to a request that is rejected before its topics are looked up.
-    pub(super) fn refused(
+    pub(super) fn error_response(
         request: TxnOffsetCommitRequest,
         version: i16,
         error: ErrorCode,
@@ -289,18 +289,18 @@ impl PendingTxnCommit {
     ) -> TxnOffsetCommitResponse {
         // The coordinator maps the errors of its own writes, but never sees verification errors.
         let result = result.map_err(|error| WriteFailure::Refused(error.code()).code());
-        staged(self.topics, self.version, |position| code(&result, position))
+        txn_commit_response(self.topics, self.version, |position| code(&result, position))
     }
 }
 
-fn staged(
+fn txn_commit_response(
     topics: RequestedTopics<Committed>,
     version: i16,
     code: impl Fn(usize) -> ErrorCode,
 ) -> TxnOffsetCommitResponse {
     let known = |code| {
         let is_unknown =
-            version < KNOWS_LOADING && code == ErrorCode::CoordinatorLoadInProgress.code();
+            version < LOAD_IN_PROGRESS_VERSION && code == ErrorCode::CoordinatorLoadInProgress.code();
         if is_unknown { ErrorCode::CoordinatorNotAvailable.code() } else { code }
     };
     let topics = topics.results(code).into_iter().map(|topic| {
@@ -336,7 +336,7 @@ impl PendingDelete {
         may_read: impl FnMut(&str) -> bool,
     ) -> Result<Self, OffsetDeleteResponse> {
         if request.group_id.is_empty() {
-            return Err(Self::refused(ErrorCode::InvalidGroupId));
+            return Err(Self::error_response(ErrorCode::InvalidGroupId));
         }
         let topics = request.topics.into_iter().map(|topic| {
             let partitions = topic.partitions.iter().map(|it| (it.partition_index, ()));
@@ -347,7 +347,7 @@ impl PendingDelete {
     }
 
     /// The response with a top-level error.
-    pub(super) fn refused(error: ErrorCode) -> OffsetDeleteResponse {
+    pub(super) fn error_response(error: ErrorCode) -> OffsetDeleteResponse {
         OffsetDeleteResponse::default().with_error_code(error.code())
     }
 
@@ -370,7 +370,7 @@ impl PendingDelete {
     pub fn response(self, result: Result<RefusedPartitions, OffsetsError>) -> OffsetDeleteResponse {
         let refused = match result {
             Ok(refused) => refused,
-            Err(error) => return Self::refused(error.code()),
+            Err(error) => return Self::error_response(error.code()),
         };
         let topics =
             self.topics.results(|position| refused.code(position)).into_iter().map(|topic| {

@@ -11,7 +11,7 @@ use kafka_protocol::protocol::StrBytes;
 
 use super::classic::GroupClient;
 use super::listing::not_found;
-use super::text;
+use super::str_bytes;
 use crate::error_code::ErrorCode;
 use crate::group::{
     ConsumerGroupDescription, ConsumerGroupError, ConsumerHeartbeat, ConsumerHeartbeatAnswer,
@@ -89,7 +89,7 @@ pub fn consumer_heartbeat_response(
         Assignment::default().with_topic_partitions(topics.collect())
     });
     response
-        .with_member_id(Some(text(outcome.new_member_id.as_deref().unwrap_or(member_id))))
+        .with_member_id(Some(str_bytes(outcome.new_member_id.as_deref().unwrap_or(member_id))))
         .with_member_epoch(outcome.member_epoch)
         .with_heartbeat_interval_ms(outcome.heartbeat_interval_ms)
         .with_assignment(assignment)
@@ -114,7 +114,7 @@ pub fn described_consumer_group(
     result: Result<ConsumerGroupDescription, ConsumerGroupError>,
     image: &dyn MetadataImage,
 ) -> DescribedGroup {
-    let described = DescribedGroup::default().with_group_id(text(group_id).into());
+    let described = DescribedGroup::default().with_group_id(str_bytes(group_id).into());
     let group = match result {
         Ok(group) => group,
         Err(error @ (ConsumerGroupError::NoGroup | ConsumerGroupError::NotConsumer)) => {
@@ -136,21 +136,21 @@ pub fn described_consumer_group(
         .with_group_state(StrBytes::from_static_str(group.state.name()))
         .with_group_epoch(group.epoch)
         .with_assignment_epoch(group.assignment_epoch)
-        .with_assignor_name(text(&group.assignor))
+        .with_assignor_name(str_bytes(&group.assignor))
         .with_members(group.members.iter().map(|it| member(it, image)).collect())
 }
 
 fn member(member: &ConsumerMemberDescription, image: &dyn MetadataImage) -> Member {
     let member_type = if member.is_classic { CLASSIC_MEMBER } else { CONSUMER_MEMBER };
     Member::default()
-        .with_member_id(text(&member.member_id))
-        .with_instance_id(member.instance_id.as_deref().map(text))
-        .with_rack_id(member.rack_id.as_deref().map(text))
+        .with_member_id(str_bytes(&member.member_id))
+        .with_instance_id(member.instance_id.as_deref().map(str_bytes))
+        .with_rack_id(member.rack_id.as_deref().map(str_bytes))
         .with_member_epoch(member.epoch)
-        .with_client_id(text(&member.client_id))
-        .with_client_host(text(&member.client_host))
-        .with_subscribed_topic_names(member.topics.iter().map(|it| text(it).into()).collect())
-        .with_subscribed_topic_regex(Some(text(&member.expression)))
+        .with_client_id(str_bytes(&member.client_id))
+        .with_client_host(str_bytes(&member.client_host))
+        .with_subscribed_topic_names(member.topics.iter().map(|it| str_bytes(it).into()).collect())
+        .with_subscribed_topic_regex(Some(str_bytes(&member.expression)))
         .with_assignment(assignment(&member.assignment, image))
         .with_target_assignment(assignment(&member.target, image))
         .with_member_type(member_type)
@@ -162,7 +162,7 @@ fn assignment(partitions: &[TopicIdPartition], image: &dyn MetadataImage) -> Des
         let topic = image.topic_by_id(partitions.first()?.topic_id)?;
         let described = DescribedTopic::default()
             .with_topic_id(topic.id().into())
-            .with_topic_name(text(topic.name()).into())
+            .with_topic_name(str_bytes(topic.name()).into())
             .with_partitions(partitions.iter().map(|it| it.partition).collect());
         Some(described)
     });

@@ -12,7 +12,7 @@ use kafka_protocol::messages::offset_fetch_response::{
 use kafka_protocol::messages::{OffsetFetchRequest, OffsetFetchResponse};
 use kafka_protocol::protocol::StrBytes;
 
-use super::text;
+use super::str_bytes;
 use crate::error_code::ErrorCode;
 use crate::group::offsets::{
     FetchOffsets, FetchedOffset, FetchedOffsets, OffsetToFetch, OffsetsError,
@@ -22,7 +22,7 @@ use crate::metadata::{MetadataImage, TopicView};
 /// The first version with a group-level error code. Earlier versions set it on each partition.
 const GROUP_ERROR: i16 = 2;
 /// The first version with several groups.
-const MANY_GROUPS: i16 = 8;
+const BATCHED_GROUPS: i16 = 8;
 /// The first version with topic ids instead of names.
 const BY_ID: i16 = 10;
 
@@ -80,16 +80,16 @@ impl PendingFetch {
         mut may_describe: impl FnMut(&str) -> bool,
     ) -> Vec<Self> {
         let require_stable = request.require_stable;
-        let mut named = BTreeSet::new();
+        let mut seen = BTreeSet::new();
         let groups = groups(request, version).into_iter();
-        let groups = groups.filter(|group| named.insert(group.group_id.clone()));
+        let groups = groups.filter(|group| seen.insert(group.group_id.clone()));
         let groups = groups.map(|mut group| {
             let mut refused = Vec::new();
             if let Some(topics) = &mut group.topics {
-                keep_first(topics);
+                dedup_partitions(topics);
                 topics.retain_mut(|topic| {
-                    let error = complete(topic, version, image, &mut may_describe).err();
-                    refused.extend(error.map(|error| refusal(topic, error)));
+                    let error = resolve_topic(topic, version, image, &mut may_describe).err();
+                    refused.extend(error.map(|error| topic_error(topic, error)));
                     error.is_none()
                 });
             }
@@ -148,12 +148,12 @@ impl PendingFetch {
         mut may_describe: impl FnMut(&str) -> bool,
     ) -> OffsetFetchResponseGroup {
         let mut topics: Vec<_> = match result {
-            Err(error) => return refused_group(&self.group, self.version, error.code()),
+            Err(error) => return group_error(&self.group, self.version, error.code()),
             Ok(FetchedOffsets::Asked(offsets)) => {
                 let mut offsets = offsets.into_iter();
                 let topics = self.group.topics.into_iter().flatten().map(|topic| {
                     let partitions = topic.partition_indexes.iter().zip(&mut offsets);
-                    let partitions = partitions.map(|(&number, offset)| partition(number, offset));
+                    let partitions = partitions.map(|(&index, offset)| partition(index, offset));
                     OffsetFetchResponseTopics::default()
                         .with_partitions(partitions.collect())
                         .with_name(topic.name)
@@ -171,7 +171,7 @@ impl PendingFetch {
                         offsets.iter().map(|(_, it, offset)| partition(*it, offset.clone()));
                     (is_named && may_describe(name)).then(|| {
                         OffsetFetchResponseTopics::default()
-                            .with_name(text(name).into())
+                            .with_name(str_bytes(name).into())
                             .with_topic_id(id.unwrap_or_default().into())
                             .with_partitions(partitions.collect())
                     })
@@ -191,7 +191,7 @@ pub fn offset_fetch_response(
     version: i16,
 ) -> OffsetFetchResponse {
     let response = OffsetFetchResponse::default();
-    if version >= MANY_GROUPS {
+    if version >= BATCHED_GROUPS {
         return response.with_groups(groups);
     }
     let group = groups.into_iter().next().unwrap_or_default();
@@ -212,19 +212,19 @@ pub fn offset_fetch_response(
 }
 
 /// The response to a request that is rejected before its topics are looked up.
-pub(super) fn refused_fetch(
+pub(super) fn fetch_error_response(
     request: OffsetFetchRequest,
     version: i16,
     error: ErrorCode,
 ) -> OffsetFetchResponse {
     let groups = groups(request, version);
-    let groups = groups.iter().map(|group| refused_group(group, version, error));
+    let groups = groups.iter().map(|group| group_error(group, version, error));
     offset_fetch_response(groups.collect(), version)
 }
 
 /// The groups of a request, in the batched form of version 8 and later.
 fn groups(request: OffsetFetchRequest, version: i16) -> Vec<OffsetFetchRequestGroup> {
-    if version >= MANY_GROUPS {
+    if version >= BATCHED_GROUPS {
         return request.groups;
     }
     let topics = request.topics.map(|topics| {
@@ -240,11 +240,11 @@ fn groups(request: OffsetFetchRequest, version: i16) -> Vec<OffsetFetchRequestGr
 }
 
 /// Removes duplicate partitions, keeping the first occurrence.
-fn keep_first(topics: &mut [OffsetFetchRequestTopics]) {
-    let mut named: BTreeMap<_, BTreeSet<i32>> = BTreeMap::new();
+fn dedup_partitions(topics: &mut [OffsetFetchRequestTopics]) {
+    let mut seen: BTreeMap<_, BTreeSet<i32>> = BTreeMap::new();
     for topic in topics {
-        let named = named.entry((topic.topic_id, topic.name.clone())).or_default();
-        topic.partition_indexes.retain(|&partition| named.insert(partition));
+        let seen = seen.entry((topic.topic_id, topic.name.clone())).or_default();
+        topic.partition_indexes.retain(|&partition| seen.insert(partition));
     }
 }
 
@@ -253,7 +253,7 @@ fn keep_first(topics: &mut [OffsetFetchRequestTopics]) {
 ///
 /// # Errors
 /// `UNKNOWN_TOPIC_ID`, `TOPIC_AUTHORIZATION_FAILED`.
-fn complete(
+fn resolve_topic(
     topic: &mut OffsetFetchRequestTopics,
     version: i16,
     image: &dyn MetadataImage,
@@ -261,7 +261,7 @@ fn complete(
 ) -> Result<(), ErrorCode> {
     if version >= BY_ID {
         let found = image.topic_by_id(topic.topic_id.into()).ok_or(ErrorCode::UnknownTopicId)?;
-        topic.name = text(found.name()).into();
+        topic.name = str_bytes(found.name()).into();
     } else {
         let found = image.topic_by_name(&topic.name);
         topic.topic_id = found.map(TopicView::id).unwrap_or_default().into();
@@ -270,7 +270,7 @@ fn complete(
 }
 
 /// A topic entry with the same error for all partitions.
-fn refusal(topic: &OffsetFetchRequestTopics, error: ErrorCode) -> OffsetFetchResponseTopics {
+fn topic_error(topic: &OffsetFetchRequestTopics, error: ErrorCode) -> OffsetFetchResponseTopics {
     let partitions = topic.partition_indexes.iter();
     let partitions =
         partitions.map(|&it| partition(it, FetchedOffset::None).with_error_code(error.code()));
@@ -280,7 +280,7 @@ fn refusal(topic: &OffsetFetchRequestTopics, error: ErrorCode) -> OffsetFetchRes
         .with_partitions(partitions.collect())
 }
 
-fn refused_group(
+fn group_error(
     group: &OffsetFetchRequestGroup,
     version: i16,
     error: ErrorCode,
@@ -289,12 +289,12 @@ fn refused_group(
     if version >= GROUP_ERROR {
         return refused.with_error_code(error.code());
     }
-    let topics = group.topics.iter().flatten().map(|topic| refusal(topic, error));
+    let topics = group.topics.iter().flatten().map(|topic| topic_error(topic, error));
     refused.with_topics(topics.collect())
 }
 
-fn partition(number: i32, offset: FetchedOffset) -> OffsetFetchResponsePartitions {
-    let response = OffsetFetchResponsePartitions::default().with_partition_index(number);
+fn partition(index: i32, offset: FetchedOffset) -> OffsetFetchResponsePartitions {
+    let response = OffsetFetchResponsePartitions::default().with_partition_index(index);
     match offset {
         FetchedOffset::None => response.with_committed_offset(-1),
         FetchedOffset::Unstable => response

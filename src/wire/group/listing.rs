@@ -11,7 +11,7 @@ use kafka_protocol::messages::list_groups_response::ListedGroup as Listed;
 use kafka_protocol::messages::{GroupId, ListGroupsRequest};
 use kafka_protocol::protocol::StrBytes;
 
-use super::text;
+use super::str_bytes;
 use crate::error_code::ErrorCode;
 use crate::group::{
     ClassicGroupError, ClassicGroupView, DeleteGroupError, GroupFilter, ListedGroup,
@@ -28,8 +28,8 @@ const NOT_FOUND: i16 = 6;
 /// Deviation: Kafka describes a group once per occurrence in the request, so a small request could
 /// get a response of any size.
 pub fn named_groups(group_ids: &[GroupId]) -> Vec<&str> {
-    let mut named = BTreeSet::new();
-    group_ids.iter().map(|id| id.as_str()).filter(|id| named.insert(*id)).collect()
+    let mut seen = BTreeSet::new();
+    group_ids.iter().map(|id| id.as_str()).filter(|id| seen.insert(*id)).collect()
 }
 
 /// One group's entry in a `DescribeGroups` response of this version, from the result of
@@ -42,7 +42,7 @@ pub fn described_group(
     result: Result<ClassicGroupView<'_>, ClassicGroupError>,
     version: i16,
 ) -> DescribedGroup {
-    let described = DescribedGroup::default().with_group_id(text(group_id).into());
+    let described = DescribedGroup::default().with_group_id(str_bytes(group_id).into());
     let group = match result {
         Ok(group) => group,
         Err(error @ (ClassicGroupError::NoSuchGroup | ClassicGroupError::NotClassic)) => {
@@ -59,17 +59,17 @@ pub fn described_group(
     };
     let members = group.members().map(|it| {
         DescribedGroupMember::default()
-            .with_member_id(text(it.member_id))
-            .with_group_instance_id(it.instance_id.map(text))
-            .with_client_id(text(it.client_id))
-            .with_client_host(text(it.client_host))
+            .with_member_id(str_bytes(it.member_id))
+            .with_group_instance_id(it.instance_id.map(str_bytes))
+            .with_client_id(str_bytes(it.client_id))
+            .with_client_host(str_bytes(it.client_host))
             .with_member_metadata(Bytes::copy_from_slice(it.metadata))
             .with_member_assignment(Bytes::copy_from_slice(it.assignment))
     });
     described
         .with_group_state(StrBytes::from_static_str(group.state().name()))
-        .with_protocol_type(text(group.protocol_type()))
-        .with_protocol_data(text(group.protocol()))
+        .with_protocol_type(str_bytes(group.protocol_type()))
+        .with_protocol_data(str_bytes(group.protocol()))
         .with_members(members.collect())
 }
 
@@ -121,8 +121,8 @@ pub fn with_group_filter<T>(
 /// type from version 5 on.
 pub fn listed_group(group: ListedGroup<'_>) -> Listed {
     Listed::default()
-        .with_group_id(text(group.group_id).into())
-        .with_protocol_type(text(group.protocol_type))
+        .with_group_id(str_bytes(group.group_id).into())
+        .with_protocol_type(str_bytes(group.protocol_type))
         .with_group_state(StrBytes::from_static_str(group.state))
         .with_group_type(StrBytes::from_static_str(group.group_type))
 }
@@ -135,9 +135,9 @@ pub fn deleted_groups(
 ) -> impl Iterator<Item = DeletableGroupResult> {
     results.into_iter().map(|(group_id, result)| {
         let error = result.err().map_or(ErrorCode::None, |error| error.code());
-        let message = (error == ErrorCode::GroupDeletionFailed).then(|| text(DELETE_FAILED));
+        let message = (error == ErrorCode::GroupDeletionFailed).then(|| str_bytes(DELETE_FAILED));
         DeletableGroupResult::default()
-            .with_group_id(text(&group_id).into())
+            .with_group_id(str_bytes(&group_id).into())
             .with_error_code(error.code())
             .with_error_message(message)
     })

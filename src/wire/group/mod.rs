@@ -134,10 +134,10 @@ mod commit;
 mod consumer;
 mod fetch;
 mod listing;
-mod refused;
+mod errors;
 mod requested_topics;
 
-pub(super) use classic::refused_join;
+pub(super) use classic::join_error_response;
 pub use classic::{
     GroupClient, heartbeat, heartbeat_response, join_group_response, leave_group_response,
     sync_group_response, with_join_group, with_leave_group, with_sync_group,
@@ -148,6 +148,6 @@ pub use consumer::{
 };
 pub use fetch::{PendingFetch, offset_fetch_response};
 pub use listing::{deleted_groups, described_group, listed_group, named_groups, with_group_filter};
-pub use refused::error_response;
+pub use errors::error_response;
 
-use super::text;
+use super::str_bytes;

@@ -6,7 +6,7 @@ use alloc::vec::Vec;
 use kafka_protocol::messages::TopicName;
 use uuid::Uuid;
 
-use super::text;
+use super::str_bytes;
 use crate::error_code::ErrorCode;
 use crate::metadata::{MetadataImage, TopicView};
 use crate::topic::TopicId;
@@ -57,20 +57,20 @@ impl<P> RequestedTopics<P> {
     ) -> Self {
         let topics = topics.map(|(name, id, partitions)| {
             let found = find(&name, id.into());
-            let judge = |index: i32| match found {
+            let partition_error = |index: i32| match found {
                 Ok(topic) if (0..topic.partition_count()).contains(&index) => None,
                 Ok(_) => Some(ErrorCode::UnknownTopicOrPartition),
                 Err(error) => Some(error),
             };
             let partitions = partitions.into_iter().map(|(index, data)| RequestedPartition {
                 index,
-                refused: judge(index),
+                refused: partition_error(index),
                 data,
             });
             RequestedTopic {
                 partitions: partitions.collect(),
                 name: match found {
-                    Ok(topic) if by_id => text(topic.name()).into(),
+                    Ok(topic) if by_id => str_bytes(topic.name()).into(),
                     _ => name,
                 },
                 id: found.map_or_else(|_| id.into(), TopicView::id),
@@ -89,7 +89,7 @@ impl<P> RequestedTopics<P> {
     }
 
     /// Whether no partition is passed to the coordinator.
-    pub(super) fn is_refused(&self) -> bool {
+    pub(super) fn is_all_rejected(&self) -> bool {
         self.accepted().next().is_none()
     }
 

@@ -3,7 +3,7 @@
 use super::cursor::Cursor;
 use super::schema::{Field, Kind, Layout, with_tag};
 use crate::wire::WireError;
-use crate::wire::fields::FIRST_KEPT_TAG;
+use crate::wire::fields::FIRST_PRIVATE_TAG;
 use alloc::format;
 
 /// Kafka's limits on array elements, tagged fields per section, and string length in bytes.
@@ -15,17 +15,17 @@ const MAX_STRING: usize = 32_767;
 /// bytes as Kafka does, provided that all strings are UTF-8, which is not checked here.
 ///
 /// O(fields and elements present); allocates nothing.
-pub(super) fn check(cursor: &mut Cursor<'_>, layout: &Layout) -> Result<Walked, WireError> {
-    let unknown = UnknownTags::of(cursor.remaining());
-    let mut check = Check { cursor, layout, unknown, is_plain: true, elements: 0 };
+pub(super) fn check(cursor: &mut Cursor<'_>, layout: &Layout) -> Result<CheckResult, WireError> {
+    let unknown = UnknownTagBudget::of(cursor.remaining());
+    let mut check = Check { cursor, layout, unknown, is_canonical: true, elements: 0 };
     check.structure(layout.name, layout.fields)?;
-    Ok(Walked { is_plain: check.is_plain, elements: check.elements })
+    Ok(CheckResult { is_canonical: check.is_canonical, elements: check.elements })
 }
 
 /// The result of [`check`].
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Walked {
-    pub(super) is_plain: bool,
+pub(super) struct CheckResult {
+    pub(super) is_canonical: bool,
     /// The number of array elements and unknown tagged fields.
     pub(super) elements: usize,
 }
@@ -35,11 +35,11 @@ pub(super) struct Walked {
 /// `kafka-protocol` stores them in a map, whose first node takes 408 bytes. Further fields in a
 /// section stay within the amplification bound of their own encoded size.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct UnknownTags {
+pub(super) struct UnknownTagBudget {
     sections_left: usize,
 }
 
-impl UnknownTags {
+impl UnknownTagBudget {
     /// Every message gets `FREE_SECTIONS`, plus one section per `BYTES_PER_SECTION` bytes.
     const FREE_SECTIONS: usize = 16;
     const BYTES_PER_SECTION: usize = 32;
@@ -62,21 +62,21 @@ impl UnknownTags {
 struct Check<'c, 'a> {
     cursor: &'c mut Cursor<'a>,
     layout: &'c Layout,
-    unknown: UnknownTags,
-    is_plain: bool,
+    unknown: UnknownTagBudget,
+    is_canonical: bool,
     elements: usize,
 }
 
 impl Check<'_, '_> {
     fn structure(&mut self, name: &'static str, fields: &'static [Field]) -> Result<(), WireError> {
-        let Layout { version, version_of_type, .. } = *self.layout;
+        let Layout { version, codec_version, .. } = *self.layout;
         for field in fields {
             let is_untagged = field.is_untagged(version);
             if is_untagged {
                 self.value(field)?;
             }
-            if version != version_of_type {
-                self.is_plain &= is_untagged == field.is_untagged(version_of_type);
+            if version != codec_version {
+                self.is_canonical &= is_untagged == field.is_untagged(codec_version);
             }
         }
         if self.cursor.is_flexible() {
@@ -104,7 +104,7 @@ impl Check<'_, '_> {
             Kind::Option(fields) => match self.cursor.int8(name)? {
                 -1 => Ok(()),
                 is_there => {
-                    self.is_plain &= is_there == 1;
+                    self.is_canonical &= is_there == 1;
                     if is_there < 0 { Ok(()) } else { self.structure(name, fields) }
                 }
             },
@@ -177,7 +177,7 @@ impl Check<'_, '_> {
         match usize::try_from(length) {
             Ok(length) => Ok(length),
             Err(_) if is_nullable => {
-                self.is_plain &= length == -1;
+                self.is_canonical &= length == -1;
                 Ok(0)
             }
             Err(_) if length == -1 => Err(self.malformed(field, offset, "is null")),
@@ -209,13 +209,13 @@ impl Check<'_, '_> {
                 self.value(field)?;
             } else {
                 self.cursor.take(name, to_usize(size))?;
-                self.is_plain &= tag < FIRST_KEPT_TAG;
+                self.is_canonical &= tag < FIRST_PRIVATE_TAG;
                 self.elements += 1;
                 has_unknown = true;
             }
         }
         if has_unknown {
-            self.is_plain &= self.unknown.admit();
+            self.is_canonical &= self.unknown.admit();
         }
         Ok(())
     }

@@ -15,7 +15,7 @@ mod tests;
 mod translate;
 mod utf8;
 
-use self::check::{Walked, check};
+use self::check::{CheckResult, check};
 use self::cursor::Cursor;
 use self::messages::{REQUESTS, RESPONSES};
 use self::schema::{Layout, Message};
@@ -37,7 +37,7 @@ pub fn request_versions(api_key: i16) -> Option<RangeInclusive<i16>> {
 #[doc(hidden)]
 #[deprecated(note = "use `request_versions`, and `encode_response` for the responses")]
 pub fn supported_versions(api_key: i16) -> Option<RangeInclusive<i16>> {
-    find(REQUESTS, api_key).map(|message| message.first_version..=message.last_of_type)
+    find(REQUESTS, api_key).map(|message| message.first_version..=message.last_codec_version)
 }
 
 /// The response versions of an API that [`decode_response`](super::decode_response) supports.
@@ -61,7 +61,7 @@ struct Part {
     layout: Layout,
     range: Range<usize>,
     /// Whether `kafka-protocol` reads these bytes as Kafka does, if all strings are UTF-8.
-    is_plain: bool,
+    is_canonical: bool,
     elements: usize,
 }
 
@@ -106,7 +106,7 @@ pub(super) fn check_streams_request(
 ) -> Result<Checked, WireError> {
     let message = at_version(messages::streams::REQUESTS, api_key, version)?;
     let mut checked = check_parts(bytes, message.request_header(version), message.body(version))?;
-    checked.body.is_plain = false;
+    checked.body.is_canonical = false;
     Ok(checked)
 }
 
@@ -169,10 +169,10 @@ fn encode_body<E: Display>(
 ) -> Result<(), WireError> {
     let layout = message.body(version);
     let start = out.len();
-    encode(out, layout.version_of_type).map_err(malformed(message.api_key, version))?;
-    if message.keeps_fields() {
+    encode(out, layout.codec_version).map_err(malformed(message.api_key, version))?;
+    if message.has_extra_fields() {
         let body = out.split_off(start);
-        out.extend(translate::of_type(&body, &layout)?);
+        out.extend(translate::from_codec(&body, &layout)?);
     }
     Ok(())
 }
@@ -206,8 +206,8 @@ fn check_parts(bytes: &[u8], header: Layout, body: Layout) -> Result<Checked, Wi
 impl Part {
     fn check(bytes: &[u8], start: usize, layout: Layout) -> Result<Self, WireError> {
         let mut cursor = Cursor::new(bytes, start, layout.is_flexible);
-        let Walked { is_plain, elements } = check(&mut cursor, &layout)?;
-        Ok(Self { layout, range: start..cursor.offset(), is_plain, elements })
+        let CheckResult { is_canonical, elements } = check(&mut cursor, &layout)?;
+        Ok(Self { layout, range: start..cursor.offset(), is_canonical, elements })
     }
 
     /// Decodes this part of `message`, which starts at `rest`, and advances `rest` past it.
@@ -217,17 +217,17 @@ impl Part {
         rest: &mut Bytes,
         decode: impl Fn(&mut Bytes, i16) -> Result<T, E>,
     ) -> Result<T, WireError> {
-        let Layout { api_key, version, version_of_type, .. } = self.layout;
-        if self.is_plain
-            && let Ok(decoded) = decode(rest, version_of_type)
+        let Layout { api_key, version, codec_version, .. } = self.layout;
+        if self.is_canonical
+            && let Ok(decoded) = decode(rest, codec_version)
         {
             debug_assert_eq!(rest.len(), message.len() - self.range.end, "read to the end");
             return Ok(decoded);
         }
         // A canonical part gets here only if a string is not UTF-8.
         let part = message.get(self.range.clone()).unwrap_or_default();
-        let mut anew = Bytes::from(translate::to_type(part, &self.layout)?);
+        let mut reencoded = Bytes::from(translate::to_codec(part, &self.layout)?);
         *rest = message.slice(self.range.end..);
-        decode(&mut anew, version_of_type).map_err(malformed(api_key, version))
+        decode(&mut reencoded, codec_version).map_err(malformed(api_key, version))
     }
 }

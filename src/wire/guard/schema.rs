@@ -1,6 +1,6 @@
 //! Message schemas: the fields of a message at each version.
 
-use crate::wire::fields::Kept;
+use crate::wire::fields::ExtraField;
 use crate::wire::streams::StreamsApi;
 use core::ops::RangeInclusive;
 use kafka_protocol::messages::ApiVersionsRequest;
@@ -14,7 +14,7 @@ pub(super) struct Message {
     pub(super) first_version: i16,
     pub(super) last_version: i16,
     /// The last version that the message's type in `kafka-protocol` reads and writes.
-    pub(super) last_of_type: i16,
+    pub(super) last_codec_version: i16,
     /// The first version with compact lengths and tagged fields (KIP-482).
     pub(super) flexible_from: i16,
     pub(super) fields: &'static [Field],
@@ -46,7 +46,7 @@ impl Message {
             api_key,
             first_version: min,
             last_version: max,
-            last_of_type: max,
+            last_codec_version: max,
             flexible_from: 0,
             fields: &[],
         }
@@ -61,8 +61,8 @@ impl Message {
     }
 
     /// Whether the message has fields that its type in `kafka-protocol` lacks.
-    pub(super) fn keeps_fields(&self) -> bool {
-        self.last_version > self.last_of_type && self.fields.iter().any(Field::keeps)
+    pub(super) fn has_extra_fields(&self) -> bool {
+        self.last_version > self.last_codec_version && self.fields.iter().any(Field::has_extra)
     }
 
     /// The layout of the body.
@@ -73,7 +73,7 @@ impl Message {
             is_flexible: self.is_flexible(version),
             api_key: self.api_key,
             version,
-            version_of_type: if version < self.last_of_type { version } else { self.last_of_type },
+            codec_version: if version < self.last_codec_version { version } else { self.last_codec_version },
         }
     }
 
@@ -110,7 +110,7 @@ pub(super) struct Layout {
     pub(super) version: i16,
     /// The version at which `kafka-protocol` decodes and encodes the message: `version`, capped at
     /// the last version of its type.
-    pub(super) version_of_type: i16,
+    pub(super) codec_version: i16,
 }
 
 /// A field of a message or structure.
@@ -123,13 +123,13 @@ pub(super) struct Field {
     nullable_since: i16,
     tag: Option<u32>,
     /// The private tag of the field, if the `kafka-protocol` type lacks the field.
-    pub(super) kept: Option<&'static Kept>,
+    pub(super) extra: Option<&'static ExtraField>,
 }
 
 impl Field {
     /// An untagged field, at every version, never null.
     pub(super) const fn new(name: &'static str, kind: Kind) -> Self {
-        Self { name, kind, since: 0, until: i16::MAX, nullable_since: NEVER, tag: None, kept: None }
+        Self { name, kind, since: 0, until: i16::MAX, nullable_since: NEVER, tag: None, extra: None }
     }
 
     /// A field in the section of tagged fields.
@@ -158,8 +158,8 @@ impl Field {
     }
 
     /// Marks a field that the `kafka-protocol` type lacks.
-    pub(super) const fn kept(self, kept: &'static Kept) -> Self {
-        Self { kept: Some(kept), ..self }
+    pub(super) const fn extra(self, extra: &'static ExtraField) -> Self {
+        Self { extra: Some(extra), ..self }
     }
 
     /// Whether the field is present and untagged at this version.
@@ -171,8 +171,8 @@ impl Field {
         version >= self.nullable_since
     }
 
-    fn keeps(&self) -> bool {
-        self.kept.is_some() || self.kind.fields().iter().any(Self::keeps)
+    fn has_extra(&self) -> bool {
+        self.extra.is_some() || self.kind.fields().iter().any(Self::has_extra)
     }
 
     /// Whether the field exists at this version, untagged or tagged.

@@ -89,7 +89,7 @@ impl Sparse {
             let first = self.next;
             if field.is_untagged(self.version) {
                 self.value(&field.kind);
-            } else if (0..8).any(|tag| self.has_tag(fields, tag, field)) && self.aims_at(field) {
+            } else if (0..8).any(|tag| self.has_tag(fields, tag, field)) && self.contains_target(field) {
                 let outer = core::mem::take(&mut self.bytes);
                 self.value(&field.kind);
                 tagged.push((field, core::mem::replace(&mut self.bytes, outer)));
@@ -112,9 +112,9 @@ impl Sparse {
             && with_tag(fields, tag).is_some_and(|tagged| core::ptr::eq(tagged, field))
     }
 
-    fn aims_at(&self, field: &Field) -> bool {
-        let numbers = self.next..self.next + arrays_in(&field.kind);
-        self.target.is_some_and(|(target, _)| numbers.contains(&target))
+    fn contains_target(&self, field: &Field) -> bool {
+        let indexes = self.next..self.next + arrays_in(&field.kind);
+        self.target.is_some_and(|(target, _)| indexes.contains(&target))
     }
 
     fn value(&mut self, kind: &'static Kind) {
@@ -133,18 +133,18 @@ impl Sparse {
     }
 
     fn array(&mut self, element: &'static Kind) {
-        let number = self.next;
-        let inner = number + 1..number + 1 + arrays_in(element);
+        let index = self.next;
+        let inner = index + 1..index + 1 + arrays_in(element);
         self.next += 1;
         match self.target {
-            Some((target, Fill::Elements(count))) if target == number => {
+            Some((target, Fill::Elements(count))) if target == index => {
                 self.count(u32::try_from(count).unwrap());
                 for _ in 0..count {
                     self.next = inner.start;
                     self.value(element);
                 }
             }
-            Some((target, Fill::Tagged(count))) if target == number => {
+            Some((target, Fill::Tagged(count))) if target == index => {
                 self.count(u32::try_from(count).unwrap());
                 for _ in 0..count {
                     self.next = inner.start;
@@ -155,7 +155,7 @@ impl Sparse {
                     }
                 }
             }
-            Some((target, Fill::Claim(count))) if target == number => self.count(count),
+            Some((target, Fill::Claim(count))) if target == index => self.count(count),
             Some((target, _)) if inner.contains(&target) => {
                 self.count(1);
                 self.value(element);
@@ -219,8 +219,8 @@ fn the_smallest_elements_decode_within_the_bound() {
     let mut arrays_filled = 0;
     let mut worst = 0;
     for_each_message(|side, message, version| {
-        for number in 0..arrays(message.fields) {
-            let fill = Some((number, Fill::Elements(2_000)));
+        for index in 0..arrays(message.fields) {
+            let fill = Some((index, Fill::Elements(2_000)));
             let bytes = Sparse::message(side, message, version, fill);
             let length = u64::try_from(bytes.len()).unwrap();
             if length < 2_000 {
@@ -229,7 +229,7 @@ fn the_smallest_elements_decode_within_the_bound() {
             let mut decoded = Ok(());
             let memory =
                 allocation_counter::measure(|| decoded = decode(side, bytes, message, version));
-            let context = format!("{} v{version} array {number}", message.api_key);
+            let context = format!("{} v{version} array {index}", message.api_key);
             decoded.unwrap_or_else(|error| panic!("{context}: {error}"));
             let bound = length * u64::try_from(MAX_AMPLIFICATION).unwrap() + SLACK;
             assert!(memory.bytes_max <= bound, "{context}: {memory:?} for {length} bytes");
@@ -244,9 +244,9 @@ fn the_smallest_elements_decode_within_the_bound() {
 #[test]
 fn false_counts_are_refused_without_allocating() {
     for_each_message(|side, message, version| {
-        for number in 0..arrays(message.fields) {
-            let honest = Sparse::message(side, message, version, Some((number, Fill::Elements(1))));
-            let empty = Sparse::message(side, message, version, Some((number, Fill::Elements(0))));
+        for index in 0..arrays(message.fields) {
+            let honest = Sparse::message(side, message, version, Some((index, Fill::Elements(1))));
+            let empty = Sparse::message(side, message, version, Some((index, Fill::Elements(0))));
             if honest == empty {
                 continue; // this version lacks the array
             }
@@ -254,19 +254,19 @@ fn false_counts_are_refused_without_allocating() {
             let element = honest.len() - empty.len();
             let too_many = u32::try_from(empty.len() / element + 1).unwrap();
             for claim in [too_many, 1 << 20, i32::MAX.cast_unsigned()] {
-                let fill = Some((number, Fill::Claim(claim)));
+                let fill = Some((index, Fill::Claim(claim)));
                 let bytes = Bytes::from(Sparse::message(side, message, version, fill));
-                let mut refused = Ok(());
+                let mut result = Ok(());
                 let memory = allocation_counter::measure(|| {
-                    refused = check(side, &bytes, message, version);
+                    result = check(side, &bytes, message, version);
                 });
-                let context = format!("{} v{version} array {number}", message.api_key);
+                let context = format!("{} v{version} array {index}", message.api_key);
                 assert!(
-                    matches!(refused, Err(WireError::CountTooLarge { count, .. }) if count == claim),
-                    "{context}: {refused:?}"
+                    matches!(result, Err(WireError::CountTooLarge { count, .. }) if count == claim),
+                    "{context}: {result:?}"
                 );
                 assert_eq!(memory.count_total, 0, "{context}");
-                assert_eq!(decode(side, bytes.to_vec(), message, version), refused, "{context}");
+                assert_eq!(decode(side, bytes.to_vec(), message, version), result, "{context}");
             }
         }
     });
@@ -275,14 +275,14 @@ fn false_counts_are_refused_without_allocating() {
 #[test]
 fn unknown_tagged_fields_decode_within_the_bound() {
     for_each_message(|side, message, version| {
-        for number in 0..arrays(message.fields) {
-            let fill = Some((number, Fill::Tagged(2_000)));
+        for index in 0..arrays(message.fields) {
+            let fill = Some((index, Fill::Tagged(2_000)));
             let bytes = Sparse::message(side, message, version, fill);
             let bound = bytes.len() * MAX_AMPLIFICATION + usize::try_from(SLACK).unwrap();
             let mut decoded = Ok(());
             let memory =
                 allocation_counter::measure(|| decoded = decode(side, bytes, message, version));
-            let context = format!("{} v{version} array {number}", message.api_key);
+            let context = format!("{} v{version} array {index}", message.api_key);
             assert_eq!(decoded, Ok(()), "{context}");
             assert!(memory.bytes_max <= u64::try_from(bound).unwrap(), "{context}: {memory:?}");
         }
@@ -314,10 +314,10 @@ fn a_section_has_ten_thousand_tagged_fields_at_most() {
         let memory = allocation_counter::measure(|| decoded = decode(side, many, message, version));
         assert_eq!(decoded, Ok(()));
         assert!(memory.bytes_max <= u64::try_from(bound).unwrap(), "{memory:?}");
-        let refused = decode(side, tags(10_001), message, version);
+        let result = decode(side, tags(10_001), message, version);
         assert!(
-            matches!(refused, Err(WireError::TooManyUnknownTags { limit: 10_000, .. })),
-            "{refused:?}"
+            matches!(result, Err(WireError::TooManyUnknownTags { limit: 10_000, .. })),
+            "{result:?}"
         );
     });
 }

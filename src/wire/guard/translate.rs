@@ -1,11 +1,11 @@
 //! Translates between Kafka's wire format and the encoding that `kafka-protocol` accepts.
 
-use super::check::{UnknownTags, tag_count, to_usize};
+use super::check::{UnknownTagBudget, tag_count, to_usize};
 use super::cursor::Cursor;
 use super::schema::{Field, Kind, Layout, with_tag};
 use super::utf8;
 use crate::wire::WireError;
-use crate::wire::fields::{FIRST_KEPT_TAG, Kept};
+use crate::wire::fields::{FIRST_PRIVATE_TAG, ExtraField};
 use alloc::borrow::Cow;
 use alloc::vec::Vec;
 use core::mem::{replace, take};
@@ -18,15 +18,15 @@ use core::mem::{replace, take};
 /// - Unknown tagged fields that would take too much memory are dropped.
 /// - A field that the `kafka-protocol` type lacks moves to the tagged fields, where
 ///   [`crate::wire::fields`] finds it.
-pub(super) fn to_type(bytes: &[u8], layout: &Layout) -> Result<Vec<u8>, WireError> {
-    let Layout { version, version_of_type, .. } = *layout;
-    translate(bytes, layout, version, version_of_type, UnknownTags::of(bytes.len()))
+pub(super) fn to_codec(bytes: &[u8], layout: &Layout) -> Result<Vec<u8>, WireError> {
+    let Layout { version, codec_version, .. } = *layout;
+    translate(bytes, layout, version, codec_version, UnknownTagBudget::of(bytes.len()))
 }
 
 /// The reverse: re-encodes the output of `kafka-protocol` from `codec_version` to `version`.
-pub(super) fn of_type(bytes: &[u8], layout: &Layout) -> Result<Vec<u8>, WireError> {
-    let Layout { version, version_of_type, .. } = *layout;
-    translate(bytes, layout, version_of_type, version, UnknownTags::UNLIMITED)
+pub(super) fn from_codec(bytes: &[u8], layout: &Layout) -> Result<Vec<u8>, WireError> {
+    let Layout { version, codec_version, .. } = *layout;
+    translate(bytes, layout, codec_version, version, UnknownTagBudget::UNLIMITED)
 }
 
 fn translate(
@@ -34,7 +34,7 @@ fn translate(
     layout: &Layout,
     from: i16,
     to: i16,
-    unknown: UnknownTags,
+    unknown: UnknownTagBudget,
 ) -> Result<Vec<u8>, WireError> {
     let cursor = Cursor::new(bytes, 0, layout.is_flexible);
     let out = Vec::with_capacity(bytes.len());
@@ -50,7 +50,7 @@ struct Translation<'a> {
     cursor: Cursor<'a>,
     from: i16,
     to: i16,
-    unknown: UnknownTags,
+    unknown: UnknownTagBudget,
     out: Vec<u8>,
 }
 
@@ -58,7 +58,7 @@ struct Translation<'a> {
 struct Gap {
     at: usize,
     kind: &'static Kind,
-    kept: &'static Kept,
+    extra: &'static ExtraField,
 }
 
 impl<'a> Translation<'a> {
@@ -68,9 +68,9 @@ impl<'a> Translation<'a> {
         for field in fields {
             match (field.is_untagged(self.from), field.is_untagged(self.to)) {
                 (true, true) => self.value(field)?,
-                (true, false) => moved.extend(self.moved(field)?),
-                (false, true) => match field.kept {
-                    Some(kept) => gaps.push(Gap { at: self.out.len(), kind: &field.kind, kept }),
+                (true, false) => moved.extend(self.move_to_tag(field)?),
+                (false, true) => match field.extra {
+                    Some(extra) => gaps.push(Gap { at: self.out.len(), kind: &field.kind, extra }),
                     // A topic name that the input version replaces with a topic id.
                     None => self.put_length(&field.kind, Some(0)),
                 },
@@ -139,15 +139,15 @@ impl<'a> Translation<'a> {
     /// Converts an untagged field to its private tagged field; `None` if it has its default value.
     /// A string is stored without its length prefix. It may be too short to stay within the
     /// amplification bound, so it counts against the budget for unknown tagged fields.
-    fn moved(&mut self, field: &'static Field) -> Result<Option<(u32, Vec<u8>)>, WireError> {
+    fn move_to_tag(&mut self, field: &'static Field) -> Result<Option<(u32, Vec<u8>)>, WireError> {
         let value = if let Kind::String = field.kind {
             let string = self.string(field.name, &field.kind)?.filter(|_| self.unknown.admit());
             string.map(|string| string.into_owned().into_bytes())
         } else {
-            let value = self.apart(|this| this.value(field))?;
-            field.kept.is_some_and(|kept| value != kept.default).then_some(value)
+            let value = self.capture(|this| this.value(field))?;
+            field.extra.is_some_and(|extra| value != extra.default).then_some(value)
         };
-        Ok(field.kept.zip(value).map(|(kept, value)| (kept.tag, value)))
+        Ok(field.extra.zip(value).map(|(extra, value)| (extra.tag, value)))
     }
 
     fn tags(
@@ -162,24 +162,24 @@ impl<'a> Translation<'a> {
             let tag = self.cursor.varint(name)?;
             let size = self.cursor.varint(name)?;
             if let Some(field) = with_tag(fields, tag) {
-                tagged.push((tag, self.apart(|this| this.value(field))?));
+                tagged.push((tag, self.capture(|this| this.value(field))?));
             } else {
                 unknown.push((tag, self.cursor.take(name, to_usize(size))?));
             }
         }
         // Fill the gaps in reverse order, since each insertion shifts the bytes after it.
-        for Gap { at, kind, kept } in gaps.iter().rev() {
-            let value = unknown.iter().find(|(tag, _)| *tag == kept.tag).map(|(_, value)| *value);
-            let value = self.apart(|this| {
+        for Gap { at, kind, extra } in gaps.iter().rev() {
+            let value = unknown.iter().find(|(tag, _)| *tag == extra.tag).map(|(_, value)| *value);
+            let value = self.capture(|this| {
                 if let (Kind::String, Some(string)) = (kind, value) {
                     this.put_length(kind, Some(string.len()));
                 }
-                this.out.extend(value.unwrap_or(kept.default));
+                this.out.extend(value.unwrap_or(extra.default));
                 Ok(())
             })?;
             self.out.splice(at..at, value);
         }
-        unknown.retain(|(tag, _)| *tag < FIRST_KEPT_TAG);
+        unknown.retain(|(tag, _)| *tag < FIRST_PRIVATE_TAG);
         if !unknown.is_empty() && !self.unknown.admit() {
             unknown.clear();
         }
@@ -194,14 +194,14 @@ impl<'a> Translation<'a> {
     }
 
     /// Runs `write` on an empty buffer, and returns its output. `self.out` is unchanged.
-    fn apart(
+    fn capture(
         &mut self,
         write: impl FnOnce(&mut Self) -> Result<(), WireError>,
     ) -> Result<Vec<u8>, WireError> {
         let before = take(&mut self.out);
         let written = write(self);
-        let apart = replace(&mut self.out, before);
-        written.map(|()| apart)
+        let captured = replace(&mut self.out, before);
+        written.map(|()| captured)
     }
 
     /// Writes the length of a value of this kind; `None` for null.

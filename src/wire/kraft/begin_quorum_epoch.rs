@@ -7,24 +7,24 @@ use kafka_protocol::messages::begin_quorum_epoch_response::{self, NodeEndpoint};
 use kafka_protocol::messages::{BeginQuorumEpochRequest as Message, BeginQuorumEpochResponse};
 use uuid::Uuid;
 
-use super::partition::{self, Origin, listeners, node_endpoints, only, topic_name};
+use super::partition::{self, RequestOrigin, listeners, node_endpoints, only, topic_name};
 use crate::kraft::message::{Answer, BeginQuorumEpochRequest, Node, RequestHeader};
 use crate::kraft::voters::{BlankListenerName, Endpoints, Host, ReplicaKey};
-use crate::wire::text;
+use crate::wire::str_bytes;
 
 node_endpoints!(NodeEndpoint);
 
 pub(super) fn parse_request<'m>(
     message: &'m Message,
-    origin: &Origin<'_>,
+    origin: &RequestOrigin<'_>,
 ) -> Result<(RequestHeader<'m>, BeginQuorumEpochRequest), BlankListenerName> {
-    let named = only(&message.topics).and_then(|topic| {
+    let metadata_partition = only(&message.topics).and_then(|topic| {
         let partition = only(&topic.partitions)?;
         partition::is_metadata(&topic.topic_name, partition.partition_index).then_some(partition)
     });
-    let header = origin.header(message.cluster_id.as_ref(), named.is_some());
-    let nothing = begin_quorum_epoch_request::PartitionData::default();
-    let it = named.unwrap_or(&nothing);
+    let header = origin.header(message.cluster_id.as_ref(), metadata_partition.is_some());
+    let empty = begin_quorum_epoch_request::PartitionData::default();
+    let it = metadata_partition.unwrap_or(&empty);
     let voter = ReplicaKey::from_wire(message.voter_id.0, it.voter_directory_id.as_u128());
     let endpoints = message.leader_endpoints.iter();
     let endpoints = endpoints.map(|it| (it.name.as_str(), it.host.as_str(), it.port));
@@ -63,7 +63,7 @@ pub(super) fn request(begin: &BeginQuorumEpochRequest, cluster_id: &str) -> Mess
         .with_topic_name(topic_name())
         .with_partitions(vec![partition]);
     Message::default()
-        .with_cluster_id(Some(text(cluster_id)))
+        .with_cluster_id(Some(str_bytes(cluster_id)))
         .with_voter_id(begin.voter.map_or(-1, |voter| voter.id).into())
         .with_topics(vec![topic])
         .with_leader_endpoints(listeners!(LeaderEndpoint, begin.leader_endpoints))

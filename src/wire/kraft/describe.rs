@@ -21,7 +21,7 @@ pub fn describe_quorum_response(
     request: &DescribeQuorumRequest,
     description: Option<&QuorumDescription>,
 ) -> DescribeQuorumResponse {
-    if !asks_for_metadata(request) {
+    if !is_for_metadata_partition(request) {
         return unknown_partitions(request);
     }
     let (partition, nodes) = match description {
@@ -34,7 +34,7 @@ pub fn describe_quorum_response(
 }
 
 /// Whether the request lists only the metadata partition.
-fn asks_for_metadata(request: &DescribeQuorumRequest) -> bool {
+fn is_for_metadata_partition(request: &DescribeQuorumRequest) -> bool {
     let Some(topic) = only(&request.topics) else { return false };
     let Some(partition) = only(&topic.partitions) else { return false };
     is_metadata(&topic.topic_name, partition.partition_index)

@@ -7,24 +7,24 @@ use kafka_protocol::messages::end_quorum_epoch_response::{self, NodeEndpoint};
 use kafka_protocol::messages::{EndQuorumEpochRequest as Message, EndQuorumEpochResponse};
 use uuid::Uuid;
 
-use super::partition::{self, Origin, listeners, node_endpoints, only, topic_name};
+use super::partition::{self, RequestOrigin, listeners, node_endpoints, only, topic_name};
 use crate::kraft::message::{Answer, EndQuorumEpochRequest, Node, RequestHeader};
 use crate::kraft::voters::{BlankListenerName, Endpoints, Host, ReplicaKey};
-use crate::wire::text;
+use crate::wire::str_bytes;
 
 node_endpoints!(NodeEndpoint);
 
 pub(super) fn parse_request<'m>(
     message: &'m Message,
-    origin: &Origin<'_>,
+    origin: &RequestOrigin<'_>,
 ) -> Result<(RequestHeader<'m>, EndQuorumEpochRequest), BlankListenerName> {
-    let named = only(&message.topics).and_then(|topic| {
+    let metadata_partition = only(&message.topics).and_then(|topic| {
         let partition = only(&topic.partitions)?;
         partition::is_metadata(&topic.topic_name, partition.partition_index).then_some(partition)
     });
-    let header = origin.header(message.cluster_id.as_ref(), named.is_some());
-    let nothing = end_quorum_epoch_request::PartitionData::default();
-    let it = named.unwrap_or(&nothing);
+    let header = origin.header(message.cluster_id.as_ref(), metadata_partition.is_some());
+    let empty = end_quorum_epoch_request::PartitionData::default();
+    let it = metadata_partition.unwrap_or(&empty);
     let endpoints = message.leader_endpoints.iter();
     let endpoints = endpoints.map(|it| (it.name.as_str(), it.host.as_str(), it.port));
     let request = EndQuorumEpochRequest {
@@ -81,7 +81,7 @@ pub(super) fn request(end: &EndQuorumEpochRequest, cluster_id: &str) -> Message 
         .with_topic_name(topic_name())
         .with_partitions(vec![partition]);
     Message::default()
-        .with_cluster_id(Some(text(cluster_id)))
+        .with_cluster_id(Some(str_bytes(cluster_id)))
         .with_topics(vec![topic])
         .with_leader_endpoints(listeners!(LeaderEndpoint, end.leader_endpoints))
 }

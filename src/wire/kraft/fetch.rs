@@ -3,7 +3,7 @@
 //! The topic is identified only by its id. As on Kafka's controllers, a request below version 13 is
 //! treated as a request for another topic.
 
-use super::partition::{self, METADATA_TOPIC_ID, Origin, only};
+use super::partition::{self, METADATA_TOPIC_ID, RequestOrigin, only};
 use crate::kraft::ReadRecords;
 use crate::kraft::log::{ControlMessage, MetadataBatch, MetadataBatches, OffsetAndEpoch};
 use crate::kraft::message::{
@@ -12,7 +12,7 @@ use crate::kraft::message::{
 };
 use crate::kraft::voters::{Host, ReplicaKey};
 use crate::wire::WireError;
-use crate::wire::text;
+use crate::wire::str_bytes;
 use alloc::vec;
 use alloc::vec::Vec;
 use bytes::Bytes;
@@ -47,16 +47,16 @@ const UNKNOWN: i64 = -1;
 
 pub(super) fn parse_request<'m>(
     message: &'m Message,
-    origin: &Origin<'_>,
+    origin: &RequestOrigin<'_>,
 ) -> (RequestHeader<'m>, FetchRecordsRequest) {
-    let named = only(&message.topics).and_then(|topic| {
+    let metadata_partition = only(&message.topics).and_then(|topic| {
         let partition = only(&topic.partitions)?;
         let is_metadata = topic.topic_id == METADATA_TOPIC_ID && partition.partition == 0;
         is_metadata.then_some(partition)
     });
-    let header = origin.header(message.cluster_id.as_ref(), named.is_some());
-    let nothing = FetchPartition::default();
-    let it = named.unwrap_or(&nothing);
+    let header = origin.header(message.cluster_id.as_ref(), metadata_partition.is_some());
+    let empty = FetchPartition::default();
+    let it = metadata_partition.unwrap_or(&empty);
     let replica_id = if origin.version >= REPLICA_STATE {
         message.replica_state.replica_id
     } else {
@@ -133,7 +133,7 @@ pub(super) fn request(fetch: &FetchRecordsRequest, cluster_id: &str, version: i1
     let topic =
         FetchTopic::default().with_topic_id(METADATA_TOPIC_ID).with_partitions(vec![partition]);
     let mut message = Message::default()
-        .with_cluster_id(Some(text(cluster_id)))
+        .with_cluster_id(Some(str_bytes(cluster_id)))
         .with_max_wait_ms(fetch.max_wait_ms)
         .with_max_bytes(fetch.max_bytes)
         .with_topics(vec![topic]);
@@ -149,12 +149,12 @@ pub(super) fn request(fetch: &FetchRecordsRequest, cluster_id: &str, version: i1
 pub(super) fn parse_response(
     message: &FetchResponse,
 ) -> Result<Answer<FetchedRecords<Vec<LogBatch>>>, WireError> {
-    let named = only(&message.responses).and_then(|topic| {
+    let metadata_partition = only(&message.responses).and_then(|topic| {
         let partition = only(&topic.partitions)?;
         let is_metadata = topic.topic_id == METADATA_TOPIC_ID && partition.partition_index == 0;
         is_metadata.then_some(partition)
     });
-    let partition = match named {
+    let partition = match metadata_partition {
         Some(it) => {
             let (leader, body) = (&it.current_leader, fetched(it)?);
             let (leader_id, epoch) = (leader.leader_id.0, leader.leader_epoch);
@@ -185,7 +185,7 @@ fn fetched(partition: &PartitionData) -> Result<FetchedRecords<Vec<LogBatch>>, W
 fn endpoint(node: &Node) -> NodeEndpoint {
     NodeEndpoint::default()
         .with_node_id(node.id.into())
-        .with_host(text(&node.host))
+        .with_host(str_bytes(&node.host))
         .with_port(node.port.into())
 }
 

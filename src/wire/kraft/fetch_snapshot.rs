@@ -12,13 +12,13 @@ use kafka_protocol::messages::fetch_snapshot_response::{
 use kafka_protocol::messages::{FetchSnapshotRequest as Message, FetchSnapshotResponse, TopicName};
 use uuid::Uuid;
 
-use super::partition::{self, Origin, node_endpoints, only, topic_name};
+use super::partition::{self, RequestOrigin, node_endpoints, only, topic_name};
 use crate::error_code::ErrorCode;
 use crate::kraft::ReadSnapshot;
 use crate::kraft::log::OffsetAndEpoch;
 use crate::kraft::message::{Answer, FetchSnapshotRequest, FetchedSnapshot, Node, RequestHeader};
 use crate::kraft::voters::{Host, ReplicaKey};
-use crate::wire::text;
+use crate::wire::str_bytes;
 
 /// The first version with the replica's directory id (KIP-853).
 const DIRECTORY_ID: i16 = 1;
@@ -27,12 +27,12 @@ node_endpoints!(NodeEndpoint);
 
 pub(super) fn parse_request<'m>(
     message: &'m Message,
-    origin: &Origin<'_>,
+    origin: &RequestOrigin<'_>,
 ) -> (RequestHeader<'m>, FetchSnapshotRequest) {
-    let named = named(message).filter(|(topic, it)| partition::is_metadata(topic, it.partition));
-    let header = origin.header(message.cluster_id.as_ref(), named.is_some());
-    let nothing = RequestedPartition::default();
-    let it = named.map_or(&nothing, |(_, partition)| partition);
+    let metadata_partition = only_partition(message).filter(|(topic, it)| partition::is_metadata(topic, it.partition));
+    let header = origin.header(message.cluster_id.as_ref(), metadata_partition.is_some());
+    let empty = RequestedPartition::default();
+    let it = metadata_partition.map_or(&empty, |(_, partition)| partition);
     let request = FetchSnapshotRequest {
         replica: ReplicaKey::from_wire(message.replica_id.0, it.replica_directory_id.as_u128()),
         leader_epoch: it.current_leader_epoch,
@@ -44,14 +44,14 @@ pub(super) fn parse_request<'m>(
 }
 
 /// The partition of a request that has exactly one.
-fn named(message: &Message) -> Option<(&TopicName, &RequestedPartition)> {
+fn only_partition(message: &Message) -> Option<(&TopicName, &RequestedPartition)> {
     let topic = only(&message.topics)?;
     only(&topic.partitions).map(|partition| (&topic.name, partition))
 }
 
 /// The single partition of a request, if it is not the metadata partition.
 pub(super) fn other_partition(message: &Message) -> Option<(TopicName, i32)> {
-    let (topic, it) = named(message)?;
+    let (topic, it) = only_partition(message)?;
     (!partition::is_metadata(topic, it.partition)).then(|| (topic.clone(), it.partition))
 }
 
@@ -112,7 +112,7 @@ pub(super) fn request(fetch: &FetchSnapshotRequest, cluster_id: &str, version: i
         .with_name(topic_name())
         .with_partitions(vec![partition]);
     Message::default()
-        .with_cluster_id(Some(text(cluster_id)))
+        .with_cluster_id(Some(str_bytes(cluster_id)))
         .with_replica_id(fetch.replica.id.into())
         .with_max_bytes(fetch.max_bytes)
         .with_topics(vec![topic])

@@ -19,12 +19,12 @@ pub(super) const METADATA_TOPIC_ID: Uuid = Uuid::from_u128(1);
 const NO_LEADER: i32 = -1;
 
 /// The version of a request, and the listener on which it arrived.
-pub(super) struct Origin<'a> {
+pub(super) struct RequestOrigin<'a> {
     pub(super) version: i16,
     pub(super) listener: &'a ListenerName,
 }
 
-impl Origin<'_> {
+impl RequestOrigin<'_> {
     pub(super) fn header<'m>(
         &self,
         cluster_id: Option<&'m StrBytes>,
@@ -94,7 +94,7 @@ macro_rules! node_endpoints {
             let endpoint = |node: &Node| {
                 <$endpoint>::default()
                     .with_node_id(node.id.into())
-                    .with_host(text(&node.host))
+                    .with_host(str_bytes(&node.host))
                     .with_port(node.port)
             };
             nodes.iter().map(endpoint).collect()
@@ -118,8 +118,8 @@ macro_rules! listeners {
     ($listener:ty, $endpoints:expr) => {{
         let listener = |endpoint: &$crate::kraft::voters::Endpoint| {
             <$listener>::default()
-                .with_name($crate::wire::text(endpoint.listener.as_str()))
-                .with_host($crate::wire::text(&endpoint.host))
+                .with_name($crate::wire::str_bytes(endpoint.listener.as_str()))
+                .with_host($crate::wire::str_bytes(&endpoint.host))
                 .with_port(endpoint.port)
         };
         $endpoints.iter().map(listener).collect()

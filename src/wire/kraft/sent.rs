@@ -14,7 +14,7 @@ use crate::kraft::message::{
 };
 use crate::kraft::voters::ListenerName;
 use crate::wire::decode::decode_response;
-use crate::wire::{Preamble, WireError, text};
+use crate::wire::{Preamble, WireError, str_bytes};
 use alloc::format;
 use bytes::{Bytes, BytesMut};
 use core::fmt::Display;
@@ -71,7 +71,7 @@ pub fn encode_request(
             let UpdateVoterRequest { leader_epoch, voter, endpoints, supported_versions } = update;
             let levels = (supported_versions.min(), supported_versions.max());
             let message = update_message(*leader_epoch, *voter, endpoints, levels);
-            let message = message.with_cluster_id(Some(text(cluster_id)));
+            let message = message.with_cluster_id(Some(str_bytes(cluster_id)));
             at(ApiKey::UpdateRaftVoter, 0)?.encode(&message)
         }
         Request::AddVoter(AddVoterRequest { timeout_ms, voter, endpoints }) => {
@@ -136,7 +136,7 @@ impl<'a> Outgoing<'a> {
             .with_request_api_key(api_key)
             .with_request_api_version(version)
             .with_correlation_id(correlation_id)
-            .with_client_id(Some(text(sender.client_id)));
+            .with_client_id(Some(str_bytes(sender.client_id)));
         let header_version = key.request_header_version(version);
         let size = header.compute_size(header_version).map_err(malformed)?;
         let mut bytes = BytesMut::with_capacity(size + body);

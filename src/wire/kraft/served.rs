@@ -1,6 +1,6 @@
 //! Requests that a replica receives, and its replies.
 
-use super::partition::Origin;
+use super::partition::RequestOrigin;
 use super::voters::acknowledge;
 use super::{
     add_voter, add_voter_response, begin_quorum_epoch, end_quorum_epoch, fetch, fetch_snapshot,
@@ -71,7 +71,7 @@ impl Received {
         let mut reply_to = ReplyTo::new(preamble);
         let (_, message) = decode_request(request)?;
         if let RequestKind::FetchSnapshot(message) = &message {
-            reply_to = reply_to.about(fetch_snapshot::other_partition(message));
+            reply_to = reply_to.with_other_partition(fetch_snapshot::other_partition(message));
         }
         Ok(Self { message, reply_to })
     }
@@ -89,7 +89,7 @@ impl Received {
     /// `Deviation:` such a request terminates Kafka's controller.
     #[doc(alias = "request")]
     pub fn asked(&self, listener: &ListenerName) -> Result<Asked<'_>, BlankListenerName> {
-        let origin = Origin { version: self.reply_to.version(), listener };
+        let origin = RequestOrigin { version: self.reply_to.version(), listener };
         Ok(match &self.message {
             RequestKind::Vote(message) => {
                 let (header, request) = vote::parse_request(message, &origin);
@@ -139,7 +139,7 @@ impl ReplyTo {
         Self { preamble, other_partition: None }
     }
 
-    pub(super) fn about(self, other_partition: Option<(TopicName, i32)>) -> Self {
+    pub(super) fn with_other_partition(self, other_partition: Option<(TopicName, i32)>) -> Self {
         Self { other_partition, ..self }
     }
 

@@ -6,11 +6,11 @@ use kafka_protocol::messages::vote_response::{self, NodeEndpoint};
 use kafka_protocol::messages::{VoteRequest as Message, VoteResponse, vote_request};
 use uuid::Uuid;
 
-use super::partition::{self, Origin, node_endpoints, only, topic_name};
+use super::partition::{self, RequestOrigin, node_endpoints, only, topic_name};
 use crate::kraft::log::OffsetAndEpoch;
 use crate::kraft::message::{Answer, Node, RequestHeader, VoteRequest};
 use crate::kraft::voters::{Host, ReplicaKey};
-use crate::wire::text;
+use crate::wire::str_bytes;
 
 /// The first version with pre-votes, which earlier ones cannot express.
 pub(super) const PRE_VOTE: i16 = 2;
@@ -19,15 +19,15 @@ node_endpoints!(NodeEndpoint);
 
 pub(super) fn parse_request<'m>(
     message: &'m Message,
-    origin: &Origin<'_>,
+    origin: &RequestOrigin<'_>,
 ) -> (RequestHeader<'m>, VoteRequest) {
-    let named = only(&message.topics).and_then(|topic| {
+    let metadata_partition = only(&message.topics).and_then(|topic| {
         let partition = only(&topic.partitions)?;
         partition::is_metadata(&topic.topic_name, partition.partition_index).then_some(partition)
     });
-    let header = origin.header(message.cluster_id.as_ref(), named.is_some());
-    let nothing = vote_request::PartitionData::default();
-    let it = named.unwrap_or(&nothing);
+    let header = origin.header(message.cluster_id.as_ref(), metadata_partition.is_some());
+    let empty = vote_request::PartitionData::default();
+    let it = metadata_partition.unwrap_or(&empty);
     let voter = ReplicaKey::from_wire(message.voter_id.0, it.voter_directory_id.as_u128());
     let request = VoteRequest {
         voter: (voter.id >= 0).then_some(voter),
@@ -70,7 +70,7 @@ pub(super) fn request(vote: &VoteRequest, cluster_id: &str) -> Message {
         .with_topic_name(topic_name())
         .with_partitions(vec![partition]);
     Message::default()
-        .with_cluster_id(Some(text(cluster_id)))
+        .with_cluster_id(Some(str_bytes(cluster_id)))
         .with_voter_id(vote.voter.map_or(-1, |voter| voter.id).into())
         .with_topics(vec![topic])
 }

@@ -6,7 +6,7 @@ use crate::kraft::message::{Acknowledge, AddVoter, RemoveVoter, UpdateVoter};
 use crate::kraft::voters::{BlankListenerName, Endpoints, ListenerName, ReplicaKey};
 use crate::kraft::{ChangeError, CurrentLeader};
 use crate::wire::fields::AckWhenCommittedField;
-use crate::wire::{Preamble, WireError, decode_request, guard, text};
+use crate::wire::{Preamble, WireError, decode_request, guard, str_bytes};
 use alloc::string::ToString;
 use alloc::vec::Vec;
 use bytes::{Bytes, BytesMut};
@@ -75,7 +75,7 @@ pub fn update_voter(
 /// [`encode_add_voter`]. Kafka's leaders ignore the timeout.
 pub fn add_voter_request(add: &AddVoter<'_>, timeout_ms: i32) -> AddRaftVoterRequest {
     AddRaftVoterRequest::default()
-        .with_cluster_id(add.cluster_id.map(text))
+        .with_cluster_id(add.cluster_id.map(str_bytes))
         .with_timeout_ms(timeout_ms)
         .with_voter_id(add.voter.id)
         .with_voter_directory_id(Uuid::from_u128(add.voter.directory_bits()))
@@ -85,7 +85,7 @@ pub fn add_voter_request(add: &AddVoter<'_>, timeout_ms: i32) -> AddRaftVoterReq
 /// The `RemoveRaftVoter` request for this change.
 pub fn remove_voter_request(remove: &RemoveVoter<'_>) -> RemoveRaftVoterRequest {
     RemoveRaftVoterRequest::default()
-        .with_cluster_id(remove.cluster_id.map(text))
+        .with_cluster_id(remove.cluster_id.map(str_bytes))
         .with_voter_id(remove.voter.id)
         .with_voter_directory_id(Uuid::from_u128(remove.voter.directory_bits()))
 }
@@ -94,7 +94,7 @@ pub fn remove_voter_request(remove: &RemoveVoter<'_>) -> RemoveRaftVoterRequest 
 pub fn update_voter_request(update: &UpdateVoter<'_>) -> UpdateRaftVoterRequest {
     let levels = (update.min_version, update.max_version);
     let message = update_message(update.leader_epoch, update.voter, &update.endpoints, levels);
-    message.with_cluster_id(update.cluster_id.map(text))
+    message.with_cluster_id(update.cluster_id.map(str_bytes))
 }
 
 /// An `UpdateRaftVoter` request without the cluster id.
@@ -143,7 +143,7 @@ pub fn update_voter_response(
         WireLeader::default()
             .with_leader_id(leader.id.into())
             .with_leader_epoch(leader.epoch)
-            .with_host(at.map(|at| text(&at.host)).unwrap_or_default())
+            .with_host(at.map(|at| str_bytes(&at.host)).unwrap_or_default())
             .with_port(at.map_or(0, |at| at.port.into()))
     });
     UpdateRaftVoterResponse::default()

@@ -13,7 +13,7 @@ use crate::topic::TopicIdPartition;
 use crate::wire::fetch::{
     RequestBuilder, aborted_transactions, answered_topics, replica_id, response_head,
 };
-use crate::wire::text;
+use crate::wire::str_bytes;
 use alloc::vec;
 use core::ops::RangeInclusive;
 use kafka_protocol::messages::fetch_response::{EpochEndOffset, LeaderIdAndEpoch, PartitionData};
@@ -123,7 +123,7 @@ pub fn list_offsets_request(request: &ReplicaListOffsets) -> ListOffsetsRequest 
             ListOffsetsTarget::Earliest => -2,
         });
     let topic = ListOffsetsTopic::default()
-        .with_name(TopicName(text(&request.topic)))
+        .with_name(TopicName(str_bytes(&request.topic)))
         .with_partitions(vec![partition]);
     ListOffsetsRequest::default()
         .with_replica_id(request.replica_id.into())

@@ -178,7 +178,7 @@ impl StreamsRequest {
             Self::Describe(request) => {
                 let groups = request.group_ids.iter().cloned();
                 StreamsResponse::Describe(
-                    groups.map(|id| DescribedGroup::refused(id, code)).collect(),
+                    groups.map(|id| DescribedGroup::failed(id, code)).collect(),
                 )
             }
             Self::TopologyDescriptionUpdate(_) => {

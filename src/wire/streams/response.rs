@@ -72,7 +72,7 @@ impl DescribedGroup {
         Self { group_id, result, authorized_operations: None }
     }
 
-    pub(in crate::wire) const fn refused(group_id: String, code: ErrorCode) -> Self {
+    pub(in crate::wire) const fn failed(group_id: String, code: ErrorCode) -> Self {
         Self::new(group_id, Err(StreamsGroupError::Unavailable { code }))
     }
 }
@@ -224,7 +224,7 @@ impl Writer {
     }
 
     fn group(&mut self, described: &DescribedGroup) {
-        const HIDDEN: &str =
+        const UNAUTHORIZED_TOPICS: &str =
             "The described group uses topics that the client is not authorized to describe.";
         let DescribedGroup { group_id, result, authorized_operations } = described;
         match result {
@@ -236,7 +236,7 @@ impl Writer {
             Err(error) => {
                 let message = match error.code() {
                     ErrorCode::GroupIdNotFound => Some(format!("Group {group_id} not found.")),
-                    ErrorCode::TopicAuthorizationFailed => Some(HIDDEN.into()),
+                    ErrorCode::TopicAuthorizationFailed => Some(UNAUTHORIZED_TOPICS.into()),
                     _ => message(error),
                 };
                 self.error(error.code(), message.as_deref()).string(group_id).string("");

@@ -17,11 +17,11 @@ use crate::transaction::{
 use crate::transaction_version::TransactionVersion;
 
 /// The first version of `EndTxn` that bumps the producer epoch (KIP-890).
-const NEW_EPOCH: i16 = 5;
+const EPOCH_BUMP: i16 = 5;
 
 /// The first versions whose clients know `PRODUCER_FENCED`. `InitProducerId` has its own.
 pub(super) const FENCED: i16 = 2;
-const FENCED_AT_START: i16 = 4;
+const INIT_PRODUCER_ID_FENCED: i16 = 4;
 
 /// Kafka's `NO_PRODUCER_ID` and `NO_PRODUCER_EPOCH`.
 const NO_PRODUCER: ProducerKey = ProducerKey::new(-1, -1);
@@ -54,17 +54,17 @@ pub fn init_producer_id_response(
     result: Result<ProducerKey, ErrorCode>,
     version: i16,
 ) -> InitProducerIdResponse {
-    let (error, producer) = parts(result, NO_PRODUCER);
+    let (error, producer) = split_result(result, NO_PRODUCER);
     InitProducerIdResponse::default()
-        .with_error_code(code_for(error, version, FENCED_AT_START))
+        .with_error_code(code_for(error, version, INIT_PRODUCER_ID_FENCED))
         .with_producer_id(producer.id.into())
         .with_producer_epoch(producer.epoch)
 }
 
-fn parts<T>(result: Result<T, ErrorCode>, nothing: T) -> (ErrorCode, T) {
+fn split_result<T>(result: Result<T, ErrorCode>, fallback: T) -> (ErrorCode, T) {
     match result {
         Ok(value) => (ErrorCode::None, value),
-        Err(error) => (error, nothing),
+        Err(error) => (error, fallback),
     }
 }
 
@@ -93,13 +93,13 @@ pub fn add_offsets_response(
     result: Result<(), ErrorCode>,
     version: i16,
 ) -> AddOffsetsToTxnResponse {
-    let (error, ()) = parts(result, ());
+    let (error, ()) = split_result(result, ());
     AddOffsetsToTxnResponse::default().with_error_code(code_for(error, version, FENCED))
 }
 
 /// Converts an `EndTxn` request of this version for the coordinator.
 pub fn end_transaction(request: &EndTxnRequest, version: i16) -> EndTransaction<'_> {
-    let has_new_epoch = version >= NEW_EPOCH;
+    let has_new_epoch = version >= EPOCH_BUMP;
     EndTransaction {
         transactional_id: &request.transactional_id,
         producer: ProducerKey::new(*request.producer_id, request.producer_epoch),
@@ -113,7 +113,7 @@ pub fn end_transaction_response(
     result: Result<Option<ProducerKey>, ErrorCode>,
     version: i16,
 ) -> EndTxnResponse {
-    let (error, producer) = parts(result, None);
+    let (error, producer) = split_result(result, None);
     let producer = producer.unwrap_or(NO_PRODUCER);
     EndTxnResponse::default()
         .with_error_code(code_for(error, version, FENCED))
@@ -161,5 +161,5 @@ pub fn allocate_producer_ids_response(
 
 /// Converts a transactional id to its `kafka-protocol` type.
 pub(super) fn id(transactional_id: &str) -> TransactionalId {
-    TransactionalId(super::text(transactional_id))
+    TransactionalId(super::str_bytes(transactional_id))
 }

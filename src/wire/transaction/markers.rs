@@ -10,7 +10,7 @@ use kafka_protocol::messages::write_txn_markers_response::{
 };
 use kafka_protocol::messages::{WriteTxnMarkersRequest, WriteTxnMarkersResponse};
 
-use super::{by_topic, error_of, text};
+use super::{by_topic, error_of, str_bytes};
 use crate::error_code::ErrorCode;
 use crate::topic::TopicPartition;
 use crate::transaction::{MarkId, MarkOutcome, ProducerKey, TransactionMarker};
@@ -193,7 +193,7 @@ pub fn markers_response<'r>(
     let markers = producers.into_iter().map(|(producer_id, topics)| {
         let topics = topics.into_iter().map(|(topic, partitions)| {
             WritableTxnMarkerTopicResult::default()
-                .with_name(text(topic).into())
+                .with_name(str_bytes(topic).into())
                 .with_partitions(partitions)
         });
         WritableTxnMarkerResult::default()

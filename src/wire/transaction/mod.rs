@@ -102,7 +102,7 @@ pub use partitions::{
 use alloc::vec::Vec;
 use kafka_protocol::messages::TopicName;
 
-use super::text;
+use super::str_bytes;
 use crate::error_code::ErrorCode;
 use crate::topic::TopicPartition;
 
@@ -110,7 +110,7 @@ use crate::topic::TopicPartition;
 fn by_topic(partitions: &[TopicPartition]) -> impl Iterator<Item = (TopicName, Vec<i32>)> {
     let topics = partitions.chunk_by(|one, other| one.topic == other.topic);
     topics.map(|partitions| {
-        let name = partitions.first().map_or_else(Default::default, |it| text(&it.topic));
+        let name = partitions.first().map_or_else(Default::default, |it| str_bytes(&it.topic));
         (TopicName(name), partitions.iter().map(|it| it.partition).collect())
     })
 }

@@ -12,7 +12,7 @@ use kafka_protocol::messages::add_partitions_to_txn_response::{
 use kafka_protocol::messages::{AddPartitionsToTxnRequest, AddPartitionsToTxnResponse};
 
 use super::client::{FENCED, id};
-use super::{code_for, error_of, text};
+use super::{code_for, error_of, str_bytes};
 use crate::error_code::ErrorCode;
 use crate::topic::TopicName;
 use crate::transaction::{AddPartitions, ProducerKey, TopicPartitions};
@@ -79,7 +79,7 @@ pub fn added_partitions(
 ) -> impl ExactSizeIterator<Item = AddedPartitions<'_>> {
     let is_batched = version >= BATCHED;
     let count = if is_batched { request.transactions.len() } else { 1 };
-    (0..count).map(move |number| match request.transactions.get(number) {
+    (0..count).map(move |index| match request.transactions.get(index) {
         Some(it) if is_batched => AddedPartitions {
             transactional_id: &it.transactional_id,
             producer: ProducerKey::new(*it.producer_id, it.producer_epoch),
@@ -127,7 +127,7 @@ impl<'m> AddedPartitions<'m> {
         &self,
         mut find: impl FnMut(&str, i32) -> Result<TopicName, ErrorCode>,
     ) -> Result<Vec<TopicName>, Vec<ErrorCode>> {
-        let (mut names, mut errors, mut is_refused) = (Vec::new(), Vec::new(), false);
+        let (mut names, mut errors, mut has_error) = (Vec::new(), Vec::new(), false);
         for topic in self.topics {
             let mut name = None;
             let is_allowed = self.is_batched || !INTERNAL_TOPICS.contains(&topic.name.as_str());
@@ -137,7 +137,7 @@ impl<'m> AddedPartitions<'m> {
                 } else {
                     Err(ErrorCode::TopicAuthorizationFailed)
                 };
-                is_refused |= found.is_err();
+                has_error |= found.is_err();
                 errors.push(match found {
                     Ok(found) => {
                         name = Some(found);
@@ -148,7 +148,7 @@ impl<'m> AddedPartitions<'m> {
             }
             names.push(name.unwrap_or_else(|| TopicName::from(topic.name.as_str())));
         }
-        if is_refused { Err(errors) } else { Ok(names) }
+        if has_error { Err(errors) } else { Ok(names) }
     }
 
     /// The partitions by topic, with the names that [`check`](Self::check) has returned.
@@ -298,7 +298,7 @@ fn merge_topics(topics: &[TopicPartitions<'_>]) -> Vec<AddPartitionsToTxnTopic> 
     let (mut indexes, mut seen) = (BTreeMap::new(), BTreeSet::new());
     for &TopicPartitions { topic, partitions } in topics {
         let index = *indexes.entry(topic).or_insert_with(|| {
-            merged.push(AddPartitionsToTxnTopic::default().with_name(text(topic).into()));
+            merged.push(AddPartitionsToTxnTopic::default().with_name(str_bytes(topic).into()));
             merged.len() - 1
         });
         if let Some(merged) = merged.get_mut(index) {

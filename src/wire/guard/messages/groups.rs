@@ -120,7 +120,7 @@ pub(in crate::wire::guard) const DELETE_GROUPS_RESPONSE: Message = Message {
             Array(&Struct(&[
                 Field::new("group_id", String),
                 Field::new("error_code", INT16),
-                Field::new("error_message", String).since(3).kept(&ERROR_MESSAGE).nullable(),
+                Field::new("error_message", String).since(3).extra(&ERROR_MESSAGE).nullable(),
             ])),
         ),
     ],

@@ -122,7 +122,7 @@ pub(in crate::wire::guard) const WRITE_TXN_MARKERS: Message = Message {
                 ])),
             ),
             Field::new("coordinator_epoch", INT32),
-            Field::new("transaction_version", INT8).since(2).kept(&TRANSACTION_VERSION),
+            Field::new("transaction_version", INT8).since(2).extra(&TRANSACTION_VERSION),
         ])),
     )],
     ..request::<WriteTxnMarkersRequest>()

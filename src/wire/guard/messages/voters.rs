@@ -43,7 +43,7 @@ pub(in crate::wire::guard) const ADD_RAFT_VOTER: Message = Message {
         Field::new("voter_id", INT32),
         Field::new("voter_directory_id", UUID),
         LISTENERS,
-        Field::new("ack_when_committed", BOOLEAN).since(1).kept(&ACK_WHEN_COMMITTED),
+        Field::new("ack_when_committed", BOOLEAN).since(1).extra(&ACK_WHEN_COMMITTED),
     ],
     ..request::<AddRaftVoterRequest>()
 };

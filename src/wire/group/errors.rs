@@ -7,8 +7,8 @@ use kafka_protocol::messages::{
     ListGroupsResponse, RequestKind, ResponseKind,
 };
 
-use super::classic::refused_join;
-use super::fetch::refused_fetch;
+use super::classic::join_error_response;
+use super::fetch::fetch_error_response;
 use super::{
     PendingCommit, PendingDelete, PendingTxnCommit, consumer_heartbeat_response, described_group,
     heartbeat_response, leave_group_response, sync_group_response,
@@ -43,7 +43,7 @@ pub fn error_response(
     let classic = ClassicGroupError::Coordinator { code: error };
     let code = error.code();
     Some(match request {
-        RequestKind::JoinGroup(_) => refused_join(error, version).into(),
+        RequestKind::JoinGroup(_) => join_error_response(error, version).into(),
         RequestKind::SyncGroup(_) => sync_group_response(Err(classic)).into(),
         RequestKind::Heartbeat(_) if error == ErrorCode::CoordinatorLoadInProgress => {
             heartbeat_response(Ok(())).into()
@@ -55,13 +55,13 @@ pub fn error_response(
             consumer_heartbeat_response("", Err(error)).into()
         }
         RequestKind::OffsetCommit(request) => {
-            PendingCommit::refused(request.clone(), version, error).into()
+            PendingCommit::error_response(request.clone(), version, error).into()
         }
         RequestKind::TxnOffsetCommit(request) => {
-            PendingTxnCommit::refused(request.clone(), version, error).into()
+            PendingTxnCommit::error_response(request.clone(), version, error).into()
         }
-        RequestKind::OffsetFetch(request) => refused_fetch(request.clone(), version, error).into(),
-        RequestKind::OffsetDelete(_) => PendingDelete::refused(error).into(),
+        RequestKind::OffsetFetch(request) => fetch_error_response(request.clone(), version, error).into(),
+        RequestKind::OffsetDelete(_) => PendingDelete::error_response(error).into(),
         RequestKind::DescribeGroups(request) => {
             let groups = request.groups.iter().map(|id| described_group(id, Err(classic), version));
             DescribeGroupsResponse::default().with_groups(groups.collect()).into()
