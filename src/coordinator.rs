@@ -7,24 +7,25 @@ use tracing::debug;
 
 use crate::error_code::ErrorCode;
 
-/// The partition of a coordinator's log that a group id or transactional id belongs to, by Java's
-/// hash of the string. O(length).
+/// Returns the partition of `__consumer_offsets` or `__transaction_state` that a group id or
+/// transactional id belongs to, by Java's `String.hashCode`. O(length).
 ///
-/// The number of partitions must never change. Ids would get other coordinators, which do not know
-/// them.
+/// The partition count must never change. Otherwise ids would map to other coordinators, which do
+/// not have their state.
 ///
 /// ```
 /// use kafka_coordination::partition_of;
 ///
 /// assert_eq!(partition_of("payments-0", 50), 22);
 /// ```
+#[doc(alias = "partitionFor")]
 pub fn partition_of(id: &str, partitions: u32) -> u32 {
-    // Java has no positive counterpart of the lowest number; Kafka takes 0.
+    // `i32::MIN` has no absolute value; Kafka's `Utils.abs` returns 0 for it.
     let hash = java_hash(id).checked_abs().unwrap_or_default().cast_unsigned();
     hash.checked_rem(partitions).unwrap_or_default()
 }
 
-/// Java's hash of a string. O(length).
+/// Java's `String.hashCode`. O(length).
 pub(crate) fn java_hash(text: &str) -> i32 {
     let units = text.encode_utf16();
     units.fold(0_i32, |hash, unit| hash.wrapping_mul(31).wrapping_add(i32::from(unit)))
@@ -33,16 +34,16 @@ pub(crate) fn java_hash(text: &str) -> i32 {
 /// The lifecycle state of a coordinator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Status {
-    /// It reads the partition.
+    /// The coordinator is replaying its partition.
     Loading,
-    /// It serves requests.
+    /// The coordinator serves requests.
     Ready,
-    /// Another one has taken over.
+    /// Another coordinator has taken over.
     Closed,
 }
 
 impl Status {
-    /// The code for requests that come too early or too late.
+    /// Returns the error code for a request while the coordinator is loading or closed.
     pub(crate) const fn serve(self) -> Result<(), ErrorCode> {
         match self {
             Self::Ready => Ok(()),
@@ -52,8 +53,8 @@ impl Status {
     }
 }
 
-/// The reason why there is no coordinator for an id on this broker. The client tries again, or
-/// looks for the coordinator.
+/// Why this broker cannot serve a group id or transactional id. The client retries, or looks up the
+/// coordinator again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum CoordinatorError {
@@ -63,7 +64,7 @@ pub enum CoordinatorError {
         /// The partition of the coordinator's log.
         partition: u32,
     },
-    /// The partition is being read.
+    /// The partition is being loaded.
     #[error("partition {partition} is being loaded")]
     Loading {
         /// The partition of the coordinator's log.
@@ -81,7 +82,7 @@ impl CoordinatorError {
     }
 }
 
-/// A machine with the coordinator epoch under which it was made.
+/// A coordinator with the coordinator epoch in which it was created.
 #[derive(Clone, Debug)]
 struct Elected<M> {
     epoch: i32,
@@ -91,10 +92,10 @@ struct Elected<M> {
 
 /// The coordinators of one broker: one for each partition of their log that the broker leads.
 ///
-/// `M` is what the host keeps a coordinator in: the coordinator itself, a lock around it, or the
-/// sender to its task. A coordinator exists for one leader epoch of its partition. Hand results of
-/// writes and calls to the coordinator that asked for them, [found](Self::at) by partition and
-/// epoch, and drop them if it is gone.
+/// `M` is the host's handle to a coordinator: the coordinator itself, a lock around it, or the
+/// sender to its task. A coordinator exists for one leader epoch of its partition. Pass the results
+/// of writes and calls to the coordinator that requested them, [looked up](Self::at) by partition
+/// and epoch, and drop the results if that coordinator is gone.
 ///
 /// ```
 /// use kafka_coordination::{CoordinatorError, Coordinators};
@@ -115,23 +116,24 @@ struct Elected<M> {
 pub struct Coordinators<M> {
     partitions: u32,
     elected: BTreeMap<u32, Elected<M>>,
-    /// The highest leader epoch that an election or a resignation has named, by partition.
+    /// The highest leader epoch seen in an election or a resignation, by partition.
     epochs: BTreeMap<u32, i32>,
 }
 
 impl<M> Coordinators<M> {
-    /// No coordinators, for a log with so many partitions.
+    /// Creates an empty set of coordinators, for a topic with this partition count.
     pub const fn new(partitions: u32) -> Self {
         Self { partitions, elected: BTreeMap::new(), epochs: BTreeMap::new() }
     }
 
-    /// This broker leads a partition from this epoch on, and begins to load it. Returns the
-    /// coordinator that the host closes: the one that was there, or `machine` itself if the
-    /// election is stale. An equal epoch loads the partition again. O(log partitions), like the
-    /// methods below.
+    /// Reports that this broker leads a partition from this epoch on, and begins to load it.
+    /// Returns the coordinator that the host must close: the previous coordinator, or `machine`
+    /// itself if the election is stale. An equal epoch reloads the partition. O(log partitions),
+    /// like the methods below.
     ///
     /// Deviation: elections and resignations of an earlier epoch are ignored, as by Kafka's group
-    /// coordinator. Its transaction coordinator follows them.
+    /// coordinator. Kafka's transaction coordinator acts on them.
+    #[doc(alias = "onElection")]
     pub fn elected(&mut self, partition: u32, epoch: i32, machine: M) -> Option<M> {
         let latest = self.epochs.entry(partition).or_insert(epoch);
         if epoch < *latest {
@@ -143,8 +145,8 @@ impl<M> Coordinators<M> {
         self.elected.insert(partition, elected).map(|former| former.machine)
     }
 
-    /// A partition is loaded. Returns whether its coordinator is still the one of this epoch. If
-    /// not, there was another election in the meantime.
+    /// Marks a partition as loaded. Returns whether the coordinator of this epoch was still
+    /// loading. If not, there was another election in the meantime.
     pub fn loaded(&mut self, partition: u32, epoch: i32) -> bool {
         match self.elected.get_mut(&partition) {
             Some(elected) if elected.epoch == epoch && elected.is_loading => {
@@ -155,11 +157,12 @@ impl<M> Coordinators<M> {
         }
     }
 
-    /// Another broker leads the partition from this epoch on, or the partition is deleted (`None`).
-    /// Returns the coordinator, which the host closes.
+    /// Reports that another broker leads the partition from this epoch on, or that the partition is
+    /// deleted (`None`). Returns the coordinator, which the host must close.
     ///
     /// A coordinator of this epoch or a later one stays: the resignation is stale. After `None`,
     /// epochs may start over.
+    #[doc(alias = "onResignation")]
     pub fn resigned(&mut self, partition: u32, epoch: Option<i32>) -> Option<M> {
         if let Some(epoch) = epoch {
             let latest = self.epochs.entry(partition).or_insert(epoch);
@@ -200,19 +203,21 @@ impl<M> Coordinators<M> {
         elected.map(|elected| &mut elected.machine)
     }
 
-    /// The machines that are ready, by partition, each with its epoch: to merge lists and
-    /// deadlines.
+    /// Iterates over the loaded coordinators, each with its partition and epoch, for example to
+    /// merge their listings and deadlines.
     pub fn ready(&mut self) -> impl Iterator<Item = (u32, i32, &mut M)> {
         let ready = self.elected.iter_mut().filter(|(_, elected)| !elected.is_loading);
         ready.map(|(&partition, elected)| (partition, elected.epoch, &mut elected.machine))
     }
 
-    /// All machines, loaded or not, by partition: each has to get the updates of the metadata.
+    /// Iterates over all coordinators, loaded or not, by partition. Each must receive metadata
+    /// updates.
     pub fn all(&mut self) -> impl Iterator<Item = &mut M> {
         self.elected.values_mut().map(|elected| &mut elected.machine)
     }
 
-    /// Whether any partition is being loaded: lists of all ids are not complete then.
+    /// Whether any partition is being loaded. Listings of groups or transactions are then
+    /// incomplete.
     pub fn is_loading(&self) -> bool {
         self.elected.values().any(|elected| elected.is_loading)
     }

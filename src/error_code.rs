@@ -1,18 +1,17 @@
-//! Kafka's error codes: one table of number, name and whether a client may send the request again.
+//! Kafka's error codes: one table of code, name and whether the error is retriable.
 
 use core::fmt;
 use core::str::FromStr;
 use thiserror::Error;
 
-/// Defines [`ErrorCode`] and everything that is read off the table below.
+/// Defines [`ErrorCode`] and its lookup functions from the table below.
 macro_rules! error_codes {
     ($($(#[$doc:meta])* $variant:ident = $code:literal, $name:literal, $retriable:literal;)*) => {
         /// An error code of the Kafka protocol, as Kafka 4.4 defines them.
         ///
-        /// The number travels as an `i16`, see [`code`](Self::code) and
-        /// [`from_code`](Self::from_code). Brokers newer than this crate may send numbers that are
-        /// not here; Kafka's clients treat those as
-        /// [`UnknownServerError`](Self::UnknownServerError).
+        /// The code is an `i16` on the wire, see [`code`](Self::code) and
+        /// [`from_code`](Self::from_code). Brokers newer than this crate may send unknown codes;
+        /// Kafka's clients treat those as [`UnknownServerError`](Self::UnknownServerError).
         ///
         /// ```
         /// use kafka_coordination::ErrorCode;
@@ -29,11 +28,11 @@ macro_rules! error_codes {
             $($(#[$doc])* $variant = $code,)*
         }
 
-        /// All codes, by rising number.
+        /// All codes, in ascending order.
         const ALL: &[ErrorCode] = &[$(ErrorCode::$variant),*];
 
         impl ErrorCode {
-            /// The code with this number; `None` for a number that Kafka does not define. O(1).
+            /// Returns the error with this code, or `None` if Kafka does not define the code. O(1).
             pub const fn from_code(code: i16) -> Option<Self> {
                 match code {
                     $($code => Some(Self::$variant),)*
@@ -56,7 +55,7 @@ macro_rules! error_codes {
                 }
             }
 
-            /// The code with this name, upper case as [`name`](Self::name) gives it.
+            /// Returns the error with this name, in upper case as [`name`](Self::name) returns it.
             pub fn from_name(name: &str) -> Option<Self> {
                 match name {
                     $($name => Some(Self::$variant),)*
@@ -67,14 +66,14 @@ macro_rules! error_codes {
     };
 }
 
-// Number, name, and whether a request may be retried: Kafka,
+// Code, name, and whether the error is retriable, as in Kafka's
 // `org.apache.kafka.common.protocol.Errors`.
 error_codes! {
     /// The server failed in a way that no other code describes.
     UnknownServerError = -1, "UNKNOWN_SERVER_ERROR", false;
     /// No error.
     None = 0, "NONE", false;
-    /// The offset lies outside of what the log holds.
+    /// The offset is outside the log's range of offsets.
     OffsetOutOfRange = 1, "OFFSET_OUT_OF_RANGE", false;
     /// A record batch fails its checksum, has a bad size or is malformed.
     CorruptMessage = 2, "CORRUPT_MESSAGE", true;
@@ -86,7 +85,7 @@ error_codes! {
     LeaderNotAvailable = 5, "LEADER_NOT_AVAILABLE", true;
     /// This broker is not the leader, or for a read not a replica, of the partition.
     NotLeaderOrFollower = 6, "NOT_LEADER_OR_FOLLOWER", true;
-    /// The request was not done within its timeout.
+    /// The request timed out.
     RequestTimedOut = 7, "REQUEST_TIMED_OUT", true;
     /// The broker is not available.
     BrokerNotAvailable = 8, "BROKER_NOT_AVAILABLE", false;
@@ -106,21 +105,21 @@ error_codes! {
     CoordinatorNotAvailable = 15, "COORDINATOR_NOT_AVAILABLE", true;
     /// This broker is not the coordinator that the request needs.
     NotCoordinator = 16, "NOT_COORDINATOR", true;
-    /// The topic's name is not legal, or the operation is not allowed on this topic.
+    /// The topic name is invalid, or the operation is not allowed on this topic.
     InvalidTopicException = 17, "INVALID_TOPIC_EXCEPTION", false;
-    /// The batch list of the request is larger than a segment may be.
+    /// The request's batches are larger than the segment size.
     RecordListTooLarge = 18, "RECORD_LIST_TOO_LARGE", false;
     /// Too few replicas are in sync for the write to be accepted.
     NotEnoughReplicas = 19, "NOT_ENOUGH_REPLICAS", true;
     /// The write was appended, but too few replicas were in sync afterwards.
     NotEnoughReplicasAfterAppend = 20, "NOT_ENOUGH_REPLICAS_AFTER_APPEND", true;
-    /// The number of required acknowledgements is not one of -1, 0 and 1.
+    /// The value of `acks` is not -1, 0 or 1.
     InvalidRequiredAcks = 21, "INVALID_REQUIRED_ACKS", false;
-    /// The member's generation is not the group's.
+    /// The member's generation id is not the group's current generation id.
     IllegalGeneration = 22, "ILLEGAL_GENERATION", false;
-    /// The member's protocols do not fit those of the group.
+    /// The member's protocols are incompatible with the group's.
     InconsistentGroupProtocol = 23, "INCONSISTENT_GROUP_PROTOCOL", false;
-    /// The group id is not legal.
+    /// The group id is invalid.
     InvalidGroupId = 24, "INVALID_GROUP_ID", false;
     /// The group has no member with this id.
     UnknownMemberId = 25, "UNKNOWN_MEMBER_ID", false;
@@ -130,29 +129,29 @@ error_codes! {
     RebalanceInProgress = 27, "REBALANCE_IN_PROGRESS", false;
     /// The offset commit is too large to be stored.
     InvalidCommitOffsetSize = 28, "INVALID_COMMIT_OFFSET_SIZE", false;
-    /// The principal may not do this with the topic.
+    /// The principal is not authorized for this operation on the topic.
     TopicAuthorizationFailed = 29, "TOPIC_AUTHORIZATION_FAILED", false;
-    /// The principal may not do this with the group.
+    /// The principal is not authorized for this operation on the group.
     GroupAuthorizationFailed = 30, "GROUP_AUTHORIZATION_FAILED", false;
-    /// The principal may not do this with the cluster.
+    /// The principal is not authorized for this operation on the cluster.
     ClusterAuthorizationFailed = 31, "CLUSTER_AUTHORIZATION_FAILED", false;
     /// A record's timestamp lies outside of the allowed range.
     InvalidTimestamp = 32, "INVALID_TIMESTAMP", false;
     /// The broker does not offer this SASL mechanism.
     UnsupportedSaslMechanism = 33, "UNSUPPORTED_SASL_MECHANISM", false;
-    /// The request does not fit the state of the SASL exchange.
+    /// The request is not valid in the current state of the SASL exchange.
     IllegalSaslState = 34, "ILLEGAL_SASL_STATE", false;
     /// The version of the request, or of a feature, is not supported.
     UnsupportedVersion = 35, "UNSUPPORTED_VERSION", false;
     /// A topic with this name exists.
     TopicAlreadyExists = 36, "TOPIC_ALREADY_EXISTS", false;
-    /// The partition count is not legal.
+    /// The partition count is invalid.
     InvalidPartitions = 37, "INVALID_PARTITIONS", false;
     /// The replication factor is not positive, or larger than the number of brokers.
     InvalidReplicationFactor = 38, "INVALID_REPLICATION_FACTOR", false;
-    /// The replica assignment is not legal.
+    /// The replica assignment is invalid.
     InvalidReplicaAssignment = 39, "INVALID_REPLICA_ASSIGNMENT", false;
-    /// A configuration value is not legal.
+    /// A config value is invalid.
     InvalidConfig = 40, "INVALID_CONFIG", false;
     /// This node is not the active controller.
     NotController = 41, "NOT_CONTROLLER", true;
@@ -166,11 +165,11 @@ error_codes! {
     OutOfOrderSequenceNumber = 45, "OUT_OF_ORDER_SEQUENCE_NUMBER", false;
     /// The batch's sequences were appended before, and are no longer cached.
     DuplicateSequenceNumber = 46, "DUPLICATE_SEQUENCE_NUMBER", false;
-    /// The producer's epoch is older than the one known.
+    /// The producer epoch is older than the current epoch.
     InvalidProducerEpoch = 47, "INVALID_PRODUCER_EPOCH", false;
     /// The operation is not possible in the transaction's state.
     InvalidTxnState = 48, "INVALID_TXN_STATE", false;
-    /// The producer id is not the one that the transactional id has.
+    /// The producer id is not the one assigned to the transactional id.
     InvalidProducerIdMapping = 49, "INVALID_PRODUCER_ID_MAPPING", false;
     /// The transaction timeout is larger than the broker allows.
     InvalidTransactionTimeout = 50, "INVALID_TRANSACTION_TIMEOUT", false;
@@ -180,7 +179,7 @@ error_codes! {
     TransactionCoordinatorFenced = 52, "TRANSACTION_COORDINATOR_FENCED", false;
     /// The principal may not use the transactional id.
     TransactionalIdAuthorizationFailed = 53, "TRANSACTIONAL_ID_AUTHORIZATION_FAILED", false;
-    /// Security features are switched off.
+    /// Security features are disabled.
     SecurityDisabled = 54, "SECURITY_DISABLED", false;
     /// The operation was not tried, as another part of the request failed.
     OperationNotAttempted = 55, "OPERATION_NOT_ATTEMPTED", false;
@@ -194,7 +193,7 @@ error_codes! {
     UnknownProducerId = 59, "UNKNOWN_PRODUCER_ID", false;
     /// A reassignment of the partition is in progress.
     ReassignmentInProgress = 60, "REASSIGNMENT_IN_PROGRESS", false;
-    /// Delegation tokens are switched off.
+    /// Delegation tokens are disabled.
     DelegationTokenAuthDisabled = 61, "DELEGATION_TOKEN_AUTH_DISABLED", false;
     /// The server does not have this delegation token.
     DelegationTokenNotFound = 62, "DELEGATION_TOKEN_NOT_FOUND", false;
@@ -216,7 +215,7 @@ error_codes! {
     FetchSessionIdNotFound = 70, "FETCH_SESSION_ID_NOT_FOUND", true;
     /// The fetch session epoch is not the expected one.
     InvalidFetchSessionEpoch = 71, "INVALID_FETCH_SESSION_EPOCH", true;
-    /// The leader has no listener of the name by which the request came.
+    /// The leader has no listener that matches the listener on which the request arrived.
     ListenerNotFound = 72, "LISTENER_NOT_FOUND", true;
     /// Topics may not be deleted in this cluster.
     TopicDeletionDisabled = 73, "TOPIC_DELETION_DISABLED", false;
@@ -226,15 +225,15 @@ error_codes! {
     UnknownLeaderEpoch = 75, "UNKNOWN_LEADER_EPOCH", true;
     /// The client cannot read the compression of the records.
     UnsupportedCompressionType = 76, "UNSUPPORTED_COMPRESSION_TYPE", false;
-    /// The broker's epoch is older than the one registered.
+    /// The broker epoch is older than the registered epoch.
     StaleBrokerEpoch = 77, "STALE_BROKER_EPOCH", false;
     /// The new leader's high watermark has not caught up yet.
     OffsetNotAvailable = 78, "OFFSET_NOT_AVAILABLE", true;
-    /// The member must join again with the id that it was given.
+    /// The member must rejoin with the member id in the response.
     MemberIdRequired = 79, "MEMBER_ID_REQUIRED", false;
     /// The preferred leader is not available.
     PreferredLeaderNotAvailable = 80, "PREFERRED_LEADER_NOT_AVAILABLE", true;
-    /// The group has as many members as it may have.
+    /// The group has reached its maximum size.
     GroupMaxSizeReached = 81, "GROUP_MAX_SIZE_REACHED", false;
     /// Another member took over the static member's instance id.
     FencedInstanceId = 82, "FENCED_INSTANCE_ID", false;
@@ -250,7 +249,7 @@ error_codes! {
     InvalidRecord = 87, "INVALID_RECORD", false;
     /// Some offsets are part of a transaction that is not complete.
     UnstableOffsetCommit = 88, "UNSTABLE_OFFSET_COMMIT", true;
-    /// The quota for such operations is used up.
+    /// The throttling quota is exceeded.
     ThrottlingQuotaExceeded = 89, "THROTTLING_QUOTA_EXCEEDED", true;
     /// A newer producer with the same transactional id has taken over.
     ProducerFenced = 90, "PRODUCER_FENCED", false;
@@ -260,7 +259,7 @@ error_codes! {
     DuplicateResource = 92, "DUPLICATE_RESOURCE", false;
     /// The credential does not meet the requirements.
     UnacceptableCredential = 93, "UNACCEPTABLE_CREDENTIAL", false;
-    /// The sender or receiver is not in the set of voters that the other one knows.
+    /// The sender or the receiver of a voter-only request is not one of the expected voters.
     InconsistentVoterSet = 94, "INCONSISTENT_VOTER_SET", false;
     /// The version of the update is not the expected one.
     InvalidUpdateVersion = 95, "INVALID_UPDATE_VERSION", false;
@@ -278,17 +277,17 @@ error_codes! {
     DuplicateBrokerRegistration = 101, "DUPLICATE_BROKER_REGISTRATION", false;
     /// The broker id is not registered.
     BrokerIdNotRegistered = 102, "BROKER_ID_NOT_REGISTERED", false;
-    /// The log belongs to another incarnation of the topic than the request names.
+    /// The log's topic id does not match the topic id in the request.
     InconsistentTopicId = 103, "INCONSISTENT_TOPIC_ID", true;
     /// The cluster id is not this cluster's.
     InconsistentClusterId = 104, "INCONSISTENT_CLUSTER_ID", false;
     /// The transactional id is unknown.
     TransactionalIdNotFound = 105, "TRANSACTIONAL_ID_NOT_FOUND", false;
-    /// The request's use of topic ids does not fit the session's.
+    /// The request's use of topic ids is inconsistent with the fetch session's.
     FetchSessionTopicIdError = 106, "FETCH_SESSION_TOPIC_ID_ERROR", true;
-    /// The replica may not be put into the in-sync set.
+    /// The replica is not eligible to join the ISR.
     IneligibleReplica = 107, "INELIGIBLE_REPLICA", false;
-    /// The partition's change went through, and the requester no longer leads.
+    /// The `AlterPartition` request succeeded, and the requester is no longer the leader.
     NewLeaderElected = 108, "NEW_LEADER_ELECTED", false;
     /// The offset is only in tiered storage.
     OffsetMovedToTieredStorage = 109, "OFFSET_MOVED_TO_TIERED_STORAGE", false;
@@ -298,7 +297,7 @@ error_codes! {
     UnreleasedInstanceId = 111, "UNRELEASED_INSTANCE_ID", false;
     /// The group's members, or the broker, do not support the assignor.
     UnsupportedAssignor = 112, "UNSUPPORTED_ASSIGNOR", false;
-    /// The member's epoch is old; it must retry with a newer one.
+    /// The member epoch is stale; the member must retry with its updated epoch.
     StaleMemberEpoch = 113, "STALE_MEMBER_EPOCH", false;
     /// The request went to an endpoint of the wrong type.
     MismatchedEndpointType = 114, "MISMATCHED_ENDPOINT_TYPE", false;
@@ -322,23 +321,23 @@ error_codes! {
     InvalidShareSessionEpoch = 123, "INVALID_SHARE_SESSION_EPOCH", true;
     /// The share coordinator has a newer state epoch.
     FencedStateEpoch = 124, "FENCED_STATE_EPOCH", false;
-    /// The voter's key is not that of the receiving replica.
+    /// The voter key does not match the key of the receiving replica.
     InvalidVoterKey = 125, "INVALID_VOTER_KEY", false;
-    /// The voter is in the set already.
+    /// The voter is already in the voter set.
     DuplicateVoter = 126, "DUPLICATE_VOTER", false;
-    /// The voter is not in the set.
+    /// The voter is not in the voter set.
     VoterNotFound = 127, "VOTER_NOT_FOUND", false;
-    /// The regular expression is not legal.
+    /// The regular expression is invalid.
     InvalidRegularExpression = 128, "INVALID_REGULAR_EXPRESSION", false;
     /// The client must discard its metadata and bootstrap again.
     RebootstrapRequired = 129, "REBOOTSTRAP_REQUIRED", false;
-    /// The streams group's topology is not legal.
+    /// The streams group's topology is invalid.
     StreamsInvalidTopology = 130, "STREAMS_INVALID_TOPOLOGY", false;
-    /// The epoch of the streams group's topology is not legal.
+    /// The streams group's topology epoch is invalid.
     StreamsInvalidTopologyEpoch = 131, "STREAMS_INVALID_TOPOLOGY_EPOCH", false;
     /// The epoch of the streams group's topology is outdated.
     StreamsTopologyFenced = 132, "STREAMS_TOPOLOGY_FENCED", false;
-    /// The broker holds as many share sessions as it may.
+    /// The broker has reached its limit of share sessions.
     ShareSessionLimitReached = 133, "SHARE_SESSION_LIMIT_REACHED", true;
     /// The group could not be deleted.
     GroupDeletionFailed = 134, "GROUP_DELETION_FAILED", false;
@@ -349,12 +348,12 @@ error_codes! {
 }
 
 impl ErrorCode {
-    /// Every code, by rising number; for tables of counters and the like.
+    /// Iterates over all codes in ascending order, for example to build a table of counters.
     pub fn all() -> impl ExactSizeIterator<Item = Self> {
         ALL.iter().copied()
     }
 
-    /// The number that stands for the code on the wire.
+    /// The numeric code on the wire.
     pub const fn code(self) -> i16 {
         self as i16
     }

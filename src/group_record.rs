@@ -1,23 +1,24 @@
-//! The records of groups: what the log `__consumer_offsets` holds.
+//! The records of groups in `__consumer_offsets`.
 //!
 //! Keys and values are Kafka's, byte for byte. A record without a value is a tombstone.
-//! [`GroupRecord`] reads and writes all that classic and consumer groups keep there:
+//! [`GroupRecord`] reads and writes all records of classic and consumer groups:
 //!
 //! | type | record | value |
 //! | --- | --- | --- |
 //! | 0, 1 | a committed offset | [`OffsetCommitValue`], versions 0 to 4 |
 //! | 2 | a classic group with its members | [`GroupMetadataValue`], versions 0 to 4 |
-//! | 3 | a consumer group's epoch | [`ConsumerGroupMetadataValue`] |
-//! | 4 | what the hash in type 3 has replaced | only tombstones are written |
+//! | 3 | a consumer group's epoch and metadata hash | [`ConsumerGroupMetadataValue`] |
+//! | 4 | the subscription metadata, which the hash in type 3 replaced | only tombstones are written |
 //! | 5 | a member of a consumer group | [`ConsumerGroupMemberMetadataValue`] |
-//! | 6 | the epoch of an assignment | [`ConsumerGroupTargetAssignmentMetadataValue`] |
-//! | 7 | a member's part of it | [`ConsumerGroupTargetAssignmentMemberValue`] |
-//! | 8 | what a member has | [`ConsumerGroupCurrentMemberAssignmentValue`] |
+//! | 6 | the target assignment's epoch | [`ConsumerGroupTargetAssignmentMetadataValue`] |
+//! | 7 | a member's target assignment | [`ConsumerGroupTargetAssignmentMemberValue`] |
+//! | 8 | a member's current assignment | [`ConsumerGroupCurrentMemberAssignmentValue`] |
 //! | 16 | the topics that a regular expression matches | [`ConsumerGroupRegularExpressionValue`] |
 //!
 //! Values borrow: [`Text`] and [`List`] point into the bytes that were read, or into the state that
-//! is to be written. A string that is not UTF-8 stays as it is, so that a tombstone meets the record
-//! that it is for. Deviation: Kafka reads it as `U+FFFD`, and two keys may become one.
+//! is to be written. A string that is not UTF-8 is kept as it is, so that a tombstone's key matches
+//! the key of the record that it deletes. Deviation: Kafka decodes invalid UTF-8 as `U+FFFD`, so
+//! two keys may collide.
 //!
 //! # Streams groups
 //!
@@ -27,18 +28,18 @@
 //! | --- | --- | --- |
 //! | 17 | a streams group's epoch | [`StreamsGroupMetadataValue`] |
 //! | 19 | a member | [`StreamsGroupMemberMetadataValue`] |
-//! | 20 | the epoch of an assignment | [`StreamsGroupTargetAssignmentMetadataValue`] |
-//! | 21 | a member's part of it | [`StreamsGroupTargetAssignmentMemberValue`] |
-//! | 22 | what a member has | [`StreamsGroupCurrentMemberAssignmentValue`] |
+//! | 20 | the target assignment's epoch | [`StreamsGroupTargetAssignmentMetadataValue`] |
+//! | 21 | a member's target assignment | [`StreamsGroupTargetAssignmentMemberValue`] |
+//! | 22 | a member's current assignment | [`StreamsGroupCurrentMemberAssignmentValue`] |
 //! | 23 | the topology | [`StreamsTopology`] |
 //!
 //! # Epochs alone
 //!
 //! A host that only watches the epochs of groups reads [`GroupRecordKey`], and then
 //! [`ConsumerGroupMetadataValue`], [`ShareGroupMetadataValue`] or [`StreamsGroupMetadataValue`].
-//! These refuse bytes that Kafka would not have written (behind the end, tags out of order or
-//! twice, sizes that do not fit, strings that are not UTF-8). Deviation: Kafka's reader takes those
-//! that it can make sense of.
+//! These decoders reject bytes that Kafka would not have written: trailing bytes, unordered or
+//! duplicate tags, wrong tag sizes, and strings that are not UTF-8. Deviation: Kafka's reader
+//! accepts such bytes if it can parse them.
 
 mod classic;
 mod consumer;
@@ -74,7 +75,7 @@ pub use value::{ConsumerGroupMetadataValue, ShareGroupMetadataValue};
 
 use crate::codec::Reader;
 
-/// The version of a value, from 0 to `highest`.
+/// Reads the version of a value, and checks that it is in `0..=highest`.
 fn read_version(reader: &mut Reader<'_>, highest: i16) -> Result<i16, GroupRecordError> {
     let version = reader.int16("version")?;
     let is_known = (0..=highest).contains(&version);

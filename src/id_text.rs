@@ -6,27 +6,27 @@ use core::num::{NonZeroU32, NonZeroU128};
 /// The alphabet of URL-safe base64 (RFC 4648, section 5).
 const BASE64: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
 
-/// How many characters an id has.
+/// The length of an encoded id, in characters.
 pub(crate) const LEN: usize = 22;
 
-/// A string of the right length, read.
+/// A decoded id.
 pub(crate) struct Read {
     /// The id, most significant half first.
     pub(crate) bits: u128,
-    /// What the last character carries beyond the id: 0 in the string that Kafka writes.
+    /// The bits of the last character beyond the id's 128: 0 in a string that Kafka writes.
     pub(crate) beyond: u8,
 }
 
-/// A byte that is not of the alphabet.
+/// A byte that is not in the base64 alphabet.
 pub(crate) struct WrongCharacter {
     pub(crate) byte: u8,
     pub(crate) position: usize,
 }
 
-/// A new id, as Kafka makes them: a random UUID (version 4) whose string does not start with `-`,
-/// which a command line would take for an option.
+/// Generates an id as Kafka does: a random UUID (version 4) whose string does not start with `-`,
+/// which a command line would mistake for an option.
 pub(crate) fn random(random: &mut (impl Random + ?Sized)) -> NonZeroU128 {
-    /// Version 4 and the variant, and nothing drawn.
+    /// The version 4 and variant bits, with all random bits zero.
     const FIXED: NonZeroU128 = NonZeroU128::new(0x4 << 76 | 0b10 << 62).unwrap();
     const DRAWN: u128 = !(0xf << 76 | 0b11 << 62);
     const HALF_WORD: NonZeroU32 = NonZeroU32::new(1 << 16).unwrap();
@@ -40,7 +40,7 @@ pub(crate) fn random(random: &mut (impl Random + ?Sized)) -> NonZeroU128 {
     draws.find(|id| !write(id.get()).starts_with(b"-")).unwrap_or(FIXED)
 }
 
-/// The characters of an id.
+/// Encodes an id.
 pub(crate) fn write(mut bits: u128) -> [u8; LEN] {
     // 22 characters of 6 bits are 132: the last four bits of the last character are padding.
     let mut text = [0; LEN];
@@ -63,7 +63,7 @@ pub(crate) fn write(mut bits: u128) -> [u8; LEN] {
     text
 }
 
-/// The id that these characters encode.
+/// Decodes an id.
 pub(crate) fn read(text: &[u8; LEN]) -> Result<Read, WrongCharacter> {
     let mut bits = 0_u128;
     let mut beyond = 0;

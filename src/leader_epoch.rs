@@ -13,9 +13,9 @@ use thiserror::Error;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 #[allow(clippy::exhaustive_structs, reason = "released as exhaustive")]
 pub struct OffsetAndEpoch {
-    /// The offset; exclusive, if it is an end.
+    /// The offset. An end offset is exclusive.
     pub offset: i64,
-    /// The epoch; of an end, that of the last record before it.
+    /// The leader epoch. For an end offset, the epoch of the last record before it.
     pub epoch: i32,
 }
 
@@ -23,7 +23,7 @@ impl OffsetAndEpoch {
     /// The id of the bootstrap checkpoint, which formatting writes. No leader serves it.
     pub const BOOTSTRAP: Self = Self::new(0, 0);
 
-    /// The end at `offset`, in `epoch`.
+    /// Creates the pair of `offset` and `epoch`.
     pub const fn new(offset: i64, epoch: i32) -> Self {
         Self { offset, epoch }
     }
@@ -81,19 +81,20 @@ pub struct InvalidEpochEntry(EpochEntry);
 /// # Ok::<(), kafka_coordination::InvalidEpochEntry>(())
 /// ```
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[doc(alias = "LeaderEpochFileCache")]
 pub struct LeaderEpochs {
     entries: Vec<EpochEntry>,
 }
 
 impl LeaderEpochs {
-    /// No epochs.
+    /// Creates an empty leader epoch cache.
     pub const fn new() -> Self {
         Self { entries: Vec::new() }
     }
 
-    /// Records that `epoch` starts at `start_offset`, unless it is the latest epoch and starts no
-    /// later. Entries that conflict with the new one are removed. Returns whether anything changed.
-    /// O(1), amortized.
+    /// Records that `epoch` starts at `start_offset`, unless it is already the latest epoch and
+    /// starts at or before that offset. Entries that conflict with the new entry are removed.
+    /// Returns whether anything changed. O(1), amortized.
     ///
     /// # Errors
     ///
@@ -121,8 +122,8 @@ impl LeaderEpochs {
         removes
     }
 
-    /// Removes the epochs that end at or below `start_offset`, and moves the start of the epoch
-    /// that contains it there. Returns whether anything changed. O(epochs).
+    /// Removes the epochs that end at or below `start_offset`, and makes the epoch that contains
+    /// `start_offset` start there. Returns whether anything changed. O(epochs).
     pub fn truncate_from_start(&mut self, start_offset: i64) -> bool {
         let changes = self.entries.first().is_some_and(|first| first.start_offset < start_offset);
         let started = self.entries.partition_point(|entry| entry.start_offset <= start_offset);
@@ -157,9 +158,9 @@ impl LeaderEpochs {
     /// The largest epoch up to `epoch`, and the offset at which it ends, as in an
     /// `OffsetForLeaderEpoch` response.
     ///
-    /// An epoch before the first one is returned itself, with the start of the first one. The
-    /// result is `None` for -1 and for an epoch after the latest one. O(1) for the latest epoch,
-    /// otherwise O(log epochs).
+    /// For an epoch before the first entry, returns that epoch with the first entry's start offset.
+    /// The result is `None` for -1 and for an epoch after the latest epoch. O(1) for the latest
+    /// epoch, otherwise O(log epochs).
     #[inline]
     pub fn end_offset_for(&self, epoch: i32, log_end_offset: i64) -> Option<OffsetAndEpoch> {
         if epoch == -1 {
@@ -185,8 +186,8 @@ impl LeaderEpochs {
         self.entries.push(entry);
     }
 
-    /// The entry with the largest epoch up to `epoch`, and the one with the smallest epoch above
-    /// it.
+    /// Returns the floor entry, with the largest epoch up to `epoch`, and the entry with the next
+    /// higher epoch.
     pub(crate) fn around(&self, epoch: i32) -> (Option<EpochEntry>, Option<EpochEntry>) {
         let above = self.entries.partition_point(|entry| entry.epoch <= epoch);
         let floor = above.checked_sub(1).and_then(|index| self.entries.get(index));

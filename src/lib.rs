@@ -9,8 +9,8 @@
 //!
 //! # Where to start
 //!
-//! Each state machine is useful alone. Its module page has an example that runs as it stands, with
-//! [`ManualClock`] and [`SeededRandom`] in place of a broker's clock and secure generator.
+//! Each state machine is useful alone. Its module page has a runnable example, with [`ManualClock`]
+//! and [`SeededRandom`] in place of a broker's clock and secure random generator.
 //!
 //! | module | decides | start at | Kafka's classes |
 //! | --- | --- | --- | --- |
@@ -66,7 +66,7 @@
 //! short the request that subscribes to them; [`group::GroupConfig::with_bytes_max`] limits groups
 //! and offsets in bytes.
 //!
-//! # State that is kept elsewhere
+//! # State in external storage
 //!
 //! Hosts that keep state in a database or an object store use the decisions alone, as functions of
 //! plain values: [`fetch::inclusion`], [`fetch::retention`], [`producer::judge`],
@@ -78,7 +78,7 @@
 //! # Features
 //!
 //! - `std`, on by default: `SystemClock`, quorum-state files, the topic hash of KIP-1101's first
-//!   draft, and checksums by the processor's instructions. Without it the crate needs only `alloc`.
+//!   draft, and hardware-accelerated checksums. Without it the crate needs only `alloc`.
 //! - `cluster`: what a member of a replicated cluster needs: the loader of the metadata log, and
 //!   the modules `lifecycle` and `partition`. It works without `std`.
 //! - `serde`: stores the exported states of `fetch`, `group`, `producer` and `topology`, and the

@@ -39,7 +39,7 @@ impl LogDirectoryId {
         u128::from_be_bytes(self.0)
     }
 
-    /// A new id: a random UUID whose string does not start with `-`.
+    /// Generates an id: a random UUID whose string does not start with `-`.
     pub fn random(random: &mut (impl Random + ?Sized)) -> Self {
         Self::from_u128(id_text::random(random).get())
     }

@@ -6,10 +6,10 @@ use rand_core::{Rng, TryRng, utils};
 
 /// A source of random numbers that the host injects.
 ///
-/// Every [`rand_core`] 0.10 generator is one, and so is a `&mut` to it: a broker passes
-/// `&mut rand::rng()` of the crate `rand` 0.10. Numbers that peers must not guess, such as fetch
-/// session ids, need such a cryptographically secure generator. Tests and examples pass
-/// [`SeededRandom`], or implement the trait and play a script:
+/// Every [`rand_core`] 0.10 generator implements it, and so does a `&mut` to such a generator: a
+/// broker passes `&mut rand::rng()` of the crate `rand` 0.10. Numbers that peers must not guess,
+/// such as fetch session ids, need such a cryptographically secure generator. Tests and examples
+/// pass [`SeededRandom`], or implement the trait to return scripted values:
 ///
 /// ```
 /// use core::num::NonZeroU32;
@@ -26,25 +26,25 @@ use rand_core::{Rng, TryRng, utils};
 /// assert_eq!(Always(7).below(NonZeroU32::MIN), 0);
 /// ```
 pub trait Random {
-    /// A number drawn from `0..bound`, each with the same chance.
+    /// Returns a uniformly distributed number in `0..bound`.
     fn below(&mut self, bound: NonZeroU32) -> u32;
 }
 
-/// Draws that one number may take. A draw is rejected with a chance below one half, so a sound
-/// generator needs more with a chance below 2^-64; a broken one (always zero, for example) is kept
-/// from looping forever.
+/// The maximum number of samples for one result. A sample is rejected with a probability below one
+/// half, so a sound generator reaches the limit with a probability below 2^-64. The limit keeps a
+/// broken generator (always zero, for example) from looping forever.
 const MAX_DRAWS: u32 = 64;
 
-/// Free of bias: the 2^32 equally likely draws are cut into `bound` equal shares, and a draw from
-/// the rest, which is smaller than a share, is repeated. Cost: O(1), at most two draws on average.
+/// Unbiased rejection sampling: the 2^32 equally likely samples are divided into `bound` equal
+/// buckets, and a sample in the remainder is rejected. Cost: O(1), at most two samples on average.
 impl<R: Rng + ?Sized> Random for R {
     fn below(&mut self, bound: NonZeroU32) -> u32 {
         let bound = bound.get();
         let rest = bound.wrapping_neg() % bound;
         let mut number = 0;
         for _ in 0..MAX_DRAWS {
-            // The high half of draw * bound is the share that the draw falls into, the low half its
-            // position there.
+            // The high half of sample * bound is the sample's bucket, and the low half is its
+            // position in the bucket.
             let product = u64::from(self.next_u32()) * u64::from(bound);
             number = u32::try_from(product >> 32).unwrap_or_default();
             if product & u64::from(u32::MAX) >= u64::from(rest) {
@@ -61,11 +61,11 @@ impl Random for &mut (dyn Random + '_) {
     }
 }
 
-/// A generator whose numbers follow from its seed; for tests, simulations and examples.
+/// A deterministic generator with a seed; for tests, simulations and examples.
 ///
 /// A seed gives the same numbers in every version of this crate and on every machine. They are easy
-/// to predict: a broker must not draw fetch session ids from it, because clients could guess those
-/// of others.
+/// to predict: a broker must not generate fetch session ids with it, because a client could guess
+/// the session ids of other clients.
 ///
 /// ```
 /// use core::num::NonZeroU32;
@@ -118,7 +118,7 @@ mod tests {
     use alloc::vec;
     use alloc::vec::Vec;
 
-    /// Plays its draws once, then repeats the last one.
+    /// Returns its samples in order, then repeats the last sample.
     struct Script {
         draws: Vec<u32>,
         drawn: usize,
@@ -152,8 +152,8 @@ mod tests {
         Random::below(rng, NonZeroU32::new(bound).unwrap())
     }
 
-    /// How many of the 2^32 draws are accepted and give `number`, without trying them all: those
-    /// that give a number are consecutive.
+    /// Counts the accepted 32-bit samples that give `number`. It need not try all 2^32, because the
+    /// samples that give one number are consecutive.
     fn accepted(bound: u64, number: u64) -> u64 {
         let rest = (1 << 32) % bound;
         let first = (number << 32).div_ceil(bound);
@@ -185,7 +185,7 @@ mod tests {
 
     #[test]
     fn a_rejected_draw_is_repeated() {
-        // 2^32 leaves 1 over three equal shares, and draw 0 is that one.
+        // 2^32 divided by 3 leaves a remainder of 1, so sample 0 is rejected.
         let mut rng = Script::new([0, u32::MAX]);
         assert_eq!(below(&mut rng, 3), 2);
         assert_eq!(rng.drawn, 2);
@@ -216,7 +216,7 @@ mod tests {
 
     #[test]
     fn the_numbers_of_a_seed_never_change() {
-        // As another implementation of SplitMix64 has them.
+        // Reference values from another implementation of SplitMix64.
         let mut random = SeededRandom::new(1_234_567);
         assert_eq!(random.next_u64(), 6_457_827_717_110_365_317);
         assert_eq!(random.next_u64(), 3_203_168_211_198_807_973);

@@ -1,6 +1,6 @@
 //! Tables with stable keys: [`Slab`], and [`Registry`], whose entries are also found by name.
 //!
-//! The crate `slab` cannot put an entry back under its former key, which a rollback needs.
+//! The crate `slab` cannot reinsert an entry under its former key, which a rollback needs.
 
 use alloc::vec::Vec;
 use core::hash::{BuildHasher, Hasher};
@@ -9,10 +9,10 @@ use core::marker::PhantomData;
 use foldhash::fast::FixedState;
 use hashbrown::HashTable;
 
-/// How many entries a slab has at most that doubles its memory when it is full.
+/// A full slab doubles its capacity below this length, and grows by an eighth from this length on.
 const DOUBLED: usize = 1024;
 
-/// Entries, each with a key that stays while it is here and is given to another one later.
+/// Entries with stable keys. A key is reused after its entry is removed.
 #[derive(Clone, Debug)]
 pub(crate) struct Slab<T> {
     slots: Vec<Option<T>>,
@@ -36,18 +36,18 @@ impl<T> Slab<T> {
         self.slots.get_mut(key as usize)?.as_mut()
     }
 
-    /// Takes a entry in. Returns its key.
+    /// Inserts an entry, and returns its key.
     pub(crate) fn insert(&mut self, entry: T) -> u32 {
         let key = self.free.pop().unwrap_or_else(|| {
             if self.slots.is_empty() {
-                // Many hold one entry forever, as groups of one member do.
+                // Many slabs only ever hold one entry, as for groups with one member.
                 self.slots.reserve_exact(1);
             } else if self.slots.len() == self.slots.capacity() && self.slots.len() >= DOUBLED {
-                // Doubling would leave up to half of it unused.
+                // Doubling would leave up to half of the capacity unused.
                 self.slots.reserve_exact(self.slots.len() / 8);
             }
             self.slots.push(None);
-            // So many entries take more memory than there is.
+            // Memory runs out before the key overflows.
             u32::try_from(self.slots.len() - 1).unwrap_or(u32::MAX)
         });
         if let Some(slot) = self.slots.get_mut(key as usize) {
@@ -56,7 +56,7 @@ impl<T> Slab<T> {
         key
     }
 
-    /// Puts back what was removed, under the key that it had. Returns whether the key is free.
+    /// Reinserts a removed entry under its former key. Returns whether the key was free.
     fn put_back(&mut self, key: u32, entry: T) -> bool {
         let Some(position) = self.free.iter().rposition(|&free| free == key) else { return false };
         self.free.remove(position);
@@ -72,7 +72,7 @@ impl<T> Slab<T> {
         Some(entry)
     }
 
-    /// How many keys have been given, those that are free included.
+    /// The number of slots, including free slots. Every key is below it.
     pub(crate) const fn numbers(&self) -> usize {
         self.slots.len()
     }
@@ -83,18 +83,18 @@ impl<T> Slab<T> {
             + self.free.capacity() * size_of::<u32>()
     }
 
-    /// All, in the order of their keys.
+    /// Iterates over the entries in key order.
     pub(crate) fn iter(&self) -> impl Iterator<Item = &T> {
         self.slots.iter().flatten()
     }
 
-    /// All with their keys, in their order.
+    /// Iterates over the keys and entries in key order.
     pub(crate) fn iter_mut(&mut self) -> impl Iterator<Item = (u32, &mut T)> {
         (0..).zip(&mut self.slots).filter_map(|(key, slot)| Some((key, slot.as_mut()?)))
     }
 }
 
-/// What is kept in a [`Registry`]. Names are strings, or bytes that may be something else.
+/// An entry of a [`Registry`]. Names are strings, or bytes that need not be UTF-8.
 pub(crate) trait Named<N: ?Sized = str> {
     /// The name, which does not change.
     fn name(&self) -> &N;
@@ -146,12 +146,12 @@ impl<T: Named<N>, N: AsRef<[u8]> + ?Sized> Registry<T, N> {
         self.used_bytes() + self.spare_bytes()
     }
 
-    /// The part of [`table_bytes`](Self::table_bytes) that its entries use.
+    /// The part of [`table_bytes`](Self::table_bytes) that the entries use.
     pub(crate) const fn used_bytes(&self) -> usize {
         self.len() * size_of::<Option<T>>()
     }
 
-    /// The rest, which later entries will use.
+    /// The remaining memory of the table: unused slots, the free list and the hash index.
     pub(crate) fn spare_bytes(&self) -> usize {
         self.entries.spare_bytes() + self.index.allocation_size()
     }
@@ -180,7 +180,7 @@ impl<T: Named<N>, N: AsRef<[u8]> + ?Sized> Registry<T, N> {
         Some((key, self.get_mut(key)?))
     }
 
-    /// The key of the entry with this name, which is made if it is not here.
+    /// Returns the key of the entry with this name. Inserts the result of `make` if there is none.
     pub(crate) fn find_or_insert(&mut self, name: &N, make: impl FnOnce() -> T) -> u32 {
         self.find(name).unwrap_or_else(|| {
             let key = self.entries.insert(make());
@@ -212,17 +212,17 @@ impl<T: Named<N>, N: AsRef<[u8]> + ?Sized> Registry<T, N> {
         }
     }
 
-    /// All, in the order of their keys.
+    /// Iterates over the entries in key order.
     pub(crate) fn iter(&self) -> impl Iterator<Item = &T> {
         self.entries.iter()
     }
 
-    /// All with their keys, in their order.
+    /// Iterates over the keys and entries in key order.
     pub(crate) fn numbered(&self) -> impl Iterator<Item = (u32, &T)> {
         (0..).zip(&self.entries.slots).filter_map(|(key, slot)| Some((key, slot.as_ref()?)))
     }
 
-    /// All with their keys, in their order.
+    /// Iterates over the keys and mutable entries in key order.
     pub(crate) fn iter_mut(&mut self) -> impl Iterator<Item = (u32, &mut T)> {
         self.entries.iter_mut()
     }

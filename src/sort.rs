@@ -34,7 +34,7 @@ fn sorted_indices(len: usize, compare: &dyn Fn(usize, usize) -> Ordering) -> Vec
     order
 }
 
-/// Brings the items into `order`, one cycle of the permutation after the other.
+/// Permutes the items into `order`, one cycle of the permutation at a time.
 fn permute(mut order: Vec<usize>, swap: &mut dyn FnMut(usize, usize)) {
     for start in 0..order.len() {
         let mut position = start;

@@ -2,8 +2,8 @@
 //!
 //! Two clocks are never mixed: [`Monotonic`] is for timeouts, evictions and deadlines,
 //! [`Timestamp`] for times that are stored and outlive a restart. No state machine of this crate
-//! reads a clock; [`Clock`] and its two implementations are a convenience for hosts and tests,
-//! which pass on what they read.
+//! reads a clock. [`Clock`] and its two implementations are a convenience for hosts and tests,
+//! which read the time and pass it in.
 
 #[cfg(feature = "std")]
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
@@ -73,7 +73,7 @@ const fn millis_between(earlier: i64, later: i64) -> i64 {
     if later > earlier { later.saturating_sub(earlier) } else { 0 }
 }
 
-/// Where a host takes the time from, so that a test can substitute another clock.
+/// A host's source of time, so that a test can substitute another clock.
 pub trait Clock {
     /// Now, on the monotonic clock.
     fn monotonic(&self) -> Monotonic;
@@ -92,8 +92,8 @@ impl<C: Clock + ?Sized> Clock for &C {
     }
 }
 
-/// The operating system's clocks. The monotonic one starts at zero when this value is made; copies
-/// agree.
+/// The operating system's clocks. The monotonic clock starts at zero when this value is created,
+/// and copies share that origin.
 #[cfg(feature = "std")]
 #[cfg_attr(docsrs, doc(cfg(feature = "std")))]
 #[derive(Clone, Copy, Debug)]
@@ -135,7 +135,7 @@ fn saturated(ms: u128) -> i64 {
     i64::try_from(ms).unwrap_or(i64::MAX)
 }
 
-/// A clock that stands still until it is moved; for tests and simulations.
+/// A clock that is advanced manually; for tests and simulations.
 ///
 /// ```
 /// use kafka_coordination::{Clock, ManualClock, Timestamp};
@@ -158,14 +158,13 @@ impl ManualClock {
         Self { monotonic: Monotonic(0), timestamp }
     }
 
-    /// Lets `ms` milliseconds pass on both clocks; a negative number turns both back.
+    /// Advances both clocks by `ms` milliseconds; a negative value moves both back.
     pub const fn advance(&mut self, ms: i64) {
         self.monotonic = self.monotonic.saturating_add(ms);
         self.timestamp = self.timestamp.saturating_add(ms);
     }
 
-    /// Sets the wall clock, as an operator or a time server may; the monotonic clock does not
-    /// notice.
+    /// Sets the wall clock, as an operator or a time server may. The monotonic clock is unaffected.
     pub const fn set_timestamp(&mut self, timestamp: Timestamp) {
         self.timestamp = timestamp;
     }

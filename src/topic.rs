@@ -1,4 +1,4 @@
-//! Topics and partitions: how they are named.
+//! The names and ids of topics and partitions.
 
 use alloc::string::String;
 use alloc::sync::Arc;
@@ -34,7 +34,7 @@ impl TopicId {
     /// The all-zero id, which stands for "no id".
     pub const ZERO: Self = Self(Uuid::nil());
 
-    /// How many characters the id has as a string.
+    /// The length of an id's string form, in characters.
     pub const TEXT_LEN: usize = id_text::LEN;
 
     /// The id with these 128 bits, most significant half first.
@@ -47,12 +47,12 @@ impl TopicId {
         self.0.as_u128()
     }
 
-    /// The id with these bytes, in the order in which they travel on the wire.
+    /// The id with these bytes, in wire order.
     pub const fn from_bytes(bytes: [u8; 16]) -> Self {
         Self(Uuid::from_bytes(bytes))
     }
 
-    /// The id's bytes, in the order in which they travel on the wire.
+    /// The id's bytes, in wire order.
     pub const fn as_bytes(&self) -> &[u8; 16] {
         self.0.as_bytes()
     }
@@ -104,10 +104,10 @@ pub enum ParseTopicIdError {
     /// The string does not have [`TopicId::TEXT_LEN`] bytes.
     #[error("a topic id has {} characters, not {length}", TopicId::TEXT_LEN)]
     Length {
-        /// How many bytes it has.
+        /// The length of the string, in bytes.
         length: usize,
     },
-    /// A byte is not of the alphabet of URL-safe base64.
+    /// A byte is not in the URL-safe base64 alphabet.
     #[error("byte {byte:#04x} at {position} is not URL-safe base64")]
     Character {
         /// The byte.
@@ -162,7 +162,7 @@ impl<'de> serde::Deserialize<'de> for TopicId {
 pub struct TopicName(Arc<str>);
 
 impl TopicName {
-    /// The most bytes of a valid name.
+    /// The maximum length of a valid name, in bytes.
     pub const MAX_LEN: usize = 249;
 
     /// Checks that Kafka would create a topic with this name. Kafka: `Topic.validate`. O(length).
@@ -246,7 +246,7 @@ impl From<Arc<str>> for TopicName {
     }
 }
 
-/// Why no topic can have a name. The messages are Kafka's.
+/// Why a topic name is invalid. The messages are Kafka's.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum TopicNameError {
@@ -277,7 +277,7 @@ impl TopicNameError {
     }
 }
 
-/// Whether a topic is the log of one of Kafka's coordinators.
+/// Whether a topic is one of Kafka's internal topics, which hold the coordinators' logs.
 pub(crate) fn is_internal(name: &str) -> bool {
     matches!(name, "__consumer_offsets" | "__transaction_state" | "__share_group_state")
 }
@@ -287,7 +287,7 @@ pub(crate) fn is_valid_name(name: &str) -> bool {
     TopicName::validate(name).is_ok()
 }
 
-/// A partition of a topic that is known by name.
+/// A partition, identified by topic name and index.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[allow(clippy::exhaustive_structs, reason = "released as exhaustive")]
@@ -312,7 +312,7 @@ impl fmt::Display for TopicPartition {
     }
 }
 
-/// A partition of a topic that is known by id.
+/// A partition, identified by topic id and index.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 #[allow(clippy::exhaustive_structs, reason = "released as exhaustive")]
 pub struct TopicIdPartition {

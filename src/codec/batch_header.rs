@@ -6,22 +6,23 @@ use super::record_batch::RecordBatchError;
 use super::writer::Fixed;
 use crate::time::Timestamp;
 
-/// The bytes of a header.
+/// The size of a batch header, in bytes.
 pub(crate) const HEADER: usize = 61;
 
-/// Where the field of the length ends. The length counts from here.
+/// The position after the batch length field. The batch length counts from here.
 pub(super) const LENGTH_END: usize = 12;
 
-/// Where the checksum is.
+/// The position of the CRC field.
 const CHECKSUM: usize = 17;
 
-/// Where the bytes start that the checksum covers: the broker sets base offset and leader epoch.
+/// The position of the first byte that the CRC covers. The base offset and the leader epoch come
+/// before it, because the broker sets them.
 const CHECKED_FROM: usize = 21;
 
 /// The only format since Kafka 4.0 (KIP-98, KIP-724).
 pub(crate) const MAGIC: i8 = 2;
 
-/// The bytes of a record without key, value and headers.
+/// The minimum size of a record: without key, value and headers.
 const LEAST_RECORD: usize = 7;
 
 const COMPRESSION: i16 = 0b111;
@@ -29,11 +30,12 @@ const APPEND_TIME: i16 = 1 << 3;
 const TRANSACTIONAL: i16 = 1 << 4;
 const CONTROL: i16 = 1 << 5;
 
-/// How the records of a batch are compressed.
+/// The compression type of a batch's records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
+#[doc(alias = "CompressionType")]
 pub enum Compression {
-    /// Not at all.
+    /// No compression.
     None,
     /// With gzip.
     Gzip,
@@ -45,13 +47,13 @@ pub enum Compression {
     Zstd,
 }
 
-/// Whose timestamps the records of a batch have.
+/// The timestamp type of a batch's records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[allow(clippy::exhaustive_enums, reason = "one bit")]
 pub enum TimestampType {
-    /// The producer's.
+    /// The producer sets the timestamps.
     CreateTime,
-    /// The broker's: the maximum timestamp of the batch holds for each record.
+    /// The broker sets the timestamp: the batch's maximum timestamp applies to each record.
     LogAppendTime,
 }
 
@@ -65,16 +67,16 @@ pub struct BatchHeader {
     pub partition_leader_epoch: i32,
     /// How the records are compressed.
     pub compression: Compression,
-    /// Whose timestamps the records have.
+    /// The timestamp type of the records.
     pub timestamp_type: TimestampType,
     /// Whether the batch belongs to a transaction.
     pub is_transactional: bool,
-    /// Whether the batch ends a transaction or is of the metadata quorum, and holds no records of a
-    /// client.
+    /// Whether this is a control batch, which holds a transaction marker or control records of the
+    /// metadata quorum, and no client records.
     pub is_control: bool,
-    /// The offset of the last record less that of the first, 0 and above.
+    /// The offset of the last record minus the base offset; 0 and above.
     pub last_offset_delta: i32,
-    /// The timestamp that those of the records count from.
+    /// The timestamp that the records' timestamp deltas are relative to.
     pub base_timestamp: Timestamp,
     /// The highest timestamp of the records; -1 if there is none.
     pub max_timestamp: Timestamp,
@@ -89,8 +91,8 @@ pub struct BatchHeader {
 }
 
 impl BatchHeader {
-    /// The header of a batch at offset 0 without records, producer and transaction, whose records
-    /// will have this time.
+    /// Creates the header of an empty, non-transactional batch at offset 0, without a producer id,
+    /// and with this base and maximum timestamp.
     pub const fn new(timestamp: Timestamp) -> Self {
         Self {
             base_offset: 0,
@@ -116,7 +118,7 @@ impl BatchHeader {
         self.base_offset.saturating_add(self.last_offset_delta as i64)
     }
 
-    /// Reads the header of the batch that these bytes are, and checks it.
+    /// Reads and validates the header. `batch` must be exactly one batch.
     pub(super) fn read(batch: &[u8]) -> Result<Self, RecordBatchError> {
         let (mut header, attributes) = Self::read_fields(batch)?;
         header.compression = compression(attributes)?;
@@ -125,9 +127,9 @@ impl BatchHeader {
         Ok(header)
     }
 
-    /// Reads the fields as they are, whether or not they are possible.
+    /// Reads the fields without validating them.
     ///
-    /// The compression is yet to be read from the attributes, which are returned too.
+    /// `compression` is not set. The caller derives it from the attributes, which are returned too.
     #[inline]
     pub(crate) fn read_fields(batch: &[u8]) -> Result<(Self, i16), Malformed> {
         let mut fields = Reader::new(batch);
@@ -159,7 +161,7 @@ impl BatchHeader {
         Ok((header, attributes))
     }
 
-    /// Whether the batch can lie at that offset.
+    /// Checks that the batch's offsets are valid with this base offset.
     pub(crate) fn check_offsets(&self, base_offset: i64) -> Result<(), RecordBatchError> {
         let last_offset_delta = self.last_offset_delta;
         let end = base_offset.checked_add(last_offset_delta.into()).filter(|&end| end < i64::MAX);
@@ -169,7 +171,7 @@ impl BatchHeader {
         Ok(())
     }
 
-    /// Whether the number of records fits the offsets, and the bytes behind the header.
+    /// Checks the record count against the offset range and the size of the records, `bytes`.
     fn check_count(&self, bytes: usize) -> Result<(), RecordBatchError> {
         let &Self { count, last_offset_delta, .. } = self;
         let possible = match (self.compression, bytes) {
@@ -184,7 +186,7 @@ impl BatchHeader {
         Err(RecordBatchError::Count { count, last_offset_delta, bytes })
     }
 
-    /// The bytes of the header. [`seal`] completes them once the records follow.
+    /// Encodes the header. [`seal`] fills in the length and the CRC once the records are appended.
     pub(crate) fn to_bytes(self) -> [u8; HEADER] {
         let compression = match self.compression {
             Compression::None => 0,
@@ -227,14 +229,14 @@ const fn compression(attributes: i16) -> Result<Compression, RecordBatchError> {
     })
 }
 
-/// Writes the length and the checksum of the batch that these bytes are.
+/// Fills in the length and the CRC. `batch` must be exactly one batch.
 pub(crate) fn seal(batch: &mut [u8]) {
     if let Some((header, records)) = batch.split_first_chunk_mut() {
         seal_header(header, records);
     }
 }
 
-/// Writes the length and the checksum into the header that these records follow.
+/// Fills in the length and the CRC of the header of `records`.
 pub(crate) fn seal_header(header: &mut [u8; HEADER], records: &[u8]) {
     let length = i32::try_from(HEADER - LENGTH_END + records.len()).unwrap_or(i32::MAX);
     put(header, LENGTH_END - 4, length.to_be_bytes());
@@ -242,7 +244,7 @@ pub(crate) fn seal_header(header: &mut [u8; HEADER], records: &[u8]) {
     put(header, CHECKSUM, checksum.to_be_bytes());
 }
 
-/// The checksum that a batch claims, and that of its bytes.
+/// Returns the stored CRC and the computed CRC of a batch.
 pub(crate) fn checksums(batch: &[u8]) -> (u32, u32) {
     let claimed = batch.get(CHECKSUM..).and_then(<[u8]>::first_chunk);
     let claimed = claimed.map_or(0, |bytes| u32::from_be_bytes(*bytes));

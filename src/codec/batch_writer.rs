@@ -6,7 +6,7 @@ use super::batch_header::{BatchHeader, Compression, HEADER, seal};
 use super::record_batch::RecordBatchError;
 use super::writer::put_varint;
 
-/// The length of what is null.
+/// The length that encodes null.
 const NULL: i32 = -1;
 
 /// The size of a zigzag varint.
@@ -15,8 +15,8 @@ const fn varint_size(value: i32) -> i32 {
     (bits.ilog2() / 7 + 1).cast_signed()
 }
 
-/// Writes a record that has the timestamp of its batch, and no headers. Returns `None` if it is
-/// longer than a record can be; nothing was written then.
+/// Writes a record with timestamp delta 0 and no headers. Returns `None`, and writes nothing, if
+/// the record's size overflows an `i32`.
 pub(crate) fn put_record(
     offset_delta: i32,
     key: Option<&[u8]>,
@@ -42,11 +42,11 @@ pub(crate) fn put_record(
     Some(())
 }
 
-/// Returns the batch of these records, each a key and a value, as a coordinator appends it to its
-/// log. A tombstone has no value. O(bytes).
+/// Encodes key-value records as one batch, as a coordinator appends it to its log. A tombstone has
+/// no value. O(bytes).
 ///
-/// The records have the base timestamp of the header. Their number, the last offset, the highest
-/// timestamp and the compression follow from them.
+/// The records get the header's base timestamp. The header's record count, last offset delta and
+/// maximum timestamp are derived from the records, and the batch is uncompressed.
 ///
 /// ```
 /// use kafka_coordination::Timestamp;

@@ -1,12 +1,12 @@
 //! CRC-32C, the checksum of record batches and producer snapshots.
 
-/// The checksum of these parts in a row, with the processor's instructions where it has them.
+/// The checksum of the concatenated parts, hardware-accelerated where available.
 #[cfg(feature = "std")]
 pub(crate) fn crc32c(parts: &[&[u8]]) -> u32 {
     parts.iter().fold(0, |checksum, part| crc32c::crc32c_append(checksum, part))
 }
 
-/// The checksum of these parts in a row, from a table: detecting instructions needs `std`.
+/// The checksum of the concatenated parts, from a table: CPU feature detection needs `std`.
 #[cfg(not(feature = "std"))]
 pub(crate) fn crc32c(parts: &[&[u8]]) -> u32 {
     use crc::{CRC_32_ISCSI, Crc, Table};

@@ -11,7 +11,7 @@ use super::writer::{put_compact_count, put_compact_string, put_uvarint};
 pub(crate) trait Flexible: Sized {
     fn put(&self, out: &mut Vec<u8>);
 
-    /// Allocates for what it has read, never for what a count claims.
+    /// Allocates in proportion to the bytes read, never to an untrusted element count.
     fn read(reader: &mut Reader<'_>) -> Result<Self, Malformed>;
 }
 
@@ -104,7 +104,7 @@ macro_rules! flexible_tuple {
 flexible_tuple!(A 0, B 1);
 flexible_tuple!(A 0, B 1, C 2);
 
-/// A structure that may be null, which a byte in front of it marks.
+/// A nullable structure. A leading byte marks it as null or present.
 pub(crate) trait Nullable: Flexible {}
 
 impl<T: Nullable> Flexible for Option<T> {
@@ -145,7 +145,7 @@ impl<T: Flexible> Flexible for Option<Vec<T>> {
         let Some(count) = reader.compact_count(1, "an array")? else { return Ok(None) };
         let mut elements = Vec::new();
         for read in 0..count {
-            // It doubles, but not beyond the count.
+            // The capacity doubles, but never exceeds the count.
             if read == elements.capacity() {
                 elements.reserve_exact(read.max(4).min(count - read));
             }

@@ -4,7 +4,7 @@ use core::fmt;
 
 use super::reader::{Malformed, Reader};
 
-/// How a list is written.
+/// The encoding of an array and its elements.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[allow(unnameable_types, reason = "a part of what seals `Element`")]
 pub struct Encoding {
@@ -28,10 +28,10 @@ impl<'a> Element<'a> for i32 {
     }
 }
 
-/// A list within a record or a message: values in memory that are to be written, or bytes that are
-/// read element by element.
+/// An array in a record or a message: either a slice of values to encode, or encoded bytes that are
+/// decoded element by element.
 ///
-/// The bytes were checked when the list was made. Nothing is allocated for it.
+/// The bytes were validated when the list was created. Nothing is allocated.
 ///
 /// ```
 /// use kafka_coordination::group_record::List;
@@ -91,7 +91,7 @@ impl<'a, T: Element<'a>> List<'a, T> {
 }
 
 impl<T> List<'_, T> {
-    /// How many elements there are.
+    /// The number of elements.
     pub const fn len(&self) -> usize {
         match self.0 {
             Source::Values(values) => values.len(),
@@ -170,7 +170,7 @@ impl<'a, T, const N: usize> From<&'a [T; N]> for List<'a, T> {
     }
 }
 
-/// Where the elements come from makes no difference.
+/// Compares the elements, whether they come from a slice or from encoded bytes.
 impl<'a, T: Element<'a> + PartialEq> PartialEq for List<'a, T> {
     fn eq(&self, other: &Self) -> bool {
         self.iter().eq(other.iter())

@@ -1,9 +1,9 @@
 //! Kafka's serialisation of integers, strings, arrays and records: one checked reader and one
 //! writer for every format of the crate.
 //!
-//! Two encodings are in use. In non-flexible versions a string has a length of 16 bits and an array
-//! one of 32, -1 for null. In flexible versions (KIP-482) both are *compact*: the length plus one
-//! is an unsigned varint, 0 for null, and structures end with tagged fields. Records have an
+//! Two encodings are in use. In non-flexible versions a string has a 16-bit length and an array a
+//! 32-bit length, -1 for null. In flexible versions (KIP-482) both are *compact*: the length plus
+//! one is an unsigned varint, 0 for null, and structures end with tagged fields. Records have an
 //! encoding of their own, with zigzag varints.
 
 mod batch_header;

@@ -2,21 +2,21 @@
 
 use core::str;
 
-/// Why bytes cannot be read. Each format's own error is made of it.
+/// Why bytes cannot be decoded. Each format converts this into its own error type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[allow(unnameable_types, reason = "a part of what seals `Element`")]
 pub enum Malformed {
-    /// The bytes end within a field, which needs more of them than remain.
+    /// The bytes end within a field.
     Truncated { field: &'static str, needed: usize, remaining: usize },
     /// A varint has more bytes than its type allows.
     Overlong { field: &'static str },
-    /// A length is negative or null, where there must be one.
+    /// A length is negative or null, but the field is not nullable.
     Length { field: &'static str, length: i64 },
     /// A string is not UTF-8.
     NotUtf8 { field: &'static str },
 }
 
-/// The bytes that are not read yet. Nothing is allocated, and every length is checked against the
+/// A cursor over the unread bytes. Nothing is allocated, and every length is checked against the
 /// remaining bytes.
 #[derive(Clone, Copy, Debug)]
 #[allow(unnameable_types, reason = "a part of what seals `Element`")]
@@ -127,12 +127,12 @@ impl<'a> Reader<'a> {
         Err(Malformed::Overlong { field })
     }
 
-    /// A non-flexible length; `None` for any negative one.
+    /// Converts a non-flexible length. Any negative length means null.
     fn length(length: i64) -> Option<usize> {
         usize::try_from(length).ok()
     }
 
-    /// Bytes with a length of 16 bits, or null.
+    /// Bytes with a 16-bit length prefix, or null.
     pub(crate) fn short_bytes(
         &mut self,
         field: &'static str,

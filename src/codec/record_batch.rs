@@ -1,7 +1,7 @@
-//! Record batches of format 2, the one form in which Kafka keeps records.
+//! Record batches of format 2 (magic 2), the only format in which Kafka stores records.
 //!
-//! A batch is a header of 61 bytes and its records, which may be compressed. Offsets, timestamps
-//! and sequences of the records count from those of the header.
+//! A batch is a header of 61 bytes and its records, which may be compressed. The records' offsets,
+//! timestamps and sequences are relative to the base values in the header.
 
 use thiserror::Error;
 
@@ -15,29 +15,29 @@ use crate::time::Timestamp;
 /// The position of the magic byte, in older formats too.
 const MAGIC_AT: usize = 16;
 
-/// The minimum length of a batch of any format, and of this one.
+/// The minimum batch length of any format, and of format 2.
 const LEAST_LENGTHS: (i32, i32) = (14, 49);
 
-/// Why bytes are not a record batch, or not one that can be of a producer.
+/// Why bytes are not a valid record batch, or not a valid batch of a producer.
 ///
-/// A `field` has its name in Kafka's documentation of the record batch.
+/// Each `field` is named as in Kafka's documentation of the record batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[allow(missing_docs, reason = "the message of each variant explains its fields")]
 #[non_exhaustive]
 pub enum RecordBatchError {
-    /// Only the start of a batch is there.
+    /// The bytes end before the batch does.
     #[error("a batch of at least {needed} bytes, of which {available} are there")]
     Incomplete { needed: usize, available: usize },
-    /// The batch length is less than a header takes.
+    /// The batch length is too small for a header.
     #[error("a batch of length {length}")]
     BatchLength { length: i32 },
-    /// A value of a record, or what its length claims, reaches past the end.
+    /// A field of a record, or the length that it declares, extends past the end.
     #[error("{field} needs {needed} bytes, {remaining} are left")]
     Truncated { field: &'static str, needed: usize, remaining: usize },
-    /// Bytes follow the end of the batch, of its records, or of one of them.
+    /// Bytes follow the end of the batch, of its last record, or of a record's fields.
     #[error("{count} bytes follow the end of the {field}")]
     Trailing { field: &'static str, count: usize },
-    /// A length in a record is below the least that it can be.
+    /// A length in a record is below its minimum.
     #[error("{field} is {length}, less than {least}")]
     Length { field: &'static str, length: i32, least: i32 },
     /// A varint has more bytes than its type allows.
@@ -49,14 +49,14 @@ pub enum RecordBatchError {
     /// The checksum is wrong.
     #[error("checksum {expected:08x}, but the bytes have {actual:08x}")]
     Checksum { expected: u32, actual: u32 },
-    /// The attributes name a compression that does not exist.
+    /// The attributes have an unknown compression type.
     #[error("attributes {attributes:#06x} have no known compression")]
     UnknownCompression { attributes: i16 },
-    /// The offsets are negative, or reach past the highest possible one.
+    /// The offsets are negative, or overflow.
     #[error("a batch at offset {base_offset} cannot span {last_offset_delta} more")]
     Offsets { base_offset: i64, last_offset_delta: i32 },
-    /// The number of records is not possible: negative, or more than the batch has offsets or
-    /// bytes. A control batch of a producer has at most one record.
+    /// The record count is invalid: negative, or too high for the batch's offset range or size. A
+    /// control batch of a producer has at most one record.
     #[error("{count} records in {bytes} bytes with {last_offset_delta} as last offset delta")]
     Count { count: i32, last_offset_delta: i32, bytes: usize },
     /// A client's batch has gaps in its offsets, or no records.
@@ -76,10 +76,10 @@ pub enum RecordBatchError {
     #[error("a control record without {field}")]
     Missing { field: &'static str },
     /// The version of a control record's key or value is negative. Unknown higher versions are read
-    /// as the highest known one, as in Kafka.
+    /// as the highest known version, as in Kafka.
     #[error("{field} has version {version}")]
     ControlVersion { field: &'static str, version: i16 },
-    /// A control record of a producer neither commits nor aborts.
+    /// A control record of a producer is neither a commit marker nor an abort marker.
     #[error("a control record of type {control_type} does not end a transaction")]
     ControlType { control_type: i16 },
     /// The records do not fit into one batch.
@@ -88,8 +88,9 @@ pub enum RecordBatchError {
 }
 
 impl RecordBatchError {
-    /// Kafka's code for it: 2 for a batch that is not whole, 87 for one that is not legal, 10 for
-    /// one that is too large, -1 for a control record that no producer can have.
+    /// Returns Kafka's error code: `CORRUPT_MESSAGE` for an incomplete or corrupt batch,
+    /// `MESSAGE_TOO_LARGE` for an oversized batch, `UNKNOWN_SERVER_ERROR` for a control record that
+    /// is not a transaction marker, and otherwise `INVALID_RECORD`.
     pub const fn code(&self) -> ErrorCode {
         match self {
             Self::Incomplete { .. } | Self::BatchLength { .. } | Self::Checksum { .. } => {
@@ -117,7 +118,7 @@ impl From<Malformed> for RecordBatchError {
     }
 }
 
-/// Splits the bytes of the first batch from those behind it.
+/// Splits `bytes` into the first batch and the rest.
 ///
 /// Errors are found in Kafka's order: the length, the format, and only then whether all bytes are
 /// there.
@@ -143,7 +144,7 @@ pub(crate) fn split_first(bytes: &[u8]) -> Result<(&[u8], &[u8]), RecordBatchErr
     bytes.split_at_checked(needed).ok_or(RecordBatchError::Incomplete { needed, available })
 }
 
-/// The bytes of a record batch of format 2 whose header fits them.
+/// A record batch of format 2, borrowed from its bytes, with a validated header.
 ///
 /// Reading neither decompresses nor allocates. Every length and count is checked against the bytes.
 ///
@@ -169,8 +170,8 @@ pub struct RecordBatch<'a> {
 impl<'a> RecordBatch<'a> {
     /// Reads the only batch in `bytes`. O(1).
     ///
-    /// Checks the size, the format, the kind of compression, and that offsets and count are
-    /// possible. The checksum has a [method of its own](Self::check_checksum).
+    /// Validates the size, the format, the compression type, the offsets and the record count. The
+    /// checksum is [checked separately](Self::check_checksum).
     ///
     /// # Errors
     /// [`RecordBatchError`].
@@ -182,12 +183,12 @@ impl<'a> RecordBatch<'a> {
         Err(RecordBatchError::Trailing { field: "batch", count: rest.len() })
     }
 
-    /// Reads the first of several batches, as a segment or a fetch response holds them. Returns the
-    /// bytes behind it too. O(1). Checks the same as [`read`](Self::read).
+    /// Reads the first of several batches, as a segment or a fetch response holds them. Also
+    /// returns the remaining bytes. O(1). Checks the same as [`read`](Self::read).
     ///
     /// # Errors
     /// [`RecordBatchError`]. [`Incomplete`](RecordBatchError::Incomplete) is normal at the end of a
-    /// fetch response, and of a log after a crash: only the start of a batch is there.
+    /// fetch response, and of a log after a crash, where the last batch may be partial.
     pub fn read_first(bytes: &'a [u8]) -> Result<(Self, &'a [u8]), RecordBatchError> {
         let (bytes, rest) = split_first(bytes)?;
         Ok((Self { header: BatchHeader::read(bytes)?, bytes }, rest))
@@ -203,7 +204,7 @@ impl<'a> RecordBatch<'a> {
         self.bytes
     }
 
-    /// Checks that the bytes are those that the producer sent. O(bytes).
+    /// Verifies the batch's CRC. O(bytes).
     ///
     /// # Errors
     /// [`RecordBatchError::Checksum`].
@@ -215,7 +216,7 @@ impl<'a> RecordBatch<'a> {
         Err(RecordBatchError::Checksum { expected, actual })
     }
 
-    /// Checks what Kafka demands of a client's batch whether or not it has a producer: it starts at
+    /// Checks what Kafka requires of a client's batch, with or without a producer id: it starts at
     /// offset 0, and has as many records as offsets, at least one. O(1).
     ///
     /// # Errors
@@ -231,7 +232,7 @@ impl<'a> RecordBatch<'a> {
         Ok(())
     }
 
-    /// The records. Each is checked when it is reached.
+    /// Returns an iterator over the records, which validates each record as it reads it.
     ///
     /// # Errors
     /// [`RecordBatchError::Compressed`].
@@ -242,7 +243,8 @@ impl<'a> RecordBatch<'a> {
         Ok(self.records_in(self.bytes.get(HEADER..).unwrap_or_default()))
     }
 
-    /// The batch, read as if its records had the producer's timestamps.
+    /// Returns the batch with the timestamp type `CreateTime`, so that records keep their own
+    /// timestamps.
     pub(crate) const fn with_create_time(mut self) -> Self {
         self.header.timestamp_type = TimestampType::CreateTime;
         self
@@ -267,9 +269,9 @@ impl<'a> RecordBatch<'a> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub struct Record<'a> {
-    /// The record's offset less that of the batch.
+    /// The record's offset minus the batch's base offset.
     pub offset_delta: i32,
-    /// The producer's timestamp, or that of the whole batch if the broker set it.
+    /// The producer's timestamp, or the batch's maximum timestamp with `LogAppendTime`.
     pub timestamp: Timestamp,
     /// `None` for null, which is not the same as empty.
     pub key: Option<&'a [u8]>,
@@ -277,14 +279,14 @@ pub struct Record<'a> {
     pub value: Option<&'a [u8]>,
     /// The number of headers.
     pub header_count: i32,
-    /// The whole record, behind its length: for a host that writes records again, as compaction
+    /// The encoded record without its length prefix, for a host that copies records, as compaction
     /// does.
     pub bytes: &'a [u8],
 }
 
-/// The records of a batch, in its order. Ends after the first one that cannot be read.
+/// An iterator over the records of a batch. It ends after the first error.
 ///
-/// Bytes behind the last record are an error in place of one more.
+/// Trailing bytes after the last record yield one more item, which is an error.
 #[derive(Clone, Debug)]
 pub struct Records<'a> {
     rest: Reader<'a>,
@@ -338,7 +340,7 @@ impl<'a> Iterator for Records<'a> {
     }
 }
 
-/// A varint that is a length of at least `least`.
+/// Reads a varint length, which must be at least `least`.
 fn length(
     reader: &mut Reader<'_>,
     field: &'static str,
@@ -351,13 +353,13 @@ fn length(
     Ok(length)
 }
 
-/// Bytes behind their length.
+/// Reads length-prefixed bytes.
 fn sized<'a>(reader: &mut Reader<'a>, field: &'static str) -> Result<&'a [u8], RecordBatchError> {
     let length = length(reader, field, 0)?;
     Ok(reader.take(usize::try_from(length).unwrap_or(usize::MAX), field)?)
 }
 
-/// Bytes behind their length, or null, whose length is -1.
+/// Reads length-prefixed bytes, or null, whose length is -1.
 fn nullable<'a>(
     reader: &mut Reader<'a>,
     field: &'static str,

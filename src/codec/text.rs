@@ -7,10 +7,10 @@ use core::fmt::{self, Write as _};
 use super::list::{Element, Encoding};
 use super::reader::{Malformed, Reader};
 
-/// A string from a log or a client: UTF-8, unless its writer made a mistake.
+/// A borrowed string from a log or a client, which is expected but not guaranteed to be UTF-8.
 ///
-/// It is equal to another if the bytes are, so that a record is found again whatever its key holds.
-/// To be shown, or sent to a client, each part that is not UTF-8 becomes `U+FFFD`, as in Kafka.
+/// Strings are compared by their bytes, so that a record key with invalid UTF-8 still matches
+/// itself. For display, or in a response, invalid UTF-8 is replaced with `U+FFFD`, as in Kafka.
 ///
 /// ```
 /// use kafka_coordination::group_record::Text;
@@ -46,7 +46,7 @@ impl<'a> Text<'a> {
         text.ok_or(Malformed::Length { field, length: -1 })
     }
 
-    /// The bytes as they are.
+    /// The raw bytes.
     pub const fn as_bytes(self) -> &'a [u8] {
         self.0
     }
@@ -64,7 +64,7 @@ impl<'a> Text<'a> {
         String::from_utf8_lossy(self.0)
     }
 
-    /// Whether there is no string.
+    /// Whether the string is empty.
     pub const fn is_empty(self) -> bool {
         self.0.is_empty()
     }

@@ -1,7 +1,8 @@
 //! Writing integers, strings and arrays.
 //!
-//! Truncates to the maximum that the length prefix allows. Values from requests are never longer.
-//! Values from other sources are rejected first ([`TextTooLong`]).
+//! Strings and bytes are truncated to the maximum that their length prefix allows. Values from
+//! requests are never longer. Oversized values from other sources are rejected first
+//! ([`TextTooLong`]).
 
 use alloc::vec::Vec;
 use thiserror::Error;
@@ -70,7 +71,7 @@ pub(crate) fn put_string(string: Option<&[u8]>, out: &mut Vec<u8>) {
 pub struct TextTooLong {
     /// The name of the field.
     pub field: &'static str,
-    /// How many bytes it has.
+    /// The length of the string, in bytes.
     pub bytes: usize,
 }
 
@@ -174,7 +175,7 @@ impl<const N: usize> Fixed<N> {
         Self { bytes: [0; N], at: 0 }
     }
 
-    /// Writes the next field. What is beyond the end is lost.
+    /// Writes the next field. A field that does not fit is dropped.
     #[inline]
     #[must_use]
     pub(crate) fn put<const M: usize>(mut self, field: [u8; M]) -> Self {

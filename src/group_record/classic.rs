@@ -1,4 +1,4 @@
-//! The record of a classic group: all of it in one value.
+//! The `GroupMetadata` record, which holds a whole classic group in one value.
 
 use alloc::vec::Vec;
 
@@ -16,25 +16,26 @@ const WRITTEN: i16 = 3;
 /// The highest version of a value, and the first one with tagged fields.
 const FLEXIBLE: i16 = 4;
 
-/// A timeout that version 0 does not have.
+/// The rebalance timeout of a version 0 value, which lacks the field.
 const NONE: i32 = -1;
 
-/// A time that versions 0 and 1 do not have.
+/// The sentinel for no state timestamp. Versions 0 and 1 lack the field.
 const NO_TIME: i64 = -1;
 
 /// A classic group at the end of a rebalance.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[allow(clippy::exhaustive_structs, reason = "the fields of all versions")]
 pub struct GroupMetadataValue<'a> {
-    /// The type of protocol, `consumer` for consumers; empty if the group has none.
+    /// The protocol type, `consumer` for consumers; empty if the group has none.
     pub protocol_type: Text<'a>,
-    /// The generation of the members.
+    /// The generation id.
     pub generation: i32,
-    /// The protocol that the members have in common, an assignor for consumers.
+    /// The selected protocol, which for consumers is an assignor name.
     pub protocol: Option<Text<'a>>,
-    /// The member that assigns.
+    /// The member id of the group leader.
     pub leader: Option<Text<'a>>,
-    /// The last change of the group's state. Versions 2 and up have it.
+    /// When the group's state last changed, from version 2 on. Kafka: `CurrentStateTimestamp`.
+    #[doc(alias = "CurrentStateTimestamp")]
     pub state_time: Option<Timestamp>,
     /// The members, in the order in which they joined.
     pub members: List<'a, GroupMetadataMember<'a>>,
@@ -46,20 +47,21 @@ pub struct GroupMetadataValue<'a> {
 pub struct GroupMetadataMember<'a> {
     /// The member's id.
     pub member_id: Text<'a>,
-    /// The instance id of a static member. Versions 3 and up have it.
+    /// The `group.instance.id` of a static member, from version 3 on.
     pub instance_id: Option<Text<'a>>,
-    /// What the client calls itself.
+    /// The `client.id`.
     pub client_id: Text<'a>,
-    /// Where it connects from.
+    /// The client's host address.
     pub client_host: Text<'a>,
-    /// How long it may take to join a rebalance, in milliseconds; -1 in version 0, which lacks it.
+    /// The rebalance timeout, in milliseconds; -1 in version 0, which lacks the field.
     pub rebalance_timeout_ms: i32,
-    /// How long it may be silent, in milliseconds.
+    /// The session timeout, in milliseconds.
     pub session_timeout_ms: i32,
-    /// What it subscribes to, as it has put it itself
+    /// The member's subscription, as the client encoded it
     /// ([`Subscription`](crate::group::protocol::Subscription)).
     pub subscription: &'a [u8],
-    /// What the leader has assigned to it ([`Assignment`](crate::group::protocol::Assignment)).
+    /// The member's assignment, as the group leader encoded it
+    /// ([`Assignment`](crate::group::protocol::Assignment)).
     pub assignment: &'a [u8],
 }
 
@@ -67,8 +69,8 @@ impl<'a> GroupMetadataValue<'a> {
     /// The version that Kafka writes.
     pub const VERSION: i16 = WRITTEN;
 
-    /// Appends the value to `out` without the fields that this version lacks. A version that does
-    /// not exist is written as the nearest one of 0 to 4. O(bytes).
+    /// Appends the value to `out` without the fields that this version lacks. `version` is clamped
+    /// to `0..=4`. O(bytes).
     ///
     /// # Errors
     /// [`TextTooLong`]. Nothing was written.

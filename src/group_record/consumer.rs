@@ -1,5 +1,5 @@
-//! The values of consumer groups' records (KIP-848), but for the
-//! [epoch](super::ConsumerGroupMetadataValue).
+//! The record values of consumer groups (KIP-848), except for the [group
+//! metadata](super::ConsumerGroupMetadataValue).
 
 use alloc::vec::Vec;
 
@@ -15,10 +15,10 @@ use crate::topic::TopicId;
 /// The only version of these values.
 const VERSION: i16 = 0;
 
-/// How lists in these values are written.
+/// The encoding of the arrays in these values.
 const ENCODING: Encoding = Encoding { version: VERSION, is_flexible: true };
 
-/// Null and structure, as a tagged field has them.
+/// The markers of a null and of a present struct in a tagged field.
 const NULL: u32 = 0;
 const PRESENT: u32 = 1;
 
@@ -26,44 +26,44 @@ const PRESENT: u32 = 1;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[allow(clippy::exhaustive_structs, reason = "the fields of the only version")]
 pub struct ConsumerGroupMemberMetadataValue<'a> {
-    /// The instance id of a static member.
+    /// The `group.instance.id` of a static member.
     pub instance_id: Option<Text<'a>>,
-    /// The rack that it is in.
+    /// The member's `client.rack`.
     pub rack_id: Option<Text<'a>>,
-    /// What the client calls itself.
+    /// The `client.id`.
     pub client_id: Text<'a>,
-    /// Where it connects from.
+    /// The client's host address.
     pub client_host: Text<'a>,
-    /// The topics that it subscribes to by name.
+    /// The subscribed topic names.
     pub topics: List<'a, Text<'a>>,
-    /// The regex that matches more of them.
+    /// The subscribed topic regex.
     pub regex: Option<Text<'a>>,
-    /// How long it may take to give partitions up, in milliseconds.
+    /// The rebalance timeout: how long the member may take to revoke partitions, in milliseconds.
     pub rebalance_timeout_ms: i32,
-    /// The assignor that it votes for.
+    /// The member's preferred server-side assignor.
     pub assignor: Option<Text<'a>>,
-    /// What a member of the classic protocol has beyond that; `None` for one of the consumer
-    /// protocol.
+    /// The additional metadata of a member that uses the classic protocol. `None` if the member
+    /// uses the consumer protocol.
     pub classic: Option<ClassicMemberMetadata<'a>>,
 }
 
-/// A member of the classic protocol in a consumer group.
+/// The metadata of a consumer group member that uses the classic protocol.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[allow(clippy::exhaustive_structs, reason = "the fields of the only version")]
 pub struct ClassicMemberMetadata<'a> {
-    /// How long it may be silent, in milliseconds.
+    /// The session timeout, in milliseconds.
     pub session_timeout_ms: i32,
-    /// The protocols that it knows, each with what it subscribes to.
+    /// The supported protocols, each with its subscription metadata.
     pub protocols: List<'a, ClassicProtocol<'a>>,
 }
 
-/// A protocol that a classic member knows.
+/// A protocol that a classic member supports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[allow(clippy::exhaustive_structs, reason = "the fields of the only version")]
 pub struct ClassicProtocol<'a> {
-    /// Its name.
+    /// The protocol name.
     pub name: Text<'a>,
-    /// What the member subscribes to ([`Subscription`](crate::group::protocol::Subscription)).
+    /// The member's encoded [`Subscription`](crate::group::protocol::Subscription).
     pub metadata: &'a [u8],
 }
 
@@ -78,7 +78,7 @@ impl<'a> ConsumerGroupMemberMetadataValue<'a> {
         put_nullable(self.regex, out);
         out.extend_from_slice(&self.rebalance_timeout_ms.to_be_bytes());
         put_nullable(self.assignor, out);
-        // As in Kafka null is written, and a member without anything is not.
+        // As in Kafka, null is written, and the default (empty) struct is omitted.
         let is_written = self.classic != Some(ClassicMemberMetadata::default());
         put_uvarint(u32::from(is_written), out);
         if is_written {
@@ -148,13 +148,14 @@ impl<'a> Element<'a> for ClassicProtocol<'a> {
     }
 }
 
-/// The epoch of a consumer group's assignment.
+/// The metadata of a consumer group's target assignment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[allow(clippy::exhaustive_structs, reason = "the fields of the only version")]
 pub struct ConsumerGroupTargetAssignmentMetadataValue {
-    /// The epoch of the group that it was computed for.
+    /// The assignment epoch: the group epoch that the target assignment was computed for.
     pub epoch: i32,
-    /// When it was computed. Brokers before Kafka 4.3 do not write it, and zero stands for that.
+    /// When the assignment was computed. Zero if the field is absent, as in records from brokers
+    /// before Kafka 4.3.
     pub time: Timestamp,
 }
 
@@ -183,7 +184,7 @@ impl ConsumerGroupTargetAssignmentMetadataValue {
     }
 }
 
-/// Partitions of a topic that a member is to have, or has.
+/// The partitions of one topic in a member's target or current assignment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[allow(clippy::exhaustive_structs, reason = "the fields of the only version")]
 pub struct AssignedPartitions<'a> {
@@ -191,8 +192,8 @@ pub struct AssignedPartitions<'a> {
     pub topic_id: TopicId,
     /// The partitions' indexes.
     pub partitions: List<'a, i32>,
-    /// The epochs at which the member got them, in the same order. Empty in a target, and in what
-    /// brokers before Kafka 4.3 wrote.
+    /// The assignment epoch of each partition, in the same order. Empty in a target assignment, and
+    /// in records from brokers before Kafka 4.3.
     pub epochs: List<'a, i32>,
 }
 
@@ -223,11 +224,11 @@ impl<'a> Element<'a> for AssignedPartitions<'a> {
     }
 }
 
-/// What a member of a consumer group is to have when all have reached the group's assignment.
+/// The target assignment of a member of a consumer group.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[allow(clippy::exhaustive_structs, reason = "the fields of the only version")]
 pub struct ConsumerGroupTargetAssignmentMemberValue<'a> {
-    /// Its partitions, without epochs.
+    /// The target partitions, without assignment epochs.
     pub partitions: List<'a, AssignedPartitions<'a>>,
 }
 
@@ -247,19 +248,21 @@ impl<'a> ConsumerGroupTargetAssignmentMemberValue<'a> {
     }
 }
 
-/// What a member of a consumer group has at this moment.
+/// The current assignment of a member of a consumer group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[allow(clippy::exhaustive_structs, reason = "the fields of the only version")]
 pub struct ConsumerGroupCurrentMemberAssignmentValue<'a> {
-    /// The member's epoch.
+    /// The member epoch.
     pub epoch: i32,
-    /// The epoch that it had before.
+    /// The previous member epoch.
+    #[doc(alias = "PreviousMemberEpoch")]
     pub former_epoch: i32,
-    /// Where it stands on its way to the group's assignment.
+    /// The member's reconciliation state. Kafka: `MemberState`.
     pub state: i8,
-    /// What it reads.
+    /// The assigned partitions.
     pub assigned: List<'a, AssignedPartitions<'a>>,
     /// The partitions pending revocation.
+    #[doc(alias = "PartitionsPendingRevocation")]
     pub revoking: List<'a, AssignedPartitions<'a>>,
 }
 
@@ -294,11 +297,11 @@ impl<'a> ConsumerGroupCurrentMemberAssignmentValue<'a> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[allow(clippy::exhaustive_structs, reason = "the fields of the only version")]
 pub struct ConsumerGroupRegularExpressionValue<'a> {
-    /// Their names, in the order of their UTF-16.
+    /// The names of the matching topics, sorted by UTF-16 code units.
     pub topics: List<'a, Text<'a>>,
-    /// The version of the metadata image that they were looked up in.
+    /// The version of the metadata image that the regex was resolved against.
     pub version: i64,
-    /// When they were looked up.
+    /// When the regex was resolved.
     pub time: Timestamp,
 }
 

@@ -1,10 +1,10 @@
-//! Why bytes are not a group's record, or cannot be.
+//! Errors of decoding and encoding group records.
 
 use thiserror::Error;
 
 use crate::codec::Malformed;
 
-/// Why bytes are not a group's record.
+/// Why a group record cannot be decoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum GroupRecordError {
@@ -14,7 +14,7 @@ pub enum GroupRecordError {
     /// Bytes follow the last field.
     #[error("{bytes} bytes follow the record")]
     Trailing {
-        /// How many.
+        /// The number of trailing bytes.
         bytes: usize,
     },
     /// The value has a version that does not exist.
@@ -23,22 +23,22 @@ pub enum GroupRecordError {
         /// The version.
         version: i16,
     },
-    /// The key is that of another record.
+    /// The key has a record type that this decoder does not handle.
     #[error("key type {key_type} is not of a group's metadata")]
     KeyType {
-        /// The number of its type.
+        /// The record type.
         key_type: i16,
     },
-    /// A number of variable length has more than 32 bits.
+    /// A varint has more than 32 bits.
     #[error("a number of variable length has more than 32 bits")]
     Overlong,
-    /// A length is negative, or there is none where there must be one.
+    /// A length is negative, or a non-nullable field is null.
     #[error("a string or list without length")]
     Length,
     /// A string is not UTF-8.
     #[error("a string that is not UTF-8")]
     Text,
-    /// A tag is not greater than the one before it.
+    /// A tag is not greater than the previous tag.
     #[error("tag {tag} out of order")]
     TagOrder {
         /// The tag.
@@ -70,6 +70,6 @@ impl From<Malformed> for GroupRecordError {
 #[error("a group id of {bytes} bytes")]
 #[non_exhaustive]
 pub struct GroupIdTooLong {
-    /// How many.
+    /// The length of the group id.
     pub bytes: usize,
 }

@@ -1,4 +1,4 @@
-//! Reading the epochs of groups, without tolerance for what Kafka does not write.
+//! A strict reader for group metadata records, which rejects what Kafka does not write.
 
 use super::error::GroupRecordError;
 use alloc::vec::Vec;
@@ -12,7 +12,7 @@ pub(super) fn put_head(out: &mut Vec<u8>, epoch: i32) {
     out.extend_from_slice(&epoch.to_be_bytes());
 }
 
-/// What of a record is not read yet.
+/// The unread bytes of a record.
 pub(super) struct Reader<'a>(pub(super) &'a [u8]);
 
 impl<'a> Reader<'a> {
@@ -48,13 +48,13 @@ impl<'a> Reader<'a> {
         Err(GroupRecordError::Overlong)
     }
 
-    /// A length that may be missing.
+    /// Reads a compact length. `None` means null.
     pub(super) fn length(&mut self) -> Result<Option<usize>, GroupRecordError> {
         let length = self.uvarint()?.checked_sub(1);
         Ok(length.map(|length| usize::try_from(length).unwrap_or(usize::MAX)))
     }
 
-    /// Version and epoch.
+    /// Checks the value's version, and reads the group epoch.
     pub(super) fn head(&mut self) -> Result<i32, GroupRecordError> {
         let version = i16::from_be_bytes(self.array()?);
         if version != VERSION {

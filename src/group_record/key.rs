@@ -1,18 +1,18 @@
-//! The keys of groups' records.
+//! The keys of group metadata records.
 
 use super::error::{GroupIdTooLong, GroupRecordError};
 use super::format::Reader;
 use alloc::vec::Vec;
 
-/// Of what type a group's record is.
+/// The type of a group metadata record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 #[non_exhaustive]
 pub enum GroupRecordType {
     /// `ConsumerGroupMetadata`: the value is a
     /// [`ConsumerGroupMetadataValue`](super::ConsumerGroupMetadataValue).
     ConsumerGroupMetadata,
-    /// `ConsumerGroupPartitionMetadata`, in which Kafka 4.0 kept what the metadata hash replaced:
-    /// only tombstones are written.
+    /// `ConsumerGroupPartitionMetadata`, Kafka 4.0's subscription metadata, which the metadata hash
+    /// replaced. Only tombstones are written.
     ConsumerGroupPartitionMetadata,
     /// `ShareGroupMetadata`: the value is a
     /// [`ShareGroupMetadataValue`](super::ShareGroupMetadataValue).
@@ -33,7 +33,7 @@ impl GroupRecordType {
     }
 }
 
-/// The key of a group's record.
+/// The key of a group metadata record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[expect(clippy::exhaustive_structs, reason = "all that Kafka's keys hold")]
 pub struct GroupRecordKey<'a> {
@@ -60,7 +60,7 @@ impl<'a> GroupRecordKey<'a> {
     /// Reads a key.
     ///
     /// # Errors
-    /// [`GroupRecordError`]; `KeyType` for every other record of that log.
+    /// [`GroupRecordError`]; `KeyType` for any other record type of `__consumer_offsets`.
     pub fn decode(bytes: &'a [u8]) -> Result<Self, GroupRecordError> {
         let mut reader = Reader(bytes);
         let record_type = match i16::from_be_bytes(reader.array()?) {

@@ -60,7 +60,7 @@ impl<'a> OffsetCommitKey<'a> {
     }
 }
 
-/// Where a group continues reading a partition.
+/// A group's committed offset for one partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[allow(clippy::exhaustive_structs, reason = "the fields of all versions")]
 pub struct OffsetCommitValue<'a> {
@@ -68,11 +68,11 @@ pub struct OffsetCommitValue<'a> {
     pub offset: i64,
     /// The leader epoch of the last record that was read. Versions 3 and up have it.
     pub leader_epoch: Option<i32>,
-    /// What the consumer has noted beside it.
+    /// The metadata string that the consumer committed with the offset.
     pub metadata: Text<'a>,
-    /// When the coordinator took the commit.
+    /// The commit timestamp, which the coordinator sets.
     pub commit_time: Timestamp,
-    /// When it is deleted, whatever the group does. Version 1 has it.
+    /// When the offset expires, regardless of the group's state. Only version 1 has this field.
     pub expire_time: Option<Timestamp>,
     /// The topic's id; zero if it is not known. Version 4 has it.
     pub topic_id: TopicId,
@@ -84,13 +84,14 @@ impl<'a> OffsetCommitValue<'a> {
         if self.expire_time.is_some() { EXPIRING } else { FLEXIBLE }
     }
 
-    /// Its numbers, and that of its partition.
+    /// Returns the partition index, offset and leader epoch, which differ between a commit's
+    /// records.
     pub(crate) const fn numbers(&self, partition: i32) -> OffsetNumbers {
         OffsetNumbers { partition, offset: self.offset, leader_epoch: self.leader_epoch }
     }
 
-    /// What is read back after the value was [written](Self::version): one that expires has neither
-    /// leader epoch nor topic id.
+    /// Returns the value as it is decoded after being [written](Self::version): a value with an
+    /// expiry time loses its leader epoch and topic id.
     #[must_use]
     pub const fn as_written(mut self) -> Self {
         if self.expire_time.is_some() {
@@ -100,11 +101,11 @@ impl<'a> OffsetCommitValue<'a> {
         self
     }
 
-    /// Appends the value to `out` without the fields that this version lacks. A version that does
-    /// not exist is written as the nearest one of 0 to 4.
+    /// Appends the value to `out` without the fields that this version lacks. `version` is clamped
+    /// to `0..=4`.
     ///
     /// # Errors
-    /// [`TextTooLong`], if the metadata do not fit into this version. Nothing was written.
+    /// [`TextTooLong`], if the metadata string is too long for this version. Nothing was written.
     #[inline]
     pub fn encode(&self, version: i16, out: &mut Vec<u8>) -> Result<(), TextTooLong> {
         if version >= FLEXIBLE {
@@ -131,7 +132,7 @@ impl<'a> OffsetCommitValue<'a> {
         Ok(())
     }
 
-    /// The version of nearly all commits, in few pieces.
+    /// Writes version 4, which nearly all commits use, with few appends to `out`.
     fn put_flexible(&self, out: &mut Vec<u8>) {
         let mut head = [0; 14];
         head[..2].copy_from_slice(&FLEXIBLE.to_be_bytes());
@@ -139,7 +140,7 @@ impl<'a> OffsetCommitValue<'a> {
         head[10..].copy_from_slice(&self.leader_epoch.unwrap_or(NONE).to_be_bytes());
         out.extend_from_slice(&head);
         match self.metadata.as_bytes() {
-            // As most are.
+            // The common case.
             [] => put_compact_count(Some(0), out),
             metadata => put_compact_bytes(Some(metadata), out),
         }
@@ -149,14 +150,13 @@ impl<'a> OffsetCommitValue<'a> {
             // No tagged fields.
             return out.extend_from_slice(&tail[..9]);
         }
-        // One tagged field, number 0, of 16 bytes.
+        // One tagged field: tag 0, 16 bytes.
         tail[8..11].copy_from_slice(&[1, 0, 16]);
         tail[11..].copy_from_slice(self.topic_id.as_bytes());
         out.extend_from_slice(&tail);
     }
 
-    /// `highest` is the last version that there is: records of the legacy type have version 0
-    /// alone.
+    /// Decodes a value. `highest` is the highest valid version: 0 for the legacy record type.
     pub(super) fn read(bytes: &'a [u8], highest: i16) -> Result<Self, GroupRecordError> {
         let mut reader = Reader::new(bytes);
         let reader = &mut reader;
@@ -187,7 +187,7 @@ impl<'a> OffsetCommitValue<'a> {
     }
 }
 
-/// What differs between the records of one commit.
+/// The fields that differ between the records of one commit.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct OffsetNumbers {
     pub(crate) partition: i32,
@@ -196,8 +196,8 @@ pub(crate) struct OffsetNumbers {
 }
 
 impl OffsetNumbers {
-    /// Puts the numbers in place of others, from the end of a key into its value, which has this
-    /// version.
+    /// Overwrites these fields in an encoded record. `place` spans the last 4 bytes of the key and
+    /// the first 14 bytes of the value, which has this version.
     #[inline]
     pub(crate) fn replace(&self, version: i16, place: &mut [u8; 18]) {
         place[..4].copy_from_slice(&self.partition.to_be_bytes());

@@ -1,4 +1,4 @@
-//! Whole records: a key, and what it stands for.
+//! Whole records: a key with its value.
 
 use alloc::vec::Vec;
 
@@ -13,7 +13,7 @@ use super::offset::{self, OffsetCommitKey, OffsetCommitValue};
 use super::value::ConsumerGroupMetadataValue;
 use crate::codec::{Reader, Text, TextTooLong, put_short_string};
 
-/// The types of records, as the first number of a key has them.
+/// The record types, which are the first field of a key.
 const LEGACY_OFFSET_COMMIT: i16 = 0;
 pub(super) const OFFSET_COMMIT: i16 = 1;
 const GROUP_METADATA: i16 = 2;
@@ -29,7 +29,7 @@ const STREAMS_GROUP_METADATA: i16 = 17;
 
 /// A record of `__consumer_offsets`, borrowed from its bytes or from the state that it stores.
 ///
-/// Without a value it is a tombstone: what the key names is gone. The names of variants and of
+/// A record without a value is a tombstone, which deletes its key. The names of variants and of
 /// values are those of Kafka's message formats.
 ///
 /// ```
@@ -57,14 +57,14 @@ const STREAMS_GROUP_METADATA: i16 = 17;
 pub enum GroupRecord<'a> {
     /// A committed offset.
     OffsetCommit {
-        /// Whose, and of which partition.
+        /// The group, topic and partition.
         key: OffsetCommitKey<'a>,
         /// The offset.
         value: Option<OffsetCommitValue<'a>>,
     },
-    /// A committed offset as brokers before Kafka 0.9 wrote it. It counts like any other.
+    /// A committed offset as brokers before Kafka 0.9 wrote it. It is treated like `OffsetCommit`.
     LegacyOffsetCommit {
-        /// Whose, and of which partition.
+        /// The group, topic and partition.
         key: OffsetCommitKey<'a>,
         /// The offset.
         value: Option<OffsetCommitValue<'a>>,
@@ -76,18 +76,19 @@ pub enum GroupRecord<'a> {
         /// The group with its members.
         value: Option<GroupMetadataValue<'a>>,
     },
-    /// The epoch of a consumer group.
+    /// The metadata of a consumer group.
     ConsumerGroupMetadata {
         /// The group's id.
         group_id: Text<'a>,
-        /// The epoch, and the hash of what the group subscribes to.
+        /// The group epoch and the metadata hash.
         value: Option<ConsumerGroupMetadataValue>,
     },
-    /// What Kafka 4.0 kept in place of the hash. Only the tombstone is written.
+    /// Kafka 4.0's subscription metadata, which the metadata hash replaced. Only the tombstone is
+    /// written.
     ConsumerGroupPartitionMetadata {
         /// The group's id.
         group_id: Text<'a>,
-        /// Whether the log has a value, which is no longer read.
+        /// Whether the record has a value. The value itself is not decoded.
         is_present: bool,
     },
     /// A member of a consumer group.
@@ -96,32 +97,32 @@ pub enum GroupRecord<'a> {
         group_id: Text<'a>,
         /// The member's id.
         member_id: Text<'a>,
-        /// Its metadata.
+        /// The member's metadata.
         value: Option<ConsumerGroupMemberMetadataValue<'a>>,
     },
-    /// The epoch of a consumer group's assignment.
+    /// The metadata of a consumer group's target assignment.
     ConsumerGroupTargetAssignmentMetadata {
         /// The group's id.
         group_id: Text<'a>,
-        /// The epoch.
+        /// The assignment epoch and timestamp.
         value: Option<ConsumerGroupTargetAssignmentMetadataValue>,
     },
-    /// The part of a member in a consumer group's assignment.
+    /// The target assignment of a member of a consumer group.
     ConsumerGroupTargetAssignmentMember {
         /// The group's id.
         group_id: Text<'a>,
         /// The member's id.
         member_id: Text<'a>,
-        /// What it is to have.
+        /// The member's target assignment.
         value: Option<ConsumerGroupTargetAssignmentMemberValue<'a>>,
     },
-    /// What a member of a consumer group has.
+    /// The current assignment of a member of a consumer group.
     ConsumerGroupCurrentMemberAssignment {
         /// The group's id.
         group_id: Text<'a>,
         /// The member's id.
         member_id: Text<'a>,
-        /// What it has.
+        /// The member's current assignment.
         value: Option<ConsumerGroupCurrentMemberAssignmentValue<'a>>,
     },
     /// A regular expression of a consumer group.
@@ -130,10 +131,10 @@ pub enum GroupRecord<'a> {
         group_id: Text<'a>,
         /// The regex.
         regex: Text<'a>,
-        /// What it matches.
+        /// The topics that the regex matches.
         value: Option<ConsumerGroupRegularExpressionValue<'a>>,
     },
-    /// The epoch of a share group. It can be read alone: see
+    /// The metadata of a share group. Decode its value separately, with
     /// [`ShareGroupMetadataValue`](super::ShareGroupMetadataValue).
     ShareGroupMetadata {
         /// The group's id.
@@ -141,7 +142,7 @@ pub enum GroupRecord<'a> {
         /// Whether the group exists.
         is_present: bool,
     },
-    /// The epoch of a streams group. It can be read alone: see
+    /// The metadata of a streams group. Decode its value separately, with
     /// [`StreamsGroupMetadataValue`](super::StreamsGroupMetadataValue).
     StreamsGroupMetadata {
         /// The group's id.
@@ -154,13 +155,13 @@ pub enum GroupRecord<'a> {
 impl<'a> GroupRecord<'a> {
     /// Reads a record. Nothing is allocated. O(bytes).
     ///
-    /// As in Kafka, bytes behind the last field and tagged fields that are not known are skipped.
+    /// As in Kafka, trailing bytes and unknown tagged fields are skipped.
     ///
     /// # Errors
-    /// [`GroupRecordError`]; `KeyType` for the other records of share groups and of
-    /// [streams groups](super::StreamsGroupRecord), and for what newer brokers write. Deviation: a
-    /// tagged field that is shorter than what it holds is refused, where Kafka reads on in what
-    /// follows.
+    /// [`GroupRecordError`]; `KeyType` for the other records of share groups and of [streams
+    /// groups](super::StreamsGroupRecord), and for record types of newer brokers. Deviation: a
+    /// tagged field whose declared size is too small for its content is rejected, where Kafka reads
+    /// on into the following bytes.
     pub fn decode(key: &'a [u8], value: Option<&'a [u8]>) -> Result<Self, GroupRecordError> {
         let mut reader = Reader::new(key);
         let key = &mut reader;
@@ -230,7 +231,7 @@ impl<'a> GroupRecord<'a> {
         })
     }
 
-    /// The id of the group that it is about.
+    /// The id of the record's group.
     pub const fn group_id(&self) -> Text<'a> {
         match self {
             Self::OffsetCommit { key, .. } | Self::LegacyOffsetCommit { key, .. } => key.group_id,
@@ -291,8 +292,8 @@ impl<'a> GroupRecord<'a> {
         second.map_or(Ok(()), |(text, field)| put_short_string(Some(text.as_bytes()), field, out))
     }
 
-    /// Appends the value to `out`, in the version that Kafka writes. Returns whether there is one:
-    /// a tombstone has none, and neither have the variants that only record whether there is one.
+    /// Appends the value to `out`, in the version that Kafka writes. Returns whether a value was
+    /// written: `false` for a tombstone, and for the variants that only have `is_present`.
     /// O(bytes).
     ///
     /// # Errors

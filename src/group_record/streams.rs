@@ -20,21 +20,21 @@ use crate::codec::{self, Flexible, flexible_struct, put_tag, put_uvarint};
 use alloc::string::String;
 use alloc::vec::Vec;
 
-/// The epoch of a topology that is not known: the default of these fields.
+/// The sentinel for no topology epoch, and the default of the tagged epoch fields.
 const NO_EPOCH: i32 = -1;
 
 /// The value of a streams group's metadata record (KIP-1071, KIP-1331).
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 #[expect(clippy::exhaustive_structs, reason = "the fields of the only version")]
 pub struct StreamsGroupMetadataValue {
-    /// The group's epoch.
+    /// The group epoch.
     pub epoch: i32,
     /// The metadata hash; 0 for none.
     pub metadata_hash: i64,
-    /// The epoch of the topology that was last found valid; -1 for none.
+    /// The last validated topology epoch; -1 for none.
     pub validated_topology_epoch: i32,
-    /// What the last assignment was configured with; Kafka writes a list, even if it is empty, and
-    /// reads none as an empty one.
+    /// The configs of the last assignment. Kafka always writes a list, even an empty one, and reads
+    /// a missing list as empty.
     pub last_assignment_configs: Option<Vec<AssignmentConfig>>,
     /// The epoch of the topology whose description is stored; -1 for none, -2 if that is uncertain.
     pub stored_description_topology_epoch: i32,
@@ -42,13 +42,13 @@ pub struct StreamsGroupMetadataValue {
     pub failed_description_topology_epoch: i32,
 }
 
-/// A configuration of an assignment.
+/// One config of an assignment.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 #[expect(clippy::exhaustive_structs, reason = "the fields of the only version")]
 pub struct AssignmentConfig {
-    /// Its name.
+    /// The config name.
     pub key: String,
-    /// Its value.
+    /// The config value.
     pub value: String,
 }
 
@@ -115,7 +115,7 @@ impl StreamsGroupMetadataValue {
         Ok(value)
     }
 
-    /// Reads a value as a coordinator does when it loads its groups: as tolerant as Kafka.
+    /// Decodes a value for a coordinator's load, as leniently as Kafka.
     fn read(bytes: &[u8]) -> Result<Self, GroupRecordError> {
         let mut reader = codec::Reader::new(bytes);
         read_version(&mut reader, 0)?;

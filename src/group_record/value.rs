@@ -1,4 +1,4 @@
-//! The values of consumer and share groups' records.
+//! The values of the metadata records of consumer groups and share groups.
 
 use super::error::GroupRecordError;
 use super::format::{Reader, put_head};
@@ -16,15 +16,15 @@ use alloc::vec::Vec;
 /// value.encode(&mut bytes);
 /// assert_eq!(bytes, [0, 0, 0, 0, 0, 11, 1, 0, 8, 0, 0, 0, 0, 0, 0, 0, 1]);
 /// assert_eq!(ConsumerGroupMetadataValue::decode(&bytes), Ok(value));
-/// // As a broker before Kafka 4.1 wrote it.
+/// // A value that ends before its tagged fields.
 /// assert_eq!(ConsumerGroupMetadataValue::decode(&bytes[..6]), Err(GroupRecordError::Truncated));
 /// ```
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[expect(clippy::exhaustive_structs, reason = "the fields of the only version")]
 pub struct ConsumerGroupMetadataValue {
-    /// The group's epoch.
+    /// The group epoch.
     pub epoch: i32,
-    /// The metadata hash; 0, which is not written, for none.
+    /// The metadata hash. 0 means none, and is not written.
     pub metadata_hash: i64,
 }
 
@@ -56,7 +56,7 @@ impl ConsumerGroupMetadataValue {
         Ok(value)
     }
 
-    /// Reads a value as a coordinator does when it loads its groups: as tolerant as Kafka.
+    /// Decodes a value for a coordinator's load, as leniently as Kafka.
     pub(super) fn read(bytes: &[u8]) -> Result<Self, GroupRecordError> {
         let mut reader = codec::Reader::new(bytes);
         read_version(&mut reader, 0)?;
@@ -75,7 +75,7 @@ impl ConsumerGroupMetadataValue {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[expect(clippy::exhaustive_structs, reason = "the fields of the only version")]
 pub struct ShareGroupMetadataValue {
-    /// The group's epoch.
+    /// The group epoch.
     pub epoch: i32,
     /// The metadata hash; 0 for none.
     pub metadata_hash: i64,

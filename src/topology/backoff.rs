@@ -1,4 +1,4 @@
-//! Backoff windows, in which a group is not asked for its description, or converted, again.
+//! Backoff windows, which delay the next description request or the next conversion of a group.
 
 use crate::sort::sort_by;
 use alloc::boxed::Box;
@@ -14,28 +14,29 @@ use crate::time::Monotonic;
 /// A backoff period in which members of a group are not asked for its description, or in which the
 /// group is not converted. Kafka: `StreamsGroupTopologyDescriptionBackoff`.
 ///
-/// Windows of conversions have the epoch -2, which is "uncertain" in records.
+/// Conversion windows use epoch -2, the record value of an uncertain stored epoch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[allow(clippy::exhaustive_structs, reason = "the whole of it, for hosts that keep it elsewhere")]
 pub struct BackoffWindow {
-    /// The epoch whose description is not asked for.
+    /// The topology epoch whose description is not requested during the window.
     pub epoch: i32,
     /// The number of earlier windows of this epoch. It keeps growing when a window ends, and starts
     /// at 0 for another epoch or after the window was cleared.
     pub attempts: i32,
-    /// The first moment after the window.
+    /// When the window ends (exclusive).
     pub ends: Monotonic,
 }
 
 impl BackoffWindow {
-    /// Whether the window is open, and of this epoch.
+    /// Whether the window is for `epoch` and has not elapsed.
     #[inline]
     pub fn is_active(&self, epoch: i32, now: Monotonic) -> bool {
         self.epoch == epoch && now < self.ends
     }
 
-    /// The window that follows `before`: the next one of the same epoch, or the first of another.
+    /// Returns the window that follows `before`: the next attempt for the same epoch, or the first
+    /// attempt for another epoch.
     pub fn next(
         before: Option<&Self>,
         epoch: i32,
@@ -62,7 +63,7 @@ impl BackoffWindow {
     }
 }
 
-/// The windows of all groups that have one. Other groups take no memory.
+/// The backoff windows by group id. Groups without a window take no memory.
 ///
 /// If the clock goes back, windows get longer, never shorter.
 #[derive(Clone, Debug)]
@@ -72,12 +73,12 @@ pub struct Backoff {
 }
 
 impl Backoff {
-    /// No windows. Draw the seed at random, because clients choose the keys of the hash table.
+    /// Creates an empty table. Use a random seed, because clients choose the group ids (HashDoS).
     pub fn new(config: BackoffConfig, hash_seed: u64) -> Self {
         Self { config, windows: HashMap::with_hasher(FixedState::with_seed(hash_seed)) }
     }
 
-    /// The last window of a group, open or not. O(1).
+    /// Returns the group's latest window, even if it has elapsed. O(1).
     #[inline]
     pub fn get(&self, group_id: &str) -> Option<&BackoffWindow> {
         self.windows.get(group_id)
@@ -101,8 +102,8 @@ impl Backoff {
         self.arm_if(|| true, group_id, epoch, random, now)
     }
 
-    /// As [`arm_if_not_active`](Self::arm_if_not_active), if it is allowed; that is checked only
-    /// when no window is in effect.
+    /// Like [`arm_if_not_active`](Self::arm_if_not_active), but only if `is_allowed` returns
+    /// `true`. `is_allowed` is called only when no window is active.
     pub(super) fn arm_if(
         &mut self,
         is_allowed: impl FnOnce() -> bool,
@@ -143,7 +144,7 @@ impl Backoff {
         }
     }
 
-    /// The first window of a group.
+    /// Opens the first window of a group.
     fn open(
         &mut self,
         group_id: &str,

@@ -6,38 +6,38 @@ use thiserror::Error;
 
 use crate::random::Random;
 
-/// How calls that a replaced coordinator made, and that arrive late, are kept from doing harm.
+/// How late plugin calls from a previous coordinator are fenced.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[allow(clippy::exhaustive_enums, reason = "one of the two is needed")]
 pub enum Fencing {
     /// The plugin keeps the highest [`Token`](super::Token) of each group, also after a delete, and
     /// ignores calls with lower ones.
     Tokens,
-    /// For a plugin that cannot do that. The host guarantees that a call takes effect within
-    /// `lifetime_ms` of the report that led to it, and within `lifetime_ms` after its broker
-    /// stopped coordinating the shard.
+    /// For a plugin that cannot track tokens. The host guarantees that a call takes effect within
+    /// `lifetime_ms` of the commit report that triggered it, and within `lifetime_ms` after its
+    /// broker stopped coordinating the shard.
     ///
     /// After a shard is loaded, no call is made for that time. Members are not asked for
     /// descriptions, pushes and classic joins get a retriable error, and groups whose description
     /// may be stored are not deleted.
     Lifetime {
-        /// Milliseconds.
+        /// The maximum lifetime of a call, in milliseconds.
         lifetime_ms: u32,
     },
 }
 
-/// Whether descriptions can be stored at all. Kafka:
+/// Whether a topology description plugin is configured. Kafka:
 /// `group.streams.topology.description.plugin.class`.
 ///
-/// All brokers need the same config. One without a plugin removes groups whose description is
-/// stored.
+/// All brokers need the same config. A broker without a plugin removes groups even if their
+/// description is stored.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 #[allow(clippy::exhaustive_enums, reason = "there is one or none")]
 pub enum Plugin {
-    /// There is none. No description is requested from a member, and no group's removal is delayed.
+    /// No plugin. No description is requested from a member, and no group's removal is delayed.
     #[default]
     Absent,
-    /// There is one.
+    /// A plugin with this kind of fencing.
     Present(Fencing),
 }
 
@@ -72,7 +72,7 @@ impl TopologyConfig {
         self
     }
 
-    /// The lengths of windows. By default Kafka's.
+    /// The backoff config. The default is Kafka's.
     #[must_use]
     pub const fn with_backoff(mut self, backoff: BackoffConfig) -> Self {
         self.backoff = backoff;
@@ -87,7 +87,7 @@ impl TopologyConfig {
         self
     }
 
-    /// How long a plugin call may take, in milliseconds. A call that takes longer counts as failed,
+    /// The timeout of a plugin call, in milliseconds. A call that takes longer counts as failed,
     /// and its result is ignored. By default 600000.
     ///
     /// The minimum is 1. With [`Fencing::Lifetime`] the minimum, and the default, is that lifetime.
@@ -103,8 +103,8 @@ impl TopologyConfig {
         self
     }
 
-    /// The seed of the hash tables. Draw it at random, because clients choose the keys. No result
-    /// depends on it. By default 0.
+    /// The seed of the hash tables. Use a random seed, because clients choose the keys (HashDoS).
+    /// No result depends on the seed. By default 0.
     #[must_use]
     pub const fn with_hash_seed(mut self, seed: u64) -> Self {
         self.hash_seed = seed;
@@ -115,7 +115,7 @@ impl TopologyConfig {
     ///
     /// # Errors
     /// [`TopologyConfigError::OutOfRange`] for a lifetime or call timeout of 0, a call timeout
-    /// below the lifetime, and a longest backoff window below the first.
+    /// below the lifetime, and a maximum backoff below the initial backoff.
     pub fn validate(&self) -> Result<(), TopologyConfigError> {
         let at_least = |name, value: u32, min: u32| {
             (value >= min).then_some(()).ok_or(TopologyConfigError::OutOfRange { name, value, min })
@@ -129,7 +129,7 @@ impl TopologyConfig {
         at_least("backoff.max_ms", self.backoff.max_ms, self.backoff.initial_ms)
     }
 
-    /// How long a call may take, in milliseconds.
+    /// The effective call timeout, in milliseconds.
     pub(super) fn timeout_ms(&self) -> u32 {
         let timeout_ms = match self.plugin {
             Plugin::Present(Fencing::Lifetime { lifetime_ms }) => {
@@ -141,7 +141,7 @@ impl TopologyConfig {
         timeout_ms.max(1)
     }
 
-    /// How long nothing is called after loading, in milliseconds.
+    /// How long plugin calls are suspended after the shard is loaded, in milliseconds.
     pub(super) const fn quarantine_ms(&self) -> u32 {
         match self.plugin {
             Plugin::Present(Fencing::Lifetime { lifetime_ms }) => lifetime_ms,
@@ -159,7 +159,7 @@ impl TopologyConfig {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum TopologyConfigError {
-    /// A number is too small.
+    /// A value is below its minimum.
     #[error("{name} is {value}, but must be at least {min}")]
     OutOfRange {
         /// The config's name.
@@ -171,7 +171,7 @@ pub enum TopologyConfigError {
     },
 }
 
-/// The lengths of windows. The defaults are Kafka's constants.
+/// The config of the exponential backoff. The defaults are Kafka's constants.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct BackoffConfig {
     initial_ms: u32,
@@ -202,24 +202,24 @@ impl Default for BackoffConfig {
 }
 
 impl BackoffConfig {
-    /// The first window, in milliseconds; by default 30000.
+    /// The initial backoff, in milliseconds; by default 30000.
     #[must_use]
     pub const fn with_initial_ms(mut self, initial_ms: u32) -> Self {
         self.initial_ms = initial_ms;
         self
     }
 
-    /// The longest window, in milliseconds; by default 3600000.
+    /// The maximum backoff, in milliseconds; by default 3600000.
     #[must_use]
     pub const fn with_max_ms(mut self, max_ms: u32) -> Self {
         self.max_ms = max_ms;
         self
     }
 
-    /// How much longer each window is than the one before. The minimum is 1, by default it is 2.
+    /// The factor by which the backoff grows with each attempt. The minimum is 1, the default 2.
     ///
-    /// Deviation: Kafka computes with floating-point numbers. Where no power of the multiplier
-    /// leads from the first window to the longest, its longest window may be one millisecond short.
+    /// Deviation: Kafka uses floating-point arithmetic. If the maximum backoff is not the initial
+    /// backoff times a power of the multiplier, Kafka's maximum may be one millisecond shorter.
     ///
     /// # Errors
     /// [`BackoffConfigError`] for 0.
@@ -232,8 +232,8 @@ impl BackoffConfig {
         Ok(self)
     }
 
-    /// The maximum jitter of a window, in percent of its length: 0 to 100, and 20 by default. No
-    /// window is longer than the longest.
+    /// The maximum jitter, in percent of the backoff: 0 to 100, and 20 by default. The jittered
+    /// backoff is capped at the maximum backoff.
     ///
     /// # Errors
     /// [`BackoffConfigError`] above 100.
@@ -246,7 +246,7 @@ impl BackoffConfig {
         Ok(self)
     }
 
-    /// The length of window number `attempts`, counted from 0, in milliseconds. O(1): at most 32
+    /// Returns the backoff after `attempts` earlier attempts, in milliseconds. O(1): at most 32
     /// multiplications.
     pub fn delay_ms(&self, attempts: i32, random: &mut (impl Random + ?Sized)) -> u32 {
         let mut delay = self.initial_ms.min(self.max_ms);
@@ -263,7 +263,7 @@ impl BackoffConfig {
         }
         let share = |percent: u32| u64::from(delay) * u64::from(percent) / 100;
         let drawn = u128::from(random.below(NonZeroU32::MAX));
-        // Twice the widest window, times the largest draw, has 65 bits.
+        // Twice the maximum backoff, times the largest random value, needs 65 bits.
         let extra = u128::from(share(2 * self.jitter_percent)) * drawn / u128::from(u32::MAX);
         let jittered = u128::from(share(100 - self.jitter_percent)) + extra;
         u32::try_from(jittered).unwrap_or(u32::MAX).min(self.max_ms)

@@ -26,9 +26,9 @@ use crate::time::Monotonic;
 pub enum Cleanup {
     /// It is in progress until [`TopologyEffect::CleanupEnded`].
     Started(OperationId),
-    /// No group needs one now.
+    /// No group needs a cleanup now.
     Idle,
-    /// The last one has not ended yet.
+    /// The previous cleanup is still running.
     Skipped,
 }
 
@@ -36,15 +36,15 @@ pub enum Cleanup {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[allow(clippy::exhaustive_enums, reason = "it continues, is refused, or waits")]
 pub enum ClassicJoin {
-    /// At once. If the group is an empty streams group, it may be converted.
+    /// Continue at once. If the group is an empty streams group, it may be converted.
     Admitted,
-    /// Respond [`ErrorCode::RebalanceInProgress`]. The client joins again.
+    /// Respond with [`ErrorCode::RebalanceInProgress`]. The client retries the join.
     Refused,
     /// Wait for [`TopologyEffect::Join`] or [`TopologyEffect::RefuseJoin`].
     Pending(OperationId),
 }
 
-/// The groups that got a barrier, and what must be written for them.
+/// The groups that are marked uncertain: their barriers, and the records to write.
 #[derive(Default)]
 struct Marked {
     barriers: Vec<Barrier>,
@@ -82,11 +82,11 @@ impl TopologyManager {
         operation
     }
 
-    /// Handles the request of a classic member to join a group. An empty streams group is converted
-    /// then, after the plugin has deleted its description. Call it only if the join will succeed
-    /// otherwise. O(1), and no effect for other groups.
+    /// Handles a `JoinGroup` request of a classic member. An empty streams group is converted only
+    /// after the plugin has deleted its description. Call this only if the join would otherwise
+    /// succeed. O(1). Emits no effect for other groups.
     ///
-    /// Deviation: Kafka has the description deleted also for joins that it refuses afterwards.
+    /// Deviation: Kafka deletes the description even for joins that it rejects afterwards.
     pub fn classic_join(
         &mut self,
         group_id: &str,
@@ -119,11 +119,12 @@ impl TopologyManager {
     /// written now. `latest` is the latest state of the group, `None` if it is not a streams group.
     /// O(1).
     ///
-    /// Check it in the write that removes the group. If it is `false`, `DeleteGroups` returns 134,
-    /// a classic join returns 27, and an expired group stays until the next cleanup.
+    /// Check it in the write that removes the group. If it is `false`, `DeleteGroups` returns
+    /// [`ErrorCode::GroupDeletionFailed`], a classic join returns
+    /// [`ErrorCode::RebalanceInProgress`], and an expired group stays until the next cleanup.
     ///
-    /// It is `true` from the moment when the plugin has deleted the description and the record of
-    /// that is written. The record need not be committed.
+    /// It is `true` as soon as the plugin has deleted the description and the deletion is recorded
+    /// in the log. That record need not be committed.
     ///
     /// Deviation: Kafka checks this only when groups expire, and ignores plugin calls in progress.
     /// A description may then stay in the plugin forever.
@@ -171,7 +172,7 @@ impl TopologyManager {
         Cleanup::Started(operation)
     }
 
-    /// The barriers of those groups that have something to delete and no other operation.
+    /// Creates barriers for the groups that may have a stored description and are not locked.
     fn mark_batch<'a>(
         &self,
         group_ids: impl IntoIterator<Item = &'a Arc<str>>,
@@ -207,7 +208,7 @@ impl TopologyManager {
         self.write(operation, atomicity, marked.beliefs);
     }
 
-    /// The write or wait of a deletion ended.
+    /// Continues a deletion after its `Write` or `AwaitCommit` effect has completed.
     pub(super) fn deletion_written(
         &mut self,
         id: OperationId,
@@ -267,7 +268,7 @@ impl TopologyManager {
         }
     }
 
-    /// A delete of the plugin ended, or will not be made.
+    /// Records the result of one plugin delete, or that the call was cancelled.
     pub(super) fn on_delete_result(
         &mut self,
         id: OperationId,
@@ -295,7 +296,7 @@ impl TopologyManager {
         Deletion { trigger, step }
     }
 
-    /// All deletes of the plugin ended. The deletion continues if it has something to write.
+    /// Called when all plugin deletes have completed. Returns the deletion if it has a final write.
     pub(super) fn on_all_deletes_ended(
         &mut self,
         id: OperationId,
@@ -337,7 +338,7 @@ impl TopologyManager {
         Some(Deletion { trigger, step: DeletionStep::Finalizing(called) })
     }
 
-    /// The barrier could not be written.
+    /// Fails a deletion whose barrier could not be written.
     pub(super) fn refuse_deletion(
         &mut self,
         operation: OperationId,
@@ -352,7 +353,7 @@ impl TopologyManager {
         });
     }
 
-    /// Every delete has succeeded or failed.
+    /// Emits the final effect of a deletion, once every plugin delete has succeeded or failed.
     pub(super) fn end_deletion(
         &mut self,
         operation: OperationId,

@@ -18,11 +18,11 @@ use crate::time::Monotonic;
 const END_OF_TIME: Monotonic = Monotonic::from_millis(i64::MAX);
 
 impl TopologyManager {
-    /// When [`handle_timeout`](Self::handle_timeout) is due. `None` if nothing is. O(log n), where
-    /// n is the number of plugin calls in progress.
+    /// Returns when to call [`handle_timeout`](Self::handle_timeout), or `None` if no timer is set.
+    /// O(log n), where n is the number of plugin calls in progress.
     pub fn next_deadline(&self) -> Option<Monotonic> {
         let cleanup = match self.shard {
-            // One that is due when the clock ends would be due forever.
+            // A deadline at the clock's maximum would stay expired forever.
             Some(shard) if self.config.has_plugin() && shard.cleanup_due < END_OF_TIME => {
                 Some(shard.cleanup_due)
             }
@@ -31,9 +31,9 @@ impl TopologyManager {
         [cleanup, self.calls.next_end()].into_iter().flatten().min()
     }
 
-    /// Does what is due: ends plugin calls that have timed out, and starts a cleanup unless the
-    /// last one is still in progress. An early or repeated call has no effect. O(what is due), and
-    /// for a cleanup as [`start_cleanup`](Self::start_cleanup).
+    /// Handles expired timers: fails plugin calls that have timed out, and starts a cleanup unless
+    /// the previous cleanup is still running. An early or repeated call has no effect. O(expired
+    /// timers), plus the cost of [`start_cleanup`](Self::start_cleanup) for a cleanup.
     pub fn handle_timeout(
         &mut self,
         groups: &impl Groups,
@@ -48,7 +48,7 @@ impl TopologyManager {
             has_timed_out = true;
         }
         if has_timed_out {
-            // A call must not be made after its end.
+            // Drop the queued effects of calls that have timed out.
             let calls = &self.calls;
             let is_awaited =
                 |effect: &TopologyEffect| effect.call().is_none_or(|it| calls.get(it).is_some());
@@ -70,17 +70,17 @@ impl TopologyManager {
     /// down.
     ///
     /// Poll the remaining effects: they only contain responses. Operations that wait for a write
-    /// fail with [`ErrorCode::NotCoordinator`]. Operations that wait for the plugin end when it
-    /// reports, and write nothing. Their groups are uncertain in the log, and the next coordinator
-    /// repairs them. A `DeleteGroups` or classic join that continues after this call is for the
-    /// host to refuse.
+    /// fail with [`ErrorCode::NotCoordinator`]. Operations that wait for the plugin end when its
+    /// result is reported, and write nothing. Their groups are uncertain in the log, and the next
+    /// coordinator repairs them. The host must reject a `DeleteGroups` or classic join that
+    /// continues after this call.
     ///
     /// O(n log n), where n is the number of operations, windows and groups that may need a cleanup.
     pub fn unloaded(&mut self) {
         self.shard = None;
         let dropped: Vec<_> = self.effects.iter().filter_map(TopologyEffect::call).collect();
         self.effects.retain(TopologyEffect::is_response);
-        // Their memory is freed too.
+        // Also free the memory of the tables.
         self.busy.clear();
         self.busy.shrink_to_fit();
         self.yielded.clear();
@@ -106,7 +106,7 @@ impl TopologyManager {
         }
     }
 
-    /// Ends the wait for a call that will not be made.
+    /// Cancels a plugin call whose effect was not polled yet.
     fn withdraw(&mut self, token: Token) {
         let Some(call) = self.calls.remove(token) else { return };
         let id = call.operation;
@@ -117,7 +117,7 @@ impl TopologyManager {
                 let operation = Operation { kind: Kind::Deletion(deletion), is_lost: true };
                 self.operations.insert(id, operation);
             }
-            // It waits for no call.
+            // `MarkUncertain` makes no plugin call.
             Some(Kind::MarkUncertain(_)) | None => {}
         }
     }

@@ -19,11 +19,11 @@ use super::state::TopologyCounters;
 use super::stored_epoch::StreamsGroup;
 use crate::time::Monotonic;
 
-/// Keeps the records of one shard's streams groups in step with the plugin. Kafka:
+/// Keeps the records of one shard's streams groups in sync with the plugin. Kafka:
 /// `StreamsGroupTopologyDescriptionManager` and parts of `GroupCoordinatorService`.
 ///
-/// The [module page](super) shows how a host drives it. It keeps operations in progress, open
-/// windows, and the ids of groups that may need a cleanup. Other groups take no memory.
+/// The [module page](super) shows how a host drives the manager. It keeps operations in progress,
+/// backoff windows, and the ids of groups that may need a cleanup. Other groups take no memory.
 #[derive(Clone, Debug)]
 #[doc(alias = "StreamsGroupTopologyDescriptionManager")]
 pub struct TopologyManager {
@@ -33,16 +33,18 @@ pub struct TopologyManager {
     /// The token of the next call.
     pub(super) next_token: Token,
     pub(super) next_operation: u64,
-    /// By group, keyed by the current epoch.
+    /// The push backoff of each group, for its current topology epoch.
     pub(super) pushes: Backoff,
-    /// By group, keyed by the number of [`StoredEpoch::Uncertain`](super::StoredEpoch::Uncertain).
-    /// Kafka has one window per group for both, and each replaces the other.
+    /// The conversion backoff of each group, whose epoch is the record value of
+    /// [`StoredEpoch::Uncertain`](super::StoredEpoch::Uncertain). Kafka has one window per group
+    /// for pushes and conversions, so each replaces the other.
     pub(super) conversions: Backoff,
     pub(super) operations: BTreeMap<OperationId, Operation>,
     /// The operation that has locked each group.
     pub(super) busy: HashMap<Arc<str>, OperationId, FixedState>,
-    /// Groups that the plugin has deleted for an operation which still waits for other groups. A
-    /// new operation may lock them. Each has the operation, and its index there.
+    /// Groups that were unlocked early: their description is deleted, but their operation still
+    /// waits for other groups. A new operation may lock them. The value is the waiting operation
+    /// and the group's index in it.
     pub(super) yielded: HashMap<Arc<str>, (OperationId, usize), FixedState>,
     pub(super) calls: Calls,
     /// The candidates of the next cleanup: all eligible groups, and some that no longer are.
@@ -64,7 +66,7 @@ pub enum TopologyLoadError {
     LeaderEpoch {
         /// The last leader epoch.
         known: i32,
-        /// The new one.
+        /// The rejected leader epoch.
         given: i32,
     },
 }
@@ -72,13 +74,13 @@ pub enum TopologyLoadError {
 /// The state of a loaded shard.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Shard {
-    /// From when on the plugin may be called.
+    /// The earliest time at which the plugin may be called.
     pub(super) calls_from: Monotonic,
     pub(super) cleanup_due: Monotonic,
 }
 
 impl TopologyManager {
-    /// A manager of a shard that is not loaded.
+    /// Creates a manager whose shard is not loaded.
     pub fn new(config: TopologyConfig) -> Self {
         let hasher = FixedState::with_seed(config.hash_seed);
         let backoff = Backoff::new(config.backoff, config.hash_seed);
@@ -150,12 +152,12 @@ impl TopologyManager {
         }
     }
 
-    /// Whether there is a plugin, and a shard.
+    /// Whether a plugin is configured and the shard is loaded.
     pub(super) const fn is_active(&self) -> bool {
         self.config.has_plugin() && self.shard.is_some()
     }
 
-    /// Whether the plugin may be called already.
+    /// Whether the shard is loaded and the fencing delay after the load has elapsed.
     pub(super) fn may_call(&self, now: Monotonic) -> bool {
         self.shard.is_some_and(|shard| now >= shard.calls_from)
     }
@@ -210,7 +212,7 @@ impl TopologyManager {
         self.effects.push_back(effect);
     }
 
-    /// Emits a write, or only a wait if there are no records.
+    /// Emits `Write`, or `AwaitCommit` if there are no records.
     pub(super) fn write(
         &mut self,
         operation: OperationId,
@@ -224,7 +226,7 @@ impl TopologyManager {
         });
     }
 
-    /// The token of a new call.
+    /// Registers a new plugin call with its deadline, and returns its token.
     pub(super) fn call(&mut self, operation: OperationId, index: usize, now: Monotonic) -> Token {
         let token = self.next_token;
         self.next_token = Token::new(token.leader_epoch(), token.number().saturating_add(1));

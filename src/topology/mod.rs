@@ -1,5 +1,5 @@
-//! Descriptions of topologies, which the clients of a streams group push and a plugin stores
-//! (KIP-1331, KAFKA-20748).
+//! Topology descriptions, which the clients of a streams group push and a plugin stores (KIP-1331,
+//! KAFKA-20748).
 //!
 //! The group's metadata record tracks what the plugin holds, and no write can change both at once.
 //! So before each call that may change the plugin, the record is set to [`StoredEpoch::Uncertain`].
@@ -10,7 +10,7 @@
 //!
 //! [`TopologyManager`] does this for the groups of one shard: for pushes, the cleanup of empty
 //! groups, `DeleteGroups`, classic members that join an empty streams group, heartbeats and
-//! descriptions.
+//! `StreamsGroupDescribe`.
 //!
 //! # Vocabulary
 //!
@@ -22,7 +22,7 @@
 //! | [`Belief`] | the stored epoch and the failed epoch in the group's record |
 //! | barrier | the write of "uncertain" before a plugin call |
 //! | window | a backoff period in which members of a group are not asked for the description, or the group is not converted |
-//! | latest, committed | the groups with everything that was written; with everything up to the last committed offset |
+//! | latest, committed | the state of the groups including uncommitted records; their state as of the last committed offset |
 //! | token | a number that orders the plugin calls of a group, across its coordinators |
 //!
 //! # How a host drives it
@@ -183,15 +183,15 @@
 //!
 //! # One operation at a time
 //!
-//! A group has one operation at a time, from its barrier to its last write. Another one is refused
-//! with an error on which clients try again. A group stays until the plugin holds nothing of it.
-//! Plugin calls carry [tokens](Token), or are kept apart in time ([`Fencing`]). Kafka does none of
-//! this, and can lose descriptions, or leave them in the plugin forever.
+//! A group has one operation at a time, from its barrier to its last write. A second operation is
+//! rejected with an error on which clients retry. A group is not removed while the plugin may hold
+//! its description. Plugin calls are fenced by [tokens](Token) or by a time limit ([`Fencing`]).
+//! Kafka does none of this, and can lose descriptions, or leave them in the plugin forever.
 //!
-//! Hosts that run the operations themselves use Kafka's decisions as functions: [`mark`],
+//! For hosts that run the operations themselves, Kafka's logic is available as functions: [`mark`],
 //! [`after_set`], [`after_refusal`], [`after_delete`], [`Heartbeat::wanted`],
 //! [`Described::decide`], [`PushRequest::validate`], [`Ending::of_set`], [`settle`] and
-//! [`answered`]. [`Backoff`] keeps windows as Kafka does.
+//! [`answered`]. [`Backoff`] implements Kafka's backoff.
 
 // The docs show the methods of the manager in the order of these lines.
 mod manager;

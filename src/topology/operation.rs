@@ -1,6 +1,6 @@
 //! Operations in progress: their steps, their effects, and what the host reports.
 //!
-//! Each step is a value that only the step before can make. A group has one operation at a time.
+//! Each step can only be constructed from the previous step. A group has one operation at a time.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -13,7 +13,7 @@ use crate::error_code::ErrorCode;
 use crate::random::Random;
 use crate::time::Monotonic;
 
-/// A metadata record to append: the group's current one, with these topology epochs.
+/// A metadata record to append: the group's current record, with new stored and failed epochs.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 #[allow(clippy::exhaustive_structs, reason = "what a record needs beside what the host has")]
 pub struct BeliefWrite {
@@ -27,10 +27,11 @@ pub struct BeliefWrite {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[allow(clippy::exhaustive_enums, reason = "they must or need not")]
 pub enum Atomicity {
-    /// They must.
+    /// The records must be in one batch.
     Atomic,
-    /// They may be spread over several batches, some of which are written though others fail: each
-    /// record is independent, and one batch of all would be too large for a shard of many groups.
+    /// The records may be split into several batches, which can fail independently. The records do
+    /// not depend on each other, and a single batch would be too large for a shard with many
+    /// groups.
     Split,
 }
 
@@ -42,18 +43,18 @@ pub enum TopologyEffect {
     /// Append these records, and report to [`written`](super::TopologyManager::written) when
     /// they are committed, or failed.
     Write {
-        /// The id to report with.
+        /// The id to pass to `written`.
         operation: OperationId,
         /// The records, not empty.
         beliefs: Vec<BeliefWrite>,
-        /// Whether they may be spread.
+        /// Whether the records may be split into several batches.
         atomicity: Atomicity,
     },
     /// Nothing needs to be appended, but report to
     /// [`written`](super::TopologyManager::written) when all that was appended before is
     /// committed, or failed.
     AwaitCommit {
-        /// The id to report with.
+        /// The id to pass to `written`.
         operation: OperationId,
     },
     /// Call the plugin, and report to [`set_ended`](super::TopologyManager::set_ended).
@@ -83,7 +84,7 @@ pub enum TopologyEffect {
         /// [`DELETE_FAILED`](super::DELETE_FAILED); below version 3 it is
         /// [`ErrorCode::UnknownServerError`] without a message.
         failed: Vec<Arc<str>>,
-        /// To be deleted now.
+        /// The groups to delete now.
         remaining: Vec<Arc<str>>,
     },
     /// Respond to `DeleteGroups` with this error for each group. None was deleted.
@@ -117,7 +118,7 @@ pub enum TopologyEffect {
 }
 
 impl TopologyEffect {
-    /// The token of the plugin call that it is, if it is one.
+    /// Returns the token if this effect is a plugin call.
     pub(super) const fn call(&self) -> Option<Token> {
         match self {
             Self::Set { call, .. } => Some(call.token()),
@@ -126,7 +127,7 @@ impl TopologyEffect {
         }
     }
 
-    /// Whether it ends an operation: it is neither a write, nor a wait, nor a call.
+    /// Whether this effect ends an operation: it is not a write, a commit wait or a plugin call.
     pub(super) const fn is_response(&self) -> bool {
         !matches!(self, Self::Write { .. } | Self::AwaitCommit { .. }) && self.call().is_none()
     }
@@ -138,12 +139,12 @@ impl TopologyEffect {
 pub struct OperationId(pub(super) u64);
 
 impl OperationId {
-    /// The operation with this [number](Self::number).
+    /// Creates the id with this [sequence number](Self::number).
     pub const fn from_number(number: u64) -> Self {
         Self(number)
     }
 
-    /// The number of the operation, counted from 0.
+    /// The sequence number of the operation, starting at 0.
     pub const fn number(self) -> u64 {
         self.0
     }
@@ -180,7 +181,7 @@ pub(super) struct Push {
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub(super) enum PushStep {
-    /// The plugin has the description already, provided that the record of this is committed.
+    /// The description is already stored. Waits until the record that says so is committed.
     Confirming,
     Marking(Barrier),
     Calling,
@@ -198,7 +199,7 @@ pub(super) struct Deletion {
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub(super) enum Trigger {
     Cleanup,
-    /// With all groups that are to be deleted.
+    /// Contains all group ids of the request.
     DeleteGroups(Vec<Arc<str>>),
     Conversion(Arc<str>),
     /// A conversion whose join already has its response: its group has a member again.
@@ -211,7 +212,7 @@ pub(super) enum DeletionStep {
     Marking(Vec<Barrier>),
     Calling {
         groups: Vec<Deleting>,
-        /// How many of them are [`Progress::Called`].
+        /// How many of `groups` are [`Progress::Called`].
         awaited: usize,
     },
     Finalizing(Vec<Deleting>),
@@ -230,19 +231,19 @@ pub(super) struct Deleting {
 pub(super) enum Progress {
     /// The call is in flight.
     Called,
-    /// The plugin deleted it, which is still to be written.
+    /// The plugin deleted the description. The final record is not written yet.
     Deleted,
     /// The plugin failed.
     Failed,
-    /// The plugin deleted it, and then another operation began on it, whose record takes
-    /// precedence.
+    /// The plugin deleted the description, and then another operation locked the group. That
+    /// operation's record takes precedence.
     Overtaken,
     /// The plugin was not called: the shard was unloaded first.
     Uncalled,
 }
 
 impl Operation {
-    /// The groups that it has locked, once its effects are polled.
+    /// The groups that the operation keeps locked after its effects are polled.
     pub(super) fn held(&self) -> Vec<Arc<str>> {
         match &self.kind {
             Kind::Push(Push { step: PushStep::Recording(_), .. }) | Kind::MarkUncertain(_) => {
@@ -261,7 +262,7 @@ impl Operation {
         }
     }
 
-    /// The groups whose last record it writes, or has written.
+    /// The groups for which the operation is writing its final record.
     pub(super) fn recorded(&self) -> impl Iterator<Item = &Arc<str>> {
         let (pushed, deleted) = match &self.kind {
             Kind::Push(Push { group_id, step: PushStep::Recording(_), .. }) => {
@@ -275,7 +276,7 @@ impl Operation {
         pushed.into_iter().chain(deleted.into_iter().flatten())
     }
 
-    /// How many plugin calls it waits for.
+    /// The number of plugin calls that the operation waits for.
     pub(super) fn awaited_calls(&self) -> usize {
         match &self.kind {
             Kind::Push(push) => usize::from(push.step == PushStep::Calling),
@@ -286,7 +287,7 @@ impl Operation {
         }
     }
 
-    /// Whether it waits for the plugin call for the group at this index.
+    /// Whether the operation waits for the plugin call for the group at `index`.
     pub(super) fn awaits(&self, index: usize) -> bool {
         match &self.kind {
             Kind::Push(push) => index == 0 && push.step == PushStep::Calling,
@@ -297,19 +298,19 @@ impl Operation {
         }
     }
 
-    /// Whether it waits for the plugin to set this epoch of this group.
+    /// Whether the operation waits for the plugin to store this epoch's description for this group.
     pub(super) fn awaits_set(&self, of: &Arc<str>, set: TopologyEpoch) -> bool {
         matches!(&self.kind, Kind::Push(Push { group_id, epoch, step: PushStep::Calling })
             if group_id == of && *epoch == set)
     }
 
-    /// Whether it waits for the plugin to delete this group, which has this index.
+    /// Whether the operation is calling the plugin to delete, and has this group at `index`.
     pub(super) fn awaits_delete(&self, of: &Arc<str>, index: usize) -> bool {
         matches!(&self.kind, Kind::Deletion(Deletion { step: DeletionStep::Calling { groups, .. }, .. })
             if groups.get(index).is_some_and(|it| it.group_id == *of))
     }
 
-    /// The groups that it released before it ended, each with its index.
+    /// The groups that the operation has unlocked early, each with its index.
     pub(super) fn yielded(&self) -> impl Iterator<Item = (usize, &Arc<str>)> {
         let groups = match &self.kind {
             Kind::Deletion(Deletion { step: DeletionStep::Calling { groups, .. }, .. }) => {
@@ -321,7 +322,7 @@ impl Operation {
         yielded.map(|(index, it)| (index, &it.group_id))
     }
 
-    /// Whether it is consistent. One that was read from storage may not be.
+    /// Whether the operation's fields are consistent. A deserialized operation may not be.
     pub(super) fn is_consistent(&self) -> bool {
         match &self.kind {
             Kind::Push(Push { group_id, step: PushStep::Marking(barrier), .. }) => {
@@ -340,13 +341,13 @@ impl Operation {
     }
 }
 
-/// The groups of a deletion that have come this far.
+/// The ids of the groups of a deletion that have this `progress`.
 fn with(groups: &[Deleting], progress: Progress) -> impl Iterator<Item = &Arc<str>> {
     groups.iter().filter(move |it| it.progress == progress).map(|it| &it.group_id)
 }
 
 impl TopologyManager {
-    /// The next effect. Execute all effects after each call, in their order, before anything else
+    /// Returns the next effect. Execute all effects after each call, in order, before anything else
     /// changes a group of the shard.
     pub fn poll_effect(&mut self) -> Option<TopologyEffect> {
         let effect = self.effects.pop_front()?;
@@ -358,8 +359,8 @@ impl TopologyManager {
         Some(effect)
     }
 
-    /// Unlocks the groups whose last record an operation passes to the log. The next operation sees
-    /// that record, and the log keeps the order, so nothing has to wait for its commit.
+    /// Unlocks the groups whose final record the operation is appending. The next operation sees
+    /// that record, and the log preserves the order, so nothing has to wait for its commit.
     fn release(&mut self, id: OperationId) {
         let Self { operations, busy, .. } = self;
         for group_id in operations.get(&id).into_iter().flat_map(Operation::recorded) {
@@ -369,8 +370,8 @@ impl TopologyManager {
         }
     }
 
-    /// Reports the end of a write or wait: `Ok` when it is committed together with everything
-    /// before it, or else the error of the log. O(groups of the operation).
+    /// Reports the result of a `Write` or `AwaitCommit` effect: `Ok` when it is committed together
+    /// with all earlier records, or else the log's error. O(groups of the operation).
     ///
     /// A write that failed may still be in the log, as a whole or in part; both are safe. If the
     /// host rolls back changes of its groups, it does so before this call. Reports on operations
@@ -400,7 +401,7 @@ impl TopologyManager {
         self.advance(operation, next, &held);
     }
 
-    /// Reports the end of a [`SetCall`]. It is ignored if the call has timed out, or belongs to
+    /// Reports the result of a [`SetCall`]. It is ignored if the call has timed out, or belongs to
     /// another manager. O(log n), where n is the number of operations and calls in progress.
     pub fn set_ended(
         &mut self,
@@ -416,8 +417,8 @@ impl TopologyManager {
         }
     }
 
-    /// Reports the end of a [`DeleteCall`]. It is ignored if the call has timed out, or belongs to
-    /// another manager. O(log n), where n is the number of operations and calls in progress; for
+    /// Reports the result of a [`DeleteCall`]. It is ignored if the call has timed out, or belongs
+    /// to another manager. O(log n), where n is the number of operations and calls in progress; for
     /// the last call of an operation also O(groups log groups).
     pub fn delete_ended(
         &mut self,
@@ -492,7 +493,7 @@ impl TopologyManager {
                     }
                 }
             }
-            // It waits for no call.
+            // `MarkUncertain` makes no plugin call.
             Kind::MarkUncertain(_) => {}
         }
     }

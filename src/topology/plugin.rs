@@ -1,4 +1,4 @@
-//! The plugin: the calls that only a committed barrier makes, how they end, and a plugin in memory.
+//! Plugin calls, which require a committed barrier, their results, and an in-memory plugin.
 
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet};
@@ -11,7 +11,7 @@ use super::operation::OperationId;
 use super::stored_epoch::TopologyEpoch;
 use crate::time::Monotonic;
 
-/// Orders the plugin calls of a group across all of its coordinators.
+/// A fencing token, which orders the plugin calls of a group across all of its coordinators.
 ///
 /// A plugin keeps the highest token of each group, also after a delete, and ignores calls with
 /// lower ones. Calls of an old coordinator that arrive late then do no harm.
@@ -23,7 +23,7 @@ pub struct Token {
 }
 
 impl Token {
-    /// The token with these numbers, for a plugin that keeps them.
+    /// Creates a token from its parts, for a plugin that persists tokens.
     pub const fn new(leader_epoch: i32, number: u64) -> Self {
         Self { leader_epoch, number }
     }
@@ -33,7 +33,7 @@ impl Token {
         self.leader_epoch
     }
 
-    /// The number of the call within its leader epoch.
+    /// The sequence number of the call within its leader epoch.
     pub const fn number(self) -> u64 {
         self.number
     }
@@ -61,7 +61,7 @@ impl Barrier {
         &self.group_id
     }
 
-    /// The host has reported it as committed.
+    /// Call this when the host has reported the barrier as committed.
     pub(super) fn committed(self) -> Committed {
         Committed { group_id: self.group_id }
     }
@@ -77,7 +77,7 @@ impl Committed {
     }
 }
 
-/// A call that stores the description of an epoch. Only a committed barrier makes one:
+/// A call that stores the description of an epoch. Only a committed barrier can create it:
 ///
 /// ```compile_fail,E0451
 /// use kafka_coordination::topology::{SetCall, Token, TopologyEpoch};
@@ -104,13 +104,13 @@ impl SetCall {
         self.epoch
     }
 
-    /// For plugins that fence.
+    /// The fencing token.
     pub const fn token(&self) -> Token {
         self.token
     }
 }
 
-/// A call that deletes the description of a group. Only a committed barrier makes one.
+/// A call that deletes the description of a group. Only a committed barrier can create it.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct DeleteCall {
     group_id: Arc<str>,
@@ -123,7 +123,7 @@ impl DeleteCall {
         &self.group_id
     }
 
-    /// For plugins that fence.
+    /// The fencing token.
     pub const fn token(&self) -> Token {
         self.token
     }
@@ -131,20 +131,20 @@ impl DeleteCall {
 
 /// The result of a plugin call that changes a description.
 ///
-/// Without fencing tokens, a call must not take effect after its end was reported. With tokens, a
-/// call that was reported as failed still may, until the next call of the group.
+/// Without fencing tokens, a call must not take effect after its result was reported. With tokens,
+/// a call that was reported as failed may still take effect, until the group's next call.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 #[allow(clippy::exhaustive_enums, reason = "Kafka distinguishes these")]
 pub enum Ending {
-    /// It took effect.
+    /// The call took effect.
     Done,
     /// The plugin rejects this description permanently, with this message.
     Refused(Option<Box<str>>),
-    /// It failed in any other way, with or without a message.
+    /// The call failed in any other way, with an optional message.
     Failed(Option<Box<str>>),
-    /// It failed, but only the wrapper of a failure arrived.
+    /// The call failed with a wrapper exception that has no cause.
     FailedWithoutCause,
-    /// The plugin could not be called, or gave nothing to wait for.
+    /// The plugin could not be called, or returned no future.
     NotCalled,
 }
 
@@ -155,10 +155,10 @@ pub enum Ending {
 pub enum SetOutcome {
     /// The plugin holds the description.
     Stored,
-    /// The plugin will never accept it, and it is not asked for again at this epoch. With the
-    /// message for the client.
+    /// The plugin will never accept the description, so it is not requested again at this epoch.
+    /// Contains the error message for the client.
     Permanent(Option<Box<str>>),
-    /// A later push may succeed. With the message for the client.
+    /// A later push may succeed. Contains the error message for the client.
     Transient(Option<Box<str>>),
 }
 
@@ -192,7 +192,7 @@ impl Ending {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) struct PendingCall {
     pub(super) operation: OperationId,
-    /// Its index among the groups of a deletion.
+    /// The index of the call's group within a deletion.
     pub(super) index: usize,
     pub(super) ends: Monotonic,
 }
@@ -234,13 +234,13 @@ impl Calls {
         self.ends.first().filter(|(ends, _)| *ends <= now).map(|(_, token)| *token)
     }
 
-    /// All, by ascending token.
+    /// Iterates over all calls by ascending token.
     pub(super) fn iter(&self) -> impl Iterator<Item = (Token, PendingCall)> {
         self.calls.iter().map(|(&token, &call)| (token, call))
     }
 }
 
-/// A plugin in memory, for tests, examples and brokers without one of their own. Kafka:
+/// An in-memory plugin, for tests, examples and brokers without their own plugin. Kafka:
 /// `InMemoryTopologyDescriptionPlugin`, here with fencing.
 ///
 /// It keeps the id and a token of 16 bytes of each group that it was ever called for, also after a
@@ -257,19 +257,19 @@ struct Kept<D> {
 }
 
 impl<D> InMemoryPlugin<D> {
-    /// An empty plugin. Draw the seed at random, because clients choose the keys of the hash table.
+    /// Creates an empty plugin. Use a random seed, because clients choose the group ids (HashDoS).
     pub fn new(hash_seed: u64) -> Self {
         Self { groups: HashMap::with_hasher(FixedState::with_seed(hash_seed)) }
     }
 
-    /// Stores a description. Returns `false`, and changes nothing, if a later call of the group
-    /// came first: report this call as failed then. O(1).
+    /// Stores a description. Returns `false`, and changes nothing, if the call is fenced by a
+    /// higher token: report the call as failed then. O(1).
     pub fn set(&mut self, call: &SetCall, description: D) -> bool {
         self.put(call.group_id(), call.token(), Some((call.epoch(), description)))
     }
 
-    /// Deletes the description of a group. Returns `false`, and changes nothing, if a later call of
-    /// the group came first: report this call as failed then. O(1).
+    /// Deletes the description of a group. Returns `false`, and changes nothing, if the call is
+    /// fenced by a higher token: report the call as failed then. O(1).
     pub fn delete(&mut self, call: &DeleteCall) -> bool {
         self.put(call.group_id(), call.token(), None)
     }
@@ -301,7 +301,7 @@ impl<D> InMemoryPlugin<D> {
         Some(self.groups.get(group_id)?.description.as_ref()?.0)
     }
 
-    /// Removes everything that is kept of a group, also its token. O(1).
+    /// Removes the group's description and its token. O(1).
     pub fn forget(&mut self, group_id: &str) {
         self.groups.remove(group_id);
     }

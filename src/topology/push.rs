@@ -28,9 +28,9 @@ pub enum Description {
     Missing,
     /// A node has this unknown type.
     UnknownNodeType(i8),
-    /// A global store is not a source and a processor.
+    /// A global store does not consist of a source node and a processor node.
     MalformedGlobalStore,
-    /// It can be handed to the plugin.
+    /// The description is valid, and can be passed to the plugin.
     WellFormed,
 }
 
@@ -39,8 +39,8 @@ impl Description {
     const PROCESSOR: i8 = 2;
     const SINK: i8 = 3;
 
-    /// Checks a description: the node types of all subtopologies, and those of the source and the
-    /// processor of each global store. O(nodes).
+    /// Validates the node types of a description: of all subtopologies, and of the source and
+    /// processor nodes of each global store. O(nodes).
     pub fn of(
         nodes: impl IntoIterator<Item = i8>,
         global_stores: impl IntoIterator<Item = (i8, i8)>,
@@ -104,7 +104,7 @@ impl PushRequest<'_> {
         }
     }
 
-    /// Checks the fields of the request alone.
+    /// Validates the request's fields, without looking at the group.
     pub(super) fn check_fields(&self) -> Result<(), PushError> {
         if is_blank(self.member_id) {
             Err(PushError::MemberIdEmpty)
@@ -150,8 +150,9 @@ pub enum PushError {
         /// The unknown member.
         member_id: Box<str>,
     },
-    /// The description is not of the group's current topology. The code is 42, as in Kafka 4.4.
-    /// From Kafka 4.5 on it is [`ErrorCode::StreamsInvalidTopologyEpoch`] (KAFKA-21370).
+    /// The description is not for the group's current topology. The code is
+    /// [`ErrorCode::InvalidRequest`], as in Kafka 4.4. From Kafka 4.5 on it is
+    /// [`ErrorCode::StreamsInvalidTopologyEpoch`] (KAFKA-21370).
     ///
     /// Deviation: every negative epoch is wrong. Kafka accepts -1 for a group without a topology,
     /// and then records that the plugin holds nothing, though it does.
@@ -165,10 +166,10 @@ pub enum PushError {
     /// A node of the description has an unknown type.
     #[error("Unknown topology node type: {0}")]
     UnknownNodeType(i8),
-    /// A global store of the description is not a source and a processor.
+    /// A global store of the description does not consist of a source node and a processor node.
     #[error("A global store is not a source and a processor.")]
     MalformedGlobalStore,
-    /// The plugin failed, or refused the description. With its message, if it has one.
+    /// The plugin failed, or rejected the description. Contains the plugin's message, if any.
     #[error("{}", .0.as_deref().unwrap_or_default())]
     Failed(Option<Box<str>>),
     /// Another operation on the description of the group is in progress, or may be. The member is
@@ -178,7 +179,7 @@ pub enum PushError {
     /// the plugin forever.
     #[error("Another operation on the topology description of the group is under way.")]
     Busy,
-    /// A write failed, or the shard is not loaded. With the code for the client.
+    /// A write failed, or the shard is not loaded. Contains the error code for the client.
     #[error("The write failed: {0}.")]
     Write(ErrorCode),
 }
@@ -212,7 +213,7 @@ impl PushError {
     }
 }
 
-/// What an admitted push begins with.
+/// The first step and the records of a validated push.
 struct Admitted {
     epoch: TopologyEpoch,
     step: PushStep,
@@ -223,9 +224,10 @@ impl TopologyManager {
     /// Handles a push. Its response comes as a [`TopologyEffect::AnswerPush`], at once or later.
     /// O(1).
     ///
-    /// Deviation: the latest state of the group counts, and the barrier is written in the same
-    /// step. Kafka looks at committed members first, and then writes the barrier for whatever group
-    /// it finds. If the plugin has the description already, it is not called again.
+    /// Deviation: the push is validated against the latest state of the group, and the barrier is
+    /// written in the same step. Kafka checks the committed members first, and then writes the
+    /// barrier for whatever group it finds. If the plugin has the description already, it is not
+    /// called again.
     pub fn push(
         &mut self,
         request: &PushRequest<'_>,
@@ -290,7 +292,7 @@ impl TopologyManager {
         Ok(Admitted { epoch, step: PushStep::Marking(Barrier::new(group_id)), beliefs })
     }
 
-    /// The write or wait of a push ended.
+    /// Continues a push after its `Write` or `AwaitCommit` effect has completed.
     pub(super) fn push_written(
         &mut self,
         id: OperationId,
@@ -333,7 +335,7 @@ impl TopologyManager {
         None
     }
 
-    /// The plugin's set ended. The push continues if it has something to write.
+    /// Handles the result of a `SetCall`. Returns the push if it has a final write.
     pub(super) fn on_set_result(
         &mut self,
         id: OperationId,
@@ -368,7 +370,7 @@ impl TopologyManager {
         Some(Push { group_id, epoch, step: PushStep::Recording(outcome) })
     }
 
-    /// The plugin's set ended after its shard was unloaded: nothing is written.
+    /// Handles the result of a `SetCall` after the shard was unloaded: nothing is written.
     pub(super) fn respond_to_unloaded_push(&mut self, operation: OperationId, outcome: SetOutcome) {
         match outcome {
             SetOutcome::Transient(_) => {
@@ -394,8 +396,8 @@ fn failure(outcome: SetOutcome) -> Option<PushError> {
     }
 }
 
-/// Ends or prolongs a group's window, given whether the result of a push was written. An error is
-/// the one that the log returned.
+/// Clears or extends a group's backoff window after the final write of a push. `written` is the
+/// result of that write, with the log's unmapped error code.
 pub fn settle(
     backoff: &mut Backoff,
     group_id: &str,
@@ -407,7 +409,7 @@ pub fn settle(
     match written {
         Ok(()) => backoff.clear(group_id, pushed.get()),
         Err(ErrorCode::GroupIdNotFound) => backoff.clear_group(group_id),
-        // Another broker coordinates the group, and may ask at once.
+        // Another broker coordinates the group, and may request the description at once.
         Err(
             ErrorCode::NotCoordinator
             | ErrorCode::CoordinatorLoadInProgress

@@ -1,4 +1,4 @@
-//! Requests that need no write: heartbeats, and descriptions of groups.
+//! The topology description fields of `StreamsGroupHeartbeat` and `StreamsGroupDescribe`.
 
 use alloc::sync::Arc;
 
@@ -15,7 +15,7 @@ use crate::time::Monotonic;
 pub struct Heartbeat<'a> {
     /// The group.
     pub group_id: &'a str,
-    /// The version of the request. Responses of version 0 have no such field.
+    /// The version of the request. Version 0 responses have no `TopologyDescriptionRequired`.
     pub version: i16,
     /// The member epoch of the request. It is negative if the member leaves.
     pub member_epoch: i32,
@@ -33,8 +33,8 @@ impl Heartbeat<'_> {
     const FIRST_VERSION: i16 = 1;
     const STALE_TOPOLOGY: i8 = 0;
 
-    /// The epoch whose description the member may be asked for. It is asked unless a window of the
-    /// group is open: the last step of Kafka's decision, which is
+    /// Returns the epoch whose description may be requested from the member. It is requested unless
+    /// the group has an active backoff window: that last step of Kafka's check is
     /// [`Backoff::arm_if_not_active`](super::Backoff::arm_if_not_active).
     ///
     /// With outdated epochs, a description may be pushed once more than needed.
@@ -56,18 +56,18 @@ impl Heartbeat<'_> {
 #[allow(clippy::exhaustive_enums, reason = "the codes of the protocol")]
 #[repr(i8)]
 pub enum DescriptionStatus {
-    /// It was not asked for, or the group has an error.
+    /// The description was not requested, or the group has an error.
     NotRequested = 0,
-    /// There is none of the group's current topology.
+    /// No description of the group's current topology is stored.
     NotStored = 1,
     /// The plugin failed.
     Error = 2,
-    /// It comes with the response.
+    /// The response contains the description.
     Available = 3,
 }
 
 impl DescriptionStatus {
-    /// The number in the response.
+    /// The status code in the response.
     pub const fn code(self) -> i8 {
         self as i8
     }
@@ -87,7 +87,7 @@ impl DescriptionStatus {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[allow(clippy::exhaustive_structs, reason = "plain values, made by the host")]
 pub struct Described {
-    /// Whether the request asks for descriptions of topologies.
+    /// Whether the request asks for topology descriptions.
     pub is_requested: bool,
     /// The error of the group in the response.
     pub error: ErrorCode,
@@ -111,13 +111,13 @@ pub enum Describe {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[allow(clippy::exhaustive_enums, reason = "each case has its status")]
 pub enum GetEnding {
-    /// There is a description, and it can be put into the response.
+    /// The description was found, and can be included in the response.
     Found,
-    /// There is none.
+    /// The plugin has no description.
     Missing,
     /// The plugin failed, or was not even called.
     Failed,
-    /// There is a description that cannot be put into the response.
+    /// The description was found, but cannot be converted for the response.
     Unreadable,
 }
 
@@ -157,8 +157,8 @@ impl Described {
 
 impl TopologyManager {
     /// Handles a heartbeat whose records are committed. Returns whether its response sets
-    /// `TopologyDescriptionRequired`. If so, a window begins in which it is not set for another
-    /// member of the group.
+    /// `TopologyDescriptionRequired`. If so, a backoff window begins, during which the flag is not
+    /// set for another member of the group.
     ///
     /// O(1). Nothing is looked up if the plugin has the current description. The first window of a
     /// group allocates.

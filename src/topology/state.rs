@@ -50,7 +50,7 @@ pub struct TopologyState {
     pub counters: TopologyCounters,
 }
 
-/// The metrics of a [`TopologyManager`]: what it holds now, and its counters.
+/// The metrics of a [`TopologyManager`]: its gauges and its counters.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct TopologyStats {
@@ -76,7 +76,7 @@ pub struct TopologyCounters {
     pub sets: u64,
     /// `set-error`, permanent or not.
     pub failed_sets: u64,
-    /// `get-success`, those that found nothing among them.
+    /// `get-success`, including calls that found no description.
     pub gets: u64,
     /// `get-error`.
     pub failed_gets: u64,
@@ -128,7 +128,7 @@ const fn count(counter: &mut u64) {
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[allow(clippy::exhaustive_structs, reason = "the whole of it")]
 pub struct ShardState {
-    /// From when on the plugin may be called.
+    /// The earliest time at which the plugin may be called.
     pub calls_from: Monotonic,
     /// When the next cleanup is due.
     pub cleanup_due: Monotonic,
@@ -153,37 +153,37 @@ pub struct CallState {
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum TopologyStateError {
-    /// A list is not in its order, or has something twice.
+    /// A list is not sorted, or has duplicates.
     #[error("{list} are not in ascending order")]
     Order {
         /// The list.
         list: &'static str,
     },
-    /// Something is kept of a shard that is not loaded.
+    /// The state has entries although the shard is not loaded.
     #[error("{list} are kept, but the shard is not loaded")]
     NotLoaded {
         /// The list.
         list: &'static str,
     },
-    /// Windows are counted from 0.
+    /// A backoff window has a negative attempt count.
     #[error("window of {group_id} has number {attempts}")]
     Attempts {
         /// The group.
         group_id: Box<str>,
-        /// The number.
+        /// The attempt count.
         attempts: i32,
     },
     /// Two operations have locked one group.
     #[error("two operations work on group {0}")]
     TwoOperations(Arc<str>),
-    /// An operation or a call has a number that was not issued yet, or the next number is invalid:
-    /// 2^63 and above, or a leader epoch below 0 while the shard is loaded.
+    /// An operation or a call has a sequence number that was not issued yet, or the next sequence
+    /// number is invalid: 2^63 and above, or a leader epoch below 0 while the shard is loaded.
     #[error("{list} are not numbered as they can be")]
     Numbers {
         /// The list.
         list: &'static str,
     },
-    /// The calls are not those for which the operations wait.
+    /// The calls do not match the calls that the operations wait for.
     #[error("operation {} waits for other calls", .0.number())]
     Calls(OperationId),
     /// The parts of an operation contradict each other.
@@ -211,12 +211,12 @@ impl TopologyManager {
         self.busy.contains_key(group_id)
     }
 
-    /// The last window in which members are not asked for the description.
+    /// The group's latest push backoff window, in which its description is not requested.
     pub fn push_window(&self, group_id: &str) -> Option<&BackoffWindow> {
         self.pushes.get(group_id)
     }
 
-    /// The last window in which the group is not converted.
+    /// The group's latest conversion backoff window, in which it is not converted.
     pub fn conversion_window(&self, group_id: &str) -> Option<&BackoffWindow> {
         self.conversions.get(group_id)
     }
@@ -226,13 +226,13 @@ impl TopologyManager {
         self.operations.len()
     }
 
-    /// The number of groups that the next cleanup checks: those without members whose description
-    /// the plugin may hold, and those of which this was true since the last cleanup.
+    /// The number of groups that the next cleanup checks: empty groups whose description the plugin
+    /// may hold, and groups that were in that state at some time since the last cleanup.
     pub fn uncleaned_count(&self) -> usize {
         self.uncleaned.len()
     }
 
-    /// What has happened since the creation of the manager: Kafka's metrics.
+    /// Kafka's metrics, counted since the creation of the manager.
     pub const fn counters(&self) -> &TopologyCounters {
         &self.counters
     }
@@ -248,7 +248,7 @@ impl TopologyManager {
         }
     }
 
-    /// The whole state. `None` while effects wait to be polled. O(n log n).
+    /// Exports the whole state. Returns `None` while effects wait to be polled. O(n log n).
     pub fn export(&self) -> Option<TopologyState> {
         if self.has_effects() {
             return None;
@@ -274,9 +274,10 @@ impl TopologyManager {
         })
     }
 
-    /// Makes a manager with this state. O(n log n).
+    /// Creates a manager from an exported state. O(n log n).
     ///
-    /// Times stay as they are. Calls in progress keep their timeout, regardless of the config.
+    /// Timestamps are not adjusted. Calls in progress keep their deadline, regardless of the
+    /// config.
     ///
     /// # Errors
     /// [`TopologyStateError`] if no manager can have this state.
@@ -317,7 +318,7 @@ fn enter(backoff: &mut Backoff, windows: &[(Box<str>, BackoffWindow)]) {
     }
 }
 
-/// The highest number that an import accepts. It leaves 2^63 numbers to issue.
+/// The highest sequence number that an import accepts. It leaves 2^63 numbers to issue.
 const NUMBERS_MAX: u64 = u64::MAX / 2;
 
 impl TopologyState {

@@ -14,7 +14,7 @@ pub struct TopologyEpoch(
     #[cfg_attr(feature = "serde", serde(deserialize_with = "read_epoch"))] i32,
 );
 
-/// Reads the number of an epoch.
+/// Deserializes an epoch, rejecting negative values.
 #[cfg(feature = "serde")]
 fn read_epoch<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<i32, D::Error> {
     let epoch = <i32 as serde::Deserialize>::deserialize(deserializer)?;
@@ -24,12 +24,12 @@ fn read_epoch<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<i32, 
 }
 
 impl TopologyEpoch {
-    /// The epoch with this number. `None` if it is negative.
+    /// Creates an epoch. Returns `None` if `epoch` is negative.
     pub const fn new(epoch: i32) -> Option<Self> {
         if epoch >= 0 { Some(Self(epoch)) } else { None }
     }
 
-    /// The number, 0 or above.
+    /// Returns the epoch as an integer, 0 or above.
     pub const fn get(self) -> i32 {
         self.0
     }
@@ -39,7 +39,7 @@ impl TopologyEpoch {
 /// `StoredDescriptionTopologyEpoch` (KIP-1331, KAFKA-20748).
 ///
 /// The value is read for four purposes. Each has a method of its own, so that no caller has to
-/// interpret the numbers -1 and -2.
+/// interpret the sentinels -1 and -2.
 ///
 /// ```
 /// use kafka_coordination::topology::{StoredEpoch, TopologyEpoch};
@@ -75,7 +75,7 @@ pub enum StoredEpoch {
 pub struct EpochError {
     /// The field of the record.
     pub field: &'static str,
-    /// What it holds.
+    /// The invalid value.
     pub value: i32,
 }
 
@@ -115,7 +115,7 @@ impl StoredEpoch {
     /// Reads the field of the group's metadata record.
     ///
     /// # Errors
-    /// [`EpochError`] for numbers below -2.
+    /// [`EpochError`] for values below -2.
     pub const fn from_record(value: i32) -> Result<Self, EpochError> {
         match (value, TopologyEpoch::new(value)) {
             (_, Some(epoch)) => Ok(Self::Held(epoch)),
@@ -125,7 +125,7 @@ impl StoredEpoch {
         }
     }
 
-    /// The number for the group's metadata record.
+    /// Returns the value for the group's metadata record.
     pub const fn to_record(self) -> i32 {
         match self {
             Self::None => Self::NONE,
@@ -208,7 +208,7 @@ impl Belief {
             self.to_record();
     }
 
-    /// The numbers for the two fields of the group's metadata record, stored and failed.
+    /// Returns the stored and failed epochs as values for the group's metadata record.
     pub const fn to_record(self) -> (i32, i32) {
         let failed = match self.failed {
             Some(epoch) => epoch.get(),
@@ -222,9 +222,9 @@ impl Belief {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[allow(clippy::exhaustive_enums, reason = "it has or has not")]
 pub enum Life {
-    /// It has at least one.
+    /// The group has at least one member.
     Live,
-    /// It has none.
+    /// The group has no members.
     Empty,
 }
 
@@ -251,13 +251,13 @@ impl StreamsGroup {
 /// Read access to the groups of a shard, which the host keeps. Unknown groups, and groups that are
 /// not streams groups, are `None` or `false`.
 pub trait Groups {
-    /// The group with everything that was written, committed or not.
+    /// The latest state of the group, including uncommitted records.
     fn latest(&self, group_id: &str) -> Option<StreamsGroup>;
 
     /// The group as of the last committed offset.
     fn committed(&self, group_id: &str) -> Option<StreamsGroup>;
 
-    /// Whether the group has that member, with everything that was written.
+    /// Whether the latest state of the group has this member.
     fn has_member(&self, group_id: &str, member_id: &str) -> bool;
 
     /// Whether the group has committed offsets, or offsets in an open transaction. Its description
@@ -283,7 +283,7 @@ impl<G: Groups + ?Sized> Groups for &G {
     }
 }
 
-/// What the plugin is about to be called for.
+/// The kind of operation that is about to call the plugin.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[allow(clippy::exhaustive_enums, reason = "the plugin knows two calls that change it")]
 pub enum Caller {
@@ -298,17 +298,19 @@ pub enum Caller {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[allow(clippy::exhaustive_enums, reason = "each case needs another step of its host")]
 pub enum Mark {
-    /// The plugin must not be called: the group vanished, was revived, or has nothing to delete.
+    /// The plugin must not be called: the group no longer exists, has members again, or has no
+    /// description to delete.
     Refused,
     /// The record is "uncertain" already, but may not be committed yet. Write nothing, and wait
     /// until everything that was written before is committed.
     Covered,
-    /// Write this, and wait until it is committed.
+    /// Write these epochs, and wait until the record is committed.
     Write(Belief),
 }
 
-/// The barrier before a plugin call, given the latest state of the group: `None` if there is no
-/// such streams group. Kafka: `GroupMetadataManager.markTopologyUncertain`.
+/// Returns the barrier to write before a plugin call. `group` is the latest state of the group, or
+/// `None` if there is no such streams group. Kafka: `GroupMetadataManager.markTopologyUncertain`.
+#[doc(alias = "markTopologyUncertain")]
 pub const fn mark(group: Option<&StreamsGroup>, caller: Caller) -> Mark {
     let Some(group) = group else {
         return Mark::Refused;

@@ -1,4 +1,4 @@
-//! The end of a transaction, from its decision to its completion: markers and retries.
+//! Completing a prepared transaction: sending its markers, and retries.
 
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
@@ -15,23 +15,23 @@ use crate::error_code::ErrorCode;
 use crate::time::Timestamp;
 use crate::topic::TopicPartition;
 
-/// The first backoff and the longest, in milliseconds. Each is twice the one before.
+/// The initial and the maximum retry backoff, in milliseconds. The backoff doubles each time.
 const BACKOFF_MS: (i64, i64) = (50, 1_000);
 
 /// How many markers are retried without a backoff, for each partition of the transaction.
 const IMMEDIATE_RETRIES: usize = 16;
 
-/// A transaction whose end is decided and which is not complete.
+/// A transaction in `PrepareCommit` or `PrepareAbort` that is being completed.
 #[derive(Clone, Debug)]
 pub(super) struct Completion {
     id: u32,
-    /// When the decision was committed. The last record has this time.
+    /// When the decision was committed. The completion record gets this timestamp.
     decided: Timestamp,
     marked: Marked,
     /// Partitions whose marker is sent again after the backoff.
     delayed: Vec<TopicPartition>,
     immediate_retries_left: usize,
-    /// The log refused the last record. It is written again after the backoff.
+    /// The write of the completion record failed. It is retried after the backoff.
     has_failed_write: bool,
     is_backing_off: bool,
     backoff_ms: i64,
@@ -40,24 +40,24 @@ pub(super) struct Completion {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Step {
-    /// Markers are missing.
+    /// Some partitions have not acknowledged their marker yet.
     Marking,
-    /// The last record is being written.
+    /// The completion record is being written.
     Writing,
-    /// A later coordinator has taken over, and ends the transaction.
+    /// A coordinator with a higher epoch has taken over, and completes the transaction.
     Fenced,
 }
 
 /// The indexes of partitions that have their marker and are still in the entry's list.
 ///
-/// Removing each from a long list at once would make a transaction quadratic in its partitions.
+/// Removing each partition from a long list immediately would be quadratic in the partition count.
 #[derive(Clone, Debug, Default)]
 struct Marked(BTreeSet<usize>);
 
 impl Marked {
-    /// From lists up to this length a partition is removed at once.
+    /// In lists up to this length, a marked partition is removed immediately.
     const SHORT: usize = 256;
-    /// Longer lists are compacted when one in so many of their partitions is marked.
+    /// Longer lists are compacted when one in this many of their partitions is marked.
     const SHARE: usize = 32;
 
     /// The index of a partition that still lacks its marker.
@@ -116,7 +116,7 @@ const fn marker_action(outcome: MarkOutcome) -> MarkerAction {
 }
 
 impl TransactionCoordinator {
-    /// The decision is committed: the markers go out.
+    /// Starts sending the markers, once the decision is committed.
     pub(super) fn start_completion(&mut self, id: u32, env: &TransactionEnv<'_>) {
         let Some(metadata) = self.ids.get_mut(id) else { return };
         metadata.has_failed_fence = false;
@@ -142,7 +142,7 @@ impl TransactionCoordinator {
         }
     }
 
-    /// Asks for the marker in these partitions, or in all that lack it.
+    /// Emits a `Mark` effect for each of `partitions`, or for all of the entry's partitions.
     fn mark(&mut self, completion: Key, partitions: Option<&[TopicPartition]>) {
         let Some(&Completion { id, .. }) = self.completions.get(completion) else { return };
         let Some(metadata) = self.ids.get(id) else { return };
@@ -157,17 +157,17 @@ impl TransactionCoordinator {
         }
     }
 
-    /// Reports the result of a marker, for each partition of a leader's response, or of a request
-    /// that got none. Partitions that are not named stay as they are.
+    /// Reports the result of a marker for each partition of a `WriteTxnMarkers` response, or of a
+    /// request that got no response. Partitions that are not listed are unaffected.
     ///
-    /// After a retriable error, such as `NOT_LEADER_OR_FOLLOWER`, the coordinator asks for the
-    /// marker again at once, and the host sends it to the current leader. It backs off, from 50 ms
-    /// up to a second, after 16 such retries for each partition of the transaction, and after any
-    /// other error, which it [counts](super::TransactionCounters::refused_markers). Deviation:
-    /// Kafka never backs off, and gives up after an unexpected error, which blocks the id until
-    /// another broker coordinates it.
+    /// After a retriable error, such as `NOT_LEADER_OR_FOLLOWER`, the coordinator emits the marker
+    /// again at once, and the host sends it to the current leader. The coordinator backs off, from
+    /// 50 ms up to a second, after 16 such retries for each partition of the transaction, and after
+    /// any other error, which it [counts](super::TransactionCounters::refused_markers). Deviation:
+    /// Kafka never backs off, and gives up after an unexpected error, which blocks the
+    /// transactional id until another broker coordinates it.
     ///
-    /// Amortized O(log partitions) for each partition that is named.
+    /// Amortized O(log partitions) for each listed partition.
     pub fn marked<'p>(
         &mut self,
         mark: MarkId,
@@ -205,7 +205,7 @@ impl TransactionCoordinator {
         if partitions.is_empty() {
             return self.write_completion(mark.0, env);
         }
-        // A partition that was named twice may have its marker.
+        // A partition that was listed twice may have its marker by now.
         retries.retain(|it| marked.find_missing(partitions, &it.topic, it.partition).is_some());
         match completion.immediate_retries_left.checked_sub(retries.len()) {
             _ if retries.is_empty() => {}
@@ -220,7 +220,7 @@ impl TransactionCoordinator {
         }
     }
 
-    /// Every partition has the marker: the last record is written.
+    /// Writes the completion record, once every partition has the marker.
     fn write_completion(&mut self, completion: Key, env: &TransactionEnv<'_>) {
         let Some(it) = self.completions.get_mut(completion) else { return };
         if it.step == Step::Marking {
@@ -238,8 +238,8 @@ impl TransactionCoordinator {
         self.write(id, change, DeferredEvent::Completed(completion), None, env);
     }
 
-    /// The log refused the last record. Deviation: after an error that it does not expect, Kafka
-    /// stops the thread that sends markers, or blocks the id.
+    /// Handles a failed write of the completion record. Deviation: after an unexpected error, Kafka
+    /// stops its marker sender thread, or blocks the transactional id.
     pub(super) fn not_completed(
         &mut self,
         completion: Key,
@@ -268,7 +268,7 @@ impl TransactionCoordinator {
         it.backoff_ms = (it.backoff_ms * 2).min(BACKOFF_MS.1);
     }
 
-    /// The backoff is over: what was refused is tried again.
+    /// Retries the delayed markers and the failed completion record after the backoff.
     pub(super) fn retry(&mut self, completion: Key, env: &TransactionEnv<'_>) {
         let Some(it) = self.completions.get_mut(completion) else { return };
         it.is_backing_off = false;
@@ -284,8 +284,8 @@ impl TransactionCoordinator {
         }
     }
 
-    /// Does what a round of Kafka's sender does: it writes refused last records again, and sends
-    /// markers whose backoff is over.
+    /// Does what one iteration of Kafka's marker sender thread does: retries failed completion
+    /// records, and resends the markers whose backoff has elapsed.
     pub(super) fn retry_all(&mut self, env: &TransactionEnv<'_>) {
         let completions: Vec<Key> = self.completions.keys().collect();
         for completion in completions {

@@ -7,8 +7,8 @@ use super::request::{InitProducerId, TransactionError};
 
 /// The config of a [`TransactionCoordinator`](super::TransactionCoordinator).
 ///
-/// The defaults are Kafka's. The limits that Kafka does not have apply to one coordinator, and
-/// refuse new requests only: loading a log and ending a transaction always work.
+/// The defaults are Kafka's. The limits that Kafka does not have apply per coordinator, and only
+/// reject new requests: loading a log and ending a transaction always work.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TransactionConfig {
     pub(super) timeout_max_ms: i32,
@@ -53,15 +53,15 @@ impl Default for TransactionConfig {
 }
 
 impl TransactionConfig {
-    /// Sets the longest timeout that a client may choose for its transactions, in milliseconds.
-    /// Kafka's `transaction.max.timeout.ms`, by default 900000.
+    /// Sets the maximum transaction timeout that a client may request, in milliseconds. Kafka's
+    /// `transaction.max.timeout.ms`, by default 900000.
     #[must_use]
     pub const fn with_timeout_max_ms(mut self, timeout_ms: i32) -> Self {
         self.timeout_max_ms = timeout_ms;
         self
     }
 
-    /// Sets how long an unused id is kept, in milliseconds. Kafka's
+    /// Sets how long an unused transactional id is kept, in milliseconds. Kafka's
     /// `transactional.id.expiration.ms`, by default 604800000, which is seven days.
     #[must_use]
     pub const fn with_expiration_ms(mut self, expiration_ms: i64) -> Self {
@@ -69,8 +69,8 @@ impl TransactionConfig {
         self
     }
 
-    /// Sets how often the coordinator looks for unused ids, in milliseconds, at least 1. Kafka's
-    /// `transaction.remove.expired.transaction.cleanup.interval.ms`, by default 3600000.
+    /// Sets the interval between checks for expired transactional ids, in milliseconds, at least 1.
+    /// Kafka's `transaction.remove.expired.transaction.cleanup.interval.ms`, by default 3600000.
     #[must_use]
     pub const fn with_expiry_interval_ms(mut self, interval_ms: i64) -> Self {
         self.expiry_interval_ms = if interval_ms < 1 { 1 } else { interval_ms };
@@ -86,7 +86,7 @@ impl TransactionConfig {
         self
     }
 
-    /// Sets whether clients may have transactions without a timeout. Kafka's
+    /// Sets whether clients may use two-phase commit, whose transactions have no timeout. Kafka's
     /// `transaction.two.phase.commit.enable`, by default `false`.
     #[must_use]
     pub const fn with_two_phase_commit(mut self, is_enabled: bool) -> Self {
@@ -116,9 +116,10 @@ impl TransactionConfig {
 
     /// Sets the limit on [`bytes`](super::TransactionStats::bytes), by default 256 MiB.
     ///
-    /// New partitions are refused with `POLICY_VIOLATION` at the limit, and new ids at three
-    /// quarters of it, so that idle ids leave room for the transactions of known ones. If a
-    /// load brings more ids than that, partitions may take a third of the ids' memory on top.
+    /// New partitions are rejected with `POLICY_VIOLATION` at the limit, and new transactional ids
+    /// at three quarters of it, so that idle ids leave room for the transactions of existing ids.
+    /// If the loaded ids alone exceed three quarters, partitions may use an additional third of the
+    /// ids' memory.
     #[must_use]
     pub const fn with_bytes_max(mut self, bytes: usize) -> Self {
         self.bytes_max = bytes;
@@ -134,8 +135,8 @@ impl TransactionConfig {
         self
     }
 
-    /// Sets the seed of the hash table of ids, by default 0. Clients choose the keys of that table,
-    /// so draw the seed at random. No response depends on it.
+    /// Sets the seed of the hash table of transactional ids, by default 0. Use a random seed,
+    /// because clients choose the keys (HashDoS). No response depends on the seed.
     #[must_use]
     pub const fn with_hash_seed(mut self, seed: u64) -> Self {
         self.hash_seed = seed;
@@ -164,9 +165,9 @@ impl TransactionConfig {
 
     /// Checks a request against this config.
     ///
-    /// Kafka does this before it looks for the coordinator of the id. A host that does the same
-    /// returns the same error as Kafka for a request that is wrong in both ways. The coordinator
-    /// checks again.
+    /// Kafka does this before it looks up the coordinator of the transactional id. A host that does
+    /// the same returns the same error as Kafka for an invalid request that is sent to the wrong
+    /// broker. The coordinator repeats the check.
     ///
     /// # Errors
     /// [`TransactionError::HalfProducer`], [`TransactionError::NoId`],

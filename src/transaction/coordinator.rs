@@ -1,4 +1,4 @@
-//! The coordinator of the ids of one partition: requests, outputs, deadlines and closing.
+//! The coordinator of one `__transaction_state` partition: requests, outputs, timers and closing.
 
 use alloc::boxed::Box;
 use alloc::collections::{BinaryHeap, VecDeque};
@@ -29,18 +29,19 @@ use crate::slab::{Named, Registry};
 use crate::time::Monotonic;
 use crate::topic::{TopicName, TopicPartition};
 
-/// What the coordinator holds of a transactional id.
+/// The in-memory state of a transactional id.
 #[derive(Clone, Debug)]
 pub(super) struct TransactionMetadata {
     pub(super) id: Box<str>,
     pub(super) entry: TransactionEntry,
     /// When the coordinator checks whether the open transaction has timed out.
     pub(super) timeout: Monotonic,
-    /// The id's step in the [`ExpirationOrder`].
+    /// The id's bucket in the [`ExpirationOrder`].
     pub(super) used: i32,
-    /// The state that is being written, or that waits for markers. It blocks other changes.
+    /// The pending state, which is being written or waits for markers. It blocks other transitions.
     pub(super) pending: Option<TransactionState>,
-    /// The epoch was bumped to fence the producer, and the log refused the record.
+    /// The epoch was bumped to fence the producer, and the write failed. Kafka:
+    /// `hasFailedEpochFence`.
     pub(super) has_failed_fence: bool,
 }
 
@@ -59,7 +60,8 @@ pub struct TransactionCoordinator {
     pub(super) config: TransactionConfig,
     pub(super) epoch: i32,
     pub(super) status: Status,
-    /// The end of the replayed log, once it is known. Requests are served when it is committed.
+    /// The log end offset of the replayed log, once it is known. Requests are served when the high
+    /// watermark reaches it.
     pub(super) loaded_end_offset: Option<i64>,
     pub(super) high_watermark: i64,
     pub(super) ids: Registry<TransactionMetadata>,
@@ -72,7 +74,7 @@ pub struct TransactionCoordinator {
     pub(super) effects: VecDeque<TransactionEffect>,
     pub(super) counters: TransactionCounters,
     pub(super) usage: Usage,
-    /// The topic names in the replayed records, so that ids share them.
+    /// Interns the topic names of replayed records, so that entries share them.
     pub(super) topics: HashSet<TopicName, FixedState>,
     /// Reused for the key and the value of each record.
     pub(super) buffers: (Vec<u8>, Vec<u8>),
@@ -80,7 +82,7 @@ pub struct TransactionCoordinator {
 }
 
 impl TransactionCoordinator {
-    /// The coordinator of a partition that this broker leads since leader epoch `epoch`.
+    /// Creates the coordinator of a partition that this broker leads since leader epoch `epoch`.
     ///
     /// Requests get `COORDINATOR_LOAD_IN_PROGRESS` until the partition is
     /// [loaded](Self::loaded_at).
@@ -106,12 +108,12 @@ impl TransactionCoordinator {
         }
     }
 
-    /// Closes the coordinator, because another broker leads the partition, or this one under
-    /// another epoch.
+    /// Closes the coordinator, because another broker leads the partition, or this broker leads it
+    /// in a new leader epoch.
     ///
     /// Waiting and later requests get `NOT_COORDINATOR`. Execute the last outputs, then drop the
-    /// coordinator. Results that come later concern no coordinator. Deviation: Kafka applies some
-    /// of them to the next one. O(waiting requests).
+    /// coordinator. Discard write and marker results that arrive later. Deviation: Kafka applies
+    /// some of them to the next coordinator. O(waiting requests).
     pub fn close(&mut self) {
         info!(coordinator_epoch = self.epoch, "transaction coordinator closed");
         self.status = Status::Closed;
@@ -121,7 +123,7 @@ impl TransactionCoordinator {
         self.deadlines = Deadlines::new();
     }
 
-    /// The next output. Poll after each call, until there is none. O(bytes of a write).
+    /// Returns the next output. Poll after each call, until it returns `None`. O(bytes of a write).
     pub fn poll(&mut self) -> Option<TransactionOutput> {
         Some(match self.poll_effect()? {
             TransactionEffect::Append { write, timestamp } => {
@@ -171,10 +173,11 @@ impl TransactionCoordinator {
         }
     }
 
-    /// `InitProducerId`: a client starts, and fences the clients that used its id before.
+    /// Handles `InitProducerId`: initializes a producer, and fences earlier producers with the same
+    /// transactional id.
     ///
-    /// If one of them has left a transaction open, the coordinator aborts it, and the new client
-    /// has to retry. O(1).
+    /// If an earlier producer has left a transaction open, the coordinator aborts it, and the new
+    /// client has to retry. O(1).
     pub fn init_producer_id(
         &mut self,
         request: RequestId,
@@ -234,7 +237,7 @@ impl TransactionCoordinator {
         Ok(self.insert_id(init.transactional_id, entry))
     }
 
-    /// Inserts an id that is not known.
+    /// Inserts a new transactional id, and returns its index.
     pub(super) fn insert_id(&mut self, id: &str, entry: TransactionEntry) -> u32 {
         self.usage.add(id, &entry);
         self.ids.find_or_insert(id, || TransactionMetadata {
@@ -253,8 +256,8 @@ impl TransactionCoordinator {
         }
     }
 
-    /// `AddPartitionsToTxn` for one id, or `AddOffsetsToTxn`: the partitions that a producer is
-    /// about to write to.
+    /// Handles `AddPartitionsToTxn` for one transactional id, or `AddOffsetsToTxn`: adds the
+    /// partitions that a producer is about to write to.
     ///
     /// O(partitions of the transaction), since Kafka's record lists them all. So adding 1,000
     /// partitions one by one writes 2 MB to the log, and adding 10,000 writes 200 MB.
@@ -295,7 +298,7 @@ impl TransactionCoordinator {
             if bytes > max {
                 return Err(TransactionError::RecordTooLarge { bytes, max });
             }
-            // A load may bring more ids than their three quarters of the limit.
+            // After a load, the ids alone may exceed three quarters of the limit.
             let bytes_max = self.config.bytes_max.max(self.usage.id_bytes / 3 * 4);
             self.check_bytes(list_bytes(added), bytes_max)?;
         }
@@ -304,7 +307,7 @@ impl TransactionCoordinator {
         Ok(())
     }
 
-    /// `EndTxn`: a client commits or aborts its transaction.
+    /// Handles `EndTxn`: commits or aborts the producer's transaction.
     ///
     /// The response comes when the decision is committed, and the markers follow. O(partitions of
     /// the transaction).
@@ -332,11 +335,12 @@ impl TransactionCoordinator {
         }
     }
 
-    /// Whether each of these partitions is in the producer's transaction. A partition's leader asks
-    /// this before it takes a transactional batch, by `AddPartitionsToTxn` with `verifyOnly`.
+    /// Verifies that each of these partitions is in the producer's transaction. A partition leader
+    /// requests this before it appends a transactional batch, by `AddPartitionsToTxn` with
+    /// `verifyOnly`.
     ///
-    /// A partition that is being added counts when its record is committed. O(log partitions) for
-    /// each.
+    /// A partition that is being added counts once its record is committed. O(log partitions) for
+    /// each partition.
     ///
     /// # Errors
     /// [`TransactionError`], for all partitions.
@@ -368,7 +372,8 @@ impl TransactionCoordinator {
     /// transaction.
     ///
     /// # Errors
-    /// [`TransactionError`], of the request or of the first partition that is not in it.
+    /// [`TransactionError`], for the request or for the first partition that is not in the
+    /// transaction.
     pub fn verify_one(&self, add: &AddPartitions<'_>) -> Result<(), TransactionError> {
         self.verify(add)?.try_for_each(|(_, _, result)| result)
     }
@@ -413,7 +418,7 @@ impl TransactionCoordinator {
     }
 }
 
-/// Logs the refusals that an operator would ask about.
+/// Logs the request errors that matter to an operator: fencing and limits.
 fn log_refusal(transactional_id: &str, error: TransactionError) {
     match error {
         TransactionError::Fenced { received, current } => info!(

@@ -1,9 +1,9 @@
-//! The rules: what a request makes of one transactional id. They are functions of plain values, for
-//! hosts that keep entries as rows of their own.
+//! The state transitions of one transactional id. They are functions of plain values, for hosts
+//! that keep entries in their own storage.
 //!
 //! A decision changes nothing. An [`EntryChange`] is written to the log first, and
-//! [applied](TransactionEntry::apply) when it is there. Until then the id is *pending*, and further
-//! requests are judged by its old values.
+//! [applied](TransactionEntry::apply) once it is committed. Until then the id is *pending*, and
+//! further requests are validated against its old values.
 
 use alloc::vec::Vec;
 
@@ -26,15 +26,15 @@ use crate::transaction_version::TransactionVersion;
 pub enum TransactionDecision {
     /// Write this change, apply it, then respond.
     Write(EntryChange),
-    /// Respond without an error, as nothing has to change. The producer is for the response, if it
-    /// has room for one.
+    /// Respond without an error, as nothing has to change. Contains the producer id and epoch if
+    /// the response has those fields.
     Answer(Option<ProducerKey>),
     /// [Abort](decide_abort) the open transaction first. The client gets `CONCURRENT_TRANSACTIONS`
     /// and retries.
     Abort,
 }
 
-/// The change to these values. In every change the present producer id becomes the previous one.
+/// Builds the change from `from` to `to`. The current producer id always becomes the previous one.
 const fn change(
     from: &TransactionValues,
     to: TransactionValues,
@@ -44,7 +44,7 @@ const fn change(
     EntryChange { values, partitions }
 }
 
-/// Decides on `InitProducerId`, for a known id or a [new](TransactionEntry::new) one. O(1).
+/// Decides on `InitProducerId`, for an existing or a [new](TransactionEntry::new) entry. O(1).
 ///
 /// `is_pending` is whether a change of the entry is being written, or markers are missing. The
 /// request must have passed [`check`](super::TransactionConfig::check).
@@ -112,8 +112,8 @@ pub fn decide_init(
     };
     let mut change = change(current, values, PartitionChange::Clear);
     if request.expected.is_none() {
-        // The previous producer id lets its owner retry, so a successor does not record it. This
-        // differs from Kafka only if the successor gets a new producer id.
+        // The previous producer id lets its owner retry, so a new producer instance does not record
+        // it. This differs from Kafka only if the new instance gets a new producer id.
         change.values.previous_producer_id = producer.id;
     }
     Ok(TransactionDecision::Write(change))
@@ -121,8 +121,8 @@ pub fn decide_init(
 
 /// The epoch with which a producer that missed the last epoch bump may retry.
 ///
-/// Deviation: the log does not store it, so Kafka fences such a producer after a load. Here it is
-/// derived where the record allows: after an end of a transaction that bumped the epoch, and after
+/// Deviation: the log does not store this epoch, so Kafka fences such a producer after a load. Here
+/// it is derived where the record allows: after a commit or abort that bumped the epoch, and after
 /// a change of the producer id.
 const fn last_epoch(values: &TransactionValues) -> i16 {
     let previous = values.previous_producer_id;
@@ -136,7 +136,7 @@ const fn last_epoch(values: &TransactionValues) -> i16 {
     }
 }
 
-/// The values of an id whose producer starts again, with the epoch unchanged.
+/// Returns the values after `InitProducerId`, with the producer id and epoch unchanged.
 const fn initialized(
     current: &TransactionValues,
     request: &InitProducerId<'_>,
@@ -165,7 +165,7 @@ pub fn decide_add(
     decide_add_with(entry, is_pending, request, now, &mut Vec::new())
 }
 
-/// As [`decide_add`], with an empty list whose memory the change uses.
+/// Like [`decide_add`], but the change reuses the allocation of the empty list `added`.
 #[inline]
 pub(super) fn decide_add_with(
     entry: &TransactionEntry,
@@ -175,7 +175,7 @@ pub(super) fn decide_add_with(
     added: &mut Vec<TopicPartition>,
 ) -> Result<TransactionDecision, TransactionError> {
     let current = &entry.values;
-    // This comes before the producer is compared, as the client may have its next one already.
+    // Checked before the producer, because the client may already have its next id and epoch.
     if is_pending {
         return Err(TransactionError::Concurrent);
     }
@@ -216,7 +216,7 @@ fn new_partitions(
     added.dedup();
 }
 
-/// Checks that a producer has the transactional id.
+/// Checks that the producer id and epoch are the current ones of the transactional id.
 ///
 /// # Errors
 /// [`TransactionError::UnknownProducer`], [`TransactionError::Fenced`].
@@ -294,8 +294,8 @@ fn decide_end_with_new_epoch(
     }
     let received = request.producer;
     let (state, epoch) = (current.state, current.producer_epoch);
-    // A client that missed the response repeats its request with the producer from before the end:
-    // the epoch has been bumped since, or the producer id was replaced.
+    // A client that missed the response retries with its old producer id and epoch. Since then the
+    // epoch was bumped, or the producer id was rotated.
     let is_raised = received.epoch.checked_add(1) == Some(epoch);
     let is_renewed =
         received.id == current.previous_producer_id && received.epoch == FINAL_EPOCH && epoch == 0;
@@ -319,7 +319,7 @@ fn decide_end_with_new_epoch(
             let values = ended(current, prepared(commit), env)?;
             Ok(TransactionDecision::Write(change(current, values, PartitionChange::Keep)))
         }
-        // No partition was written to. The client cannot know that, and gets a clean epoch.
+        // No partition was added. The client cannot know that, and gets a bumped epoch.
         (Empty | CompleteCommit | CompleteAbort, false) if is_current => {
             let started = env.time;
             let values = TransactionValues { started, ..ended(current, PrepareAbort, env)? };
@@ -340,7 +340,7 @@ fn decide_end_with_new_epoch(
     }
 }
 
-/// The values of a transaction whose end is decided, with a bumped epoch.
+/// Returns the values of a prepared transaction, with a bumped epoch.
 fn ended(
     current: &TransactionValues,
     state: TransactionState,
@@ -358,12 +358,13 @@ fn ended(
     })
 }
 
-/// Decides how the coordinator aborts an open transaction, because its time is over or its producer
-/// starts again. O(1).
+/// Decides how the coordinator aborts an open transaction, because it has timed out or because of a
+/// new `InitProducerId`. O(1).
 ///
-/// Below level 2 of `transaction.version` the producer is fenced before the write: set both epochs
-/// of the entry to those of the change, and keep them if the write fails. `has_failed` means that
-/// this has happened, so that the epoch is not bumped twice.
+/// Below level 2 of `transaction.version` the producer is fenced before the write: copy
+/// `producer_epoch` and `last_producer_epoch` from the change to the entry, and keep them if the
+/// write fails. `has_failed` means that such a write has failed before, so that the epoch is not
+/// bumped twice.
 ///
 /// # Errors
 /// [`TransactionError::NoProducerId`].
@@ -391,10 +392,11 @@ pub fn decide_abort(
     Ok(change(current, values, PartitionChange::Keep))
 }
 
-/// The last change of a transaction, to be written when every partition has the marker. O(1).
+/// Returns the change to `CompleteCommit` or `CompleteAbort`, to be written when every partition
+/// has the marker. O(1).
 ///
-/// `now` is the time at which the decision was committed. From version 5 of `EndTxn` on the client
-/// gets the producer of these values, before the markers go out.
+/// `now` is the time at which the decision was committed. From version 5 of `EndTxn` on, the client
+/// receives the producer id and epoch of this change before the markers are sent.
 #[inline]
 pub fn decide_completion(entry: &TransactionEntry, now: Timestamp) -> EntryChange {
     let current = &entry.values;

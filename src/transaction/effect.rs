@@ -20,7 +20,7 @@ pub struct WriteId(pub(super) Key);
 pub struct MarkId(pub(super) Key);
 
 /// What the host has to do, from [`poll`](super::TransactionCoordinator::poll). Execute outputs in
-/// the order in which they come.
+/// order.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum TransactionOutput {
@@ -78,7 +78,7 @@ impl TransactionWrite {
 pub enum TransactionResponse {
     /// To `InitProducerId`, with the client's new producer id and epoch.
     InitProducerId(Result<ProducerKey, TransactionError>),
-    /// To `AddPartitionsToTxn` or `AddOffsetsToTxn`, for all partitions alike.
+    /// To `AddPartitionsToTxn` or `AddOffsetsToTxn`, with one result for all partitions.
     AddPartitions(Result<(), TransactionError>),
     /// To `EndTxn`, from version 5 on with the client's next producer id and epoch.
     EndTransaction(Result<Option<ProducerKey>, TransactionError>),
@@ -115,12 +115,13 @@ pub enum TransactionEffect {
         /// The response.
         answer: TransactionAnswer,
     },
-    /// Have the partition's leader write the marker, by `WriteTxnMarkers`, which takes many at
-    /// once. Then call [`marked`](super::TransactionCoordinator::marked), once for each response.
+    /// Have the partition's leader write the marker, with a `WriteTxnMarkers` request, which can
+    /// batch many markers. Then call [`marked`](super::TransactionCoordinator::marked), once for
+    /// each response.
     ///
-    /// If the partition has no leader, wait until it has one. Deviation: Kafka 4.4.0 takes such a
-    /// partition for a deleted one (KAFKA-20734). Its part of the transaction stays undecided until
-    /// the producer's next transaction decides it.
+    /// If the partition has no leader, wait until it has one. Deviation: Kafka 4.4.0 treats such a
+    /// partition as deleted (KAFKA-20734). The transaction then stays open in that partition until
+    /// the marker of the producer's next transaction ends it.
     Mark {
         /// The id of the transaction, for `marked`.
         mark: MarkId,
@@ -136,18 +137,18 @@ pub enum TransactionEffect {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[allow(clippy::exhaustive_enums, reason = "one for each request")]
 pub enum TransactionAnswer {
-    /// To [`init_producer_id`](super::TransactionCoordinator::init_producer_id), with the producer
-    /// that the client is from now on.
+    /// To [`init_producer_id`](super::TransactionCoordinator::init_producer_id), with the client's
+    /// new producer id and epoch.
     InitProducerId(Result<ProducerKey, TransactionError>),
-    /// To [`add_partitions`](super::TransactionCoordinator::add_partitions), for all partitions
-    /// alike.
+    /// To [`add_partitions`](super::TransactionCoordinator::add_partitions), with one result for
+    /// all partitions.
     AddPartitions(Result<(), TransactionError>),
     /// To [`end_transaction`](super::TransactionCoordinator::end_transaction). From version 5 of
-    /// `EndTxn` on it has the producer that the client is from now on.
+    /// `EndTxn` on it has the client's next producer id and epoch.
     EndTransaction(Result<Option<ProducerKey>, TransactionError>),
 }
 
-/// The end of a transaction, as it is written to the log of each partition.
+/// A commit or abort marker, which is written to the log of each partition of a transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub struct TransactionMarker {
@@ -174,14 +175,14 @@ impl TransactionMarker {
     }
 }
 
-/// What happened to a marker in one partition.
+/// The result of writing a marker to one partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[allow(clippy::exhaustive_enums, reason = "there is a response or not")]
 pub enum MarkOutcome {
-    /// The leader has responded with this code.
+    /// The leader responded with this error code.
     Answered(ErrorCode),
-    /// The connection was lost, or the response did not come in time.
+    /// The connection was lost, or the request timed out.
     Lost,
-    /// The partition was deleted. One without a leader still exists, and its marker has to wait.
+    /// The partition was deleted. A leaderless partition still exists, and its marker has to wait.
     Deleted,
 }

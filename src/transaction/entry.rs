@@ -1,4 +1,4 @@
-//! What is known of one transactional id.
+//! The metadata of one transactional id.
 
 use crate::sort::sort;
 use alloc::vec::Vec;
@@ -9,20 +9,20 @@ use crate::time::Timestamp;
 use crate::topic::{TopicName, TopicPartition};
 use crate::transaction_version::TransactionVersion;
 
-/// No producer id, or no time.
+/// The sentinel for no producer id, or no timestamp.
 pub(super) const NONE: i64 = -1;
 
-/// "No epoch" of a producer.
+/// The sentinel for no producer epoch.
 pub(super) const NO_EPOCH: i16 = -1;
 
-/// The highest epoch that a client gets. The one above is kept for fencing.
+/// The highest epoch that a client gets. `i16::MAX` is reserved for fencing.
 pub(super) const FINAL_EPOCH: i16 = i16::MAX - 1;
 
-/// The timeout of transactions in a two-phase commit: they have none.
+/// The timeout value of two-phase commit transactions, which never time out.
 pub(super) const NO_TIMEOUT: i32 = i32::MAX;
 
-/// How far the transaction of an id has come. Numbers and names are Kafka's, on the wire and in the
-/// log.
+/// The state of a transactional id's transaction. The state ids and names are Kafka's, on the wire
+/// and in the log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, PartialOrd, Ord)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[allow(clippy::exhaustive_enums, reason = "the states of Kafka's log")]
@@ -43,8 +43,8 @@ pub enum TransactionState {
     CompleteAbort = 5,
     /// The id is about to expire. No entry has this state; it is only ever pending.
     Dead = 6,
-    /// Kafka holds this state between two locks while it fences a producer. The coordinator never
-    /// uses it.
+    /// Kafka's transient state while it fences a producer, between two acquisitions of its lock.
+    /// This coordinator never uses it.
     PrepareEpochFence = 7,
 }
 
@@ -60,17 +60,17 @@ impl TransactionState {
         Self::PrepareEpochFence,
     ];
 
-    /// The state with this number in the log.
+    /// Returns the state with this id in the log.
     pub fn from_number(number: i8) -> Option<Self> {
         usize::try_from(number).ok().and_then(|number| Self::ALL.get(number)).copied()
     }
 
-    /// The number of the state in the log.
+    /// Returns the state's id in the log.
     pub const fn number(self) -> i8 {
         (self as u8).cast_signed()
     }
 
-    /// The state with this name, by which `ListTransactions` filters. Upper and lower case matter.
+    /// Returns the state with this name, as used in `ListTransactions` filters. Case-sensitive.
     pub fn from_name(name: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|state| state.name() == name)
     }
@@ -89,12 +89,12 @@ impl TransactionState {
         }
     }
 
-    /// Whether the end of the transaction is decided and markers are missing.
+    /// Whether the state is `PrepareCommit` or `PrepareAbort`.
     pub const fn is_prepared(self) -> bool {
         matches!(self, Self::PrepareCommit | Self::PrepareAbort)
     }
 
-    /// Whether an id in this state expires when it has not been used for long.
+    /// Whether a transactional id in this state can expire when it is unused.
     pub const fn may_expire(self) -> bool {
         matches!(self, Self::Empty | Self::CompleteCommit | Self::CompleteAbort)
     }
@@ -106,13 +106,14 @@ impl fmt::Display for TransactionState {
     }
 }
 
-/// A producer id with an epoch. A client presents both with every request and every batch.
+/// A producer id and epoch, which a client sends with every request and every batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 #[allow(clippy::exhaustive_structs, reason = "a pair")]
+#[doc(alias = "ProducerIdAndEpoch")]
 pub struct ProducerKey {
     /// The producer id.
     pub id: i64,
-    /// The epoch. A higher one fences the lower ones.
+    /// The producer epoch. A higher epoch fences lower epochs.
     pub epoch: i16,
 }
 
@@ -123,7 +124,7 @@ impl ProducerKey {
     }
 }
 
-/// What is known of a transactional id, except for the partitions.
+/// The metadata of a transactional id, except for the partitions.
 ///
 /// As in Kafka, -1 stands for "none".
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -138,23 +139,23 @@ pub struct TransactionValues {
     /// The producer id before the last change. Most changes keep the producer id, and then both are
     /// the same.
     pub previous_producer_id: i64,
-    /// The producer id that the client gets when the transaction is complete. -1 if it keeps the
-    /// present one.
+    /// The producer id that the client gets when the transaction is complete. -1 if it keeps its
+    /// current producer id.
     pub next_producer_id: i64,
-    /// The epoch; -1 until the first record of the id is written.
+    /// The producer epoch; -1 until the first record of the transactional id is written.
     pub producer_epoch: i16,
-    /// The epoch before, by which a repeated request is recognized. It is not in the log.
+    /// The previous producer epoch, by which a retried request is recognized. It is not in the log.
     pub last_producer_epoch: i16,
-    /// How long a transaction may stay open, in milliseconds. 2147483647 means without limit, for
-    /// two-phase commit.
+    /// The transaction timeout, in milliseconds. 2147483647 means no timeout, for two-phase commit.
     pub timeout_ms: i32,
-    /// How far the transaction has come.
+    /// The state of the transaction.
     pub state: TransactionState,
     /// When the transaction began.
     pub started: Timestamp,
     /// When the entry last changed.
     pub updated: Timestamp,
-    /// What the client's last request supports: `V2` if each end of a transaction bumps the epoch.
+    /// The transaction version of the client's last request: `V2` if each commit or abort bumps the
+    /// epoch.
     pub client_version: TransactionVersion,
 }
 
@@ -187,31 +188,32 @@ impl TransactionValues {
         ProducerKey::new(self.producer_id, self.producer_epoch)
     }
 
-    /// Whether the producer id has no epoch left.
+    /// Whether the producer epoch is exhausted, so that the next bump needs a new producer id.
     pub(super) const fn is_exhausted(&self) -> bool {
         self.producer_epoch >= FINAL_EPOCH
     }
 
-    /// When the open transaction has to be aborted: one millisecond after its timeout. `None`
-    /// without an open transaction or a limit.
+    /// When the open transaction has to be aborted: one millisecond after its timeout. `None` if no
+    /// transaction is open, or it has no timeout.
     pub(super) fn times_out(&self) -> Option<Timestamp> {
         let has_limit = self.state == TransactionState::Ongoing && self.timeout_ms != NO_TIMEOUT;
         has_limit.then(|| self.started.saturating_add(i64::from(self.timeout_ms) + 1))
     }
 }
 
-/// What is known of a transactional id.
+/// The metadata of a transactional id. Kafka: `TransactionMetadata`.
 ///
 /// With the feature `serde` it can be stored. Every later release reads what this one wrote.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[cfg_attr(feature = "serde", serde(into = "StoredEntry", from = "StoredEntry"))]
 #[allow(clippy::exhaustive_structs, reason = "what a host that keeps its own rows stores")]
+#[doc(alias = "TransactionMetadata")]
 pub struct TransactionEntry {
     /// Everything except the partitions.
     pub values: TransactionValues,
-    /// The partitions of the transaction, ordered by topic and index, without duplicates. Once the
-    /// end is decided, only those that still lack the marker.
+    /// The partitions of the transaction, sorted by topic and index, without duplicates. Once the
+    /// transaction is prepared, only the partitions that still lack the marker.
     pub partitions: Vec<TopicPartition>,
 }
 
@@ -229,12 +231,13 @@ impl TransactionEntry {
         find_partition(&self.partitions, topic, partition).is_ok()
     }
 
-    /// Applies a committed change. O(partitions) if it adds some, else O(1).
+    /// Applies a committed change. O(partitions) if it adds partitions, else O(1).
     pub fn apply(&mut self, change: EntryChange) {
         self.apply_with(change, &mut ListPool::default());
     }
 
-    /// As [`apply`](Self::apply). The memory of lists that are not needed any more goes to `lists`.
+    /// Like [`apply`](Self::apply), but returns lists that are no longer needed to the pool
+    /// `lists`.
     #[inline]
     pub(super) fn apply_with(&mut self, change: EntryChange, lists: &mut ListPool) {
         self.values = change.values;
@@ -268,10 +271,10 @@ impl TransactionEntry {
 pub(super) struct ListPool(Vec<Vec<TopicPartition>>);
 
 impl ListPool {
-    /// Longer lists are given back to the allocator, so that a few large transactions do not hold
-    /// memory forever.
+    /// Lists with a larger capacity are freed, so that a few large transactions do not hold memory
+    /// forever.
     const LONGEST: usize = 64;
-    /// The most lists that are kept.
+    /// The maximum number of pooled lists.
     const LISTS_MAX: usize = 1_024;
 
     #[inline]
@@ -287,7 +290,7 @@ impl ListPool {
     }
 }
 
-/// The index of a partition in an ordered list, or the one where it belongs.
+/// Binary search in a sorted list: the partition's index, or else its insertion index.
 pub(super) fn find_partition(
     partitions: &[TopicPartition],
     topic: &str,
@@ -300,7 +303,7 @@ pub(super) fn find_partition(
     })
 }
 
-/// Sorts partitions that were read, and removes duplicates.
+/// Sorts decoded partitions, and removes duplicates.
 pub(super) fn sort_partitions(partitions: &mut Vec<TopicPartition>) {
     if !partitions.is_sorted_by(|one, other| one < other) {
         sort(partitions);
@@ -308,8 +311,8 @@ pub(super) fn sort_partitions(partitions: &mut Vec<TopicPartition>) {
     }
 }
 
-/// Whether two names are the same. Names from the host's metadata share their string, which is seen
-/// without reading it.
+/// Whether two topic names are equal. Names from the host's metadata share their string, so a
+/// pointer comparison comes first.
 pub(super) fn is_same(one: &TopicName, other: &TopicName) -> bool {
     ptr::eq(one.as_str(), other.as_str()) || one == other
 }
@@ -321,18 +324,19 @@ pub enum PartitionChange {
     /// The partitions stay as they are.
     #[default]
     Keep,
-    /// All partitions are taken out.
+    /// All partitions are removed.
     Clear,
-    /// These partitions come in, ordered by topic and index. None of them is in the transaction
-    /// yet.
+    /// These partitions are added. They are sorted by topic and index, and none of them is in the
+    /// transaction yet.
     Add(Vec<TopicPartition>),
 }
 
-/// A change of an entry. It is written to the log first, and [applied](TransactionEntry::apply)
-/// when it is there.
+/// A state transition of an entry. It is written to the log first, and
+/// [applied](TransactionEntry::apply) once it is committed. Kafka: `TxnTransitMetadata`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[must_use = "a change takes effect when its record is written"]
 #[allow(clippy::exhaustive_structs, reason = "what a host that keeps its own rows stores")]
+#[doc(alias = "TxnTransitMetadata")]
 pub struct EntryChange {
     /// The new values.
     pub values: TransactionValues,

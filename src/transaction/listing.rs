@@ -16,10 +16,10 @@ pub struct TransactionFilter<'a> {
     /// Lists only ids with one of these producer ids, unless it is empty.
     pub producer_ids: &'a [i64],
     /// Lists only ids in one of these states. Clients send [names](TransactionState::from_name);
-    /// the response repeats those that are unknown.
+    /// the response lists the unknown names.
     pub states: Option<&'a [TransactionState]>,
-    /// Lists only transactions that began more than so many milliseconds ago and are open, or whose
-    /// markers are missing.
+    /// Lists only ongoing or prepared transactions that began more than this many milliseconds ago.
+    /// Kafka: `DurationFilter`.
     ///
     /// Deviation: Kafka lists ids without such a transaction too.
     pub longer_than_ms: Option<i64>,
@@ -39,7 +39,7 @@ impl core::fmt::Debug for TransactionFilter<'_> {
 }
 
 impl TransactionFilter<'_> {
-    /// Whether an id passes, except for its producer id.
+    /// Whether a transactional id passes all filters other than `producer_ids`.
     fn passes(&self, id: &str, entry: &TransactionEntry, now: Timestamp) -> bool {
         let values = &entry.values;
         let is_open = values.state == TransactionState::Ongoing || values.state.is_prepared();
@@ -53,12 +53,13 @@ impl TransactionFilter<'_> {
 impl TransactionCoordinator {
     /// `DescribeTransactions` for one id: the committed state. O(1).
     ///
-    /// While markers are being written, the entry lists the partitions that lack one. Above 256
-    /// partitions the list is updated in steps, and up to 1 in 32 of them may have the marker.
+    /// While markers are being written, the entry lists the partitions that lack a marker. Above
+    /// 256 partitions the list is compacted lazily, so up to 1 in 32 listed partitions may already
+    /// have the marker.
     ///
     /// # Errors
-    /// [`TransactionError::NoId`], [`TransactionError::UnknownId`], or the coordinator does not
-    /// serve requests.
+    /// [`TransactionError::NoId`], [`TransactionError::UnknownId`], or the coordinator is loading
+    /// or closed.
     pub fn describe(&self, transactional_id: &str) -> Result<&TransactionEntry, TransactionError> {
         if transactional_id.is_empty() {
             return Err(TransactionError::NoId);
@@ -73,7 +74,7 @@ impl TransactionCoordinator {
     /// and O(log n) for each if the filter has n producer ids.
     ///
     /// # Errors
-    /// The coordinator does not serve requests.
+    /// The coordinator is loading or closed.
     pub fn list(
         &self,
         filter: &TransactionFilter<'_>,
@@ -97,7 +98,7 @@ impl TransactionCoordinator {
     }
 }
 
-/// Kafka's periodic tasks, one by one, and what is in memory only.
+/// Runs Kafka's periodic tasks individually, and exposes state that is not in the log.
 #[doc(hidden)]
 #[derive(Debug)]
 pub struct Inspect<'c>(&'c mut TransactionCoordinator);
@@ -131,7 +132,7 @@ impl Inspect<'_> {
         while !self.0.expire(env) {}
     }
 
-    /// Writes again what was refused, and sends markers whose backoff is over.
+    /// Retries failed completion records, and resends the markers whose backoff has elapsed.
     pub fn retry(&mut self, env: &TransactionEnv<'_>) {
         self.0.retry_all(env);
     }

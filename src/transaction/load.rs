@@ -17,7 +17,7 @@ impl TransactionCoordinator {
     ///
     /// # Errors
     /// [`TransactionRecordError`], and nothing has changed. Continue with the next record.
-    /// Deviation: Kafka stops at a damaged record and does not know the ids behind it.
+    /// Deviation: Kafka stops at a corrupt record and does not load the records after it.
     pub fn replay(
         &mut self,
         key: &[u8],
@@ -56,8 +56,8 @@ impl TransactionCoordinator {
         Ok(())
     }
 
-    /// Reports that the partition was replayed up to `log_end_offset`, and where its high watermark
-    /// is. O(ids).
+    /// Reports that the partition was replayed up to `log_end_offset`, and its current high
+    /// watermark. O(ids).
     ///
     /// The coordinator starts once all that it has replayed is committed: at once, or with the call
     /// of [`committed`](Self::committed) that reaches `log_end_offset`. Until then requests get
@@ -77,8 +77,8 @@ impl TransactionCoordinator {
         }
     }
 
-    /// As [`loaded_at`](Self::loaded_at), for a log that is committed to its end. A new leader's
-    /// high watermark is often behind that end: call this only when it has caught up.
+    /// Like [`loaded_at`](Self::loaded_at), for a log that is committed to its end. A new leader's
+    /// high watermark often lags its log end offset: call this only when it has caught up.
     pub fn loaded(&mut self, env: &mut TransactionEnv<'_>) {
         if self.status != Status::Loading {
             return;

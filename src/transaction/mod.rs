@@ -1,12 +1,12 @@
 //! The transactions of producers (KIP-98, KIP-890): which transaction a producer is in, how it
 //! ends, and which partitions still lack its marker.
 //!
-//! Start at [`TransactionCoordinator`]. A producer names itself with a *transactional id*. The
+//! Start at [`TransactionCoordinator`]. A producer is identified by its *transactional id*. The
 //! coordinator of that id
 //!
 //! 1. gives the producer an id and an epoch, which fence the producers that used the transactional
 //!    id before,
-//! 2. remembers which partitions belong to the open transaction,
+//! 2. tracks which partitions belong to the open transaction,
 //! 3. ends the transaction: it logs the decision, then has a marker written to each of those
 //!    partitions,
 //! 4. aborts transactions that stay open for too long, and expires transactional ids that are no
@@ -22,12 +22,12 @@
 //! | --- | --- |
 //! | id | a transactional id, which a client chooses |
 //! | producer | a producer id with an epoch. The last epoch that a client gets is 32766; then a new producer id follows |
-//! | decision | the record that fixes how a transaction ends. Once it is committed, the outcome does not change |
+//! | decision | the `PrepareCommit` or `PrepareAbort` record. Once it is committed, the outcome does not change |
 //! | appended, committed | a write is appended when it is in the leader's log, and committed when the high watermark has passed it |
 //! | marker | the control record that ends a transaction in the log of one partition |
-//! | completion | the last record of a transaction, written when every partition has the marker |
+//! | completion | the `CompleteCommit` or `CompleteAbort` record, written when every partition has the marker |
 //! | pending | a change of the id is being written, or markers are missing. Most requests get `CONCURRENT_TRANSACTIONS` until then |
-//! | transaction version | the level of the cluster's feature `transaction.version`. From level 2 on each end of a transaction bumps the epoch |
+//! | transaction version | the level of the cluster's feature `transaction.version`. From level 2 on each commit or abort bumps the epoch |
 //!
 //! # From the election to a committed transaction
 //!
@@ -132,8 +132,8 @@
 //! assert_eq!(log.len(), 4);
 //! ```
 //!
-//! `examples/transaction.rs` loses the coordinator after each of these steps, and the transaction
-//! is committed all the same.
+//! `examples/transaction.rs` fails the coordinator over after each of these steps, and the
+//! transaction still commits.
 //!
 //! # What the host does
 //!
@@ -151,18 +151,18 @@
 //! With the feature `wire`, the module `wire::transaction` converts the messages of the crate
 //! `kafka-protocol`.
 //!
-//! A host that keeps transactional ids as rows of its own needs no coordinator. [`decide_init`],
+//! A host that keeps transactional ids in its own storage needs no coordinator. [`decide_init`],
 //! [`decide_add`], [`decide_end`], [`decide_abort`] and [`decide_completion`] decide on one
 //! [`TransactionEntry`].
 //!
 //! # Invariants
 //!
-//! - TX-1: the records in the log give the entries of the coordinator, except for what is in memory
-//!   only.
+//! - TX-1: replaying the log yields the coordinator's entries, except for what is in memory only.
 //! - TX-2: at most one record of an id is being written.
-//! - TX-3: an id is pending exactly while a record is being written, or its end is not complete.
-//! - TX-4: a producer that starts gets a pair of id and epoch that was never returned before,
-//!   unless it repeats a request.
+//! - TX-3: an id is pending exactly while a record is being written, or its transaction is prepared
+//!   and not complete.
+//! - TX-4: `InitProducerId` returns a pair of producer id and epoch that was never returned before,
+//!   unless the request is a retry.
 //! - TX-5: the pairs that are returned for an id only grow: a higher epoch, or a new producer id.
 //! - TX-6: no client gets an epoch above 32766.
 //! - TX-7: all markers of a transaction have the same outcome, under every coordinator.
@@ -170,18 +170,18 @@
 //! - TX-9: when `EndTxn` succeeds, its decision is committed.
 //! - TX-10: from transaction version 2 on, the markers of two transactions of a producer id have
 //!   different epochs.
-//! - TX-11: once a producer has started, requests of earlier ones get an error.
+//! - TX-11: once a producer is initialized, requests of earlier producers get an error.
 //! - TX-12: a refused request changes nothing that another request can see, except for what
 //!   [`TransactionError`] names.
 //! - TX-13: results of writes and markers of another coordinator change nothing.
 //! - TX-14: every request gets exactly one response.
-//! - TX-15: when nothing fails any more, every transaction whose end is decided becomes complete.
-//! - TX-16: states follow one another as in Kafka.
-//! - TX-17: an id with an open transaction does not expire; a transaction is aborted when its time
-//!   is over.
+//! - TX-15: once failures stop, every prepared transaction becomes complete.
+//! - TX-16: state transitions are the same as in Kafka.
+//! - TX-17: an id with an open transaction does not expire; a transaction is aborted when it times
+//!   out.
 //! - TX-18: the previous producer id in a record is that of the entry before it, unless a new
 //!   producer has taken over.
-//! - TX-19: encoding and decoding a record undo each other.
+//! - TX-19: records round-trip through encoding and decoding.
 //! - TX-20: equal inputs give equal outputs, in the same order.
 
 mod completion;

@@ -30,7 +30,7 @@ const CLIENT_VERSION: u32 = 2;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum TransactionRecordError {
-    /// The record is from a newer broker. Kafka leaves it out too (KIP-915).
+    /// The record is from a newer broker. Kafka skips it too (KIP-915).
     #[error("version {version} of a {part} is not known")]
     Version {
         /// `"key"` or `"value"`.
@@ -38,10 +38,10 @@ pub enum TransactionRecordError {
         /// The version.
         version: i16,
     },
-    /// The record ends too early.
+    /// The record is truncated.
     #[error("the record ends within {field}")]
     Truncated {
-        /// The field that is cut off.
+        /// The truncated field.
         field: &'static str,
     },
     /// A string is not UTF-8.
@@ -50,7 +50,7 @@ pub enum TransactionRecordError {
         /// The field.
         field: &'static str,
     },
-    /// A field has a value that it cannot have.
+    /// A field has an invalid value.
     #[error("{field} is {value}")]
     Value {
         /// The field.
@@ -71,13 +71,13 @@ impl From<Malformed> for TransactionRecordError {
     }
 }
 
-/// Appends the key of an id's records to `out`.
+/// Appends the record key of a transactional id to `out`.
 pub fn encode_transaction_key(transactional_id: &str, out: &mut Vec<u8>) {
     out.extend_from_slice(&KEY_VERSION.to_be_bytes());
     put_string(Some(transactional_id.as_bytes()), out);
 }
 
-/// The transactional id that a key names.
+/// Decodes the transactional id from a record key.
 ///
 /// # Errors
 /// [`TransactionRecordError`].
@@ -93,8 +93,8 @@ pub fn decode_transaction_key(key: &[u8]) -> Result<&str, TransactionRecordError
 /// Appends to `out` the value of the record for a change of an entry. O(partitions).
 ///
 /// `version` is the cluster's level of `transaction.version`, which decides the format. At level 0
-/// the format lacks some fields, which are left out. Deviation: Kafka fails to write an entry that
-/// uses them, and its id is blocked permanently.
+/// the format lacks some fields, which are omitted. Deviation: Kafka fails to write an entry that
+/// uses them, and its transactional id is blocked permanently.
 pub fn encode_transaction_value(
     entry: &TransactionEntry,
     change: &EntryChange,
@@ -128,7 +128,7 @@ pub fn encode_transaction_value(
     }
 }
 
-/// An upper bound of the bytes of a batch with any record of a transaction that has these
+/// An upper bound on the size of a batch that holds any record of a transaction with these
 /// partitions, in either format. O(partitions).
 pub(super) fn batch_bytes_bound(id: &str, partitions: [&[TopicPartition]; 2]) -> usize {
     /// The framing of the record and its key, the fixed fields, and all tagged fields.
@@ -160,13 +160,13 @@ fn put_tagged_fields(values: &TransactionValues, out: &mut Vec<u8>) {
     }
 }
 
-/// Writes two ordered lists as one, by topic.
+/// Merges two sorted lists, and writes them grouped by topic.
 fn put_partitions<const FLEXIBLE: bool>(
     mut kept: &[TopicPartition],
     mut added: &[TopicPartition],
     out: &mut Vec<u8>,
 ) {
-    // The number of topics precedes them, and is known only afterwards.
+    // The topic count precedes the topics, but is known only afterwards.
     let (start, mut topics) = (out.len(), 0);
     put_length::<FLEXIBLE>(topics, out);
     let first = out.len();
@@ -213,7 +213,7 @@ fn first_topic<'a>(
     }
 }
 
-/// Takes the partitions of a topic off the start of a list.
+/// Splits the partitions of `topic` off the front of `list`.
 fn split_topic<'a>(list: &mut &'a [TopicPartition], topic: &TopicName) -> &'a [TopicPartition] {
     let count = list.iter().take_while(|it| is_same(&it.topic, topic)).count();
     let (of_topic, rest) = list.split_at(count);
@@ -221,7 +221,7 @@ fn split_topic<'a>(list: &mut &'a [TopicPartition], topic: &TopicName) -> &'a [T
     of_topic
 }
 
-/// Writes the partition indexes of two ordered lists of one topic as one.
+/// Merges two sorted lists of one topic, and writes their partition indexes.
 fn put_indexes(mut kept: &[TopicPartition], mut added: &[TopicPartition], out: &mut Vec<u8>) {
     while let ([one, kept_rest @ ..], [other, added_rest @ ..]) = (kept, added) {
         let next = if one.partition < other.partition {
@@ -239,11 +239,11 @@ fn put_indexes(mut kept: &[TopicPartition], mut added: &[TopicPartition], out: &
     }
 }
 
-/// The entry that a value holds.
+/// Decodes a record value into an entry.
 ///
-/// As in Kafka, bytes behind the last field and unknown tagged fields are ignored, and partitions
-/// may come in any order. The memory for the entry is a fixed multiple of the bytes, whatever
-/// lengths they claim. O(bytes), or O(n log n) if partitions are not in order.
+/// As in Kafka, trailing bytes and unknown tagged fields are ignored, and partitions may come in
+/// any order. The entry's memory is at most a fixed multiple of the input size, whatever its length
+/// fields claim. O(bytes), or O(n log n) if partitions are not sorted.
 ///
 /// # Errors
 /// [`TransactionRecordError`].
@@ -251,7 +251,7 @@ pub fn decode_transaction_value(value: &[u8]) -> Result<TransactionEntry, Transa
     decode_value(value, |name| TopicName::from(name))
 }
 
-/// As [`decode_transaction_value`], with topic names from `topic`.
+/// Like [`decode_transaction_value`], but `topic` creates the topic names.
 pub(super) fn decode_value(
     value: &[u8],
     topic: impl FnMut(&str) -> TopicName,
@@ -320,7 +320,7 @@ fn read_partitions(
     };
     let null = |field| TransactionRecordError::Value { field, value: -1 };
     let Some(topics) = count(reader, 2, "partitions")? else {
-        // Only an id without a transaction may lack the list.
+        // Only the state `Empty` may have a null list.
         let is_empty = state == TransactionState::Empty;
         return if is_empty { Ok(partitions) } else { Err(null("partitions")) };
     };

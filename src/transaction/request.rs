@@ -10,19 +10,19 @@ use crate::transaction_version::TransactionVersion;
 
 /// The next producer id, or the reason why there is none.
 ///
-/// Before each call the host fills an empty slot, or one with an error, from a source that never
-/// returns an id twice, such as [`ProducerIds`](crate::producer::ProducerIds). A call takes at most
-/// one id, and most calls take none. If a call needs an id and the slot is empty, the client gets
-/// `COORDINATOR_LOAD_IN_PROGRESS` and retries.
+/// Before each call, the host refills the slot if it is empty or holds an error. Use a source that
+/// never returns an id twice, such as [`ProducerIds`](crate::producer::ProducerIds). A call takes
+/// at most one id, and most calls take none. If a call needs an id and the slot is empty, the
+/// client gets `COORDINATOR_LOAD_IN_PROGRESS` and retries.
 pub type ProducerIdSlot = Option<Result<i64, ErrorCode>>;
 
-/// What a decision depends on besides the state of the coordinator.
+/// The environment passed to each call: clocks, the transaction version and the next producer id.
 #[derive(Debug)]
 #[allow(clippy::exhaustive_structs, reason = "made by hosts, with all its parts")]
 pub struct TransactionEnv<'a> {
-    /// The time for deadlines.
+    /// The monotonic time, for deadlines.
     pub now: Monotonic,
-    /// The time for records.
+    /// The wall-clock time, for timestamps in records.
     pub time: Timestamp,
     /// The cluster's finalized level of `transaction.version`.
     pub transaction_version: TransactionVersion,
@@ -39,19 +39,20 @@ impl TransactionEnv<'_> {
 
 /// The fields of `InitProducerId`, from a client with a transactional id.
 ///
-/// A client without one needs no coordinator. It gets a new producer id with epoch 0.
+/// A client without a transactional id needs no coordinator. It gets a new producer id with epoch
+/// 0.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[allow(clippy::exhaustive_structs, reason = "the fields of InitProducerIdRequest")]
 pub struct InitProducerId<'a> {
     /// The transactional id.
     pub transactional_id: &'a str,
-    /// How long a transaction may stay open, in milliseconds.
+    /// The transaction timeout, in milliseconds.
     pub timeout_ms: i32,
     /// Whether the transactions belong to a two-phase commit and have no timeout.
     pub enable_two_phase_commit: bool,
     /// Whether to keep a prepared transaction. Such a request is refused, as in Kafka 4.4.
     pub keep_prepared: bool,
-    /// The producer that the client presents. `None` if both its id and its epoch are -1.
+    /// The producer id and epoch in the request. `None` if both are -1.
     pub expected: Option<ProducerKey>,
 }
 
@@ -74,10 +75,11 @@ pub struct TopicPartitions<'a> {
 
 /// The fields of `AddPartitionsToTxn` for one transactional id.
 ///
-/// `AddOffsetsToTxn` is the same request for one partition: that of the group in
+/// `AddOffsetsToTxn` is the same request for one partition: the group's partition of
 /// `__consumer_offsets`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[allow(clippy::exhaustive_structs, reason = "the fields of AddPartitionsToTxnTransaction")]
+#[doc(alias = "AddPartitionsToTxn")]
 pub struct AddPartitions<'a> {
     /// The transactional id; empty if the request has none.
     pub transactional_id: &'a str,
@@ -92,6 +94,7 @@ pub struct AddPartitions<'a> {
 /// The fields of `EndTxn`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[allow(clippy::exhaustive_structs, reason = "the fields of EndTxnRequest")]
+#[doc(alias = "EndTxn")]
 pub struct EndTransaction<'a> {
     /// The transactional id; empty if the request has none.
     pub transactional_id: &'a str,
@@ -119,18 +122,18 @@ pub enum TransactionError {
         /// The producer in the request, with -1 for what is missing.
         received: ProducerKey,
     },
-    /// The client asks for two-phase commit, which is switched off.
+    /// The client asks for two-phase commit, which is disabled.
     #[error("two-phase commit is not enabled")]
     TwoPhaseCommit,
     /// The client wants to keep a prepared transaction, which Kafka 4.4 does not support (KIP-939).
     #[error("prepared transactions cannot be kept")]
     KeepPrepared,
-    /// The client's timeout for transactions is not positive, or too long.
+    /// The client's transaction timeout is not positive, or exceeds the maximum.
     #[error("a transaction timeout of {timeout_ms} ms, not in 1..={max_ms}")]
     Timeout {
         /// The timeout in the request, in milliseconds.
         timeout_ms: i32,
-        /// The longest timeout that is allowed, in milliseconds.
+        /// The maximum transaction timeout, in milliseconds.
         max_ms: i32,
     },
     /// The transactional id is unknown, or belongs to another producer id.
@@ -144,7 +147,7 @@ pub enum TransactionError {
     Fenced {
         /// The producer in the request.
         received: ProducerKey,
-        /// The producer that has the transactional id.
+        /// The current producer id and epoch of the transactional id.
         current: ProducerKey,
     },
     /// The last transaction, or the last change of the id, is still in progress. The client
@@ -160,13 +163,13 @@ pub enum TransactionError {
     /// The partition is not in the transaction. The client aborts the transaction and continues.
     #[error("the partition is not in the transaction")]
     NotInTransaction,
-    /// The request needs a producer id, and there is none.
+    /// The request needs a producer id, and none is available.
     #[error("no producer id: {code}")]
     NoProducerId {
         /// The error in the [`ProducerIdSlot`].
         code: ErrorCode,
     },
-    /// The coordinator knows as many ids as it may, and the request would add one.
+    /// The request would add a transactional id beyond the limit.
     #[error("{ids} transactional ids are known already")]
     TooManyIds {
         /// The number of known ids.
@@ -178,7 +181,7 @@ pub enum TransactionError {
     /// The coordinator is still being loaded.
     #[error("the coordinator is being loaded")]
     Loading,
-    /// The log did not take the record, or the coordinator is closed.
+    /// The write to the log failed, or the coordinator is closed.
     #[error("not written: {code}")]
     NotWritten {
         /// The code for the client.
@@ -235,7 +238,7 @@ impl TransactionError {
         }
     }
 
-    /// The error for a client whose record the log refused with `code`.
+    /// Maps the error code of a failed write to the error for the client.
     pub(super) const fn not_written(code: ErrorCode) -> Self {
         let code = match code {
             ErrorCode::UnknownTopicOrPartition

@@ -2,7 +2,7 @@
 
 use crate::slab::Slab;
 
-/// Values under keys that find nothing once their value is removed.
+/// A slab with generational keys: a stale key finds nothing, even if its slot is reused.
 #[derive(Clone, Debug)]
 pub(super) struct Slots<T> {
     slab: Slab<(u32, T)>,

@@ -6,7 +6,7 @@ use super::coordinator::{TransactionCoordinator, TransactionMetadata};
 use super::entry::{TransactionEntry, TransactionState};
 use crate::topic::TopicPartition;
 
-/// What has happened since a coordinator was created.
+/// Event counts since a coordinator was created.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct TransactionCounters {
@@ -14,16 +14,16 @@ pub struct TransactionCounters {
     pub unread_records: u64,
     /// Transactions that were aborted because they timed out.
     pub timed_out: u64,
-    /// Ids that expired.
+    /// Transactional ids that expired.
     pub expired: u64,
-    /// Markers that a partition refused with an unexpected error. They are sent again. If the
-    /// number keeps growing, an operator has to look at that partition.
+    /// Markers that a partition rejected with an unexpected error. They are retried. If the count
+    /// keeps growing, an operator has to look at that partition.
     pub refused_markers: u64,
-    /// Last records of transactions that the log refused. They are written again.
+    /// Failed writes of completion records. They are retried.
     pub failed_completions: u64,
 }
 
-/// What a coordinator holds.
+/// The gauges and counters of a coordinator.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct TransactionStats {
@@ -31,14 +31,14 @@ pub struct TransactionStats {
     pub ids: usize,
     /// Transactions in the state `Ongoing`.
     pub ongoing: usize,
-    /// Transactions whose end is decided, and that wait for markers or for their last record.
+    /// Prepared transactions, which wait for markers or for their completion record.
     pub completing: usize,
-    /// Writes that are neither committed nor refused.
+    /// Writes that have neither been committed nor failed.
     pub pending_writes: usize,
     /// An estimate of the memory of ids, their partitions and pending writes. Topic names are
     /// shared with the host's metadata, and not counted.
     pub bytes: usize,
-    /// What has happened since the coordinator was created.
+    /// Event counts since the coordinator was created.
     pub counters: TransactionCounters,
 }
 
@@ -65,7 +65,7 @@ impl Usage {
     }
 }
 
-/// The memory of an id without partitions.
+/// The estimated memory of a transactional id, without its partitions.
 pub(super) const fn id_bytes(id: &str) -> usize {
     /// Its entries in the hash table, the expiration order and the heap of timeouts.
     const INDEXES: usize = 48;
@@ -78,7 +78,7 @@ pub(super) const fn list_bytes(list: &Vec<TopicPartition>) -> usize {
 }
 
 impl TransactionCoordinator {
-    /// What the coordinator holds, and what has happened since it was created. O(1).
+    /// Returns the coordinator's gauges and counters. O(1).
     pub const fn stats(&self) -> TransactionStats {
         TransactionStats {
             ids: self.ids.len(),

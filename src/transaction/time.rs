@@ -15,44 +15,44 @@ use crate::codec::HEADER as BATCH_HEADER;
 use crate::request_id::RequestId;
 use crate::time::{Monotonic, Timestamp};
 
-/// The time of a deadline that does not exist.
+/// The sentinel for no deadline.
 pub(super) const NEVER: Monotonic = Monotonic::from_millis(i64::MAX);
 
 /// The maximum number of ids that one call checks for expiration.
 const EXPIRATION_CHUNK: usize = 4_096;
 
-/// The maximum number of bytes of a tombstone without its id: versions, lengths, offset,
-/// attributes, and neither value nor headers.
+/// The maximum size of a tombstone, excluding its transactional id: versions, lengths, offset and
+/// attributes. It has neither value nor headers.
 const TOMBSTONE: usize = 28;
 
-/// How long after a timeout the coordinator looks again for a producer id that it needs for the
-/// abort, in milliseconds.
+/// The backoff before the abort of a timed-out transaction is retried, if it needs a new producer
+/// id and none is available, in milliseconds.
 const PRODUCER_ID_MS: i64 = 1_000;
 
-/// What is due.
+/// An expired timer.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Due {
     /// The open transaction of an id may have timed out: the id, and the time of its deadline.
     Timeout(u32, Monotonic),
-    /// The rest of a transaction's end is tried again.
+    /// The retry backoff of a completion has elapsed.
     Retry(Key),
     /// An appended write was not committed in time.
     Write(Key),
-    /// The coordinator looks for unused ids.
+    /// The next check for expired transactional ids.
     Expiry,
 }
 
-/// Deadlines, in the order in which they come.
+/// The coordinator's timers, ordered by deadline.
 #[derive(Clone, Debug)]
 pub(super) struct Deadlines {
-    /// Each is valid if its id still has this deadline.
+    /// Transaction timeouts. An entry is valid if its id still has this deadline.
     timeouts: BinaryHeap<Reverse<(Monotonic, u32)>>,
-    /// How many of them may be stale.
+    /// How many entries of `timeouts` may be stale.
     replaced: usize,
     pub(super) retries: BTreeSet<(Monotonic, Key)>,
     /// Appended writes, in the order of their deadlines. The first one is not committed.
     pub(super) writes: VecDeque<(Monotonic, Key)>,
-    /// There is always one, once the coordinator is loaded.
+    /// The next expiration check. Always set once the coordinator is loaded.
     pub(super) expiry: Monotonic,
 }
 
@@ -78,7 +78,7 @@ impl Deadlines {
         Some(timeout.min(retry).min(write).min(self.expiry)).filter(|&at| at != NEVER)
     }
 
-    /// Takes the first deadline, if it has come.
+    /// Removes and returns the earliest timer, if it has expired.
     pub(super) fn take(&mut self, now: Monotonic) -> Option<Due> {
         let first = self.next().filter(|&at| at <= now)?;
         if let Some((at, id)) = self.next_timeout()
@@ -97,7 +97,7 @@ impl Deadlines {
         })
     }
 
-    /// Takes the first deadline for something to be tried again, if it has come.
+    /// Removes and returns the earliest retry, if its backoff has elapsed.
     pub(super) fn take_retry(&mut self, now: Monotonic) -> Option<Key> {
         self.retries.first().filter(|&&(at, _)| at <= now)?;
         self.retries.pop_first().map(|(_, completion)| completion)
@@ -113,7 +113,7 @@ impl Deadlines {
         is_valid: impl Fn(u32, Monotonic) -> bool,
     ) {
         self.replaced += usize::from(is_replacing);
-        // A client that shortens its timeout again and again must not fill the memory.
+        // A client that repeatedly shortens its timeout must not grow the heap without bound.
         if self.replaced > self.timeouts.len() / 2 + 16 {
             self.timeouts.retain(|&Reverse((at, id))| is_valid(id, at));
             self.replaced = 0;
@@ -122,23 +122,23 @@ impl Deadlines {
     }
 }
 
-/// Ids by the time of their last change, in steps of some minutes.
+/// Transactional ids by the time of their last update, in buckets of some minutes.
 ///
-/// An id moves to its step when an expiration pass checks it, not whenever it is used. Until then it is in an
-/// earlier one.
+/// An id moves to its current bucket when an expiration pass checks it, not whenever it is used.
+/// Until then it is in an earlier bucket.
 #[derive(Clone, Debug)]
 pub(super) struct ExpirationOrder {
-    /// A step has 2^`width` milliseconds.
+    /// A bucket spans 2^`width` milliseconds.
     width: u32,
     steps: BTreeMap<i32, Vec<u32>>,
-    /// The steps that the running pass still has to check.
+    /// The buckets that the running pass still has to check.
     pending: VecDeque<(i32, vec::IntoIter<u32>)>,
 }
 
 impl ExpirationOrder {
-    /// There are some 300 steps until an id expires.
+    /// Chooses the bucket width so that the expiration time spans some 300 buckets.
     pub(super) fn new(expiration_ms: i64) -> Self {
-        // Steps of four seconds are the shortest whose indexes have 32 bits.
+        // Four seconds is the shortest width at which bucket indexes fit into 32 bits.
         let width = (expiration_ms / 256).max(1).ilog2().max(12);
         Self { width, steps: BTreeMap::new(), pending: VecDeque::new() }
     }
@@ -148,20 +148,20 @@ impl ExpirationOrder {
         i32::try_from(step).unwrap_or(if step < 0 { i32::MIN } else { i32::MAX })
     }
 
-    /// Puts an id into the step of its last change. Its entry in any other step is stale.
+    /// Puts an id into the bucket of its last update. Its entry in any other bucket is stale.
     pub(super) fn put(&mut self, id: u32, metadata: &mut TransactionMetadata) {
         metadata.used = self.step(metadata.entry.values.updated);
         self.steps.entry(metadata.used).or_default().push(id);
     }
 
-    /// The clock went back between two changes of an id, which may be in too late a step now.
+    /// Moves an id to an earlier bucket if the clock went back between two of its updates.
     pub(super) fn moved_back(&mut self, id: u32, metadata: &mut TransactionMetadata) {
         if self.step(metadata.entry.values.updated) < metadata.used {
             self.put(id, metadata);
         }
     }
 
-    /// Starts a pass over all steps up to that of `time`, unless one is running.
+    /// Starts a pass over all buckets up to the bucket of `time`, unless a pass is running.
     fn start_expiration(&mut self, time: Timestamp) {
         let last = self.step(time);
         if self.pending.is_empty() {
@@ -172,7 +172,7 @@ impl ExpirationOrder {
         }
     }
 
-    /// The next id of the pass, with the step in which it was.
+    /// Returns the next id of the pass, with the bucket that it was in.
     fn next_to_check(&mut self) -> Option<(i32, u32)> {
         loop {
             let (step, ids) = self.pending.front_mut()?;
@@ -185,8 +185,8 @@ impl ExpirationOrder {
 }
 
 impl TransactionCoordinator {
-    /// Aborts an open transaction whose id has no pending change. `request` is the
-    /// `InitProducerId` that causes it; without one the transaction has timed out.
+    /// Aborts an open transaction whose id has no pending change. `request` is the `InitProducerId`
+    /// that causes the abort, or `None` if the transaction has timed out.
     pub(super) fn abort(
         &mut self,
         id: u32,
@@ -222,7 +222,7 @@ impl TransactionCoordinator {
         let Some(metadata) = self.ids.get_mut(id) else { return };
         let Some(limit) = metadata.entry.values.times_out() else { return };
         let due = env.now.saturating_add(limit.millis_since(env.time)).max(earliest);
-        // An earlier deadline stays. When it comes, it sets this one.
+        // An earlier deadline stays. When it expires, the timeout is rescheduled.
         if due < metadata.timeout {
             let is_replacing = core::mem::replace(&mut metadata.timeout, due) != NEVER;
             let ids = &self.ids;
@@ -259,7 +259,7 @@ impl TransactionCoordinator {
             let Some(metadata) = self.ids.get_mut(id).filter(|it| it.used == step) else {
                 continue;
             };
-            // It stays in the order until its tombstone is committed.
+            // The id stays in a bucket until its tombstone is committed.
             self.used.put(id, metadata);
             let values = &metadata.entry.values;
             if values.updated > limit || metadata.pending.is_some() || !values.state.may_expire() {

@@ -1,4 +1,4 @@
-//! A write, from the decision until it is committed or refused, and the event deferred until then.
+//! Pending writes, from the decision until they commit or fail, and their deferred events.
 
 use alloc::vec::Vec;
 use core::cmp::Reverse;
@@ -17,8 +17,8 @@ use crate::error_code::ErrorCode;
 use crate::request_id::RequestId;
 use crate::transaction_version::TransactionVersion;
 
-/// How long a transaction that has timed out stays open after the log refused its abort, in
-/// milliseconds. Kafka's `transaction.abort.timed.out.transaction.cleanup.interval.ms`.
+/// The backoff before the failed abort of a timed-out transaction is retried, in milliseconds.
+/// Kafka's `transaction.abort.timed.out.transaction.cleanup.interval.ms`.
 const ABORT_BACKOFF_MS: i64 = 10_000;
 
 /// What happens when a change is committed.
@@ -29,11 +29,11 @@ pub(super) enum DeferredEvent {
     Ended,
     /// The coordinator aborts the transaction. An `InitProducerId` that caused it has to retry.
     Aborted,
-    /// The last record of a transaction.
+    /// The completion record of a transaction.
     Completed(Key),
 }
 
-/// A write that is neither committed nor refused.
+/// A write that has neither been committed nor failed.
 #[derive(Clone, Debug)]
 pub(super) struct Write {
     content: Content,
@@ -73,7 +73,7 @@ impl Write {
 }
 
 impl TransactionCoordinator {
-    /// Writes a change of an id. Until the result is known the id does not change otherwise.
+    /// Starts writing a change. The id accepts no other change until the result is known.
     pub(super) fn write(
         &mut self,
         id: u32,
@@ -193,7 +193,7 @@ impl TransactionCoordinator {
     /// Reports that a write is *committed*, not merely appended, or that it has failed with this
     /// code.
     ///
-    /// This is for hosts whose log completes a write once it is replicated. Others call
+    /// This is for hosts whose log completes a write once it is replicated. Other hosts call
     /// [`appended_at`](Self::appended_at) and [`committed`](Self::committed). Writes may be
     /// reported in any order. O(partitions of the transaction).
     pub fn appended(
@@ -276,7 +276,7 @@ impl TransactionCoordinator {
         }
     }
 
-    /// Drops a change that the log has refused.
+    /// Rolls back a pending change whose write has failed.
     fn roll_back(&mut self, transition: &Transition, code: ErrorCode, env: &TransactionEnv<'_>) {
         let &Transition { id, ref change, event, request, .. } = transition;
         let Some(metadata) = self.ids.get_mut(id) else { return };
@@ -312,7 +312,7 @@ impl TransactionCoordinator {
         }
     }
 
-    /// Responds with an error to the request, if there is one, that would have led to this event.
+    /// Sends an error response to `request`, if there is one. `event` determines the response type.
     pub(super) fn fail(
         &mut self,
         event: DeferredEvent,

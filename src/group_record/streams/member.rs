@@ -11,23 +11,23 @@ use crate::codec::{
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 #[allow(clippy::exhaustive_structs, reason = "the fields of the only version")]
 pub struct StreamsGroupMemberMetadataValue {
-    /// The instance id of a static member.
+    /// The `group.instance.id` of a static member.
     pub instance_id: Option<String>,
-    /// Its rack.
+    /// The member's rack id.
     pub rack_id: Option<String>,
-    /// The client id of its requests.
+    /// The `client.id`.
     pub client_id: String,
-    /// Where it connects from.
+    /// The client's host address.
     pub client_host: String,
-    /// How long it may take to revoke tasks, in milliseconds.
+    /// The rebalance timeout: how long the member may take to revoke tasks, in milliseconds.
     pub rebalance_timeout_ms: i32,
-    /// The epoch of the topology that it has joined with.
+    /// The topology epoch that the member joined with.
     pub topology_epoch: i32,
-    /// The instance of the application that it is a thread of.
+    /// The process id of the application instance in which the member is a stream thread.
     pub process_id: String,
-    /// Where its process serves interactive queries.
+    /// The endpoint at which the member's process serves interactive queries.
     pub user_endpoint: Option<Endpoint>,
-    /// Its tags, by key.
+    /// The client tags, as keys and values.
     pub client_tags: Vec<(String, String)>,
 }
 
@@ -49,12 +49,12 @@ pub struct TaskIds {
     pub subtopology_id: String,
     /// The partition of each task.
     pub partitions: Vec<i32>,
-    /// The epochs at which the member got them, in the same order. Only the active tasks of a
-    /// current assignment have them, and older brokers do not write them.
+    /// The assignment epoch of each task, in the same order. Only the active tasks of a current
+    /// assignment have these epochs, and older brokers do not write them.
     pub assignment_epochs: Option<Vec<i32>>,
 }
 
-/// The tasks that a member of a streams group is to have.
+/// The target assignment of a member of a streams group.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 #[allow(clippy::exhaustive_structs, reason = "the fields of the only version")]
 pub struct StreamsGroupTargetAssignmentMemberValue {
@@ -66,27 +66,28 @@ pub struct StreamsGroupTargetAssignmentMemberValue {
     pub warmup_tasks: Vec<TaskIds>,
 }
 
-/// The tasks that a member of a streams group has now.
+/// The current assignment of a member of a streams group.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 #[allow(clippy::exhaustive_structs, reason = "the fields of the only version")]
 pub struct StreamsGroupCurrentMemberAssignmentValue {
-    /// The member's epoch.
+    /// The member epoch.
     pub epoch: i32,
-    /// Its previous epoch.
+    /// The previous member epoch.
     pub previous_epoch: i32,
-    /// 1 if it is stable, 2 if it has tasks to revoke, 3 if it waits for tasks of other members.
+    /// The member state: 1 for stable, 2 for unrevoked tasks, 3 for unreleased tasks, which other
+    /// members still own.
     pub state: i8,
-    /// The tasks that it processes.
+    /// The assigned active tasks.
     pub active_tasks: Vec<TaskIds>,
-    /// The tasks whose state it replicates.
+    /// The assigned standby tasks.
     pub standby_tasks: Vec<TaskIds>,
-    /// The tasks whose state it restores.
+    /// The assigned warm-up tasks.
     pub warmup_tasks: Vec<TaskIds>,
-    /// The active tasks that it has to revoke.
+    /// The active tasks that the member has to revoke.
     pub active_tasks_pending_revocation: Vec<TaskIds>,
-    /// The standby tasks that it has to revoke.
+    /// The standby tasks that the member has to revoke.
     pub standby_tasks_pending_revocation: Vec<TaskIds>,
-    /// The warm-up tasks that it has to revoke.
+    /// The warm-up tasks that the member has to revoke.
     pub warmup_tasks_pending_revocation: Vec<TaskIds>,
 }
 

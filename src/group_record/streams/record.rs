@@ -13,7 +13,7 @@ use crate::group_record::{
     ConsumerGroupTargetAssignmentMetadataValue, GroupRecordError, read_version,
 };
 
-/// The types of records, as the first number of a key has them.
+/// The record types, which are the first field of a key.
 const METADATA: i16 = 17;
 const MEMBER_METADATA: i16 = 19;
 const TARGET_ASSIGNMENT_METADATA: i16 = 20;
@@ -24,7 +24,8 @@ const TOPOLOGY: i16 = 23;
 /// The only version of these values.
 const VERSION: i16 = 0;
 
-/// The epoch of a streams group's assignment. It has the format of a consumer group's.
+/// The metadata of a streams group's target assignment. The format is the same as for a consumer
+/// group.
 pub type StreamsGroupTargetAssignmentMetadataValue = ConsumerGroupTargetAssignmentMetadataValue;
 
 /// A record of a streams group (KIP-1071). The key is borrowed, and the value is owned.
@@ -50,34 +51,34 @@ pub struct StreamsGroupRecord<'a> {
     pub value: StreamsRecordValue<'a>,
 }
 
-/// What a record stores of a streams group. `None` is a tombstone. The records of a member have
-/// its id.
+/// The type and value of a streams group record. `None` is a tombstone. The variants for a member
+/// also contain the member id.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum StreamsRecordValue<'a> {
-    /// The group's epoch.
+    /// The group's metadata, including the group epoch.
     Metadata(Option<StreamsGroupMetadataValue>),
     /// The group's topology.
     Topology(Option<StreamsTopology>),
     /// The epoch of the target assignment.
     TargetAssignmentMetadata(Option<StreamsGroupTargetAssignmentMetadataValue>),
-    /// A member.
+    /// A member's metadata.
     MemberMetadata(&'a str, Option<StreamsGroupMemberMetadataValue>),
-    /// The tasks that a member is to have.
+    /// A member's target assignment.
     TargetAssignmentMember(&'a str, Option<StreamsGroupTargetAssignmentMemberValue>),
-    /// The tasks that a member has.
+    /// A member's current assignment.
     CurrentMemberAssignment(&'a str, Option<StreamsGroupCurrentMemberAssignmentValue>),
 }
 
 impl<'a> StreamsGroupRecord<'a> {
     /// Reads a record. O(bytes), in time and in memory.
     ///
-    /// As in Kafka, bytes behind the last field and unknown tagged fields are skipped, and the
-    /// parts of a value's strings that are not UTF-8 become `U+FFFD`.
+    /// As in Kafka, trailing bytes and unknown tagged fields are skipped, and invalid UTF-8 in a
+    /// value's strings is replaced with `U+FFFD`.
     ///
     /// # Errors
-    /// [`GroupRecordError`]: `KeyType` for every other record of the log, and `Text` for an id that
-    /// is not UTF-8, which no client can name.
+    /// [`GroupRecordError`]: `KeyType` for any other record type, and `Text` for an id that is not
+    /// UTF-8, which no client can refer to.
     pub fn decode(key: &'a [u8], value: Option<&[u8]>) -> Result<Self, GroupRecordError> {
         use StreamsRecordValue as Value;
         let mut key = Reader::new(key);

@@ -1,4 +1,4 @@
-//! The topology of a streams group, as its record and `StreamsGroupHeartbeat` have it.
+//! The topology of a streams group, as in its record and in `StreamsGroupHeartbeat`.
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -11,9 +11,9 @@ use crate::codec::{Nullable, flexible_struct};
 #[allow(clippy::exhaustive_structs, reason = "the fields of the only version")]
 #[doc(alias = "StreamsGroupTopologyValue")]
 pub struct StreamsTopology {
-    /// The version of the topology, which the client chooses.
+    /// The topology epoch, which the client chooses.
     pub epoch: i32,
-    /// Its parts, which are connected by topics alone.
+    /// The subtopologies, which are connected only through topics.
     pub subtopologies: Vec<Subtopology>,
 }
 
@@ -22,19 +22,19 @@ pub struct StreamsTopology {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 #[allow(clippy::exhaustive_structs, reason = "the fields of the only version")]
 pub struct Subtopology {
-    /// Its id within the topology.
+    /// The subtopology id, unique within the topology.
     pub id: String,
-    /// The topics of the user that it reads.
+    /// The user topics that the subtopology reads.
     pub source_topics: Vec<String>,
-    /// Regular expressions for more of them. Kafka 4.4 refuses a heartbeat that has one.
+    /// Regular expressions for further source topics. Kafka 4.4 rejects a heartbeat that has any.
     pub source_topic_regex: Vec<String>,
-    /// The topics that back its state stores. It is *stateful* if it has one.
+    /// The changelog topics of its state stores. A subtopology with such a topic is *stateful*.
     pub state_changelog_topics: Vec<InternalTopic>,
     /// The repartition topics that it writes.
     pub repartition_sink_topics: Vec<String>,
     /// The repartition topics that it reads.
     pub repartition_source_topics: Vec<InternalTopic>,
-    /// The sets of its inputs that must have equally many partitions.
+    /// The sets of input topics that must have the same partition count.
     pub copartition_groups: Vec<CopartitionGroup>,
 }
 
@@ -43,9 +43,9 @@ pub struct Subtopology {
 #[allow(clippy::exhaustive_structs, reason = "the fields of the only version")]
 #[doc(alias = "TopicInfo")]
 pub struct InternalTopic {
-    /// Its name.
+    /// The topic name.
     pub name: String,
-    /// Its number of partitions. In a topology, 0 leaves that to the coordinator.
+    /// The partition count. In a topology, 0 lets the coordinator derive it.
     pub partitions: i32,
     /// Its replication factor. For the broker's default it is 0 or -1 in a topology, and -1 in a
     /// topic to create.
@@ -54,15 +54,15 @@ pub struct InternalTopic {
     pub configs: Vec<(String, String)>,
 }
 
-/// Inputs of a subtopology that are joined, as indexes into its lists.
+/// Input topics of a subtopology that must be copartitioned, as indexes into its lists.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 #[allow(clippy::exhaustive_structs, reason = "the fields of the only version")]
 pub struct CopartitionGroup {
-    /// Into [`Subtopology::source_topics`].
+    /// Indexes into [`Subtopology::source_topics`].
     pub source_topics: Vec<i16>,
-    /// Into [`Subtopology::source_topic_regex`].
+    /// Indexes into [`Subtopology::source_topic_regex`].
     pub source_topic_regex: Vec<i16>,
-    /// Into [`Subtopology::repartition_source_topics`].
+    /// Indexes into [`Subtopology::repartition_source_topics`].
     pub repartition_source_topics: Vec<i16>,
 }
 
@@ -77,14 +77,15 @@ flexible_struct!(CopartitionGroup: source_topics, source_topic_regex, repartitio
 impl Nullable for StreamsTopology {}
 
 impl StreamsTopology {
-    /// Every topic that it names, some more than once. A client needs `DESCRIBE` on all of them.
+    /// Returns every topic of the topology, possibly with duplicates. A client needs `DESCRIBE` on
+    /// all of them.
     pub fn topics(&self) -> impl Iterator<Item = &str> {
         let sinks = self.subtopologies.iter().flat_map(|it| &it.repartition_sink_topics);
         self.required_topics().chain(sinks.map(String::as_str))
     }
 
-    /// The inputs and changelogs of all subtopologies, some more than once: the topics that must
-    /// exist before tasks are assigned.
+    /// Returns the topics that must exist before tasks are assigned, possibly with duplicates: the
+    /// input and changelog topics of all subtopologies.
     pub fn required_topics(&self) -> impl Iterator<Item = &str> {
         self.subtopologies.iter().flat_map(|subtopology| {
             let changelogs = subtopology.state_changelog_topics.iter();
@@ -94,13 +95,13 @@ impl StreamsTopology {
 }
 
 impl Subtopology {
-    /// The source topics and the repartition topics that it reads.
+    /// Returns the source topics and the repartition source topics.
     pub fn inputs(&self) -> impl Iterator<Item = &str> {
         let repartitions = self.repartition_source_topics.iter().map(|topic| &topic.name);
         self.source_topics.iter().chain(repartitions).map(String::as_str)
     }
 
-    /// The repartition topics that it reads, then its changelogs.
+    /// Returns the repartition source topics, then the changelog topics.
     pub fn internal_topics(&self) -> impl Iterator<Item = &InternalTopic> {
         self.repartition_source_topics.iter().chain(&self.state_changelog_topics)
     }
