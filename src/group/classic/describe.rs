@@ -1,4 +1,4 @@
-//! `DescribeGroups`, and what vectors compare.
+//! The `DescribeGroups` view of a classic group, and the internal state that test vectors compare.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -22,30 +22,31 @@ pub struct ClassicMemberView<'a> {
     pub member_id: &'a str,
     /// `group.instance.id` of a static member.
     pub instance_id: Option<&'a str>,
-    /// The client id of its requests.
+    /// The member's `client.id`.
     pub client_id: &'a str,
-    /// Where it connects from.
+    /// The client's host address.
     pub client_host: &'a str,
-    /// Its metadata for the group's protocol; empty while the group rebalances.
+    /// The member's metadata for the group's protocol; empty while the group rebalances.
     pub metadata: &'a [u8],
-    /// Its assignment; empty while the group rebalances.
+    /// The member's assignment; empty while the group rebalances.
     ///
-    /// Deviation: Kafka 4.4.0 shows that of the last generation then (KAFKA-21648).
+    /// Deviation: during a rebalance Kafka 4.4.0 returns the previous generation's assignment
+    /// (KAFKA-21648).
     pub assignment: &'a [u8],
 }
 
 impl<'a> ClassicGroupView<'a> {
-    /// How far the group is with its rebalance.
+    /// The group's state.
     pub const fn state(self) -> ClassicGroupState {
         self.0.state
     }
 
-    /// What kind of group it is: `consumer`, `connect`, ...; empty if no member has joined yet.
+    /// The protocol type: `consumer`, `connect`, ...; empty if no member has joined yet.
     pub fn protocol_type(self) -> &'a str {
         self.0.protocol_type.as_deref().unwrap_or_default()
     }
 
-    /// The protocol of the present generation; empty while the group rebalances.
+    /// The protocol of the current generation; empty while the group rebalances.
     pub fn protocol(self) -> &'a str {
         self.0.protocol.as_deref().filter(|_| self.is_stable()).unwrap_or_default()
     }
@@ -64,9 +65,9 @@ impl<'a> ClassicGroupView<'a> {
         })
     }
 
-    /// Whether the members may consume a topic, so that committed offsets of it must stay. It is
-    /// known since their last generation began; a group of consumers with unreadable subscriptions
-    /// may consume every topic. O(log topics).
+    /// Whether the group is subscribed to `topic`, so that the topic's committed offsets must be
+    /// kept. Subscriptions are read when a generation begins; consumers with undecodable
+    /// subscriptions count as subscribed to every topic. O(log topics).
     pub fn is_subscribed(self, topic: &str) -> bool {
         self.0.is_subscribed(topic)
     }
@@ -76,13 +77,13 @@ impl<'a> ClassicGroupView<'a> {
     }
 }
 
-/// A classic group with all that hosts need not know.
+/// The internal state of a classic group, for tests.
 #[doc(hidden)]
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct InspectedClassicGroup<'a> {
     pub group_id: &'a str,
-    /// No other group has or had this number.
+    /// The serial number of the group's incarnation, which is never reused.
     pub born: u64,
     pub state: ClassicGroupState,
     pub changed: Option<Timestamp>,
@@ -90,18 +91,18 @@ pub struct InspectedClassicGroup<'a> {
     pub protocol_type: Option<&'a str>,
     pub protocol: Option<&'a str>,
     pub leader: Option<Arc<str>>,
-    /// When the join phase ends, or the time to sync.
+    /// The deadline of the join phase or of the sync phase.
     pub phase: Option<Monotonic>,
-    /// It waits for more members than have come.
+    /// Whether the group is in its initial rebalance delay.
     pub is_initial: bool,
     pub members: Vec<InspectedClassicMember<'a>>,
-    /// Pending ids, each with the end of its session.
+    /// Pending member ids, each with its session deadline.
     pub pending: Vec<(&'a str, Option<Monotonic>)>,
-    /// Instance ids, each with the member that is found by it.
+    /// Instance ids, each with the member id that it maps to.
     pub instances: Vec<(&'a str, &'a str)>,
 }
 
-/// A member of a classic group with all that hosts need not know.
+/// The internal state of a member of a classic group, for tests.
 #[doc(hidden)]
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
@@ -114,7 +115,7 @@ pub struct InspectedClassicMember<'a> {
     pub is_new: bool,
     pub awaits_join: bool,
     pub awaits_sync: bool,
-    /// The request that waits, unless it has got a failure.
+    /// The awaiting `JoinGroup` or `SyncGroup`, unless it already got an error response.
     pub parked: Option<RequestId>,
     pub owes_sync: bool,
     pub protocols: Vec<&'a str>,

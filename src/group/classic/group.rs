@@ -1,4 +1,4 @@
-//! A classic group, its memory, and what an operation on it touches.
+//! A classic group, its memory accounting, and the handle through which operations change it.
 
 use alloc::boxed::Box;
 use alloc::sync::Arc;
@@ -18,23 +18,23 @@ use crate::request_id::RequestId;
 use crate::time::{Monotonic, Timestamp};
 use crate::topic::TopicName;
 
-/// How far a classic group is with its rebalance. The names are Kafka's, on the wire.
+/// The state of a classic group. The names are those that Kafka sends on the wire.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 #[allow(clippy::exhaustive_enums, reason = "the states of Kafka's groups")]
 pub enum ClassicGroupState {
-    /// It has no members.
+    /// The group has no members.
     #[default]
     Empty,
-    /// It gathers the members of the next generation.
+    /// The join phase: the group waits for the members of the next generation to join.
     PreparingRebalance,
-    /// The members know their generation; the leader's assignments are missing, or not in the log.
+    /// The sync phase: the leader's assignments have not arrived, or are not yet committed.
     CompletingRebalance,
-    /// Each member can have its assignment.
+    /// The assignments are committed, and `SyncGroup` returns them.
     Stable,
 }
 
 impl ClassicGroupState {
-    /// Its name, as `DescribeGroups` and `ListGroups` return it.
+    /// The state's name, as `DescribeGroups` and `ListGroups` return it.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Empty => "Empty",
@@ -51,65 +51,65 @@ impl fmt::Display for ClassicGroupState {
     }
 }
 
-/// The wait for more members in a group that was empty.
+/// The initial rebalance delay of a group that was empty: `group.initial.rebalance.delay.ms`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::group) struct InitialDelay {
-    /// What the present wait lasts, in milliseconds.
+    /// The length of the current delay, in milliseconds.
     pub(super) delay_ms: i32,
-    /// How much longer it may last, in milliseconds.
+    /// By how much the delay may still be extended, in milliseconds.
     pub(super) remaining_ms: i32,
-    /// A member has come during this wait.
+    /// Whether a new member has joined during the current delay.
     pub(super) is_extended: bool,
 }
 
 /// A classic group.
 ///
-/// Its state is the truth, and its record is a copy: a failed write rolls nothing back here.
+/// The in-memory state is authoritative and the record is a copy, so a failed write rolls nothing
+/// back here.
 #[derive(Clone, Debug)]
 pub(in crate::group) struct ClassicGroup {
     pub(in crate::group) state: ClassicGroupState,
-    /// The leader's assignments are on their way to the log.
+    /// Whether the write of the leader's assignments is in flight.
     pub(in crate::group) is_assigning: bool,
     pub(in crate::group) generation: i32,
     pub(in crate::group) members: Members,
-    /// The last change of state; `None` if a record of an early version did not have it.
+    /// The time of the last state change; `None` if loaded from a record version without it.
     pub(in crate::group) changed: Option<Timestamp>,
     pub(in crate::group) protocol_type: Option<Arc<str>>,
     pub(in crate::group) protocol: Option<Arc<str>>,
-    /// The member that assigns. Invariant: there is one as long as there are members.
+    /// The group leader. Invariant: `Some` as long as there are members.
     pub(in crate::group) leader: Option<MemberKey>,
-    /// What the members of the present generation subscribe to, in order; `None` if that is not
-    /// known.
+    /// The subscribed topics of the current generation, sorted; `None` if unknown.
     pub(super) topics: Option<Vec<TopicName>>,
-    /// In `PreparingRebalance` the end of the join phase, in the other states the time by which
-    /// every member has to have synced.
+    /// The deadline for `JoinGroup` in `PreparingRebalance`, and for `SyncGroup` in the other
+    /// states.
     pub(in crate::group) phase: Option<Timer>,
-    /// Only while the first members of an empty group are gathered.
+    /// `Some` during the initial rebalance delay.
     pub(super) initial: Option<InitialDelay>,
     /// Set from a downgrade until the next generation begins.
     pub(in crate::group) downgrade: Option<Downgrade>,
-    /// Members of the consumer protocol whose removal made this a classic group, in order. They
-    /// have not left by themselves, so they may still send heartbeats.
+    /// The sorted ids of the consumer protocol members whose removal downgraded the group. They did
+    /// not leave voluntarily, so they may still send heartbeats.
     pub(in crate::group) fenced_consumers: Box<[Box<str>]>,
-    /// The memory of `topics` and of the assignments, when they last [changed](Self::recount).
+    /// The heap size of `topics` and of the assignments, as of the last [recount](Self::recount).
     pub(super) generation_bytes: usize,
-    /// The mean size of a member's assignment, from when the group has outgrown a batch until it is
-    /// empty. No record holds this.
+    /// The mean size of a member's assignment. Set when the group's record exceeds a batch, and
+    /// cleared when the group becomes empty. Not persisted.
     pub(super) oversized_assignment_bytes: Option<u32>,
 }
 
-/// A classic group that still has the generation which it took over from a consumer group.
+/// Marks a classic group that is still in the generation inherited from its consumer group.
 #[derive(Clone, Copy, Debug)]
 pub(in crate::group) struct Downgrade {
-    /// It was loaded from the record of the downgrade, which has the target assignment and not what
-    /// members own, and only one protocol of each member.
+    /// The group was loaded from the downgrade's record, which has the target assignment instead of
+    /// the owned partitions, and only one protocol per member.
     pub(in crate::group) is_loaded: bool,
-    /// A static member has an id that the consumer group did not have.
+    /// A static member has a member id that the consumer group did not have.
     pub(in crate::group) has_new_static_id: bool,
 }
 
 impl ClassicGroup {
-    /// A group without members. The seed is that of hash tables whose keys clients choose.
+    /// Creates an empty group. `seed` seeds the hash tables with client-chosen keys.
     pub(in crate::group) fn new(seed: u64, now: Timestamp) -> Self {
         Self {
             state: ClassicGroupState::Empty,
@@ -130,18 +130,18 @@ impl ClassicGroup {
         }
     }
 
-    /// The id of the member that assigns.
+    /// The member id of the group leader.
     pub(in crate::group) fn leader_id(&self) -> Option<Arc<str>> {
         self.leader.and_then(|leader| self.members.slot(leader)).map(|slot| slot.id.clone())
     }
 
-    /// Whether it is without members, and no rebalance is under way.
+    /// Whether the state is `Empty`: no members, and no rebalance in progress.
     pub(in crate::group) const fn is_empty(&self) -> bool {
         matches!(self.state, ClassicGroupState::Empty)
     }
 
-    /// Whether it is known what each member may read. O(1), but O(members) after the load of a
-    /// downgrade.
+    /// Whether each member's owned partitions are known. O(1), but O(members) after loading a
+    /// downgraded group.
     pub(in crate::group) fn knows_owners(&self) -> bool {
         !self.downgrade.is_some_and(|it| it.is_loaded)
             || self.members.iter().all(|(_, _, member)| member.synced_assignment.is_none())
@@ -157,7 +157,7 @@ impl ClassicGroup {
         self.protocol_type.as_deref() == Some(protocol_type)
     }
 
-    /// Where the group holds a timer: the end of its phase, or of a session.
+    /// Returns the slot of a timer: the phase deadline, or a member's session deadline.
     pub(in crate::group) fn timer(&mut self, timer: TimerKey) -> Option<&mut Option<Timer>> {
         match timer {
             TimerKey::Group(_) => Some(&mut self.phase),
@@ -176,8 +176,8 @@ impl ClassicGroup {
             .each_slot(|key, slot| timers.resume(&mut slot.session, session_timer(group, key)));
     }
 
-    /// Counts the topics and assignments. They grow only in steps that visit all members, and each
-    /// of those calls this. O(members and topics).
+    /// Recomputes `generation_bytes`. Topics and assignments grow only in steps that visit all
+    /// members, and each such step calls this. O(members and topics).
     pub(super) fn recount(&mut self) {
         let topics = self.topics.as_ref().map_or(0, |topics| {
             let names = topics.iter().map(|topic| heap::allocation(topic.len()));
@@ -194,7 +194,7 @@ impl ClassicGroup {
         self.generation_bytes = topics + fenced.sum::<usize>() + assignments.sum::<usize>();
     }
 
-    /// The slot that the sender of this request has, as a member or with a pending id.
+    /// The key of the request's sender, if it is a member or has a pending member id.
     pub(super) fn joining_key(&self, join: &JoinGroup<'_>) -> Option<MemberKey> {
         if join.member_id.is_empty() {
             join.instance_id.and_then(|id| self.members.find_instance(id))
@@ -203,7 +203,7 @@ impl ClassicGroup {
         }
     }
 
-    /// What a `JoinGroup` adds to the group.
+    /// The quota usage that a `JoinGroup` adds.
     pub(in crate::group) fn join_growth(&self, join: &JoinGroup<'_>) -> Usage {
         match self.joining_key(join).map(|key| self.members.member(key)) {
             Some(Some(member)) => {
@@ -216,7 +216,8 @@ impl ClassicGroup {
         }
     }
 
-    /// What the assignments of a leader's `SyncGroup` add to the group; `None` for another request.
+    /// The quota usage that the assignments of a leader's `SyncGroup` add; `None` for any other
+    /// `SyncGroup`.
     pub(in crate::group) fn sync_growth(&self, sync: &SyncGroup<'_>) -> Option<Usage> {
         let is_assigning =
             !sync.assignments.is_empty() && self.state == ClassicGroupState::CompletingRebalance;
@@ -230,7 +231,7 @@ const fn session_timer(group: GroupKey, key: MemberKey) -> TimerKey {
     TimerKey::Member(group, key, TimeoutKind::Session)
 }
 
-/// The broker's configs.
+/// The broker's configs for classic groups.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::group) struct ClassicConfig {
     pub(in crate::group) session_timeouts_ms: (i32, i32),
@@ -246,18 +247,17 @@ pub(in crate::group) enum ClassicResponse {
     Sync(Result<SyncAnswer, ClassicGroupError>),
 }
 
-/// The runtime as the handle of a classic group sees it.
+/// The part of the coordinator runtime that `ClassicGroupMut` uses.
 pub(in crate::group) trait ClassicRuntime {
     /// The records of the current operation.
     fn records(&mut self) -> &mut Records;
     fn timers(&mut self) -> &mut Timers<TimerKey>;
     fn respond(&mut self, request: RequestId, response: ClassicResponse);
-    /// Whether the write that has created a group, or replaced another with it, is uncommitted.
-    /// O(uncommitted changes).
+    /// Whether the write that created or replaced `group` is uncommitted. O(uncommitted changes).
     fn is_uncommitted(&self, group: GroupKey) -> bool;
 }
 
-/// A borrowed classic group, with all that an operation touches.
+/// A handle to a classic group: the group and everything else that one operation borrows.
 pub(in crate::group) struct ClassicGroupMut<'c> {
     pub(in crate::group) incarnation: Incarnation,
     pub(in crate::group) id: &'c str,
@@ -272,7 +272,7 @@ pub(in crate::group) struct ClassicGroupMut<'c> {
 }
 
 impl ClassicGroupMut<'_> {
-    /// Goes to another state.
+    /// Transitions to `state`.
     pub(super) fn enter(&mut self, state: ClassicGroupState) {
         self.group.state = state;
         self.group.changed = Some(self.time);
@@ -282,8 +282,8 @@ impl ClassicGroupMut<'_> {
         }
     }
 
-    /// Lets a session end after so long, unless it is renewed. O(1), if that is not earlier than it
-    /// was, else O(log timers).
+    /// Sets the session deadline to `ms` from now. O(1) unless the deadline moves earlier, then
+    /// O(log timers).
     pub(super) fn set_session(&mut self, key: MemberKey, ms: i32) {
         let timer = session_timer(self.incarnation.key, key);
         let at = self.now.saturating_add(ms.into());
@@ -292,7 +292,7 @@ impl ClassicGroupMut<'_> {
         }
     }
 
-    /// Gives a member the whole of its session timeout again.
+    /// Restarts a member's session timeout.
     #[inline]
     pub(in crate::group) fn renew_session(&mut self, key: MemberKey) {
         if let Some(slot) = self.group.members.slot(key) {
@@ -300,8 +300,8 @@ impl ClassicGroupMut<'_> {
         }
     }
 
-    /// Gives sessions to the members of a group that is back because the log has refused its
-    /// upgrade. A member whose session ended while it waited has none, and has got its response.
+    /// Restarts the missing session timers of a group whose upgrade was rolled back. A member lacks
+    /// one if its session expired while it awaited a response, which it has since received.
     pub(in crate::group) fn restore_sessions(&mut self) {
         self.group.members.each_slot(|key, slot| {
             if slot.session.is_none() {
@@ -318,7 +318,7 @@ impl ClassicGroupMut<'_> {
         }
     }
 
-    /// Lets the present phase of a rebalance end after so long.
+    /// Sets the deadline of the current join or sync phase to `ms` from now.
     pub(super) fn set_phase(&mut self, ms: i32) {
         let key = TimerKey::Group(self.incarnation.key);
         let at = self.now.saturating_add(ms.into());
@@ -330,22 +330,24 @@ impl ClassicGroupMut<'_> {
     }
 }
 
-/// What a group knows of a client that wants to join.
+/// The membership status of a client that sends `JoinGroup`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[allow(clippy::exhaustive_enums, reason = "all that the rule tells apart")]
 pub enum Joiner {
-    /// It is no member.
+    /// Not a member of the group.
     Stranger,
-    /// It is a member.
+    /// A member without an awaiting `JoinGroup`.
     Member,
-    /// It is a member whose `JoinGroup` waits for its response.
+    /// A member whose `JoinGroup` awaits its response.
     Waiting,
 }
 
-/// Whether a classic group has room for a client that wants to join: Kafka's `group.max.size`.
+/// Whether a classic group accepts a joining client under `group.max.size`.
 ///
-/// `members` is the number of members; `waiting` of them have a `JoinGroup` that waits. While
-/// members are gathered only those count: of a group that is too large the first ones to come stay.
+/// `members` is the member count, and `waiting` the count of members with an awaiting `JoinGroup`.
+/// In `PreparingRebalance` only `waiting` matters, so an oversized group keeps the first members to
+/// rejoin.
+#[doc(alias = "acceptJoiningMember")]
 pub fn accepts(
     state: ClassicGroupState,
     joiner: Joiner,
@@ -362,15 +364,15 @@ pub fn accepts(
     }
 }
 
-/// The memory of a member, from the lengths of its strings and protocols.
+/// The heap size of a member, from the lengths of its strings and protocols.
 fn member_bytes(strings: [usize; 3], protocols: impl Iterator<Item = (usize, usize)>) -> usize {
-    // With its entry among the rebalance timeouts.
+    // Includes the member's entry in `rebalance_timeouts`.
     const MEMBER: usize = heap::array::<Member>(1) + heap::tree_entry::<(i32, u32)>();
     MEMBER + strings.into_iter().map(heap::allocation).sum::<usize>() + protocols_bytes(protocols)
 }
 
 impl Member {
-    /// Its memory, without assignments. O(protocols).
+    /// The member's heap size, without assignments. O(protocols).
     pub(super) fn metadata_bytes(&self) -> usize {
         let instance_id = self.instance_id.as_deref().unwrap_or_default();
         let strings = [instance_id, &self.client_id, &self.client_host].map(str::len);
@@ -394,7 +396,7 @@ impl JoinGroup<'_> {
         member_bytes(strings.map(str::len), protocols)
     }
 
-    /// What its sender adds as a new member.
+    /// The quota usage that the sender adds as a new member.
     pub(in crate::group) fn new_member(&self) -> Usage {
         let id = self.instance_id.unwrap_or(self.client_id).len() + Hyphenated::LENGTH;
         let slot = size_of::<MemberSlot>() + heap::allocation(id);

@@ -1,4 +1,4 @@
-//! `JoinGroup`: how clients become members, rejoin, and are refused.
+//! `JoinGroup`: validation, new members, and rejoins of dynamic and static members.
 
 use alloc::boxed::Box;
 use alloc::format;
@@ -19,25 +19,25 @@ use crate::group::runtime::MemberKey;
 use crate::random::Random;
 use crate::request_id::RequestId;
 
-/// The first version in which a client is given its id before it joins.
+/// The first `JoinGroup` version that gets `MEMBER_ID_REQUIRED` for an empty member id (KIP-394).
 pub(in crate::group) const MEMBER_ID_REQUIRED: i16 = 4;
 
 /// The first version whose response has `SkipAssignment`.
 pub(in crate::group) const SKIP_ASSIGNMENT: i16 = 9;
 
-/// How long a new member waits for its group, in milliseconds, whatever its session timeout.
+/// The timeout of a new member's first `JoinGroup`, regardless of its session timeout.
 const NEW_MEMBER_MS: i32 = 300_000;
 
-/// A static member that has rejoined under a new id, and what it was before.
+/// A static member that has rejoined under a new member id, with the state to roll back to.
 #[derive(Clone, Debug)]
 pub(in crate::group) struct StaticRejoin {
     pub(super) request: RequestId,
-    /// Its new slot, and the id there.
+    /// The member's new key; `id` is its new member id.
     key: MemberKey,
     id: Arc<str>,
     former_id: Arc<str>,
     former_protocols: Vec<Protocol>,
-    /// Of the session and of rebalances, in milliseconds.
+    /// The previous session timeout and rebalance timeout, in milliseconds.
     former_timeouts: (i32, i32),
     /// The leader before the request, which may be the member itself.
     former_leader: Option<Arc<str>>,
@@ -45,14 +45,14 @@ pub(in crate::group) struct StaticRejoin {
 }
 
 impl ClassicConfig {
-    /// Whether a request to join has valid fields.
+    /// Validates the fields of a `JoinGroup`.
     pub(in crate::group) fn check_join(
         &self,
         join: &JoinGroup<'_>,
     ) -> Result<(), ClassicGroupError> {
         let (min_ms, max_ms) = self.session_timeouts_ms;
         let timeout_ms = join.session_timeout_ms;
-        // All strings must fit into the group's record, with the member id that is made of them.
+        // All strings must fit into the group's record, including the generated member id.
         let member_id = join.instance_id.unwrap_or(join.client_id).len() + 1 + Hyphenated::LENGTH;
         let strings = [join.group_id, join.client_id, join.client_host, join.protocol_type];
         let strings = strings.into_iter().chain(join.protocols.iter().map(|it| it.name));
@@ -69,7 +69,7 @@ impl ClassicConfig {
     }
 }
 
-/// A group without members takes any protocols, but it needs some.
+/// An empty group accepts any non-empty protocol type and protocol list.
 pub(in crate::group) const fn check_first_protocols(
     join: &JoinGroup<'_>,
 ) -> Result<(), ClassicGroupError> {
@@ -77,14 +77,14 @@ pub(in crate::group) const fn check_first_protocols(
     if has_some { Ok(()) } else { Err(ClassicGroupError::Protocols) }
 }
 
-/// A new id: the instance id or client id, and a random UUID, so that no client can guess the id of
-/// another.
+/// Generates a member id from the instance id or client id and a random UUID, so that no client can
+/// guess another member's id.
 fn draw_id(join: &JoinGroup<'_>, random: &mut dyn Random) -> Arc<str> {
     format!("{}-{}", join.instance_id.unwrap_or(join.client_id), draw_uuid(random)).into()
 }
 
 impl ClassicGroupMut<'_> {
-    /// Responds to the request, or returns what it waits for.
+    /// Handles a `JoinGroup`: responds at once, or returns the event that the response waits for.
     pub(in crate::group) fn join(
         &mut self,
         request: RequestId,
@@ -105,7 +105,7 @@ impl ClassicGroupMut<'_> {
         }
         if join.member_id.is_empty() {
             let id = draw_id(join, random);
-            // Only a source of randomness that repeats itself gives out an id twice.
+            // Only a random source that repeats itself generates a duplicate id.
             return match self.group.members.find(&id) {
                 None => Ok(self.join_without_id(id, request, join)),
                 Some(_) => {
@@ -125,7 +125,8 @@ impl ClassicGroupMut<'_> {
         Ok(self.join_again(key, request, join))
     }
 
-    /// Refuses a client for which the group is too full, and removes it.
+    /// Enforces `group.max.size`: rejects a client that does not fit, and removes it from the
+    /// group.
     #[cold]
     fn make_room(
         &mut self,
@@ -133,8 +134,8 @@ impl ClassicGroupMut<'_> {
         join: &JoinGroup<'_>,
     ) -> Result<(), ClassicGroupError> {
         let members = &self.group.members;
-        // Deviation: a static member is known by its instance id. Kafka takes one that has lost its
-        // id for a new member, and a full group refuses it for good.
+        // Deviation: a static member is looked up by its instance id. Kafka treats one that has
+        // lost its member id as a new member, so a full group rejects it permanently.
         let key = join.instance_id.and_then(|id| members.find_instance(id)).or(named);
         let joiner = match key.and_then(|key| members.member(key)) {
             None => Joiner::Stranger,
@@ -148,8 +149,8 @@ impl ClassicGroupMut<'_> {
         if let Some(key) = key {
             self.evict(key, "the group is full");
         }
-        // Deviation: in Kafka the members that wait for the refused member do so until their time
-        // is over.
+        // Deviation: in Kafka the other members wait for the rejected member until the rebalance
+        // timeout expires.
         self.try_complete();
         Err(ClassicGroupError::Full { max })
     }
@@ -205,7 +206,7 @@ impl ClassicGroupMut<'_> {
         }
     }
 
-    /// A member joins again with its id.
+    /// Handles the `JoinGroup` of an existing member.
     fn join_again(
         &mut self,
         key: MemberKey,
@@ -216,7 +217,7 @@ impl ClassicGroupMut<'_> {
         let is_same = || self.group.members.member(key).is_some_and(|it| it.lists(join.protocols));
         let is_unchanged = match self.group.state {
             ClassicGroupState::CompletingRebalance => is_same(),
-            // The leader joins again if it has seen something that needs new assignments.
+            // The leader rejoins to trigger a rebalance, such as after a topic metadata change.
             ClassicGroupState::Stable => !is_leader && is_same(),
             ClassicGroupState::Empty | ClassicGroupState::PreparingRebalance => false,
         };
@@ -234,21 +235,21 @@ impl ClassicGroupMut<'_> {
         Some(ClassicEvent::Awaiting { key, request })
     }
 
-    /// Takes a member's new metadata, and lets its request wait.
+    /// Updates a member's metadata, and stores `request` as its awaiting `JoinGroup`.
     fn update(&mut self, key: MemberKey, request: RequestId, join: &JoinGroup<'_>) {
         let former = self.group.members.update(key, join, Awaiting::new(request));
-        // Deviation: Kafka never responds to the former request.
+        // Deviation: Kafka never responds to the superseded request.
         if let Some(former) = former {
             let id = self.group.members.slot(key).map(|slot| slot.id.clone());
             self.respond_to_join(former, JoinAnswer::refused(ClassicGroupError::Superseded, id));
         }
     }
 
-    /// Gives a static member another id, and makes it the newest member. Its former id is fenced,
-    /// and so is all that waits under it.
+    /// Gives a static member a new member id, and moves it to the end of the join order. The old id
+    /// is fenced, and its awaiting requests get `FENCED_INSTANCE_ID`.
     ///
-    /// Deviation: if the member has yet to sync, the new id has to. Kafka waits for the former id,
-    /// and then rebalances.
+    /// Deviation: a pending `SyncGroup` carries over to the new id. Kafka waits for the old id to
+    /// sync, and then rebalances.
     fn rename(&mut self, key: MemberKey, id: &Arc<str>) -> Option<MemberKey> {
         let slot = self.group.members.slot(key)?;
         let (former_id, session_ms) = (slot.id.clone(), slot.session_timeout_ms);
@@ -269,7 +270,7 @@ impl ClassicGroupMut<'_> {
         Some(renamed)
     }
 
-    /// A static member rejoins without its id: it was restarted.
+    /// Handles a static member that rejoins with an empty member id, as after a restart.
     fn rejoin_static_member(
         &mut self,
         key: MemberKey,
@@ -316,7 +317,7 @@ impl ClassicGroupMut<'_> {
         ClassicEvent::Rejoined(Box::new(rejoin))
     }
 
-    /// The record of a static member's rejoin is committed, or its write has failed.
+    /// Completes a static member's rejoin, once its record is committed or the write has failed.
     ///
     /// Deviation: the new member id is rolled back only if the member has not received it. Kafka
     /// also rolls it back after a later response, and then fences the member.
@@ -340,7 +341,7 @@ impl ClassicGroupMut<'_> {
                     self.rename(it.key, &it.former_id);
                 }
             }
-            // The record of the next generation brings the id into the log.
+            // Rebalance, so that the next generation's record persists the new member id.
             (None, Err(_)) if self.group.state == ClassicGroupState::Stable => {
                 self.rebalance("the rejoin of a static member was not written");
             }
@@ -352,18 +353,19 @@ impl ClassicGroupMut<'_> {
         let is_leader = self.group.is_leader(it.key);
         let mut response = if it.can_skip_assignment {
             if is_leader && self.group.state == ClassicGroupState::PreparingRebalance {
-                // It takes part in the rebalance that has begun meanwhile.
+                // The leader takes part in the rebalance that has begun meanwhile.
                 return;
             }
             self.group.joined(it.key, is_leader)
         } else {
-            // A leader without `SkipAssignment` must not know that it leads.
+            // Without `SkipAssignment`, the leader must not learn that it is the leader.
             JoinAnswer { leader: it.former_leader.clone(), ..self.group.joined(it.key, false) }
         };
         response.skip_assignment = it.can_skip_assignment && is_leader;
         self.group.members.set_join(it.key, None);
         self.respond_to_join(awaiting, response);
-        // Deviation: its session may have ended while it waited. Kafka then never removes it.
+        // Deviation: the session may have expired during the wait. Kafka then never removes the
+        // member.
         if self.group.members.slot(it.key).is_some_and(|slot| slot.session.is_none()) {
             self.renew_session(it.key);
         }

@@ -22,7 +22,7 @@ use crate::sort::sort;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::group) struct Awaiting {
     pub(in crate::group) request: RequestId,
-    /// It has got a failure of the log, and the member still counts as waiting.
+    /// A failed write already sent it an error response. The member still counts as awaiting.
     pub(in crate::group) has_response: bool,
 }
 
@@ -40,26 +40,26 @@ pub(in crate::group) struct Member {
     pub(in crate::group) client_host: ClientHost,
     pub(in crate::group) rebalance_timeout_ms: i32,
     pub(in crate::group) protocols: Vec<Protocol>,
-    /// What it has to do in this generation, or had to do in the last one.
+    /// The assignment of the current generation, or of the previous one during a rebalance.
     pub(in crate::group) assignment: Bytes,
-    /// The assignment in its last `SyncGroup` response, which it still uses; `None` if it has
-    /// joined again since then.
+    /// The assignment in the member's last `SyncGroup` response, which it still uses; `None` if it
+    /// has rejoined since.
     pub(in crate::group) synced_assignment: Option<Bytes>,
-    /// What the leader has assigned, while that is on its way to the log.
+    /// The leader's new assignment for the member, until its write is committed.
     pub(in crate::group) next_assignment: Bytes,
-    /// Its `JoinGroup`. Invariant: only while members are gathered, or a static member's rejoin is
-    /// on its way to the log.
+    /// The awaiting `JoinGroup`. Invariant: `Some` only in `PreparingRebalance`, or while the write
+    /// of a static member's rejoin is in flight.
     join: Option<Awaiting>,
-    /// Its `SyncGroup`. Invariant: only in `CompletingRebalance`.
+    /// The awaiting `SyncGroup`. Invariant: `Some` only in `CompletingRebalance`.
     pub(super) sync: Option<Awaiting>,
-    /// Its first `JoinGroup` has no response yet.
+    /// The member's first `JoinGroup` has no response yet.
     pub(in crate::group) is_new: bool,
-    /// It has not sent the `SyncGroup` of this generation.
+    /// The member has not sent the `SyncGroup` of this generation.
     is_sync_pending: bool,
 }
 
 impl Member {
-    /// A member that does not wait for anything.
+    /// Creates a member without awaiting requests.
     pub(in crate::group) fn idle(
         instance_id: Option<Arc<str>>,
         (client_id, client_host): (&str, &str),
@@ -83,7 +83,7 @@ impl Member {
         }
     }
 
-    /// Its metadata for a protocol.
+    /// The member's metadata for `protocol`.
     #[inline]
     pub(in crate::group) fn metadata(&self, protocol: &str) -> Option<&Bytes> {
         self.protocols.iter().find(|it| *it.name == *protocol).map(|it| &it.metadata)
@@ -97,18 +97,19 @@ impl Member {
         self.is_sync_pending
     }
 
-    /// Whether it has listed these before: the same names and metadata, in the same order.
+    /// Whether `protocols` equals the member's list: the same names and metadata, in the same
+    /// order.
     pub(in crate::group) fn lists(&self, protocols: &[GroupProtocol<'_>]) -> bool {
         let known = self.protocols.iter().map(|it| (&*it.name, &it.metadata));
         known.eq(protocols.iter().map(|it| (it.name, it.metadata)))
     }
 }
 
-/// A member id that was given out.
+/// The entry of a member id, which is pending or belongs to a member.
 #[derive(Clone, Debug)]
 pub(in crate::group) struct MemberSlot {
     pub(in crate::group) id: Arc<str>,
-    /// When its session times out.
+    /// The session deadline.
     pub(in crate::group) session: Option<Timer>,
     pub(in crate::group) session_timeout_ms: i32,
     before: Option<MemberKey>,
@@ -123,7 +124,7 @@ impl Named for MemberSlot {
     }
 }
 
-/// Slots in the order in which they came. Their links are in the slots.
+/// An intrusive doubly linked list of slots, in insertion order.
 #[derive(Clone, Copy, Debug, Default)]
 struct Order {
     first: Option<MemberKey>,
@@ -154,19 +155,19 @@ impl Order {
 
 /// The members of a group in the order in which they joined, and its pending ids.
 ///
-/// All counts are kept: whether all members have joined is known in O(1).
+/// Counts are maintained incrementally, so checking whether all members have joined is O(1).
 #[derive(Clone, Debug)]
 pub(in crate::group) struct Members {
     slots: Registry<MemberSlot>,
     order: Order,
     pending: Order,
-    /// Static members by instance id. Invariant: exactly those of the members.
+    /// Static members by instance id. Invariant: one entry per static member, and no others.
     instances: HashMap<Arc<str>, MemberKey, FixedState>,
     protocols: ProtocolCounts,
     rebalance_timeouts: Counts<i32>,
     joining: usize,
     pending_syncs: usize,
-    /// The memory of ids and members, without assignments.
+    /// The heap size of ids and members, without assignments.
     bytes: usize,
 }
 
@@ -180,7 +181,7 @@ impl HeapSize for Members {
 }
 
 impl Members {
-    /// The seed is that of hash tables whose keys clients choose.
+    /// `seed` seeds the hash tables with client-chosen keys.
     pub(in crate::group) fn new(seed: u64) -> Self {
         Self {
             slots: Registry::new(seed),
@@ -211,7 +212,7 @@ impl Members {
                 && timeouts.max().as_ref() == self.rebalance_timeouts.max()
     }
 
-    /// How many members there are. Pending ids do not count.
+    /// The member count, without pending member ids.
     pub(in crate::group) const fn len(&self) -> usize {
         self.order.length
     }
@@ -275,12 +276,12 @@ impl Members {
         self.slot(key)?.after
     }
 
-    /// The pending id that was given out first.
+    /// The oldest pending member id.
     pub(in crate::group) fn first_pending(&self) -> Option<MemberKey> {
         self.pending.first
     }
 
-    /// The members in order, each with its slot.
+    /// The members in join order, each with its slot.
     pub(in crate::group) fn iter(
         &self,
     ) -> impl Iterator<Item = (MemberKey, &MemberSlot, &Member)> + Clone {
@@ -292,13 +293,13 @@ impl Members {
         })
     }
 
-    /// Pending ids in the order in which they were given out.
+    /// The pending member ids, oldest first.
     pub(in crate::group) fn iter_pending(&self) -> impl Iterator<Item = &MemberSlot> {
         iter::successors(self.first_pending(), |&key| self.after(key))
             .filter_map(|key| self.slots.get(key.0))
     }
 
-    /// Instance ids in order, each with the id that is found by it.
+    /// The sorted instance ids, each with the member id that it maps to.
     pub(in crate::group) fn instances(&self) -> Vec<(&str, &str)> {
         let ids =
             self.instances.iter().filter_map(|(it, &key)| Some((&**it, &*self.slot(key)?.id)));
@@ -307,7 +308,7 @@ impl Members {
         instances
     }
 
-    /// The member that a request is from, if the group knows the member. O(1).
+    /// Validates a request's member id and instance id, and returns the member's key. O(1).
     #[inline]
     pub(in crate::group) fn check(
         &self,
@@ -326,12 +327,12 @@ impl Members {
         key.ok_or(ClassicGroupError::UnknownMember)
     }
 
-    /// Whether all members list a protocol. O(1).
+    /// Whether all members support `protocol`. O(1).
     pub(in crate::group) fn is_shared(&self, protocol: &str) -> bool {
         self.protocols.is_listed_by(protocol, self.len())
     }
 
-    /// Gives out an id, which is pending until a client joins with it.
+    /// Adds a member id, which is pending until a client joins with it.
     pub(in crate::group) fn add_pending(
         &mut self,
         id: &Arc<str>,
@@ -342,7 +343,8 @@ impl Members {
         key
     }
 
-    /// A slot with this id, in no order. The id may be pending, but not a member's.
+    /// Finds or creates the slot of `id`, unlinked from both lists. `id` may be pending, but must
+    /// not belong to a member.
     fn take_slot(&mut self, id: &Arc<str>, session_timeout_ms: i32) -> MemberKey {
         if let Some(key) = self.slots.find(id).map(MemberKey) {
             self.pending.remove(&mut self.slots, key);
@@ -363,7 +365,7 @@ impl Members {
         MemberKey(self.slots.find_or_insert(id, || slot))
     }
 
-    /// Adds a member, which is the newest; its id may be pending. O(protocols).
+    /// Adds a member at the end of the join order; its id may be pending. O(protocols).
     pub(in crate::group) fn add(&mut self, id: &Arc<str>, join: &JoinGroup<'_>) -> MemberKey {
         let client = (join.client_id, join.client_host);
         let protocols = self.protocols.to_protocols(join.protocols);
@@ -374,7 +376,7 @@ impl Members {
         self.insert(id, join.session_timeout_ms, member)
     }
 
-    /// Adds a member that was made or removed elsewhere. O(protocols).
+    /// Inserts an existing `Member`, such as a loaded or just removed one. O(protocols).
     pub(in crate::group) fn insert(
         &mut self,
         id: &Arc<str>,
@@ -397,7 +399,7 @@ impl Members {
         key
     }
 
-    /// Removes an id, and returns the member that had it. Its timer has to be cancelled before.
+    /// Removes a member id, and returns its member. Cancel the session timer first.
     pub(in crate::group) fn remove(&mut self, key: MemberKey) -> Option<Box<Member>> {
         let order = if self.member(key).is_some() { &mut self.order } else { &mut self.pending };
         order.remove(&mut self.slots, key);
@@ -415,8 +417,8 @@ impl Members {
         Some(member)
     }
 
-    /// Takes the metadata of a member's later request, which is waiting. Returns the one that was
-    /// waiting. O(protocols).
+    /// Updates a member from a new `JoinGroup`, and stores that request as awaiting. Returns the
+    /// request that it supersedes. O(protocols).
     pub(in crate::group) fn update(
         &mut self,
         key: MemberKey,
@@ -434,8 +436,8 @@ impl Members {
         self.set_join(key, Some(awaiting))
     }
 
-    /// Gives a member protocols that it has had before, unless the others have none of them in
-    /// common any more. O(protocols).
+    /// Restores a member's previous protocols, unless none of them is still supported by all other
+    /// members. O(protocols).
     ///
     /// Deviation: Kafka does not check that, and then no protocol can be selected.
     pub(in crate::group) fn restore_protocols(&mut self, key: MemberKey, former: Vec<Protocol>) {
@@ -452,7 +454,7 @@ impl Members {
         }
     }
 
-    /// Sets the timeouts of the session and of rebalances.
+    /// Sets a member's session timeout and rebalance timeout.
     pub(in crate::group) fn set_timeouts(
         &mut self,
         key: MemberKey,
@@ -467,17 +469,17 @@ impl Members {
         }
     }
 
-    /// How long members may take to join again: as long as the slowest of them wants.
+    /// The group's rebalance timeout: the maximum over its members.
     pub(in crate::group) fn rebalance_timeout_ms(&self) -> i32 {
         self.rebalance_timeouts.max().copied().unwrap_or_default()
     }
 
-    /// Every id that was given out, with its slot.
+    /// Calls `each` for every slot, including those of pending member ids.
     pub(in crate::group) fn each_slot(&mut self, mut each: impl FnMut(MemberKey, &mut MemberSlot)) {
         self.slots.iter_mut().for_each(|(key, slot)| each(MemberKey(key), slot));
     }
 
-    /// Sets a member's `JoinGroup`, or takes it. Returns the one that was waiting.
+    /// Sets or clears a member's awaiting `JoinGroup`. Returns the previous one.
     pub(in crate::group) fn set_join(
         &mut self,
         key: MemberKey,
@@ -490,7 +492,7 @@ impl Members {
         former
     }
 
-    /// Sets a member's `SyncGroup`, or takes it. Returns the one that was waiting.
+    /// Sets or clears a member's awaiting `SyncGroup`. Returns the previous one.
     pub(in crate::group) fn set_sync(
         &mut self,
         key: MemberKey,
@@ -500,7 +502,7 @@ impl Members {
         core::mem::replace(&mut member.sync, sync)
     }
 
-    /// Notes whether a member has yet to send the `SyncGroup` of this generation.
+    /// Sets whether a member has yet to send the `SyncGroup` of this generation.
     pub(in crate::group) fn set_sync_pending(&mut self, key: MemberKey, is_sync_pending: bool) {
         let member = self.slots.get_mut(key.0).and_then(|slot| slot.member.as_deref_mut());
         if let Some(member) = member {
@@ -511,10 +513,10 @@ impl Members {
     }
 }
 
-/// Whether a request is from a member of a classic group.
+/// Validates that a request is from a member of a classic group.
 ///
 /// `owner` is the id of the member that has the request's instance id, if any member has it.
-/// `is_member` is whether a member has the request's member id. Pending member ids are no members.
+/// `is_member` is whether a member has the request's member id; a pending id does not count.
 ///
 /// # Errors
 /// [`ClassicGroupError::FencedInstance`] if another member has the instance id, else

@@ -1,49 +1,51 @@
-//! Classic groups (KIP-62, KIP-345, KIP-389): members join, one of them assigns, and all receive
-//! their assignments.
+//! Classic groups (KIP-62, KIP-345, KIP-389): members join, the leader computes the assignments,
+//! and `SyncGroup` distributes them.
 //!
-//! One file a step: [`join`], [`rebalance`] with heartbeats, leaves and timeouts, [`sync`], and
-//! [`record`] for the log. [`group`] has the states, [`members`] the members, [`protocols`] what
-//! they have in common.
+//! One file per step: [`join`], [`rebalance`] with heartbeats, leaves and timeouts, [`sync`], and
+//! [`record`] for persistence. [`group`] has the states, [`members`] the members, and [`protocols`]
+//! the protocol selection.
 //!
 //! | from | to | when |
 //! | --- | --- | --- |
 //! | `Empty` | `PreparingRebalance` | the first member joins |
-//! | `PreparingRebalance` | `CompletingRebalance` | all have joined, or the time for it is over |
+//! | `PreparingRebalance` | `CompletingRebalance` | all members have joined, or the join phase times out |
 //! | `PreparingRebalance` | `Empty` | the same, and no member is left |
 //! | `CompletingRebalance` | `Stable` | the leader's assignments are replicated |
 //! | `CompletingRebalance`, `Stable` | `PreparingRebalance` | a member joins, leaves, times out or changes, or the log refuses the assignments |
 //!
 //! # Invariants
 //!
-//! - GC-1: a group is `Empty` if and only if it has no members, but while members are gathered.
+//! - GC-1: outside `PreparingRebalance`, a group is `Empty` if and only if it has no members.
 //! - GC-2: the leader is a member; there is one as long as there are members.
-//! - GC-3: an instance id has one member, and is found if and only if that is in the group.
-//! - GC-4: no id is a member's and pending at once.
-//! - GC-5: only members of the present generation owe a `SyncGroup`.
-//! - GC-6: a `JoinGroup` waits only while members are gathered, or while a static member's rejoin
-//!   is on its way to the log.
+//! - GC-3: an instance id maps to one member, and is indexed exactly while that member exists.
+//! - GC-4: no member id is both pending and a member's.
+//! - GC-5: only members of the current generation have a pending `SyncGroup`.
+//! - GC-6: a `JoinGroup` waits only in `PreparingRebalance`, or while the write of a static
+//!   member's rejoin is in flight.
 //! - GC-7: a `SyncGroup` waits only in `CompletingRebalance`.
 //! - GC-8: the generation rises by one when a join phase ends, and at no other time.
-//! - GC-9: in `CompletingRebalance` and `Stable` all members list the selected protocol.
-//! - GC-10: all joins that a generation begins with get the same generation, leader and protocol.
+//! - GC-9: in `CompletingRebalance` and `Stable` all members support the selected protocol.
+//! - GC-10: the `JoinGroup` responses that begin a generation have the same generation, leader and
+//!   protocol.
 //! - GC-11: the leader alone receives the list of members, and it is complete.
 //! - GC-12: the assignments of a generation are those of one `SyncGroup` of its leader.
-//! - GC-13: no member receives them before their record is replicated.
-//! - GC-14: each request gets one response, or the group or the log still has it.
-//! - GC-15, GC-16: a phase has a deadline as long as a member is waited for.
-//! - GC-17: a member that waits for nothing has a session that ends; only a sign of life, or a
-//!   response to it, prolongs it.
+//! - GC-13: no member receives its assignment before the group's record is replicated.
+//! - GC-14: each request gets one response, or still waits for its group or for a write.
+//! - GC-15, GC-16: the join and sync phases have a deadline as long as they wait for a member.
+//! - GC-17: a member without an awaiting request has a session deadline, which only a request of
+//!   that member, or the response to one, extends.
 //! - GC-18: a group without requests becomes `Empty`.
-//! - GC-19: a request that is refused changes nothing, but that a full group removes a member that
-//!   it refuses.
-//! - GC-20: a load gives back what was `Stable` or `Empty` when its last record was written.
-//! - GC-21: a dynamic member that does not join in time is out; a static one stays until its
-//!   session ends.
+//! - GC-19: a rejected request changes nothing, except that a full group removes the member that it
+//!   rejects.
+//! - GC-20: a load restores each group that was `Stable` or `Empty` when its last record was
+//!   written.
+//! - GC-21: a dynamic member that does not rejoin in time is removed; a static member stays until
+//!   its session expires.
 //! - GC-22: equal inputs give equal responses, records and deadlines.
-//! - GC-23: groups do not concern each other, but that all wait for one log.
-//! - GC-24: a group that was empty waits for more members, and no longer than its first member
-//!   allows.
-//! - GC-25: no more members wait for a generation than a group may have.
+//! - GC-23: groups are independent, except that all wait for the same log.
+//! - GC-24: a group that was empty waits for the initial rebalance delay, which is not extended
+//!   beyond the first member's rebalance timeout.
+//! - GC-25: at most `group.max.size` members wait for a generation.
 
 mod describe;
 mod group;

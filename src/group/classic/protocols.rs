@@ -1,5 +1,5 @@
-//! Protocols: what members list, what all of them share, which one a generation uses, and the
-//! topics that consumers subscribe to in it.
+//! The protocols that members support, the selection of a generation's protocol, and the topics
+//! that consumers subscribe to.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::sync::Arc;
@@ -39,22 +39,22 @@ impl Protocol {
     }
 }
 
-/// The memory of a member's protocols, from the lengths of their names and metadata.
+/// The heap size of a member's protocols, from the lengths of their names and metadata.
 pub(in crate::group) fn protocols_bytes(lengths: impl Iterator<Item = (usize, usize)>) -> usize {
     const ENTRY: usize = heap::array::<Protocol>(1);
-    // The counts may keep another copy of the name.
+    // `ProtocolCounts` may keep another copy of the name.
     lengths.map(|(name, metadata)| ENTRY + 2 * heap::allocation(name) + heap::bytes(metadata)).sum()
 }
 
 #[derive(Clone, Copy, Debug, Default)]
 struct Count {
-    /// Members that list the name.
+    /// How many members support the protocol.
     members: usize,
-    /// The last list that was counted.
+    /// The serial number of the last list that changed `members`, so that duplicates count once.
     list: u64,
 }
 
-/// How many members list each protocol.
+/// How many members support each protocol.
 ///
 /// Deviation: a name that one member lists twice counts once. Kafka counts it twice, and then no
 /// protocol is shared by exactly all members: one faulty client stops the group.
@@ -65,22 +65,22 @@ pub(in crate::group) struct ProtocolCounts {
 }
 
 impl ProtocolCounts {
-    /// The seed is that of the hash table, whose keys clients choose.
+    /// `seed` seeds the hash table, whose keys clients choose.
     pub(in crate::group) const fn new(seed: u64) -> Self {
         Self { counts: HashMap::with_hasher(FixedState::with_seed(seed)), lists: 0 }
     }
 
-    /// The memory of the table.
+    /// The heap size of the hash table.
     pub(in crate::group) fn table_bytes(&self) -> usize {
         heap::allocation(self.counts.allocation_size())
     }
 
-    /// Whether that many members list the name. O(1).
+    /// Whether exactly `members` members support the protocol. O(1).
     pub(in crate::group) fn is_listed_by(&self, name: &str, members: usize) -> bool {
         self.counts.get(name).map_or(0, |count| count.members) == members
     }
 
-    /// What a member lists, to be [counted](Self::add). Names that are known are shared.
+    /// Copies a request's protocols for [`add`](Self::add), reusing the `Arc` of each known name.
     pub(in crate::group) fn to_protocols(&self, listed: &[GroupProtocol<'_>]) -> Vec<Protocol> {
         let known = listed.iter().map(|&GroupProtocol { name, metadata }| {
             let known = self.counts.get_key_value(name).map(|(name, _)| name.clone());
@@ -89,7 +89,7 @@ impl ProtocolCounts {
         known.collect()
     }
 
-    /// Counts what a member lists. O(protocols).
+    /// Adds a member's protocols to the counts. O(protocols).
     pub(in crate::group) fn add(&mut self, known: &[Protocol]) {
         self.lists += 1;
         for Protocol { name, .. } in known {
@@ -102,7 +102,7 @@ impl ProtocolCounts {
         }
     }
 
-    /// Removes what a member has listed. O(protocols).
+    /// Removes a member's protocols from the counts. O(protocols).
     pub(in crate::group) fn remove(&mut self, known: &[Protocol]) {
         self.lists += 1;
         for Protocol { name, .. } in known {
@@ -111,7 +111,7 @@ impl ProtocolCounts {
                 *count = Count { members: count.members.saturating_sub(1), list: self.lists };
             }
         }
-        // Only now: a name may come again in the list.
+        // A second pass, because a name may repeat in the list.
         for Protocol { name, .. } in known {
             if self.is_listed_by(name, 0) {
                 self.counts.remove(name);
@@ -122,7 +122,7 @@ impl ProtocolCounts {
         }
     }
 
-    /// Takes what a member lists now for what it has listed. O(protocols).
+    /// Replaces a member's protocols `known` with `listed`, and updates the counts. O(protocols).
     pub(in crate::group) fn replace(
         &mut self,
         known: &mut Vec<Protocol>,
@@ -134,11 +134,11 @@ impl ProtocolCounts {
     }
 }
 
-/// The protocol that a generation uses. `members` has the names that each member lists, the
-/// preferred one first.
+/// Selects the protocol of a generation. `members` yields each member's protocol names, in order of
+/// preference.
 ///
-/// Each member votes for the first of its names that all members list. Most votes win; the order of
-/// a tie is that of Kafka. `None` if no name is shared by all. O(names × log names).
+/// Each member votes for its first protocol that all members support. The most votes win, and ties
+/// are broken as in Kafka. `None` if no protocol is supported by all. O(names × log names).
 ///
 /// ```
 /// use kafka_coordination::group::select_protocol;
@@ -164,8 +164,8 @@ where
     elect(members, |name| counts.get(name).is_some_and(|&(count, _)| count == seen))
 }
 
-/// Lets each member vote for the first of its names that is a candidate. O(names × log different
-/// votes).
+/// Returns the winner when each member votes for its first candidate protocol. O(names × log
+/// distinct votes).
 pub(in crate::group) fn elect<'a>(
     members: impl IntoIterator<Item: IntoIterator<Item = &'a str>>,
     is_candidate: impl Fn(&str) -> bool,
@@ -183,14 +183,15 @@ pub(in crate::group) fn elect<'a>(
     votes.into_iter().min_by_key(rank).map(|(name, _)| name)
 }
 
-/// The bucket of a name in Java's smallest hash table, whose order decides a tie in Kafka.
+/// The bucket of a name in a Java `HashMap` of 16 buckets, whose order breaks ties in Kafka.
 fn bucket(name: &str) -> u32 {
     let hash = java_hash(name).cast_unsigned();
     (hash ^ (hash >> 16)) & 15
 }
 
 impl ClassicGroup {
-    /// Whether the group may consume a topic, so that offsets of it must stay. O(log topics).
+    /// Whether the group may be subscribed to `topic`, so that its offsets must be kept. O(log
+    /// topics).
     pub(in crate::group) fn is_subscribed(&self, topic: &str) -> bool {
         match &self.topics {
             Some(topics) => topics.binary_search_by(|it| it.as_str().cmp(topic)).is_ok(),
@@ -198,20 +199,20 @@ impl ClassicGroup {
         }
     }
 
-    /// Whether it is known what the members subscribe to.
+    /// Whether the subscribed topics are known.
     pub(in crate::group) const fn knows_topics(&self) -> bool {
         self.topics.is_some()
     }
 
-    /// Reads what the members of a new generation subscribe to. O(bytes).
+    /// Recomputes the subscribed topics for a new generation. O(bytes).
     pub(in crate::group) fn read_topics(&mut self) {
         let name = |topic: &Text<'_>| TopicName::from(&*topic.to_str_lossy());
         self.topics = self.subscribed().map(|topics| topics.iter().map(name).collect());
         self.recount();
     }
 
-    /// Whether a static member that has rejoined needs a rebalance. `former` are the protocols that
-    /// it had before. O(bytes of the group).
+    /// Whether a static member's rejoin needs a rebalance. `former` is its previous protocol list.
+    /// O(bytes of the group).
     ///
     /// Deviation: Kafka keeps the assignment if the member subscribes to other topics
     /// (KAFKA-12759), and if it was restarted between the two rounds of a cooperative rebalance.
@@ -229,7 +230,8 @@ impl ClassicGroup {
             if topics(former)? != topics(member.metadata(protocol)?)? {
                 return Some(true);
             }
-            // What the member had to revoke is assigned in the rebalance that it would have begun.
+            // Partitions that the member had to revoke stay unassigned until the follow-up
+            // rebalance, which its rejoin would have triggered.
             let assigned = Assignment::decode(&member.assignment).ok()?.partitions;
             let owned = Subscription::decode(former).ok()?.owned;
             let is_subscribed =
@@ -248,7 +250,7 @@ impl ClassicGroup {
         self.has_protocol_type(CONSUMER) && outdates() == Some(true)
     }
 
-    /// The topics of all members, each once and in order. `None` if they cannot be read.
+    /// The subscribed topics of all members, sorted and distinct. `None` if they cannot be decoded.
     fn subscribed(&self) -> Option<Vec<Text<'_>>> {
         let mut topics = Vec::new();
         if !self.has_protocol_type(CONSUMER) {

@@ -28,8 +28,8 @@ impl ClassicGroup {
         first.protocols.iter().find(|protocol| *protocol.name == *name).map(|it| it.name.clone())
     }
 
-    /// The `JoinGroup` response for a member of the present generation. `with_members` is for the
-    /// leader alone.
+    /// The `JoinGroup` response for a member of the current generation. Set `with_members` only for
+    /// the leader.
     pub(in crate::group) fn joined(&self, key: MemberKey, with_members: bool) -> JoinAnswer {
         let protocol = self.protocol.as_deref().unwrap_or_default();
         let mut members = Vec::new();
@@ -53,7 +53,7 @@ impl ClassicGroup {
         }
     }
 
-    /// Takes all requests that wait in the group, and fails them through `respond`.
+    /// Removes all awaiting requests, and fails them through `respond`.
     pub(in crate::group) fn fail_awaiting(
         &mut self,
         error: ClassicGroupError,
@@ -90,8 +90,8 @@ impl ClassicGroupMut<'_> {
         }
     }
 
-    /// Begins to gather the members of the next generation, and logs why. O(1), if all members had
-    /// synced, else O(members).
+    /// Transitions to `PreparingRebalance`, and logs `reason`. O(1) if all members had synced, else
+    /// O(members).
     pub(in crate::group) fn rebalance(&mut self, reason: &'static str) {
         info!(group = self.id, generation = self.group.generation, reason, "preparing a rebalance");
         if self.group.state == ClassicGroupState::CompletingRebalance {
@@ -106,7 +106,7 @@ impl ClassicGroupMut<'_> {
         if is_initial {
             let delay_ms = self.config.initial_rebalance_delay_ms;
             let remaining_ms = timeout_ms.saturating_sub(delay_ms).max(0);
-            // Deviation: in Kafka a member of an earlier wait may extend this one.
+            // Deviation: in Kafka a member that joined during an earlier delay may extend this one.
             self.group.initial = Some(InitialDelay { delay_ms, remaining_ms, is_extended: false });
             self.set_phase(delay_ms);
         } else if self.group.members.have_all_joined() {
@@ -116,7 +116,7 @@ impl ClassicGroupMut<'_> {
         }
     }
 
-    /// Calls `each` for every member, in order. It may remove that member.
+    /// Calls `each` for every member, in join order. `each` may remove that member.
     pub(in crate::group) fn each_member(&mut self, mut each: impl FnMut(&mut Self, MemberKey)) {
         let mut next = self.group.members.first();
         while let Some(key) = next {
@@ -140,8 +140,8 @@ impl ClassicGroupMut<'_> {
         });
     }
 
-    /// Ends the join phase if all members have joined. The wait for more members in a group that
-    /// was empty lasts its time.
+    /// Ends the join phase if all members have joined. The initial rebalance delay is never cut
+    /// short.
     pub(super) fn try_complete(&mut self) {
         if self.group.state == ClassicGroupState::PreparingRebalance
             && self.group.initial.is_none()
@@ -152,7 +152,7 @@ impl ClassicGroupMut<'_> {
         }
     }
 
-    /// The time to join is over.
+    /// Handles the deadline of the join phase: extends the initial delay, or ends the phase.
     fn join_timed_out(&mut self) {
         let max_ms = self.config.initial_rebalance_delay_ms;
         let Some(initial) = &mut self.group.initial else { return self.complete() };
@@ -187,12 +187,13 @@ impl ClassicGroupMut<'_> {
         }
         self.group.initial = None;
         if !self.group.members.is_empty() && self.group.members.joining() == 0 {
-            // Only static members that have not rejoined. They still may, until their sessions end.
+            // Only static members are left, and none has rejoined. Wait until their sessions
+            // expire.
             let timeout_ms = self.group.members.rebalance_timeout_ms();
             return self.set_phase(timeout_ms.max(1));
         }
         self.group.downgrade = None;
-        // Deviation: Kafka goes on with negative numbers, which stand for "none" elsewhere.
+        // Deviation: Kafka overflows to negative generations, which mean "none" elsewhere.
         self.group.generation = self.group.generation.checked_add(1).unwrap_or(1);
         let (generation, members) = (self.group.generation, self.group.members.len());
         info!(group = self.id, generation, members, "a generation begins");
@@ -232,7 +233,7 @@ impl ClassicGroupMut<'_> {
             && self.runtime.is_uncommitted(self.incarnation.key)
     }
 
-    /// The first member that has joined leads, if the leader has not.
+    /// If the leader has not rejoined, elects the oldest member that has.
     fn replace_absent_leader(&mut self) {
         let members = &self.group.members;
         let has_joined =
@@ -244,7 +245,8 @@ impl ClassicGroupMut<'_> {
         self.group.leader = first.or(self.group.leader);
     }
 
-    /// Removes a member or a pending id, and logs why. Its waiting requests fail. O(protocols).
+    /// Removes a member or a pending member id, logs `reason`, and fails the member's awaiting
+    /// requests. O(protocols).
     pub(super) fn evict(&mut self, key: MemberKey, reason: &'static str) {
         if let Some(slot) = self.group.members.slot(key).filter(|slot| slot.member.is_some()) {
             info!(group = self.id, member = &*slot.id, reason, "removed a member");
@@ -255,7 +257,7 @@ impl ClassicGroupMut<'_> {
         if let Some(awaiting) = member.join() {
             self.respond_to_join(awaiting, JoinAnswer::refused(error, None));
         }
-        // Deviation: Kafka never responds to it.
+        // Deviation: Kafka never responds to the awaiting `SyncGroup`.
         if let Some(awaiting) = member.sync {
             self.respond_to_sync(awaiting, error);
         }
@@ -300,7 +302,7 @@ impl ClassicGroupMut<'_> {
             let key = leaving.instance_id.and_then(|id| members.find_instance(id));
             return key.ok_or(ClassicGroupError::UnknownMember);
         }
-        // A pending id may leave whatever instance id comes with it.
+        // For a pending member id, the instance id is ignored.
         let pending = members.find(leaving.member_id);
         match pending.filter(|&key| members.member(key).is_none()) {
             Some(key) => Ok(key),
@@ -308,7 +310,7 @@ impl ClassicGroupMut<'_> {
         }
     }
 
-    /// The group has fewer members, or fewer ids to wait for.
+    /// Starts or completes a rebalance after a member or a pending member id was removed.
     fn after_removal(&mut self, reason: &'static str) {
         if !self.group.is_empty() {
             self.rebalance_or_complete(reason);
@@ -328,11 +330,10 @@ impl ClassicGroupMut<'_> {
         match self.group.members.member(key) {
             None => {
                 self.evict(key, "its session has timed out");
-                // Deviation: in Kafka this ends the wait for more members in a group that was
-                // empty.
+                // Deviation: in Kafka this also ends the initial rebalance delay.
                 self.try_complete();
             }
-            // Its client waits for a response. It gets a new session with the response.
+            // The member awaits a response, which will restart its session.
             Some(member)
                 if !member.is_new && (member.join().is_some() || member.sync.is_some()) => {}
             Some(_) => {
@@ -342,7 +343,7 @@ impl ClassicGroupMut<'_> {
         }
     }
 
-    /// The time to join is over, or that to sync.
+    /// Handles the deadline of the join phase or of the sync phase.
     fn phase_timed_out(&mut self) {
         self.cancel_phase();
         match self.group.state {
@@ -361,7 +362,7 @@ impl ClassicGroupMut<'_> {
 }
 
 impl LeavingMember<'_> {
-    /// Its part of the response.
+    /// This member's entry in the `LeaveGroup` response.
     pub(in crate::group) fn response(&self, result: Result<(), ClassicGroupError>) -> LeaveAnswer {
         let instance_id = self.instance_id.map(Into::into);
         LeaveAnswer { member_id: self.member_id.into(), instance_id, result }

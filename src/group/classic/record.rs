@@ -1,8 +1,8 @@
-//! The log of classic groups: a group is written as a whole when a generation has its assignments,
-//! and when no member is left.
+//! The `GroupMetadata` record of a classic group. The whole group is written when a generation has
+//! its assignments, and when no member is left.
 //!
-//! A group is limited in size only once the log has refused its record, since a log may take larger
-//! batches than the coordinator is configured to write.
+//! A group's size is limited only after the log has rejected its record, since the log may accept
+//! larger batches than the coordinator is configured to write.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -17,16 +17,17 @@ use crate::group::runtime::{GroupLimit, MemberKey, RecordsSize};
 use crate::group_record::{GroupMetadataMember, GroupMetadataValue, GroupRecord, List, Text};
 use crate::time::Timestamp;
 
-/// About how many bytes a member has in the record of its group.
+/// The estimated size of a member in the group's record.
 const MEMBER_BYTES: usize = 192;
 
 impl ClassicGroupMut<'_> {
-    /// Writes the group with the assignments that its members have.
+    /// Writes the group's record with the members' current assignments.
     pub(in crate::group) fn write_group(&mut self) {
         self.write(|member| &member.assignment);
     }
 
-    /// All records are read: sessions begin.
+    /// Starts the session timers after a load, and rebalances a group that exceeds
+    /// `group.max.size`.
     pub(in crate::group) fn start_after_load(&mut self) {
         self.each_member(Self::renew_session);
         if self.group.members.len() > self.config.group_max_size {
@@ -69,12 +70,12 @@ impl ClassicGroupMut<'_> {
         };
         let record = GroupRecord::GroupMetadata { group_id: self.id.into(), value: Some(value) };
         self.runtime.records().reserve(1, (members.len() + 1) * MEMBER_BYTES);
-        // Requests with strings that are too long for a record are refused before.
+        // `check_join` has rejected strings that are too long for a record.
         _ = self.runtime.records().put_record(&record);
     }
 
     /// Removes members until the record with the leader's assignments fits into a batch: first
-    /// those that are a multiple of the smallest in size, then the newest. Returns whether it has
+    /// those at least twice the size of the smallest member, then the newest. Returns whether it
     /// removed any. O(members log members).
     ///
     /// Deviation: in Kafka the group rebalances forever.
@@ -103,8 +104,8 @@ impl ClassicGroupMut<'_> {
     }
 }
 
-/// The group that a record describes. What Kafka never writes, a damaged log may hold: of two
-/// members with one id, or one instance id, the last stays.
+/// Builds a group from its record. A corrupt log may have two members with the same member id or
+/// instance id, which Kafka never writes; the last one wins.
 pub(in crate::group) fn load_classic_group(
     record: &GroupMetadataValue<'_>,
     seed: u64,
@@ -112,7 +113,7 @@ pub(in crate::group) fn load_classic_group(
     let string = |string: Text<'_>| -> Arc<str> { string.to_str_lossy().into() };
     let protocol = record.protocol.map(string);
     let mut members = Members::new(seed);
-    // Without a protocol no client could join them any more.
+    // Without a protocol the members are dropped: no client could ever join their group.
     for member in record.members.iter().filter(|_| protocol.is_some()) {
         let id = string(member.member_id);
         let instance_id = member.instance_id.map(string);
@@ -151,8 +152,8 @@ pub(in crate::group) fn load_classic_group(
     group
 }
 
-/// The bytes of a member in the record, from the lengths of its strings and its subscription, and
-/// without its assignment. Two timeouts and six lengths are fixed.
+/// The size of a member in the record, without its assignment, from the lengths of its strings and
+/// subscription. The constant covers two timeouts and six length prefixes.
 fn member_bytes(lengths: [usize; 5]) -> usize {
     24 + lengths.into_iter().sum::<usize>()
 }
@@ -165,8 +166,8 @@ impl ClassicGroup {
         RecordsSize::record(28 + group_id.len() + strings).batch_bytes()
     }
 
-    /// For each member, oldest first: its slot, its bytes in the record without its assignment, and
-    /// those of the assignment that is being written.
+    /// For each member, oldest first: its key, its size in the record without the assignment, and
+    /// the size of the assignment that is being written.
     fn member_sizes(&self) -> impl Iterator<Item = (MemberKey, usize, usize)> {
         let protocol = self.protocol.as_deref().unwrap_or_default();
         self.members.iter().map(move |(key, slot, member)| {
@@ -181,8 +182,8 @@ impl ClassicGroup {
         })
     }
 
-    /// Refuses a new member for which the record has no room. O(1), but O(members) in a group that
-    /// has outgrown a batch.
+    /// Rejects a new member that would make the record exceed `max` bytes. O(1), but O(members) if
+    /// the group's record has exceeded a batch.
     pub(in crate::group) fn check_record_size(
         &self,
         join: &JoinGroup<'_>,

@@ -1,4 +1,4 @@
-//! The requests of classic members, their responses, and why they are refused.
+//! The requests, responses and errors of the classic protocol.
 
 use alloc::boxed::Box;
 use alloc::sync::Arc;
@@ -9,7 +9,7 @@ use thiserror::Error;
 use crate::error_code::ErrorCode;
 use crate::group::runtime::GroupLimit;
 
-/// A protocol that a member lists, with its metadata: for consumers, their subscription.
+/// A protocol that a member supports, with its metadata: for consumers, the subscription.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[allow(clippy::exhaustive_structs, reason = "the fields of JoinGroupRequestProtocol")]
 pub struct GroupProtocol<'a> {
@@ -24,32 +24,32 @@ pub struct GroupProtocol<'a> {
 #[allow(clippy::exhaustive_structs, reason = "the fields of JoinGroupRequest")]
 #[doc(alias = "JoinGroupRequest")]
 pub struct JoinGroup<'a> {
-    /// The version of the request. Members need an id of their own before they join from version 4
-    /// on, and may be asked to skip the assignment from version 9 on.
+    /// The request version. From version 4 on, a dynamic member without an id gets
+    /// `MEMBER_ID_REQUIRED`. From version 9 on, the response can set `SkipAssignment`.
     pub version: i16,
     /// The group.
     pub group_id: &'a str,
-    /// The id that the member was given, or an empty string.
+    /// The member id that the coordinator assigned, or an empty string.
     pub member_id: &'a str,
     /// `group.instance.id` of a static member.
     pub instance_id: Option<&'a str>,
-    /// The client's id, from the header of the request.
+    /// The `client.id`, from the request header.
     pub client_id: &'a str,
     /// The client's address as Java prints it: `/10.0.0.1`.
     pub client_host: &'a str,
     /// The member's session timeout, in milliseconds.
     pub session_timeout_ms: i32,
-    /// How long the member may take to join again when the group rebalances, in milliseconds.
-    /// Version 0 has none: repeat the session timeout.
+    /// The member's rebalance timeout, in milliseconds. Version 0 has none: pass the session
+    /// timeout.
     pub rebalance_timeout_ms: i32,
-    /// What kind of group it is: `consumer`, `connect`, ...
+    /// The protocol type: `consumer`, `connect`, ...
     pub protocol_type: &'a str,
-    /// What the member supports, the preferred protocol first.
+    /// The protocols that the member supports, in order of preference.
     pub protocols: &'a [GroupProtocol<'a>],
 }
 
 impl JoinGroup<'_> {
-    /// How long the member may take to join again.
+    /// The effective rebalance timeout, in milliseconds.
     ///
     /// Deviation: a client whose rebalance timeout is missing or not positive gets its session
     /// timeout. In Kafka a group of such members never gets past its first rebalance.
@@ -63,7 +63,7 @@ pub(in crate::group) const fn rebalance_timeout(rebalance_ms: i32, session_ms: i
     if rebalance_ms > 0 { rebalance_ms } else { session_ms }
 }
 
-/// What a leader assigns to a member.
+/// The assignment that the leader computed for one member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[allow(clippy::exhaustive_structs, reason = "the fields of SyncGroupRequestAssignment")]
 pub struct MemberAssignment<'a> {
@@ -90,7 +90,7 @@ pub struct SyncGroup<'a> {
     pub protocol_type: Option<&'a str>,
     /// The selected protocol as the member knows it, from version 5 on.
     pub protocol: Option<&'a str>,
-    /// What the leader assigns; empty for all others.
+    /// The leader's assignments; empty in the requests of other members.
     pub assignments: &'a [MemberAssignment<'a>],
 }
 
@@ -113,7 +113,7 @@ pub struct Heartbeat<'a> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[allow(clippy::exhaustive_structs, reason = "the fields of MemberIdentity")]
 pub struct LeavingMember<'a> {
-    /// The member's id; an empty string, if the instance id alone names it.
+    /// The member id; empty if the instance id alone identifies the member.
     pub member_id: &'a str,
     /// `group.instance.id` of a static member.
     pub instance_id: Option<&'a str>,
@@ -126,12 +126,12 @@ pub struct LeavingMember<'a> {
 pub struct LeaveGroup<'a> {
     /// The group.
     pub group_id: &'a str,
-    /// The members that leave. Below version 3 it is one member, whose result is that of the whole
-    /// request.
+    /// The members that leave. Below version 3 there is exactly one, and its result is the
+    /// top-level error code.
     pub members: &'a [LeavingMember<'a>],
 }
 
-/// A member as the leader sees it.
+/// A member in the leader's `JoinGroup` response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[allow(clippy::exhaustive_structs, reason = "the fields of JoinGroupResponseMember")]
 pub struct JoinedMember {
@@ -143,8 +143,8 @@ pub struct JoinedMember {
     pub metadata: Bytes,
 }
 
-/// The response to `JoinGroup`. An absent string is empty on the wire, but for protocol type and
-/// name, which are null from version 7 on.
+/// The response to `JoinGroup`. `None` is an empty string on the wire, except for the protocol type
+/// and name, which are null from version 7 on.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[allow(clippy::exhaustive_structs, reason = "the fields of JoinGroupResponse")]
 #[doc(alias = "JoinGroupResponse")]
@@ -157,9 +157,9 @@ pub struct JoinAnswer {
     pub protocol_type: Option<Arc<str>>,
     /// The selected protocol.
     pub protocol: Option<Arc<str>>,
-    /// The id of the member that assigns.
+    /// The member id of the group leader.
     pub leader: Option<Arc<str>>,
-    /// Whether the leader must not assign this time (KIP-814).
+    /// Whether the leader must skip computing the assignment (KIP-814).
     pub skip_assignment: bool,
     /// The member's id.
     pub member_id: Option<Arc<str>>,
@@ -168,7 +168,7 @@ pub struct JoinAnswer {
 }
 
 impl JoinAnswer {
-    /// The response to a request that is refused.
+    /// Creates an error response.
     pub(in crate::group) const fn refused(
         error: ClassicGroupError,
         member_id: Option<Arc<str>>,
@@ -195,11 +195,11 @@ pub struct SyncAnswer {
     pub protocol_type: Option<Arc<str>>,
     /// The selected protocol.
     pub protocol: Option<Arc<str>>,
-    /// What the member has to do.
+    /// The member's assignment.
     pub assignment: Bytes,
 }
 
-/// What became of a member that was to leave.
+/// The result for one member in a `LeaveGroup` response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[allow(clippy::exhaustive_structs, reason = "the fields of MemberResponse")]
 #[doc(alias = "LeaveGroupResponse")]
@@ -208,11 +208,11 @@ pub struct LeaveAnswer {
     pub member_id: Box<str>,
     /// The instance id, as in the request.
     pub instance_id: Option<Box<str>>,
-    /// Whether it has left.
+    /// Whether the member has left.
     pub result: Result<(), ClassicGroupError>,
 }
 
-/// Why a request of a classic member is refused.
+/// An error of a classic protocol request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum ClassicGroupError {
@@ -225,36 +225,37 @@ pub enum ClassicGroupError {
     /// The group that is to be described is of another type.
     #[error("not a classic group")]
     NotClassic,
-    /// A string has more bytes than a record can hold.
+    /// A string is too long for a record.
     #[error("a text of {bytes} bytes")]
     TextTooLong {
-        /// How many.
+        /// The string's length in bytes.
         bytes: usize,
     },
     /// The member's session timeout is out of bounds.
     #[error("a session time-out of {timeout_ms} ms, not in {min_ms}..={max_ms}")]
     SessionTimeout {
-        /// What the member wants, in milliseconds.
+        /// The requested session timeout, in milliseconds.
         timeout_ms: i32,
-        /// The least that it may have.
+        /// Kafka's `group.min.session.timeout.ms`.
         min_ms: i32,
-        /// The most that it may have.
+        /// Kafka's `group.max.session.timeout.ms`.
         max_ms: i32,
     },
     /// The protocol type is not the group's, or the member supports no protocol that all others
     /// support.
     #[error("the protocols do not fit those of the group")]
     Protocols,
-    /// The group is one of share or streams consumers.
+    /// The group is a share group or a streams group.
     #[error("the group is of another type")]
     OtherType,
-    /// The group has no member with this id or instance id. The client joins anew.
+    /// The group has no member with this member id or instance id. The client joins as a new
+    /// member.
     #[error("the group has no such member")]
     UnknownMember,
     /// Another member has the instance id by now.
     #[error("another member has taken over the instance id")]
     FencedInstance,
-    /// The member has another generation than the group's.
+    /// The request's generation is not the group's.
     #[error("generation {received}, but the group is at {current}")]
     Generation {
         /// The value in the request.
@@ -262,10 +263,10 @@ pub enum ClassicGroupError {
         /// The group's generation.
         current: i32,
     },
-    /// The group gathers its members for the next generation. The client joins again.
+    /// The group is rebalancing. The client rejoins.
     #[error("the group is rebalancing")]
     Rebalancing,
-    /// The client joins again with the id in the response.
+    /// The client must rejoin with the member id in the response (KIP-394).
     #[error("a member joins with an id that it was given")]
     MemberIdRequired,
     /// The group is full.
@@ -278,10 +279,10 @@ pub enum ClassicGroupError {
     /// `COORDINATOR_NOT_AVAILABLE` for a backlog of writes.
     #[error(transparent)]
     Limit(#[from] GroupLimit),
-    /// A member was given its id as a dynamic member, and joins as a static one.
+    /// A pending member id, which is only for dynamic members, was sent with an instance id.
     #[error("an instance id with the id of a dynamic member that has not joined")]
     NotStatic,
-    /// A later request of the same member has taken the place of this one.
+    /// A later request of the same member has superseded this one.
     #[error("the member has sent a later request")]
     Superseded,
     /// This coordinator does not serve the group at the moment, or could not write.

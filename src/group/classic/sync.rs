@@ -1,5 +1,5 @@
-//! `SyncGroup`: the leader's assignments go to the log, and from there to the members. Also what
-//! else follows when the log has committed an operation, or has not.
+//! `SyncGroup`: the leader's assignments are written to the log, then sent to the members. Also the
+//! deferred events that complete when a write commits or fails.
 
 use alloc::boxed::Box;
 use bytes::Bytes;
@@ -13,7 +13,7 @@ use crate::group::runtime::{MemberKey, WriteFailure};
 use crate::request_id::RequestId;
 
 impl ClassicGroupMut<'_> {
-    /// Responds to the request, or returns what it waits for.
+    /// Handles a `SyncGroup`: responds at once, or returns the event that the response waits for.
     pub(in crate::group) fn sync(
         &mut self,
         request: RequestId,
@@ -32,7 +32,7 @@ impl ClassicGroupMut<'_> {
             }
             ClassicGroupState::CompletingRebalance => {
                 let former = self.group.members.set_sync(key, Some(Awaiting::new(request)));
-                // Deviation: Kafka never responds to the former request.
+                // Deviation: Kafka never responds to the superseded request.
                 if let Some(former) = former {
                     self.respond_to_sync(former, ClassicGroupError::Superseded);
                 }
@@ -44,8 +44,8 @@ impl ClassicGroupMut<'_> {
                         return Ok(Some(self.assign(sync)));
                     }
                     if former.is_none() {
-                        // An upgrade has dismissed it, and was refused. The result of its first
-                        // record may have come meanwhile.
+                        // An upgrade failed the leader's first request, and was rolled back. The
+                        // write of its assignments may have completed meanwhile.
                         self.rebalance("an upgrade was rolled back");
                     }
                 }
@@ -54,7 +54,7 @@ impl ClassicGroupMut<'_> {
         }
     }
 
-    /// Refuses a request that names another protocol than the group's, if both have one.
+    /// Rejects a request whose protocol type or name differs from the group's, if both are set.
     ///
     /// Deviation: after a downgrade, a member that names the protocol which it received from the
     /// consumer group gets `REBALANCE_IN_PROGRESS`. Kafka responds with a fatal error
@@ -82,7 +82,7 @@ impl ClassicGroupMut<'_> {
         Err(ClassicGroupError::Protocols)
     }
 
-    /// Refuses a member of another generation.
+    /// Rejects a request whose generation is not the group's.
     pub(super) const fn check_generation(&self, received: i32) -> Result<(), ClassicGroupError> {
         let current = self.group.generation;
         if received == current {
@@ -114,7 +114,7 @@ impl ClassicGroupMut<'_> {
         self.runtime.respond(awaiting.request, response);
     }
 
-    /// Writes what the leader assigns. Members that it leaves out have nothing to do.
+    /// Writes the leader's assignments. Members that the leader omits get an empty assignment.
     fn assign(&mut self, sync: &SyncGroup<'_>) -> ClassicEvent {
         for assigned in sync.assignments {
             let members = &mut self.group.members;
@@ -134,8 +134,8 @@ impl ClassicGroupMut<'_> {
         ClassicEvent::Assigned { generation: self.group.generation }
     }
 
-    /// The assignments of a generation are replicated, or are not. A later rebalance has failed all
-    /// requests that waited for them. Returns whether the group has become stable.
+    /// Completes the write of a generation's assignments. If a later rebalance has begun, it
+    /// already failed the awaiting requests. Returns whether the group became stable.
     pub(super) fn assigned(&mut self, generation: i32, result: Result<(), WriteFailure>) -> bool {
         let is_current = self.group.state == ClassicGroupState::CompletingRebalance
             && self.group.generation == generation;
@@ -165,7 +165,7 @@ impl ClassicGroupMut<'_> {
         true
     }
 
-    /// Completes an operation. Returns whether a generation has become stable.
+    /// Completes a deferred event. Returns whether a generation became stable.
     pub(in crate::group) fn complete_event(
         &mut self,
         event: ClassicEvent,
@@ -185,8 +185,8 @@ impl ClassicGroupMut<'_> {
         false
     }
 
-    /// The log has not replicated in time what was written before a request, or has refused it. The
-    /// request gets an error, and still counts as waiting: its member has joined, or has synced.
+    /// Fails an awaiting request because an earlier write timed out or was rejected. The request
+    /// stays registered, so its member still counts as joined or synced.
     fn fail_awaiting(&mut self, key: MemberKey, request: RequestId, code: ErrorCode) {
         let Some(member) = self.group.members.member(key) else { return };
         let error = ClassicGroupError::Coordinator { code };
@@ -206,14 +206,13 @@ impl ClassicGroupMut<'_> {
     }
 }
 
-/// What follows when all that was written up to an operation is replicated, or when that has
-/// failed.
+/// A deferred event, which completes when all writes up to its operation commit, or when one fails.
 #[derive(Clone, Debug)]
 pub(in crate::group) enum ClassicEvent {
-    /// A request waits for its group. Only a failure concerns it, or the commit of a downgrade.
+    /// An awaiting request. Only a failed write or the commit of a downgrade affects it.
     Awaiting { key: MemberKey, request: RequestId },
     /// A static member has rejoined.
     Rejoined(Box<StaticRejoin>),
-    /// The leader of a generation has assigned.
+    /// The leader's assignments for this generation are being written.
     Assigned { generation: i32 },
 }

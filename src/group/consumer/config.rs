@@ -1,4 +1,4 @@
-//! Configs of consumer groups: the broker's, and a group's own.
+//! Configs of consumer groups: the broker's, and a group's overrides.
 
 use alloc::sync::Arc;
 use alloc::vec;
@@ -13,20 +13,22 @@ use crate::group::regex::RegexRefresh;
 /// An assignor that members can vote for.
 pub(in crate::group) type SharedAssignor = Arc<dyn Assignor + Send + Sync>;
 
-/// Which groups may change from the classic protocol to that of KIP-848, and back, while they have
-/// members.
+/// Which online migrations between the classic protocol and the consumer protocol (KIP-848) are
+/// allowed: Kafka's `group.consumer.migration.policy`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 #[allow(clippy::exhaustive_enums, reason = "the values of Kafka's property")]
+#[doc(alias = "ConsumerGroupMigrationPolicy")]
 pub enum MigrationPolicy {
-    /// Both ways.
+    /// Both upgrades and downgrades.
     #[default]
     Bidirectional,
-    /// A classic group turns into a consumer group when its first consumer of the new protocol
-    /// joins.
+    /// Only upgrades: a classic group becomes a consumer group when the first member of the
+    /// consumer protocol joins.
     Upgrade,
-    /// A consumer group turns into a classic group when its last consumer of the new protocol goes.
+    /// Only downgrades: a consumer group becomes a classic group when the last member of the
+    /// consumer protocol leaves.
     Downgrade,
-    /// None, and members of the classic protocol cannot join consumer groups.
+    /// Neither, and members of the classic protocol cannot join consumer groups.
     Disabled,
 }
 
@@ -40,13 +42,13 @@ impl MigrationPolicy {
     }
 }
 
-/// The broker's configs.
+/// The broker's configs for consumer groups.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(in crate::group) struct ConsumerConfig {
     pub(in crate::group) modern: ModernConfig,
     pub(in crate::group) migration: MigrationPolicy,
     pub(in crate::group) regex_refresh: RegexRefresh,
-    /// The default first.
+    /// The first assignor is the default.
     pub(in crate::group) assignors: Vec<NamedAssignor<SharedAssignor>>,
 }
 
@@ -73,17 +75,17 @@ impl ConsumerConfig {
         NamedAssignor::are_valid(&self.assignors).then_some(()).ok_or(GroupConfigError::Assignors)
     }
 
-    /// The assignor with most votes; of those with equally many, the one whose name comes first;
-    /// without votes the default.
+    /// The assignor with the most votes, or the default if there are no votes. A tie goes to the
+    /// name that sorts first.
     ///
     /// Deviation: votes for assignors that are not configured do not count. In Kafka such a vote,
-    /// from a time with other configs, keeps a group from ever being assigned again. A tie is
-    /// decided there by the order of two hash tables, which may disagree for ever.
+    /// left from an earlier config, keeps a group from ever being assigned again. Kafka also breaks
+    /// ties by the order of two hash tables, which may disagree forever.
     pub(super) fn preferred(&self, group: &ConsumerGroup) -> Option<&SharedAssignor> {
         Some(&self.assignors.get(self.preferred_index(group)?)?.assignor)
     }
 
-    /// Its index among the configured ones.
+    /// The index of the preferred assignor in `assignors`.
     pub(super) fn preferred_index(&self, group: &ConsumerGroup) -> Option<usize> {
         let (mut most, mut preferred) = (0, (!self.assignors.is_empty()).then_some(0));
         for (name, votes) in group.own.votes.iter() {
@@ -96,8 +98,8 @@ impl ConsumerConfig {
     }
 }
 
-/// A group's overrides of the broker's configs. A value out of bounds counts as the nearest bound.
-/// Start from the default, and set its fields.
+/// A group's overrides of the broker's configs. Values are clamped to the broker's bounds. Start
+/// from the default, and set its fields.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct GroupSettings {

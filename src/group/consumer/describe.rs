@@ -15,22 +15,22 @@ use crate::sort::sort;
 use crate::time::Monotonic;
 use crate::topic::{TopicIdPartition, TopicName};
 
-/// How far a consumer group is with its assignment.
+/// The state of a consumer group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[allow(clippy::exhaustive_enums, reason = "the states of Kafka's groups")]
 pub enum ConsumerGroupState {
-    /// It has no members.
+    /// The group has no members.
     Empty,
-    /// It needs a new target assignment, which the next heartbeat makes.
+    /// The group needs a new target assignment, which the next heartbeat computes.
     Assigning,
-    /// Members are on their way to the target.
+    /// Members are converging on the target assignment.
     Reconciling,
-    /// All members own their targets.
+    /// All members own their target partitions.
     Stable,
 }
 
 impl ConsumerGroupState {
-    /// Its name, as `ConsumerGroupDescribe` and `ListGroups` return it.
+    /// The state's name, as `ConsumerGroupDescribe` and `ListGroups` return it.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Empty => "Empty",
@@ -51,44 +51,44 @@ impl fmt::Display for ConsumerGroupState {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ConsumerGroupDescription {
-    /// How far it is.
+    /// The group's state.
     pub state: ConsumerGroupState,
-    /// Counts the changes for which it needs a new assignment.
+    /// The group epoch, bumped by each change that needs a new target assignment.
     pub epoch: i32,
-    /// The epoch for which the present target was made.
+    /// The group epoch for which the current target assignment was computed.
     pub assignment_epoch: i32,
-    /// The assignor that makes the target.
+    /// The name of the server-side assignor.
     pub assignor: Box<str>,
-    /// Its members, by id.
+    /// The members, sorted by member id.
     pub members: Vec<ConsumerMemberDescription>,
 }
 
-/// A member, as `ConsumerGroupDescribe` shows it. Partitions are in order, without those of topics
-/// that do not exist.
+/// A member, as `ConsumerGroupDescribe` shows it. Partition lists are sorted, and omit topics that
+/// do not exist.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ConsumerMemberDescription {
-    /// Its id.
+    /// The member id.
     pub member_id: Box<str>,
     /// The instance id of a static member.
     pub instance_id: Option<Box<str>>,
-    /// Its rack.
+    /// The member's `client.rack`.
     pub rack_id: Option<Box<str>>,
-    /// Its epoch; -2 if it is away.
+    /// The member epoch; -2 for a static member that has left temporarily.
     pub epoch: i32,
-    /// The client id of its requests.
+    /// The member's `client.id`.
     pub client_id: Box<str>,
-    /// Where it connects from.
+    /// The client's host address.
     pub client_host: Box<str>,
-    /// The topics that it subscribes to by name.
+    /// The subscribed topic names.
     pub topics: SharedList<TopicName>,
-    /// The regular expression that it subscribes to; empty if there is none.
+    /// The subscribed topic regex; empty if there is none.
     pub expression: Box<str>,
-    /// What it owns.
+    /// The partitions that the member owns, including those pending revocation.
     pub assignment: Vec<TopicIdPartition>,
-    /// What it shall own.
+    /// The member's target assignment.
     pub target: Vec<TopicIdPartition>,
-    /// Whether it uses the classic protocol.
+    /// Whether the member uses the classic protocol.
     pub is_classic: bool,
 }
 
@@ -133,7 +133,7 @@ impl ConsumerGroup {
     }
 }
 
-/// A member of a consumer group with all that hosts need not know.
+/// The internal state of a member of a consumer group, for tests.
 #[doc(hidden)]
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]

@@ -1,5 +1,5 @@
-//! What a consumer group has beyond its members' records: its epoch, its regexes, the indexes of
-//! partition owners, subscribed topics and assignor votes, and the memory of all these.
+//! The state of a consumer group other than its members' records: its epoch, its regexes, the
+//! indexes of partition owners, subscribed topics and assignor votes, and memory accounting.
 
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
@@ -30,7 +30,7 @@ use crate::group_record::TextTooLong;
 use crate::time::Timestamp;
 use crate::topic::{TopicIdPartition, TopicName};
 
-/// So many changed topics are updated one by one.
+/// The most topic changes that are applied to `Subscriptions` incrementally.
 const CHANGED_TOPICS_MAX: usize = 1024;
 
 /// A consumer group (KIP-848).
@@ -38,7 +38,7 @@ pub(in crate::group) type ConsumerGroup = ModernGroup<Consumer>;
 pub(in crate::group) type ConsumerGroupMut<'c> = ModernGroupMut<'c, Consumer>;
 pub(in crate::group) type ConsumerMember = Member<Consumer>;
 
-/// What only the handle of a consumer group borrows.
+/// The type-specific state that a `ConsumerGroupMut` borrows.
 pub(in crate::group) struct ConsumerContext<'c> {
     pub(in crate::group) config: &'c ConsumerConfig,
     /// For a downgrade.
@@ -51,9 +51,9 @@ pub(in crate::group) struct ConsumerContext<'c> {
 /// A record of the group as a whole, or its tombstone.
 #[derive(Clone, Debug)]
 pub(in crate::group) enum ConsumerRecord {
-    /// The group's epoch, with the hash of what it subscribes to.
+    /// The group epoch, with the metadata hash of the subscribed topics.
     Epoch(Option<(i32, MetadataHash)>),
-    /// Whether the log has a record from before Kafka 4.1.
+    /// Whether the log has a `ConsumerGroupPartitionMetadata` record, from before Kafka 4.1.
     Legacy(bool),
     Regex(Box<str>, Option<Resolution>),
 }
@@ -63,13 +63,13 @@ pub(in crate::group) enum ConsumerRecord {
 pub(in crate::group) struct MemberMetadata {
     pub(in crate::group) client_id: ClientId,
     pub(in crate::group) client_host: ClientHost,
-    /// What a member of the classic protocol has beyond the rest.
+    /// `Some` for a member of the classic protocol.
     pub(in crate::group) classic: Option<Arc<ClassicMetadata>>,
     pub(in crate::group) instance_id: Option<Box<str>>,
     pub(in crate::group) rack_id: Option<Box<str>>,
-    /// The topics that it names, existing or not, in the order of their UTF-16 and each once.
+    /// The subscribed topic names, existing or not, distinct and in UTF-16 order.
     pub(in crate::group) topics: SharedList<TopicName>,
-    /// Empty and none mean the same; only a comparison tells them apart.
+    /// An empty string and `None` both mean no regex, but compare unequal.
     pub(in crate::group) regex: Option<Box<str>>,
     pub(in crate::group) rebalance_timeout_ms: i32,
     pub(in crate::group) assignor: Option<Box<str>>,
@@ -79,7 +79,7 @@ pub(in crate::group) struct MemberMetadata {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(in crate::group) struct ClassicMetadata {
     pub(in crate::group) session_timeout_ms: i32,
-    /// What it supports, the preferred protocol first.
+    /// The supported protocols, in order of preference.
     pub(in crate::group) protocols: Vec<Protocol>,
 }
 
@@ -119,7 +119,7 @@ impl MemberMetadata {
 }
 
 impl ConsumerMember {
-    /// Its part of the target assignment.
+    /// The member's target assignment.
     pub(in crate::group) fn target(&self) -> &[TopicIdPartition] {
         self.target_record().map_or(&[], |target| target)
     }
@@ -128,22 +128,22 @@ impl ConsumerMember {
 /// The topics that a regular expression matches.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(in crate::group) struct Resolution {
-    /// In the order of their UTF-16, each once.
+    /// Distinct, and in UTF-16 order.
     pub(in crate::group) topics: SharedList<TopicName>,
-    /// The offset of the metadata image that they were looked up in.
+    /// The offset of the metadata image that the regex was resolved against.
     pub(in crate::group) version: i64,
     pub(in crate::group) time: Timestamp,
 }
 
-/// A regular expression that members use, or that the log has topics of.
+/// A regex that has subscribers, or a resolution in the log.
 #[derive(Clone, Debug, Default)]
 pub(in crate::group) struct RegexEntry {
     pub(in crate::group) subscribers: u32,
     pub(in crate::group) resolution: Option<Resolution>,
 }
 
-/// The [type](GroupType) of consumer groups. Each of its counts depends on what members and regexes
-/// are now, and not on how they came to be that.
+/// The [type](GroupType) of consumer groups. Its counts depend only on the current members and
+/// regexes, not on the order of their records.
 #[derive(Clone, Debug)]
 pub(in crate::group) struct Consumer {
     /// Whether a record holds the group's epoch.
@@ -154,27 +154,28 @@ pub(in crate::group) struct Consumer {
     /// How many members vote for each assignor.
     pub(super) votes: Counts<Box<str>>,
     classic_members: usize,
-    /// What they support.
+    /// The protocols that the classic members support.
     protocols: ProtocolCounts,
-    /// How many members own a partition. More than one does only while a log is read that is being
-    /// compacted: then a member has an old record, and its next one is still to come. Deviation:
+    /// The owner count of each partition. It exceeds 1 only while loading a log that is being
+    /// compacted, when a member's old record was read and its next one is still to come. Deviation:
     /// Kafka fails to load such a log.
     owners: HashMap<TopicIdPartition, u32, FixedState>,
-    /// How many members name a topic, and how many regexes match it.
+    /// Per topic, the count of members that subscribe by name plus regexes that match.
     topics: Counts<TopicName>,
-    /// The names that came to `topics` or went, since `Subscriptions` was updated. `None` if they
-    /// are too many to be updated one by one.
+    /// The names added to or removed from `topics` since `Subscriptions` was updated. `None` if
+    /// there are more than `CHANGED_TOPICS_MAX`.
     changed_topics: Option<Vec<TopicName>>,
     regex_entries: BTreeMap<Box<str>, RegexEntry>,
-    /// On which image and when regexes were resolved: all at once, unless a write has failed.
+    /// The count of resolved regexes per image offset and time. All share one entry, unless a write
+    /// has failed.
     resolutions: Counts<(i64, Timestamp)>,
-    /// The memory of `topics` and of `regex_entries`.
+    /// The heap size of `topics` and of `regex_entries`.
     bytes: usize,
     /// How many partitions are in the members' targets, and how many they own.
     target_partitions: usize,
     owned_partitions: usize,
-    /// The most that either has been since the group had none. Memory is counted for this many, so
-    /// that partitions can move between members at the limit.
+    /// The peak of those two counts since both were last 0. Memory is accounted for the peak, so
+    /// that partitions can still move between members at the memory limit.
     pub(super) peak_partitions: usize,
 }
 
@@ -241,7 +242,7 @@ impl GroupType for Consumer {
         change.put_record(group_id, records)
     }
 
-    /// O(log different epochs of members).
+    /// O(log distinct member epochs).
     fn state(group: &ConsumerGroup) -> ConsumerGroupState {
         if group.is_empty() {
             ConsumerGroupState::Empty
@@ -280,7 +281,7 @@ impl GroupType for Consumer {
         self.topics.iter().map(|(topic, _)| topic)
     }
 
-    /// O(log topics) and a move of memory for each topic that came or went.
+    /// O(log topics) and a memmove for each added or removed topic.
     fn sync_subscription(&mut self, id: &str, subscriptions: &mut Subscriptions, unused: Unused) {
         let Some(changed) = self.changed_topics.replace(Vec::new()) else {
             return subscriptions.replace(id, self.topics(), unused);
@@ -359,7 +360,7 @@ impl Consumer {
         }
     }
 
-    /// Replaces the topics that a regex matches, and returns what they were.
+    /// Replaces the resolution of a regex, and returns the previous one.
     fn resolve(&mut self, regex: &str, resolution: Option<Resolution>) -> Option<Resolution> {
         let added = resolution.as_ref().map(|now| now.topics.clone()).unwrap_or_default();
         if let Some(now) = &resolution {
@@ -393,7 +394,7 @@ impl Consumer {
         }
     }
 
-    /// Counts the topics that a member or a regex has now, in place of those that it had before.
+    /// Updates the topic counts for a member or regex whose topics change from `before` to `now`.
     fn replace_topics(&mut self, before: &[TopicName], now: &[TopicName]) {
         let mut note = |topic: &TopicName| match &mut self.changed_topics {
             Some(changed) if changed.len() < CHANGED_TOPICS_MAX => changed.push(topic.clone()),
@@ -422,7 +423,7 @@ impl ConsumerGroup {
         members == 0 || self.own.protocols.is_listed_by(protocol, members)
     }
 
-    /// Whether a member of the consumer protocol is there. One that is away is not. O(1).
+    /// Whether the group has a member of the consumer protocol that has not left temporarily. O(1).
     pub(in crate::group) const fn has_consumer_member(&self) -> bool {
         self.classic_members() + self.away() < self.len()
     }
@@ -442,12 +443,12 @@ impl ConsumerGroup {
         self.own.regex_entries.get(regex)
     }
 
-    /// All regexes, by their pattern.
+    /// All regexes, sorted by pattern.
     pub(super) fn regex_entries(&self) -> impl Iterator<Item = (&str, &RegexEntry)> {
         self.own.regex_entries.iter().map(|(regex, entry)| (&**regex, entry))
     }
 
-    /// Whether a topic is among those of a member.
+    /// Whether a member subscribes to `topic`, by name or through its resolved regex.
     pub(in crate::group) fn reads(&self, member: &MemberMetadata, topic: &str) -> bool {
         let is_in = |topics: &[TopicName]| {
             let order = |name: &TopicName| compare_names(name, topic);
@@ -462,8 +463,8 @@ impl ConsumerGroup {
         entry.resolution.as_ref().map(|resolution| &*resolution.topics)
     }
 
-    /// The state of the group's regexes, as [`resolve_if_due`](ModernGroupMut::resolve_if_due)
-    /// needs it from before a request.
+    /// A snapshot of the group's regex state, taken before a request for
+    /// [`resolve_if_due`](ModernGroupMut::resolve_if_due).
     pub(super) fn regexes(&self) -> GroupRegexes {
         GroupRegexes {
             subscribed: self.own.subscribed_regexes,
@@ -480,12 +481,12 @@ impl ConsumerGroup {
         !member.topics.is_empty() || self.matches(member).is_some_and(|topics| !topics.is_empty())
     }
 
-    /// Whether all regular expressions of members have their topics.
+    /// Whether all subscribed regexes are resolved.
     pub(in crate::group) fn knows_topics(&self) -> bool {
         self.own.subscribed_regexes == 0 || self.regexes().resolved >= self.own.subscribed_regexes
     }
 
-    /// What the group grows by if a member, new or not, gets this metadata.
+    /// The quota usage that is added if a new or existing member gets this metadata.
     pub(super) fn metadata_growth(&self, member_id: &str, metadata: &MemberMetadata) -> Usage {
         let regex = metadata.regex().filter(|regex| self.regex_entry(regex).is_none());
         let bytes = metadata.heap_size()
@@ -499,7 +500,7 @@ impl ConsumerGroup {
         }
     }
 
-    /// What the group grows by if a regular expression gets this resolution.
+    /// The quota usage that is added if a regex gets this resolution.
     pub(super) fn resolution_growth(&self, regex: &str, resolution: &Resolution) -> Usage {
         let before = self.regex_entry(regex).and_then(|it| it.resolution.as_ref());
         let bytes = resolution.heap_size() + self.new_topics_bytes(&resolution.topics);
@@ -511,12 +512,12 @@ impl ConsumerGroup {
     }
 }
 
-/// A partition: in a target, in a current assignment, and in the index of owners.
+/// The heap size of a partition in a target, in a current assignment, and in the index of owners.
 pub(in crate::group) const PARTITION_BYTES: usize = size_of::<TopicIdPartition>()
     + size_of::<OwnedPartition>()
     + heap::table_entry::<(TopicIdPartition, u32)>();
 
-/// A topic of a group: in the group's index, and in `Subscriptions`.
+/// The heap size of a subscribed topic in the group's index and in `Subscriptions`.
 const fn topic_bytes(name: &str) -> usize {
     2 * heap::allocation(name.len())
         + heap::tree_entry::<(TopicName, u64)>()
@@ -524,7 +525,7 @@ const fn topic_bytes(name: &str) -> usize {
         + heap::queue::<u32>(1)
 }
 
-/// A regular expression in the index of its group.
+/// The heap size of a regex in `regex_entries`.
 const fn regex_bytes(regex: &str) -> usize {
     heap::allocation(regex.len()) + heap::tree_entry::<(Box<str>, RegexEntry)>()
 }

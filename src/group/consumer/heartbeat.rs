@@ -35,19 +35,19 @@ use crate::topic::{TopicId, TopicIdPartition, TopicName};
 #[derive(Clone, Copy, Debug)]
 pub(in crate::group) struct Update {
     pub(in crate::group) member: MemberKey,
-    /// The request has added it to the group.
+    /// The request added the member to the group.
     is_new: bool,
-    /// Its topics or its regex have changed.
+    /// The member's subscribed topic names or regex have changed.
     pub(in crate::group) has_new_subscription: bool,
     /// The reason for a new group epoch, if there is one.
     pub(in crate::group) bump: Option<&'static str>,
-    /// It replaces a member without a target, so the empty target that it was given stands for
-    /// none.
+    /// The member replaces a static member that had no target record, so its empty target counts as
+    /// missing.
     lacks_target: bool,
 }
 
 impl ConsumerGroupMut<'_> {
-    /// The steps of a heartbeat that does not leave.
+    /// Handles a heartbeat other than a leave.
     pub(in crate::group) fn heartbeat(
         &mut self,
         request: RequestId,
@@ -89,8 +89,8 @@ impl ConsumerGroupMut<'_> {
         })
     }
 
-    /// Replaces a static member that rejoins, and writes what `updated` makes of the member's
-    /// metadata unless that is `None`. Requests a resolution of the group's regexes if one is due.
+    /// Replaces a static member that rejoins, and writes the member metadata that `updated`
+    /// returns, if any. Requests a resolution of the group's regexes if one is due.
     pub(in crate::group) fn update_metadata(
         &mut self,
         request: RequestId,
@@ -218,8 +218,8 @@ impl ConsumerGroupMut<'_> {
             return Ok(false);
         };
         let has_other_assignment = before.assigned != next.assigned;
-        // Deviation: a member that unsubscribes from topics while it revokes others gets no more
-        // time for that. In Kafka it can keep partitions forever.
+        // Deviation: unsubscribing from topics during a revocation does not restart the rebalance
+        // timeout. In Kafka the member can keep partitions forever that way.
         let is_same_revocation = before.state == MemberState::Unrevoked
             && has_new_subscription
             && may_hold(owned, &before.pending);
@@ -230,7 +230,7 @@ impl ConsumerGroupMut<'_> {
         Ok(has_other_assignment)
     }
 
-    /// Divides members into parts whose removal fits into a batch.
+    /// Splits `members` into chunks whose removal fits into one batch each.
     pub(in crate::group) fn split_removal<'m>(
         &self,
         members: &'m [MemberKey],
@@ -255,7 +255,7 @@ impl ConsumerGroupMut<'_> {
         parts
     }
 
-    /// Frees the members' partitions, and bumps the group epoch even if they subscribed to nothing.
+    /// Removes members, and bumps the group epoch even if they subscribed to nothing.
     pub(in crate::group) fn remove_consumers(
         &mut self,
         members: &[MemberKey],
@@ -269,11 +269,11 @@ impl ConsumerGroupMut<'_> {
         })
     }
 
-    /// Makes the target assignment of a group anew if it is out of date, and old enough. Only
-    /// targets that change are written, and that of a member that `update` has left without one.
+    /// Recomputes the target assignment if it is out of date and the assignment interval has
+    /// elapsed. Writes only the targets that change, and the one that `update` marks as missing.
     ///
-    /// If the assignment exceeds the limits, a request that subscribes is refused. Other requests
-    /// go on with the old assignment, and the group backs off.
+    /// If the assignment exceeds the limits, a request that joins or changes its subscription is
+    /// rejected. Other requests keep the old assignment, and the group backs off.
     ///
     /// # Errors
     /// `Limit`; `Failed`, if the assignor fails.
@@ -345,7 +345,7 @@ impl ConsumerGroup {
 }
 
 impl MemberMetadata {
-    /// Whether Kafka can read its record. It takes no longer string in a value than in a key.
+    /// Whether Kafka can read the member's record: it limits strings in values as it does in keys.
     fn fits_record(&self) -> bool {
         let strings = [&self.instance_id, &self.rack_id, &self.assignor];
         let protocols = self.classic.iter().flat_map(|classic| &classic.protocols);
@@ -399,13 +399,13 @@ impl MemberMetadata {
     }
 }
 
-/// Whether a request has a value, and another one than the member.
+/// Whether the request's value is non-null and differs from the member's.
 fn differs(known: Option<&str>, sent: Option<&str>) -> bool {
     sent.is_some_and(|sent| Some(sent) != known)
 }
 
-/// Whether a request names other topics than the member's sorted ones. It may name them in any
-/// order, and more than once. Allocates only for more than 16,384 topics that are out of order.
+/// Whether the topics in `sent` differ from the sorted topics in `known`. `sent` may be unsorted
+/// and have duplicates. Allocates only for more than 16,384 topics that are out of order.
 fn are_others(known: &[TopicName], sent: &[&str]) -> bool {
     if known.iter().map(TopicName::as_str).eq(sent.iter().copied()) {
         return false;
@@ -425,7 +425,7 @@ fn are_others(known: &[TopicName], sent: &[&str]) -> bool {
     is_sent.contains(&false)
 }
 
-/// The partitions that a member shall own, in order.
+/// A member's target partitions, sorted.
 type Target = SharedList<TopicIdPartition>;
 
 impl TargetRecord for Target {
@@ -439,13 +439,13 @@ impl TargetRecord for Target {
     }
 }
 
-/// The input of an assignor. Members are in the order of their ids, and so are topics.
+/// The input of an assignor. Members and topics are sorted by id.
 ///
-/// Deviation: whether members subscribe to the same is found out anew each time. Kafka may pass
-/// what held before a regex changed.
+/// Deviation: the subscription type (homogeneous or heterogeneous) is recomputed each time. Kafka
+/// may pass the type from before a regex changed.
 struct Input<'g> {
     group: &'g ConsumerGroup,
-    /// The subscribed topics that exist, by name.
+    /// The subscribed topics that exist, sorted by name.
     existing: Vec<TopicView<'g>>,
     topics: Vec<TopicSpec>,
 }
@@ -486,12 +486,12 @@ impl<'g> Input<'g> {
         let indexes: Vec<i32> =
             members().flat_map(ConsumerMember::target).map(|it| it.partition).collect();
         let (mut rest, mut owned) = (&*indexes, Vec::new());
-        // Members that subscribe to the same share a list of topics.
+        // Members with equal subscriptions share a list of topics.
         let (mut lists, mut known, mut parts) = (Vec::new(), BTreeMap::new(), Vec::new());
         let (mut before, mut list, mut subscriptions) = (None, 0, Subscriptions::Same);
         for member in members() {
             let (names, regex) = (&member.metadata().topics, member.metadata().regex());
-            // Most members subscribe to the same as the one before, which takes no search.
+            // Most members have the same subscription as the previous one, which saves the lookup.
             if before.replace((names, regex)) != Some((names, regex)) {
                 list = *known.entry((&**names, regex)).or_insert_with(|| {
                     lists.push(self.subscription(member.metadata()));

@@ -1,5 +1,5 @@
-//! What a member owns and shall own, its way from one to the other, and which offsets it may
-//! commit.
+//! Reconciliation of a member's current assignment with its target assignment, and the validation
+//! of offset commits.
 
 use alloc::vec::Vec;
 use core::iter;
@@ -8,18 +8,18 @@ use crate::group::modern::{AWAY, AssignmentRecord, MemberState, UnknownMemberSta
 use crate::group::shared_list::SharedList;
 use crate::topic::{TopicId, TopicIdPartition};
 
-/// A member's target, and what its request contains.
+/// The input of [`reconcile`]: a member's target assignment, and the fields of its heartbeat.
 #[derive(Clone, Copy, Debug)]
 #[allow(clippy::exhaustive_structs, reason = "a kernel's inputs")]
 pub struct MemberTarget<'a> {
-    /// The epoch for which the target assignment was made.
+    /// The assignment epoch.
     pub epoch: i32,
-    /// The member's part of the target, in order.
+    /// The member's target partitions, sorted.
     ///
-    /// Deviation: it is found by the member's id. Kafka looks for it by instance id, and finds none
-    /// if that is new.
+    /// Deviation: the target is looked up by member id. Kafka looks it up by instance id, and finds
+    /// none if the instance id is new.
     pub partitions: &'a [TopicIdPartition],
-    /// Whether this request has changed what the member subscribes to.
+    /// Whether this request changed the member's subscription.
     pub has_new_subscription: bool,
     /// Whether the member subscribes to any topic, existing or not.
     pub is_subscribed: bool,
@@ -27,16 +27,16 @@ pub struct MemberTarget<'a> {
     pub owned: Option<OwnedReport<'a>>,
 }
 
-/// What a member becomes with its next heartbeat; `None` if it stays what it is. Kafka:
+/// Computes a member's next assignment for a heartbeat; `None` if it is unchanged. Kafka:
 /// `CurrentAssignmentBuilder`.
 ///
-/// A member first revokes what it must, then moves to the epoch of the target, then gets what other
-/// members have released. So no partition has two owners, and no member waits for another that it
-/// does not need.
+/// A member first revokes the partitions that are not in its target, then moves to the assignment
+/// epoch, then gains partitions as other members release them. So no partition has two owners, and
+/// a member waits only for the owners of its target partitions.
 ///
-/// `reads` returns whether the member subscribes to a topic that exists; it is called once for each
-/// run of partitions of a topic. `is_free` returns whether no member owns a partition. O(partitions
-/// of the member); allocates only what the member becomes.
+/// `reads` returns whether a topic exists and the member subscribes to it; it is called once for
+/// each run of partitions of a topic. `is_free` returns whether no member owns a partition.
+/// O(partitions of the member); allocates only the new assignment.
 ///
 /// ```
 /// use kafka_coordination::group::{CurrentAssignment, MemberState, MemberTarget, reconcile};
@@ -84,7 +84,7 @@ pub fn reconcile(
     Ok(next.filter(|next| next != member))
 }
 
-/// What becomes of a partition.
+/// How reconciliation changes a partition.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Transition {
     Kept,
@@ -94,7 +94,7 @@ enum Transition {
     Unreleased,
 }
 
-/// The next step towards the target.
+/// Computes the next step towards the target assignment.
 fn advance(
     member: &CurrentAssignment,
     target: &MemberTarget<'_>,
@@ -133,7 +133,7 @@ fn advance(
     }
 }
 
-/// What becomes of each partition that the member owns or shall own, in order.
+/// Yields the transition of each assigned or target partition, in sorted order.
 fn transitions<'a>(
     member: &'a CurrentAssignment,
     target: &'a MemberTarget<'_>,
@@ -160,8 +160,8 @@ fn transitions<'a>(
     })
 }
 
-/// Takes away the topics that the member does not subscribe to any more, at once and whatever the
-/// target is.
+/// Revokes the partitions of topics that the member no longer subscribes to, without waiting for a
+/// new target assignment.
 fn trim(
     member: &CurrentAssignment,
     target: &MemberTarget<'_>,
@@ -174,7 +174,7 @@ fn trim(
     };
     let mut pending: Vec<OwnedPartition> =
         topics().filter(|topic| !is_read(topic)).flatten().copied().collect();
-    // A member that subscribes to nothing moves even if it has nothing.
+    // A member that subscribes to nothing gets a new assignment even if it owns nothing.
     if pending.is_empty() && (target.is_subscribed || !member.pending.is_empty()) {
         return None;
     }
@@ -201,31 +201,33 @@ fn trim(
 pub struct OwnedPartition {
     /// The partition.
     pub partition: TopicIdPartition,
-    /// The epoch at which the member got it. Commits of offsets with an older one are refused.
+    /// The epoch at which the partition was assigned. Offset commits with an older member epoch are
+    /// rejected.
     pub epoch: i32,
 }
 
-/// What a member owns: the value of its `ConsumerGroupCurrentMemberAssignment` record.
+/// A member's current assignment: the value of its `ConsumerGroupCurrentMemberAssignment` record.
 ///
-/// The partitions of each list are in order, each once, and none is in both.
+/// Both lists are sorted and without duplicates, and they are disjoint.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[allow(clippy::exhaustive_structs, reason = "all that the record holds")]
 pub struct CurrentAssignment {
-    /// How far it has come.
+    /// The reconciliation state.
     pub state: MemberState,
-    /// The epoch of the target assignment that it has moved to; -2 for a static member that is
-    /// away.
+    /// The member epoch; -2 for a static member that has left temporarily.
     pub epoch: i32,
-    /// The epoch before its last move.
+    /// The previous member epoch.
+    #[doc(alias = "PreviousMemberEpoch")]
     pub former_epoch: i32,
-    /// What it may use.
+    /// The assigned partitions.
     pub assigned: SharedList<OwnedPartition>,
-    /// The partitions that it has to revoke. It still owns them.
+    /// The partitions pending revocation, which the member still owns.
+    #[doc(alias = "PartitionsPendingRevocation")]
     pub pending: SharedList<OwnedPartition>,
 }
 
 impl CurrentAssignment {
-    /// That of a member that has just joined.
+    /// The assignment of a member that has just joined.
     pub const NEW: Self = Self {
         state: MemberState::Stable,
         epoch: 0,
@@ -234,7 +236,7 @@ impl CurrentAssignment {
         pending: SharedList::EMPTY,
     };
 
-    /// Everything that it owns: what it may use, then what it has to revoke.
+    /// All owned partitions: the assigned ones, then those pending revocation.
     pub fn owned(&self) -> impl Iterator<Item = &OwnedPartition> {
         self.assigned.iter().chain(&self.pending)
     }
@@ -268,10 +270,10 @@ impl AssignmentRecord for CurrentAssignment {
     }
 }
 
-/// The partitions that a client owns, by its request: the partitions of each topic, in any order.
+/// The owned partitions that a heartbeat reports (`TopicPartitions`), by topic and in any order.
 pub type OwnedReport<'a> = &'a [(TopicId, &'a [i32])];
 
-/// A partition in a list that is in order.
+/// Finds a partition in a sorted list.
 pub(super) fn find(
     owned: &[OwnedPartition],
     topic_id: TopicId,
@@ -282,7 +284,7 @@ pub(super) fn find(
     owned.get(index.ok()?)
 }
 
-/// Whether a client may still use one of these partitions: the request has one, or has no list.
+/// Whether the client may still own one of `owned`: `report` contains one, or is null.
 pub(super) fn may_hold(report: Option<OwnedReport<'_>>, owned: &[OwnedPartition]) -> bool {
     let holds = |&(topic, partitions): &(TopicId, &[i32])| {
         partitions.iter().any(|&partition| find(owned, topic, partition).is_some())
@@ -292,9 +294,9 @@ pub(super) fn may_hold(report: Option<OwnedReport<'_>>, owned: &[OwnedPartition]
 
 /// Whether a member may commit an offset of this partition, if its request has this epoch.
 ///
-/// In its present epoch it may commit any partition. A commit that was under way while the epoch
-/// rose still counts for a partition that the member has had since then, or for longer (KIP-1251).
-/// O(log partitions of the member).
+/// With its current epoch a member may commit any partition. An older epoch, as of a commit that
+/// raced an epoch bump, is valid for partitions that were assigned at or before that epoch
+/// (KIP-1251). O(log partitions of the member).
 ///
 /// ```
 /// use kafka_coordination::group::{CurrentAssignment, OwnedPartition, may_commit};
@@ -312,7 +314,7 @@ pub fn may_commit(member: &CurrentAssignment, epoch: i32, partition: TopicIdPart
     epoch == member.epoch || epoch < member.epoch && is_owned()
 }
 
-/// The epoch at which a member got a partition that it has, or has to revoke.
+/// The epoch at which a partition was assigned, if it is assigned or pending revocation.
 pub(in crate::group) fn assignment_epoch(
     member: &CurrentAssignment,
     partition: TopicIdPartition,

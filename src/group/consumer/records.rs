@@ -1,4 +1,4 @@
-//! The records of consumer groups, from and to the changes that they make.
+//! Conversions between the records of consumer groups and `Change` values.
 
 use alloc::boxed::Box;
 use alloc::sync::Arc;
@@ -233,19 +233,20 @@ impl MemberMetadata {
     }
 }
 
-/// Topics as a member has them, whatever their order in the record.
+/// Decodes a record's topic names, and sorts them.
 fn topics(names: &List<'_, Text<'_>>) -> SharedList<TopicName> {
     sorted_topics(names.iter().map(|name| TopicName::from(&*name.to_str_lossy())).collect())
 }
 
-/// Topics in the order of their UTF-16, each once.
+/// Sorts topics in UTF-16 order, and removes duplicates.
 pub(in crate::group) fn sorted_topics(mut topics: Vec<TopicName>) -> SharedList<TopicName> {
     sort_by(&mut topics, |one, other| compare_names(one, other));
     topics.dedup();
     topics.into()
 }
 
-/// Partitions as a member has them. `since` is the epoch for those whose record lacks it.
+/// Decodes a record's partitions, and sorts them. `since` is the assignment epoch if the record has
+/// none.
 fn partitions(topics: &List<'_, AssignedPartitions<'_>>, since: i32) -> SharedList<OwnedPartition> {
     let mut owned: Vec<OwnedPartition> = Vec::new();
     for topic in topics {
@@ -261,7 +262,7 @@ fn partitions(topics: &List<'_, AssignedPartitions<'_>>, since: i32) -> SharedLi
     owned.into()
 }
 
-/// Partitions in the form of a record: their indexes and their epochs in a list each.
+/// Partitions in the layout of a record: parallel lists of partition indexes and epochs.
 #[derive(Default)]
 struct Columns {
     topics: Vec<(TopicId, Range<usize>)>,
@@ -270,7 +271,7 @@ struct Columns {
 }
 
 impl Columns {
-    /// The partitions are in order. All have an epoch, or none has.
+    /// `partitions` must be sorted, and either all or none must have an epoch.
     fn new(partitions: impl Iterator<Item = (TopicIdPartition, Option<i32>)>) -> Self {
         let mut columns = Self::default();
         for (at, (TopicIdPartition { topic_id, partition }, epoch)) in partitions.enumerate() {

@@ -1,4 +1,4 @@
-//! Regular expressions: their subscribers, and when the host resolves them.
+//! Regex subscriptions, and their resolution by the host.
 
 use alloc::boxed::Box;
 use alloc::collections::BTreeSet;
@@ -15,22 +15,22 @@ use crate::request_id::RequestId;
 use crate::time::Timestamp;
 use crate::topic::TopicName;
 
-/// The topics that match the regular expressions of a group.
+/// The result of a regex resolution: the topics that match each regex of a group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[allow(clippy::exhaustive_structs, reason = "all that decides")]
 #[doc(alias = "ResolvedRegularExpression")]
 pub struct ResolvedExpressions<'a> {
-    /// The [offset](crate::metadata::MetadataImage::offset) of the image in which they were looked
-    /// up.
+    /// The [offset](crate::metadata::MetadataImage::offset) of the metadata image that the regexes
+    /// were resolved against.
     pub image_offset: i64,
-    /// When the lookup began.
+    /// When the resolution began.
     pub started: Timestamp,
-    /// Every regex of the effect, in any order, with its topics. One that matches nothing
+    /// Every requested regex, in any order, with its matching topics. A regex that matches nothing
     /// has an empty list.
     pub topics: &'a [(&'a str, &'a [&'a str])],
 }
 
-/// What decides on resolutions beyond the state of one group.
+/// The coordinator-wide state of regex resolution.
 #[derive(Clone, Debug, Default)]
 pub(in crate::group) struct Resolutions {
     /// The groups whose regexes the host is resolving.
@@ -38,17 +38,17 @@ pub(in crate::group) struct Resolutions {
     pub(in crate::group) new_topics: NewTopics,
 }
 
-/// Has the host resolve the regexes of a group.
+/// Asks the host to resolve the regexes of a group.
 pub(in crate::group) trait Resolver {
     fn resolve(&mut self, request: RequestId, group_id: Box<str>, regexes: Vec<Box<str>>);
 }
 
 impl ConsumerGroupMut<'_> {
-    /// Follows up on a member that has changed its regex. Returns whether the regex is new to the
-    /// group, and whether the member's topics may have changed at once.
+    /// Handles a change of a member's regex. Returns whether the regex is new to the group, and
+    /// whether the member's topics may have changed without a resolution.
     ///
     /// # Errors
-    /// `Expression`, if it is new and does not compile.
+    /// `Expression`, if the regex is new and does not compile.
     pub(super) fn change_regex(
         &mut self,
         former: Option<&str>,
@@ -64,7 +64,7 @@ impl ConsumerGroupMut<'_> {
         }
     }
 
-    /// Writes the tombstones of those of these regexes that no member subscribes to.
+    /// Writes a tombstone for each of `regexes` that has no subscriber.
     pub(super) fn delete_unused_regexes(
         &mut self,
         regexes: impl IntoIterator<Item = impl AsRef<str>>,
@@ -76,8 +76,8 @@ impl ConsumerGroupMut<'_> {
         }
     }
 
-    /// Has the host resolve all regexes of the group, if that is due. Returns whether it
-    /// has repeated a resolution that failed.
+    /// Asks the host to resolve all regexes of the group, if a refresh is due. Returns whether this
+    /// retries a failed resolution.
     pub(super) fn resolve_if_due(&mut self, request: RequestId, before: GroupRegexes) -> bool {
         let subscribed = self.group.own.subscribed_regexes;
         if !self.backoff.may_resolve(self.now) {
@@ -99,8 +99,9 @@ impl ConsumerGroupMut<'_> {
         self.backoff.take_failed_resolution()
     }
 
-    /// Regexes whose topics exceed a batch are written last, with a group epoch of their own. If
-    /// the log refuses them, the others are resolved all the same, and no rebalance is repeated.
+    /// Writes the resolved regexes. Those whose topics exceed a batch are written last, with their
+    /// own group epoch. If the log rejects them, the others stay resolved, and no rebalance is
+    /// repeated.
     pub(in crate::group) fn write_resolution(
         &mut self,
         resolved: &ResolvedExpressions<'_>,
@@ -118,7 +119,7 @@ impl ConsumerGroupMut<'_> {
         Ok(())
     }
 
-    /// At most the size of the records of these regexes and of a group epoch.
+    /// An upper bound on the size of the records of these regexes and of a group epoch.
     fn records_size(&self, regexes: &[(&str, &[&str])]) -> RecordsSize {
         let record = |bytes| RecordsSize::record(32 + self.id.len() + bytes);
         let sizes = regexes.iter().map(|(regex, topics)| {
@@ -152,7 +153,7 @@ impl ConsumerGroupMut<'_> {
         }
         let mut has_other_topics = false;
         for (regex, resolution, is_changed) in resolutions {
-            // Those before it may have taken its room.
+            // Check again: the previous resolutions may have used up the quota.
             if self.admit_resolution(regex, &resolution) {
                 has_other_topics |= is_changed;
                 self.write(Change::Group(ConsumerRecord::Regex(regex.into(), Some(resolution))));
@@ -174,8 +175,8 @@ impl ConsumerGroupMut<'_> {
         Ok(())
     }
 
-    /// Whether the limit of bytes has room for a resolution. If not, the regex keeps the topics
-    /// that it has, and the group backs off.
+    /// Whether a resolution fits into the memory limit. If not, the regex keeps its current topics,
+    /// and the group backs off.
     fn admit_resolution(&mut self, regex: &str, resolution: &Resolution) -> bool {
         let checked = self.quota().check(self.group.resolution_growth(regex, resolution));
         if let Err(limit) = checked {

@@ -1,5 +1,4 @@
-//! A heartbeat of the consumer protocol, what is wrong with it whatever the group, and its
-//! response.
+//! The `ConsumerGroupHeartbeat` request, its validation, its response and its errors.
 
 use alloc::boxed::Box;
 use thiserror::Error;
@@ -11,52 +10,49 @@ use crate::group::modern::{AWAY, JOIN, LEAVE, ModernError, is_blank};
 use crate::group::runtime::GroupLimit;
 use crate::group::shared_list::SharedList;
 
-/// `ConsumerGroupHeartbeat`: all that a member of the consumer protocol ever sends. `None` is null,
-/// which means that nothing has changed.
+/// `ConsumerGroupHeartbeat`, the only membership request of the consumer protocol. `None` is null,
+/// which means unchanged since the last heartbeat.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[allow(clippy::exhaustive_structs, reason = "the fields of the request")]
 #[doc(alias = "ConsumerGroupHeartbeatRequest")]
 pub struct ConsumerHeartbeat<'a> {
     /// The group's id.
     pub group_id: &'a str,
-    /// The member's id; empty if the coordinator has to make one, which version 0 of the request
-    /// permits.
+    /// The member id; empty if the coordinator has to generate one, which version 0 permits.
     pub member_id: &'a str,
-    /// The member's epoch: 0 to join, -1 to leave, -2 if a static member leaves for a while.
+    /// The member epoch: 0 to join, -1 to leave, -2 if a static member leaves temporarily.
     pub member_epoch: i32,
     /// The instance id of a static member.
     pub instance_id: Option<&'a str>,
-    /// The rack of the client.
+    /// The member's `client.rack`.
     pub rack_id: Option<&'a str>,
-    /// How long the member may take to revoke partitions, in milliseconds; -1 if that has not
-    /// changed.
+    /// The rebalance timeout, which limits a revocation, in milliseconds; -1 if unchanged.
     pub rebalance_timeout_ms: i32,
-    /// The topics that it subscribes to by name, in any order.
+    /// The subscribed topic names, in any order.
     pub topics: Option<&'a [&'a str]>,
-    /// The regular expression that matches more topics; an empty one unsubscribes from the last
-    /// one.
+    /// The subscribed topic regex. An empty one removes the regex subscription.
     pub expression: Option<TopicExpression<'a>>,
-    /// The assignor that it votes for.
+    /// The server-side assignor that the member votes for.
     pub assignor: Option<&'a str>,
-    /// The partitions that it owns.
+    /// The partitions that the member owns: the request's `TopicPartitions`.
     pub owned: Option<OwnedReport<'a>>,
-    /// The client id in the header of the request.
+    /// The `client.id`, from the request header.
     pub client_id: &'a str,
-    /// Where it connects from: `/` and the address.
+    /// The client's address as Java prints it: `/10.0.0.1`.
     pub client_host: &'a str,
     /// The version of the request.
     pub version: i16,
 }
 
-/// A regular expression for the names of topics. The crate has no engine for them: the host has
-/// one, with the syntax of RE2, and matches whole names.
+/// A subscribed topic regex. The crate has no regex engine: the host compiles the pattern with RE2
+/// syntax, and matches whole topic names.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[allow(clippy::exhaustive_structs, reason = "all that decides")]
 #[doc(alias = "SubscribedTopicRegex")]
 pub struct TopicExpression<'a> {
     /// The pattern.
     pub text: &'a str,
-    /// Whether the host's engine takes it.
+    /// Whether the host's regex engine compiles the pattern.
     pub compiles: bool,
 }
 
@@ -65,18 +61,17 @@ pub struct TopicExpression<'a> {
 #[allow(clippy::exhaustive_structs, reason = "the fields of the answer")]
 #[doc(alias = "ConsumerGroupHeartbeatResponse")]
 pub struct ConsumerHeartbeatAnswer {
-    /// The id that the coordinator has made for the member; `None` for that of the request.
+    /// The member id that the coordinator generated; `None` if the request had one.
     pub new_member_id: Option<Box<str>>,
     /// The member's epoch, which its next heartbeat carries.
     pub member_epoch: i32,
     /// When the next heartbeat is due, in milliseconds.
     pub heartbeat_interval_ms: i32,
-    /// The partitions that the member may use, in order; `None`, which is null, if that has not
-    /// changed.
+    /// The member's assigned partitions, sorted; `None` (null) if unchanged.
     pub assignment: Option<SharedList<OwnedPartition>>,
 }
 
-/// Why a consumer group refuses a request.
+/// An error of a consumer group request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum ConsumerGroupError {
@@ -103,7 +98,7 @@ pub enum ConsumerGroupError {
     /// The group is full.
     #[error("the group has reached its maximum of {max_size} members")]
     Full {
-        /// How many members it may have.
+        /// Kafka's `group.consumer.max.size`.
         max_size: usize,
     },
     /// The request would exceed a limit of the coordinator: `GROUP_MAX_SIZE_REACHED`, or
@@ -119,7 +114,7 @@ pub enum ConsumerGroupError {
     /// The member that has the instance id has not left.
     #[error("the instance id is in use")]
     InstanceInUse,
-    /// The member has another epoch, and must drop its partitions and join again.
+    /// The request's member epoch is fenced. The member must drop its partitions and rejoin.
     #[error(
         "the member says epoch {received} and is in epoch {current}; it must abandon all its partitions and join again"
     )]
@@ -129,22 +124,20 @@ pub enum ConsumerGroupError {
         /// The member's epoch.
         current: i32,
     },
-    /// A later version of Kafka wrote the member's state. It must drop its partitions and join
-    /// again.
+    /// A later version of Kafka wrote the member's state. The member must drop its partitions and
+    /// rejoin.
     #[error("the member is in an unknown state; it must abandon all its partitions and join again")]
     UnknownState,
-    /// The host's engine does not take the regular expression.
+    /// The subscribed topic regex does not compile.
     #[error("the regular expression is not valid")]
     Expression,
-    /// The assignor has failed, or the group has come to its last epoch, or a string is too long
-    /// for the log.
+    /// The assignor failed, the group epoch would overflow, or a string is too long for a record.
     #[error("the coordinator has failed")]
     Failed,
-    /// What the request has written is not, or not known to be, in the log; or the coordinator is
-    /// not ready.
+    /// The request's write failed or has an unknown outcome, or the coordinator is not ready.
     #[error("the coordinator answers {code}")]
     Unavailable {
-        /// The code.
+        /// The error code of the response.
         code: ErrorCode,
     },
 }

@@ -1,4 +1,4 @@
-//! Which groups there are: lists, statistics and deletions.
+//! `ListGroups`, `DeleteGroups` and statistics.
 
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet};
@@ -16,32 +16,32 @@ use crate::group::runtime::{GroupEnv, GroupKey, GroupStats};
 use crate::group::streams::{StreamsGroup, StreamsGroupState};
 use crate::request_id::RequestId;
 
-/// A group as `ListGroups` names it.
+/// A group in a `ListGroups` response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[allow(clippy::exhaustive_structs, reason = "the fields of ListedGroup")]
 pub struct ListedGroup<'a> {
     /// The group's id.
     pub group_id: &'a str,
-    /// What kind of work its members share; empty if no member has joined yet.
+    /// The protocol type, such as `consumer` or `connect`; empty if no member has joined yet.
     pub protocol_type: &'a str,
-    /// Its state.
+    /// The name of the group's state.
     pub state: &'static str,
-    /// Its type: `classic`, `consumer`, `share` or `streams`.
+    /// The group type: `classic`, `consumer`, `share` or `streams`.
     pub group_type: &'static str,
 }
 
-/// Which groups `ListGroups` names: those that pass both filters. An empty filter lets all pass.
+/// The filters of `ListGroups`. A group must match both, and an empty filter matches all groups.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[allow(clippy::exhaustive_structs, reason = "the fields of ListGroupsRequest")]
 pub struct GroupFilter<'a> {
-    /// Names of states, in any case and with blanks around them.
+    /// State names. Case and surrounding whitespace are ignored.
     pub states: &'a [&'a str],
-    /// Names of types, in any case.
+    /// Group type names. Case is ignored.
     pub types: &'a [&'a str],
 }
 
 impl GroupFilter<'_> {
-    /// Deviation: the state `NotReady` passes under that name too. Kafka's filter knows it only as
+    /// Deviation: the filter `NotReady` matches the state of that name. Kafka accepts only
     /// `not_ready`.
     fn passes(&self, group: &ListedGroup<'_>) -> bool {
         let is_not_ready = group.state == StreamsGroupState::NotReady.name();
@@ -71,8 +71,8 @@ pub enum DeleteGroupError {
         /// The code for the response.
         code: ErrorCode,
     },
-    /// The plugin may still hold the description of the streams group's topology. The client can
-    /// try again.
+    /// The topology description plugin may still store a description for this streams group. The
+    /// client can retry.
     #[error("the description of the group's topology is not deleted")]
     DescriptionStored,
 }
@@ -106,14 +106,14 @@ impl<'a> CommittedGroup<'a> {
 }
 
 impl GroupCoordinator {
-    /// `ListGroups`: each group that passes. What has just changed is shown so when that is
-    /// committed. O(groups + filter), and O(changes that are not committed).
+    /// `ListGroups`: returns the groups that match `filter`. A change is visible once it is
+    /// committed. O(groups + filter), and O(uncommitted changes).
     ///
     /// Deviation: after a deletion that the log has refused, Kafka lists the group twice.
     ///
     /// # Errors
-    /// The code for all groups: the partition is being loaded, or is coordinated elsewhere. The
-    /// latter is left out of the merged list of a broker.
+    /// The top-level error code, if the partition is loading or this broker is no longer its
+    /// coordinator. In the latter case a broker omits the partition from its merged list.
     pub fn list<'a>(
         &'a self,
         filter: &'a GroupFilter<'a>,
@@ -126,8 +126,8 @@ impl GroupCoordinator {
         }))
     }
 
-    /// `DeleteGroups`: deletes groups without members. Each id gets one result, when that is
-    /// replicated. O(ids × log ids).
+    /// `DeleteGroups`: deletes empty groups. The response has one result per distinct id, and is
+    /// sent when the deletion is committed. O(ids × log ids).
     pub fn delete_groups(
         &mut self,
         request: RequestId,
@@ -193,7 +193,7 @@ impl GroupCoordinator {
         }
     }
 
-    /// How large the groups are, and what has happened in them. O(1).
+    /// Returns the coordinator's gauges and counters. O(1).
     pub fn stats(&self) -> GroupStats {
         let (totals, offsets) = (self.groups.totals(), self.runtime.journal.stats());
         let bytes = self.bytes_of_groups(totals.usage)

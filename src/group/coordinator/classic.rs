@@ -1,5 +1,4 @@
-//! The requests of the classic protocol, to classic and to consumer groups, and groups that change
-//! from one type to the other.
+//! Classic protocol requests, to both classic and consumer groups, and migration between the two.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -30,7 +29,7 @@ enum GroupLookup {
     Classic(GroupKey),
     /// A consumer group, which may have members of both protocols.
     Mixed(GroupKey),
-    /// One in which no classic member can be, or none.
+    /// No group, or a group that cannot have classic members now.
     Other(Option<GroupKey>),
 }
 
@@ -54,10 +53,10 @@ impl ClassicRuntime for GroupRuntime {
 
 impl GroupCoordinator {
     /// `JoinGroup`: a client becomes a member, or joins the next generation of its group. The
-    /// response comes when all members have joined, or the time for it is over.
+    /// response is sent when all members have joined, or the join phase times out.
     ///
-    /// O(protocols of the request); for the last one to join, O(protocols of all members).
-    /// So is the rejoin of a static member in a stable group, which writes the whole group.
+    /// O(protocols of the request). O(protocols of all members) for the last member to join, and
+    /// for a static member's rejoin of a stable group, which writes the whole group.
     pub fn join(&mut self, request: RequestId, join: &JoinGroup<'_>, env: &mut GroupEnv<'_>) {
         let lookup =
             self.config.classic.check_join(join).and_then(|()| self.look_up(join.group_id));
@@ -111,8 +110,8 @@ impl GroupCoordinator {
         Ok(checked.inspect_err(|limit| debug!(group = join.group_id, %limit, "refused a join"))?)
     }
 
-    /// Makes a classic group for its first member. One of another type without members is replaced,
-    /// but for a share group.
+    /// Creates a classic group for its first member. It replaces an empty group of another type,
+    /// except a share group.
     fn join_first(
         &mut self,
         found: Option<GroupKey>,
@@ -125,7 +124,8 @@ impl GroupCoordinator {
         {
             return Err(ClassicGroupError::OtherType);
         }
-        // Deviation: Kafka makes the group, and writes its record, before it refuses the protocols.
+        // Deviation: Kafka creates the group, and writes its record, before it validates the
+        // protocols.
         if found.is_some() || join.member_id.is_empty() {
             check_first_protocols(join)?;
         }
@@ -146,8 +146,8 @@ impl GroupCoordinator {
         Ok(key)
     }
 
-    /// `SyncGroup`: a member requests its assignment, and the leader sends those of all. The
-    /// response comes when the assignments are replicated.
+    /// `SyncGroup`: a member requests its assignment, and the leader sends the assignments of all
+    /// members. The response is sent when the assignments are committed.
     ///
     /// O(1); for the leader, O(members).
     pub fn sync(&mut self, request: RequestId, sync: &SyncGroup<'_>, env: &mut GroupEnv<'_>) {
@@ -176,8 +176,8 @@ impl GroupCoordinator {
         }
     }
 
-    /// `Heartbeat`: a member renews its session, and learns whether it has to join again. The
-    /// response comes when all that was written before is replicated.
+    /// `Heartbeat`: a member renews its session, and learns whether it has to rejoin. The response
+    /// is sent when all earlier writes are committed.
     ///
     /// O(1): two lookups, and one deadline written.
     pub fn heartbeat(
@@ -192,7 +192,7 @@ impl GroupCoordinator {
             GroupLookup::Other(_) => Err(ClassicGroupError::UnknownMember),
         });
         let response = GroupResponse::Heartbeat(match result {
-            // While a partition is loaded its members must not rejoin.
+            // Members must not rejoin while the partition is loading.
             Err(ClassicGroupError::Coordinator { code: ErrorCode::CoordinatorLoadInProgress }) => {
                 Ok(())
             }
@@ -205,10 +205,10 @@ impl GroupCoordinator {
         }
     }
 
-    /// `LeaveGroup`: members leave, or are removed by an administrator. The response comes when all
-    /// that was written before is replicated.
+    /// `LeaveGroup`: members leave, or are removed by an administrator. The response is sent when
+    /// all earlier writes are committed.
     ///
-    /// O(protocols) a member.
+    /// O(protocols) per member.
     pub fn leave(&mut self, request: RequestId, leave: &LeaveGroup<'_>, env: &mut GroupEnv<'_>) {
         let result = match self.look_up(leave.group_id) {
             Err(error) => return self.respond(request, GroupResponse::LeaveGroup(Err(error))),
@@ -227,13 +227,14 @@ impl GroupCoordinator {
         self.respond_when_committed(request, GroupResponse::LeaveGroup(result), env);
     }
 
-    /// `DescribeGroups` for one group. A group that has just come or gone is shown so when that is
-    /// replicated. O(1).
+    /// `DescribeGroups` for one group. A group's creation or deletion is visible once it is
+    /// committed. O(1).
     ///
     /// # Errors
     /// [`NoSuchGroup`](ClassicGroupError::NoSuchGroup) and
-    /// [`NotClassic`](ClassicGroupError::NotClassic), whose response has the state `Dead`, and
-    /// below version 6 without an error; or that the coordinator does not serve.
+    /// [`NotClassic`](ClassicGroupError::NotClassic): respond with the state `Dead`, and below
+    /// version 6 with no error code. [`Coordinator`](ClassicGroupError::Coordinator), if the
+    /// coordinator is loading or closed.
     pub fn describe(&self, group_id: &str) -> Result<ClassicGroupView<'_>, ClassicGroupError> {
         self.runtime.serve().map_err(|code| ClassicGroupError::Coordinator { code })?;
         match self.committed_group(group_id) {
@@ -269,7 +270,7 @@ impl GroupCoordinator {
             .ok_or(ClassicGroupError::UnknownMember)
     }
 
-    /// Borrows the very group that an operation was on, also if its creation was just rolled back.
+    /// Borrows this incarnation of a classic group, even if its creation was just rolled back.
     fn classic_incarnation(
         &mut self,
         incarnation: Incarnation,
@@ -277,7 +278,7 @@ impl GroupCoordinator {
     ) -> Option<ClassicGroupMut<'_>> {
         let Incarnation { key, serial } = incarnation;
         let live = self.groups.get_mut(key).filter(|group| group.serial == serial);
-        // Changes are rolled back newest first, so those groups are in descending order.
+        // Changes are rolled back newest first, so `rolled_back` is sorted by descending serial.
         let group = live.or_else(|| {
             let index = self.rolled_back.binary_search_by(|group| serial.cmp(&group.serial));
             self.rolled_back.get_mut(index.ok()?)
@@ -296,21 +297,21 @@ impl GroupCoordinator {
         })
     }
 
-    /// Ends an operation after which a request may wait for its group.
+    /// Finishes an operation on a classic group, which may leave a request awaiting.
     fn finish_classic_operation(
         &mut self,
         event: Option<(Incarnation, ClassicEvent)>,
         env: &mut GroupEnv<'_>,
     ) {
-        // A request that waits for its group alone is concerned only if a write fails.
+        // An `Awaiting` event matters only if a write can still fail.
         let matters = !matches!(event, None | Some((_, ClassicEvent::Awaiting { .. })));
         if matters || !self.runtime.journal.is_idle() {
             self.finish_operation(event.map(|(group, it)| DeferredEvent::Classic(group, it)), env);
         }
     }
 
-    /// Completes an operation on a classic group. A group that has another type by now, or is
-    /// another one of the same name, has responded to its requests.
+    /// Completes a deferred event of a classic group. Does nothing if the group was migrated or
+    /// replaced, since its requests got their responses then.
     pub(super) fn complete_classic(
         &mut self,
         group: Incarnation,
@@ -369,7 +370,7 @@ impl GroupCoordinator {
         }
     }
 
-    /// `Heartbeat`: renews the member's session, and returns whether it has to join again.
+    /// `Heartbeat`: renews the member's session, and returns `Rebalancing` if it has to rejoin.
     fn handle_classic_heartbeat(
         &mut self,
         key: GroupKey,
@@ -381,8 +382,8 @@ impl GroupCoordinator {
             self.modern::<Consumer>(key, env).ok_or(ClassicGroupError::UnknownMember)?;
         let member = handle.group.classic_member(member_id, instance_id, generation)?;
         handle.renew_session(member);
-        // Deviation: in Kafka the heartbeat of a classic member never computes a target. Without
-        // another member, a change waits until one joins.
+        // Deviation: in Kafka the heartbeat of a classic member never computes a target assignment.
+        // In a group of only classic members, a change then waits for the next join.
         if !handle.group.has_consumer_member()
             && handle.bump_epoch_if_due(None).and_then(|()| handle.assign(None)).is_err()
         {
@@ -417,7 +418,7 @@ impl GroupCoordinator {
         Ok(responses)
     }
 
-    /// Responds to a classic member once all that the response rests on is committed.
+    /// Responds to a classic member, once the writes that the response depends on have completed.
     pub(super) fn complete_classic_member(
         &mut self,
         event: ClassicMemberResponse,
@@ -447,8 +448,8 @@ impl GroupCoordinator {
         self.respond(request, GroupResponse::from(response).after(result));
     }
 
-    /// Cancels a timer of a member that an uncommitted removal or downgrade has displaced, in case
-    /// that is rolled back. O(uncommitted changes).
+    /// Cancels a timer of a member that now exists only in the undo entry of an uncommitted removal
+    /// or downgrade, in case that change is rolled back. O(uncommitted changes).
     ///
     /// Deviation: Kafka retries a refused removal, though the member has joined meanwhile.
     fn cancel_displaced_timer(
@@ -473,9 +474,9 @@ impl GroupCoordinator {
         }
     }
 
-    /// Makes a consumer group of a classic group, with all its members, for a member of the
-    /// consumer protocol that joins. If that is refused later, the classic group is back as it was.
-    /// Returns whether the group needs a new target.
+    /// Upgrades a classic group with all its members, when a member of the consumer protocol joins.
+    /// If the request or its write is rejected later, the classic group is restored. Returns
+    /// whether the group needs a new target assignment.
     pub(super) fn upgrade(
         &mut self,
         key: GroupKey,
@@ -492,7 +493,7 @@ impl GroupCoordinator {
         Ok(upgrade.write(&mut handle.ok_or(ConsumerGroupError::NoGroup)?))
     }
 
-    /// Replaces a consumer group with the classic group that was made of it, and writes that.
+    /// Replaces a consumer group with its downgraded classic group, and writes the classic record.
     pub(super) fn finish_downgrade(
         &mut self,
         key: GroupKey,
@@ -507,11 +508,12 @@ impl GroupCoordinator {
         Some(handle)
     }
 
-    /// Finishes the downgrade that a static member has caused. Returns what its request waits for.
+    /// Finishes a downgrade caused by a static member's rejoin. Returns the request's deferred
+    /// event.
     ///
-    /// Deviation: that member leads, so that a client watches for new partitions, and a rebalance
-    /// begins unless all members are reconciled. In Kafka no member leads, members do not receive
-    /// their assignments, and the response has a generation that is refused.
+    /// Deviation: that member becomes the leader, so that a client watches for new partitions, and
+    /// a rebalance begins unless all members are reconciled. In Kafka there is no leader, members
+    /// do not receive their assignments, and the response has a generation that is then rejected.
     fn downgrade_by_joiner(
         &mut self,
         request: RequestId,

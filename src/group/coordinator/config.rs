@@ -1,4 +1,4 @@
-//! How a group coordinator behaves.
+//! The configuration of a group coordinator.
 
 use alloc::vec::Vec;
 
@@ -10,12 +10,13 @@ use crate::group::offsets::OffsetsConfig;
 use crate::group::regex::RegexRefresh;
 use crate::group::streams::StreamsConfig;
 
-/// How a [`GroupCoordinator`](super::GroupCoordinator) behaves. The defaults are Kafka's, apart
-/// from the limits below. Call [`validate`](Self::validate) on a config that an operator has set.
+/// The configuration of a [`GroupCoordinator`](super::GroupCoordinator). The defaults are Kafka's,
+/// apart from the limits below. Call [`validate`](Self::validate) on a config that an operator has
+/// set.
 ///
 /// # Limits
 ///
-/// Each holds for one coordinator, which is one partition of `__consumer_offsets`.
+/// Each limit applies per coordinator, that is, per partition of `__consumer_offsets`.
 ///
 /// | limit | default | refuses |
 /// | --- | --- | --- |
@@ -41,9 +42,9 @@ use crate::group::streams::StreamsConfig;
 ///
 /// # The size of a group
 ///
-/// A target assignment, the topics of regular expressions, a `LeaveGroup` and a deletion are split
-/// into several [batches](Self::with_batch_max_bytes). What must be atomic is one batch whatever
-/// its size, and the log may refuse it. With the default of 1 MiB:
+/// A target assignment, resolved regexes, a `LeaveGroup` and a deletion are split into several
+/// [batches](Self::with_batch_max_bytes). An atomic write is one batch whatever its size, and the
+/// log may reject it. With the default of 1 MiB:
 ///
 /// | one batch holds | about | beyond that |
 /// | --- | --- | --- |
@@ -54,13 +55,14 @@ use crate::group::streams::StreamsConfig;
 /// | an upgrade to a consumer group | 2,500 members | the new consumer's heartbeat fails, and the group stays classic |
 /// | a downgrade to a classic group | 2,500 members | the group stays a consumer group; the request that caused it fails, and a retry within 5 s succeeds |
 ///
-/// When the log refuses the assignments of a classic group for their size, the group goes on
-/// without its outsized members, and then without its newest. They get `GROUP_MAX_SIZE_REACHED`, as
-/// does any new member that does not fit. The group shrinks to the configured batch size, so set
-/// that to what the log takes.
+/// When the log rejects the assignments of a classic group as too large, the group removes its
+/// outsized members, and then its newest. They get `GROUP_MAX_SIZE_REACHED`, as does any new member
+/// that does not fit. The group shrinks to the configured batch size, so set that to the log's
+/// `max.message.bytes`.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[doc(alias = "GroupCoordinatorConfig")]
 pub struct GroupConfig {
-    /// What groups and offsets have in common: how they are written, and how long they are kept.
+    /// The write and retention configs, which groups and offsets share.
     pub(super) offsets: OffsetsConfig,
     pub(super) classic: ClassicConfig,
     pub(super) consumer: ConsumerConfig,
@@ -87,16 +89,16 @@ impl Default for GroupConfig {
 }
 
 impl GroupConfig {
-    /// The seed of hash tables whose keys clients choose: draw it at random. By default 0. No
-    /// response depends on it.
+    /// The seed of hash tables with client-chosen keys. Use a random seed to resist hash flooding.
+    /// By default 0. No response depends on it.
     #[must_use]
     pub const fn with_hash_seed(mut self, seed: u64) -> Self {
         self.offsets.hash_seed = seed;
         self
     }
 
-    /// The most bytes of one write, the log's `max.message.bytes`: several operations share a write
-    /// up to this size. By default 1048588.
+    /// The maximum size of one write, the log's `max.message.bytes`: several operations share a
+    /// write up to this size. By default 1048588.
     #[must_use]
     pub const fn with_batch_max_bytes(mut self, bytes: usize) -> Self {
         self.offsets.batch_max_bytes = bytes;
@@ -111,9 +113,9 @@ impl GroupConfig {
         self
     }
 
-    /// The minimum and the maximum that a classic member may have as its session timeout, in
-    /// milliseconds: Kafka's `group.min.session.timeout.ms` and `group.max.session.timeout.ms`. By
-    /// default 6000 and 1800000.
+    /// The minimum and maximum session timeout of a classic member, in milliseconds: Kafka's
+    /// `group.min.session.timeout.ms` and `group.max.session.timeout.ms`. By default 6000 and
+    /// 1800000.
     #[must_use]
     pub const fn with_session_timeouts_ms(mut self, least: i32, most: i32) -> Self {
         self.classic.session_timeouts_ms = (least, most);
@@ -121,15 +123,15 @@ impl GroupConfig {
     }
 
     /// How long a classic group that was empty waits for more members, in milliseconds: Kafka's
-    /// `group.initial.rebalance.delay.ms`. By default 3000. It waits as long again if another one
-    /// comes meanwhile.
+    /// `group.initial.rebalance.delay.ms`. By default 3000. The delay repeats if another member
+    /// joins during it.
     #[must_use]
     pub const fn with_initial_rebalance_delay_ms(mut self, delay_ms: i32) -> Self {
         self.classic.initial_rebalance_delay_ms = if delay_ms < 0 { 0 } else { delay_ms };
         self
     }
 
-    /// The most members of a classic group: Kafka's `group.max.size`. By default without limit; at
+    /// The maximum size of a classic group: Kafka's `group.max.size`. By default unlimited; at
     /// least 1.
     #[must_use]
     pub const fn with_group_max_size(mut self, members: usize) -> Self {
@@ -137,16 +139,16 @@ impl GroupConfig {
         self
     }
 
-    /// The most ids that a classic group gives out before clients join with them. By default
-    /// 100000; at least 1. Beyond it the oldest is dropped, and its client joins anew. Deviation:
-    /// Kafka has no such limit, though an id costs a client nothing.
+    /// The maximum number of pending member ids (KIP-394) in a classic group. By default 100000; at
+    /// least 1. Beyond it the oldest id is dropped, and its client has to request a new one.
+    /// Deviation: Kafka has no such limit, though an id costs a client nothing.
     #[must_use]
     pub const fn with_pending_members_max(mut self, ids: usize) -> Self {
         self.classic.pending_members_max = if ids < 1 { 1 } else { ids };
         self
     }
 
-    /// How long an offset is kept that its group does not use any more, in milliseconds: Kafka's
+    /// The retention of offsets that their group no longer uses, in milliseconds: Kafka's
     /// `offsets.retention.minutes`. By default 7 days.
     #[must_use]
     pub const fn with_offsets_retention_ms(mut self, retention_ms: i64) -> Self {
@@ -154,37 +156,40 @@ impl GroupConfig {
         self
     }
 
-    /// The longest metadata beside an offset: Kafka's `offset.metadata.max.bytes`, which counts
-    /// units of UTF-16 in spite of its name. By default 4096.
+    /// The maximum length of an offset's metadata string: Kafka's `offset.metadata.max.bytes`,
+    /// which counts UTF-16 code units despite its name. By default 4096.
     #[must_use]
     pub const fn with_offset_metadata_max(mut self, units: usize) -> Self {
         self.offsets.metadata_max = units;
         self
     }
 
-    /// How long it is from one expiration of unused offsets and groups to the next, in
-    /// milliseconds: Kafka's `offsets.retention.check.interval.ms`. By default 600000; at least 1.
+    /// The interval between checks for expired offsets and groups, in milliseconds: Kafka's
+    /// `offsets.retention.check.interval.ms`. By default 600000; at least 1.
     #[must_use]
     pub const fn with_retention_check_interval_ms(mut self, interval_ms: i64) -> Self {
         self.retention_check_interval_ms = if interval_ms < 1 { 1 } else { interval_ms };
         self
     }
 
-    /// The most groups of all types, also those that have nothing but offsets. By default 1000000.
+    /// The maximum number of groups of all types, including those that only store offsets. By
+    /// default 1000000.
     #[must_use]
     pub const fn with_groups_max(mut self, groups: usize) -> Self {
         self.offsets.limits.max.groups = groups;
         self
     }
 
-    /// The most members of all groups together, with pending member ids. By default 1000000.
+    /// The maximum number of members over all groups, including pending member ids. By default
+    /// 1000000.
     #[must_use]
     pub const fn with_members_max(mut self, members: usize) -> Self {
         self.offsets.limits.max.members = members;
         self
     }
 
-    /// The most offsets of all groups, with those of open transactions. By default 20000000.
+    /// The maximum number of offsets over all groups, including pending transactional offsets. By
+    /// default 20000000.
     #[must_use]
     pub const fn with_offsets_max(mut self, offsets: usize) -> Self {
         self.offsets.limits.max.offsets = offsets;
@@ -194,9 +199,9 @@ impl GroupConfig {
     /// The memory beyond which no group, member or offset is added, as
     /// [`GroupStats::bytes`](crate::group::GroupStats::bytes) estimates it. By default 1 GiB.
     ///
-    /// Those that exist may grow by another eighth, of this or of what was loaded if that is more,
-    /// so that they go on rebalancing and committing in transactions. A consumer group whose topics
-    /// outgrow that too keeps its assignment.
+    /// Existing groups, members and offsets may grow by another eighth of this limit, or of the
+    /// loaded size if that is larger, so that rebalances and transactional commits go on. A
+    /// consumer group whose topics outgrow that reserve too keeps its assignment.
     #[must_use]
     pub const fn with_bytes_max(mut self, bytes: usize) -> Self {
         self.offsets.limits.max.bytes = bytes;
@@ -211,17 +216,16 @@ impl GroupConfig {
         self
     }
 
-    /// Which groups may change their protocol while they have members: Kafka's
-    /// `group.consumer.migration.policy`. By default all, both ways.
+    /// Which online migrations are allowed: Kafka's `group.consumer.migration.policy`. By default
+    /// both upgrades and downgrades.
     #[must_use]
     pub const fn with_consumer_migration_policy(mut self, policy: MigrationPolicy) -> Self {
         self.consumer.migration = policy;
         self
     }
 
-    /// How long a member of a consumer group may be silent, in milliseconds, and the least and the
-    /// most that a group may set for itself: Kafka's `group.consumer.session.timeout.ms`. By
-    /// default 45000, and 45000 to 60000.
+    /// The session timeout of consumer groups in milliseconds, and the bounds for a group's
+    /// override: Kafka's `group.consumer.session.timeout.ms`. By default 45000, and 45000 to 60000.
     #[must_use]
     pub const fn with_consumer_session_timeout_ms(
         mut self,
@@ -232,9 +236,9 @@ impl GroupConfig {
         self
     }
 
-    /// How often members of a consumer group send heartbeats, in milliseconds, and the least and
-    /// the most that a group may set for itself: Kafka's `group.consumer.heartbeat.interval.ms`. By
-    /// default 5000, and 5000 to 15000.
+    /// The heartbeat interval of consumer groups in milliseconds, and the bounds for a group's
+    /// override: Kafka's `group.consumer.heartbeat.interval.ms`. By default 5000, and 5000 to
+    /// 15000.
     #[must_use]
     pub const fn with_consumer_heartbeat_interval_ms(
         mut self,
@@ -245,9 +249,9 @@ impl GroupConfig {
         self
     }
 
-    /// How long a consumer group keeps an assignment before it gets another one, in milliseconds,
-    /// and the minimum and the maximum that a group may set for itself: Kafka's
-    /// `group.consumer.assignment.interval.ms`. By default 1000, and 0 to 15000.
+    /// The minimum time between two target assignments of a consumer group in milliseconds, and the
+    /// bounds for a group's override: Kafka's `group.consumer.assignment.interval.ms`. By default
+    /// 1000, and 0 to 15000.
     #[must_use]
     pub const fn with_consumer_assignment_interval_ms(
         mut self,
@@ -258,15 +262,15 @@ impl GroupConfig {
         self
     }
 
-    /// The most members of a consumer group: Kafka's `group.consumer.max.size`. By default without
-    /// limit; at least 1.
+    /// The maximum size of a consumer group: Kafka's `group.consumer.max.size`. By default
+    /// unlimited; at least 1.
     #[must_use]
     pub const fn with_consumer_group_max_size(mut self, members: usize) -> Self {
         self.consumer.modern.max_size = if members < 1 { 1 } else { members };
         self
     }
 
-    /// How often regular expressions are resolved again: Kafka's
+    /// The refresh interval of regex subscriptions: Kafka's
     /// `group.consumer.regex.refresh.interval.ms`.
     #[must_use]
     pub const fn with_consumer_expression_refresh(mut self, refresh: RegexRefresh) -> Self {
@@ -299,8 +303,8 @@ impl GroupConfig {
         self.streams.as_ref()
     }
 
-    /// Checks what Kafka checks when it starts, and that no limit is 0. With an invalid config the
-    /// coordinator does not panic, but members may be refused or removed for nothing.
+    /// Runs Kafka's startup checks, and checks that no limit is 0. With an invalid config the
+    /// coordinator does not panic, but may reject or remove members spuriously.
     ///
     /// # Errors
     /// The first [`GroupConfigError`].

@@ -29,12 +29,12 @@ impl GroupCoordinator {
     /// `ConsumerGroupHeartbeat`: a member of the consumer protocol joins, reports its subscription
     /// and its partitions, receives its assignment, or leaves.
     ///
-    /// The host has checked before that the protocol is enabled (else `UNSUPPORTED_VERSION`), and
+    /// The host must first check that the protocol is enabled (else `UNSUPPORTED_VERSION`), and
     /// that the client may read the group and describe the topics that it names.
     ///
     /// A heartbeat that changes nothing looks up the group and the member, compares the fields that
     /// are present, and allocates nothing. A change of the group's subscription costs a new target
-    /// assignment: O(members and partitions), and what the assignor takes.
+    /// assignment: O(members and partitions), plus the assignor's cost.
     pub fn consumer_heartbeat(
         &mut self,
         request: RequestId,
@@ -71,7 +71,7 @@ impl GroupCoordinator {
             return Err(ConsumerGroupError::Assignor);
         }
         if heartbeat.member_epoch == JOIN {
-            // A join may write each time that it is repeated.
+            // Even a retried join may write, so check the backlog of pending writes.
             self.quota().check(Usage::NONE)?;
         }
         if heartbeat.member_epoch < JOIN {
@@ -92,8 +92,8 @@ impl GroupCoordinator {
         let (id, joins) = (heartbeat.group_id, heartbeat.member_epoch == JOIN);
         match self.groups.find(id).map(|(key, group)| (key, &group.kind)) {
             Some((key, Kind::Consumer(_))) => Ok((key, false)),
-            // Deviation: a member whose removal has downgraded its group joins again, like any that
-            // was removed. Kafka responds with `GROUP_ID_NOT_FOUND`, which is fatal.
+            // Deviation: a member whose removal has downgraded its group rejoins, like any other
+            // removed member. Kafka responds with `GROUP_ID_NOT_FOUND`, which is fatal.
             Some((_, Kind::Classic(group))) if !joins && group.has_fenced(heartbeat.member_id) => {
                 Err(ConsumerGroupError::NoMember)
             }
@@ -104,7 +104,7 @@ impl GroupCoordinator {
                 Ok((key, false))
             }
             Some((key, Kind::Classic(_))) => Ok((key, self.upgrade(key, id, env)?)),
-            // Refused before the group is created, so that the refusal allocates nothing.
+            // Rejected before the group is created, so that the error path allocates nothing.
             None if heartbeat.invalid_regex().is_some() => Err(ConsumerGroupError::Expression),
             None => {
                 self.quota().check(Group::new_usage(id))?;
@@ -113,11 +113,12 @@ impl GroupCoordinator {
         }
     }
 
-    /// Fails the requests that wait in a classic group which has become a consumer group, so that
-    /// their members join again.
+    /// Fails the awaiting requests of a classic group that was just upgraded, so that their members
+    /// rejoin.
     ///
-    /// Deviation: only now that the upgrade is decided. In Kafka a consumer that is refused again
-    /// and again keeps a classic group from ever ending its rebalance.
+    /// Deviation: this happens only after the upgrading heartbeat has succeeded. In Kafka a
+    /// consumer that is rejected repeatedly keeps a classic group from ever completing its
+    /// rebalance.
     fn release_awaiting_members(&mut self) {
         for undo in self.runtime.journal.draft() {
             if let Undo::Group { before: Some(group), .. } = undo
@@ -131,7 +132,7 @@ impl GroupCoordinator {
         }
     }
 
-    /// A heartbeat with epoch -1 or -2.
+    /// Handles a heartbeat with epoch -1 or -2.
     fn handle_leave(
         &mut self,
         heartbeat: &ConsumerHeartbeat<'_>,
@@ -190,11 +191,11 @@ impl GroupCoordinator {
         Ok(())
     }
 
-    /// What became of a [lookup](GroupOutput::ResolveRegexes) of topics: which topics match each
-    /// regex; `None` if that is not known. Members get the result with their next heartbeats.
-    /// After a failure, here or in the log, the group retries in 10 seconds at the earliest.
+    /// Reports the result of a [regex resolution](GroupOutput::ResolveRegexes): the topics that
+    /// match each regex, or `None` if it failed. Members get the result with their next heartbeats.
+    /// If the resolution or its write fails, the group retries in 10 seconds at the earliest.
     ///
-    /// O(topics found), and O(names log names) for those that are new.
+    /// O(matching topics), and O(n log n) in the new topic names.
     pub fn resolved(
         &mut self,
         group_id: &str,
@@ -218,8 +219,8 @@ impl GroupCoordinator {
         self.finish_operation(None, env);
     }
 
-    /// `ConsumerGroupDescribe`: a consumer group as far as the log is committed. O(members and
-    /// partitions), and O(changes that are not replicated).
+    /// `ConsumerGroupDescribe`: returns the committed state of a consumer group. O(members and
+    /// partitions), and O(uncommitted changes).
     ///
     /// # Errors
     /// `NoGroup`, `NotConsumer`, `Unavailable`.
@@ -238,9 +239,9 @@ impl GroupCoordinator {
         }
     }
 
-    /// Sets a group's overrides; the default removes all. The group need not exist. The host calls
-    /// this for each group with configs before it calls [`loaded`](Self::loaded), and when they
-    /// change.
+    /// Sets a group's config overrides; the default value removes them. The group need not exist.
+    /// The host calls this for each group with configs before it calls [`loaded`](Self::loaded),
+    /// and when they change.
     pub fn configure(&mut self, group_id: &str, settings: GroupSettings) {
         if settings == GroupSettings::default() {
             self.per_type.consumer_overrides.remove(group_id);

@@ -1,4 +1,4 @@
-//! What replays of Kafka's own steps need, and hosts do not.
+//! Test hooks for replaying traces of Kafka's coordinator. Hosts do not need them.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -21,20 +21,20 @@ use crate::request_id::RequestId;
 use crate::sort::sort_by_key;
 
 impl GroupCoordinator {
-    /// What replays of Kafka's own steps need, and hosts do not.
+    /// Returns the test hooks for replaying traces of Kafka's coordinator.
     #[doc(hidden)]
     pub const fn inspect(&mut self) -> InspectGroups<'_> {
         InspectGroups(self)
     }
 }
 
-/// What is in memory only, and Kafka's expiration.
+/// Test hooks that read in-memory state, and trigger timers and offset expiration.
 #[doc(hidden)]
 #[derive(Debug)]
 pub struct InspectGroups<'c>(pub(super) &'c mut GroupCoordinator);
 
 impl InspectGroups<'_> {
-    /// Expires offsets at once.
+    /// Runs offset expiration to completion.
     pub fn sweep(&mut self, env: &mut GroupEnv<'_>) {
         self.0.expire_offsets(env);
         while self.0.expiration_cursor.is_some() {
@@ -42,25 +42,25 @@ impl InspectGroups<'_> {
         }
     }
 
-    /// Lets a group resolve its regular expressions at once, as Kafka does after a failure. Returns
-    /// whether it was backing off.
+    /// Ends a group's back-off of regex resolution, since Kafka retries at once. Returns whether
+    /// the group was backing off.
     pub fn end_resolution_backoff(&mut self, group_id: &str, env: &GroupEnv<'_>) -> bool {
         let group = self.0.groups.find_mut(group_id);
         group.is_some_and(|(_, group)| group.backoff.end_for_resolution(env.now))
     }
 
-    /// The same for an assignment.
+    /// Ends a group's back-off of assignments. Returns whether the group was backing off.
     pub fn end_rebalance_backoff(&mut self, group_id: &str, env: &GroupEnv<'_>) -> bool {
         let group = self.0.groups.find_mut(group_id);
         group.is_some_and(|(_, group)| group.backoff.end_for_rebalance(env.now))
     }
 
-    /// All offsets that are kept.
+    /// All stored offsets.
     pub fn offsets(&self) -> InspectOffsets {
         self.0.runtime.journal.store.inspect()
     }
 
-    /// Takes a record of another coordinator, also if this one is loaded.
+    /// Replays a record of another coordinator, even after the load has finished.
     ///
     /// # Errors
     /// [`GroupRecordError`].
@@ -68,8 +68,8 @@ impl InspectGroups<'_> {
         self.0.take_record(key, value)
     }
 
-    /// Sets each timer again to its deadline, so that those with equal deadlines end in the order
-    /// of Kafka's names for them.
+    /// Re-arms each timer, so that timers with equal deadlines fire in the order of Kafka's timer
+    /// keys.
     pub fn order_timers_by_name(&mut self) {
         let mut keys: Vec<TimerKey> = self.0.runtime.timers.keys().collect();
         sort_by_key(&mut keys, |&key| self.name_of(key));
@@ -111,7 +111,7 @@ impl InspectGroups<'_> {
         })
     }
 
-    /// Ends the present phase of a classic group before its time.
+    /// Expires the join or sync phase of a classic group early.
     pub fn end_phase(&mut self, group_id: &str, env: &mut GroupEnv<'_>) {
         if let Some(group) = self.0.groups.key(group_id) {
             self.0.classic_timed_out(TimerKey::Group(group), env);
@@ -135,14 +135,14 @@ impl InspectGroups<'_> {
         Some(group.description(&self.0.config.consumer, image))
     }
 
-    /// The members of a consumer group, by id.
+    /// The members of a consumer group, sorted by member id.
     pub fn consumer_members(&self, group_id: &str) -> Vec<InspectedConsumerMember> {
         let group = self.0.groups.find(group_id).and_then(|(_, group)| Consumer::of(&group.kind));
         let members = group.into_iter().flat_map(ConsumerGroup::members);
         members.map(|(_, member)| InspectedConsumerMember::new(member)).collect()
     }
 
-    /// The records that are decided and not yet handed out.
+    /// The buffered records that no `Append` has emitted yet.
     pub fn gathered_records(&self) -> Vec<(Vec<u8>, Option<Vec<u8>>)> {
         let records = self.0.runtime.journal.gathered();
         records.map(|(key, value)| (key.into(), value.map(Into::into))).collect()
@@ -164,7 +164,7 @@ impl InspectGroups<'_> {
         })
     }
 
-    /// The same in the enum that cannot grow.
+    /// The responses that wait for replication, as [`GroupAnswer`]s.
     pub fn waiting_answers(&self) -> Vec<(RequestId, GroupAnswer)> {
         let responses = self.waiting_responses();
         responses.filter_map(|(request, it)| Some((request, it.clone().into_answer()?))).collect()

@@ -1,4 +1,4 @@
-//! Taking a partition over: its log, read from the start.
+//! Loading a partition of `__consumer_offsets` by replaying its log.
 
 use alloc::boxed::Box;
 use alloc::collections::BTreeSet;
@@ -16,17 +16,17 @@ use crate::group::streams::Streams;
 use crate::group_record::{GroupMetadataValue, GroupRecord, GroupRecordError, Text};
 
 impl GroupCoordinator {
-    /// Takes the next record of the partition, from its start to its end. Once the partition is
+    /// Replays the next record of the partition, in log order. Once the partition is
     /// [loaded](Self::loaded), records are ignored. O(bytes).
     ///
-    /// Whatever compaction leaves of a log is fine: old records, tombstones or none, and a log that
-    /// is compacted while it is read. The host of a compacted log should call
+    /// Any result of compaction is valid input: with or without superseded records and tombstones,
+    /// and even if the log is compacted while it is read. The host of a compacted log should call
     /// [`replay_at`](Self::replay_at) instead.
     ///
     /// # Errors
-    /// [`GroupRecordError`]. Nothing changed; go on with the next record. [`stats`](Self::stats)
-    /// counts how many were left out. Deviation: after a damaged record Kafka serves no group of
-    /// the partition.
+    /// [`GroupRecordError`]. Nothing changed; continue with the next record. [`stats`](Self::stats)
+    /// counts the skipped records. Deviation: after a corrupt record Kafka serves no group of the
+    /// partition.
     pub fn replay(&mut self, key: &[u8], value: Option<&[u8]>) -> Result<(), GroupRecordError> {
         self.replay_at(self.loading.offset.wrapping_add(1), key, value)
     }
@@ -37,7 +37,7 @@ impl GroupCoordinator {
     /// classic protocol may rebalance once more than it has to after a load.
     ///
     /// # Errors
-    /// [`GroupRecordError`], as of `replay`.
+    /// [`GroupRecordError`], as for `replay`.
     pub fn replay_at(
         &mut self,
         offset: i64,
@@ -118,8 +118,8 @@ impl GroupCoordinator {
         }
     }
 
-    /// The partition was read up to `log_end_offset`, and is committed up to `high_watermark`.
-    /// Further records are ignored.
+    /// Reports that the partition was read up to `log_end_offset`, and is committed up to
+    /// `high_watermark`. Further records are ignored.
     ///
     /// A new leader's high watermark is often behind the end of its log, and a second failover can
     /// still lose the records in between. So the coordinator stays in
@@ -127,15 +127,15 @@ impl GroupCoordinator {
     /// has reached `log_end_offset`. That call, or this one, then costs as much as
     /// [`loaded`](Self::loaded).
     ///
-    /// Deviation: Kafka serves at once, and holds each response back that depends on those records.
+    /// Deviation: Kafka serves at once, and delays each response that depends on those records.
     pub fn loaded_at(&mut self, log_end_offset: i64, high_watermark: i64, env: &mut GroupEnv<'_>) {
         if self.runtime.end_replay(log_end_offset) {
             self.committed(high_watermark, env);
         }
     }
 
-    /// The partition was read to its end, and all of it is committed: requests are served from now
-    /// on. O(groups and members).
+    /// Reports that the partition was read to its end, and is fully committed. Requests are served
+    /// from now on. O(groups and members).
     ///
     /// The host of a replicated log calls [`loaded_at`](Self::loaded_at) instead. Otherwise a
     /// response can show a record that a failover loses, and a partition can get two owners.
@@ -164,7 +164,7 @@ impl GroupCoordinator {
         self.delete_topics(&deleted, env);
     }
 
-    /// Replays the record of a group of this kind, or that it is gone.
+    /// Replays the metadata record of an unsupported group, or its tombstone.
     fn replay_unsupported(&mut self, id: &str, kind: UnsupportedType, is_present: bool) {
         let found = self.groups.key(id);
         match found.filter(|&key| self.unsupported(key, kind).is_some()) {
@@ -177,7 +177,7 @@ impl GroupCoordinator {
         }
     }
 
-    /// Replays any other record of such a group. Only its key is read.
+    /// Replays any other record of an unsupported group. Only the key is decoded.
     ///
     /// # Errors
     /// The `error` of the record, if its key type is unknown.
@@ -225,18 +225,18 @@ impl GroupCoordinator {
     }
 }
 
-/// Groups that have turned from consumer into classic groups, as far as the log shows.
+/// The load state that detects downgrades from consumer groups to classic groups.
 ///
-/// Deviation: the record of such a group has it stable, and does not name the members that have
-/// left. Kafka does not notify the others if the coordinator moves before their rebalance is over,
-/// and the partitions of those that have left have no reader.
+/// Deviation: the record of a downgraded group marks it as stable, and omits the members that have
+/// left. If the coordinator moves before the rebalance is over, Kafka does not notify the other
+/// members, and the partitions of the departed members have no consumer.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Loading {
     /// The offset of the record that is being read.
     offset: i64,
-    /// The consumer group that has ended last, and the offset after its last tombstone.
+    /// The most recently deleted consumer group, and the offset after its last tombstone.
     ended: Option<(Box<str>, i64)>,
-    /// Groups whose last record is that of a downgrade.
+    /// Groups whose last record was written by a downgrade.
     downgraded: BTreeSet<Box<str>>,
 }
 
@@ -248,9 +248,9 @@ impl Loading {
         }
     }
 
-    /// A downgrade is one write, in which the classic group directly follows the end of the
-    /// consumer group. After a gap the record is that of a later generation, and compaction has
-    /// removed the earlier ones.
+    /// A downgrade is one write, in which the classic group's record directly follows the consumer
+    /// group's last tombstone. After an offset gap the record belongs to a later generation, and
+    /// compaction has removed the earlier ones.
     fn classic_record(&mut self, id: &str, has_members: bool) {
         let follows = |(ended, offset): &(Box<str>, i64)| **ended == *id && *offset == self.offset;
         if has_members && self.ended.as_ref().is_some_and(follows) {

@@ -46,22 +46,22 @@ use modern::PerType;
 use rollback::Undo;
 use table::{Group, GroupTable, Kind};
 
-/// What follows when all that was written up to an operation is committed, or when that has failed.
+/// A deferred event, which completes when all writes up to its operation commit, or when one fails.
 #[derive(Clone, Debug)]
 enum DeferredEvent {
-    /// The request gets this response, or the failure's code in a response of its kind.
+    /// Sends this response, or an error response of the same API if the write failed.
     Respond(RequestId, GroupResponse),
     Classic(Incarnation, ClassicEvent),
-    /// The timer is set again if the removal of its member is rolled back.
+    /// Re-arms the timer if the removal of its member is rolled back.
     TimerFired(FiredTimer),
     /// A heartbeat has started the join timer of a classic member of a consumer group.
     JoinRequested {
         group: Box<str>,
         member: Box<str>,
     },
-    /// Such a member gets its response.
+    /// Responds to a classic member of a consumer group.
     ClassicMember(Box<ClassicMemberResponse>),
-    /// The barrier of topology descriptions gets the result of its write with this tag.
+    /// Reports the result of `write_description_epochs` with this tag.
     DescriptionEpochsWritten(u64),
 }
 
@@ -70,8 +70,8 @@ type GroupRuntime = Runtime<Undo, DeferredEvent, GroupOutput, OffsetStore>;
 /// The coordinator of the groups of one partition of `__consumer_offsets`, under one coordinator
 /// epoch.
 ///
-/// It decides, and keeps all groups in memory. The host has the log, the clock and the connections:
-/// it passes requests in, and executes the [outputs](GroupOutput) that come out, in their order.
+/// It does no I/O, and keeps all groups in memory. The host owns the log, the clock and the
+/// connections: it passes requests in, and executes the resulting [outputs](GroupOutput) in order.
 /// A request gets its response when everything that it depends on is committed.
 ///
 /// The [module](super) lists what a host calls, and when.
@@ -142,36 +142,37 @@ type GroupRuntime = Runtime<Undo, DeferredEvent, GroupOutput, OffsetStore>;
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
 #[derive(Clone, Debug)]
+#[doc(alias = "GroupCoordinatorShard")]
 pub struct GroupCoordinator {
     config: GroupConfig,
     runtime: GroupRuntime,
     groups: GroupTable,
-    /// How many groups there have been.
+    /// The count of groups ever created, which is the serial of the newest.
     created_groups: u64,
-    /// Groups that a refused write has rolled back, until their awaiting requests have responses.
+    /// Groups whose creation was rolled back, kept until their awaiting requests have responses.
     rolled_back: Vec<Group>,
     per_type: PerType,
-    /// What groups subscribe to.
+    /// The subscribed topics of all groups.
     subscriptions: Subscriptions,
-    /// The last write that was begun before the last change of the cluster.
+    /// The last write that began before the latest metadata image change.
     last_write_before_image: GroupWriteId,
     loading: Loading,
     /// Deleted topics whose offsets may still be there: their tombstones are not known to be
     /// committed, or the partition is being loaded.
     deleted_topics: Vec<ChangedTopic>,
-    /// The last write with such tombstones.
+    /// The last write with offset tombstones for deleted topics.
     last_topic_deletion: GroupWriteId,
     /// Groups that may have lost their last member, or that are new.
     emptied: Vec<GroupKey>,
     next_expiration: Option<Due>,
-    /// Where the expiration goes on that is under way.
+    /// Where the offset expiration in progress resumes.
     expiration_cursor: Option<DueCursor>,
-    /// What has happened; the rest is counted on demand.
+    /// The event counters. `stats()` computes the gauges on demand.
     stats: GroupStats,
 }
 
 impl GroupCoordinator {
-    /// The coordinator of a partition that this broker leads.
+    /// Creates the coordinator of a partition that this broker leads.
     pub fn new(config: GroupConfig) -> Self {
         let hash_seed = config.offsets.hash_seed;
         Self {
@@ -193,9 +194,9 @@ impl GroupCoordinator {
         }
     }
 
-    /// Another broker leads the partition, or this one under another epoch. Requests that wait are
-    /// refused with `NOT_COORDINATOR`, and so is whatever still comes. Execute the effects and drop
-    /// the coordinator.
+    /// Closes the coordinator. Call it when the partition's leader or leader epoch changes. Waiting
+    /// and later requests fail with `NOT_COORDINATOR`. Execute the remaining outputs, then drop the
+    /// coordinator.
     pub fn close(&mut self, env: &mut GroupEnv<'_>) {
         self.next_expiration = None;
         self.runtime.close();
@@ -208,22 +209,22 @@ impl GroupCoordinator {
         self.runtime.close();
     }
 
-    /// The next thing for the host to do. Call it after each other call, until it returns `None`.
-    /// O(1).
+    /// Returns the next output for the host to execute. Call it after every other call, until it
+    /// returns `None`. O(1).
     ///
-    /// [`poll_effect`](Self::poll_effect) takes from the same queue, with enums that cannot grow.
+    /// [`poll_effect`](Self::poll_effect) drains the same queue, but returns exhaustive enums.
     pub fn poll(&mut self) -> Option<GroupOutput> {
         let output = self.runtime.poll(GroupOutput::Append);
         debug_assert!(output.is_some() || self.groups.is_consistent(), "indexes are out of date");
         output
     }
 
-    /// What became of a write: the offset of its first record, or the code with which the log
-    /// refused it, so that nothing of it is or will be in the log.
+    /// Reports the result of an append: the base offset, or the error code with which the log
+    /// rejected the write. An error means that none of its records is or will be in the log.
     ///
-    /// If neither is known, [close](Self::close) the coordinator and load the partition into a new
-    /// one, once the write can no longer reach the log. Drop a result that comes later: the new
-    /// coordinator gives the same ids to other writes.
+    /// If the outcome is unknown, [close](Self::close) the coordinator and load the partition into
+    /// a new one, once the write can no longer reach the log. Drop a result that comes later: the
+    /// new coordinator reuses the write ids.
     pub fn appended(
         &mut self,
         write: GroupWriteId,
@@ -236,9 +237,9 @@ impl GroupCoordinator {
         }
     }
 
-    /// The partition is committed up to this offset, exclusive: its high watermark. Responses wait
-    /// for it. A host without replication calls this after each [result](Self::appended), with the
-    /// end of its log.
+    /// Reports the partition's high watermark: all records below `offset` are committed. Responses
+    /// wait for it. A host without replication calls this after each [result](Self::appended), with
+    /// the log end offset.
     ///
     /// Only a high watermark of the coordinator's own leader epoch counts. A broker that has become
     /// a follower truncates its log, and its high watermark then passes offsets that hold the new
@@ -250,13 +251,13 @@ impl GroupCoordinator {
         self.complete_deferred(env);
     }
 
-    /// When [`handle_timeout`](Self::handle_timeout) is due, or earlier. O(1).
+    /// Returns when to call [`handle_timeout`](Self::handle_timeout) next. It may be early. O(1).
     pub fn next_deadline(&self) -> Option<Monotonic> {
         self.runtime.next_deadline().into_iter().chain(self.next_expiration.map(Due::at)).min()
     }
 
-    /// Does what is due: the earliest deadline, and of equal ones the one set first; one alone.
-    /// Call it until [`next_deadline`](Self::next_deadline) lies ahead.
+    /// Handles one expired deadline: the earliest, and on a tie the one that was set first. Call it
+    /// until [`next_deadline`](Self::next_deadline) is in the future.
     pub fn handle_timeout(&mut self, env: &mut GroupEnv<'_>) {
         let timer = self.runtime.timers.first_due(env.now, &mut self.groups, GroupTable::timer);
         let deadlines =
@@ -291,15 +292,15 @@ impl GroupCoordinator {
         }
     }
 
-    /// Ends an operation: what it wrote goes to the log, and `event` follows when that is
+    /// Finishes an operation: queues its records for the log, and completes `event` when they are
     /// committed.
     fn finish_operation(&mut self, event: Option<DeferredEvent>, env: &mut GroupEnv<'_>) {
         self.defer_operation(event, env);
         self.complete_deferred(env);
     }
 
-    /// The same for an operation that follows from an earlier one, or from time. The caller
-    /// completes what is deferred.
+    /// Like `finish_operation`, for an operation that a deferred event or a timer triggers. The
+    /// caller runs `complete_deferred`.
     fn defer_operation(&mut self, event: Option<DeferredEvent>, env: &GroupEnv<'_>) {
         self.watch_emptied(env);
         let changes = self.runtime.journal.draft().map(|it| &*it);
@@ -307,10 +308,10 @@ impl GroupCoordinator {
         self.runtime.finish(GroupWriteKind::Plain, event, env.now, env.time);
     }
 
-    /// Completes the operations that have failed or are committed.
+    /// Completes the deferred events whose writes have committed or failed.
     fn complete_deferred(&mut self, env: &GroupEnv<'_>) {
         while let Some((event, result)) = self.runtime.journal.poll_completed() {
-            // A timeout rolls nothing back: a member with the id of a removed one has joined again.
+            // A timeout rolls nothing back, so a member with the removed member's id has rejoined.
             let is_refused =
                 !matches!(result, Ok(()) | Err(WriteFailure::TimedOut | WriteFailure::Closed));
             match event {
@@ -335,7 +336,7 @@ impl GroupCoordinator {
         }
     }
 
-    /// Responds to a request when all that was written so far is committed.
+    /// Responds to a request when all writes so far are committed.
     fn respond_when_committed(
         &mut self,
         request: RequestId,
@@ -353,7 +354,7 @@ impl GroupCoordinator {
         groups.bytes + self.runtime.timers.heap_size() + self.subscriptions.used_bytes()
     }
 
-    /// The limits, and how much of them is in use. O(1).
+    /// The limits and the current usage. O(1).
     pub(super) fn quota(&self) -> Quota {
         let groups = self.groups.totals().usage;
         let offsets = self.runtime.journal.store.usage();
@@ -366,14 +367,14 @@ impl GroupCoordinator {
         self.runtime.effects.push_back(GroupOutput::Respond { request, response });
     }
 
-    /// [Puts](Self::put_group) a group as a part of the current operation.
+    /// Calls [`put_group`](Self::put_group), and adds the undo entry to the current operation.
     fn create_group(&mut self, found: Option<GroupKey>, id: &str, kind: Kind) -> GroupKey {
         let (key, undo) = self.put_group(found, id, kind);
         self.runtime.journal.changed(undo);
         key
     }
 
-    /// Makes a group, in place of the one that was `found` by its id. Returns its key and the undo
+    /// Inserts a group, replacing the group `found` with the same id. Returns its key and the undo
     /// entry.
     fn put_group(&mut self, found: Option<GroupKey>, id: &str, kind: Kind) -> (GroupKey, Undo) {
         self.created_groups += 1;

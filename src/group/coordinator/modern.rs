@@ -1,5 +1,5 @@
-//! What the coordinator does alike for each [`GroupType`]: it borrows a group, replays its records,
-//! and fences its members.
+//! The coordinator code that is generic over [`GroupType`]: borrowing a group, replaying its
+//! records, and fencing its members.
 
 use alloc::boxed::Box;
 use alloc::collections::VecDeque;
@@ -32,7 +32,7 @@ pub(super) trait Coordinated: GroupType {
     fn undo(undo: ModernUndo<Self>) -> Undo;
     fn of_undo(undo: &Undo) -> Option<&ModernUndo<Self>>;
 
-    /// The configs of the group with this id, and what only its type borrows.
+    /// Returns the group's effective configs, and the type-specific state that its handle borrows.
     fn context<'c>(
         group_id: &str,
         config: &'c GroupConfig,
@@ -41,7 +41,7 @@ pub(super) trait Coordinated: GroupType {
     ) -> (ModernSettings, Self::Context<'c>);
 }
 
-/// The methods of [`Coordinated`] for the type that has these variants of [`Kind`] and [`Undo`].
+/// Implements the conversions of [`Coordinated`] for one variant of [`Kind`] and [`Undo`].
 macro_rules! variant_methods {
     ($variant:ident) => {
         fn kind(group: ModernGroup<Self>) -> Kind {
@@ -106,7 +106,7 @@ impl Coordinated for Streams {
     }
 }
 
-/// What the group types keep outside of their groups.
+/// The coordinator-wide state of each group type.
 #[derive(Clone, Debug)]
 pub(super) struct PerType {
     /// The configs of consumer groups that override the broker's.
@@ -175,7 +175,7 @@ impl GroupCoordinator {
         self.modern(self.groups.key(group_id)?, env)
     }
 
-    /// A group of this type without members.
+    /// Creates an empty group of this type.
     pub(super) fn new_modern<K: Coordinated>(&self) -> Kind {
         K::kind(ModernGroup::new(self.config.offsets.hash_seed))
     }
@@ -187,7 +187,8 @@ impl GroupCoordinator {
         self.create_group(Some(key), id, self.new_modern::<K>());
     }
 
-    /// Applies a record of the log. A value creates the group if it is missing, or of another type.
+    /// Replays a record. Unless it is a tombstone, it creates the group, replacing a group of
+    /// another type.
     pub(super) fn replay_modern<K: Coordinated>(
         &mut self,
         id: &str,
@@ -254,7 +255,7 @@ impl GroupCoordinator {
         }
     }
 
-    /// Sets a timer again that has not removed its member.
+    /// Re-arms a fired timer whose member was not removed.
     pub(super) fn retry_timer(&mut self, fired: &FiredTimer, env: &GroupEnv<'_>) {
         if let Some(mut handle) = self.find_modern::<Consumer>(&fired.group, env) {
             handle.retry_timer(fired);
@@ -263,9 +264,9 @@ impl GroupCoordinator {
         }
     }
 
-    /// The cluster's topics have changed; `env` has the image after the change. Consumer and
-    /// streams groups that use any of them find out with their next heartbeats whether they need a
-    /// new assignment. To be called for each change. O(changed topics and the groups on them).
+    /// Reports a metadata image change; `env` has the new image. Consumer and streams groups that
+    /// subscribe to a changed topic check at their next heartbeat whether they need a new
+    /// assignment. Call it for each change. O(changed topics and their subscribed groups).
     pub fn image_changed(&mut self, changes: &ImageChanges, env: &mut GroupEnv<'_>) {
         self.per_type.resolutions.new_topics.on_image(env.image.offset(), changes.created().len());
         self.last_write_before_image = self.runtime.journal.last_write();

@@ -23,20 +23,18 @@ use crate::sort::sort;
 use crate::time::Timestamp;
 use crate::topic::TopicIdPartition;
 
-/// The time of the last change of a group that no record describes, until the log is read to its
-/// end.
+/// The placeholder state timestamp of a group without a group record, until the load finishes.
 const NOT_LOADED: Timestamp = Timestamp::from_millis(i64::MIN);
 
-/// About how many offsets one call of an expiration looks at, and how many of them a group counts
-/// for.
+/// The work budget of one `expire_offsets` call, in offsets, and the fixed cost of each group.
 const EXPIRATION_OFFSETS: usize = 16_384;
 const EXPIRATION_OFFSETS_PER_GROUP: usize = 32;
 
 impl GroupCoordinator {
     /// `OffsetCommit`. O(partitions).
     ///
-    /// A client that is no member may commit for a group that does not exist; the group exists from
-    /// then on.
+    /// A client that is not a member may commit for a group that does not exist, which creates a
+    /// simple group.
     pub fn commit_offsets(
         &mut self,
         request: RequestId,
@@ -46,10 +44,10 @@ impl GroupCoordinator {
         self.write_offsets(request, commit, None, env);
     }
 
-    /// `TxnOffsetCommit`: the offsets count when the producer's transaction is
-    /// [committed](Self::end_transaction). Before this call, have the transaction's coordinator
-    /// add this partition to the transaction. Up to version 4 of the request the client has added
-    /// it, and the coordinator only verifies that. O(partitions).
+    /// `TxnOffsetCommit`: the offsets stay pending until the producer's transaction is
+    /// [committed](Self::end_transaction). Before this call, have the transaction coordinator add
+    /// this partition to the transaction. Up to request version 4 the client has added it, and the
+    /// transaction coordinator only verifies that. O(partitions).
     #[doc(alias("TxnOffsetCommit", "commitTransactionalOffset"))]
     pub fn stage_offsets(
         &mut self,
@@ -93,9 +91,9 @@ impl GroupCoordinator {
         self.finish_offsets(context.batch(), request, response, env);
     }
 
-    /// `WriteTxnMarkers`, for this partition: the producer's pending offsets count from now on, or
-    /// never. The marker comes back as a [write](GroupWriteKind::Marker): do not write it yourself.
-    /// O(s log n), with s pending offsets.
+    /// `WriteTxnMarkers`, for this partition: commits or aborts the producer's pending offsets. The
+    /// coordinator emits the marker as a [write](GroupWriteKind::Marker): do not append it
+    /// yourself. O(s log n), with s pending offsets.
     pub fn end_transaction(
         &mut self,
         request: RequestId,
@@ -108,8 +106,8 @@ impl GroupCoordinator {
 
     /// `OffsetFetch`, for one group. O(partitions).
     ///
-    /// Without `require_stable` it returns at once what is replicated, after a look at each change
-    /// of members that is not. Else the response waits for all that was written before.
+    /// Without `require_stable` it responds at once with the replicated offsets, after scanning the
+    /// uncommitted member changes. Otherwise the response waits for all earlier writes.
     pub fn fetch_offsets(
         &mut self,
         request: RequestId,
@@ -126,7 +124,7 @@ impl GroupCoordinator {
             self.runtime.serve_offsets()?;
             self.runtime.journal.store.fetch(fetch, view, Some(env.image))
         };
-        // A fetch depends on nothing but its member, so no more of the group is rolled back.
+        // A fetch depends only on its member, so the rest of the group is not rolled back.
         let read_as = |member: Option<(i32, bool)>| {
             let assignment_epoch = &|_: &OffsetToCommit<'_>| None;
             let member = member.map(|(epoch, is_classic)| MemberView {
@@ -178,8 +176,9 @@ impl GroupCoordinator {
         }
     }
 
-    /// Writes the tombstones, and keeps the topics for a retry, in case the log refuses them. In a
-    /// retry an offset without a topic id stays: by now it may be of a new topic of the same name.
+    /// Writes the offset tombstones, and keeps the topics for a retry in case the log rejects the
+    /// write. A retry keeps offsets without a topic id: they may belong to a recreated topic by
+    /// now.
     fn delete_offsets_of_topics(
         &mut self,
         topics: &[ChangedTopic],
@@ -195,10 +194,10 @@ impl GroupCoordinator {
         }
     }
 
-    /// Takes the next record of the partition from a batch of a producer's transaction. O(bytes).
+    /// Replays the next record of the partition, from a transactional batch. O(bytes).
     ///
     /// # Errors
-    /// [`GroupRecordError`], as of [`replay`](Self::replay).
+    /// [`GroupRecordError`], as for [`replay`](Self::replay).
     pub fn replay_staged(
         &mut self,
         producer_id: i64,
@@ -214,17 +213,19 @@ impl GroupCoordinator {
         Ok(())
     }
 
-    /// Takes the control record that ends the transaction of a producer, in the order of the
-    /// log.
+    /// Replays the transaction marker that commits or aborts a producer's transaction, in log
+    /// order.
+    #[doc(alias = "replayEndTransactionMarker")]
     pub fn replay_end(&mut self, producer_id: i64, is_committed: bool) {
         self.runtime.replay_end(producer_id, is_committed);
     }
 
-    /// Replays the record of an offset, or the tombstone of a group. A simple group is a
-    /// placeholder until a record of the group comes.
+    /// Replays an offset record, or the tombstone of a group. A simple group is a placeholder until
+    /// a group record is replayed.
     ///
-    /// Deviation: that group goes with its last offset. In Kafka a deleted group comes back empty
-    /// if compaction has removed its tombstone and left an offset with that offset's tombstone.
+    /// Deviation: the placeholder is removed with its last offset. In Kafka a deleted group comes
+    /// back empty if compaction has removed its tombstone and left an offset with that offset's
+    /// tombstone.
     pub(super) fn replay_offset(&mut self, record: &GroupRecord<'_>, producer_id: Option<i64>) {
         self.runtime.journal.store.replay(record, producer_id);
         let Some(id) = record.group_id().as_str() else { return };
@@ -241,8 +242,8 @@ impl GroupCoordinator {
         }
     }
 
-    /// The log was read: groups that have nothing but offsets exist from now on, and the retention
-    /// of empty groups counts.
+    /// Finishes the load of offsets: creates simple groups for offsets without a group, and starts
+    /// the retention period of empty groups.
     pub(super) fn offsets_are_loaded(&mut self, env: &GroupEnv<'_>) {
         self.runtime.journal.store.loaded();
         let simple: Vec<Box<str>> = { self.runtime.journal.store.known() }
@@ -266,13 +267,13 @@ impl GroupCoordinator {
         self.schedule_expiration(env);
     }
 
-    /// Makes a group that exists only because offsets were committed in its name.
+    /// Creates a simple group, which exists only to store committed offsets.
     fn put_simple_group(&mut self, id: &str, time: Timestamp) -> Undo {
         let group = ClassicGroup::new(self.config.offsets.hash_seed, time);
         self.put_group(None, id, Kind::Classic(group)).1
     }
 
-    /// Lets expirations look at groups that have become empty.
+    /// Registers the groups that have become empty for offset expiration.
     pub(super) fn watch_emptied(&mut self, env: &GroupEnv<'_>) {
         while let Some(key) = self.emptied.pop() {
             let Some(group) = self.groups.get_mut(key) else { continue };
@@ -289,9 +290,8 @@ impl GroupCoordinator {
         }
     }
 
-    /// Deletes offsets that have expired, and groups that are unused. O(1) if there is nothing to
-    /// do. One call takes a bounded number of groups; for the rest the expiration is due again at
-    /// once.
+    /// Deletes expired offsets and unused groups. O(1) if there is nothing to do. One call handles
+    /// a bounded number of groups; if more remain, the next call is due at once.
     pub(super) fn expire_offsets(&mut self, env: &mut GroupEnv<'_>) {
         let mut cursor = self.expiration_cursor.take();
         if cursor.is_none() && !self.deleted_topics.is_empty() {
@@ -328,7 +328,7 @@ impl GroupCoordinator {
         let group = key.and_then(|key| self.groups.get(key)).map(|it| &it.kind);
         let may_go = match group {
             Some(Kind::Streams(group)) => !self.per_type.streams.may_hold_description(group),
-            // Its own coordinator decides that.
+            // Only a coordinator that supports this group type may delete the group.
             Some(Kind::Unsupported(_)) => false,
             Some(Kind::Classic(_) | Kind::Consumer(_)) | None => true,
         };
@@ -341,7 +341,8 @@ impl GroupCoordinator {
         }
     }
 
-    /// Ends an operation whose records are in a batch of this kind. A refused one is rolled back.
+    /// Finishes an operation whose records need a batch of this kind. Rolls it back if `response`
+    /// is an error.
     fn finish_offsets(
         &mut self,
         kind: GroupWriteKind,
@@ -360,7 +361,7 @@ impl GroupCoordinator {
     }
 }
 
-/// Calls `with` with a group as its offsets see it, and the member that a request names.
+/// Calls `with` with the offset store's view of a group and of the request's member.
 fn with_view<R>(
     group: Option<&Kind>,
     member_id: &str,
@@ -405,8 +406,8 @@ fn with_view<R>(
         }
         Some(Kind::Unsupported(group)) if group.is_share() => with(Some(&GroupView::Share)),
         Some(Kind::Unsupported(group)) => {
-            // Deviation: the members of a streams group and their topics are not known here. None
-            // may commit, and no offset expires or is deleted by itself.
+            // Deviation: the members of a streams group and their topics are not known here. No
+            // member may commit, and no offset expires or can be deleted individually.
             let empty_since = group.is_empty().then_some(Timestamp::default());
             let view = ConsumerView { empty_since, topics: Topics::Unknown, member: None };
             with(Some(&GroupView::Consumer(view)))
@@ -414,7 +415,8 @@ fn with_view<R>(
     }
 }
 
-/// `epoch` returns the epoch at which a member got the partition of an offset.
+/// Like `with_view`, for a consumer or streams group. `epoch` returns the epoch at which an
+/// offset's partition was assigned to the member.
 fn with_modern<K: GroupType, R>(
     group: &ModernGroup<K>,
     member_id: &str,

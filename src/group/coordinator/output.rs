@@ -1,5 +1,5 @@
-//! What the host of a group coordinator has to do: in enums that later releases may extend, and in
-//! the released ones that cannot grow.
+//! The outputs of a group coordinator: the non-exhaustive enums [`GroupOutput`] and
+//! [`GroupResponse`], and their exhaustive counterparts [`GroupEffect`] and [`GroupAnswer`].
 
 use alloc::boxed::Box;
 use alloc::string::String;
@@ -18,17 +18,16 @@ use crate::group::runtime::{GroupWrite, WriteFailure};
 use crate::group::streams::{StreamsGroupDescription, StreamsGroupError, StreamsHeartbeatResponse};
 use crate::request_id::RequestId;
 
-/// What the host has to do, from [`poll`](GroupCoordinator::poll). Execute outputs in the
-/// order in which they come.
+/// An action for the host, from [`poll`](GroupCoordinator::poll). Execute outputs in order.
 ///
-/// A new variant comes only with a feature that the host has turned on, so a host may treat one
-/// that it does not know as a bug.
+/// A new variant is emitted only for a feature that the host has turned on, so a host may treat an
+/// unknown variant as a bug.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum GroupOutput {
     /// Append this batch, of the kind that [`GroupWrite::kind`] names, to the coordinator's
-    /// partition. Then call [`appended`](GroupCoordinator::appended) with the result, also
-    /// if it failed. No other write comes before that.
+    /// partition. Then call [`appended`](GroupCoordinator::appended) with the result, even on
+    /// failure. No further `Append` is emitted until then.
     Append(GroupWrite),
     /// Send the response to a request.
     Respond {
@@ -51,7 +50,7 @@ pub enum GroupOutput {
     },
 }
 
-/// The response to a request, by the name of its API.
+/// The response to a request, with one variant per API.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum GroupResponse {
@@ -93,7 +92,7 @@ impl From<ClassicResponse> for GroupResponse {
 }
 
 impl GroupResponse {
-    /// The response once its write is committed, or one of the same kind with the failure.
+    /// Returns this response if its write committed, else an error response of the same API.
     pub(super) fn after(self, result: Result<(), WriteFailure>) -> Self {
         let Err(failure) = result else { return self };
         let code = failure.code();
@@ -133,7 +132,7 @@ impl GroupResponse {
         }
     }
 
-    /// The same response in the enum that cannot grow, if that has its variant.
+    /// Converts to [`GroupAnswer`]; `None` if that enum has no such variant.
     pub(super) fn into_answer(self) -> Option<GroupAnswer> {
         Some(match self {
             Self::JoinGroup(response) => GroupAnswer::Join(response),
@@ -150,8 +149,8 @@ impl GroupResponse {
     }
 }
 
-/// What the host has to do, in this order. New hosts use [`GroupOutput`],
-/// because this enum cannot grow.
+/// An action for the host, to be executed in order. New hosts use [`GroupOutput`], because this
+/// enum is exhaustive and cannot gain variants.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[allow(clippy::exhaustive_enums, reason = "a host carries out all of them")]
 pub enum GroupEffect {
@@ -176,8 +175,8 @@ pub enum GroupEffect {
     },
 }
 
-/// The response to a request. New hosts use [`GroupResponse`], because this
-/// enum cannot grow.
+/// The response to a request. New hosts use [`GroupResponse`], because this enum is exhaustive and
+/// cannot gain variants.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[allow(clippy::exhaustive_enums, reason = "one for each request")]
 pub enum GroupAnswer {
@@ -198,7 +197,7 @@ pub enum GroupAnswer {
 }
 
 impl GroupCoordinator {
-    /// The next thing to do; they must take effect in this order. O(1). New hosts call
+    /// Returns the next effect. Execute effects in order. O(1). New hosts call
     /// [`poll`](Self::poll), and so does a host with streams groups: their responses are dropped
     /// here, with an `ERROR` event, and with a panic in a debug build.
     pub fn poll_effect(&mut self) -> Option<GroupEffect> {

@@ -1,5 +1,5 @@
-//! Undo entries: rolling back a refused write or a refused request, and reading groups as far as
-//! the log is committed.
+//! Undo entries: rolling back a rejected write or request, and reading the committed state of
+//! groups.
 
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
@@ -18,13 +18,13 @@ use crate::group::subscriptions::Unused;
 use crate::sort::sort_by_key;
 use crate::time::Monotonic;
 
-/// A rolled-back assignment with so many records is too expensive to repeat at once.
+/// A group backs off after the rollback of an assignment with at least this many records.
 const MANY_RECORDS: usize = 100;
 
-/// Rolls back one change.
+/// The undo entry of one change.
 #[derive(Clone, Debug)]
 pub(super) enum Undo {
-    /// The group with this key is what it was: another one, or none.
+    /// Restores the group that had this key before, or removes the group if there was none.
     Group {
         key: GroupKey,
         before: Option<Box<Group>>,
@@ -34,7 +34,7 @@ pub(super) enum Undo {
 }
 
 impl Undo {
-    /// The key of the group that it changes.
+    /// The key of the group that this entry changes.
     pub(super) const fn group(&self) -> GroupKey {
         match self {
             Self::Group { key, .. } => *key,
@@ -66,11 +66,11 @@ impl HeapSize for Undo {
     }
 }
 
-/// What a refused write had done to one group.
+/// A summary of the changes that a rejected write made to one group.
 #[derive(Clone, Debug, Default)]
 struct RefusedWork {
     records: usize,
-    /// It had created, replaced or removed the group as a whole.
+    /// The write created, replaced or removed the whole group.
     is_whole: bool,
     is_assignment: bool,
     is_resolution: bool,
@@ -85,7 +85,7 @@ impl RefusedWork {
 }
 
 impl GroupCoordinator {
-    /// Drops what the current operation has written, and rolls back what it has changed.
+    /// Aborts the current operation: drops its records, and rolls back its changes.
     pub(super) fn abandon(&mut self) {
         let undone = self.runtime.journal.abandon();
         self.roll_back_all(undone);
@@ -133,7 +133,7 @@ impl GroupCoordinator {
         }
     }
 
-    /// To be called before the rollback.
+    /// Summarizes `undone` per group. Call it before the rollback.
     fn refused_work(&self, undone: &[Undo]) -> Vec<(GroupKey, RefusedWork)> {
         let mut groups = BTreeMap::<GroupKey, RefusedWork>::new();
         for undo in undone {
@@ -157,7 +157,7 @@ impl GroupCoordinator {
         groups.into_iter().collect()
     }
 
-    /// Keeps a group from repeating expensive work at once.
+    /// Starts a back-off, so that a group does not repeat expensive work at once.
     fn back_off(&mut self, key: GroupKey, work: &RefusedWork, is_oversized: bool, now: Monotonic) {
         let Some(Group { id, backoff, .. }) = self.groups.get_mut(key) else { return };
         let group = &**id;
@@ -171,8 +171,8 @@ impl GroupCoordinator {
         }
     }
 
-    /// Restores what no record holds. `has_new_image` is whether the metadata has changed since
-    /// the write was made.
+    /// Restores the state that is not persisted, such as timers. `has_new_image` is whether the
+    /// metadata image has changed since the write began.
     fn restore<K: Coordinated>(
         &mut self,
         key: GroupKey,
@@ -182,7 +182,7 @@ impl GroupCoordinator {
     ) {
         if let Some(mut handle) = self.modern::<K>(key, env) {
             if has_new_image {
-                // The metadata change looked for the group under the topics of the refused write.
+                // The metadata change was matched against the rolled-back subscription.
                 handle.group.metadata.request_refresh();
             }
             handle.restore_timers((!work.is_whole).then_some(work.members));
@@ -194,7 +194,7 @@ impl GroupCoordinator {
         }
     }
 
-    /// Returns the timers of the members that are gone, newest first.
+    /// Applies the undo entries. Returns the timers of the members that this removes, newest first.
     fn roll_back_all(&mut self, undone: Vec<Undo>) -> Vec<DroppedTimers> {
         let groups: Vec<GroupKey> = undone.iter().map(Undo::group).collect();
         let mut dropped = Vec::new();
@@ -234,7 +234,7 @@ impl GroupCoordinator {
             self.rolled_back.push(group);
         }
         let Some(mut group) = before else { return };
-        // What was queued for its timers has gone in the meantime, or is skipped.
+        // The old queue entries of its timers have been popped in the meantime, or are skipped.
         match &mut group.kind {
             Kind::Classic(classic) => classic.resume_timers(key, &mut self.runtime.timers),
             Kind::Consumer(consumer) => consumer.resume_timers(key, &mut self.runtime.timers),
@@ -246,8 +246,7 @@ impl GroupCoordinator {
         self.emptied.push(key);
     }
 
-    /// The group with this id, as far as the log is committed. O(1), and O(changes of groups that
-    /// are not committed).
+    /// Returns the committed state of a group. O(1), and O(uncommitted group changes).
     pub(super) fn committed_group(&self, group_id: &str) -> Option<CommittedGroup<'_>> {
         let live = self.groups.find(group_id);
         let mut found = live.map(|(key, group)| (key, CommittedGroup::of(group)));
@@ -264,7 +263,7 @@ impl GroupCoordinator {
         found.map(|(_, group)| group)
     }
 
-    /// All groups, as far as the log is committed. O(groups and their changes that are not).
+    /// Returns the committed state of all groups. O(groups and uncommitted changes).
     pub(super) fn committed_groups(&self) -> impl Iterator<Item = CommittedGroup<'_>> {
         let mut changed = BTreeMap::new();
         for change in self.runtime.journal.changes().rev() {
@@ -280,29 +279,30 @@ impl GroupCoordinator {
     }
 }
 
-/// A group as far as the log is committed. A classic group that exists is shown as it is now.
+/// The committed state of a group. For a classic group only its existence is as of the last commit;
+/// its state is current.
 #[derive(Debug)]
 pub(super) struct CommittedGroup<'a> {
     pub(super) id: &'a str,
     pub(super) kind: &'a Kind,
-    /// The undo entries of its records that do not count yet, the newest first.
+    /// The undo entries of the group's uncommitted records, newest first.
     later: Vec<&'a Undo>,
 }
 
 impl<'a> CommittedGroup<'a> {
-    /// A group all of whose changes count.
+    /// Views a group with all its changes, committed or not.
     pub(super) fn of(group: &'a Group) -> Self {
         Self { id: &group.id, kind: &group.kind, later: Vec::new() }
     }
 
-    /// Its records that do not count yet, the newest first.
+    /// The undo entries of the group's uncommitted records, newest first.
     pub(super) fn later<K: Coordinated + 'a>(
         &self,
     ) -> impl DoubleEndedIterator<Item = &'a ModernUndo<K>> {
         self.later.iter().copied().filter_map(K::of_undo)
     }
 
-    /// The state of its `group` before those records.
+    /// The state of `group` before its uncommitted records.
     pub(super) fn state<K: Coordinated + 'a>(&self, group: &ModernGroup<K>) -> K::State {
         self.later::<K>().next_back().map_or_else(|| K::state(group), |undo| undo.state)
     }

@@ -1,4 +1,4 @@
-//! The requests to streams groups, and what the barrier of topology descriptions needs of them.
+//! The requests to streams groups, and the coordinator's side of the topology description barrier.
 
 use alloc::boxed::Box;
 use alloc::collections::{BTreeSet, VecDeque};
@@ -23,7 +23,7 @@ use crate::group::streams::{
 use crate::group_record::{GroupRecordError, StreamsGroupRecord, StreamsRecordValue};
 use crate::request_id::RequestId;
 
-/// What streams groups keep outside of their groups.
+/// The coordinator-wide state of streams groups.
 #[derive(Clone, Debug)]
 pub(super) struct StreamsState {
     default: EffectiveConfig,
@@ -51,7 +51,7 @@ impl StreamsState {
         self.overrides.get(group_id).unwrap_or(&self.default)
     }
 
-    /// Whether a group has to stay, because the plugin may hold its description.
+    /// Whether the plugin may store a topology description of the group, which blocks its deletion.
     ///
     /// Deviation: this holds for `DeleteGroups` and for a conversion too, when their tombstones are
     /// written. Kafka checks only before it calls the plugin, so a push in between leaks.
@@ -60,8 +60,8 @@ impl StreamsState {
         self.has_plugin && stored != DescriptionEpochs::NONE.stored
     }
 
-    /// Notes the groups whose topology epochs differ before and after these changes, which are
-    /// still applied.
+    /// Queues a `Changed` event for each group whose topology epochs these changes alter. The
+    /// changes must still be applied.
     pub(super) fn note_changes<'u>(
         &mut self,
         changes: impl Iterator<Item = &'u Undo>,
@@ -86,7 +86,7 @@ impl StreamsState {
         }
     }
 
-    /// Notes those of these groups that are streams groups.
+    /// Queues a `Changed` event for each streams group in `groups`.
     pub(super) fn note_groups<'g>(&mut self, groups: impl IntoIterator<Item = &'g Group>) {
         for group in groups {
             if self.has_plugin && matches!(group.kind, Kind::Streams(_)) {
@@ -109,13 +109,13 @@ impl GroupCoordinator {
     /// reports its tasks, receives its assignment, or leaves. The response comes from
     /// [`poll`](Self::poll); [`poll_effect`](Self::poll_effect) cannot return it.
     ///
-    /// The host has checked before that the feature `streams.version` is on (else
+    /// The host must first check that the feature `streams.version` is on (else
     /// `UNSUPPORTED_VERSION`), and that the client may read the group and describe the
     /// [topics](crate::group_record::StreamsTopology::topics) of its topology.
     ///
     /// A heartbeat of a stable member without optional fields is O(1), and allocates nothing unless
-    /// the response has a status. Reported tasks and task offsets cost O(n log n) in their number.
-    /// A new target assignment costs O(members and tasks), and what the assignor takes.
+    /// the response has a status. Reported tasks and task offsets cost O(n log n) in their count. A
+    /// new target assignment costs O(members and tasks), plus the assignor's cost.
     pub fn streams_heartbeat(
         &mut self,
         request: RequestId,
@@ -141,7 +141,8 @@ impl GroupCoordinator {
     /// Checks that requests of streams groups are served now. O(1).
     ///
     /// # Errors
-    /// `Disabled`; `Unavailable` while the partition is loaded, and after it is closed.
+    /// `Disabled`; `Unavailable` while the partition is loading, and after the coordinator is
+    /// closed.
     pub fn check_streams_available(&self) -> Result<(), StreamsGroupError> {
         self.config.streams.as_ref().ok_or(StreamsGroupError::Disabled)?;
         self.runtime.serve().map_err(|code| StreamsGroupError::Unavailable { code })
@@ -156,7 +157,7 @@ impl GroupCoordinator {
         heartbeat.validate()?;
         let (id, joins) = (heartbeat.group_id, heartbeat.member_epoch == JOIN);
         if joins {
-            // A join may write each time that it is repeated.
+            // Even a retried join may write, so check the backlog of pending writes.
             self.quota().check(Usage::NONE)?;
         }
         let found = self.groups.find(id).map(|(key, group)| (key, &group.kind));
@@ -189,8 +190,8 @@ impl GroupCoordinator {
         Ok(response)
     }
 
-    /// `StreamsGroupDescribe`: a streams group as far as the log is committed. O(size of the
-    /// group), and O(changes that are not committed).
+    /// `StreamsGroupDescribe`: returns the committed state of a streams group. O(size of the
+    /// group), and O(uncommitted changes).
     ///
     /// # Errors
     /// `GroupNotFound`, `Disabled`, `Unavailable`.
@@ -207,9 +208,9 @@ impl GroupCoordinator {
         }
     }
 
-    /// Sets the overrides of a streams group; the default removes all. The group need not exist.
-    /// The host calls this for each group with `streams.*` configs before it calls
-    /// [`loaded`](Self::loaded), and when they change. They count from the next heartbeat on.
+    /// Sets the config overrides of a streams group; the default value removes them. The group need
+    /// not exist. The host calls this for each group with `streams.*` configs before it calls
+    /// [`loaded`](Self::loaded), and when they change. They apply from the next heartbeat on.
     pub fn configure_streams(&mut self, group_id: &str, settings: StreamsSettings) {
         let overrides = &mut self.per_type.streams.overrides;
         match self.config.streams.as_ref().filter(|_| settings != StreamsSettings::default()) {
@@ -218,12 +219,12 @@ impl GroupCoordinator {
         };
     }
 
-    /// The topology epochs of a streams group with all that was written, committed or not. O(1).
+    /// The topology epochs of a streams group, including uncommitted changes. O(1).
     pub fn topology_epochs(&self, group_id: &str) -> Option<TopologyEpochs> {
         epochs_of(&self.groups.find(group_id)?.1.kind)
     }
 
-    /// The same as far as the log is committed. O(changes that are not committed).
+    /// The committed topology epochs of a streams group. O(uncommitted changes).
     pub fn committed_topology_epochs(&self, group_id: &str) -> Option<TopologyEpochs> {
         let committed = self.committed_group(group_id)?;
         Some(committed.state(Streams::of(committed.kind)?).epochs)
@@ -241,12 +242,12 @@ impl GroupCoordinator {
         self.runtime.journal.store.has_offsets(group_id.into())
     }
 
-    /// Writes the records of these streams groups with other description epochs, and all else as it
-    /// is. Groups that are gone are left out. O(groups).
+    /// Rewrites the group records of these streams groups, changing only their description epochs.
+    /// Skips groups that no longer exist. O(groups).
     ///
-    /// [`DescriptionEvent::Written`] brings `tag` back when these records and all earlier ones are
+    /// [`DescriptionEvent::Written`] returns `tag` when these records and all earlier ones are
     /// committed, so a call without groups only waits for that. The records may be split into
-    /// several batches, of which the first are in the log although the write fails.
+    /// several batches, so a failed write can leave the first batches in the log.
     pub fn write_description_epochs(
         &mut self,
         tag: u64,
@@ -265,9 +266,10 @@ impl GroupCoordinator {
         self.finish_operation(Some(DeferredEvent::DescriptionEpochsWritten(tag)), env);
     }
 
-    /// The next event for the barrier of topology descriptions. A host with a
+    /// Returns the next event for the topology description barrier. A host with a
     /// [plugin](crate::group::streams::StreamsConfig::with_description_plugin) calls this after
-    /// each other call, until it returns `None`. Changes come before results of writes. O(log n).
+    /// every other call, until it returns `None`. `Changed` events come before `Written` events.
+    /// O(log n).
     pub fn poll_description_event(&mut self) -> Option<DescriptionEvent> {
         let StreamsState { changed, written, .. } = &mut self.per_type.streams;
         let changed = changed.pop_first().map(|group_id| DescriptionEvent::Changed { group_id });

@@ -18,7 +18,7 @@ use crate::slab::{Named, Registry};
 #[derive(Clone, Debug)]
 pub(super) struct Group {
     pub(super) id: InlineString<40>,
-    /// That of its [`Incarnation`](crate::group::runtime::Incarnation).
+    /// The serial number of the group's [`Incarnation`](crate::group::runtime::Incarnation).
     pub(super) serial: u64,
     pub(super) kind: Kind,
     pub(super) backoff: Backoff,
@@ -30,7 +30,7 @@ impl Named for Group {
     }
 }
 
-/// What kind of group it is.
+/// The group type, with the state of that type.
 #[derive(Clone, Debug)]
 pub(super) enum Kind {
     Classic(ClassicGroup),
@@ -66,12 +66,13 @@ impl Totals {
 }
 
 impl Group {
-    /// About what a group takes before it has members or offsets.
+    /// The estimated quota usage of a group without members or offsets.
     pub(super) const fn new_usage(id: &str) -> Usage {
         Usage { groups: 1, bytes: size_of::<Self>() + heap::allocation(id.len()), ..Usage::NONE }
     }
 
-    /// Lets metadata changes find it by its topics, in place of a former group with its id.
+    /// Registers the group's topics in `subscriptions`, replacing those of an earlier group with
+    /// its id.
     pub(super) fn subscribe(&self, subscriptions: &mut Subscriptions) {
         match &self.kind {
             Kind::Consumer(group) => subscriptions.subscribe(&self.id, group.own.topics()),
@@ -97,12 +98,12 @@ impl HeapSize for Group {
 
 /// All groups, by id and by key.
 ///
-/// A group that is borrowed mutably leaves the totals, and is counted anew when the next one is
-/// borrowed. So the totals are right whatever a caller does to a group.
+/// A mutably borrowed group is subtracted from the totals, and added back when the next one is
+/// borrowed. So the totals stay correct whatever a caller does to a group.
 #[derive(Clone, Debug)]
 pub(super) struct GroupTable {
     groups: Registry<Group>,
-    /// Of all groups but `borrowed`.
+    /// The totals of all groups except `borrowed`.
     totals: Totals,
     borrowed: Option<GroupKey>,
 }
@@ -127,7 +128,7 @@ impl GroupTable {
         totals
     }
 
-    /// Takes a group, or a vacant key, out of the totals.
+    /// Marks `key`, which may be vacant, as borrowed, and subtracts its group from the totals.
     fn borrow(&mut self, key: Option<GroupKey>) {
         if self.borrowed != key {
             debug_assert!(self.is_consistent(), "the indexes of a group are out of date");
@@ -197,7 +198,7 @@ impl GroupTable {
         self.groups.put_back(key.0, group);
     }
 
-    /// Where a group holds a timer. `None` if its owner is gone.
+    /// Returns the slot of a timer. `None` if its group or member is gone.
     pub(super) fn timer(&mut self, key: TimerKey) -> Option<&mut Option<Timer>> {
         match (&mut self.get_mut(key.group())?.kind, key) {
             (Kind::Classic(group), _) => group.timer(key),
@@ -213,7 +214,7 @@ impl GroupTable {
     }
 }
 
-/// What kind of group it is.
+/// A group type that this coordinator does not serve.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum UnsupportedType {
     Share,
@@ -228,8 +229,8 @@ impl UnsupportedType {
         }
     }
 
-    /// The type of group that has records with this key type, other than the record of the group
-    /// itself, and what they describe.
+    /// Maps a record key type to its group type and subject. `None` for the group's own metadata
+    /// record, and for other group types.
     pub(super) const fn of_key(key_type: i16) -> Option<(Self, Subject)> {
         match key_type {
             10 => Some((Self::Share, Subject::Member)),
@@ -260,7 +261,7 @@ pub(super) struct UnsupportedGroup {
     pub(super) kind: UnsupportedType,
     /// The ids of its members.
     pub(super) members: BTreeSet<Box<[u8]>>,
-    /// The memory of those ids.
+    /// The heap size of the member ids.
     pub(super) id_bytes: usize,
 }
 
@@ -279,8 +280,8 @@ impl UnsupportedGroup {
         self.members.is_empty()
     }
 
-    /// Its state, as far as it is known here: nothing is assigned to the members of a
-    /// streams group.
+    /// The name of the group's state, as far as it is known here: members of a streams group get no
+    /// assignment.
     pub(super) fn state(&self) -> &'static str {
         match self.kind {
             _ if self.is_empty() => "Empty",

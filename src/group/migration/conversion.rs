@@ -1,5 +1,5 @@
-//! Groups that change their type. A classic group is upgraded when a member of the consumer
-//! protocol joins it, and a consumer group is downgraded when its last such member goes.
+//! Online migration. A classic group is upgraded when a member of the consumer protocol joins it,
+//! and a consumer group is downgraded when its last such member leaves.
 
 use alloc::boxed::Box;
 use alloc::sync::Arc;
@@ -27,24 +27,24 @@ use crate::sort::{sort, sort_by_key};
 use crate::time::Timestamp;
 use crate::topic::TopicIdPartition;
 
-/// A member of the classic group, as it is in the consumer group.
+/// A member of the classic group, converted for the consumer group.
 struct Converted {
     id: Box<str>,
     metadata: MemberMetadata,
-    /// What it was assigned, and what it may still read.
+    /// The partitions that it was assigned, or may still consume.
     owned: Vec<TopicIdPartition>,
 }
 
 /// Why a member may own a partition, the strongest reason first.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Claim {
-    /// It reads the partition, and is to go on.
+    /// The member consumes the partition, and keeps it.
     Keeps,
-    /// It may still read the partition, and has to revoke it.
+    /// The member may still consume the partition, and has to revoke it.
     Releases,
-    /// Its last `JoinGroup` has the partition as owned, and it may not have revoked it yet.
+    /// The member's last `JoinGroup` reported the partition as owned; it may not be revoked yet.
     Reported,
-    /// It was assigned the partition, and may not know yet.
+    /// The partition is assigned to the member, which may not have synced yet.
     Awaits,
 }
 
@@ -54,7 +54,7 @@ impl Claim {
     }
 }
 
-/// What a classic group becomes.
+/// The contents of the consumer group that a classic group is upgraded to.
 pub(in crate::group) struct Upgrade {
     members: Vec<Converted>,
     epoch: i32,
@@ -63,14 +63,14 @@ pub(in crate::group) struct Upgrade {
 }
 
 impl Upgrade {
-    /// Deviation: Kafka fails, and ends the new consumer for good, during the first rebalance of a
-    /// group, if a member does not support the protocol of the last generation, and if the leader
-    /// has given a partition to two members.
+    /// Deviation: Kafka fails with an error that is fatal for the new consumer in three cases:
+    /// during the group's first rebalance, if a member does not support the last generation's
+    /// protocol, and if the leader assigned a partition to two members.
     ///
     /// # Errors
-    /// `NoGroup`, if the policy, the size or the members of the group do not permit it.
+    /// `NoGroup`, if the policy, the size or the members of the group do not permit an upgrade.
     /// `Unavailable`, until the members of a group that was loaded right after a downgrade have
-    /// joined again.
+    /// rejoined.
     pub(in crate::group) fn new(
         classic: &ClassicGroup,
         backoff: &Backoff,
@@ -85,14 +85,14 @@ impl Upgrade {
             return Err(refused);
         }
         backoff.may_rebalance(env.now)?;
-        // Deviation: Kafka takes the target for what members read, and gives a partition to a
-        // second reader.
+        // Deviation: Kafka assumes that members own their targets, and gives a partition to a
+        // second consumer.
         if !classic.knows_owners() {
             let code = ErrorCode::CoordinatorLoadInProgress;
             return Err(ConsumerGroupError::Unavailable { code });
         }
         let (members, is_moving) = convert(classic, env.image).ok_or(refused)?;
-        // Members are never in epoch 0, which is that of clients that join.
+        // Members never have epoch 0, which is reserved for join requests.
         let epoch = classic.generation.max(i32::from(!members.is_empty()));
         let was_reconciled = classic.state == ClassicGroupState::Stable
             && !is_moving
@@ -101,7 +101,7 @@ impl Upgrade {
         Ok(Self { members, epoch, was_reconciled })
     }
 
-    /// What it adds to the memory in use.
+    /// The quota usage that the upgrade adds.
     pub(in crate::group) fn growth(&self) -> Usage {
         let bytes = self
             .members
@@ -163,8 +163,9 @@ fn is_covered(group: &ConsumerGroup, image: &dyn MetadataImage) -> bool {
     read.count() == partitions.sum::<usize>()
 }
 
-/// The members by id, and whether one of them keeps a partition that it has to revoke. `None` if
-/// the subscription of one of them cannot be read, or if its assignor has added user data.
+/// Returns the converted members sorted by id, and whether one still owns a partition that it has
+/// to revoke. `None` if a subscription or assignment cannot be decoded, or an assignment has user
+/// data.
 fn convert(group: &ClassicGroup, image: &dyn MetadataImage) -> Option<(Vec<Converted>, bool)> {
     let protocol = group.protocol.as_deref().unwrap_or_default();
     let mut slots: Vec<_> = group.members.iter().collect();
@@ -193,8 +194,8 @@ fn convert(group: &ClassicGroup, image: &dyn MetadataImage) -> Option<(Vec<Conve
     sort(&mut claimed);
     let mut is_moving = false;
     for rivals in claimed.chunk_by(|(one, ..), (next, ..)| one == next) {
-        // Of members that were all assigned the partition, the first owns it. Otherwise the one
-        // that most certainly reads it does.
+        // If all claimants were assigned the partition, the first owns it. Otherwise the strongest
+        // claim wins.
         let is_held = rivals.iter().any(|&(.., claim)| claim.is_leaving());
         let &(partition, index, claim) =
             rivals.iter().min_by_key(|&&(.., claim)| is_held.then_some(claim))?;
@@ -204,10 +205,10 @@ fn convert(group: &ClassicGroup, image: &dyn MetadataImage) -> Option<(Vec<Conve
     Some((members, is_moving))
 }
 
-/// What a member was assigned, and what it may still read.
+/// A member's claims: the partitions that it was assigned, or may still consume.
 ///
-/// Deviation: a member owns a partition until it joins without it. Kafka takes all that is not in
-/// the last assignment for free, and gives it to the new member at once (KAFKA-21684).
+/// Deviation: a member owns a partition until it rejoins without it. Kafka treats partitions that
+/// are not in the last assignment as free, and gives them to the new member at once (KAFKA-21684).
 fn claims(
     member: &Member,
     subscription: &Subscription<'_>,
@@ -227,7 +228,7 @@ fn claims(
     Some(read.chain(unsure).chain(assigned.iter().map(|&it| (it, Claim::Awaits))).collect())
 }
 
-/// The partitions of an assignment, in order. `None` if it cannot be read, or has user data.
+/// The sorted partitions of an assignment. `None` if it cannot be decoded, or has user data.
 fn partitions_in(bytes: &[u8], image: &dyn MetadataImage) -> Option<Vec<TopicIdPartition>> {
     if bytes.is_empty() {
         return Some(Vec::new());
@@ -236,7 +237,7 @@ fn partitions_in(bytes: &[u8], image: &dyn MetadataImage) -> Option<Vec<TopicIdP
     if assignment.user_data.is_some_and(|data| !data.is_empty()) {
         return None;
     }
-    // Of a topic that comes twice the last entry counts.
+    // If a topic is listed twice, the last entry wins.
     let mut topics: Vec<_> = assignment.partitions.iter().collect();
     topics.reverse();
     sort_by_key(&mut topics, |it| it.topic);
@@ -253,14 +254,15 @@ enum Cause<'a> {
     Joiner(&'a str),
 }
 
-/// A classic group that the rejoin of a static member has made, and that is not in place yet.
+/// The classic group from a downgrade by a static member's rejoin, before it replaces the consumer
+/// group.
 pub(in crate::group) struct JoinerDowngrade {
     pub(in crate::group) classic: ClassicGroup,
     pub(in crate::group) needs_rebalance: bool,
 }
 
 impl ConsumerGroup {
-    /// Whether each member but this one has received all of its current target.
+    /// Whether each member except `member_id` has received its whole target assignment.
     fn is_reconciled_without(&self, member_id: &str) -> bool {
         let is_reconciled = |member: &ConsumerMember| {
             let assignment = member.assignment();
@@ -277,15 +279,15 @@ impl ConsumerGroup {
 }
 
 impl ConsumerGroupMut<'_> {
-    /// Whether the group is downgraded if so many members remain, all of them classic. One whose
-    /// downgrade the log has just refused is not, so that its member can leave.
+    /// Whether the group may be downgraded with `members` classic members remaining. `false` right
+    /// after the log rejected a downgrade, so that the last consumer protocol member can leave.
     pub(super) fn may_downgrade(&self, members: usize) -> bool {
         (1..=self.context.classic.group_max_size).contains(&members)
             && self.backoff.may_rebalance(self.now).is_ok()
             && self.context.config.migration.downgrades()
     }
 
-    /// Begins a downgrade if only classic members remain without these.
+    /// Begins a downgrade if only classic members remain once `leavers` are removed.
     pub(in crate::group) fn downgrade_without(
         &mut self,
         leavers: &[MemberKey],

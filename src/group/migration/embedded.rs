@@ -11,7 +11,7 @@ use crate::metadata::{MetadataImage, TopicView};
 use crate::sort::{sort, sort_by_key};
 use crate::topic::{TopicIdPartition, TopicName};
 
-/// Partitions of topics that exist, in order and each once.
+/// Resolves partitions to topic ids, sorted and distinct. Skips topics that do not exist.
 pub(super) fn known_partitions<'a>(
     topics: impl Iterator<Item = TopicPartitions<'a>>,
     image: &dyn MetadataImage,
@@ -28,14 +28,14 @@ pub(super) fn known_partitions<'a>(
     known
 }
 
-/// An assignment for a member with this subscription, without topics that do not exist.
+/// Encodes an assignment in the version of `subscription`. Skips topics that do not exist.
 pub(super) fn assignment_bytes(
     subscription: &[u8],
     partitions: impl Iterator<Item = TopicIdPartition>,
     image: &dyn MetadataImage,
 ) -> Bytes {
     let mut partitions: Vec<TopicIdPartition> = partitions.collect();
-    // Each topic is named once.
+    // Sorted, so that each topic is listed once.
     sort(&mut partitions);
     let indexes: Vec<i32> = partitions.iter().map(|partition| partition.partition).collect();
     let (mut rest, mut topics) = (&*indexes, Vec::new());
@@ -57,7 +57,7 @@ pub(super) fn assignment_bytes(
     bytes.into()
 }
 
-/// The metadata of a classic member, as far as its subscription has it.
+/// The member metadata that a classic member's subscription provides: its topics and rack.
 pub(super) fn subscribed(subscription: &Subscription<'_>) -> MemberMetadata {
     let topics = subscription.topics.iter().map(|it| TopicName::from(&*it.to_str_lossy()));
     let rack_id = subscription.rack_id.filter(|rack| !rack.is_empty());

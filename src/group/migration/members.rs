@@ -1,4 +1,4 @@
-//! Requests of the classic protocol to a consumer group, in which their members take part.
+//! Classic protocol requests to a consumer group.
 
 use alloc::boxed::Box;
 use alloc::sync::Arc;
@@ -25,13 +25,13 @@ use crate::request_id::RequestId;
 use crate::sort::sort;
 use crate::topic::TopicId;
 
-/// What is left to do for a `JoinGroup` that a consumer group has accepted.
+/// The remaining step of a `JoinGroup` that a consumer group has accepted.
 pub(in crate::group) enum Joined {
     Respond(Box<ClassicMemberResponse>),
     Downgrade(Box<JoinerDowngrade>),
 }
 
-/// Why a `JoinGroup` is refused, and the member id for the response.
+/// The error of a `JoinGroup`, and the member id for its response.
 type JoinRefusal = (ClassicGroupError, Option<Arc<str>>);
 
 impl ConsumerGroupMut<'_> {
@@ -187,8 +187,8 @@ impl ConsumerGroupMut<'_> {
         })
     }
 
-    /// Gives a member its rebalance timeout to join again, unless that runs. Returns whether it
-    /// did.
+    /// Starts a member's join timer with its rebalance timeout, unless the timer is running.
+    /// Returns whether it started the timer.
     pub(in crate::group) fn start_join_timer(&mut self, key: MemberKey) -> bool {
         let member = self.group.member(key).filter(|it| it.timers.get(TimeoutKind::Join).is_none());
         let Some(metadata) = member.map(ConsumerMember::metadata) else {
@@ -200,8 +200,8 @@ impl ConsumerGroupMut<'_> {
         true
     }
 
-    /// Cancels the join timer of a member whose heartbeat failed with a refused write, if that
-    /// write was the reason to join. O(target of the member).
+    /// Cancels a member's join timer if the write that required the rejoin was rolled back.
+    /// O(target of the member).
     ///
     /// Deviation: Kafka fences the member when the timer fires.
     pub(in crate::group) fn cancel_needless_join_timer(&mut self, member_id: &str) {
@@ -238,19 +238,19 @@ fn classic_metadata(
     }
 }
 
-/// The response to a member of the classic protocol, and its timeouts from then on.
+/// A deferred response to a classic member, with the timeouts that start when it is sent.
 #[derive(Clone, Debug)]
 pub(in crate::group) struct ClassicMemberResponse {
     pub(in crate::group) request: RequestId,
     pub(in crate::group) group: Incarnation,
     pub(in crate::group) member_id: Arc<str>,
     pub(in crate::group) session_ms: i32,
-    /// How long it may take until its `SyncGroup`, if it has to send one.
+    /// The timeout for the member's `SyncGroup`, if it has to send one.
     pub(in crate::group) sync_ms: Option<i32>,
     pub(in crate::group) response: ClassicResponse,
 }
 
-/// The classic protocol's form of an error of `validate_member`.
+/// Converts an error of `validate_member` for the classic protocol.
 const fn member_error(error: ModernError) -> ClassicGroupError {
     match error {
         ModernError::FencedInstance => ClassicGroupError::FencedInstance,
@@ -259,7 +259,7 @@ const fn member_error(error: ModernError) -> ClassicGroupError {
 }
 
 impl ConsumerGroup {
-    /// The classic member that a request is from.
+    /// Validates a classic member's ids and generation, and returns its key.
     pub(in crate::group) fn classic_member(
         &self,
         member_id: &str,

@@ -1,14 +1,13 @@
-//! Members of the classic protocol in consumer groups, and groups that change from one protocol to
-//! the other while they have members.
+//! Classic members in consumer groups, and online migration between the two protocols.
 //!
 //! | | when |
 //! | --- | --- |
 //! | upgrade | the first member of the consumer protocol joins a classic group |
 //! | mixed group | members of both protocols share the topics |
-//! | downgrade | the last member of the consumer protocol goes |
+//! | downgrade | the last member of the consumer protocol leaves |
 //!
-//! A migration is one write: tombstones of what the group was, then what it is. Compaction keeps
-//! that order.
+//! A migration is one write: the tombstones of the old group, then the records of the new one.
+//! Compaction keeps that order.
 
 mod conversion;
 mod embedded;

@@ -1,4 +1,4 @@
-//! The configs that all these group types have: the broker's, and a group's overrides.
+//! The configs that consumer and streams groups share: the broker's, and a group's overrides.
 
 /// A config, with the bounds for a group's override.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -8,13 +8,13 @@ pub(in crate::group) struct Bounded {
 }
 
 impl Bounded {
-    /// The value for a group with this override. One out of bounds counts as the nearest bound.
+    /// Returns the override `own` clamped to the bounds, or the broker's value if there is none.
     pub(in crate::group) fn of(self, own: Option<i32>) -> i32 {
         let (min, max) = self.bounds;
         own.map_or(self.value, |own| own.min(max).max(min))
     }
 
-    /// Checks that `lowest` ≤ minimum ≤ value ≤ maximum, which have these names.
+    /// Checks that `lowest` ≤ minimum ≤ value ≤ maximum. The config names are for the error.
     pub(in crate::group) fn validate(
         self,
         lowest: i64,
@@ -27,7 +27,7 @@ impl Bounded {
     }
 }
 
-/// A configured assignor, which is shown and compared by its name.
+/// A configured assignor. `Debug` and `PartialEq` use only its name.
 #[derive(Clone)]
 pub(in crate::group) struct NamedAssignor<A> {
     pub(in crate::group) name: Box<str>,
@@ -35,7 +35,7 @@ pub(in crate::group) struct NamedAssignor<A> {
 }
 
 impl<A> NamedAssignor<A> {
-    /// Whether there is an assignor, and no name twice.
+    /// Whether the list is non-empty and has no duplicate names.
     pub(in crate::group) fn are_valid(all: &[Self]) -> bool {
         let is_unique = |one: &Self| all.iter().filter(|&other| other == one).count() == 1;
         !all.is_empty() && all.iter().all(is_unique)
@@ -76,8 +76,8 @@ impl Default for ModernConfig {
     }
 }
 
-/// Kafka's names of a config with this prefix: of its minimum, its value and its maximum. Without
-/// a name, those of all that [`ModernConfig::validate`] checks.
+/// Expands to Kafka's names of a config's minimum, value and maximum. With only a prefix, expands
+/// to the names of all configs that [`ModernConfig::validate`] checks.
 macro_rules! config_names {
     ($prefix:literal, $name:literal) => {
         [concat!($prefix, "min.", $name), concat!($prefix, $name), concat!($prefix, "max.", $name)]
@@ -126,7 +126,7 @@ impl ModernConfig {
     }
 }
 
-/// The configs that hold for one group.
+/// The effective configs of one group.
 #[derive(Clone, Copy, Debug)]
 #[allow(clippy::struct_field_names, reason = "the unit")]
 pub(in crate::group) struct ModernSettings {

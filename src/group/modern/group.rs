@@ -17,14 +17,14 @@ use crate::group::topic_hash::MetadataHash;
 use crate::slab::{Named, Registry};
 use crate::time::Timestamp;
 
-/// The epoch of a group, and of its target, before any record has one.
+/// The group epoch and the assignment epoch until a record sets them.
 pub(in crate::group) const FIRST_EPOCH: i32 = 1;
 
 /// The value of a record of the group, or its tombstone.
 #[derive(Clone, Debug)]
 pub(in crate::group) enum Change<'a, K: GroupType> {
     Group(K::Record),
-    /// The epoch that the target assignment was made for, and when.
+    /// The assignment epoch, and when the target assignment was computed.
     Assigned(Option<(i32, Timestamp)>),
     Metadata(&'a str, Option<Box<K::Metadata>>),
     Target(&'a str, Option<K::Target>),
@@ -39,7 +39,7 @@ impl<K: GroupType> Change<'_, K> {
     }
 }
 
-/// What a change has replaced.
+/// The previous value that undoes a `Change`.
 #[derive(Clone, Debug)]
 pub(in crate::group) enum UndoEntry<K: GroupType> {
     Group(K::Record),
@@ -47,7 +47,7 @@ pub(in crate::group) enum UndoEntry<K: GroupType> {
     /// The member with this key is new.
     NoMember(MemberKey),
     Member(MemberKey, MemberField<K>),
-    /// The last record that the log held under the member's id.
+    /// The change deleted the member's last record, and with it the member's entry.
     LastOfMember(MemberKey, Box<Member<K>>, MemberField<K>),
 }
 
@@ -59,11 +59,11 @@ pub(in crate::group) enum MemberField<K: GroupType> {
     Assignment(Option<AssignmentState<K>>),
 }
 
-/// A member's current assignment, and the epoch before its present one.
+/// A member's current assignment, and its last member epoch that differs from the current one.
 #[derive(Clone, Debug)]
 pub(in crate::group) struct AssignmentState<K: GroupType> {
     pub(super) assignment: K::Assignment,
-    /// No record holds it: after a load it is what the records that were left gave.
+    /// Not persisted: a load derives it from the records that compaction has left.
     earlier_epoch: Option<i32>,
 }
 
@@ -76,14 +76,14 @@ impl<K: GroupType> AssignmentState<K> {
     }
 }
 
-/// A member, or what the log holds under the id of one that is yet to come or has just gone.
+/// A member, or the partial records of a member id that is being added or removed.
 #[derive(Clone, Debug)]
 pub(in crate::group) struct Member<K: GroupType> {
     pub(in crate::group) timers: MemberTimers,
     id: InlineString<56>,
     pub(super) has_metadata: bool,
     metadata: K::Metadata,
-    /// None differs from an empty one, which has a record.
+    /// `None` means no record, which differs from a record with an empty target.
     target: Option<K::Target>,
     pub(super) current: Option<AssignmentState<K>>,
 }
@@ -94,12 +94,12 @@ impl<K: GroupType> Named for Member<K> {
     }
 }
 
-/// What a member contributes to the counts of its group.
+/// A member's contribution to the counts of its group.
 #[derive(Clone, Copy)]
 struct MemberCounts {
     is_member: bool,
     is_away: bool,
-    /// The epoch in which it is stable.
+    /// The member epoch, if the member is `Stable`.
     reconciled: Option<i32>,
 }
 
@@ -115,9 +115,8 @@ impl<K: GroupType> Member<K> {
         }
     }
 
-    /// The memory of a member, without its slot in the table and its records. The constant is for
-    /// the headers of its lists, its entries in the group's counts, and the timers of a classic
-    /// member.
+    /// The heap size of a member, without its table slot and its records. The constant covers the
+    /// headers of its lists, its entries in the group's counts, and the timers of a classic member.
     pub(in crate::group) const fn bytes(id: &str) -> usize {
         320 + heap::allocation(id.len())
     }
@@ -130,12 +129,12 @@ impl<K: GroupType> Member<K> {
         &self.metadata
     }
 
-    /// Whether its metadata has a record.
+    /// Whether the member has a metadata record.
     pub(in crate::group) const fn has_metadata(&self) -> bool {
         self.has_metadata
     }
 
-    /// Its part of the target assignment, if that has a record.
+    /// The member's target assignment, if it has such a record.
     pub(in crate::group) const fn target_record(&self) -> Option<&K::Target> {
         self.target.as_ref()
     }
@@ -148,7 +147,7 @@ impl<K: GroupType> Member<K> {
         self.current.as_ref()?.earlier_epoch
     }
 
-    /// Whether it is a static member that has left temporarily.
+    /// Whether this is a static member that has left temporarily (epoch -2).
     pub(in crate::group) fn is_away(&self) -> bool {
         self.assignment().epoch() == AWAY
     }
@@ -169,27 +168,27 @@ impl<K: GroupType> Member<K> {
     }
 }
 
-/// A group whose state is that of its records: nothing but [`apply`](Self::apply) and
-/// [`roll_back`](Self::roll_back) changes that. Kafka: `ModernGroup`.
+/// A group whose state is derived from its records: only [`apply`](Self::apply) and
+/// [`roll_back`](Self::roll_back) change it. Kafka: `ModernGroup`.
 #[derive(Clone, Debug)]
 pub(in crate::group) struct ModernGroup<K: GroupType> {
-    /// Its epoch and metadata hash, which a [record](GroupType::Record) of its type sets.
+    /// The group epoch and metadata hash, set by a [record](GroupType::Record) of the group type.
     pub(in crate::group) metadata: GroupMetadata,
-    /// What its type adds.
+    /// The state that is specific to the group type.
     pub(in crate::group) own: K,
-    /// When its last member has left, or when it was loaded without any. No record holds it.
+    /// When the last member left, or when the group was loaded empty. Not persisted.
     pub(in crate::group) empty_since: Option<Timestamp>,
     assignment_epoch: i32,
     assignment_time: Timestamp,
     pub(super) members: Registry<Member<K>>,
-    /// Members by id.
+    /// The member keys, sorted by member id.
     order: Vec<MemberKey>,
     /// Members by instance id.
     instances: BTreeMap<Box<str>, MemberKey>,
-    /// How many members are stable, by their epochs.
+    /// The count of `Stable` members per member epoch.
     reconciled: Counts<i32>,
     away: usize,
-    /// The [memory](Member::bytes) of the members, and that of their metadata.
+    /// The [heap size](Member::bytes) of the members and of their metadata.
     member_bytes: usize,
 }
 
@@ -221,7 +220,7 @@ impl<K: GroupType> ModernGroup<K> {
         }
     }
 
-    /// How many members it has.
+    /// The member count.
     pub(in crate::group) const fn len(&self) -> usize {
         self.order.len()
     }
@@ -247,8 +246,8 @@ impl<K: GroupType> ModernGroup<K> {
         self.away
     }
 
-    /// The epoch after the present one. It is beyond that of the target, also if the record of the
-    /// present one was damaged.
+    /// The next group epoch. It exceeds the assignment epoch even if the record of the current
+    /// group epoch was corrupt.
     ///
     /// # Errors
     /// `LastEpoch`.
@@ -256,12 +255,12 @@ impl<K: GroupType> ModernGroup<K> {
         self.epoch().max(self.assignment_epoch).checked_add(1).ok_or(ModernError::LastEpoch)
     }
 
-    /// Whether the present target assignment was made for an earlier epoch.
+    /// Whether the target assignment was computed for an earlier group epoch.
     pub(in crate::group) const fn needs_target(&self) -> bool {
         self.assignment_epoch < self.epoch()
     }
 
-    /// Whether all members have what they may have of the target.
+    /// Whether all members are `Stable` at the assignment epoch.
     pub(in crate::group) fn is_reconciled(&self) -> bool {
         self.reconciled.of(&self.assignment_epoch) as usize == self.len()
     }
@@ -282,29 +281,29 @@ impl<K: GroupType> ModernGroup<K> {
         self.instances.get(instance_id).copied()
     }
 
-    /// Whether a key, which may be outdated, is that of a member.
+    /// Whether `key`, which may be stale, refers to a member.
     pub(in crate::group) fn is_member(&self, key: MemberKey) -> bool {
         self.members.get(key.0).is_some_and(Member::<K>::is_member)
     }
 
-    /// The member with a key that is not outdated. It is `None` only through a bug.
+    /// Returns the member for a key that must not be stale. `None` indicates a bug.
     pub(in crate::group) fn member(&self, key: MemberKey) -> Option<&Member<K>> {
         let member = self.members.get(key.0);
         debug_assert!(member.is_some(), "{key:?} is outdated");
         member
     }
 
-    /// A member, to change its timers. `None` if the key is outdated, as that of a timer may be.
+    /// Borrows a member to change its timers. `None` if the key is stale, as a timer's key may be.
     pub(super) fn member_mut(&mut self, key: MemberKey) -> Option<&mut Member<K>> {
         self.members.get_mut(key.0)
     }
 
-    /// The members with their keys, by id.
+    /// The members with their keys, sorted by member id.
     pub(in crate::group) fn members(&self) -> impl Iterator<Item = (MemberKey, &Member<K>)> {
         self.order.iter().filter_map(|&key| Some((key, self.members.get(key.0)?)))
     }
 
-    /// The keys of the members, by id.
+    /// The member keys, sorted by member id.
     pub(super) fn member_keys(&self) -> Vec<MemberKey> {
         self.order.clone()
     }
@@ -327,8 +326,8 @@ impl<K: GroupType> ModernGroup<K> {
                 && K::is_consistent(self)
     }
 
-    /// Applies a record. Returns what was there before, or `None` if nothing changed. O(size of the
-    /// record), and O(members) for one that joins or leaves.
+    /// Applies a record. Returns its undo entry, or `None` if nothing changed. O(size of the
+    /// record), and O(members) if a member is added or removed.
     pub(in crate::group) fn apply(&mut self, change: Change<'_, K>) -> Option<UndoEntry<K>> {
         match change {
             Change::Group(record) => Some(UndoEntry::Group(K::apply(self, record))),
@@ -422,8 +421,8 @@ impl<K: GroupType> ModernGroup<K> {
                 {
                     self.instances.remove(id);
                 }
-                // Also if the member had it before: compaction may hide that another member had it
-                // in between.
+                // Also if the member's instance id is unchanged: compaction may hide that another
+                // member had it in between.
                 if let Some(id) = instance_id.filter(|&id| self.instances.get(id) != Some(&key)) {
                     self.instances.insert(id.into(), key);
                 }

@@ -1,5 +1,5 @@
-//! A group for the length of one operation: its records, its target assignment, its timers, and its
-//! back-off after failed work.
+//! The handle through which one operation changes a group: record writes, the target assignment,
+//! timers, and the back-off after a failure.
 
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
@@ -21,11 +21,11 @@ use crate::group::topic_hash::MetadataHash;
 use crate::metadata::MetadataImage;
 use crate::time::{Monotonic, Timestamp};
 
-/// The back-off before a removal whose write was refused is tried again, in milliseconds.
+/// The back-off before retrying a member removal whose write was rejected, in milliseconds.
 const RETRY_MS: i32 = 500;
 
-/// A borrowed group, with all that an operation touches. An operation looks its group up once, and
-/// is a method of this.
+/// A handle to a group: the group and everything else that one operation borrows. An operation
+/// looks its group up once, and is a method of this type.
 pub(in crate::group) struct ModernGroupMut<'c, K: GroupType> {
     pub(in crate::group) key: GroupKey,
     pub(in crate::group) incarnation: Incarnation,
@@ -41,26 +41,26 @@ pub(in crate::group) struct ModernGroupMut<'c, K: GroupType> {
     pub(in crate::group) stats: &'c mut GroupStats,
     /// Groups that may have lost their last member.
     pub(in crate::group) emptied: &'c mut Vec<GroupKey>,
-    /// The coordinator's quota without the members and the memory of this group.
+    /// The coordinator's quota, excluding this group's members and memory.
     pub(in crate::group) quota_of_others: Quota,
     pub(in crate::group) image: &'c dyn MetadataImage,
     pub(in crate::group) now: Monotonic,
     pub(in crate::group) time: Timestamp,
 }
 
-/// A timer that has fired. It has ids, since the keys may be reused before its write fails.
+/// A timer that has fired. It stores ids, since keys may be reused before its write fails.
 #[derive(Clone, Debug)]
 pub(in crate::group) struct FiredTimer {
     pub(in crate::group) group: Box<str>,
     member: Box<str>,
     timeout: TimeoutKind,
     epoch: i32,
-    /// It is for a revocation in an earlier epoch, and removes no member.
+    /// The timer was for a revocation in an earlier member epoch, and removes no member.
     pub(in crate::group) is_outdated: bool,
 }
 
 impl<K: GroupType> ModernGroupMut<'_, K> {
-    /// Writes a record, applies it, and keeps the entry that rolls it back.
+    /// Writes a record, applies it, and stores its undo entry in the journal.
     pub(in crate::group) fn write(&mut self, change: Change<'_, K>) {
         change.put(self.id, self.journal.records());
         let (had_members, state) = (!self.group.is_empty(), K::state(self.group));
@@ -72,7 +72,7 @@ impl<K: GroupType> ModernGroupMut<'_, K> {
         }
     }
 
-    /// The limits, and how much of them is in use with the group as it is now.
+    /// The coordinator's limits and usage, including this group's current usage.
     pub(in crate::group) fn quota(&self) -> Quota {
         let mut quota = self.quota_of_others;
         quota.used.members += self.group.len();
@@ -81,7 +81,7 @@ impl<K: GroupType> ModernGroupMut<'_, K> {
         quota
     }
 
-    /// Checks the limits for memory that a request adds after its member.
+    /// Checks the limits for `bytes` that a request adds once its member is in the group.
     pub(in crate::group) fn check_growth(
         &self,
         bytes: usize,
@@ -95,7 +95,7 @@ impl<K: GroupType> ModernGroupMut<'_, K> {
         quota.check(growth)
     }
 
-    /// Lets metadata changes find the group by the topics that it subscribes to now.
+    /// Registers the group's current topics in `Subscriptions`, which routes metadata changes.
     pub(in crate::group) fn sync_subscription(&mut self) {
         self.group.own.sync_subscription(self.id, self.subscriptions, Unused::Dropped);
     }
@@ -107,23 +107,23 @@ impl<K: GroupType> ModernGroupMut<'_, K> {
         self.subscriptions.metadata_hash(self.id, self.image)
     }
 
-    /// Whether the present target assignment is to be kept for a while.
+    /// Whether the assignment interval has not yet elapsed since the last target assignment.
     ///
-    /// Deviation: an assignment from the future is old. In Kafka a group whose coordinator's clock
-    /// was set back is not assigned until the clock has come so far again.
+    /// Deviation: an assignment with a future timestamp counts as old. If the coordinator's clock
+    /// is set back, Kafka computes no assignment until the clock has caught up.
     pub(in crate::group) fn is_assigned_recently(&self) -> bool {
         let made = self.group.assignment_time();
         let until = made.saturating_add(self.settings.assignment_interval_ms.into());
         made != Timestamp::default() && (made..until).contains(&self.time)
     }
 
-    /// Writes a new target assignment for the group's epoch. `targets` are those that have changed,
-    /// by member id.
+    /// Writes a new target assignment for the group epoch. `targets` has the changed targets,
+    /// sorted by member id.
     ///
-    /// Deviation: if they exceed one batch, they are split; in Kafka such a group is never assigned
-    /// again. A log that ends in between is safe to load. The epoch of the assignment comes last,
-    /// so the group is assigned anew. And members first lose partitions and only then gain others,
-    /// so no partition is in two targets.
+    /// Deviation: records that exceed one batch are split; Kafka never assigns such a group again.
+    /// A log that ends between the batches is safe to load: the assignment epoch is written last,
+    /// so the assignment is recomputed, and partitions are removed from targets before any are
+    /// added, so no partition is in two targets.
     pub(in crate::group) fn write_targets(&mut self, mut targets: Vec<(Box<str>, K::Target)>) {
         let record = |bytes| RecordsSize::record(32 + self.id.len() + bytes);
         let sizes = targets.iter().map(|(id, target)| record(id.len() + target.record_bytes()));
@@ -148,7 +148,7 @@ impl<K: GroupType> ModernGroupMut<'_, K> {
         self.journal.split_point();
     }
 
-    /// Lets a timer fire in `ms` milliseconds.
+    /// Sets a member's timer to fire in `ms` milliseconds.
     pub(in crate::group) fn set_timer(&mut self, key: MemberKey, timeout: TimeoutKind, ms: i32) {
         let Some(member) = self.group.member_mut(key) else {
             return debug_assert!(false, "only members have timers");
@@ -163,10 +163,10 @@ impl<K: GroupType> ModernGroupMut<'_, K> {
         }
     }
 
-    /// Gives a member a whole session.
+    /// Restarts a member's session timeout.
     ///
-    /// Deviation: a classic member always has its own session timeout. After a load Kafka gives it
-    /// that of the group.
+    /// Deviation: a classic member always has its own session timeout. After a load Kafka uses the
+    /// group's.
     pub(in crate::group) fn renew_session(&mut self, key: MemberKey) {
         let classic =
             self.group.member(key).and_then(|it| it.metadata().classic_session_timeout_ms());
@@ -174,11 +174,11 @@ impl<K: GroupType> ModernGroupMut<'_, K> {
         self.set_timer(key, TimeoutKind::Session, ms);
     }
 
-    /// Derives a member's timers from its state: it has a session, and a rebalance timer exactly
-    /// while it revokes partitions. Timers that fit the state keep their deadlines.
+    /// Derives a member's timers from its state: always a session timer, and a rebalance timer
+    /// exactly while it revokes partitions. Timers that match the state keep their deadlines.
     ///
-    /// Deviation: this also runs after a rollback. Kafka leaves timers as the refused change has
-    /// set them, so that members stay forever or are fenced for nothing.
+    /// Deviation: this also runs after a rollback. Kafka leaves the timers as the rolled-back
+    /// change set them, so members stay forever or are fenced spuriously.
     pub(in crate::group) fn sync_timers(&mut self, key: MemberKey) {
         if self.group.member(key).is_some_and(|member| member.timers.session.is_none()) {
             self.renew_session(key);
@@ -186,11 +186,11 @@ impl<K: GroupType> ModernGroupMut<'_, K> {
         self.sync_revocation_timer(key, false);
     }
 
-    /// The rebalance timer's part of [`sync_timers`](Self::sync_timers). `restarts` gives a member
-    /// the whole timeout for a new revocation.
+    /// The rebalance timer's part of [`sync_timers`](Self::sync_timers). `restarts` restarts a
+    /// running timer, for a new revocation.
     ///
-    /// Deviation: a static member that has left temporarily gets none. After a load Kafka may fence
-    /// it long before its session ends.
+    /// Deviation: a static member that has left temporarily gets no rebalance timer. After a load
+    /// Kafka may fence it long before its session expires.
     pub(in crate::group) fn sync_revocation_timer(&mut self, key: MemberKey, restarts: bool) {
         let Some(member) = self.group.member(key).filter(|it| !it.is_away()) else { return };
         let (timers, assignment) = (&member.timers, member.assignment());
@@ -227,7 +227,7 @@ impl<K: GroupType> ModernGroupMut<'_, K> {
         }
     }
 
-    /// Takes a timer that is due. Unless it is outdated, the caller removes the member.
+    /// Handles a timer that is due. Unless the timer is outdated, the caller removes the member.
     pub(in crate::group) fn fire_timer(
         &mut self,
         key: MemberKey,
@@ -235,7 +235,7 @@ impl<K: GroupType> ModernGroupMut<'_, K> {
     ) -> Option<FiredTimer> {
         match timeout {
             TimeoutKind::Session | TimeoutKind::Rebalance => self.cancel_timer(key, timeout),
-            // For a refusal that comes after the removal's write has timed out.
+            // Re-armed in case the removal's write times out and is rejected later.
             TimeoutKind::Join | TimeoutKind::Sync => self.set_timer(key, timeout, RETRY_MS),
         }
         let member = self.group.member(key)?;
@@ -250,7 +250,7 @@ impl<K: GroupType> ModernGroupMut<'_, K> {
         })
     }
 
-    /// Sets a timer again that has not removed its member.
+    /// Re-arms a fired timer whose member was not removed.
     pub(in crate::group) fn retry_timer(&mut self, fired: &FiredTimer) {
         match (self.group.find(&fired.member), fired.timeout) {
             (Some(key), TimeoutKind::Rebalance) => {
@@ -270,9 +270,9 @@ impl<K: GroupType> ModernGroupMut<'_, K> {
 pub(in crate::group) struct MemberTimers {
     session: Option<Timer>,
     rebalance: Option<Timer>,
-    /// The epoch of the member that `rebalance` is for.
+    /// The member epoch that the `rebalance` timer was set for.
     rebalance_epoch: i32,
-    /// By when a member of the classic protocol has to join again, and to send its `SyncGroup`.
+    /// The `JoinGroup` and `SyncGroup` deadlines of a classic member.
     classic: Option<Box<[Option<Timer>; 2]>>,
 }
 
@@ -324,7 +324,7 @@ impl MemberTimers {
         }
     }
 
-    /// Takes over the session and the rebalance timer of another member with the same id.
+    /// Takes over the session and rebalance timers of another member with the same id.
     pub(super) fn inherit(&mut self, last: &Self, timers: &mut Timers<TimerKey>) {
         let classic = self.classic.clone();
         self.cancel(timers);
@@ -332,22 +332,22 @@ impl MemberTimers {
     }
 }
 
-/// How long a group is neither assigned nor migrated after that has failed.
+/// The back-off after a failed target assignment or migration, in milliseconds.
 const REBALANCE_BACKOFF_MS: i64 = 5_000;
 
-/// Until when a group does not retry. No record holds this.
+/// The deadlines before which a group does not retry failed work. Not persisted.
 ///
 /// Deviation: Kafka retries with each heartbeat.
 #[derive(Clone, Copy, Debug, Default)]
 pub(in crate::group) struct Backoff {
-    /// Of assignments and migrations, and whether their write was larger than a batch.
+    /// The deadline for assignments and migrations, and whether the failed write exceeded a batch.
     rebalance: Option<(Monotonic, bool)>,
-    /// Of the resolution of regular expressions.
+    /// The deadline for regex resolution.
     resolution: Option<Monotonic>,
 }
 
 impl Backoff {
-    /// Whether the group may be assigned, or may change its type.
+    /// Checks that the group may compute a target assignment or migrate.
     ///
     /// # Errors
     /// `BackingOff`.
@@ -369,12 +369,13 @@ impl Backoff {
         self.rebalance.take().is_some_and(|(until, _)| now < until)
     }
 
-    /// Ends the back-off of resolutions. Returns whether one was running.
+    /// Ends the back-off of regex resolution. Returns whether one was running.
     pub(in crate::group) fn end_for_resolution(&mut self, now: Monotonic) -> bool {
         self.resolution.take().is_some_and(|until| now < until)
     }
 
-    /// Whether the last resolution has failed. To be called when the next one begins.
+    /// Returns whether the last regex resolution failed, and clears that. Call it when the next one
+    /// begins.
     pub(in crate::group) const fn take_failed_resolution(&mut self) -> bool {
         self.resolution.take().is_some()
     }

@@ -1,4 +1,4 @@
-//! Which member a request is from, and how members are replaced, leave and are removed.
+//! Member lookup and validation, static member replacement, and member removal.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -12,40 +12,41 @@ use crate::group::runtime::{MemberKey, TimeoutKind, Usage};
 use crate::sort::sort;
 use crate::time::Timestamp;
 
-/// The member epoch in the request of a member that joins.
+/// The member epoch of a join request.
 pub(in crate::group) const JOIN: i32 = 0;
-/// That of a member that leaves.
+/// The member epoch of a leave request.
 pub(in crate::group) const LEAVE: i32 = -1;
-/// That of a static member that leaves temporarily, and its epoch while it is away.
+/// The member epoch of a static member that leaves temporarily, both in its request and until it
+/// rejoins. Kafka: `LEAVE_GROUP_STATIC_MEMBER_EPOCH`.
 pub(in crate::group) const AWAY: i32 = -2;
 
-/// Whether there is nothing in a string but what Java trims.
+/// Whether a string is empty after Java's `String.trim`.
 pub(in crate::group) fn is_blank(string: &str) -> bool {
     string.bytes().all(|byte| byte <= b' ')
 }
 
-/// How far a member has come.
+/// A member's reconciliation state.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 #[allow(
     clippy::exhaustive_enums,
     reason = "Kafka's states, and one for all that later versions add"
 )]
 pub enum MemberState {
-    /// It has all that it may have of the target of its epoch.
+    /// The member is fully reconciled with the target assignment of its epoch.
     #[default]
     Stable,
-    /// It has to revoke partitions, and stays in its epoch until it has. Kafka:
+    /// The member must revoke partitions, and stays in its epoch until it has. Kafka:
     /// `UNREVOKED_PARTITIONS`.
     Unrevoked,
-    /// It is in the new epoch, and other members still own some of its partitions. Kafka:
-    /// `UNRELEASED_PARTITIONS`.
+    /// The member is in the new epoch, but other members still own some of its target partitions.
+    /// Kafka: `UNRELEASED_PARTITIONS`.
     Unreleased,
     /// A later version of Kafka wrote the record.
     Unknown,
 }
 
 impl MemberState {
-    /// The state with this number in a record.
+    /// Decodes the `State` field of a current assignment record.
     pub const fn from_number(number: i8) -> Self {
         match number {
             0 => Self::Stable,
@@ -55,7 +56,7 @@ impl MemberState {
         }
     }
 
-    /// Its number in a record.
+    /// The state's code in a current assignment record.
     pub const fn number(self) -> i8 {
         match self {
             Self::Stable => 0,
@@ -101,9 +102,9 @@ impl Removal {
 impl<K: GroupType> ModernGroup<K> {
     /// Finds the member that a heartbeat is from.
     ///
-    /// Deviation: a static member may join again under its own member id. Kafka responds with
-    /// `UNRELEASED_INSTANCE_ID`, which is fatal, to a repeated join and to the join that it has
-    /// demanded with `FENCED_MEMBER_EPOCH`.
+    /// Deviation: a static member may rejoin under its own member id. Kafka responds with the fatal
+    /// `UNRELEASED_INSTANCE_ID`, both to a retried join and to the rejoin after
+    /// `FENCED_MEMBER_EPOCH`.
     ///
     /// # Errors
     /// `Full`, `UnknownMember`, `FencedInstance`, `UnreleasedInstance`.
@@ -141,7 +142,8 @@ impl<K: GroupType> ModernGroup<K> {
         }
     }
 
-    /// Whether a request may be from a member, or the group has room for one more.
+    /// Checks that the request matches an existing member, or that the group has room for a new
+    /// one.
     ///
     /// # Errors
     /// `Full`.
@@ -174,13 +176,12 @@ impl<K: GroupType> ModernGroup<K> {
         if is_owner { Ok(key) } else { Err(ModernError::FencedInstance) }
     }
 
-    /// Whether a member may go on from the epoch of its request. That may be a former one if the
-    /// last responses were lost: then `fits` returns whether the client owns nothing but what is
-    /// assigned to it.
+    /// Validates a request's member epoch. If responses were lost, a previous epoch is valid too,
+    /// provided that `fits` confirms that the client owns only assigned partitions.
     ///
-    /// Deviation: the epoch before the present one stays valid until the member's epoch moves
-    /// again. Kafka forgets it with the next heartbeat of a member that waits, and after two lost
-    /// responses has the member drop all that it owns.
+    /// Deviation: the previous epoch stays valid until the member epoch changes again. Kafka
+    /// forgets it at the next heartbeat of a member that waits for partitions, and after two lost
+    /// responses makes the member drop all its partitions.
     ///
     /// # Errors
     /// `FencedEpoch`.
@@ -205,7 +206,7 @@ impl<K: GroupType> ModernGroup<K> {
 }
 
 impl<K: GroupType> ModernGroupMut<'_, K> {
-    /// Gives a static member that rejoins all that its former id had. Returns whether its new id
+    /// Moves the records of a rejoining static member to its new member id. Returns whether that id
     /// belonged to another member; `displaced` gets that member's metadata once it is deleted.
     ///
     /// Deviation: that other member is removed. Kafka merges the two and keeps the static member's
@@ -230,7 +231,7 @@ impl<K: GroupType> ModernGroupMut<'_, K> {
         let other = self.group.find(member_id).filter(|&other| other != former);
         if let Some(other) = other.and_then(|other| self.group.member(other)) {
             let metadata = other.metadata().clone();
-            // Its timers go with it, and come back with it in a rollback.
+            // Its timers are kept in the undo entry, so a rollback restores them.
             self.delete_member(member_id);
             displaced(self, &metadata);
         }
@@ -241,12 +242,12 @@ impl<K: GroupType> ModernGroupMut<'_, K> {
         Ok(other.is_some())
     }
 
-    /// A static member leaves with epoch -2. It keeps what is assigned to it, and its session goes
-    /// on. What it had to revoke is free.
+    /// Handles a static member's leave with epoch -2. The member keeps its assigned partitions and
+    /// its session timer. Partitions pending revocation are released.
     ///
     /// # Errors
-    /// `Limit`, for a repeated request, since each one writes. The first is never refused: the
-    /// member's next process would get `UNRELEASED_INSTANCE_ID`, which is fatal.
+    /// `Limit`, only for a repeated request, since each one writes. The first is never rejected:
+    /// the restarted member would get the fatal `UNRELEASED_INSTANCE_ID`.
     pub(in crate::group) fn leave_temporarily(
         &mut self,
         key: MemberKey,
@@ -284,8 +285,8 @@ impl<K: GroupType> ModernGroupMut<'_, K> {
         let epoch = self.group.next_epoch()?;
         let mut ids: Vec<Box<str>> = Vec::new();
         for &key in members {
-            // A rollback derives these anew. The timers of the classic protocol follow from no
-            // record, so they stay set and come back with the member.
+            // A rollback derives these two timers from the records. The join and sync timers cannot
+            // be derived, so they stay set and are restored with the member.
             self.cancel_timer(key, TimeoutKind::Session);
             self.cancel_timer(key, TimeoutKind::Rebalance);
             ids.extend(self.group.member(key).map(|member| member.id().into()));
@@ -310,7 +311,7 @@ impl<K: GroupType> ModernGroupMut<'_, K> {
 }
 
 /// The member's state was written by a later version of Kafka, and the client has not reported that
-/// it owns nothing. It has to drop its partitions and join again: `FENCED_MEMBER_EPOCH`.
+/// it owns nothing. It has to drop its partitions and rejoin: `FENCED_MEMBER_EPOCH`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[error("the member is in an unknown state, and must abandon all its partitions and join again")]
 #[non_exhaustive]

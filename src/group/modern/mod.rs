@@ -1,4 +1,4 @@
-//! What the group types have in common whose assignments the coordinator computes (KIP-848).
+//! The code shared by the group types with server-side assignment (KIP-848): consumer and streams.
 //!
 //! Each member has three records: its metadata, its part of the target assignment, and its current
 //! assignment. A [`ModernGroup`] holds them, and a [`ModernGroupMut`] changes it for one operation.
@@ -26,7 +26,7 @@ use crate::group::subscriptions::{Subscriptions, Unused};
 use crate::group_record::TextTooLong;
 use crate::topic::TopicName;
 
-/// A type of group. The implementing type is what a group of that type has beyond its members.
+/// A group type. The implementing struct holds a group's type-specific state.
 pub(super) trait GroupType: Clone + fmt::Debug + HeapSize {
     type Metadata: MetadataRecord;
     type Target: TargetRecord;
@@ -35,10 +35,10 @@ pub(super) trait GroupType: Clone + fmt::Debug + HeapSize {
     type Record: Clone + fmt::Debug + HeapSize;
     /// The state that `ListGroups` returns.
     type State: Copy + fmt::Debug;
-    /// What a handle borrows for this type alone.
+    /// The type-specific state that a `ModernGroupMut` borrows.
     type Context<'c>;
 
-    /// The seed is that of hash tables whose keys clients choose.
+    /// `hash_seed` seeds the hash tables with client-chosen keys.
     fn new(hash_seed: u64) -> Self;
 
     /// Applies a record. Returns the record that rolls it back.
@@ -62,10 +62,10 @@ pub(super) trait GroupType: Clone + fmt::Debug + HeapSize {
     /// Whether the indexes agree with a recount of the members. It must not allocate.
     fn is_consistent(group: &ModernGroup<Self>) -> bool;
 
-    /// The topics whose changes concern the group, existing or not.
+    /// The subscribed topics, including those that do not exist.
     fn topics(&self) -> impl Iterator<Item = &TopicName>;
 
-    /// Passes changes of [`topics`](Self::topics) on.
+    /// Propagates changes of [`topics`](Self::topics) to `subscriptions`.
     fn sync_subscription(
         &mut self,
         group_id: &str,
@@ -81,7 +81,7 @@ pub(super) trait GroupType: Clone + fmt::Debug + HeapSize {
 
 /// The value of a member's metadata record.
 pub(super) trait MetadataRecord: Clone + fmt::Debug + HeapSize {
-    /// That of a member without a record. It has no heap memory.
+    /// The metadata of a member without a record. Does not allocate.
     fn blank() -> Self;
 
     fn instance_id(&self) -> Option<&str>;
@@ -100,16 +100,16 @@ pub(super) trait MetadataRecord: Clone + fmt::Debug + HeapSize {
 
 /// The value of a member's target assignment record.
 pub(super) trait TargetRecord: Clone + fmt::Debug + Default + PartialEq + HeapSize {
-    /// At most the size of the record's value.
+    /// An upper bound on the size of the record's value.
     fn record_bytes(&self) -> usize;
 
-    /// What is left of it without all that `next` lacks; `None` if `next` lacks nothing.
+    /// The intersection of this target with `next`; `None` if `next` revokes nothing.
     fn without_revoked(&self, next: &Self) -> Option<Self>;
 }
 
 /// The value of a member's current assignment record.
 pub(super) trait AssignmentRecord: Clone + fmt::Debug + HeapSize + 'static {
-    /// That of a member without a record.
+    /// The assignment of a member without a record.
     fn blank() -> &'static Self;
 
     fn state(&self) -> MemberState;
@@ -118,14 +118,15 @@ pub(super) trait AssignmentRecord: Clone + fmt::Debug + HeapSize + 'static {
 
     fn former_epoch(&self) -> i32;
 
-    /// What a static member takes over from its former member id: the same in epoch 0.
+    /// The assignment that a rejoining static member inherits: the same, at epoch 0.
     fn for_replacement(&self) -> Self;
 
-    /// What a static member keeps while it is away: epoch -2, and nothing pending revocation.
+    /// The assignment of a static member that has left temporarily: epoch -2, and nothing pending
+    /// revocation.
     fn for_absence(&self) -> Self;
 }
 
-/// Why a group of any such type refuses a request. Each type has public errors for these.
+/// The errors common to these group types. Each type converts them into its public error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum ModernError {
     UnknownMember,
@@ -139,10 +140,10 @@ pub(super) enum ModernError {
         current: i32,
     },
     Limit(GroupLimit),
-    /// The group epoch cannot be bumped. Deviation: Kafka goes on with a negative one, and never
-    /// computes a target again.
+    /// The group epoch would overflow. Deviation: Kafka wraps to a negative epoch, and never
+    /// computes a target assignment again.
     LastEpoch,
-    /// The same work has just failed, perhaps because its write was larger than a batch.
+    /// The same work has just failed. `is_oversized` is whether its write exceeded a batch.
     BackingOff {
         is_oversized: bool,
     },

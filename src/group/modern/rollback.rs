@@ -11,7 +11,7 @@ use crate::group::heap::{self, HeapSize};
 use crate::group::runtime::{GroupKey, MemberKey, TimeoutKind, Timer, TimerKey, Timers};
 use crate::sort::sort_by_key;
 
-/// Rolls back one record of a group.
+/// The undo entry of one record of a group.
 #[derive(Clone, Debug)]
 pub(in crate::group) struct ModernUndo<K: GroupType> {
     pub(in crate::group) group: GroupKey,
@@ -21,7 +21,7 @@ pub(in crate::group) struct ModernUndo<K: GroupType> {
 }
 
 impl<K: GroupType> ModernUndo<K> {
-    /// The member that it restores or changes.
+    /// The member that this entry restores or changes.
     pub(in crate::group) const fn member(&self) -> Option<MemberKey> {
         match self.former {
             UndoEntry::Member(key, _) | UndoEntry::LastOfMember(key, ..) => Some(key),
@@ -59,7 +59,7 @@ pub(in crate::group) struct DroppedTimers {
 }
 
 impl<K: GroupType> ModernGroup<K> {
-    /// The group without its last changes, which are given newest first. O(size of the group) if
+    /// Returns the group with `changes`, given newest first, rolled back. O(size of the group) if
     /// there are any.
     pub(in crate::group) fn before<'a>(
         &'a self,
@@ -105,8 +105,8 @@ impl<K: GroupType> ModernGroup<K> {
         (metadata.is_some() || current.is_some()).then_some((epoch, is_classic))
     }
 
-    /// Rolls back the latest record. A member that it had created goes with its timers, which are
-    /// returned; one that it had deleted comes back with them.
+    /// Rolls back the latest record. If it created a member, cancels and returns that member's
+    /// timers; if it deleted one, resumes them.
     pub(in crate::group) fn roll_back_with_timers(
         &mut self,
         group_id: &str,
@@ -133,7 +133,7 @@ impl<K: GroupType> ModernGroup<K> {
         dropped
     }
 
-    /// Gives a restored member the timers that its id had last.
+    /// Gives a restored member the most recent timers of its member id.
     pub(in crate::group) fn inherit_timers(
         &mut self,
         group: GroupKey,
@@ -161,7 +161,7 @@ impl<K: GroupType> ModernGroup<K> {
         }
     }
 
-    /// Where a member holds a timer. `None` if the member is gone.
+    /// Returns the slot of a member's timer. `None` if the member is gone.
     pub(in crate::group) fn timer(
         &mut self,
         key: MemberKey,
@@ -172,7 +172,7 @@ impl<K: GroupType> ModernGroup<K> {
 }
 
 impl<K: GroupType> ModernGroupMut<'_, K> {
-    /// Derives the timers of these members anew, or of all, after their records were rolled back.
+    /// Re-derives the timers of `members`, or of all members if `None`, after a rollback.
     pub(in crate::group) fn restore_timers(&mut self, members: Option<Vec<MemberKey>>) {
         let mut members = members.unwrap_or_else(|| self.group.member_keys());
         members.retain(|&key| self.group.is_member(key));
