@@ -1,9 +1,9 @@
-//! Configs that contradict themselves, or with which no group could work.
+//! Validation errors of group and offset configs.
 
 use thiserror::Error;
 
 /// Why a [`GroupConfig`](super::GroupConfig) or an [`OffsetsConfig`](super::offsets::OffsetsConfig)
-/// is invalid. A config is named as in Kafka, or else after its method.
+/// is invalid. A config has its Kafka name, or else the name of its `with_` method.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum GroupConfigError {
@@ -14,7 +14,7 @@ pub enum GroupConfigError {
         name: &'static str,
         /// Its value.
         value: i64,
-        /// The least that it may be.
+        /// The minimum.
         min: i64,
     },
     /// Two values are in the wrong order.
@@ -28,7 +28,7 @@ pub enum GroupConfigError {
         relation: &'static str,
         /// The config that it is compared with.
         other: &'static str,
-        /// The value of that.
+        /// The value of `other`.
         other_value: i32,
     },
     /// Consumer groups have no assignor, or two with one name.

@@ -14,12 +14,12 @@ impl<K> Default for Counts<K> {
 }
 
 impl<K: Ord> Counts<K> {
-    /// Returns whether the value is new.
+    /// Adds one occurrence. Returns whether it is the first.
     pub(super) fn add(&mut self, value: K) -> bool {
         *self.0.entry(value).and_modify(|count| *count += 1).or_insert(1) == 1
     }
 
-    /// Returns whether the value is gone.
+    /// Removes one occurrence. Returns whether it was the last.
     pub(super) fn remove(&mut self, value: &K) -> bool {
         debug_assert!(self.0.contains_key(value), "a value is removed that was not added");
         let Some(count) = self.0.get_mut(value) else { return false };
@@ -44,5 +44,5 @@ impl<K: Ord> Counts<K> {
     }
 }
 
-/// Debug builds recount the indexes of groups with at most so many members.
+/// The largest group size for which debug builds recompute the indexes to check them.
 pub(super) const RECOUNTED_MAX: usize = 32;

@@ -4,23 +4,22 @@ use crate::metadata::{MetadataImage, TopicView};
 use alloc::collections::BTreeSet;
 use core::fmt;
 
-/// What the draft seeds its hash with.
+/// The draft's hash seed.
 const SEED: u32 = 104_729;
 
-/// What the draft multiplies with.
+/// The draft's multiplier.
 const FACTOR: i64 = 63;
 
-/// A topic's hash by the formula in the first text of KIP-1101: sums of 64-bit hashes, computed
-/// without any order.
+/// A topic's hash by the formula in the first draft of KIP-1101: order-independent sums of 64-bit
+/// hashes.
 ///
-/// To study and to compare with, not to store: **no release of Kafka stores or computes it**, and
-/// it compares equal to no [`TopicHash`](super::TopicHash). It is weak: racks that change places
-/// between partitions, as when two replicas are swapped, leave it as it was, so a group would not
-/// be rebalanced.
+/// For study and comparison only: **no release of Kafka stores or computes it**, and it is not
+/// comparable with a [`TopicHash`](super::TopicHash). It is weak: it does not change when racks
+/// move between partitions, as when two replicas are swapped, so a group would not be rebalanced.
 ///
 /// The 64-bit hash is the lower half of `MurmurHash3_x64_128` from the crate `murmur3`, seed
-/// 104729. The draft took the 64-bit function of the class `Murmur3` in Kafka's module for streams,
-/// a variant of its own with one lane, which gives other numbers for every string.
+/// 104729. The draft used the 64-bit function of the class `Murmur3` in Kafka's streams module, a
+/// single-lane variant that gives different hashes for every string.
 #[cfg_attr(docsrs, doc(cfg(feature = "std")))]
 #[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct DraftTopicHash(i64);
@@ -29,9 +28,9 @@ impl DraftTopicHash {
     /// The hash of a topic whose brokers have the racks in `image`. O(replicas log replicas of a
     /// partition).
     ///
-    /// With K the hash, U the exclusive or of the id's four words of 32 bits as a signed number,
-    /// and everything modulo 2^64: 63 (63 (63 U + K(name)) + K(count)) + Σ (63 K(partition) + Σ
-    /// K(rack)). Each rack counts once a partition.
+    /// With K the hash, U the XOR of the id's four 32-bit words as a signed integer, and everything
+    /// modulo 2^64: 63 (63 (63 U + K(name)) + K(count)) + Σ (63 K(partition) + Σ K(rack)). Each
+    /// rack counts once per partition.
     pub fn of(image: &(impl MetadataImage + ?Sized), topic: TopicView<'_>) -> Self {
         let count = topic.partition_count();
         let mut head = times(i64::from(fold(topic.id().as_u128())));
@@ -49,7 +48,7 @@ impl DraftTopicHash {
         Self(head.wrapping_add(sum))
     }
 
-    /// The number.
+    /// Returns the hash value.
     pub const fn as_i64(self) -> i64 {
         self.0
     }
@@ -65,7 +64,7 @@ const fn times(value: i64) -> i64 {
     value.wrapping_mul(FACTOR)
 }
 
-/// Java's hash code of a UUID: the exclusive or of its words.
+/// Java's `UUID.hashCode`: the XOR of its 32-bit words.
 fn fold(bits: u128) -> i32 {
     let bytes = bits.to_be_bytes();
     let words = bytes.as_chunks().0.iter().map(|word| i32::from_be_bytes(*word));

@@ -1,16 +1,16 @@
-//! A group's epoch and metadata hash, and when the hash is computed again.
+//! A group's epoch and metadata hash, and when the hash is recomputed.
 
 use thiserror::Error;
 
 use super::topic_hash::MetadataHash;
 use crate::time::Monotonic;
 
-/// The time after which the metadata hash of a group is computed again in any case, in
-/// milliseconds: 24.8 days. Kafka: `METADATA_REFRESH_INTERVAL_MS`, which no property changes.
+/// The interval after which the metadata hash of a group is always recomputed, in milliseconds:
+/// 24.8 days. Kafka: `METADATA_REFRESH_INTERVAL_MS`, which is not configurable.
 pub const REFRESH_INTERVAL_MS: i64 = 2_147_483_647;
 
-/// The epoch and metadata hash of a group, and when the hash has to be compared with the cluster
-/// again. Kafka: the parts of `ModernGroup` and `StreamsGroup` that changes of metadata act on.
+/// The epoch and metadata hash of a group, and its metadata refresh deadline. Kafka: the parts of
+/// `ModernGroup` and `StreamsGroup` that metadata changes act on.
 ///
 /// It is a small value that the host keeps with its group, so that a heartbeat needs no lookup.
 /// Epoch and hash are durable in the group's record, the deadline is not. The [module page](super)
@@ -21,28 +21,29 @@ pub struct GroupMetadata {
     metadata_hash: MetadataHash,
     /// `None` if a refresh was requested, or none took place yet.
     deadline: Option<RefreshDeadline>,
-    /// A hash was computed and set a deadline, but its record was lost.
+    /// A refresh set a deadline, but the write of its record failed.
     is_refresh_lost: bool,
     /// Counts requests for a refresh.
     requests: u32,
 }
 
-/// The end of the time in which the metadata hash of a group is not computed again.
+/// The metadata refresh deadline of a group, until which its metadata hash is not recomputed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[expect(clippy::exhaustive_structs, reason = "Kafka's pair")]
+#[doc(alias = "DeadlineAndEpoch")]
 pub struct RefreshDeadline {
-    /// When it is computed again.
+    /// When the hash is recomputed.
     pub at: Monotonic,
-    /// The group's epoch by the decision that set this deadline. If the group's is lower, its
-    /// record was lost.
+    /// The group epoch of the update that set this deadline. If the group's epoch is lower, the
+    /// write of that update's record failed.
     pub epoch: i32,
 }
 
 /// The whole state of a [`GroupMetadata`].
 ///
-/// With the feature `serde` it can be stored. Every later release reads what this one wrote. A host
-/// whose monotonic clock starts anew stores no deadline.
+/// With the feature `serde` it is serializable, and later releases can read what this release
+/// wrote. If the monotonic clock restarts with the process, store no deadline.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[cfg_attr(feature = "serde", serde(into = "StoredMetadata", from = "StoredMetadata"))]
@@ -52,14 +53,15 @@ pub struct GroupMetadataState {
     pub epoch: i32,
     /// The hash of the last record.
     pub metadata_hash: MetadataHash,
-    /// Until when the hash is good, on the clock of this process; `None` if it has to be computed.
+    /// The refresh deadline, on this process's monotonic clock; `None` if the hash has to be
+    /// computed.
     pub deadline: Option<RefreshDeadline>,
-    /// Whether a computed hash was lost with its record, and none was computed since.
+    /// Whether the write of a refreshed hash failed, and no hash was computed since.
     pub is_refresh_lost: bool,
 }
 
-/// Whether something else than the metadata hash requires a new epoch: a subscription, an assignor,
-/// a topology.
+/// Whether something other than the metadata hash requires an epoch bump: a changed subscription,
+/// assignor or topology.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[expect(clippy::exhaustive_enums, reason = "yes or no")]
 pub enum GroupChange {
@@ -69,8 +71,8 @@ pub enum GroupChange {
     Changed,
 }
 
-/// A decision of [`GroupMetadata::decide_refresh`] or [`GroupMetadata::decide_leave`]. If it is a
-/// bump, its record has to be written before it is committed. Dropping it changes nothing.
+/// The result of [`GroupMetadata::decide_refresh`] or [`GroupMetadata::decide_leave`]. If it is a
+/// bump, write its record before you commit it. Dropping it changes nothing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[must_use = "a decision takes effect by being committed"]
 pub struct GroupUpdate {
@@ -91,18 +93,18 @@ impl GroupUpdate {
         self.epoch != self.from_epoch
     }
 
-    /// The group's epoch from then on.
+    /// The group epoch after the update.
     pub const fn epoch(&self) -> i32 {
         self.epoch
     }
 
-    /// The group's metadata hash from then on.
+    /// The metadata hash after the update.
     pub const fn metadata_hash(&self) -> MetadataHash {
         self.metadata_hash
     }
 }
 
-/// The reason why a decision cannot be made or committed. Nothing has changed.
+/// Why a [`GroupUpdate`] cannot be created or committed. Nothing has changed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum GroupMetadataError {
@@ -112,7 +114,7 @@ pub enum GroupMetadataError {
     /// The epoch of the group has changed since the decision.
     #[error("decided at group epoch {expected}, and now it is {actual}")]
     Superseded {
-        /// The epoch at which it was decided.
+        /// The group epoch at the time of the decision.
         expected: i32,
         /// The group's epoch.
         actual: i32,
@@ -129,8 +131,8 @@ impl GroupMetadata {
         Self { epoch, metadata_hash, deadline: None, is_refresh_lost: false, requests: 0 }
     }
 
-    /// The whole state, to go on with it elsewhere in this process. Every state can be imported.
-    /// Only what [`new`](Self::new) takes is durable in Kafka.
+    /// Exports the whole state, for use elsewhere in this process. Every state can be imported.
+    /// Kafka persists only the arguments of [`new`](Self::new).
     pub const fn export(&self) -> GroupMetadataState {
         let Self { epoch, metadata_hash, deadline, is_refresh_lost, .. } = *self;
         GroupMetadataState { epoch, metadata_hash, deadline, is_refresh_lost }
@@ -146,18 +148,19 @@ impl GroupMetadata {
         self.metadata_hash
     }
 
-    /// The time until which the hash is not computed again. `None` if the next heartbeat computes
-    /// it; Kafka has a pair of zeros.
+    /// The metadata refresh deadline. `None` if the next heartbeat recomputes the hash, for which
+    /// Kafka has a deadline and epoch of 0.
     pub const fn deadline(&self) -> Option<RefreshDeadline> {
         self.deadline
     }
 
-    /// Takes the epoch and hash of a record that was read, or of the last durable record when later
-    /// ones could not be written. A deadline that a lost record set no longer counts, as in Kafka.
+    /// Sets the epoch and hash from a replayed record, or from the last durable record after a
+    /// failed write. As in Kafka, a deadline set by a record that was not written no longer
+    /// applies.
     ///
-    /// Deviation: it does not count later either. In Kafka a streams group forgets the refresh when
-    /// a member leaves, because the record of that has the old hash and reaches the epoch of the
-    /// deadline.
+    /// Deviation: such a deadline stays invalid. In Kafka a streams group forgets the refresh when
+    /// a member leaves, because the record of the leave has the old hash and reaches the deadline's
+    /// epoch.
     pub fn load(&mut self, epoch: i32, metadata_hash: MetadataHash) {
         self.is_refresh_lost |= self.deadline.is_some_and(|deadline| epoch < deadline.epoch);
         self.epoch = epoch;
@@ -171,15 +174,15 @@ impl GroupMetadata {
         self.requests = self.requests.wrapping_add(1);
     }
 
-    /// The hash was computed now, and is that of the present epoch.
+    /// Records that the hash was just computed for the current epoch, and sets the next deadline.
     pub(super) const fn refreshed(&mut self, now: Monotonic) {
         let at = now.saturating_add(REFRESH_INTERVAL_MS);
         self.deadline = Some(RefreshDeadline { at, epoch: self.epoch });
         self.is_refresh_lost = false;
     }
 
-    /// Whether a heartbeat has to compute the metadata hash. O(1). If the clock goes back, the
-    /// deadline comes later.
+    /// Whether a heartbeat has to recompute the metadata hash. O(1). If the clock goes back, the
+    /// deadline is reached later.
     pub fn has_expired(&self, now: Monotonic) -> bool {
         self.is_refresh_lost
             || self
@@ -187,15 +190,15 @@ impl GroupMetadata {
                 .is_none_or(|deadline| now >= deadline.at || self.epoch < deadline.epoch)
     }
 
-    /// Decides whether a newly computed hash, or another `change`, requires a new epoch. In any
-    /// case the hash is not computed again before the next deadline.
+    /// Decides whether a newly computed hash, or another `change`, requires an epoch bump. Either
+    /// way the hash is not recomputed before the next deadline.
     ///
     /// Use it for heartbeats and joins that need a new epoch anyway, or that find the metadata
-    /// [expired](Self::has_expired), and for resolved regular expressions. Kafka commits the last
-    /// only if they [bump](GroupUpdate::is_bump).
+    /// [expired](Self::has_expired), and for resolved regexes. For resolved regexes, Kafka commits
+    /// the update only if it is a [bump](GroupUpdate::is_bump).
     ///
-    /// Deviation: the deadline of a streams group is set without a new epoch too. In Kafka the
-    /// metadata stays expired then, and each heartbeat computes the same hash again.
+    /// Deviation: the deadline of a streams group is also set without an epoch bump. In Kafka the
+    /// metadata then stays expired, and each heartbeat recomputes the same hash.
     ///
     /// # Errors
     /// [`GroupMetadataError::EpochExhausted`].
@@ -218,11 +221,11 @@ impl GroupMetadata {
         })
     }
 
-    /// Decides on members that leave or are fenced. This always requires a new epoch, and the
-    /// deadline stays.
+    /// Returns the update for members that leave or are fenced. It always bumps the epoch, and
+    /// keeps the deadline.
     ///
-    /// The hash is that of the remaining members' topics. With `None` the stored one is kept, as
-    /// Kafka does for streams groups.
+    /// `metadata_hash` is the hash of the remaining members' topics. With `None` the stored hash is
+    /// kept, as Kafka does for streams groups.
     ///
     /// # Errors
     /// [`GroupMetadataError::EpochExhausted`].
@@ -240,10 +243,10 @@ impl GroupMetadata {
         })
     }
 
-    /// Applies a decision. Its record is written, if it has one. A refresh that was requested in
-    /// the meantime is still due.
+    /// Applies an update, after its record, if any, is written. A refresh that was requested in the
+    /// meantime is still due.
     ///
-    /// A host that shows the new state of a group before its record is durable, as Kafka does,
+    /// A host that exposes the new state of a group before its record is durable, as Kafka does,
     /// commits at once, and [loads](Self::load) the last durable record if the write fails.
     ///
     /// # Errors
@@ -279,8 +282,8 @@ impl From<GroupMetadataState> for GroupMetadata {
     }
 }
 
-/// The stored form of a [`GroupMetadataState`]: a variant for each version that a release wrote.
-/// The newest is written, all are read.
+/// The serialized form of a [`GroupMetadataState`], with a variant for each released version. Only
+/// the newest is written; all can be read.
 #[cfg(feature = "serde")]
 #[derive(serde::Serialize, serde::Deserialize)]
 enum StoredMetadata {

@@ -8,12 +8,13 @@ pub(crate) trait HeapSize {
     fn heap_size(&self) -> usize;
 }
 
-/// An allocation of this size, with the allocator's header and padding, and the counts of an `Arc`.
+/// The memory of an allocation of this size, including the allocator's header and padding, and the
+/// reference counts of an `Arc`.
 pub(super) const fn allocation(bytes: usize) -> usize {
     if bytes == 0 { 0 } else { bytes + 40 }
 }
 
-/// A `Bytes` of this length, which allocates a count of its own when it is first cloned.
+/// A `Bytes` of this length, which allocates a reference count when it is first cloned.
 pub(super) const fn bytes(len: usize) -> usize {
     if len == 0 { 0 } else { allocation(len) + 24 }
 }
@@ -50,7 +51,7 @@ pub(super) fn spare<T>(items: &VecDeque<T>) -> usize {
 
 /// Frees the memory that a burst has left in a queue. Amortized O(1).
 pub(super) fn trim<T>(queue: &mut VecDeque<T>) {
-    /// So many entries are kept, so that a steady load allocates nothing.
+    /// The capacity that is always kept, so that a steady load allocates nothing.
     const KEPT: usize = 1024;
     if queue.capacity() > KEPT && queue.capacity() / 4 > queue.len() {
         queue.shrink_to(KEPT.max(2 * queue.len()));

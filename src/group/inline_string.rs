@@ -10,11 +10,11 @@ use super::heap::{self, HeapSize};
 /// The `client.id` of a request.
 pub(super) type ClientId = InlineString<40>;
 
-/// Where a client connects from. A slash and any IPv4 address fit.
+/// The client host. A slash and any IPv4 address fit inline.
 pub(super) type ClientHost = InlineString<16>;
 
-/// A string that needs no allocation if it has at most `N` bytes. The length alone decides, so that
-/// equal strings have the same variant.
+/// A string that needs no allocation if it has at most `N` bytes. The variant depends only on the
+/// length, so that equal strings have the same variant.
 #[derive(Clone, PartialEq, Eq)]
 pub(super) enum InlineString<const N: usize> {
     Inline(ArrayString<N>),

@@ -1,4 +1,4 @@
-//! Random numbers for ids of members. A client that knows a member id can act as that member.
+//! Generation of random member ids. A client that knows a member id can act as that member.
 
 use core::num::NonZeroU32;
 use uuid::Uuid;
@@ -15,8 +15,8 @@ pub(super) fn draw_uuid(random: &mut dyn Random) -> Uuid {
     uuid::Builder::from_random_bytes(bits.to_be_bytes()).into_uuid()
 }
 
-/// A member id as clients of version 1 make them: 16 random bytes in URL-safe base64 that do not
-/// begin with `-`.
+/// Generates a member id as clients of `ConsumerGroupHeartbeat` version 1 do: 16 random bytes in
+/// URL-safe base64 that do not begin with `-`.
 pub(super) fn draw_member_id(random: &mut dyn Random) -> Box<str> {
     let id = loop {
         let id = id_text::write(draw_uuid(random).as_u128());

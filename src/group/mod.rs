@@ -1,10 +1,10 @@
 //! Groups: their members, assignments and committed offsets, and when a change of the cluster must
 //! rebalance a group.
 //!
-//! A [`GroupCoordinator`] is one partition of the log `__consumer_offsets`, under one leader epoch
-//! of that partition. [`Coordinators`](crate::Coordinators) finds the coordinator of a group. The
-//! host hands in requests, the time, and what became of writes; it [polls](GroupCoordinator::poll)
-//! outputs, and executes them in their order.
+//! A [`GroupCoordinator`] manages one partition of `__consumer_offsets`, under one leader epoch of
+//! that partition. [`Coordinators`](crate::Coordinators) finds the coordinator of a group. The host
+//! passes in requests, the time, and the results of appends; it [polls](GroupCoordinator::poll)
+//! outputs, and executes them in order.
 //!
 //! # A classic group, from its first member on
 //!
@@ -122,9 +122,9 @@
 //! | when | call |
 //! | --- | --- |
 //! | the broker is elected for a partition | [`new`](GroupCoordinator::new), [`replay_at`](GroupCoordinator::replay_at) for each record ([`replay`](GroupCoordinator::replay) if the log is never compacted), [`loaded_at`](GroupCoordinator::loaded_at) ([`loaded`](GroupCoordinator::loaded) if the log has no other replicas). Records of a transactional batch go to [`replay_staged`](GroupCoordinator::replay_staged), the end of a transaction to [`replay_end`](GroupCoordinator::replay_end) |
-//! | a group has configs of its own | [`configure`](GroupCoordinator::configure), before `loaded` and at each change |
+//! | a group has config overrides | [`configure`](GroupCoordinator::configure), before `loaded` and at each change |
 //! | a classic member sends a request | [`join`](GroupCoordinator::join), [`sync`](GroupCoordinator::sync), [`heartbeat`](GroupCoordinator::heartbeat), [`leave`](GroupCoordinator::leave) |
-//! | a consumer of the next generation (KIP-848) sends a heartbeat | [`consumer_heartbeat`](GroupCoordinator::consumer_heartbeat) |
+//! | a member of a consumer group (KIP-848) sends a heartbeat | [`consumer_heartbeat`](GroupCoordinator::consumer_heartbeat) |
 //! | a Kafka Streams application sends a heartbeat (KIP-1071) | [`streams_heartbeat`](GroupCoordinator::streams_heartbeat); see [`streams`] |
 //! | a client commits, reads or deletes offsets | [`commit_offsets`](GroupCoordinator::commit_offsets), [`fetch_offsets`](GroupCoordinator::fetch_offsets), [`delete_offsets`](GroupCoordinator::delete_offsets) |
 //! | a producer commits offsets in a transaction, and the transaction ends | [`stage_offsets`](GroupCoordinator::stage_offsets), [`end_transaction`](GroupCoordinator::end_transaction) |
@@ -133,14 +133,14 @@
 //! | after each call | [`poll`](GroupCoordinator::poll), and execute the [outputs](GroupOutput) in order |
 //! | the log has appended or refused a write | [`appended`](GroupCoordinator::appended) |
 //! | the high watermark has moved in the coordinator's leader epoch | [`committed`](GroupCoordinator::committed) |
-//! | [`next_deadline`](GroupCoordinator::next_deadline) has come | [`handle_timeout`](GroupCoordinator::handle_timeout) |
+//! | [`next_deadline`](GroupCoordinator::next_deadline) is reached | [`handle_timeout`](GroupCoordinator::handle_timeout) |
 //! | an administrator sends a request | [`describe`](GroupCoordinator::describe), [`describe_consumer_group`](GroupCoordinator::describe_consumer_group), [`list`](GroupCoordinator::list), [`stats`](GroupCoordinator::stats), [`delete_groups`](GroupCoordinator::delete_groups) |
-//! | it is not known whether the log has a write | [`close`](GroupCoordinator::close), then load the partition into a new coordinator |
-//! | another broker is elected | [`close`](GroupCoordinator::close), then the last outputs |
+//! | the outcome of an append is unknown | [`close`](GroupCoordinator::close), then load the partition into a new coordinator |
+//! | another broker is elected | [`close`](GroupCoordinator::close), then execute the remaining outputs |
 //!
-//! Go on after a record that a `replay` method refuses; after `loaded` these methods do nothing.
-//! The coordinator does not check the epochs of a producer or of a transaction's coordinator: the
-//! log does, and refuses the write.
+//! Continue the replay if a `replay` method returns an error; after `loaded` these methods do
+//! nothing. The coordinator does not validate producer epochs or transaction coordinator epochs:
+//! the log does, and rejects the write.
 //!
 //! Batches of this log may be compressed (Kafka's `offsets.topic.compression.codec`). The host
 //! decompresses them before it replays their records.
@@ -151,29 +151,29 @@
 //!
 //! What clients can create is limited: see [`GroupConfig`](GroupConfig#limits).
 //!
-//! [`GroupCoordinator`] has the example of a consumer of the next generation. Consumers of both
-//! kinds can share a group, which changes its type while they go on. [`MigrationPolicy`] decides
-//! whether it may; the host has nothing to do for it.
+//! [`GroupCoordinator`] has an example of a consumer group (KIP-848). Classic-protocol and
+//! consumer-protocol members can share a group, which migrates online between the two group types.
+//! [`MigrationPolicy`] controls whether it may; the host has nothing to do for it.
 //!
 //! # Limits that Kafka shares
 //!
 //! As in Kafka, only the leader of a classic group watches its topics for new partitions. A static
-//! leader that restarts misses those that were added while it was away. Below version 9 of
-//! `JoinGroup` it misses later ones too, since it cannot be asked to skip the assignment
+//! leader that restarts misses partitions that were added while it was down. Below version 9 of
+//! `JoinGroup` it also misses partitions added later, since the response has no `SkipAssignment`
 //! (KAFKA-13435). Such partitions have no consumer until the next rebalance. Consumer groups do not
 //! have this limit.
 //!
-//! A static classic member that restarts during a rebalance receives its new member id before any
-//! record has it. If the coordinator moves before the leader's `SyncGroup` is written, the member
-//! gets `FENCED_INSTANCE_ID`, and has to be restarted.
+//! A static classic member that restarts during a rebalance receives its new member id before the
+//! id is persisted. If the coordinator fails over before the leader's `SyncGroup` is written, the
+//! member gets `FENCED_INSTANCE_ID`, and has to be restarted.
 //!
 //! A consumer that was removed from its group, as after a session timeout, gets the fatal
-//! `GROUP_ID_NOT_FOUND` if the group has become a classic group since. It is asked to join again
-//! only if its own removal caused that, and the coordinator has not moved.
+//! `GROUP_ID_NOT_FOUND` if the group has since been downgraded to a classic group. It is asked to
+//! re-join only if its own removal caused the downgrade, and the coordinator has not failed over.
 //!
 //! # Without a coordinator
 //!
-//! A host that keeps groups elsewhere takes their rules alone: [`select_protocol`],
+//! A host that stores groups itself can use the decision functions alone: [`select_protocol`],
 //! [`validate_member`], [`accepts`] for classic groups, [`reconcile`] and [`may_commit`] for
 //! consumer groups.
 //!
@@ -182,14 +182,14 @@
 //! A `GroupCoordinator` does all of this by itself; its host only calls `image_changed`. The rest
 //! of this page is for hosts that keep groups of their own.
 //!
-//! A group needs a new assignment when a topic that it subscribes to is created, deleted or created
-//! again, gets more partitions, or has a replica in another rack. To detect this, the coordinator
-//! keeps the [metadata hash](MetadataHash) of the topics in the group's record. If the hash
-//! changes, the group is rebalanced. Consumer groups (KIP-848), share groups (KIP-932) and streams
-//! groups (KIP-1071) all work this way.
+//! A group needs a new assignment when a topic that it subscribes to is created, deleted or
+//! re-created, gets more partitions, or has a replica in another rack. To detect this, the
+//! coordinator keeps the [metadata hash](MetadataHash) of the topics in the group's record. If the
+//! hash changes, the group is rebalanced. Consumer groups (KIP-848), share groups (KIP-932) and
+//! streams groups (KIP-1071) all work this way.
 //!
-//! [`Subscriptions`] knows the topics of all groups, and returns the groups that a change concerns.
-//! Beside it, the host keeps a [`GroupMetadata`] for each group.
+//! [`Subscriptions`] indexes the topics of all groups, and returns the groups that a change
+//! affects. In addition, the host keeps a [`GroupMetadata`] for each group.
 //!
 //! ## Vocabulary
 //!
@@ -209,8 +209,8 @@
 //! use kafka_coordination::metadata::{ClusterImage, ImageDelta};
 //! use kafka_coordination::{Monotonic, TopicId};
 //!
-//! // The cluster's metadata, and the subscriptions of all groups. The number seeds a hash table
-//! // whose keys clients choose: a broker draws it at random.
+//! // The cluster's metadata, and the subscriptions of all groups. The argument seeds a hash table
+//! // whose keys clients choose: a broker uses a random seed.
 //! let mut image = ClusterImage::new();
 //! let mut subscriptions = Subscriptions::new(7);
 //! // What the host keeps for each group. This one is new.
@@ -255,10 +255,10 @@
 //! | a heartbeat arrives, and members have regular expressions | [`RegexRefresh::is_due`] |
 //! | a regular expression was resolved | `subscribe`, then [`decide_refresh`](GroupMetadata::decide_refresh), and [`commit`](GroupMetadata::commit) if it bumps |
 //! | a classic group becomes a consumer group | [`GroupMetadata::new`] with the generation and the hash of the members' topics |
-//! | the log of groups is read | `subscribe`, and [`GroupMetadata::new`] or [`load`](GroupMetadata::load) |
+//! | `__consumer_offsets` is replayed | `subscribe`, and [`GroupMetadata::new`] or [`load`](GroupMetadata::load) |
 //! | a record could not be written, but its effect was visible already | [`roll_back`](Subscriptions::roll_back), then `load` |
 //! | a consumer group refreshes, and the log has its record from before Kafka 4.1 | write the tombstone of [that record](crate::group_record::GroupRecordType::ConsumerGroupPartitionMetadata) after the group's |
-//! | a group is gone, or its shard moved away | [`remove`](Subscriptions::remove) |
+//! | a group is deleted, or its shard is unloaded | [`remove`](Subscriptions::remove) |
 //! | changes of the image were missed | [`refresh_all`](Subscriptions::refresh_all) |
 //!
 //! The records that hold epoch and hash are in [`group_record`](crate::group_record).

@@ -4,15 +4,15 @@ use core::cmp::Ordering;
 
 /// Compares as Java does: by UTF-16 code unit.
 ///
-/// That is the order of Rust's strings but for one case. U+E000 to U+FFFF are one code unit, above
-/// those (U+D800 to U+DFFF) of which a character beyond U+FFFF takes two; in UTF-8 the first bytes
-/// are 0xEE and 0xEF, below the 0xF0 to 0xF4 of those characters.
+/// This differs from Rust's string order in one case. In UTF-16, U+E000 to U+FFFF sort after the
+/// surrogate pairs (U+D800 to U+DFFF) of characters beyond U+FFFF. In UTF-8 they sort before those
+/// characters: their first bytes are 0xEE and 0xEF, against 0xF0 to 0xF4.
 pub(super) fn compare_names(a: &str, b: &str) -> Ordering {
     let differ = a.bytes().zip(b.bytes()).find(|(a, b)| a != b);
     differ.map_or_else(|| a.len().cmp(&b.len()), |(a, b)| rank(a).cmp(&rank(b)))
 }
 
-/// A number that orders bytes of UTF-8 as the code units of their characters are ordered.
+/// Maps a UTF-8 byte to a sort key that gives UTF-16 code unit order.
 const fn rank(byte: u8) -> u8 {
     match byte {
         0xee | 0xef => byte + 0x10,

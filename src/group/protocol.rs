@@ -3,7 +3,7 @@
 //!
 //! A consumer puts its [`Subscription`] into its `JoinGroup` request, and the leader of the group
 //! puts an [`Assignment`] for each member into its `SyncGroup` request. In a classic group the
-//! coordinator hands these bytes on; only the expiry of offsets reads the
+//! coordinator passes these bytes through; only offset expiration reads the
 //! [topics](subscribed_topics). When classic members are in a consumer group (KIP-848), the
 //! coordinator reads their subscriptions and writes their assignments itself.
 //!
@@ -49,13 +49,13 @@ pub enum ProtocolError {
     /// The bytes end within a field.
     #[error("the bytes end within {field}")]
     Truncated {
-        /// Which.
+        /// The field's name.
         field: &'static str,
     },
-    /// A length is negative, or there is none where there must be one.
+    /// A length is negative, or a non-nullable field is null.
     #[error("{field} without a length")]
     Length {
-        /// Which.
+        /// The field's name.
         field: &'static str,
     },
     /// The version is negative.
@@ -83,7 +83,7 @@ impl From<Malformed> for ProtocolError {
 pub struct TopicPartitions<'a> {
     /// The topic's name.
     pub topic: Text<'a>,
-    /// The partitions' indexes, which may be any.
+    /// The partition indexes, which are not validated.
     pub partitions: List<'a, i32>,
 }
 
@@ -95,27 +95,29 @@ impl<'a> Element<'a> for TopicPartitions<'a> {
     }
 }
 
-/// What a consumer subscribes to, and what it has.
+/// A consumer's subscribed topics and owned partitions: Kafka's `ConsumerProtocolSubscription`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[allow(clippy::exhaustive_structs, reason = "the fields of all versions")]
+#[doc(alias = "ConsumerProtocolSubscription")]
 pub struct Subscription<'a> {
-    /// The version that the consumer writes. One above [`HIGHEST_VERSION`] is read as that.
+    /// The version that the consumer wrote. A version above [`HIGHEST_VERSION`] is decoded with the
+    /// fields of the highest version.
     pub version: i16,
     /// The topics' names.
     pub topics: List<'a, Text<'a>>,
-    /// What the client's assignor has added.
+    /// The user data of the client-side assignor.
     pub user_data: Option<&'a [u8]>,
-    /// The partitions that the consumer has. Versions 1 and up have them. A topic may come more
-    /// than once.
+    /// The partitions that the consumer owns, from version 1. A topic may occur more than once.
     pub owned: List<'a, TopicPartitions<'a>>,
-    /// The generation in which it got them; -1 if that is not known. Versions 2 and up have it.
+    /// The generation in which it was assigned the owned partitions, from version 2; -1 if unknown.
     pub generation: i32,
-    /// The rack that the consumer is in; an empty one is none. Versions 3 and up have it.
+    /// The consumer's rack, from version 3. An empty string means no rack.
     pub rack_id: Option<Text<'a>>,
 }
 
 impl<'a> Subscription<'a> {
-    /// Reads what a consumer has put into its `JoinGroup` request. Nothing is allocated. O(bytes).
+    /// Decodes the protocol metadata of a consumer's `JoinGroup` request. Nothing is allocated.
+    /// O(bytes).
     ///
     /// # Errors
     /// [`ProtocolError`].
@@ -172,11 +174,11 @@ impl<'a> Subscription<'a> {
     }
 }
 
-/// The topics of a subscription, whatever its version: all that a classic group knows of what its
-/// members consume.
+/// Decodes only the topics of a subscription, whatever its version. This is all that a classic
+/// group knows about what its members consume.
 ///
 /// # Errors
-/// [`ProtocolError`]. Kafka takes the group for one that may consume everything then.
+/// [`ProtocolError`]. Kafka then treats the group as subscribed to every topic.
 pub fn subscribed_topics(bytes: &[u8]) -> Result<List<'_, Text<'_>>, ProtocolError> {
     let mut reader = Reader::new(bytes);
     reader.int16("version")?;
@@ -185,21 +187,23 @@ pub fn subscribed_topics(bytes: &[u8]) -> Result<List<'_, Text<'_>>, ProtocolErr
     Ok(topics)
 }
 
-/// What the leader of a group, or the coordinator, assigns to a consumer.
+/// The partitions that the group leader, or the coordinator, assigns to a consumer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[allow(clippy::exhaustive_structs, reason = "the fields of all versions")]
+#[doc(alias = "ConsumerProtocolAssignment")]
 pub struct Assignment<'a> {
-    /// The version. The coordinator writes that of the member's [`Subscription`], at most
-    /// [`HIGHEST_VERSION`]. All look alike.
+    /// The version. The coordinator writes the version of the member's [`Subscription`], at most
+    /// [`HIGHEST_VERSION`]. All versions have the same layout.
     pub version: i16,
-    /// The partitions. If a topic comes twice, the last one counts.
+    /// The partitions. If a topic occurs twice, its last entry wins.
     pub partitions: List<'a, TopicPartitions<'a>>,
-    /// What the client's assignor has added.
+    /// The user data of the client-side assignor.
     pub user_data: Option<&'a [u8]>,
 }
 
 impl<'a> Assignment<'a> {
-    /// Reads what the leader has put into its `SyncGroup` request. Nothing is allocated. O(bytes).
+    /// Decodes a member's assignment from the leader's `SyncGroup` request. Nothing is allocated.
+    /// O(bytes).
     ///
     /// # Errors
     /// [`ProtocolError`].

@@ -1,9 +1,9 @@
-//! When the regular expressions of a consumer group are resolved again.
+//! When the subscribed regexes of a consumer group are refreshed.
 
 use crate::time::Timestamp;
 use thiserror::Error;
 
-/// A group's regular expressions are resolved once in so many milliseconds at most.
+/// The minimum interval between two regex resolutions of a group, in milliseconds.
 pub(super) const LEAST_INTERVAL_MS: i64 = 10_000;
 
 /// The offset of the last image with new topics, one value for each shard of a group coordinator.
@@ -15,13 +15,13 @@ pub struct NewTopics {
 }
 
 impl NewTopics {
-    /// No image yet. A shard that is loaded gets the current image next, and its groups resolve
-    /// their regexes again if they did so against an older one.
+    /// Creates the state before the first image. A newly loaded shard gets the current image next,
+    /// and its groups refresh any regexes that they resolved against an older image.
     pub const fn new() -> Self {
         Self { offset: None }
     }
 
-    /// Takes the change of the image at `offset`, which created so many topics.
+    /// Records the image at `offset`, in which `created` topics were created.
     pub const fn on_image(&mut self, offset: i64, created: usize) {
         if created > 0 || self.offset.is_none() {
             self.offset = Some(offset);
@@ -29,12 +29,12 @@ impl NewTopics {
     }
 }
 
-/// What decides whether the regular expressions of a group are resolved, including those that the
-/// member sent with its heartbeat.
+/// The state of a group's regexes, including any in the current heartbeat: the input of
+/// [`RegexRefresh::is_due`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[expect(clippy::exhaustive_structs, reason = "a kernel's inputs")]
 pub struct GroupRegexes {
-    /// The number of different regexes of all members.
+    /// The number of distinct regexes of all members.
     pub subscribed: usize,
     /// The number of regexes with a resolution.
     pub resolved: usize,
@@ -46,7 +46,7 @@ pub struct GroupRegexes {
     pub is_running: bool,
 }
 
-/// The interval at which regular expressions are resolved again without new topics.
+/// The interval at which regexes are refreshed even if there are no new topics.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RegexRefresh {
     interval_ms: i64,
@@ -80,13 +80,13 @@ impl RegexRefresh {
         Ok(Self { interval_ms })
     }
 
-    /// Whether a heartbeat starts to resolve all regular expressions of its group against the
-    /// current image: some have no resolution, there are new topics, or the interval is over. At
-    /// most one resolution runs at a time, and one begins at most every 10000 ms. If the clock goes
-    /// back, the next one comes later. O(1).
+    /// Whether a heartbeat should start resolving all regexes of its group against the current
+    /// image: some are unresolved, there are new topics, or the interval has elapsed. At most one
+    /// resolution runs at a time, and one begins at most every 10000 ms. If the clock goes back,
+    /// the next resolution is delayed. O(1).
     ///
-    /// The 10000 ms count from `last_resolution`. After a resolution that has failed, or that the
-    /// log has refused, the caller has to wait as long itself.
+    /// The 10000 ms are measured from `last_resolution`. After a resolution has failed, or its
+    /// write has failed, the caller has to enforce that delay itself.
     pub fn is_due(self, group: GroupRegexes, topics: NewTopics, now: Timestamp) -> bool {
         if group.subscribed == 0 || group.is_running {
             return false;

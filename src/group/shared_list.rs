@@ -5,8 +5,8 @@ use alloc::vec::Vec;
 use core::fmt;
 use core::ops::Deref;
 
-/// A list that does not change, used as a slice. Clones share it, in O(1); an empty one takes no
-/// memory.
+/// An immutable list that dereferences to a slice. Clones share it, in O(1); an empty list
+/// allocates nothing.
 #[derive(Clone)]
 pub struct SharedList<T>(Option<Arc<[T]>>);
 

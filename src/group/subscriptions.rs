@@ -1,5 +1,5 @@
-//! What groups are subscribed to, the hashes of those topics, and what changes of the cluster mean
-//! for the groups.
+//! The topics that groups subscribe to, the hashes of those topics, and the groups that a metadata
+//! change affects.
 
 use alloc::collections::BTreeSet;
 use alloc::string::String;
@@ -17,12 +17,12 @@ use crate::slab::{Named, Registry};
 use crate::sort::sort;
 use crate::topic::TopicName;
 
-/// The topics of each group and the groups of each topic, with one hash a topic for all groups.
-/// Kafka: `groupsByTopics` and `topicHashCache`.
+/// The topics of each group and the groups of each topic, with one cached hash per topic that all
+/// groups share. Kafka: `groupsByTopics` and `topicHashCache`.
 ///
-/// One value can serve all shards of a group coordinator, because group ids are distinct across
-/// shards and the hash of a topic is the same for all. Kafka has one a shard, and computes each
-/// hash as often. Heartbeats need this value only to refresh:
+/// One instance can serve all shards of a group coordinator, because group ids are distinct across
+/// shards and the hash of a topic is the same for all. Kafka has one per shard, and computes each
+/// hash once per shard. Heartbeats need this instance only to refresh:
 /// [`GroupMetadata`](super::GroupMetadata) is kept with the group.
 ///
 /// A subscription is the set of topic names that the members of a group subscribe to, by name or by
@@ -34,10 +34,10 @@ pub struct Subscriptions {
     topics: Registry<Topic>,
     groups: Registry<Group>,
     hasher: TopicHasher,
-    /// The image of the last update.
+    /// The offset of the last update's image.
     offset: i64,
     computed: u64,
-    /// Counts updates, so that each names a group once.
+    /// Counts updates, so that each update returns a group only once.
     update: u64,
     // Buffers.
     wanted: Vec<u32>,
@@ -48,10 +48,10 @@ pub struct Subscriptions {
 #[derive(Clone, Debug)]
 struct Group {
     id: Arc<str>,
-    /// Keys of topics in the order of their names. Invariant: not empty, none twice, and the
-    /// group is in each one's set.
+    /// Topic keys, sorted by topic name. Invariant: not empty, without duplicates, and the group is
+    /// in each topic's set of groups.
     topics: Vec<u32>,
-    /// The last update that named the group.
+    /// The last update that returned the group.
     update: u64,
     /// `None` until it is computed, and after a topic or the subscription has changed.
     metadata_hash: Option<MetadataHash>,
@@ -78,14 +78,14 @@ struct Topic {
     known: Known,
 }
 
-/// What is known of a topic in the current image.
+/// The cached lookup of a topic in the current image.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Known {
     /// It has to be looked up.
     Nothing,
     /// It does not exist.
     Missing,
-    /// It exists, and has a replica on none but these brokers.
+    /// It exists, and all its replicas are on these brokers.
     Exists { hash: TopicHash, brokers: Brokers },
 }
 
@@ -105,7 +105,7 @@ impl Topic {
     ) -> Known {
         let known = image.topic_by_name(&self.name).map_or(Known::Missing, |topic| {
             *computed += 1;
-            // The racks that the hasher knows are those of the last update's image.
+            // The hasher's cached racks are from the last update's image.
             let mut other = TopicHasher::new();
             let hasher = if image.offset() == offset { hasher } else { &mut other };
             let (hash, brokers) = hasher.hash_with_known_racks(image, topic);
@@ -131,7 +131,7 @@ impl Named for Topic {
     }
 }
 
-/// What becomes of a hash whose topic no group is subscribed to any more.
+/// Whether a topic's cached hash is dropped or kept when its last group unsubscribes.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Unused {
     Dropped,
@@ -139,7 +139,7 @@ pub(super) enum Unused {
 }
 
 impl Subscriptions {
-    /// No subscriptions. Draw the seed at random, because clients choose the keys of the hash
+    /// Creates an empty index. Use a random seed, because clients choose the keys of the hash
     /// tables.
     pub fn new(hash_seed: u64) -> Self {
         Self {
@@ -164,14 +164,14 @@ impl Subscriptions {
         self.replace(group, topics, Unused::Dropped);
     }
 
-    /// As [`subscribe`](Self::subscribe), to return to a subscription because the record of a later
-    /// one could not be written. The hashes of topics that only the later one had are kept until
-    /// those topics change, as in Kafka, because the member will try again.
+    /// Like [`subscribe`](Self::subscribe), but restores an earlier subscription after a failed
+    /// write. As in Kafka, the hashes of topics that only the rolled-back subscription had are kept
+    /// until those topics change, because the member will retry.
     pub fn roll_back<T: AsRef<str>>(&mut self, group: &str, topics: impl IntoIterator<Item = T>) {
         self.replace(group, topics, Unused::Kept);
     }
 
-    /// Removes a group that is empty or gone, or whose shard moved to another coordinator. O(its
+    /// Removes a group that is empty or deleted, or whose shard moved to another coordinator. O(its
     /// topics).
     ///
     /// Deviation: its topics are removed with it. Kafka keeps the topics of a deleted streams
@@ -180,7 +180,7 @@ impl Subscriptions {
         self.subscribe::<&str>(group, []);
     }
 
-    /// The metadata hash of a group: of those of its topics that exist. [`MetadataHash::NONE`] for
+    /// Returns the metadata hash of a group, over its topics that exist. [`MetadataHash::NONE`] for
     /// a group without a subscription.
     ///
     /// O(1) if no topic of the group has changed since the last call. Otherwise O(its topics), and
@@ -216,20 +216,20 @@ impl Subscriptions {
         hash
     }
 
-    /// Takes a change of the image. Returns the groups that must refresh: those that subscribe to a
-    /// topic which was created, changed or deleted, or which has a replica on a broker whose rack
+    /// Applies a change of the image. Returns the groups that must refresh: the subscribers of each
+    /// topic that was created, changed or deleted, or that has a replica on a broker whose rack
     /// changed. Call [`request_refresh`](super::GroupMetadata::request_refresh) for each of them.
-    /// Each group occurs once, in an order that is the same for the same calls.
+    /// Each group occurs once, in a deterministic order.
     ///
-    /// `image` is the one after the change. Hand in every change, or call
+    /// `image` is the image after the change. Pass in every change, or call
     /// [`refresh_all`](Self::refresh_all).
     ///
-    /// O(changed topics and their groups). If racks changed, also O(subscribed topics) for a word
-    /// each, and O(replicas) for those that the word does not exclude.
+    /// O(changed topics and their groups). If racks changed, also O(subscribed topics) to test a
+    /// 64-bit broker filter per topic, and O(replicas) for topics that the filter does not exclude.
     ///
-    /// Deviation: a change of racks counts. In Kafka a broker that registers again with another
-    /// rack, or is unregistered, changes no topic, and groups keep the old hash until something
-    /// else changes the topic or its coordinator.
+    /// Deviation: a rack change triggers a refresh. In Kafka a broker that re-registers with
+    /// another rack, or is unregistered, changes no topic, and groups keep the old hash until
+    /// something else changes the topic or its coordinator.
     pub fn on_image_changes(
         &mut self,
         changes: &ImageChanges,
@@ -240,10 +240,10 @@ impl Subscriptions {
         self.on_metadata_update(names, changes.racks(), image)
     }
 
-    /// As [`on_image_changes`](Self::on_image_changes), for hosts with metadata of their own.
+    /// Like [`on_image_changes`](Self::on_image_changes), for hosts with metadata of their own.
     /// `topics` are the names of all topics that were created, changed or deleted, `racks` all
-    /// brokers whose rack changed or that were unregistered. Further names cost time and change no
-    /// result.
+    /// brokers whose rack changed or that were unregistered. Extra names cost time, but change no
+    /// hash.
     pub fn on_metadata_update<'t>(
         &mut self,
         topics: impl IntoIterator<Item = &'t str>,
@@ -342,20 +342,20 @@ impl Subscriptions {
         group.into_iter().flat_map(|group| self.names(group))
     }
 
-    /// The groups of a topic, existing or not, in an order that is the same for the same calls.
+    /// The groups that subscribe to a topic, existing or not, in a deterministic order.
     pub fn groups(&self, topic: &str) -> impl Iterator<Item = &str> {
         let topic = self.topics.find(topic).and_then(|key| self.topics.get(key));
         let groups = topic.into_iter().flat_map(|topic| &topic.groups);
         groups.filter_map(|&key| self.groups.get(key)).map(Named::name)
     }
 
-    /// The hash of a topic, if it is known.
+    /// The hash of a topic, if it is cached.
     pub fn topic_hash(&self, topic: &str) -> Option<TopicHash> {
         let topic = self.topics.get(self.topics.find(topic)?)?;
         topic.hash()
     }
 
-    /// All known hashes by topic, in an order that is the same for the same calls.
+    /// All cached topic hashes, in a deterministic order.
     pub fn topic_hashes(&self) -> impl Iterator<Item = (&TopicName, TopicHash)> {
         self.topics.iter().filter_map(|topic| Some((&topic.name, topic.hash()?)))
     }
@@ -439,7 +439,7 @@ impl Subscriptions {
         self.wanted = wanted;
     }
 
-    /// Gives the group the topics with these keys, which are in order.
+    /// Sets the group's topics to these keys, which are sorted by topic name.
     fn exchange(&mut self, group: &str, wanted: &[u32], unused: Unused) {
         if wanted.is_empty() && self.groups.find(group).is_none() {
             return;
@@ -481,8 +481,8 @@ impl Subscriptions {
         group.topics.iter().filter_map(|&topic| Some(&self.topics.get(topic)?.name))
     }
 
-    /// All subscriptions, in an order that is the same for the same calls. Hashes are not exported,
-    /// because an image gives them again.
+    /// Exports all subscriptions, in a deterministic order. Hashes are not exported, because they
+    /// can be recomputed from an image.
     pub fn export(&self) -> impl Iterator<Item = GroupSubscription> {
         self.groups.iter().map(|group| GroupSubscription {
             group: String::from(&*group.id),
@@ -490,8 +490,9 @@ impl Subscriptions {
         })
     }
 
-    /// Takes exported subscriptions. Each group has to [refresh](super::GroupMetadata::has_expired)
-    /// with its next heartbeat, as after a change of its coordinator.
+    /// Imports exported subscriptions. Each group has to
+    /// [refresh](super::GroupMetadata::has_expired) with its next heartbeat, as after a coordinator
+    /// failover.
     ///
     /// # Errors
     /// The first [`SubscriptionsError`].
@@ -519,7 +520,7 @@ impl Subscriptions {
     }
 }
 
-/// The order of two topics' names.
+/// Compares two topics by name.
 fn compare(topics: &Registry<Topic>, a: u32, b: u32) -> Ordering {
     let name = |key| topics.get(key).map_or("", Named::name);
     compare_names(name(a), name(b))
@@ -527,7 +528,8 @@ fn compare(topics: &Registry<Topic>, a: u32, b: u32) -> Ordering {
 
 /// The subscription of a group.
 ///
-/// With the feature `serde` it can be stored. Every later release reads what this one wrote.
+/// With the feature `serde` it is serializable, and later releases can read what this release
+/// wrote.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[cfg_attr(feature = "serde", serde(into = "StoredSubscription", from = "StoredSubscription"))]
@@ -569,13 +571,13 @@ pub enum SubscriptionsError {
         group: String,
         /// The topic.
         topic: TopicName,
-        /// The one before it.
+        /// The preceding topic.
         previous: TopicName,
     },
 }
 
-/// The stored form of a [`GroupSubscription`]: a variant for each version that a release wrote. The
-/// newest is written, all are read.
+/// The serialized form of a [`GroupSubscription`], with a variant for each released version. Only
+/// the newest is written; all can be read.
 #[cfg(feature = "serde")]
 #[derive(serde::Serialize, serde::Deserialize)]
 enum StoredSubscription {

@@ -23,12 +23,12 @@ use crate::metadata::{MetadataImage, TopicView};
 pub struct TopicHash(i64);
 
 impl TopicHash {
-    /// The hash with this number, as it was stored or computed elsewhere.
+    /// Wraps a hash value that was stored or computed elsewhere.
     pub const fn from_i64(hash: i64) -> Self {
         Self(hash)
     }
 
-    /// The number, as Kafka stores and prints it.
+    /// Returns the hash value, as Kafka stores and prints it.
     pub const fn as_i64(self) -> i64 {
         self.0
     }
@@ -61,12 +61,12 @@ impl MetadataHash {
     /// No topic of the group exists. Groups that were written before Kafka 4.1 have this hash too.
     pub const NONE: Self = Self(0);
 
-    /// The hash with this number, as it was read from a record.
+    /// Wraps a hash value that was read from a record.
     pub const fn from_i64(hash: i64) -> Self {
         Self(hash)
     }
 
-    /// The number, as Kafka stores it.
+    /// Returns the hash value, as Kafka stores it.
     pub const fn as_i64(self) -> i64 {
         self.0
     }
@@ -95,7 +95,7 @@ impl MetadataHash {
         Self::of_bytes(&bytes)
     }
 
-    /// The hash of topic hashes in their order, as little-endian bytes.
+    /// Hashes topic hashes that are already sorted by name and encoded as little-endian bytes.
     pub(super) fn of_bytes(bytes: &[u8]) -> Self {
         if bytes.is_empty() { Self::NONE } else { Self(xxh3(bytes)) }
     }
@@ -107,16 +107,16 @@ impl fmt::Debug for MetadataHash {
     }
 }
 
-/// XXH3-64 with the default secret and seed 0, as the signed number that Java has.
+/// XXH3-64 with the default secret and seed 0, as a signed Java `long`.
 fn xxh3(bytes: &[u8]) -> i64 {
     XxHash3_64::oneshot(bytes).cast_signed()
 }
 
-/// The first byte: it would change with the formula.
+/// The magic byte that starts the hashed bytes: the version of the formula.
 const MAGIC: u8 = 0;
 
-/// The buffer's bytes are hashed when they are so many, so that a topic of any size takes no more
-/// memory.
+/// The buffer size at which its bytes are fed to the hasher, which bounds the memory for a topic of
+/// any size.
 const CHUNK: usize = 1 << 16;
 
 /// Computes [`TopicHash`]es, and reuses its buffers.
@@ -129,13 +129,12 @@ const CHUNK: usize = 1 << 16;
 /// magic 0 | id | name | count | (partition | (length | rack)*)*
 /// ```
 ///
-/// - Numbers are little-endian. They have 4 bytes, and the id is two halves of 8 bytes, the more
-///   significant one first.
-/// - A name or rack is its UTF-16 code units, 2 bytes each, followed by their number. The number
-///   also comes before a rack.
-/// - Partitions are numbered from 0. Their racks are those of all replicas whose broker is
-///   registered with a rack, alive or not, as often as they occur, in the order of their code
-///   units.
+/// - Integers are little-endian. They have 4 bytes, and the id is two halves of 8 bytes, the more
+///   significant half first.
+/// - A name or rack is its UTF-16 code units, 2 bytes each, followed by their count. The count also
+///   comes before a rack.
+/// - Partitions are numbered from 0. A partition has one rack for each replica whose broker is
+///   registered with a rack, alive or not, including duplicates, in UTF-16 code unit order.
 ///
 /// The number of racks is not part of the layout, so racks with control characters in their names
 /// can give equal bytes for different topics. This has to stay, because stored hashes are compared.
@@ -187,8 +186,8 @@ impl TopicHasher {
         ImageHasher { hasher: self, image }
     }
 
-    /// The hash, and where the topic has replicas, if no rack changed since
-    /// [`forget_racks`](Self::forget_racks).
+    /// Returns the hash, and the brokers with replicas of the topic. Uses the cached racks, so no
+    /// rack may have changed since [`forget_racks`](Self::forget_racks).
     pub(super) fn hash_with_known_racks(
         &mut self,
         image: &(impl MetadataImage + ?Sized),
@@ -230,7 +229,7 @@ impl TopicHasher {
         self.racks.clear();
     }
 
-    /// Hashes what is in the buffer, to which more will follow.
+    /// Feeds the buffer to the streaming hasher of a large topic.
     #[inline(never)]
     fn flush(&mut self, large: &mut Option<RawHasher<[u8; DEFAULT_SECRET_LENGTH]>>) {
         if large.is_none() {
@@ -259,8 +258,7 @@ impl<I: MetadataImage + ?Sized> ImageHasher<'_, I> {
     }
 }
 
-/// A set of brokers that may hold others too: those whose ids differ from its brokers' by a
-/// multiple of 64.
+/// A 64-bit filter of broker ids, with false positives for ids that are equal modulo 64.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Brokers(u64);
 
@@ -270,13 +268,13 @@ impl Brokers {
         self.0 |= 1 << (broker.cast_unsigned() % u64::BITS);
     }
 
-    /// Whether two sets may have a broker in common; if not, they have none.
+    /// Whether two sets may have a broker in common. `false` is exact.
     pub(super) const fn may_meet(self, other: Self) -> bool {
         self.0 & other.0 != 0
     }
 }
 
-/// How many combinations of racks are cached at most, and their bytes.
+/// The limits of the cache of rack combinations: its entries, and its bytes.
 const COMBINATIONS_MAX: usize = 256;
 const COMBINATION_BYTES_MAX: usize = 1 << 14;
 
@@ -301,8 +299,8 @@ struct Racks {
     names: String,
     /// For each rack what is fed into the hash: length, code units, length.
     bytes: Vec<u8>,
-    /// Most partitions have the racks of another one, so their bytes are put together once. By
-    /// [`combination_key`], as ranges of `combination_bytes`.
+    /// Most partitions have the same racks as another partition, so the bytes of each combination
+    /// are cached. Maps a [`combination_key`] to a range of `combination_bytes`.
     combinations: HashMap<u64, Range<usize>, FixedState>,
     combination_bytes: Vec<u8>,
 }
@@ -393,7 +391,7 @@ impl Racks {
     }
 }
 
-/// Up to four racks, whose keys are below 65535, in one number that no other racks have.
+/// Packs up to four racks, whose keys are below 65535, into a unique key.
 #[inline]
 fn combination_key(racks: &[RackIndex]) -> Option<u64> {
     let add = |key: u64, rack: &RackIndex| {
@@ -402,8 +400,8 @@ fn combination_key(racks: &[RackIndex]) -> Option<u64> {
     racks.iter().try_fold(0, add)
 }
 
-/// Appends the code units of a string and, after them, how many they are: `putString` of hash4j,
-/// Kafka's hash library.
+/// Appends the UTF-16 code units of a string, then their count: `putString` of hash4j, Kafka's hash
+/// library.
 fn put_string(bytes: &mut Vec<u8>, string: &str) {
     let start = bytes.len();
     bytes.extend(string.encode_utf16().flat_map(u16::to_le_bytes));
@@ -411,7 +409,7 @@ fn put_string(bytes: &mut Vec<u8>, string: &str) {
     bytes.extend_from_slice(&count(units).to_le_bytes());
 }
 
-/// A number of code units as Java has it.
+/// Converts a count of code units to a Java `int`.
 fn count(units: usize) -> i32 {
     i32::try_from(units).unwrap_or(i32::MAX)
 }

@@ -1,5 +1,5 @@
-//! Evens out the subscribers of one topic. The *size* of a member is how many partitions it has,
-//! over all topics.
+//! Balances the subscribers of one topic. The *size* of a member is its number of assigned
+//! partitions, over all topics.
 
 use alloc::vec;
 use alloc::vec::Vec;
@@ -8,14 +8,14 @@ use core::mem;
 use super::buckets::Buckets;
 use super::owners::{MemberSet, NO_OWNER};
 
-/// Hands out and moves partitions, topic by topic, and keeps count of the members' sizes.
+/// Assigns and moves partitions, topic by topic, and tracks the members' sizes.
 pub(super) struct Balancer<'a> {
     sizes: Sizes,
-    /// The subscribers of the topic at hand, by size.
+    /// The subscribers of the current topic, sorted by size.
     line: Vec<u32>,
     stacks: Stacks,
-    /// The last set that was measured, until a size changes. Topics that follow each other often
-    /// have the same subscribers.
+    /// The cached spread of the last member set, valid until a size changes. Consecutive topics
+    /// often have the same subscribers.
     measured: Option<(MemberSet<'a>, Spread)>,
 }
 
@@ -28,7 +28,7 @@ impl<'a> Balancer<'a> {
         self.sizes.0
     }
 
-    /// Gives each free partition of a topic to the smallest subscriber.
+    /// Assigns each unassigned partition of a topic to the least loaded subscriber.
     pub(super) fn give_out(&mut self, subscribers: MemberSet<'a>, owners: &mut [u32]) {
         if !owners.contains(&NO_OWNER) {
             return;
@@ -43,8 +43,9 @@ impl<'a> Balancer<'a> {
         self.measured = None;
     }
 
-    /// Moves partitions of a topic from large subscribers to small ones, until they differ by one
-    /// or the large ones have nothing of the topic left. Returns whether any moved.
+    /// Moves partitions of a topic from the most loaded subscribers to the least loaded, until
+    /// their sizes differ by one or the most loaded have no partition of the topic left. Returns
+    /// whether any partition moved.
     pub(super) fn balance(&mut self, subscribers: MemberSet<'a>, owners: &mut [u32]) -> bool {
         let spread = self.spread(subscribers);
         // Something moves exactly if an owner is two or more above the smallest subscriber.
@@ -82,7 +83,7 @@ impl<'a> Balancer<'a> {
     }
 }
 
-/// The least and the greatest size in a set of members.
+/// The minimum and maximum size in a set of members.
 #[derive(Clone, Copy)]
 struct Spread {
     least: usize,
@@ -114,12 +115,12 @@ impl Sizes {
         Spread { least: least.min(most), most }
     }
 
-    /// Sorts members by size, and those of one size by index.
+    /// Sorts members by size, then by index.
     fn line_up(&self, members: MemberSet<'_>, spread: Spread, line: &mut Vec<u32>) {
         let level = |member| self.of(member) - spread.least;
         let levels = spread.most - spread.least + 1;
-        // Counting pays only if many members share a level. The loops use `for_each`, which runs
-        // through a set word by word.
+        // A counting sort pays only if many members share a size. The loops use `for_each`, which
+        // iterates over the bitset word by word.
         if levels > members.len() / 8 {
             line.clear();
             line.reserve(members.len());
@@ -139,8 +140,8 @@ impl Sizes {
     }
 }
 
-/// The low end of a line. Names the members that get a partition: level by level from the lowest,
-/// each member once a level.
+/// Iterates over the least loaded members of a list sorted by size. Yields the members that receive
+/// a partition: size by size from the lowest, each member once per size.
 struct LeastLoaded {
     end: usize,
     next: usize,
@@ -166,12 +167,12 @@ impl LeastLoaded {
     }
 }
 
-/// The high end of a line. Names the members that give a partition: level by level from the
-/// highest.
+/// Iterates over the most loaded members of a list sorted by size. Yields the members that give up
+/// a partition: size by size from the highest.
 struct MostLoaded {
     start: usize,
     end: usize,
-    /// The position of the member that was named last.
+    /// The position of the member that was yielded last.
     last: usize,
     /// The size from which the members in `start..end` are being lowered.
     level: usize,
@@ -199,7 +200,7 @@ impl MostLoaded {
         line.get(self.last).copied()
     }
 
-    /// Drops the member that was named last, which has nothing to give.
+    /// Excludes the member that was yielded last, which has no partition of the topic left.
     fn exclude(&mut self, line: &mut [u32]) {
         if let Some([named, .., highest]) = line.get_mut(self.last..self.end) {
             mem::swap(named, highest);
@@ -208,13 +209,13 @@ impl MostLoaded {
     }
 }
 
-/// What each subscriber can give of one topic, as linked lists with the highest partition on top. A
-/// partition that a member receives is not put on its stack.
+/// The partitions of one topic that each subscriber can give up, as linked lists with the highest
+/// partition on top. A partition that a member receives is not put on its stack.
 #[derive(Default)]
 struct Stacks {
-    /// By member.
+    /// The top partition of each member's stack.
     tops: Vec<u32>,
-    /// By partition.
+    /// For each partition, the next one down in its stack.
     below: Vec<u32>,
 }
 
@@ -222,7 +223,7 @@ impl Stacks {
     /// No partition.
     const BOTTOM: u32 = u32::MAX;
 
-    /// Stacks up the partitions of a topic, in a group of so many `members`.
+    /// Builds the stacks for a topic. `members` is the size of the group.
     fn fill(&mut self, members: usize, subscribers: &[u32], owners: &[u32]) {
         self.tops.resize(members, Self::BOTTOM);
         for &member in subscribers {

@@ -30,7 +30,7 @@ impl<T: Clone + Default> Buckets<T> {
         }
     }
 
-    /// Adds a full bucket at the end, with these items sorted and each once.
+    /// Appends a full bucket with these items, sorted and deduplicated.
     pub(in crate::group) fn push_set(&mut self, items: impl IntoIterator<Item = T>)
     where
         T: Ord,

@@ -1,13 +1,13 @@
-//! Which member of a group reads which partition: the assignors of KIP-848 that run on the broker.
+//! The server-side partition assignors of KIP-848.
 //!
-//! An assignor is a pure function from the members of a group, what they subscribe to and what they
-//! were assigned last to a new assignment. How members get there step by step is the business of
-//! the group.
+//! An assignor is a pure function from the members of a group, their subscriptions and their
+//! previous target assignment to a new target assignment. The group then reconciles each member
+//! towards its target.
 //!
-//! | assignor | balances | keeps what members have |
+//! | assignor | balances | sticky |
 //! | --- | --- | --- |
 //! | [`UniformAssignor`] | within one partition, over all topics | as far as balance permits |
-//! | [`RangeAssignor`] | within one partition in each topic; members get the same numbers of topics that are alike | no |
+//! | [`RangeAssignor`] | within one partition in each topic; a member gets the same partition indexes of co-partitioned topics | no |
 //!
 //! ```
 //! use kafka_coordination::TopicId;
@@ -31,10 +31,10 @@
 //!
 //! # Order
 //!
-//! Kafka walks over hash tables, so that equal groups may get different assignments on different
-//! brokers. Here the order of members and topics in the [`GroupSpec`] decides, and for the same
-//! order the assignment is Kafka's. Members by id and topics by id make it the same on every
-//! broker.
+//! Kafka iterates over hash tables, so equal groups may get different assignments on different
+//! brokers. Here the order of members and topics in the [`GroupSpec`] determines the result, and
+//! for the same order the assignment is Kafka's. Sort members and topics by id to get the same
+//! assignment on every broker.
 
 mod balance;
 pub(super) mod buckets;
@@ -65,18 +65,19 @@ pub struct MemberSpec<'a> {
     pub id: &'a str,
     /// The instance id of a static member.
     pub instance_id: Option<&'a str>,
-    /// What it subscribes to, each topic once.
+    /// Its subscribed topics, without duplicates.
     pub topics: &'a [u32],
-    /// What the last assignment gave it, by topic: not what it reads at this moment. Partitions
-    /// that do not exist any more, that a member before it owns, or that it has listed already are
-    /// passed over.
+    /// Its previous target assignment, by topic, which may differ from its current assignment.
+    /// Partitions are ignored if they no longer exist, are owned by an earlier member in the list,
+    /// or are duplicates.
     pub owned: &'a [(u32, &'a [i32])],
 }
 
-/// Whether members differ in what they subscribe to. The uniform assignor gives different results
-/// to the two.
+/// The subscription type: whether all members subscribe to the same topics. The uniform assignor
+/// has a different algorithm for each type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[allow(clippy::exhaustive_enums, reason = "Kafka's SubscriptionType")]
+#[doc(alias = "SubscriptionType")]
 pub enum Subscriptions {
     /// All have the same topics: Kafka's `HOMOGENEOUS`.
     Same,
@@ -88,15 +89,15 @@ pub enum Subscriptions {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[allow(clippy::exhaustive_structs, reason = "made by hosts, with all its parts")]
 pub struct GroupSpec<'a> {
-    /// The topics, in an order that may decide.
+    /// The topics. Their order may affect the assignment.
     pub topics: &'a [TopicSpec],
-    /// The members, in an order that may decide.
+    /// The members. Their order may affect the assignment.
     pub members: &'a [MemberSpec<'a>],
-    /// Whether members differ in what they subscribe to.
+    /// The subscription type.
     pub subscriptions: Subscriptions,
 }
 
-/// Why there is no assignment. The group keeps the one that it has.
+/// The error of an assignor. The group keeps its previous target assignment.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum AssignorError {
@@ -119,8 +120,8 @@ pub enum AssignorError {
 pub struct GroupAssignment(Buckets<(u32, i32)>);
 
 impl GroupAssignment {
-    /// An assignment from the part of each member, in their order; each part is a list of topic and
-    /// partition. What a part lists twice counts once.
+    /// Creates an assignment from each member's list of (topic index, partition), in member order.
+    /// Duplicates within a list are dropped.
     pub fn new<P: IntoIterator<Item = (u32, i32)>>(parts: impl IntoIterator<Item = P>) -> Self {
         let mut assignment = Self::default();
         for part in parts {
@@ -129,7 +130,7 @@ impl GroupAssignment {
         assignment
     }
 
-    /// What the member at this index gets: indexes of topics and their partitions, in order.
+    /// Returns the sorted (topic index, partition) pairs of the member at this index.
     pub fn of_member(&self, index: usize) -> &[(u32, i32)] {
         self.0.get(index)
     }
@@ -140,20 +141,21 @@ impl GroupAssignment {
     }
 }
 
-/// Decides which member of a group reads which partition. Hosts may have their own beside
-/// [`UniformAssignor`] and [`RangeAssignor`].
+/// A server-side partition assignor. Hosts may add their own to [`UniformAssignor`] and
+/// [`RangeAssignor`].
+#[doc(alias = "ConsumerGroupPartitionAssignor")]
 pub trait Assignor {
     /// The name by which members select it.
     fn name(&self) -> &str;
 
-    /// A new assignment.
+    /// Computes a new target assignment.
     ///
     /// # Errors
     /// [`AssignorError`].
     fn assign(&self, group: &GroupSpec<'_>) -> Result<GroupAssignment, AssignorError>;
 }
 
-/// The default: all members get equally many partitions, and each keeps what it has. Kafka:
+/// The default assignor: it balances the partition counts of the members, and is sticky. Kafka:
 /// `UniformAssignor`.
 ///
 /// O(members + partitions) if all subscribe to the same topics; else O(t log t + s log n + p), with
@@ -175,10 +177,11 @@ impl Assignor for UniformAssignor {
     }
 }
 
-/// Each topic is cut into as many ranges as it has subscribers. Kafka: `RangeAssignor`.
+/// Splits each topic into one contiguous range per subscriber. Kafka: `RangeAssignor`.
 ///
-/// Topics with as many partitions and the same subscribers are cut alike, so that a member can join
-/// their records. O(n log n + s + p), with n members, s subscriptions and p partitions.
+/// Topics with the same partition count and the same subscribers are co-partitioned, so that a
+/// member can join their records. O(n log n + s + p), with n members, s subscriptions and p
+/// partitions.
 #[derive(Clone, Copy, Debug, Default)]
 #[allow(clippy::exhaustive_structs, reason = "it has no state")]
 pub struct RangeAssignor;

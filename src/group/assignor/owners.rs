@@ -1,8 +1,8 @@
 //! The owner of each partition and the subscribers of each topic while an assignment is made.
 //!
-//! A large group has many more subscriptions than partitions. They are read once, into a set of
-//! bits for each topic. A set leaves out its empty words, so that memory is bounded by
-//! subscriptions and not by members times topics.
+//! A large group has many more subscriptions than partitions. They are read once, into a bitset for
+//! each topic. A bitset omits its zero words, so that memory is bounded by subscriptions and not by
+//! members times topics.
 
 use alloc::vec;
 use alloc::vec::Vec;
@@ -24,8 +24,8 @@ pub(super) struct Owners {
 }
 
 impl Owners {
-    /// All partitions are free. `subscribers` has a count for each topic; a topic without
-    /// subscribers has no partitions here.
+    /// Starts with all partitions unassigned. `subscribers` has a count for each topic; a topic
+    /// without subscribers has no partitions here.
     pub(super) fn new(topics: &[TopicSpec], subscribers: &[u32]) -> Self {
         let mut end = 0;
         let topics = topics.iter().zip(subscribers).map(|(topic, &subscribers)| {
@@ -60,7 +60,7 @@ impl Owners {
         Some((range.start, self.owners.get_mut(range)?))
     }
 
-    /// Sorts the partitions by member. `sizes` has the count of each member.
+    /// Groups the partitions by member. `sizes` has each member's partition count.
     pub(super) fn into_assignment(self, sizes: Vec<usize>) -> GroupAssignment {
         let mut parts = Buckets::new(sizes);
         for (topic, range) in (0..).zip(self.topics) {
@@ -72,10 +72,10 @@ impl Owners {
     }
 }
 
-/// Gives a member a partition of the topic with these `owners`. Returns the partition, or `None` if
-/// it is taken or does not exist.
+/// Assigns a member a partition of the topic with these `owners`. Returns the partition, or `None`
+/// if it already has an owner or does not exist.
 pub(super) fn claim(owners: &mut [u32], partition: i32, member: u32) -> Option<usize> {
-    // A negative number becomes too large for any topic.
+    // A negative index becomes too large for any topic.
     let partition = partition.cast_unsigned() as usize;
     *owners.get_mut(partition).filter(|owner| **owner == NO_OWNER)? = member;
     Some(partition)
@@ -92,7 +92,7 @@ fn check_exists(topics: &[TopicSpec], topic: u32) -> Result<(), AssignorError> {
 /// How many of these members subscribe to each topic.
 ///
 /// # Errors
-/// [`AssignorError::UnknownTopic`], for the first subscription to one.
+/// [`AssignorError::UnknownTopic`], for the first subscription to an unknown topic.
 pub(super) fn count_subscribers(
     topics: &[TopicSpec],
     members: &[MemberSpec<'_>],
@@ -118,11 +118,11 @@ pub(super) struct Subscribers {
 
 impl Subscribers {
     /// # Errors
-    /// [`AssignorError::UnknownTopic`], for the first subscription to one.
+    /// [`AssignorError::UnknownTopic`], for the first subscription to an unknown topic.
     pub(super) fn new(group: &GroupSpec<'_>) -> Result<Self, AssignorError> {
         let topics = group.topics.len();
         let mut found: Vec<(u32, Word)> = Vec::with_capacity(topics);
-        // The bits of each topic for the 64 members at hand.
+        // Each topic's word for the current chunk of 64 members.
         let mut open = vec![0_u64; topics];
         for (index, members) in (0..).zip(group.members.chunks(u64::BITS as usize)) {
             let start = found.len();
@@ -166,7 +166,7 @@ fn set_bit(words: &mut [u64], topic: u32, bit: usize) -> bool {
     words.get_mut(topic as usize).is_none_or(|bits| mem::replace(bits, *bits | 1 << bit) == 0)
 }
 
-/// One bit for each of the 64 members from place `64 * index` on.
+/// One bit for each of the 64 members from index `64 * index` on.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 struct Word {
     index: u32,

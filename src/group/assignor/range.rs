@@ -31,7 +31,7 @@ pub(super) fn assign(group: &GroupSpec<'_>) -> Result<GroupAssignment, AssignorE
     Ok(owners.into_assignment(sizes))
 }
 
-/// Cuts a topic into one range for each subscriber.
+/// Splits a topic into one range for each subscriber.
 struct Cut<'a> {
     /// The owners of the partitions that are left.
     rest: &'a mut [u32],
@@ -56,7 +56,8 @@ impl<'a> Cut<'a> {
     }
 }
 
-/// Static members come first, by instance id; the others by member id. As Java compares strings.
+/// Orders static members first, by instance id, then dynamic members by member id. Strings compare
+/// as in Java.
 fn compare(one: &MemberSpec<'_>, other: &MemberSpec<'_>) -> Ordering {
     match (one.instance_id, other.instance_id) {
         (Some(one), Some(other)) => compare_names(one, other),

@@ -12,13 +12,13 @@ use super::{AssignorError, GroupAssignment, GroupSpec, TopicSpec};
 use crate::sort::sort_by;
 use crate::topic::TopicId;
 
-/// For members with the same topics.
+/// Assigns partitions when all members subscribe to the same topics.
 pub(super) fn assign_homogeneous(group: &GroupSpec<'_>) -> Result<GroupAssignment, AssignorError> {
     let members = group.members;
     let Some(first) = members.get(..1) else { return Ok(GroupAssignment::default()) };
     let mut owners = Owners::new(group.topics, &count_subscribers(group.topics, first)?);
     let share = owners.len() / members.len();
-    // So many members get one partition more.
+    // The number of members that get one extra partition.
     let mut extra = owners.len() % members.len();
     let mut sizes = vec![share; members.len()];
     let mut surplus = Vec::new();
@@ -26,8 +26,8 @@ pub(super) fn assign_homogeneous(group: &GroupSpec<'_>) -> Result<GroupAssignmen
     for ((index, member), size) in (0..).zip(members).zip(&mut sizes) {
         let most = share + usize::from(extra > 0);
         let owned = keep(&mut owners, index, member.owned, most, &mut surplus);
-        // A member that does not need an extra partition leaves it to a later one that may use it
-        // already, unless only as many members are left as there are extras.
+        // A member that does not already own an extra partition leaves the extra to a later member
+        // that may own one, unless only as many members are left as there are extras.
         if extra > 0 && (owned > share || members.len() - index as usize <= extra) {
             *size += 1;
             extra -= 1;
@@ -40,8 +40,8 @@ pub(super) fn assign_homogeneous(group: &GroupSpec<'_>) -> Result<GroupAssignmen
     Ok(owners.into_assignment(sizes))
 }
 
-/// Returns how many partitions a member keeps: the first that it owns, up to `most`. The indexes of
-/// the others go to `surplus`.
+/// Lets a member keep the first `most` partitions that it owns, and returns how many it keeps. The
+/// indexes of its other partitions go to `surplus`.
 fn keep(
     owners: &mut Owners,
     member: u32,
@@ -63,12 +63,12 @@ fn keep(
     most - room
 }
 
-/// Gives each waiting member as many partitions as it has room for: first the free ones in order,
-/// then the surplus of others.
+/// Fills each member in `unfilled` up to its quota: first with the unassigned partitions in order,
+/// then with the surplus of other members.
 fn fill(owners: &mut [u32], waiting: &[(u32, usize)], surplus: &[usize]) {
     let room: usize = waiting.iter().map(|&(_, room)| room).sum();
     let mut least_loaded = waiting.iter().flat_map(|&(member, room)| iter::repeat_n(member, room));
-    // The count ends the search at the last free partition.
+    // `take` ends the search at the last unassigned partition.
     let free = owners.iter_mut().filter(|owner| **owner == NO_OWNER).take(room - surplus.len());
     for (owner, receiver) in free.zip(&mut least_loaded) {
         *owner = receiver;
@@ -80,11 +80,11 @@ fn fill(owners: &mut [u32], waiting: &[(u32, usize)], surplus: &[usize]) {
     }
 }
 
-/// How often all topics are balanced. Long chains of half-shared subscriptions may stay uneven by
-/// two then; the next assignment goes on.
+/// The maximum number of balancing passes over all topics. Long chains of overlapping subscriptions
+/// may still differ by two afterwards; the next assignment continues from there.
 const ROUNDS: usize = 16;
 
-/// For members whose topics may differ.
+/// Assigns partitions when the members' subscriptions may differ.
 pub(super) fn assign_heterogeneous(
     group: &GroupSpec<'_>,
 ) -> Result<GroupAssignment, AssignorError> {
@@ -125,8 +125,8 @@ pub(super) fn assign_heterogeneous(
     Ok(owners.into_assignment(sizes))
 }
 
-/// Members keep what they own of the topics that they subscribe to. Returns how many partitions
-/// each has.
+/// Lets members keep the partitions that they own of topics that they still subscribe to. Returns
+/// each member's partition count.
 fn keep_subscribed(
     group: &GroupSpec<'_>,
     subscribers: &Subscribers,
@@ -159,8 +159,8 @@ struct Topic<'a> {
 }
 
 impl Topic<'_> {
-    /// Topics with more partitions for each subscriber come first, then those with fewer
-    /// subscribers, then those with lower ids.
+    /// Orders topics by partitions per subscriber, descending, then by subscriber count, then by
+    /// topic id.
     fn compare(&self, other: &Self) -> Ordering {
         let counts = |topic: &Self| (topic.owners.len() as u64, topic.subscribers.len() as u64);
         let (partitions, subscribers) = counts(self);
@@ -172,7 +172,7 @@ impl Topic<'_> {
     }
 }
 
-/// An id as Java compares it: two signed halves.
+/// Returns the sort key of Java's `Uuid`: two signed halves.
 fn as_java(id: TopicId) -> (i64, i64) {
     let (high, low) = Uuid::from(id).as_u64_pair();
     (high.cast_signed(), low.cast_signed())

@@ -1,4 +1,4 @@
-//! Committing offsets, at once or in a transaction: which member may, and what the limits allow.
+//! `OffsetCommit` and `TxnOffsetCommit`: member validation, limits, and the records.
 
 use tracing::debug;
 
@@ -14,22 +14,22 @@ use crate::group::runtime::{GroupLimit, GroupWriteKind, Quota, Records, Usage, W
 use crate::group_record::{OffsetCommitKey, OffsetCommitValue};
 use crate::time::Timestamp;
 
-/// About how many bytes the record of an offset has, without the names of group and topic.
+/// The approximate size of an offset's record, without the group id and topic name.
 const RECORD_BYTES: usize = 80;
 
-/// The error of a commit whose batch no log takes. Each record repeats names that the request has
-/// once, so that this has to be found out before all are made.
+/// The error of a commit whose batch is too large for any log. Each record repeats the group id and
+/// topic name, which the request has once, so the size is checked before all are encoded.
 const TOO_LARGE: OffsetsError =
     OffsetsError::NotWritten { code: WriteFailure::Refused(ErrorCode::MessageTooLarge).code() };
 
-/// What a commit depends on beside its request and its group.
+/// The inputs of a commit in addition to its request and its group.
 #[derive(Clone, Copy, Debug)]
 pub(in crate::group) struct CommitContext {
     /// The producer of a transactional commit.
     pub(in crate::group) producer: Option<Producer>,
     pub(in crate::group) time: Timestamp,
     pub(in crate::group) quota: Quota,
-    /// What a new group takes outside of the store.
+    /// The memory that a new group uses outside of the store.
     pub(in crate::group) new_group_bytes: usize,
 }
 
@@ -75,15 +75,15 @@ impl OffsetStore {
         self.check_commit(commit, found, producer_id.is_some(), new_group, &context.quota)
             .map_err(OffsetsError::Limit)
             .inspect_err(log)?;
-        // Deviation: Kafka's sum has no end to stop at, and an offset that is to be kept for ever
-        // expires at once.
+        // Deviation: Kafka's sum overflows instead of saturating, so an offset that is to be kept
+        // forever expires at once.
         let retention = commit.retention_ms.filter(|&ms| ms != -1 && producer_id.is_none());
         let expire_time = retention.map(|ms| time.saturating_add(ms));
 
         let mut refused = RefusedPartitions::none(ErrorCode::OffsetMetadataTooLarge);
         if found.is_none() {
-            // A commit without records makes a group too, and no list of groups could name this
-            // one.
+            // A commit without records also creates the group, and `ListGroups` could not encode an
+            // id that is too long.
             check_short_string(group_id.as_bytes(), "group id")?;
         }
         let index = found.unwrap_or_else(|| self.entry(group_id));
@@ -134,11 +134,11 @@ impl OffsetStore {
         quota: &Quota,
     ) -> Result<(), GroupLimit> {
         let check = |group| quota.check(self.growth(commit, group, is_transactional) + new_group);
-        // Far from the limits all offsets may count as new, which saves their lookups.
+        // Fast path: far from the limits, counting all offsets as new saves their lookups.
         check(None).or_else(|_| check(group))
     }
 
-    /// What a commit adds to the offsets of a group.
+    /// Returns the usage that a commit adds to a group.
     fn growth(
         &self,
         commit: &CommitOffsets<'_>,
@@ -161,7 +161,7 @@ impl OffsetStore {
                 match keys.and_then(|(group, topic)| self.live(Key { group, topic, partition })) {
                     None => added.offsets += 1,
                     Some(_) if is_transactional => {}
-                    // A partition may come twice, so none frees more than it adds.
+                    // A request may list a partition twice, so cap `freed` at what is added.
                     Some(slot) => {
                         let entry = self.offset_metadata.get(slot.metadata);
                         freed += entry.map_or(0, OffsetMetadata::own_bytes).min(own);
@@ -181,7 +181,7 @@ impl OffsetStore {
     }
 }
 
-/// Whether two offsets of one request differ in nothing but their numbers.
+/// Whether two offsets of one request differ only in partition, offset and leader epoch.
 #[inline]
 fn shares_value(one: &OffsetToCommit<'_>, other: &OffsetToCommit<'_>) -> bool {
     one.topic_id == other.topic_id
@@ -191,8 +191,8 @@ fn shares_value(one: &OffsetToCommit<'_>, other: &OffsetToCommit<'_>) -> bool {
 
 /// The value of an offset's record.
 ///
-/// Deviation: Kafka goes on with the topic id and leader epoch of an offset that expires, which its
-/// record does not have, until the log is read again.
+/// Deviation: the record of an offset with an expire timestamp has no topic id or leader epoch.
+/// Kafka keeps both in memory until the partition is reloaded.
 fn value_of<'a>(
     offset: &OffsetToCommit<'a>,
     commit_time: Timestamp,
@@ -209,7 +209,7 @@ fn value_of<'a>(
     value.as_written()
 }
 
-/// Whether a string has more units of UTF-16, which Kafka counts.
+/// Whether a string has more than `max` UTF-16 code units, which is what Kafka counts.
 fn is_longer(string: &str, max: usize) -> bool {
     string.len() > max && string.encode_utf16().count() > max
 }
@@ -220,17 +220,20 @@ const WITH_EPOCHS: i16 = 9;
 /// The first version of `TxnOffsetCommit` whose clients know the errors of consumer groups.
 const TRANSACTIONAL_WITH_EPOCHS: i16 = 6;
 
-/// A client may commit: everything, or what its member was assigned when it made its request.
+/// The per-partition validator of a commit: it allows all partitions, or only those that the member
+/// owned at the request's member epoch.
 #[derive(Clone, Copy, Debug)]
+#[doc(alias = "CommitPartitionValidator")]
 pub struct Permit<'a> {
-    /// The member whose epoch has risen since then, and the error for what it had not got yet.
+    /// For a request with an old member epoch: the member, that epoch, and the error for a
+    /// partition that the member did not own at that epoch.
     member: Option<(MemberView<'a>, i32, OffsetsError)>,
 }
 
 impl Permit<'_> {
     const EVERYTHING: Self = Self { member: None };
 
-    /// Whether the offset of this partition may be committed. If not, nothing of the request is.
+    /// Checks that this partition's offset may be committed. If not, the whole request fails.
     ///
     /// # Errors
     /// `STALE_MEMBER_EPOCH`, and `ILLEGAL_GENERATION` to members of the classic protocol.
@@ -242,11 +245,11 @@ impl Permit<'_> {
     }
 }
 
-/// Whether a client may commit offsets of a group, at once (`OffsetCommit`) or in a transaction
-/// (`TxnOffsetCommit`). O(1).
+/// Validates that a client may commit offsets for a group, with `OffsetCommit` or
+/// `TxnOffsetCommit`. O(1).
 ///
-/// A group that does not exist takes them from clients that are no members, and exists from then
-/// on.
+/// A client that is not a member may commit for a group that does not exist, which creates a simple
+/// group.
 ///
 /// # Errors
 /// [`OffsetsError`], for the whole request.

@@ -1,9 +1,9 @@
-//! How committed offsets are kept.
+//! The config of offset management.
 
 use crate::group::config_error::GroupConfigError;
 use crate::group::runtime::Limits;
 
-/// How [`Offsets`](super::Offsets) are kept. The defaults are Kafka's, apart from the
+/// The config of [`Offsets`](super::Offsets). The defaults are Kafka's, apart from the
 /// [limits](crate::group::GroupConfig#limits), which Kafka does not have.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OffsetsConfig {
@@ -29,15 +29,15 @@ impl Default for OffsetsConfig {
 }
 
 impl OffsetsConfig {
-    /// The seed of hash tables whose keys clients choose: draw it at random. By default 0. No
-    /// response depends on it.
+    /// The seed of hash tables whose keys clients choose. Use a random seed, against hash flooding.
+    /// By default 0. No response depends on it.
     #[must_use]
     pub const fn with_hash_seed(mut self, seed: u64) -> Self {
         self.hash_seed = seed;
         self
     }
 
-    /// How long an offset is kept that the group does not use any more, in milliseconds: Kafka's
+    /// How long an offset is kept after its group stops using it, in milliseconds: Kafka's
     /// `offsets.retention.minutes`. By default 7 days.
     #[must_use]
     pub const fn with_retention_ms(mut self, retention_ms: i64) -> Self {
@@ -45,19 +45,20 @@ impl OffsetsConfig {
         self
     }
 
-    /// The longest metadata beside an offset: Kafka's `offset.metadata.max.bytes`, which counts
-    /// units of UTF-16 in spite of its name. By default 4096.
+    /// The maximum length of an offset's metadata: Kafka's `offset.metadata.max.bytes`, which
+    /// counts UTF-16 code units in spite of its name. By default 4096.
     #[must_use]
     pub const fn with_metadata_max(mut self, units: usize) -> Self {
         self.metadata_max = units;
         self
     }
 
-    /// The most bytes of one write, the log's `max.message.bytes`: several operations share a write
-    /// up to this size. By default 1048588.
+    /// The maximum size of one write, the log's `max.message.bytes`: several operations share a
+    /// write up to this size. By default 1048588.
     ///
-    /// The records of one request stay together, and the log may refuse them. A commit whose names
-    /// alone exceed both this size and the default is refused without a write, with the same code.
+    /// The records of one request are never split, so the log may reject them as too large. A
+    /// commit whose group ids and topic names alone exceed both this size and the default is
+    /// rejected without a write, with the same error code.
     #[must_use]
     pub const fn with_batch_max_bytes(mut self, bytes: usize) -> Self {
         self.batch_max_bytes = bytes;
@@ -72,14 +73,15 @@ impl OffsetsConfig {
         self
     }
 
-    /// The most groups with offsets. By default 1000000.
+    /// The maximum number of groups with offsets. By default 1000000.
     #[must_use]
     pub const fn with_groups_max(mut self, groups: usize) -> Self {
         self.limits.max.groups = groups;
         self
     }
 
-    /// The most offsets of all groups, with those of open transactions. By default 20000000.
+    /// The maximum number of offsets in all groups, including pending transactional offsets. By
+    /// default 20000000.
     #[must_use]
     pub const fn with_offsets_max(mut self, offsets: usize) -> Self {
         self.limits.max.offsets = offsets;
@@ -93,7 +95,7 @@ impl OffsetsConfig {
         self
     }
 
-    /// The memory of uncommitted writes beyond which commits are refused. By default 64 MiB.
+    /// The memory of uncommitted writes beyond which commits are rejected. By default 64 MiB.
     #[must_use]
     pub const fn with_pending_bytes_max(mut self, pending_bytes: usize) -> Self {
         self.limits.pending_bytes_max = pending_bytes;

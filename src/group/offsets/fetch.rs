@@ -16,12 +16,12 @@ use crate::time::Timestamp;
 use crate::topic::TopicId;
 
 impl OffsetStore {
-    /// The offsets of a group: what is replicated, or, with `require_stable`, what is written and
-    /// not subject to an open transaction. O(partitions) of the request, or of the group. `image`
-    /// has the topic ids for a fetch of all.
+    /// Returns the replicated offsets of a group. With `require_stable`, returns the latest written
+    /// offsets of partitions that have no pending offset. O(partitions) of the request, or of the
+    /// group. `image` has the topic ids for a fetch of all partitions.
     ///
     /// # Errors
-    /// [`OffsetsError`], if the member of the request is not the group's, or not at its epoch.
+    /// [`OffsetsError`], if the request has an unknown member id or the wrong member epoch.
     pub(in crate::group) fn fetch(
         &self,
         fetch: &FetchOffsets<'_>,
@@ -64,7 +64,7 @@ impl OffsetStore {
         let OffsetCommitValue { offset, leader_epoch, metadata, topic_id, .. } = self.value(slot);
         let is_of_topic = topic_id.is_zero() || id.is_zero() || topic_id == id;
         (is_of_topic && !slot.is_gone()).then(|| {
-            // Most are empty.
+            // The metadata is usually empty.
             let metadata =
                 if metadata.is_empty() { Box::default() } else { metadata.to_str_lossy().into() };
             FetchedOffset::Committed { offset, leader_epoch, metadata }
@@ -73,9 +73,9 @@ impl OffsetStore {
 
     /// All partitions that have an offset.
     ///
-    /// Deviation: Kafka leaves out those for which an open transaction has written the first one,
-    /// and the client takes them for new. It also lists offsets of a deleted topic under a new
-    /// topic of the same name.
+    /// Deviation: Kafka omits partitions whose only offset is pending in an open transaction, so
+    /// the client treats them as never consumed. It also lists offsets of a deleted topic under a
+    /// new topic of the same name.
     fn fetch_all(
         &self,
         group: u32,
@@ -115,7 +115,7 @@ impl OffsetStore {
         let shown = |key: Key, slot: &Slot| {
             let value = self.value(slot);
             let mut bytes = Vec::new();
-            // Version 4 has room for any metadata.
+            // Version 4 can encode metadata of any length.
             value.encode(4, &mut bytes).unwrap_or_default();
             let OffsetCommitKey { group_id, topic, partition } = self.named(key);
             InspectedOffset {
@@ -141,8 +141,8 @@ impl OffsetStore {
     }
 }
 
-/// Whether a client may read the offsets of a group; `false` if the group has none, whatever is
-/// kept.
+/// Validates that a client may fetch the offsets of a group. Returns `false` if the response must
+/// have no offsets, whatever is stored.
 fn may_fetch(
     group: Option<&GroupView<'_>>,
     member_id: Option<&str>,
@@ -173,7 +173,7 @@ pub struct InspectOffsets {
     pub groups: Vec<Box<str>>,
     /// The committed offsets, by group, topic and partition.
     pub committed: Vec<InspectedOffset>,
-    /// The pending ones with their producers.
+    /// The pending transactional offsets, each with its producer id.
     pub staged: Vec<(i64, InspectedOffset)>,
 }
 
@@ -187,10 +187,10 @@ pub struct InspectedOffset {
     pub topic: Box<str>,
     /// The partition's index.
     pub partition: i32,
-    /// Grows from record to record.
+    /// The position of its record among all applied records.
     pub sequence: u64,
-    /// The bytes of the value, as version 4 has them.
+    /// The record's value, encoded as version 4.
     pub value: Vec<u8>,
-    /// When it expires on its own.
+    /// Its own expire timestamp, if the commit had a retention time.
     pub expires: Option<Timestamp>,
 }

@@ -1,4 +1,4 @@
-//! Committed offsets alone, for hosts that have groups of their own.
+//! Offset management alone, for hosts that manage groups themselves.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -21,12 +21,12 @@ use crate::request_id::RequestId;
 use crate::time::{Monotonic, Timestamp};
 use crate::topic::TopicId;
 
-/// What the host has to do, in this order.
+/// An action for the host to execute. Execute effects in the order in which they are polled.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[allow(clippy::exhaustive_enums, reason = "a host carries out all of them")]
 pub enum OffsetsEffect {
-    /// Write this batch to the partition, then call [`appended`](Offsets::appended). No other write
-    /// comes before that.
+    /// Append this batch to the partition, then call [`appended`](Offsets::appended). No further
+    /// `Append` is emitted until then.
     Append(GroupWrite),
     /// Send the response to a request.
     Answer {
@@ -35,13 +35,13 @@ pub enum OffsetsEffect {
         /// Its response.
         answer: OffsetsAnswer,
     },
-    /// The member of a classic group that has made this request is alive: its session begins anew.
-    /// Its response may still fail.
+    /// Reset the session timeout of the classic group member that sent this request. The request
+    /// itself may still fail.
     RenewSession {
         /// The request.
         request: RequestId,
     },
-    /// A group is back that was deleted: the log has refused its tombstones.
+    /// Restore a deleted group: the append of its tombstones failed.
     RestoreGroup {
         /// The group's id.
         group_id: Box<str>,
@@ -59,13 +59,13 @@ impl HeapSize for DeletedGroup {
 }
 
 impl<U: HeapSize, T, E> Runtime<U, T, E, OffsetStore> {
-    /// The runtime of a partition without offsets.
+    /// Creates the runtime of a partition, with an empty offset store.
     pub(in crate::group) fn with_offsets(config: &OffsetsConfig) -> Self {
         let journal = Journal::new(OffsetStore::new(config), config.batch_max_bytes);
         Self::new(journal, config.commit_timeout_ms, config.limits)
     }
 
-    /// Whether requests for offsets are served.
+    /// Returns an error if the partition is loading or closed.
     pub(in crate::group) fn serve_offsets(&self) -> Result<(), OffsetsError> {
         self.serve().map_err(|code| OffsetsError::NotWritten { code })
     }
@@ -78,7 +78,8 @@ impl<U: HeapSize, T, E> Runtime<U, T, E, OffsetStore> {
         }
     }
 
-    /// Applies the marker of a transaction. The caller ends the operation with its write.
+    /// Applies the marker of a transaction. The caller finishes the operation with the marker's
+    /// write.
     pub(in crate::group) fn end_transaction(&mut self, end: &TransactionEnd) -> OffsetsAnswer {
         let response = OffsetsAnswer::EndTransaction(Ok(()));
         if let Err(error) = self.serve_offsets() {
@@ -91,12 +92,12 @@ impl<U: HeapSize, T, E> Runtime<U, T, E, OffsetStore> {
     /// Writes the tombstone of a classic group.
     pub(in crate::group) fn put_classic_tombstone(&mut self, group_id: &str) {
         let record = GroupRecord::GroupMetadata { group_id: group_id.into(), value: None };
-        // An id that no record can hold is not in the log.
+        // A group id that is too long to encode cannot be in the log, and needs no tombstone.
         self.journal.records.put_record(&record).unwrap_or_default();
     }
 }
 
-/// How many offsets a partition has, committed to the log or not.
+/// The offset counts and memory use of a partition, including uncommitted writes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct OffsetsStats {
@@ -104,11 +105,11 @@ pub struct OffsetsStats {
     pub groups: u64,
     /// Committed offsets.
     pub offsets: u64,
-    /// Offsets of open transactions.
+    /// Pending transactional offsets.
     pub pending_offsets: u64,
-    /// An upper estimate of the heap memory in use, with `pending_bytes`.
+    /// An upper estimate of the heap memory in use, including `pending_bytes`.
     pub bytes: u64,
-    /// The memory of writes that are not committed, with their undo entries.
+    /// The memory of uncommitted writes, including their undo entries.
     pub pending_bytes: u64,
 }
 
@@ -134,36 +135,35 @@ impl<U: HeapSize, T> Journal<U, T, OffsetStore> {
 #[derive(Clone, Debug)]
 #[doc(alias = "OffsetMetadataManager")]
 pub struct Offsets {
-    /// Topics that were deleted during the load, each with the time of that.
+    /// Topics that were deleted during the load, each with the time of its deletion.
     deleted_topics: Vec<(Box<str>, TopicId, Timestamp)>,
     runtime: Runtime<DeletedGroup, (RequestId, OffsetsAnswer), OffsetsEffect, OffsetStore>,
 }
 
 impl Offsets {
-    /// The offsets of a partition that this broker leads. Requests get
+    /// Creates the offset manager of a partition that this broker leads. Requests get
     /// `COORDINATOR_LOAD_IN_PROGRESS` until it is [loaded](Self::loaded).
     #[allow(clippy::needless_pass_by_value, reason = "released with this signature")]
     pub fn new(config: OffsetsConfig) -> Self {
         Self { runtime: Runtime::with_offsets(&config), deleted_topics: Vec::new() }
     }
 
-    /// Takes the next record of the partition, from its start to its end, with the producer id of
-    /// its batch if that is transactional. Of other records only the end of a group matters.
-    /// O(bytes).
+    /// Replays the next record of the partition, in log order. `producer_id` is that of the
+    /// record's batch, if the batch is transactional. Only offset records and group tombstones have
+    /// an effect. O(bytes).
     pub fn replay(&mut self, record: &GroupRecord<'_>, producer_id: Option<i64>) {
         if self.runtime.is_replaying() {
             self.runtime.journal.store.replay(record, producer_id);
         }
     }
 
-    /// Takes the control record that ends the transaction of a producer, in its place among the
-    /// others.
+    /// Replays a transaction marker, in log order with the other records.
     pub fn replay_end(&mut self, producer_id: i64, is_committed: bool) {
         self.runtime.replay_end(producer_id, is_committed);
     }
 
-    /// The partition was read to its end, and all of it is committed: requests are served from now
-    /// on, and further records are ignored. O(offsets).
+    /// Completes the load of a partition that is fully read and fully committed: requests are
+    /// served from now on, and further records are ignored. O(offsets).
     ///
     /// The host of a replicated log calls [`loaded_at`](Self::loaded_at) instead.
     pub fn loaded(&mut self) {
@@ -177,7 +177,8 @@ impl Offsets {
         }
     }
 
-    /// The partition was read up to `log_end_offset`, and is committed up to `high_watermark`: as
+    /// Reports that the partition was read up to `log_end_offset`, and is committed up to
+    /// `high_watermark`. See
     /// [`GroupCoordinator::loaded_at`](crate::group::GroupCoordinator::loaded_at).
     pub fn loaded_at(&mut self, log_end_offset: i64, high_watermark: i64) {
         if self.runtime.end_replay(log_end_offset) {
@@ -185,24 +186,23 @@ impl Offsets {
         }
     }
 
-    /// How many offsets there are, and how much memory they take. O(1).
+    /// Returns the offset counts and memory use. O(1).
     pub fn stats(&self) -> OffsetsStats {
         let stats = self.runtime.journal.stats();
         OffsetsStats { bytes: stats.bytes + heap::spare(&self.runtime.effects) as u64, ..stats }
     }
 
-    /// Another broker leads the partition, or this one under another epoch. Requests that wait get
-    /// `NOT_COORDINATOR`, and so do later ones. Execute the effects and drop the
-    /// machine.
+    /// Unloads the partition, after its leader or leader epoch has changed. Waiting and later
+    /// requests get `NOT_COORDINATOR`. Execute the remaining effects, then drop `self`.
     pub fn close(&mut self) {
         self.runtime.close();
         self.complete_deferred();
     }
 
-    /// `OffsetCommit`. `group` is the host's group of this id, if there is one. O(partitions).
+    /// Handles `OffsetCommit`. `group` is the host's group with this id, if any. O(partitions).
     ///
-    /// A client that is no member may commit for a group that does not exist. The group exists from
-    /// then on, without the host's doing: it goes with its last offset.
+    /// A client that is not a member may commit for a group that does not exist. This creates a
+    /// simple group, which the host need not store, and which is removed with its last offset.
     pub fn commit(
         &mut self,
         request: RequestId,
@@ -214,8 +214,9 @@ impl Offsets {
         self.write(request, commit, None, group, now, time);
     }
 
-    /// `TxnOffsetCommit`, as [`stage_offsets`](crate::group::GroupCoordinator::stage_offsets): the
-    /// offsets count when the producer's transaction is [committed](Self::end_transaction).
+    /// Handles `TxnOffsetCommit`, like
+    /// [`stage_offsets`](crate::group::GroupCoordinator::stage_offsets): the offsets are pending
+    /// until the producer's transaction is [committed](Self::end_transaction).
     #[doc(alias("TxnOffsetCommit", "commitTransactionalOffset"))]
     pub fn stage(
         &mut self,
@@ -251,8 +252,9 @@ impl Offsets {
         self.finish_operation(context.batch(), request, response, now, time);
     }
 
-    /// `WriteTxnMarkers`, for this partition: the producer's pending offsets count from now on, or
-    /// never. O(s log n), with s pending offsets.
+    /// Handles `WriteTxnMarkers` for this partition: commits or discards the producer's pending
+    /// offsets. O(s log n), with s pending offsets.
+    #[doc(alias = "completeTransaction")]
     pub fn end_transaction(
         &mut self,
         request: RequestId,
@@ -264,10 +266,11 @@ impl Offsets {
         self.finish_operation(end.marker(), request, response, now, time);
     }
 
-    /// `OffsetFetch`, for one group. O(partitions).
+    /// Handles `OffsetFetch` for one group. O(partitions).
     ///
-    /// Without `require_stable` it returns at once what is replicated, and `group` has to be as of
-    /// then. Else the response waits for all that was written before.
+    /// Without `require_stable` it responds at once with the replicated offsets, and `group` must
+    /// be the group's state at the high watermark. Otherwise the response waits until all earlier
+    /// writes are committed.
     pub fn fetch(
         &mut self,
         request: RequestId,
@@ -283,8 +286,8 @@ impl Offsets {
         self.respond_to_fetch(request, fetch, fetched, now, time);
     }
 
-    /// [`fetch`](Self::fetch), for a host that has the cluster's metadata. A fetch of all
-    /// partitions leaves out the offsets of a deleted topic whose name a new topic has taken.
+    /// Like [`fetch`](Self::fetch), for a host that has the cluster's metadata. A fetch of all
+    /// partitions omits the offsets of a topic that was deleted and re-created with the same name.
     pub fn fetch_with_image(
         &mut self,
         request: RequestId,
@@ -317,7 +320,7 @@ impl Offsets {
         }
     }
 
-    /// `OffsetDelete`, for partitions by topic and index. O(partitions).
+    /// Handles `OffsetDelete`. `partitions` has topic names and partition indexes. O(partitions).
     pub fn delete(
         &mut self,
         request: RequestId,
@@ -333,11 +336,11 @@ impl Offsets {
         self.finish_operation(GroupWriteKind::Plain, request, response, now, time);
     }
 
-    /// `DeleteGroups`, for one group. Returns whether the group is gone. O(offsets).
+    /// Handles `DeleteGroups` for one group. Returns whether the group was deleted. O(offsets).
     ///
-    /// `own_keys` are the keys of the records that the host has in this partition for a group of
-    /// its own: their tombstones are written behind those of the offsets. If the log refuses them,
-    /// the group [is back](OffsetsEffect::RestoreGroup).
+    /// `group` has the view of the host's group and the keys of that group's records in this
+    /// partition. Their tombstones are written after the offsets' tombstones. If the append fails,
+    /// the group [must be restored](OffsetsEffect::RestoreGroup).
     pub fn delete_group(
         &mut self,
         request: RequestId,
@@ -358,29 +361,30 @@ impl Offsets {
         result.is_ok()
     }
 
-    /// The groups with committed or pending offsets, replicated or not, in no particular
-    /// order. `ListGroups` names those that the host does not have as empty classic groups without
-    /// a protocol type. O(groups).
+    /// Returns the groups with committed or pending offsets, replicated or not, in no particular
+    /// order. `ListGroups` lists each one that the host does not have as an empty classic group
+    /// without a protocol type. O(groups).
     pub fn groups(&self) -> impl Iterator<Item = Text<'_>> {
         self.runtime.journal.store.known()
     }
 
-    /// Reports that a group of the host has become empty, or was empty when the host has loaded it.
-    /// If it has no offsets, the next expiration removes it. O(log groups).
+    /// Reports that a group of the host has become empty, or was loaded empty. If it has no
+    /// offsets, the next expiration removes it. O(log groups).
     pub fn group_is_empty(&mut self, group_id: &str, group: &GroupView<'_>) {
         self.runtime.journal.store.emptied(group_id.into(), group);
     }
 
-    /// The groups that an expiration has to look at: call [`expire`](Self::expire) for each. Kafka
-    /// expires offsets every 10 minutes, and first that long after a load. O(1) if there is none.
+    /// Returns the groups that may have expired offsets: call [`expire`](Self::expire) for each.
+    /// Kafka expires offsets every 10 minutes, starting 10 minutes after a load. O(1) if there is
+    /// none.
     pub fn due_groups(&self, time: Timestamp) -> impl Iterator<Item = Text<'_>> {
         self.runtime.journal.store.due_groups(None, time).map(|(_, group_id, _)| group_id)
     }
 
-    /// Removes the offsets of a group that are due, and then the group, if it is not used any more.
-    /// Returns whether it is gone. O(offsets).
+    /// Deletes the expired offsets of a group, and then the group if it is no longer used. Returns
+    /// whether the group was deleted. O(offsets).
     ///
-    /// `own_keys` are the keys of the records of a host's own group, as for
+    /// `group` has the view and the record keys of the host's group, as for
     /// [`delete_group`](Self::delete_group).
     #[doc(alias = "cleanupExpiredOffsets")]
     pub fn expire(
@@ -402,8 +406,8 @@ impl Offsets {
         is_gone
     }
 
-    /// Removes the offsets of topics that were deleted, by name and id. During the load that
-    /// happens at its end. O(their offsets).
+    /// Deletes the offsets of deleted topics, given by name and id. During the load, the deletion
+    /// is deferred until the load completes. O(their offsets).
     pub fn delete_topics(&mut self, topics: &[(&str, TopicId)], _now: Monotonic, time: Timestamp) {
         if self.runtime.is_loading() {
             self.deleted_topics.extend(topics.iter().map(|&(name, id)| (name.into(), id, time)));
@@ -420,19 +424,19 @@ impl Offsets {
             }
             self.runtime.journal.changed(DeletedGroup(group_id.into()));
         } else {
-            // Kafka writes it for groups that were in no record, too.
+            // Kafka also writes this tombstone for simple groups, which have no record.
             self.runtime.put_classic_tombstone(group_id);
         }
     }
 
-    /// The next effect. Execute them in order. O(1).
+    /// Returns the next effect. Execute effects in order. O(1).
     pub fn poll_effect(&mut self) -> Option<OffsetsEffect> {
         self.runtime.poll(OffsetsEffect::Append)
     }
 
-    /// What became of a write: the offset of its first record, or the code with which the log
-    /// refused it, so that nothing of it is or will be in the log. If neither is known,
-    /// [close](Self::close) the machine and load the partition again.
+    /// Reports the result of an append: the offset of its first record, or the log's error code. An
+    /// error means that none of the records is or will be in the log. If the outcome is unknown,
+    /// [close](Self::close) this instance and reload the partition.
     pub fn appended(&mut self, write: GroupWriteId, result: Result<i64, ErrorCode>) {
         if let Some(refusal) = self.runtime.journal.appended(write, result) {
             let restored = refusal.undo.into_iter();
@@ -443,8 +447,7 @@ impl Offsets {
         self.complete_deferred();
     }
 
-    /// The partition is committed up to this offset: its high watermark, in the leader epoch of
-    /// this machine. See
+    /// Reports the partition's high watermark, in the leader epoch of this instance. See
     /// [`GroupCoordinator::committed`](crate::group::GroupCoordinator::committed).
     pub fn committed(&mut self, offset: i64) {
         if self.runtime.committed(offset) {
@@ -458,8 +461,8 @@ impl Offsets {
         self.runtime.next_deadline()
     }
 
-    /// Fails the request that has waited too long for its records to be replicated. They may still
-    /// be. Call it until [`next_deadline`](Self::next_deadline) lies ahead.
+    /// Fails the oldest request whose commit timeout has expired. Its records may still be
+    /// committed later. Call it until [`next_deadline`](Self::next_deadline) is in the future.
     pub fn handle_timeout(&mut self, now: Monotonic) {
         if self.next_deadline().is_some_and(|due| due <= now) {
             self.runtime.journal.time_out();
@@ -467,8 +470,8 @@ impl Offsets {
         }
     }
 
-    /// Ends an operation. A refused request is rolled back and gets its response at once, any
-    /// other when all that was written is committed.
+    /// Finishes an operation. A failed request is rolled back and gets its response at once. Any
+    /// other response is deferred until all writes so far are committed.
     fn finish_operation(
         &mut self,
         kind: GroupWriteKind,
@@ -495,7 +498,7 @@ impl Offsets {
         }
     }
 
-    /// All that is kept, for tests.
+    /// Returns a copy of all stored offsets, for tests.
     #[doc(hidden)]
     pub fn inspect(&self) -> InspectOffsets {
         self.runtime.journal.store.inspect()

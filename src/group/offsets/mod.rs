@@ -1,24 +1,24 @@
-//! Committed offsets: where groups go on reading.
+//! Committed offsets: the positions from which groups resume consuming.
 //!
-//! A consumer commits the offset of the next record that it will read, and the next member that
-//! reads the partition goes on from there. The coordinator keeps these offsets in memory and in its
-//! partition of `__consumer_offsets`. It validates commits, and decides what a fetch returns, how
-//! offsets that belong to a transaction become visible, and when an offset is deleted.
+//! A consumer commits the offset of the next record that it will read, and the partition's next
+//! owner resumes from there. The coordinator keeps these offsets in memory and in its partition of
+//! `__consumer_offsets`. It validates commits, and decides what a fetch returns, when transactional
+//! offsets become visible, and when an offset is deleted.
 //!
-//! [`GroupCoordinator`](crate::group::GroupCoordinator) has all of it. [`Offsets`] is the same for
-//! a host that has groups of its own: the host passes a [`GroupView`] of the group with each
-//! request. `None` means that the host has no such group, so a client may commit without being a
-//! member.
+//! [`GroupCoordinator`](crate::group::GroupCoordinator) includes offset management. [`Offsets`]
+//! provides it alone, for a host that manages groups itself: the host passes a [`GroupView`] of the
+//! group with each request. `None` means that the host has no such group, so a client may commit
+//! without being a member.
 //!
 //! # Vocabulary
 //!
 //! | term | meaning |
 //! | --- | --- |
-//! | committed | the group goes on here |
-//! | pending | a *pending transactional offset*, which [`stage`](Offsets::stage) writes: committed in a transaction that is still open; the partition is *open* until its marker comes |
+//! | committed | the offset from which the group resumes |
+//! | pending | a *pending transactional offset*, which [`stage`](Offsets::stage) writes: committed in a transaction that is still open; the partition is *open* until the transaction's marker is written |
 //! | marker | the control record that ends a producer's transaction in this partition |
-//! | simple group | a group that exists only because offsets were committed in its name. The host does not keep it |
-//! | retention | how long an offset is kept that its group does not use any more |
+//! | simple group | a group that exists only because offsets were committed under its id. The host does not store it |
+//! | retention | how long an offset is kept after its group stops using it |
 //! | expiration | the periodic deletion of expired offsets |
 //! | replicated | below the high watermark: what a fetch returns, unless it requires stable offsets |
 //!
@@ -89,7 +89,7 @@
 //! assert_eq!(run(&mut offsets, &mut log_end), [OffsetsAnswer::Fetch(Ok(fetched))]);
 //! ```
 //!
-//! # What else a host does
+//! # Other calls of the host
 //!
 //! | when | call |
 //! | --- | --- |
@@ -98,47 +98,47 @@
 //! | a group of the host becomes empty, or was loaded empty | [`group_is_empty`](Offsets::group_is_empty) |
 //! | a producer commits offsets in a transaction, and the transaction ends | [`stage`](Offsets::stage), [`end_transaction`](Offsets::end_transaction) |
 //! | an administrator deletes offsets or a group | [`delete`](Offsets::delete), [`delete_group`](Offsets::delete_group). If that returns `true`, drop the host's group |
-//! | an administrator lists groups | [`groups`](Offsets::groups), for those that have nothing but offsets |
+//! | an administrator lists groups | [`groups`](Offsets::groups), for simple groups |
 //! | the log has appended or refused a write, the high watermark has moved | [`appended`](Offsets::appended), [`committed`](Offsets::committed) |
 //! | topics are deleted | [`delete_topics`](Offsets::delete_topics) |
-//! | [`next_deadline`](Offsets::next_deadline) has come | [`handle_timeout`](Offsets::handle_timeout) |
-//! | another broker is elected | [`close`](Offsets::close), then the last effects |
+//! | [`next_deadline`](Offsets::next_deadline) is reached | [`handle_timeout`](Offsets::handle_timeout) |
+//! | another broker is elected | [`close`](Offsets::close), then execute the remaining effects |
 //!
 //! Two effects concern the host's own groups. [`RenewSession`](OffsetsEffect::RenewSession) counts
-//! a commit as a heartbeat. [`RestoreGroup`](OffsetsEffect::RestoreGroup) undoes a deletion that
-//! the log has refused, so the host must be able to bring a dropped group back until the log has
-//! taken the write.
+//! a commit as a heartbeat. [`RestoreGroup`](OffsetsEffect::RestoreGroup) rolls back a deletion
+//! whose append failed, so the host must be able to restore a dropped group until the write is
+//! appended.
 //!
-//! A host that keeps offsets as rows of its own takes the decisions alone: [`may_commit`],
+//! A host that stores offsets itself can use the decision functions alone: [`may_commit`],
 //! [`is_due`] and [`wins`].
 //!
 //! # Invariants
 //!
-//! *Offsets* are those that are committed, pending or open.
+//! *Offsets* means the committed offsets, the pending offsets and the open partitions.
 //!
-//! - GO-1: offsets equal those that a replay of the log gives, at every moment.
-//! - GO-2: so they do if any records are left out that Kafka's cleaner may drop.
-//! - GO-3: a refused request writes nothing and changes nothing.
-//! - GO-4: a refused write leaves no trace.
+//! - GO-1: at every moment, the offsets equal the result of replaying the log.
+//! - GO-2: GO-1 also holds without any of the records that Kafka's log cleaner may drop.
+//! - GO-3: a rejected request writes nothing and changes nothing.
+//! - GO-4: a write whose append fails is rolled back completely.
 //! - GO-5: a partition is open for a producer exactly if the producer has a pending offset there.
-//! - GO-6: after its marker a producer has nothing pending.
+//! - GO-6: after its marker a producer has no pending offsets.
 //! - GO-7: an aborted transaction changes no committed offset.
-//! - GO-8: a committed transaction never replaces an offset whose record is a later one.
-//! - GO-9: committed offsets are ordered as their records are, and no two are of one record.
+//! - GO-8: a committed transaction never replaces an offset whose record is later in the log.
+//! - GO-9: committed offsets are ordered as their records are, and no two share a record.
 //! - GO-10: a tombstone leaves neither a committed nor a pending offset.
-//! - GO-11: an expiration deletes offsets only that are due, not consumed and not open; a second
-//!   one at the same time deletes none.
+//! - GO-11: an expiration deletes only offsets that are expired, not of a subscribed topic and not
+//!   open; a second expiration at the same time deletes nothing.
 //! - GO-12: no expiration removes a group that has an offset, an open partition or a member.
-//! - GO-13: a plain fetch returns what was once replicated as a whole; what a stable fetch returns
-//!   is never rolled back.
+//! - GO-13: a fetch without `require_stable` returns a snapshot that was once replicated; what a
+//!   stable fetch returns is never rolled back.
 //! - GO-14: a stable fetch returns no offset of an open partition.
-//! - GO-15: each partition of a request has one response, in its place.
-//! - GO-16: a partition that is refused for its metadata does not touch the others.
+//! - GO-15: each partition of a request has one result, at the same index.
+//! - GO-16: a partition that is rejected for its metadata does not affect the other partitions.
 //! - GO-17: each group that has offsets exists.
 //! - GO-18: no response depends on the order of groups, topics or producers in memory.
-//! - GO-19: a record is read as it was written, but for fields that its version lacks; no bytes
-//!   panic.
-//! - GO-20: what is done for one group costs nothing that grows with other groups.
+//! - GO-19: a record decodes to what was encoded, except for fields that its version lacks; no
+//!   input causes a panic.
+//! - GO-20: the cost of an operation on one group does not grow with the other groups.
 
 mod commit;
 mod config;

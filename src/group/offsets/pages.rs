@@ -1,8 +1,8 @@
 //! The layout of offsets in memory.
 //!
 //! Most groups consume one topic: its offsets are in one page, indexed by partition. More topics,
-//! and very many partitions, make more pages. A table holds what few offsets have, metadata and an
-//! expiry time, and the topic ids that many share.
+//! or very many partitions, need more pages. A separate table holds the rarely used fields
+//! (metadata and expire timestamp), and the topic ids, which many offsets share.
 
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
@@ -16,17 +16,17 @@ use crate::slab::Slab;
 use crate::time::Timestamp;
 use crate::topic::TopicId;
 
-/// The metadata key of an offset that is gone.
+/// The metadata key that marks a slot without an offset.
 const GONE: u32 = u32::MAX;
 
-/// A page has 1024 partitions, so that one that comes late moves few.
+/// A page has 1024 partitions, which bounds the slots shifted by an out-of-order insert.
 const PAGE_BITS: u32 = 10;
 
-/// What a page takes beside its offsets, with its entry in the index of its topic's groups.
+/// The memory of a page without its slots, including its entry in the topic's set of groups.
 pub(super) const PAGE_BYTES: usize =
     heap::tree_entry::<(PageKey, Vec<Slot>)>() + heap::allocation(1) + heap::tree_entry::<u32>();
 
-/// A committed or pending offset, or the slot of one that is gone.
+/// A committed or pending offset, or the vacant slot of a deleted offset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Slot {
     pub(super) offset: i64,
@@ -39,12 +39,12 @@ pub(super) struct Slot {
     pub(super) partition: i32,
     /// Its key in the table of metadata.
     pub(super) metadata: u32,
-    /// The last change of this partition.
+    /// The undo log position of the last change to this partition.
     pub(super) change: u32,
 }
 
 impl Slot {
-    /// No offset.
+    /// Returns a vacant slot.
     pub(super) const fn gone(partition: i32) -> Self {
         Self {
             offset: 0,
@@ -67,7 +67,7 @@ impl Slot {
     }
 }
 
-/// A topic by its key, and some of its partitions.
+/// Identifies a page: a topic key and a range of its partitions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct PageKey {
     topic: u32,
@@ -88,7 +88,7 @@ pub(super) enum Pages {
     Many(BTreeMap<PageKey, Vec<Slot>>),
 }
 
-/// What [`Pages::Many`] takes beside its pages.
+/// The memory of [`Pages::Many`] without its pages.
 const MANY_BYTES: usize = heap::tree::<(PageKey, Vec<Slot>)>(0);
 
 impl Pages {
@@ -123,9 +123,9 @@ impl Pages {
         }
     }
 
-    /// The slot of an offset, which is made if it is missing, and whether its page is new. A full
-    /// page grows at once by the `more` offsets that are to come, with this one. The memory that is
-    /// allocated is added to `bytes`.
+    /// Returns the slot of a partition, inserting it if missing, and whether its page is new. A
+    /// full page grows at once by `more()`, the number of offsets about to be inserted, including
+    /// this one. The allocated memory is added to `bytes`.
     pub(super) fn entry(
         &mut self,
         topic: u32,
@@ -161,8 +161,8 @@ impl Pages {
         Some((slots.get_mut(index)?, is_new_page))
     }
 
-    /// Removes the slot of an offset, and subtracts what that frees from `bytes`. Returns whether
-    /// its page is gone.
+    /// Removes the slot of an offset, and subtracts the freed memory from `bytes`. Returns whether
+    /// its page was removed.
     pub(super) fn remove(&mut self, topic: u32, partition: i32, bytes: &mut usize) -> bool {
         let Some(slots) = self.page_mut(topic, partition) else { return false };
         let Ok(index) = find(slots, partition) else { return false };
@@ -181,7 +181,7 @@ impl Pages {
         is_page_gone
     }
 
-    /// The slots of these topics in order, each with the key of its topic.
+    /// Returns the slots of the topics `first..=last` in order, each with the key of its topic.
     pub(super) fn range(&self, first: u32, last: u32) -> impl Iterator<Item = (u32, &Slot)> {
         let keys = PageKey::of(first, i32::MIN)..=PageKey::of(last, i32::MAX);
         let (one, many) = match self {
@@ -192,7 +192,7 @@ impl Pages {
         pages.flat_map(|(key, slots)| slots.iter().map(|slot| (key.topic, slot)))
     }
 
-    /// Frees the room for offsets that may come. Returns its bytes.
+    /// Frees the spare capacity of all pages. Returns the bytes freed.
     pub(super) fn shrink(&mut self) -> usize {
         match self {
             Self::One(_, slots) => shrink(slots),
@@ -201,7 +201,7 @@ impl Pages {
     }
 }
 
-/// Frees the spare capacity of a page. Returns its bytes.
+/// Frees the spare capacity of a page. Returns the bytes freed.
 fn shrink(slots: &mut Vec<Slot>) -> usize {
     let before = page_bytes(slots);
     slots.shrink_to_fit();
@@ -218,7 +218,8 @@ pub(super) fn live_in(page: &mut [Slot], partition: i32) -> Option<&mut Slot> {
     page.get_mut(find(page, partition).ok()?).filter(|slot| !slot.is_gone())
 }
 
-/// The slot of a partition in its page, or where it belongs. Without gaps that is its index.
+/// Returns the index of a partition's slot in its page, or its insertion point. O(1) if the page
+/// has no gaps.
 #[inline]
 fn find(slots: &[Slot], partition: i32) -> Result<usize, usize> {
     let guess = (partition & ((1 << PAGE_BITS) - 1)).cast_unsigned() as usize;
@@ -235,13 +236,13 @@ pub(super) struct OffsetMetadata {
     pub(super) topic_id: TopicId,
     pub(super) metadata: Box<[u8]>,
     pub(super) expires: Option<Timestamp>,
-    /// How many offsets have it.
+    /// How many offsets refer to this entry.
     references: usize,
 }
 
 impl OffsetMetadata {
-    /// What an offset takes for its metadata and expiry time. The offsets of one request may share
-    /// that, but each counts, because each can be overwritten alone.
+    /// The memory charged to an offset for its metadata and expire timestamp. The offsets of one
+    /// request may share an entry, but each is charged, because each can be overwritten alone.
     pub(super) const fn bytes(metadata: usize, expires: bool) -> usize {
         if metadata == 0 && !expires { 0 } else { size_of::<Self>() + heap::allocation(metadata) }
     }
@@ -251,7 +252,7 @@ impl OffsetMetadata {
     }
 }
 
-/// All entries, by key. One with a topic id alone is shared by all offsets of the topic.
+/// All entries, by key. An entry with only a topic id is shared by all offsets of the topic.
 #[derive(Clone, Debug)]
 pub(super) struct MetadataTable {
     entries: Slab<OffsetMetadata>,
@@ -298,7 +299,7 @@ impl MetadataTable {
         entry.or_insert_with(|| (topic_id, insert())).get().1
     }
 
-    /// So many more offsets have this entry.
+    /// Adds `offsets` references to an entry.
     pub(super) fn retain(&mut self, key: u32, offsets: usize) {
         if let Some(entry) = self.entries.get_mut(key) {
             entry.references += offsets;
@@ -306,7 +307,7 @@ impl MetadataTable {
         }
     }
 
-    /// An offset that has this entry is gone.
+    /// Drops one reference to an entry, and removes the entry with its last reference.
     #[inline]
     pub(super) fn release(&mut self, key: u32) {
         let Some(entry) = self.entries.get_mut(key) else { return };

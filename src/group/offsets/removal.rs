@@ -35,7 +35,7 @@ impl<U: HeapSize, T> Journal<U, T, OffsetStore> {
         }
     }
 
-    /// Deletes all offsets of a group that goes. O(offsets).
+    /// Deletes all offsets of a group that is being deleted. O(offsets).
     pub(in crate::group) fn delete_group_offsets(&mut self, group_id: &str) {
         let mut keys = Vec::new();
         if let Some(group) = self.store.find(group_id.into()) {
@@ -47,8 +47,9 @@ impl<U: HeapSize, T> Journal<U, T, OffsetStore> {
         self.store.forget(group_id.into());
     }
 
-    /// Deletes the expired offsets of a group. Returns whether the group goes too: it `may_go`, is
-    /// unused, and has none left. The caller writes its tombstones then. O(offsets).
+    /// Deletes the expired offsets of a group. Returns whether the group is deleted too:
+    /// `may_delete_group` is set, and the group is unused and has no offsets left. The caller then
+    /// writes the group's tombstones. O(offsets).
     pub(in crate::group) fn expire_offsets(
         &mut self,
         group_id: Text<'_>,
@@ -57,7 +58,7 @@ impl<U: HeapSize, T> Journal<U, T, OffsetStore> {
         now: Timestamp,
     ) -> bool {
         if group.is_none() && !self.store.knows(group_id) {
-            // It has gone since it was due.
+            // The group was deleted after it became due.
             self.store.forget(group_id);
             return false;
         }
@@ -137,7 +138,7 @@ impl<U: HeapSize, T> Journal<U, T, OffsetStore> {
 }
 
 impl OffsetStore {
-    /// Whether `DeleteGroups` may delete a group.
+    /// Checks that `DeleteGroups` may delete a group.
     pub(super) fn may_delete(
         &self,
         group_id: &str,
@@ -158,8 +159,8 @@ impl OffsetStore {
         }
     }
 
-    /// The offsets of a group that are due: too old, not of a topic that the group consumes, and in
-    /// no open transaction. Also returns whether the group has no others. O(offsets).
+    /// Returns the expired offsets of a group: past their retention, not of a subscribed topic, and
+    /// in no open transaction. Also returns whether the group has no other offsets. O(offsets).
     fn expired(
         &self,
         group_id: Text<'_>,
@@ -191,7 +192,7 @@ impl OffsetStore {
         (keys, is_last)
     }
 
-    /// Has expirations look at a group that may have become empty. O(log groups).
+    /// Schedules the expiration of a group, if it is empty. O(log groups).
     pub(in crate::group) fn emptied(&mut self, group_id: Text<'_>, view: &GroupView<'_>) {
         let is_empty = match view {
             GroupView::Classic(group) => group.state == ClassicState::Empty,
@@ -207,7 +208,7 @@ impl OffsetStore {
         }
     }
 
-    /// The group is gone, with all its offsets.
+    /// Marks a group as deleted. Its offsets are deleted separately.
     pub(in crate::group) fn forget(&mut self, group_id: Text<'_>) {
         if let Some(index) = self.find(group_id) {
             self.set_known(index, false);
@@ -215,12 +216,12 @@ impl OffsetStore {
         }
     }
 
-    /// The offsets of topics that were deleted, in all groups. O(those offsets × log).
-    /// `or_unknown_id` includes offsets without a topic id, by the name alone.
+    /// Returns the keys of the offsets of deleted topics, in all groups. O(those offsets × log).
+    /// With `or_unknown_id`, offsets without a topic id match by topic name alone.
     ///
-    /// Deviation: Kafka also deletes what was committed for a new topic of the name, if a
-    /// transaction has a pending offset of the old one. It writes a tombstone for the committed
-    /// offset and one for each pending one, where one is enough.
+    /// Deviation: Kafka also deletes an offset committed for a re-created topic, if a transaction
+    /// has a pending offset of the old topic. It writes a tombstone for the committed offset and
+    /// one for each pending offset, although one is enough.
     fn of_deleted(&self, topics: &[(&str, TopicId)], or_unknown_id: bool) -> Vec<Key> {
         let known =
             topics.iter().filter_map(|&(name, id)| Some((self.find_topic(name.into())?, id)));
@@ -244,8 +245,8 @@ impl OffsetStore {
     }
 }
 
-/// Whether an offset has been kept for long enough: until its own time, or else for the retention,
-/// which counts from its group's base.
+/// Whether an offset has expired: at its own expire timestamp if it has one, or else `retention_ms`
+/// after the time that `base` selects.
 #[doc(alias = "isOffsetExpired")]
 pub fn is_due(
     committed: Timestamp,

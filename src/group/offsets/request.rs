@@ -1,4 +1,4 @@
-//! Requests for offsets, their responses, and why they are refused.
+//! The requests, responses and errors of the offset APIs.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -16,11 +16,11 @@ use crate::topic::TopicId;
 pub struct Caller<'a> {
     /// The version of the request, `OffsetCommit` or `TxnOffsetCommit`.
     pub version: i16,
-    /// The member's id; empty for a client that is no member.
+    /// The member id; empty for a client that is not a member.
     pub member_id: &'a str,
     /// The instance id of a static member.
     pub instance_id: Option<&'a str>,
-    /// The member's epoch, or the generation; negative for a client that is no member.
+    /// The member epoch or the generation id; negative for a client that is not a member.
     pub epoch: i32,
 }
 
@@ -33,38 +33,39 @@ pub struct CommitOffsets<'a> {
     pub group_id: &'a str,
     /// The member that commits.
     pub caller: Caller<'a>,
-    /// How long the offsets are to be kept, in milliseconds, in place of the group's retention.
-    /// Only versions 2 to 4 of `OffsetCommit` have it; -1 stands for none.
+    /// The retention time of these offsets in milliseconds, which overrides the configured
+    /// retention. Only versions 2 to 4 of `OffsetCommit` have it; -1 means none.
     pub retention_ms: Option<i64>,
     /// The offsets, in the order of the request.
     pub offsets: &'a [OffsetToCommit<'a>],
 }
 
-/// Whose transaction an offset is pending in.
+/// The producer id and epoch of a transactional commit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[allow(clippy::exhaustive_structs, reason = "what names a producer")]
+#[doc(alias = "ProducerIdAndEpoch")]
 pub struct Producer {
     /// The producer's id.
     pub id: i64,
-    /// Its epoch, which the log has checked.
+    /// The producer epoch, which the log has validated.
     pub epoch: i16,
 }
 
-/// The end of a transaction.
+/// A transaction marker: the commit or abort of a transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[allow(clippy::exhaustive_structs, reason = "the fields of a marker")]
 #[doc(alias = "EndTransactionMarker")]
 pub struct TransactionEnd {
-    /// Whose transaction it is.
+    /// The transaction's producer.
     pub producer: Producer,
-    /// Whether it is committed, or else aborted.
+    /// `true` for a commit, `false` for an abort.
     pub is_committed: bool,
     /// The epoch of the transaction's coordinator.
     pub coordinator_epoch: i32,
 }
 
 impl TransactionEnd {
-    /// The write of its marker.
+    /// Returns the kind of write that appends this marker.
     pub(in crate::group) const fn marker(&self) -> GroupWriteKind {
         GroupWriteKind::Marker {
             producer_id: self.producer.id,
@@ -75,7 +76,7 @@ impl TransactionEnd {
     }
 }
 
-/// An offset of a request. It is where the group goes on reading.
+/// One partition's offset in a commit request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[allow(clippy::exhaustive_structs, reason = "the fields of the requests")]
 pub struct OffsetToCommit<'a> {
@@ -89,7 +90,7 @@ pub struct OffsetToCommit<'a> {
     pub offset: i64,
     /// The leader epoch of the last record that was read, unless it is -1.
     pub leader_epoch: Option<i32>,
-    /// What the consumer notes beside it; null is empty.
+    /// The consumer's metadata string; pass null as the empty string.
     pub metadata: &'a str,
 }
 
@@ -102,10 +103,11 @@ pub struct FetchOffsets<'a> {
     pub group_id: &'a str,
     /// The member's id.
     pub member_id: Option<&'a str>,
-    /// The member's epoch; negative for a client that is no member.
+    /// The member epoch; negative for a client that is not a member.
     pub epoch: i32,
-    /// Whether partitions with offsets in open transactions are to be refused, and the response is
-    /// to hold whatever happens to the coordinator. Without it the client gets what is replicated.
+    /// Whether partitions with pending transactional offsets get `UNSTABLE_OFFSET_COMMIT`, and the
+    /// response must stay valid after a coordinator failover. If `false`, the client gets the
+    /// replicated offsets.
     pub require_stable: bool,
     /// The partitions, in the order of the request; `None` for all that have an offset.
     pub partitions: Option<&'a [OffsetToFetch<'a>]>,
@@ -117,8 +119,8 @@ pub struct FetchOffsets<'a> {
 pub struct OffsetToFetch<'a> {
     /// The topic's name.
     pub topic: &'a str,
-    /// The id that the topic has now, whether the request names it or not: an offset of a deleted
-    /// topic of the same name is not returned. Zero if it is not known.
+    /// The topic's current id, even if the request has none: an offset of a deleted topic of the
+    /// same name is not returned. Zero if it is not known.
     pub topic_id: TopicId,
     /// The partition's index.
     pub partition: i32,
@@ -128,18 +130,17 @@ pub struct OffsetToFetch<'a> {
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 #[allow(clippy::exhaustive_enums, reason = "all that Kafka answers")]
 pub enum FetchedOffset {
-    /// None is committed: offset -1, without an error.
+    /// No offset is committed: offset -1, without an error.
     None,
-    /// A transaction has a pending one and is still open: `UNSTABLE_OFFSET_COMMIT`. The client
-    /// retries.
+    /// An open transaction has a pending offset: `UNSTABLE_OFFSET_COMMIT`. The client retries.
     Unstable,
-    /// The group goes on here.
+    /// The committed offset.
     Committed {
         /// The offset of the next record to read.
         offset: i64,
         /// The leader epoch of the last record that was read.
         leader_epoch: Option<i32>,
-        /// What the consumer has noted beside it.
+        /// The consumer's metadata string.
         metadata: Box<str>,
     },
 }
@@ -148,17 +149,17 @@ pub enum FetchedOffset {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[allow(clippy::exhaustive_enums, reason = "all or some")]
 pub enum FetchedOffsets {
-    /// One for each partition that was requested, in the order of the request.
+    /// One result for each requested partition, in the order of the request.
     Asked(Vec<FetchedOffset>),
-    /// Topic, partition and offset of all partitions that have one, by topic.
+    /// Topic, partition and offset of all partitions that have an offset, sorted by topic.
     All(Vec<(Box<str>, i32, FetchedOffset)>),
 }
 
-/// The partitions of a request that were refused, while the others succeeded.
+/// The per-partition errors of a request whose other partitions succeeded.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RefusedPartitions {
     pub(super) code: ErrorCode,
-    /// Their indexes in the request, in order.
+    /// The indexes of the rejected partitions in the request, ascending.
     pub(super) places: Vec<usize>,
 }
 
@@ -167,13 +168,13 @@ impl RefusedPartitions {
         Self { code, places: Vec::new() }
     }
 
-    /// The code for the partition at this index of the request: `NONE` if it was not refused. O(log
-    /// n) of those refused.
+    /// Returns the error code of the partition at this index of the request: `NONE` if it was not
+    /// rejected. O(log rejected partitions).
     pub fn code(&self, place: usize) -> ErrorCode {
         if self.places.binary_search(&place).is_ok() { self.code } else { ErrorCode::None }
     }
 
-    /// The indexes in the request, in order, of the partitions that were refused.
+    /// Returns the indexes of the rejected partitions in the request, ascending.
     pub fn places(&self) -> &[usize] {
         &self.places
     }
@@ -186,12 +187,13 @@ impl RefusedPartitions {
 #[repr(u64)]
 #[doc(alias("OffsetCommitResponse", "OffsetFetchResponse", "OffsetDeleteResponse"))]
 pub enum OffsetsAnswer {
-    /// To `OffsetCommit` and `TxnOffsetCommit`. Partitions are refused whose metadata are too long.
-    /// An error counts for each partition.
+    /// To `OffsetCommit` and `TxnOffsetCommit`. Partitions whose metadata is too long are rejected
+    /// individually. An `Err` applies to every partition.
     Commit(Result<RefusedPartitions, OffsetsError>),
     /// To `OffsetFetch`, for one group.
     Fetch(Result<FetchedOffsets, OffsetsError>),
-    /// To `OffsetDelete`. Partitions are refused whose topic the group subscribes to.
+    /// To `OffsetDelete`. Partitions of topics that the group subscribes to are rejected
+    /// individually.
     Delete(Result<RefusedPartitions, OffsetsError>),
     /// To `DeleteGroups`, for one group.
     DeleteGroup(Result<(), OffsetsError>),
@@ -200,7 +202,7 @@ pub enum OffsetsAnswer {
 }
 
 impl OffsetsAnswer {
-    /// Whether the request is refused as a whole.
+    /// Whether the whole request failed.
     pub(in crate::group) const fn is_err(&self) -> bool {
         matches!(
             self,
@@ -217,7 +219,7 @@ impl OffsetsAnswer {
         match self {
             Self::Commit(_) => Self::Commit(Err(error)),
             Self::Fetch(_) => Self::Fetch(Err(match error {
-                // The only place where Kafka sends the client to look for the coordinator.
+                // Only for `OffsetFetch` does Kafka map this code to `NOT_COORDINATOR`.
                 OffsetsError::NotWritten { code: ErrorCode::CoordinatorNotAvailable } => {
                     OffsetsError::NotWritten { code: ErrorCode::NotCoordinator }
                 }
@@ -226,8 +228,8 @@ impl OffsetsAnswer {
             Self::Delete(_) => Self::Delete(Err(error)),
             Self::DeleteGroup(_) => Self::DeleteGroup(Err(error)),
             Self::EndTransaction(_) => Self::EndTransaction(Err(match error.code() {
-                // The transaction coordinator tries again on this code, and does not know the
-                // others.
+                // The transaction coordinator retries on `NOT_LEADER_OR_FOLLOWER`, and does not
+                // expect these three codes.
                 ErrorCode::CoordinatorLoadInProgress
                 | ErrorCode::CoordinatorNotAvailable
                 | ErrorCode::NotCoordinator => ErrorCode::NotLeaderOrFollower,
@@ -237,20 +239,20 @@ impl OffsetsAnswer {
     }
 }
 
-/// Whether two strings of a request are equal. Names of topics mostly are the same string.
+/// Whether two strings of a request are equal. Equal topic names usually share one pointer.
 #[inline]
 pub(super) fn is_same(one: &str, other: &str) -> bool {
     core::ptr::eq(one, other) || one == other
 }
 
-/// Why a request is refused as a whole. Nothing changed.
+/// The error of a request that failed as a whole. Nothing changed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum OffsetsError {
     /// There is no such group, or none that has offsets.
     #[error("no such group")]
     UnknownGroup,
-    /// The group is being removed. The client looks for its coordinator again.
+    /// The group is being removed. The client rediscovers its coordinator.
     #[error("the group is dead")]
     Dead,
     /// The group has no member of this id, or the request does not name one.
@@ -259,7 +261,7 @@ pub enum OffsetsError {
     /// Another member has the instance id.
     #[error("another member has taken the instance id")]
     FencedInstance,
-    /// A member of the classic protocol has another generation than the group's.
+    /// The generation id of a classic-protocol member differs from the group's.
     #[error("generation {received}, where the group is at {current}")]
     Generation {
         /// The value in the request.
@@ -268,8 +270,8 @@ pub enum OffsetsError {
         /// group.
         current: i32,
     },
-    /// The member's epoch is not that of the request, and the partition was not the member's at
-    /// that epoch.
+    /// The request's member epoch is not the current one, and the member did not own the partition
+    /// at the request's epoch.
     #[error("epoch {received}, where the member is at {current}")]
     StaleEpoch {
         /// The value in the request.
@@ -277,7 +279,7 @@ pub enum OffsetsError {
         /// The member's epoch.
         current: i32,
     },
-    /// The members of the classic group know their generation, but not what they are assigned.
+    /// The classic group is in `CompletingRebalance`: its members have no assignment yet.
     #[error("the group is being rebalanced")]
     Rebalance,
     /// A member of the consumer protocol commits with a version that has no member epochs.
@@ -289,18 +291,17 @@ pub enum OffsetsError {
     /// The group has members.
     #[error("the group is not empty")]
     NotEmpty {
-        /// What it is doing, if it is a classic one.
+        /// The group's state, if it is a classic group.
         state: Option<ClassicState>,
     },
-    /// No record can hold a name or the metadata.
+    /// A name or the metadata is too long to encode in a record.
     #[error(transparent)]
     TextTooLong(#[from] TextTooLong),
     /// The commit would exceed a limit: `POLICY_VIOLATION`, or `COORDINATOR_NOT_AVAILABLE` for a
     /// backlog of writes.
     #[error(transparent)]
     Limit(#[from] GroupLimit),
-    /// The partition is being loaded, or is coordinated elsewhere, or its log has not taken what
-    /// was to be written.
+    /// The partition is loading or has another coordinator, or the write failed or timed out.
     #[error("not written: {code}")]
     NotWritten {
         /// The error code of the response.

@@ -1,4 +1,4 @@
-//! What a group is, as far as its offsets depend on it.
+//! Read-only views of a group: the state that offset management depends on.
 
 use core::fmt;
 
@@ -6,7 +6,7 @@ use super::request::OffsetToCommit;
 use crate::group::protocol::CONSUMER;
 use crate::time::Timestamp;
 
-/// A group at this moment, with the member that a request names. Nothing of it is kept.
+/// A borrowed view of a group's current state, including the member that a request names.
 #[derive(Clone, Copy, Debug)]
 #[non_exhaustive]
 pub enum GroupView<'a> {
@@ -18,15 +18,16 @@ pub enum GroupView<'a> {
     Share,
 }
 
-/// What a classic group is doing.
+/// The state of a classic group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[allow(clippy::exhaustive_enums, reason = "Kafka's ClassicGroupState")]
+#[doc(alias = "ClassicGroupState")]
 pub enum ClassicState {
     /// It has no members.
     Empty,
-    /// It gathers the members of the next generation.
+    /// It waits for the members to join the next generation.
     PreparingRebalance,
-    /// The members know their generation, but not what they are assigned.
+    /// The members have joined, and wait for the leader's assignment.
     CompletingRebalance,
     /// Each member has its assignment.
     Stable,
@@ -38,20 +39,19 @@ pub enum ClassicState {
 #[derive(Clone, Copy, Debug)]
 #[allow(clippy::exhaustive_structs, reason = "made by hosts, with all its parts")]
 pub struct ClassicView<'a> {
-    /// What it is doing.
+    /// The group's state.
     pub state: ClassicState,
-    /// The last change of its state, if that is known.
+    /// The time of its last state change, if known: Kafka's `currentStateTimestamp`.
     pub state_time: Option<Timestamp>,
-    /// The type of its protocol, `consumer` for consumers. A group that no member has joined has
-    /// none.
+    /// The protocol type, `consumer` for consumers. `None` if no member has ever joined.
     pub protocol_type: Option<&'a str>,
     /// Its generation.
     pub generation: i32,
-    /// The topics that its members subscribe to, if all subscriptions can be read.
+    /// The topics that its members subscribe to, if all subscriptions can be decoded.
     pub topics: Topics<'a>,
-    /// Whether the member id of the request is that of a member.
+    /// Whether the request's member id belongs to a member of the group.
     pub has_member: bool,
-    /// The member that has the instance id of the request.
+    /// The member id of the static member with the request's instance id.
     pub instance_member: Option<&'a str>,
     /// Whether a client was given a member id, and has not joined with it yet.
     pub has_pending_members: bool,
@@ -59,16 +59,15 @@ pub struct ClassicView<'a> {
 
 /// A consumer group.
 ///
-/// Streams groups are seen the same way: what a member is assigned is the partitions of its tasks,
-/// and the group subscribes to the source topics of its topology.
+/// Also used for streams groups: a member's assignment is the partitions of its tasks, and the
+/// group subscribes to the source topics of its topology.
 #[derive(Clone, Copy, Debug)]
 #[allow(clippy::exhaustive_structs, reason = "made by hosts, with all its parts")]
 pub struct ConsumerView<'a> {
-    /// Since when it has no members; `None` if it has some. Kafka does not keep the time: after a
-    /// load take that of the load.
+    /// When the group became empty; `None` if it has members. Kafka does not persist this time:
+    /// after a load, pass the time of the load.
     pub empty_since: Option<Timestamp>,
-    /// The topics that its members subscribe to. Not known while one of their regular expressions
-    /// waits for its topics.
+    /// The topics that its members subscribe to. Unknown while a subscribed regex is unresolved.
     pub topics: Topics<'a>,
     /// The member that the request names.
     pub member: Option<MemberView<'a>>,
@@ -78,12 +77,12 @@ pub struct ConsumerView<'a> {
 #[derive(Clone, Copy)]
 #[allow(clippy::exhaustive_structs, reason = "made by hosts, with all its parts")]
 pub struct MemberView<'a> {
-    /// Its epoch.
+    /// The member epoch.
     pub epoch: i32,
     /// Whether it uses the classic protocol.
     pub is_classic: bool,
-    /// The epoch at which it got a partition, of those that it has or is to revoke. Looked at if
-    /// the member's epoch has risen since it made its request (KIP-1251).
+    /// Returns the epoch at which a partition was assigned to the member, if it is assigned or
+    /// pending revocation. Called if the request has an older member epoch (KIP-1251).
     pub assignment_epoch: &'a dyn Fn(&OffsetToCommit<'_>) -> Option<i32>,
 }
 
@@ -102,7 +101,7 @@ impl fmt::Debug for MemberView<'_> {
 pub enum Topics<'a> {
     /// They are not known.
     Unknown,
-    /// Those for which this returns `true`.
+    /// The topics for which this function returns `true`.
     Known(&'a dyn Fn(&str) -> bool),
 }
 
@@ -115,23 +114,23 @@ impl fmt::Debug for Topics<'_> {
     }
 }
 
-/// From when on the retention of an offset counts.
+/// The base timestamp from which the retention of an offset is measured.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[allow(clippy::exhaustive_enums, reason = "released as exhaustive")]
 #[doc(alias = "OffsetExpirationCondition")]
 pub enum ExpiryBase {
-    /// Nothing of the group expires.
+    /// No offset of the group expires.
     Never,
-    /// From its commit.
+    /// The offset's commit timestamp.
     Commit,
-    /// From this time, whenever it was committed.
+    /// This time, regardless of the commit timestamp.
     Since(Timestamp),
-    /// From its commit, but not before this time.
+    /// The later of the commit timestamp and this time.
     NotBefore(Timestamp),
 }
 
 impl GroupView<'_> {
-    /// A group that exists only because offsets were committed in its name.
+    /// A simple group: one that exists only because offsets were committed under its id.
     pub const SIMPLE: Self = Self::Classic(ClassicView {
         state: ClassicState::Empty,
         state_time: None,
@@ -143,10 +142,10 @@ impl GroupView<'_> {
         has_pending_members: false,
     });
 
-    /// Whether the group may go when it has no offsets.
+    /// Whether the group may be deleted once it has no offsets.
     ///
-    /// Deviation: Kafka removes a group although a client was given a member id; the client's join
-    /// is refused, and it starts again.
+    /// Deviation: Kafka deletes a group that has pending members; their `JoinGroup` fails, and they
+    /// start over.
     pub(super) const fn is_unused(&self) -> bool {
         match self {
             Self::Classic(group) => {
@@ -159,8 +158,8 @@ impl GroupView<'_> {
 
     /// Whether the group consumes a topic, as far as is known.
     ///
-    /// Deviation: Kafka takes a consumer group for one that does not consume what a regular
-    /// expression is still to match, and deletes offsets that the group goes on from.
+    /// Deviation: Kafka treats a consumer group as not subscribed to the topics of an unresolved
+    /// regex, and deletes offsets that the group still needs.
     pub(super) fn subscribes_to(&self, topic: &str) -> bool {
         match self {
             Self::Classic(ClassicView { topics: Topics::Unknown, protocol_type, .. }) => {
@@ -173,11 +172,11 @@ impl GroupView<'_> {
         }
     }
 
-    /// From when on the retention of the group's offsets counts.
+    /// Returns the base timestamp from which the retention of the group's offsets is measured.
     ///
-    /// Deviation: in Kafka the offsets of a consumer group expire by the age of their commits as
-    /// soon as the last member is gone; classic groups have the whole retention from then on
-    /// (KIP-211), and so have both here.
+    /// Deviation: in Kafka the offsets of a consumer group expire by their commit timestamps as
+    /// soon as the last member leaves, while classic groups get the full retention from then on
+    /// (KIP-211). Here both group types get the full retention.
     pub fn expiry_base(&self) -> ExpiryBase {
         match self {
             Self::Classic(group) => match (group.protocol_type, group.state, group.topics) {

@@ -1,9 +1,9 @@
-//! The writes to a partition of `__consumer_offsets` that are not committed, what they have changed
-//! in memory, and the requests that wait for them.
+//! The uncommitted writes to a partition of `__consumer_offsets`, their undo entries, and the
+//! events that are deferred until they are committed.
 //!
-//! An operation changes state at once, before the log has its records, and each change leaves an
-//! undo entry. The entry is kept until its write is committed. If the log refuses a write, that
-//! write and all later ones are rolled back, newest first.
+//! An operation changes state at once, before its records are appended, and each change leaves an
+//! undo entry. The entry is kept until its write is committed. If an append fails, that write and
+//! all later writes are rolled back, newest first.
 
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
@@ -31,7 +31,7 @@ pub(crate) enum WriteFailure {
 }
 
 impl WriteFailure {
-    /// Whether the log has refused the request's own records for their size.
+    /// Whether the log rejected the request's own records as too large.
     pub(crate) const fn is_too_large(self) -> bool {
         matches!(self, Self::Refused(ErrorCode::MessageTooLarge | ErrorCode::RecordListTooLarge))
     }
@@ -77,13 +77,13 @@ struct PendingWrite {
     id: u64,
     kind: GroupWriteKind,
     timestamp: Timestamp,
-    /// Empty once the host has them.
+    /// Empty once the host has polled the write.
     records: Records,
     /// The offset after its last record, counted from 0 until it is appended.
     end_offset: i64,
     /// How many operations have records in it.
     operations: u32,
-    /// It is larger than a batch may be, because one operation could not be split.
+    /// The write exceeds the maximum batch size, because one operation could not be split.
     is_oversized: bool,
     undo: UndoSpan,
     /// The memory of its records.
@@ -93,9 +93,9 @@ struct PendingWrite {
 /// Consecutive undo entries.
 #[derive(Clone, Copy, Debug, Default)]
 struct UndoSpan {
-    /// How many of the journal's entries.
+    /// The number of entries in the journal's undo log.
     entries: usize,
-    /// The memory that those keep alive.
+    /// The heap memory of those entries.
     bytes: usize,
     /// The store's positions before and after.
     store_start: u32,
@@ -110,7 +110,7 @@ impl UndoSpan {
     }
 }
 
-/// How far the current operation has come.
+/// A position in the records and undo entries of the current operation.
 #[derive(Clone, Copy, Debug, Default)]
 struct Mark {
     records: RecordsSize,
@@ -132,7 +132,7 @@ impl Mark {
 /// The writes of an operation that has just ended.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Operation {
-    /// The first write with records of it; `None` if it has none.
+    /// The first write with records of the operation; `None` if it has no records.
     first_write: Option<u64>,
     /// The last write that it depends on.
     last_write: u64,
@@ -146,12 +146,12 @@ struct Deferred<T> {
     event: T,
 }
 
-/// What the log's refusal of a write has undone.
+/// The rollback after a failed append.
 #[derive(Debug)]
 pub(crate) struct Refusal<U> {
     /// The entries to roll back, newest first. The store is rolled back already.
     pub(crate) undo: Vec<U>,
-    /// The write was larger than a batch may be, so the same write would be refused again.
+    /// The write exceeded the maximum batch size, so a retry would fail too.
     pub(crate) is_oversized: bool,
 }
 
@@ -167,7 +167,7 @@ pub(crate) struct Journal<U, T, S> {
     /// Where the current operation will be split, and its last [split point](Self::split_point).
     splits: Vec<Mark>,
     last_split_point: Mark,
-    /// First those that are appended, then the one in flight, then those that wait for it.
+    /// In order: the appended writes, the write in flight, and the writes not polled yet.
     writes: VecDeque<PendingWrite>,
     /// How many of `writes` are appended.
     appended: usize,
@@ -185,8 +185,8 @@ pub(crate) struct Journal<U, T, S> {
 }
 
 impl<U: HeapSize, T, S: UndoLog> Journal<U, T, S> {
-    /// Operations share a write up to `max_batch_bytes`. A larger one is split at its
-    /// [split points](Self::split_point), and otherwise written as it is.
+    /// Operations share a write up to `max_batch_bytes`. A larger operation is split at its [split
+    /// points](Self::split_point), or written whole if it has none.
     pub(crate) fn new(store: S, max_batch_bytes: usize) -> Self {
         Self {
             store,
@@ -213,8 +213,9 @@ impl<U: HeapSize, T, S: UndoLog> Journal<U, T, S> {
         records.batch_bytes() <= self.max_batch_bytes
     }
 
-    /// The log may end here: the records of the current operation so far are safe to load without
-    /// the rest. An operation that does not fit into one batch is split at such points.
+    /// Marks a point at which the log may end: the current operation's records so far are safe to
+    /// replay without the rest. An operation that does not fit into one batch is split at such
+    /// points.
     pub(crate) fn split_point(&mut self) {
         let undo = UndoSpan { store_end: self.store.position(), ..self.draft_undo };
         let here = Mark { records: self.records.size(), undo };
@@ -233,7 +234,7 @@ impl<U: HeapSize, T, S: UndoLog> Journal<U, T, S> {
         self.undo.push_back(undo);
     }
 
-    /// Ends the current operation. Its records go to the log.
+    /// Ends the current operation, and queues its records for the log.
     pub(crate) fn finish(&mut self, kind: GroupWriteKind, timestamp: Timestamp) -> Operation {
         if self.records.is_empty() && !matches!(kind, GroupWriteKind::Marker { .. }) {
             return self.finish_without_records();
@@ -259,7 +260,7 @@ impl<U: HeapSize, T, S: UndoLog> Journal<U, T, S> {
         Operation { first_write: first_write.or(Some(last_write)), last_write }
     }
 
-    /// Begins the next operation. Returns the undo entries of the one before.
+    /// Begins the next operation. Returns the undo entries of the previous operation.
     fn start_operation(&mut self) -> UndoSpan {
         let position = self.store.position();
         self.splits.clear();
@@ -268,7 +269,8 @@ impl<U: HeapSize, T, S: UndoLog> Journal<U, T, S> {
         UndoSpan { store_end: position, ..mem::replace(&mut self.draft_undo, next) }
     }
 
-    /// Moves records into the last write if that has room, else into a new one. Returns its id.
+    /// Moves records into the last write if that has room, else into a new write. Returns the
+    /// write's id.
     fn enqueue(
         &mut self,
         kind: GroupWriteKind,
@@ -309,8 +311,8 @@ impl<U: HeapSize, T, S: UndoLog> Journal<U, T, S> {
         self.last_begun
     }
 
-    /// The changes of an operation without records are rolled back with the last write that may
-    /// still be refused, and are final if there is none.
+    /// Ends an operation without records. Its changes are rolled back with the last write whose
+    /// append may still fail, and are final if there is no such write.
     fn finish_without_records(&mut self) -> Operation {
         let mut undo = self.start_operation();
         if self.writes.len() == self.appended {
@@ -357,7 +359,7 @@ impl<U: HeapSize, T, S: UndoLog> Journal<U, T, S> {
         GroupWriteId(self.last_begun)
     }
 
-    /// Whether a write, or one before it, is neither committed nor refused.
+    /// Whether this write or an earlier one is neither committed nor rolled back.
     pub(crate) fn is_pending(&self, id: GroupWriteId) -> bool {
         self.writes.front().is_some_and(|first| first.id <= id.0)
     }
@@ -374,7 +376,7 @@ impl<U: HeapSize, T, S: UndoLog> Journal<U, T, S> {
         })
     }
 
-    /// Takes the result of the write that is in flight: its first offset, or the log's error. The
+    /// Handles the append result of the write in flight: its first offset, or the log's error. The
     /// result of any other write is ignored.
     pub(crate) fn appended(
         &mut self,
@@ -413,7 +415,7 @@ impl<U: HeapSize, T, S: UndoLog> Journal<U, T, S> {
         Some(Refusal { undo: self.roll_back(undo), is_oversized })
     }
 
-    /// Takes the high watermark, which never goes back, and drops the undo entries below it.
+    /// Advances the high watermark, which never decreases, and drops the undo entries below it.
     pub(crate) fn committed(&mut self, high_watermark: i64) {
         self.high_watermark = self.high_watermark.max(high_watermark);
         while self.appended > 0
@@ -444,7 +446,7 @@ impl<U: HeapSize, T, S: UndoLog> Journal<U, T, S> {
         }
     }
 
-    /// The partition is coordinated elsewhere from now on: fails all deferred events.
+    /// Drops all pending writes and fails all deferred events, when the partition is unloaded.
     pub(crate) fn close(&mut self) {
         self.writes.clear();
         (self.appended, self.is_in_flight, self.write_bytes) = (0, false, 0);
@@ -487,7 +489,7 @@ impl<U: HeapSize, T, S: UndoLog> Journal<U, T, S> {
         self.undo.iter()
     }
 
-    /// The same, to update what a rollback would restore.
+    /// Like `changes`, but mutable, to update what a rollback would restore.
     pub(crate) fn changes_mut(&mut self) -> impl DoubleEndedIterator<Item = &mut U> {
         self.undo.iter_mut()
     }

@@ -44,7 +44,7 @@ pub enum GroupLimit {
         max: usize,
     },
     /// [`with_batch_max_bytes`](crate::group::GroupConfig::with_batch_max_bytes), for a classic
-    /// group whose record the log has refused. A member whose `SyncGroup` gets this has been
+    /// group whose record the log has rejected. A member whose `SyncGroup` gets this error has been
     /// removed.
     #[error("the record of the group would exceed a batch of {max} bytes")]
     RecordBytes {
@@ -63,15 +63,15 @@ impl GroupLimit {
     }
 }
 
-/// Amounts of what is limited: what exists, what a request adds, or the limits themselves.
+/// Amounts of the limited resources: the current use, a request's increase, or the limits.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(in crate::group) struct Usage {
     pub(in crate::group) groups: usize,
-    /// With pending member ids.
+    /// Including pending member ids.
     pub(in crate::group) members: usize,
-    /// With pending transactional offsets.
+    /// Including pending transactional offsets.
     pub(in crate::group) offsets: usize,
-    /// Without uncommitted writes.
+    /// Excluding uncommitted writes.
     pub(in crate::group) bytes: usize,
 }
 
@@ -133,9 +133,9 @@ pub(in crate::group) struct Quota {
 }
 
 impl Quota {
-    /// Checks a request that writes, and adds this much. Without a new group, member or offset it
-    /// may use a reserve of an eighth beyond the limit of bytes: so the groups that exist go on
-    /// rebalancing and committing when new ones are refused.
+    /// Checks the usage that a writing request adds. A request that adds no group, member or offset
+    /// may exceed the byte limit by an eighth, so that existing groups can still rebalance and
+    /// commit when new groups are rejected.
     pub(in crate::group) fn check(&self, added: Usage) -> Result<(), GroupLimit> {
         let Limits { max, pending_bytes_max } = self.limits;
         let exceeds =
@@ -162,14 +162,14 @@ impl Quota {
     }
 }
 
-/// How large the groups of a partition are, committed or not, and what has happened in them since
-/// the coordinator was made.
+/// The metrics of a partition's groups: current sizes, including uncommitted changes, and event
+/// counts since the coordinator was created.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct GroupStats {
     /// Classic, consumer and streams groups that have members.
     pub groups: u64,
-    /// All groups, also those that are empty or have nothing but offsets.
+    /// All groups, including empty groups and groups that have only offsets.
     pub all_groups: u64,
     /// The members of those groups.
     pub members: u64,
@@ -177,20 +177,21 @@ pub struct GroupStats {
     pub pending_members: u64,
     /// Committed offsets of all groups.
     pub offsets: u64,
-    /// Offsets of open transactions.
+    /// Pending transactional offsets.
     pub pending_offsets: u64,
-    /// An upper estimate of the coordinator's heap memory, with `pending_bytes`. Tables keep their
-    /// capacity when groups are deleted, and new groups use it again. Such spare capacity
-    /// counts here, and not for the [limit](crate::group::GroupConfig::with_bytes_max).
+    /// An upper estimate of the coordinator's heap memory, including `pending_bytes`. Tables keep
+    /// their capacity when groups are deleted, and new groups reuse it. Such spare capacity counts
+    /// here, but not towards the [limit](crate::group::GroupConfig::with_bytes_max).
     pub bytes: u64,
-    /// The memory of writes that are not committed, with their undo entries.
+    /// The memory of uncommitted writes, including their undo entries.
     pub pending_bytes: u64,
-    /// Generations that leaders of classic groups have assigned.
+    /// Completed rebalances of classic groups: generations that the group leader has assigned.
     pub generations: u64,
-    /// How often the epoch of a consumer or streams group was raised.
+    /// Group epoch bumps of consumer and streams groups.
     pub epochs: u64,
-    /// How often the topics of a consumer or streams group were compared with the cluster's.
+    /// Metadata refreshes: how often the topics of a consumer or streams group were compared with
+    /// the metadata image.
     pub comparisons: u64,
-    /// Records of the log that could not be read, and were left out.
+    /// Records of the log that could not be decoded, and were skipped.
     pub skipped_records: u64,
 }

@@ -1,5 +1,5 @@
-//! What runs one partition of `__consumer_offsets`, whatever is stored in it: the load, the
-//! uncommitted writes, the timers, the limits and the queue of effects. It knows no group type.
+//! The coordinator runtime of one partition of `__consumer_offsets`: the load, the uncommitted
+//! writes, the timers, the limits and the queue of effects. It is independent of the group types.
 
 mod journal;
 mod limits;
@@ -33,11 +33,11 @@ pub(super) struct GroupKey(pub(super) u32);
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct MemberKey(pub(super) u32);
 
-/// Identifies a group for as long as it exists, and no other one afterwards.
+/// Identifies a group for as long as it exists. Unlike a key, it never matches a later group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Incarnation {
     pub(super) key: GroupKey,
-    /// How many groups the coordinator had created with this one.
+    /// How many groups the coordinator had created, including this group.
     pub(super) serial: u64,
 }
 
@@ -46,7 +46,7 @@ pub(super) struct Incarnation {
 #[derive(Clone, Debug)]
 pub(super) struct Runtime<U, T, E, S> {
     status: Status,
-    /// The end of the log, from when it is replayed until all of it is committed.
+    /// The log end offset, from the end of the replay until the high watermark reaches it.
     replayed_end: Option<i64>,
     commit_timeout_ms: i32,
     /// The limits, with nothing in use.
@@ -73,7 +73,7 @@ impl<U: HeapSize, T, E, S: UndoLog> Runtime<U, T, E, S> {
         }
     }
 
-    /// Whether requests are served.
+    /// Checks that the partition is loaded and not closed.
     ///
     /// # Errors
     /// `COORDINATOR_LOAD_IN_PROGRESS`, `NOT_COORDINATOR`.
@@ -115,7 +115,7 @@ impl<U: HeapSize, T, E, S: UndoLog> Runtime<U, T, E, S> {
         self.journal.close();
     }
 
-    /// The limits, with this much in use.
+    /// Returns the limits together with the current usage.
     pub(super) fn quota(&self, used: Usage) -> Quota {
         Quota { used, pending_bytes: self.journal.pending_bytes(), ..self.quota }
     }
@@ -141,7 +141,8 @@ impl<U: HeapSize, T, E, S: UndoLog> Runtime<U, T, E, S> {
         self.effects.pop_front().or_else(|| self.journal.poll_write().map(append))
     }
 
-    /// Takes the high watermark. Returns whether the load has waited for it.
+    /// Advances the high watermark. Returns whether it has reached the end of the replayed log, so
+    /// that the load can complete.
     pub(super) fn committed(&mut self, high_watermark: i64) -> bool {
         self.journal.committed(high_watermark);
         heap::trim(&mut self.effects);
@@ -186,16 +187,17 @@ impl<G, U: From<G> + HeapSize, T, S: UndoLog> GroupJournal<G> for Journal<U, T, 
     }
 }
 
-/// What an operation depends on beside the coordinator's state. Nothing of it is kept.
+/// The environment passed to each operation: clocks, metadata and randomness. The coordinator keeps
+/// none of it.
 #[allow(clippy::exhaustive_structs, reason = "made by hosts, with all its parts")]
 pub struct GroupEnv<'a> {
-    /// Now, for deadlines.
+    /// The monotonic time, for deadlines.
     pub now: Monotonic,
-    /// Now, for what is written.
+    /// The wall-clock time, for timestamps in records.
     pub time: Timestamp,
-    /// The topics that exist.
+    /// The metadata image, with the cluster's topics.
     pub image: &'a dyn MetadataImage,
-    /// Where ids of members come from. They are secrets of a kind: take a cryptographic generator.
+    /// The source of member ids. They should be unguessable, so use a cryptographic generator.
     pub random: &'a mut dyn Random,
 }
 

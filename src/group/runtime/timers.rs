@@ -1,4 +1,4 @@
-//! Deadlines that are set again and again, as those of sessions are with each heartbeat.
+//! Timers that are cheap to reset, as a session timeout is with each heartbeat.
 
 use alloc::collections::BTreeMap;
 
@@ -9,23 +9,23 @@ use crate::time::Monotonic;
 /// The timeouts of a member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::group) enum TimeoutKind {
-    /// It has sent no heartbeat.
+    /// The session timeout: the member has sent no heartbeat.
     Session,
-    /// It has not revoked what it has to.
+    /// The rebalance timeout: the member has not revoked its partitions.
     Rebalance,
-    /// It is a classic member of a consumer group, and has not joined again.
+    /// The join timeout: a classic member of a consumer group has not re-joined.
     Join,
-    /// It is a classic member of a consumer group, and has joined without sending a `SyncGroup`.
+    /// The sync timeout: a classic member of a consumer group has joined but sent no `SyncGroup`.
     Sync,
 }
 
 /// The owner of a timer.
 ///
-/// Deviation: timers of either protocol go with their group. In Kafka they may hit a later group of
-/// the same id.
+/// Deviation: timers of either protocol are removed with their group. In Kafka they may fire for a
+/// later group with the same id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::group) enum TimerKey {
-    /// The one timer that a group has of its own.
+    /// The group's single group-level timer.
     Group(GroupKey),
     Member(GroupKey, MemberKey, TimeoutKind),
 }
@@ -37,7 +37,7 @@ impl TimerKey {
     }
 }
 
-/// A deadline. Of two at the same time, the one that was set first comes first.
+/// A deadline. Equal times are ordered by when they were set.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Due {
     at: Monotonic,
@@ -50,12 +50,12 @@ impl Due {
     }
 }
 
-/// A deadline that is set. Its owner holds it, so that a later deadline costs no more than writing
-/// it down.
+/// A running timer. Its owner stores it, so that postponing it only updates a field and leaves the
+/// queue alone.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Timer {
     due: Due,
-    /// Where it stands in the queue: not later than it is due.
+    /// Its key in the queue: never later than `due`.
     queued: Due,
 }
 
@@ -65,7 +65,7 @@ impl Timer {
     }
 }
 
-/// The queue of all timers. `K` identifies the owner of one.
+/// The queue of all timers. `K` identifies the owner of a timer.
 #[derive(Clone, Debug)]
 pub(crate) struct Timers<K> {
     queue: BTreeMap<Due, K>,
@@ -77,18 +77,18 @@ impl<K: Copy> Timers<K> {
         Self { queue: BTreeMap::new(), set: 0 }
     }
 
-    /// A deadline that takes part in the order of those set here, and is kept elsewhere.
+    /// Returns a deadline that is ordered with these timers, but is not queued here.
     pub(crate) const fn due(&mut self, at: Monotonic) -> Due {
         self.set += 1;
         Due { at, order: self.set }
     }
 
-    /// Sets a timer, in place of what it was set to. O(1) if that is not later, else O(log timers).
+    /// Sets or resets a timer. O(1) if a running timer is postponed, else O(log timers).
     #[inline]
     pub(crate) fn set(&mut self, timer: &mut Option<Timer>, key: K, at: Monotonic) {
         let due = self.due(at);
         match timer {
-            // Of equal times the new one is the later, as it was set last.
+            // For equal times the new deadline sorts later, because it was set last.
             Some(timer) if timer.queued.at <= at => timer.due = due,
             _ => {
                 self.cancel(timer);
@@ -98,15 +98,14 @@ impl<K: Copy> Timers<K> {
         }
     }
 
-    /// O(log timers), if it is set.
+    /// Cancels a timer. O(log timers), if it is set.
     pub(crate) fn cancel(&mut self, timer: &mut Option<Timer>) {
         if let Some(timer) = timer.take() {
             self.queue.remove(&timer.queued);
         }
     }
 
-    /// Queues a timer whose holder was taken out while it was set, and is back now. O(log
-    /// timers).
+    /// Re-queues a running timer whose owner was removed and has been restored. O(log timers).
     pub(crate) fn resume(&mut self, timer: &mut Option<Timer>, key: K) {
         if let Some(timer) = timer {
             timer.queued = timer.due;
@@ -119,8 +118,8 @@ impl<K: Copy> Timers<K> {
         self.queue.first_key_value().map(|(due, _)| due.at)
     }
 
-    /// The earliest timer that is due. `find` returns where `holder` holds a timer. It stays set
-    /// until it is cancelled.
+    /// Returns the earliest expired timer, which stays set until it is cancelled. `find` looks up a
+    /// timer in `holder` by its key.
     pub(crate) fn first_due<H: ?Sized>(
         &mut self,
         now: Monotonic,
@@ -145,7 +144,7 @@ impl<K: Copy> Timers<K> {
         None
     }
 
-    /// The owners of the timers. Some may have gone, and some may come twice.
+    /// Returns the owners of the queued timers. Some may have been removed, or appear twice.
     pub(crate) fn keys(&self) -> impl Iterator<Item = K> {
         self.queue.values().copied()
     }

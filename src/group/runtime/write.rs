@@ -1,4 +1,4 @@
-//! A batch for the log of groups, and the records in it.
+//! A record batch for `__consumer_offsets`, and the records in it.
 
 use alloc::vec::Vec;
 
@@ -9,7 +9,7 @@ use crate::group_record::{
 };
 use crate::time::Timestamp;
 
-/// Names a write of groups to their log.
+/// Identifies a write to `__consumer_offsets`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct GroupWriteId(pub(in crate::group) u64);
 
@@ -17,31 +17,30 @@ pub struct GroupWriteId(pub(in crate::group) u64);
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 #[allow(clippy::exhaustive_enums, reason = "a host writes all of them")]
 pub enum GroupWriteKind {
-    /// Records that count at once.
+    /// Non-transactional records.
     #[default]
     Plain,
     /// Records of a producer's transaction: their batch carries its id and epoch.
     Transactional {
         /// The producer's id.
         producer_id: i64,
-        /// Its epoch.
+        /// The producer epoch.
         producer_epoch: i16,
     },
-    /// No records, but the control record that ends a producer's transaction.
+    /// A transaction marker: only the control record that ends a producer's transaction.
     Marker {
         /// The producer's id.
         producer_id: i64,
-        /// Its epoch.
+        /// The producer epoch.
         producer_epoch: i16,
-        /// Whether the transaction is committed, or else aborted.
+        /// `true` for a commit, `false` for an abort.
         commit: bool,
         /// The epoch of the transaction's coordinator.
         coordinator_epoch: i32,
     },
 }
 
-/// Records in the order of the log, in one piece of memory: each with the lengths of its key and
-/// value in front.
+/// Records in log order, in one buffer. Each is prefixed with the lengths of its key and value.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Records {
     bytes: Vec<u8>,
@@ -56,7 +55,7 @@ pub(crate) struct RecordsSize {
 }
 
 impl RecordsSize {
-    /// One record whose key and value have so many bytes.
+    /// The size of one record whose key and value total `bytes`.
     pub(in crate::group) const fn record(bytes: usize) -> Self {
         Self { count: 1, bytes: HEADER + bytes }
     }
@@ -69,7 +68,7 @@ impl RecordsSize {
         Self { count: self.count - other.count, bytes: self.bytes - other.bytes }
     }
 
-    /// At most how many bytes a record batch with these records has.
+    /// Returns an upper bound on the size of a record batch with these records.
     pub(in crate::group) const fn batch_bytes(self) -> usize {
         // Three lengths and an offset as varints, and a byte each for attributes, timestamp and
         // headers.
@@ -84,13 +83,13 @@ impl HeapSize for Records {
     }
 }
 
-/// The length of a value that a tombstone does not have.
+/// The value length that marks a tombstone.
 const NO_VALUE: u32 = u32::MAX;
 
-/// The lengths of a key and its value.
+/// The size of a record's prefix: the lengths of its key and value.
 const HEADER: usize = 2 * size_of::<u32>();
 
-/// The most bytes that are set aside on an estimate.
+/// The maximum capacity that is reserved from an estimate, or kept after `clear`.
 const MAX_RESERVED: usize = 1 << 20;
 
 impl Records {
@@ -111,8 +110,8 @@ impl Records {
         _ = self.put(put_key, |_| Ok(false));
     }
 
-    /// Adds a record whose key and value are written by these functions. The second returns
-    /// whether there is a value.
+    /// Adds a record whose key and value are encoded by these functions. `value` returns `false`
+    /// for a tombstone.
     ///
     /// # Errors
     /// [`TextTooLong`]. Nothing was added.
@@ -128,7 +127,7 @@ impl Records {
             Ok((key_end, value(&mut self.bytes)?))
         });
         let (key_end, has_value) = written.inspect_err(|_| self.bytes.truncate(start))?;
-        // What is in a request is shorter.
+        // Cannot overflow: the data comes from a request, which is smaller.
         let length = |length: usize| u32::try_from(length).unwrap_or(NO_VALUE - 1);
         let value = if has_value { length(self.bytes.len() - key_end) } else { NO_VALUE };
         let lengths = [length(key_end - start - HEADER), value].map(u32::to_ne_bytes);
@@ -139,8 +138,8 @@ impl Records {
         Ok(())
     }
 
-    /// Adds the record of an offset, and those of `others` that differ from it in their numbers
-    /// alone.
+    /// Adds the record of an offset, and one for each of `others`, which differ from it only in
+    /// partition, offset and leader epoch.
     ///
     /// # Errors
     /// [`TextTooLong`]. Nothing was added.
@@ -169,7 +168,7 @@ impl Records {
         Ok(())
     }
 
-    /// Makes room for so many records of about so many bytes each.
+    /// Reserves capacity for `records` records of about `bytes` bytes each.
     #[inline]
     pub(crate) fn reserve(&mut self, records: usize, bytes: usize) {
         self.bytes.reserve(records.saturating_mul(HEADER + bytes).min(MAX_RESERVED));
@@ -179,7 +178,7 @@ impl Records {
         RecordsSize { count: self.count, bytes: self.bytes.len() }
     }
 
-    /// A copy of the records that were added between two of its sizes.
+    /// Copies the records that were added between two calls of `size`.
     pub(in crate::group) fn slice(&self, from: RecordsSize, to: RecordsSize) -> Self {
         let bytes = self.bytes.get(from.bytes..to.bytes).unwrap_or_default().into();
         Self { bytes, count: to.count - from.count }
@@ -211,7 +210,7 @@ impl Records {
     }
 }
 
-/// A batch for the log of groups: all of it is written, or nothing.
+/// A record batch for `__consumer_offsets`, to be appended atomically.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GroupWrite {
     pub(in crate::group) id: GroupWriteId,
@@ -221,7 +220,7 @@ pub struct GroupWrite {
 }
 
 impl GroupWrite {
-    /// Names the write when its result is reported.
+    /// The id with which to report the result of the append.
     pub const fn id(&self) -> GroupWriteId {
         self.id
     }

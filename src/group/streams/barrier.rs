@@ -1,5 +1,5 @@
-//! Topology descriptions (KIP-1331), which members push for tools to show, and what their barrier
-//! reads and writes in a streams group.
+//! Topology descriptions (KIP-1331), which members push for tools to display, and the state of a
+//! streams group that the barrier in `crate::topology` reads and writes.
 
 use alloc::boxed::Box;
 use alloc::string::String;
@@ -8,18 +8,18 @@ use alloc::vec::Vec;
 use crate::codec::{Flexible as _, Nullable, Reader, flexible_struct};
 use crate::error_code::ErrorCode;
 
-/// What the plugin holds of a group's topology description, according to the group's record.
+/// The topology description epochs in a group's record, which track what the plugin has stored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[allow(clippy::exhaustive_structs, reason = "the two fields of the record")]
 pub struct DescriptionEpochs {
     /// The topology epoch whose description is stored; -1 for none, -2 if that is uncertain.
     pub stored: i32,
-    /// The topology epoch whose description was refused permanently; -1 for none.
+    /// The topology epoch whose description was rejected permanently; -1 for none.
     pub failed: i32,
 }
 
 impl DescriptionEpochs {
-    /// Those of a new group.
+    /// The epochs of a new group.
     pub const NONE: Self = Self { stored: -1, failed: -1 };
 }
 
@@ -41,13 +41,13 @@ impl Default for TopologyEpochs {
     }
 }
 
-/// What the barrier has to know of, from
+/// An event for the topology description barrier, from
 /// [`poll_description_event`](crate::group::GroupCoordinator::poll_description_event).
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum DescriptionEvent {
-    /// The latest [`TopologyEpochs`] of a streams group may have changed, or the group has come or
-    /// gone: by a write, a rollback or the load.
+    /// The latest [`TopologyEpochs`] of a streams group may have changed, or the group was created
+    /// or deleted: by a write, a rollback or the load.
     Changed {
         /// The group's id.
         group_id: Box<str>,
@@ -55,15 +55,15 @@ pub enum DescriptionEvent {
     /// A [write of description epochs](crate::group::GroupCoordinator::write_description_epochs)
     /// is committed, or has failed. After an error it may still be in the log.
     Written {
-        /// The caller's number for the write.
+        /// The tag that the caller passed with the write.
         tag: u64,
         /// The error code for a request that waits for it.
         result: Result<(), ErrorCode>,
     },
 }
 
-/// The processors of a Kafka Streams application and their edges. The coordinator does not keep
-/// it: a [plugin](crate::broker::PluginCall) of the host does.
+/// The processors of a Kafka Streams application and their edges. The host's
+/// [plugin](crate::broker::PluginCall) stores it, not the coordinator.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 #[allow(clippy::exhaustive_structs, reason = "the fields of the only version")]
 #[doc(alias = "StreamsGroupTopologyDescription")]
@@ -101,21 +101,21 @@ impl Nullable for TopologyDescription {}
 impl TopologyNode {
     /// The type of a node that reads topics.
     pub const SOURCE: i8 = 1;
-    /// The type of a node between others.
+    /// The type of a processor node.
     pub const PROCESSOR: i8 = 2;
     /// The type of a node that writes a topic.
     pub const SINK: i8 = 3;
 }
 
 impl TopologyDescription {
-    /// Its bytes as Kafka's messages have them, for a plugin to store. O(bytes).
+    /// Encodes the description as in Kafka's messages, for a plugin to store. O(bytes).
     pub fn to_bytes(&self) -> Vec<u8> {
         let mut bytes = Vec::new();
         self.put(&mut bytes);
         bytes
     }
 
-    /// The reverse of [`to_bytes`](Self::to_bytes); `None` for other bytes. O(bytes).
+    /// Decodes the output of [`to_bytes`](Self::to_bytes); `None` for invalid bytes. O(bytes).
     pub fn from_bytes(bytes: &[u8]) -> Option<Self> {
         let mut reader = Reader::new(bytes);
         Self::read(&mut reader).ok().filter(|_| reader.rest().is_empty())

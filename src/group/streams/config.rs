@@ -74,7 +74,7 @@ impl StreamsConfig {
         self
     }
 
-    /// `assignment.interval.ms`, the least time between two target assignments, with its minimum
+    /// `assignment.interval.ms`, the minimum time between two target assignments, with its minimum
     /// and maximum. By default 1000, and 0 to 15000.
     #[must_use]
     pub const fn with_assignment_interval_ms(mut self, value: i32, bounds: (i32, i32)) -> Self {
@@ -121,24 +121,24 @@ impl StreamsConfig {
         self
     }
 
-    /// `max.size`: the most members of a group. By default without limit.
+    /// `max.size`: the maximum number of members of a group. By default unlimited.
     #[must_use]
     pub const fn with_max_size(mut self, members: usize) -> Self {
         self.modern.max_size = members;
         self
     }
 
-    /// `assignors`: those that a group can [choose](StreamsSettings::assignor), the default first.
-    /// By default the [`StickyTaskAssignor`] alone.
+    /// `assignors`: the assignors that a group can [choose](StreamsSettings::assignor); the first
+    /// is the default. By default only the [`StickyTaskAssignor`].
     #[must_use]
     pub fn with_assignors(mut self, assignors: Vec<Arc<dyn TaskAssignor + Send + Sync>>) -> Self {
         self.assignors = assignors.into_iter().map(named).collect();
         self
     }
 
-    /// Whether the broker has a plugin for [topology descriptions](super#topology-descriptions).
-    /// Then no group is deleted, expired or converted while the plugin may hold its description. By
-    /// default it has none.
+    /// Whether the broker has a plugin for [topology descriptions](super#topology-descriptions). If
+    /// so, no group is deleted, expired or converted while the plugin may hold its description. By
+    /// default `false`.
     #[must_use]
     pub const fn with_description_plugin(mut self, has_plugin: bool) -> Self {
         self.has_description_plugin = has_plugin;
@@ -194,8 +194,7 @@ impl StreamsConfig {
 }
 
 /// A group's overrides of the [broker's configs](StreamsConfig), which are named `streams.*` in
-/// Kafka. A value out of bounds counts as the nearest bound. Start from the default, and set its
-/// fields.
+/// Kafka. A value out of bounds is clamped. Start from the default, and set its fields.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct StreamsSettings {
@@ -215,12 +214,12 @@ pub struct StreamsSettings {
     pub acceptable_recovery_lag: Option<i64>,
     /// `streams.rack.aware.assignment.tags`. A change rebalances the group.
     pub rack_aware_tags: Option<Vec<String>>,
-    /// `streams.assignor.name`, which counts from the next target assignment on. A name that the
-    /// broker does not have is ignored.
+    /// `streams.assignor.name`, which takes effect with the next target assignment. An unknown name
+    /// is ignored.
     pub assignor: Option<String>,
 }
 
-/// The configs that hold for one group.
+/// The effective configs of one group: the broker's, with the group's overrides.
 #[derive(Clone, Debug)]
 pub(in crate::group) struct EffectiveConfig {
     pub(in crate::group) modern: ModernSettings,
@@ -229,7 +228,7 @@ pub(in crate::group) struct EffectiveConfig {
     pub(super) task_offset_interval_ms: i32,
     pub(super) acceptable_recovery_lag: i64,
     pub(super) rack_aware_tags: Vec<String>,
-    /// What an assignment depends on, by key, as the group's record has it.
+    /// The assignment configs, sorted by key as in the group's record.
     pub(super) assignment: Vec<AssignmentConfig>,
     pub(super) assignor: Option<SharedAssignor>,
 }

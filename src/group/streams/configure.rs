@@ -1,4 +1,4 @@
-//! The topology that a group keeps, and its numbers of tasks and partitions. Kafka:
+//! A group's topology, and the task counts and partition counts derived from it. Kafka:
 //! `InternalTopicManager`.
 
 use alloc::collections::{BTreeMap, BTreeSet};
@@ -18,35 +18,36 @@ use crate::group_record::{CopartitionGroup, InternalTopic, StreamsTopology, Subt
 use crate::sort::{sort, sort_by_key};
 use crate::topic::TopicName;
 
-/// A topology with its numbers of tasks and partitions, or the reason why it has none yet.
+/// A topology with its task counts and partition counts, or the reason why it is not ready.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ConfiguredTopology {
-    /// What keeps its tasks from being assigned; `None` if it is ready. With a missing source or an
+    /// Why its tasks cannot be assigned; `None` if it is ready. With a missing source topic or an
     /// incorrectly partitioned topic, the other fields are empty.
     pub status: Option<Status>,
-    /// Its subtopologies, by id.
+    /// Its subtopologies, sorted by id.
     pub subtopologies: Vec<ConfiguredSubtopology>,
-    /// Its internal topics by name, each with the number of partitions that it needs.
+    /// Its internal topics, sorted by name, each with its required partition count.
     pub internal_topics: Vec<(String, i32)>,
-    /// Those of them that do not exist, by name, and with their configs by key.
+    /// The internal topics that do not exist, sorted by name, with their configs sorted by key.
     pub topics_to_create: SharedList<InternalTopic>,
 }
 
-/// A subtopology with its number of tasks.
+/// A subtopology with its task count.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ConfiguredSubtopology {
     /// Its id.
     pub id: Arc<str>,
-    /// How many tasks it has: the partitions of its largest input.
+    /// The task count: the largest partition count of its input topics.
     pub tasks: i32,
-    /// Whether it has a changelog. Only then its tasks have standbys.
+    /// Whether it has a changelog. Only stateful tasks have standbys.
     pub is_stateful: bool,
 }
 
 impl ConfiguredTopology {
-    /// Whether all of its topics exist and fit, so that its tasks can be assigned.
+    /// Whether all of its topics exist with the right partition counts, so that its tasks can be
+    /// assigned.
     pub const fn is_ready(&self) -> bool {
         self.status.is_none()
     }
@@ -62,28 +63,29 @@ impl ConfiguredTopology {
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum TopologyError {
-    /// A topic is one of the broker's own, or its name is not valid.
+    /// A topic is an internal topic of Kafka, or its name is not valid.
     #[error("the topology may not use the topic {0:?}")]
     TopicName(String),
-    /// A changelog has a number of partitions.
+    /// A changelog has an explicit partition count.
     #[error("the changelog {0} must have an undefined number of partitions")]
     FixedChangelog(String),
     /// A repartition topic is written only by subtopologies that depend on it.
     #[error("the partitions of the repartition topic {0} cannot be derived from any source topic")]
     Cycle(String),
-    /// A repartition topic is read, is never written, and has no number of partitions.
+    /// A repartition topic is read, is never written, and has no explicit partition count.
     #[error("the repartition topic {0} is never used as a sink")]
     NoSink(String),
     /// A subtopology reads no topic.
     #[error("the subtopology {0:.256} has no source topics")]
     NoInput(String),
-    /// It is what no client sends: a negative number, a duplicate, or an index out of range.
+    /// The topology has something that no client sends: a negative epoch or count, a duplicate, or
+    /// an index out of range.
     #[error("the topology has {0}")]
     Malformed(&'static str),
 }
 
 impl TopologyError {
-    /// The code that Kafka returns.
+    /// Returns Kafka's error code.
     pub const fn code(&self) -> ErrorCode {
         match self {
             Self::Malformed(_) => ErrorCode::UnknownServerError,
@@ -92,12 +94,13 @@ impl TopologyError {
     }
 }
 
-/// Validates a topology against the topics that exist, and derives its tasks and internal topics.
-/// `partitions` returns the number of partitions of a topic, or `None` if it does not exist.
-/// O(n log n) in the size of the topology, whatever numbers of partitions it has.
+/// Validates a topology against the existing topics, and derives its tasks and internal topics.
+/// `partitions` returns the partition count of a topic, or `None` if it does not exist. O(n log n)
+/// in the size of the topology, regardless of the partition counts.
 ///
-/// A repartition topic gets the partitions of the largest input of the subtopology that writes it,
-/// unless it is copartitioned with other topics. A changelog gets one partition for each task.
+/// A repartition topic gets the largest partition count among the inputs of the subtopology that
+/// writes it, unless it is copartitioned with other topics. A changelog gets one partition for each
+/// task.
 ///
 /// ```
 /// use kafka_coordination::group::streams::{StatusCode, configure};
@@ -158,8 +161,8 @@ pub(super) fn has_duplicates(names: &mut dyn Iterator<Item = &str>) -> bool {
     false
 }
 
-/// The subtopologies in the order of a Java `HashMap` of their ids. That order decides numbers of
-/// partitions, and the topics that Kafka has created must keep fitting.
+/// Returns the subtopologies in the iteration order of a Java `HashMap` of their ids. The order
+/// affects partition counts, which must match the topics that Kafka has already created.
 fn in_kafka_order(topology: &StreamsTopology) -> Vec<&Subtopology> {
     let buckets = (topology.subtopologies.len() * 4).div_ceil(3).next_power_of_two().max(16);
     let bucket = |subtopology: &Subtopology| {
@@ -187,7 +190,7 @@ const fn incorrectly_partitioned(detail: String) -> Stop {
     Stop::NotReady(Status { code: StatusCode::IncorrectlyPartitionedTopics, detail })
 }
 
-/// Three names, and how many more there are.
+/// Formats the first three names, and the count of the rest.
 fn summarize<'n>(mut names: impl ExactSizeIterator<Item = &'n str>) -> String {
     let first = names.by_ref().take(3).collect::<Vec<_>>().join(", ");
     match names.len() {
@@ -196,7 +199,8 @@ fn summarize<'n>(mut names: impl ExactSizeIterator<Item = &'n str>) -> String {
     }
 }
 
-/// The sources and the repartition topics of a copartition group; `None` if an index is wrong.
+/// Returns the source and repartition topics of a copartition group; `None` if an index is out of
+/// range.
 fn copartitioned<'t>(of: &'t Subtopology, group: &CopartitionGroup) -> Option<Vec<&'t str>> {
     let index = |index: &i16| usize::try_from(*index).ok();
     let sources = group.source_topics.iter().map(|it| of.source_topics.get(index(it)?));
@@ -208,7 +212,7 @@ fn copartitioned<'t>(of: &'t Subtopology, group: &CopartitionGroup) -> Option<Ve
 struct Plan<'t> {
     subtopologies: Vec<&'t Subtopology>,
     existing: &'t dyn Fn(&str) -> Option<i32>,
-    /// The partitions of internal topics, as far as they are decided.
+    /// The partition counts of internal topics that are determined so far.
     planned: BTreeMap<&'t str, i32>,
 }
 
@@ -240,7 +244,7 @@ impl<'t> Plan<'t> {
         })
     }
 
-    /// The partitions of a topic if it exists, and else those that it is to get.
+    /// Returns the partition count of an existing topic, or else the planned count.
     fn count(&self, topic: &str) -> Option<i32> {
         (self.existing)(topic).or_else(|| self.planned.get(topic).copied())
     }
@@ -260,10 +264,12 @@ impl<'t> Plan<'t> {
         Err(Stop::NotReady(Status { code: StatusCode::MissingSourceTopics, detail }))
     }
 
-    /// Gives each sink the partitions of the largest known input of its first writer.
+    /// Gives each repartition sink topic the largest known partition count among the inputs of its
+    /// first writer.
     ///
-    /// Kafka goes through all subtopologies in rounds, which is quadratic. This visits each one
-    /// once, in the first round in which Kafka finds one of its inputs known.
+    /// Kafka iterates over all subtopologies in rounds, which is quadratic. This visits each
+    /// subtopology once, in the first round in which Kafka would know the count of one of its
+    /// inputs.
     fn plan_repartition_topics(&mut self) -> Result<(), TopologyError> {
         let mut readers = BTreeMap::<&str, Vec<usize>>::new();
         for (index, subtopology) in self.subtopologies.iter().enumerate() {
@@ -302,10 +308,12 @@ impl<'t> Plan<'t> {
         }
     }
 
-    /// Gives the repartition topics of each group the partitions of the rest of the group.
+    /// Gives the repartition topics of each copartition group the partition count of the group's
+    /// other topics.
     ///
-    /// Deviation: a group of repartition topics alone is compared only with the fixed numbers of
-    /// its own topics, if those of the whole topology differ. Kafka never accepts such a topology.
+    /// Deviation: if the fixed partition counts in the topology differ, a copartition group with
+    /// only repartition topics is checked only against its own fixed counts. Kafka never accepts
+    /// such a topology.
     fn copartition(&mut self, groups: Vec<Vec<&'t str>>) -> Result<(), Stop> {
         let (mut repartitions, mut fixed) = (BTreeSet::new(), BTreeSet::new());
         for topic in self.repartition_topics() {
@@ -338,7 +346,7 @@ impl<'t> Plan<'t> {
         Ok(())
     }
 
-    /// The number of partitions that all of these topics have; `None` if there is no topic.
+    /// Returns the partition count that all of these topics share; `None` if there is no topic.
     fn common_count(&self, topics: &[&str]) -> Result<Option<i32>, Stop> {
         let counts = topics.iter().filter_map(|&topic| Some((topic, self.count(topic)?)));
         let mut counts: Vec<_> = counts.collect();
@@ -372,7 +380,7 @@ impl<'t> Plan<'t> {
         Ok(configured)
     }
 
-    /// All internal topics by name, with the partitions that they need.
+    /// Returns all internal topics, sorted by name, with their required partition counts.
     fn internal_topics(&mut self) -> Result<Vec<(&'t InternalTopic, i32)>, TopologyError> {
         sort_by_key(&mut self.subtopologies, |subtopology| &*subtopology.id);
         let mut entries = BTreeMap::new();
@@ -396,7 +404,7 @@ impl<'t> Plan<'t> {
         Ok(entries.into_values().collect())
     }
 
-    /// The internal topics to create. The others must have the partitions that they need.
+    /// Returns the internal topics to create, and checks the partition counts of the existing ones.
     fn missing(&self, topics: &[(&InternalTopic, i32)]) -> Result<Vec<InternalTopic>, Stop> {
         let mut missing = Vec::new();
         for &(topic, partitions) in topics {
@@ -423,7 +431,7 @@ impl<'t> Plan<'t> {
     }
 }
 
-/// The memory of a topic beside its name: in the indexes here, and in `Subscriptions`.
+/// The memory of a topic without its name: its entries in the indexes here, and in `Subscriptions`.
 const TOPIC_BYTES: usize = 400;
 
 /// The value of a group's topology record.
@@ -434,7 +442,7 @@ pub(in crate::group) struct Topology {
     pub(super) required_topics: BTreeSet<TopicName>,
     /// The inputs of each subtopology.
     inputs: BTreeMap<Arc<str>, Vec<TopicName>>,
-    /// The subtopology that reads an input. Of several it is the one that Kafka finds.
+    /// The subtopology that reads each input topic. If several do, the same one that Kafka finds.
     readers: BTreeMap<TopicName, Arc<str>>,
     bytes: usize,
 }
@@ -472,7 +480,8 @@ impl Topology {
         self.value.epoch == other.epoch && by_id(&self.value) == by_id(other)
     }
 
-    /// Whether Kafka can read its record. The names of topics are checked before.
+    /// Whether all strings are short enough for Kafka to read the record. Topic names are already
+    /// validated.
     pub(super) fn fits_record(&self) -> bool {
         self.value.subtopologies.iter().all(|subtopology| {
             let configs = subtopology.internal_topics().flat_map(|topic| &topic.configs);
@@ -484,7 +493,7 @@ impl Topology {
 }
 
 impl HeapSize for Topology {
-    /// With its configuration. O(1).
+    /// Includes the configured topology. O(1).
     fn heap_size(&self) -> usize {
         self.bytes
     }
@@ -496,7 +505,7 @@ pub(super) fn by_id(topology: &StreamsTopology) -> Vec<&Subtopology> {
     subtopologies
 }
 
-/// The memory of a string in a list of its own, which may have twice the capacity.
+/// The memory of a string and its slot in a `Vec`, whose capacity may be twice its length.
 fn string_bytes(string: &str) -> usize {
     heap::array::<String>(2) + heap::allocation(string.len())
 }

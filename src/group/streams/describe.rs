@@ -17,19 +17,19 @@ use crate::group_record::{Endpoint, InternalTopic, StreamsTopology, Subtopology}
 use crate::sort::{sort, sort_by};
 use crate::time::Monotonic;
 
-/// How far a streams group is with its assignment.
+/// The state of a streams group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum StreamsGroupState {
     /// It has no members.
     Empty,
-    /// Topics of its topology are missing, or do not fit.
+    /// Topics of its topology are missing, or incorrectly partitioned.
     NotReady,
     /// It needs a new target assignment.
     Assigning,
-    /// Members are on their way to the target.
+    /// Members are converging to the target assignment.
     Reconciling,
-    /// All members have their targets.
+    /// All members have reached their target assignments.
     Stable,
 }
 
@@ -56,19 +56,19 @@ impl fmt::Display for StreamsGroupState {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct StreamsGroupDescription {
-    /// How far it is.
+    /// The group's state.
     pub state: StreamsGroupState,
-    /// Counts the changes for which it needs a new assignment.
+    /// The group epoch, bumped by each change that needs a new target assignment.
     pub epoch: i32,
-    /// The epoch for which the present target was made.
+    /// The group epoch for which the current target assignment was computed.
     pub assignment_epoch: i32,
-    /// The assignor that makes the target.
+    /// The name of the group's assignor.
     pub assignor: Box<str>,
-    /// Its topology, with subtopologies by id and topics by name, and without copartition groups.
-    /// Once the topology is ready, internal topics have their numbers of partitions. If a damaged
-    /// log has none, it is empty and has epoch -1.
+    /// Its topology, with subtopologies sorted by id and topics by name, and without copartition
+    /// groups. Once the topology is ready, internal topics have their partition counts. If a
+    /// damaged log has no topology, this is empty and has epoch -1.
     pub topology: StreamsTopology,
-    /// Its members, by id.
+    /// Its members, sorted by id.
     pub members: Vec<StreamsMemberDescription>,
     /// The epochs that decide whether the plugin is called for the description of the topology.
     pub topology_epochs: TopologyEpochs,
@@ -84,7 +84,7 @@ pub struct StreamsGroupDescription {
 pub struct StreamsMemberDescription {
     /// Its id.
     pub member_id: Box<str>,
-    /// Its epoch; -2 if it has left temporarily.
+    /// The member epoch; -2 for a static member that has left temporarily.
     pub epoch: i32,
     /// The instance id of a static member.
     pub instance_id: Option<String>,
@@ -92,23 +92,23 @@ pub struct StreamsMemberDescription {
     pub rack_id: Option<String>,
     /// The client id of its requests.
     pub client_id: String,
-    /// Where it connects from.
+    /// The client host.
     pub client_host: String,
     /// The epoch of the topology that it has joined with.
     pub topology_epoch: i32,
-    /// The instance of the application that it is a thread of.
+    /// The process id, which identifies the application instance that the member is a thread of.
     pub process_id: String,
     /// Where its process serves interactive queries.
     pub user_endpoint: Option<Endpoint>,
-    /// Its tags, by key.
+    /// The client tags, sorted by key.
     pub client_tags: Vec<(String, String)>,
     /// The task offsets that it has last sent to this coordinator, by task.
     pub task_offsets: SharedList<(Task, i64)>,
-    /// The same for the ends of the changelogs.
+    /// The task end offsets that it has last sent to this coordinator, by task.
     pub task_end_offsets: SharedList<(Task, i64)>,
-    /// The tasks that it may run, without those that it has to revoke.
+    /// Its current assignment, without tasks pending revocation.
     pub assignment: Tasks,
-    /// The tasks that it is to have.
+    /// Its target assignment.
     pub target: Tasks,
 }
 
@@ -200,7 +200,7 @@ pub struct InspectedStreamsGroup {
     pub members: Vec<InspectedStreamsMember>,
 }
 
-/// What the description of a member lacks.
+/// The state of a member that its description omits.
 #[doc(hidden)]
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]

@@ -1,5 +1,5 @@
-//! What a streams group has beyond its members: its records, its indexes and its soft state, which
-//! has the endpoints for interactive queries.
+//! The state of a streams group other than its members: its records, its indexes and its soft
+//! state, which includes the endpoints for interactive queries.
 
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
@@ -38,8 +38,8 @@ pub(in crate::group) type StreamsGroupMut<'c> = ModernGroupMut<'c, Streams>;
 /// A task, its role, and the process that holds it; `None` counts all processes.
 type Holding = (Task, TaskRole, Option<Arc<str>>);
 
-/// A task of a member: in its target, in its current assignment, in the index of holders, and in
-/// the input of the assignor.
+/// The memory of a member's task: in its target, in its current assignment, in the index of
+/// holders, and in the input of the assignor.
 pub(super) const TASK_BYTES: usize =
     3 * size_of::<Task>() + 2 * heap::tree_entry::<(Holding, u32)>();
 
@@ -68,21 +68,21 @@ fn metadata_bytes(value: Option<&StreamsGroupMetadataValue>) -> usize {
     heap::array::<StreamsGroupMetadataValue>(1) + configs.sum::<usize>()
 }
 
-/// What is read most of the committed view of a group. Each undo entry has a copy.
+/// The most frequently read fields of a group's committed state. Each undo entry has a copy.
 #[derive(Clone, Copy, Debug)]
 pub(in crate::group) struct Summary {
     pub(in crate::group) state: StreamsGroupState,
     pub(in crate::group) epochs: TopologyEpochs,
 }
 
-/// What follows from the topology and the metadata image.
+/// The configured topology and metadata hash, derived from the topology and the metadata image.
 #[derive(Debug)]
 pub(super) struct Configuration {
     pub(super) metadata_hash: MetadataHash,
     pub(super) topology: Result<ConfiguredTopology, TopologyError>,
 }
 
-/// What no record holds. A load begins without it, and a rollback leaves it alone.
+/// State that is not persisted. It is empty after a load, and a rollback does not change it.
 #[derive(Clone, Debug, Default)]
 pub(super) struct SoftState {
     pub(super) configuration: Option<Arc<Configuration>>,
@@ -99,7 +99,7 @@ impl SoftState {
         self.task_offsets.get(member_id)
     }
 
-    /// Replaces the task offsets of a member, and returns those that it had.
+    /// Replaces the task offsets of a member, and returns the previous offsets.
     pub(super) fn set_task_offsets(
         &mut self,
         member_id: &str,
@@ -118,7 +118,7 @@ impl SoftState {
     }
 }
 
-/// What a streams group has beyond its members.
+/// The state of a streams group other than its members.
 #[derive(Clone, Debug, Default)]
 pub(in crate::group) struct Streams {
     pub(super) record: Option<Box<StreamsGroupMetadataValue>>,
@@ -127,12 +127,13 @@ pub(in crate::group) struct Streams {
     is_subscribed: bool,
     /// The tasks that members hold, assigned or pending revocation.
     ///
-    /// Deviation: they follow from the members, whatever is rolled back or compacted. In Kafka
-    /// members then wait for a standby that no member holds, or two get the same active task.
+    /// Deviation: this index is derived from the members, so it stays correct after a rollback or
+    /// compaction. In Kafka, members can then wait for a standby that no member holds, or two
+    /// members get the same active task.
     holders: Counts<Holding>,
-    /// How many members have other assigned tasks than their target has.
+    /// The number of members whose assigned tasks differ from their target.
     misaligned: usize,
-    /// The [memory](tasks_bytes) for the tasks of all targets, and for those that are held.
+    /// The [memory](tasks_bytes) of the tasks of all targets, and of the tasks that members hold.
     target_bytes: usize,
     held_bytes: usize,
     pub(super) soft: SoftState,
@@ -140,7 +141,7 @@ pub(in crate::group) struct Streams {
     pub(in crate::group) delay: Option<Timer>,
 }
 
-/// The memory of tasks on their way from a target to a member.
+/// The memory of tasks, including their copies in a target and in a current assignment.
 fn tasks_bytes(tasks: &Tasks) -> usize {
     tasks.len() * TASK_BYTES + 2 * tasks.subtopology_bytes()
 }
@@ -161,19 +162,19 @@ impl HeapSize for Streams {
 }
 
 impl Streams {
-    /// The memory that is counted for tasks. Members reach their targets within it.
+    /// The memory charged for tasks. It is enough for all members to reach their targets.
     pub(super) fn task_bytes(&self) -> usize {
         self.target_bytes.max(self.held_bytes)
     }
 
-    /// The group is deleted or converted. As in Kafka, a rollback brings back neither its initial
-    /// delay nor a shutdown.
+    /// Cancels the initial delay and any shutdown request when the group is deleted or converted.
+    /// As in Kafka, a rollback restores neither.
     pub(in crate::group) fn end(&mut self, timers: &mut Timers<TimerKey>) {
         timers.cancel(&mut self.delay);
         self.soft.shutdown = None;
     }
 
-    /// Where a task is held, as a member of this process sees it. O(log tasks).
+    /// Returns where a task is held in a role, relative to `process`. O(log tasks).
     pub(super) fn holder(&self, role: TaskRole, task: &Task, process: &Arc<str>) -> Holder {
         let is_held = |process| self.holders.of(&(task.clone(), role, process)) > 0;
         if !is_held(None) {
@@ -190,7 +191,8 @@ impl Streams {
         self.misaligned > 0 && member.assignment().assigned.tasks != *member.target()
     }
 
-    /// Replaces what a member holds in a process by what it holds now.
+    /// Updates `holders`: removes the tasks of `before` in `process`, and adds the member's current
+    /// tasks.
     fn update_holders(&mut self, member: &Member<Self>, before: &CurrentTasks, process: &str) {
         for holding in holdings(before, process) {
             self.holders.remove(&holding);
@@ -351,7 +353,8 @@ impl StreamsGroup {
         !self.is_empty() && self.own.topology.as_ref().is_some_and(|it| it.reader(topic).is_some())
     }
 
-    /// The epoch at which a member got the active task that reads a partition. O(log size).
+    /// Returns the assignment epoch of the member's active task that reads a partition. O(log
+    /// size).
     pub(in crate::group) fn task_epoch(
         &self,
         member: &CurrentTasks,
@@ -375,9 +378,9 @@ impl StreamsGroup {
 /// The endpoints of a group. Each member fetches them after each change, so the list is shared.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Endpoints {
-    /// Counts the changes that members are notified of.
+    /// The endpoint information epoch, bumped for each change that members are notified of.
     pub(super) epoch: i32,
-    /// The list, unless it has changed since it was built, and its memory.
+    /// The cached list and its memory; `None` if it has to be rebuilt.
     list: Option<(SharedList<EndpointPartitions>, usize)>,
 }
 
@@ -386,7 +389,8 @@ impl Endpoints {
         self.list = None;
     }
 
-    /// Skips -1, which a client sends until it has a list.
+    /// Increments the epoch. It wraps to 0, and so skips -1, which a client sends until it has a
+    /// list.
     pub(super) fn bump_epoch(&mut self) {
         self.epoch = self.epoch.checked_add(1).unwrap_or_default();
     }
@@ -425,8 +429,8 @@ impl StreamsGroupMut<'_> {
 
     /// The partitions that tasks read, by topic.
     ///
-    /// Deviation: topics that do not exist are left out. Kafka responds with
-    /// `UNKNOWN_SERVER_ERROR`, which ends the client before it learns what is missing.
+    /// Deviation: topics that do not exist are omitted. Kafka responds with `UNKNOWN_SERVER_ERROR`,
+    /// which stops the client before it learns which topics are missing.
     fn input_partitions(&self, lists: &[&[Task]]) -> Vec<(TopicName, Vec<i32>)> {
         let mut topics = BTreeMap::<&TopicName, Vec<i32>>::new();
         for (subtopology, tasks) in lists.iter().flat_map(|tasks| Task::by_subtopology(tasks)) {

@@ -28,7 +28,7 @@ use crate::metadata::TopicView;
 /// The first version whose clients know [`StatusCode::MissingClientTags`].
 const MISSING_CLIENT_TAGS: i16 = 1;
 
-/// What a heartbeat has done to its member's tasks.
+/// The effect of a heartbeat on its member's assignment.
 #[derive(Clone, Copy)]
 struct Progress {
     is_delayed: bool,
@@ -36,7 +36,7 @@ struct Progress {
 }
 
 impl StreamsGroupMut<'_> {
-    /// The steps of a heartbeat that does not leave.
+    /// Handles a heartbeat other than a leave.
     pub(in crate::group) fn heartbeat(
         &mut self,
         request: &StreamsHeartbeat<'_>,
@@ -69,8 +69,9 @@ impl StreamsGroupMut<'_> {
         self.respond(request, update, progress?, configured)
     }
 
-    /// As in Kafka, the heartbeat that creates a group leaves no soft state behind but timers. So
-    /// it cannot shut the application down, and the delay does not assign to a lone member.
+    /// Resets the soft state. As in Kafka, the heartbeat that creates a group keeps no soft state
+    /// except timers. So it cannot shut the application down, and if no other heartbeat follows,
+    /// the end of the initial delay assigns nothing.
     pub(in crate::group) fn forget_first_heartbeat(&mut self) {
         self.group.own.soft = SoftState::default();
     }
@@ -98,7 +99,8 @@ impl StreamsGroupMut<'_> {
         Ok(())
     }
 
-    /// The configuration for the present metadata image. O(1), unless a required topic has changed.
+    /// Returns the configured topology for the current metadata image. O(1), unless a required
+    /// topic has changed.
     fn configuration(&mut self) -> Result<Arc<Configuration>, StreamsGroupError> {
         let known = self.group.own.soft.configuration.as_ref();
         if let Some(known) = known.filter(|_| !self.group.metadata.has_expired(self.now)) {
@@ -116,8 +118,8 @@ impl StreamsGroupMut<'_> {
         Ok(configuration)
     }
 
-    /// Bumps the group epoch, makes a target and reconciles the member, each if it is due. `state`
-    /// is the group's before the request.
+    /// Bumps the group epoch, computes a target assignment and reconciles the member, each if
+    /// needed. `state` is the group's state before the request.
     fn rebalance(
         &mut self,
         update: Update,
@@ -140,7 +142,8 @@ impl StreamsGroupMut<'_> {
         } else {
             (configs != Some(&config.assignment)).then_some("assignment configs changed")
         };
-        // Only an odd log leaves a member of a stable group beside its target.
+        // Only an inconsistent log leaves a member of a stable group with tasks other than its
+        // target.
         let realigns = bump.is_none()
             && state == StreamsGroupState::Stable
             && self.group.member(update.member).is_some_and(|member| own.is_misaligned(member));
@@ -197,8 +200,8 @@ impl StreamsGroupMut<'_> {
 
     /// Moves a member one step towards its target. Returns whether its assigned tasks changed.
     ///
-    /// Deviation: the target is the stored one. Kafka reads a copy, in which a refused request with
-    /// the instance id of another member takes that member's tasks away.
+    /// Deviation: this uses the stored target assignment. Kafka reads a copy, in which a rejected
+    /// request with another member's instance id removes that member's tasks.
     fn reconcile_member(
         &mut self,
         key: MemberKey,
@@ -223,10 +226,11 @@ impl StreamsGroupMut<'_> {
         Ok(has_new_tasks)
     }
 
-    /// Renews the session, and makes the response.
+    /// Resets the session timeout, and builds the response.
     ///
-    /// Deviation: it has the member's tasks whenever the request reports others. Kafka sends them
-    /// once, so after one lost response the group is stable with tasks that no member runs.
+    /// Deviation: the response has the member's tasks whenever the request reports different tasks.
+    /// Kafka sends them once, so after one lost response the group is stable with tasks that no
+    /// member runs.
     fn respond(
         &mut self,
         request: &StreamsHeartbeat<'_>,
@@ -261,7 +265,7 @@ impl StreamsGroupMut<'_> {
         Ok(response)
     }
 
-    /// The conditions that a member's response reports, in Kafka's order.
+    /// Returns the status list of a member's response, in Kafka's order.
     fn status(
         &self,
         member: &MemberMetadata,
@@ -289,7 +293,7 @@ impl StreamsGroupMut<'_> {
             add(*code, detail.clone());
         }
         if let Some(member) = &own.soft.shutdown {
-            // A whole id could exceed what a string of the response holds.
+            // Truncate the id, which could exceed the maximum string length of the response.
             let detail =
                 format!("The member {member:.256} has requested the application to shut down.");
             add(StatusCode::ShutdownApplication, detail);
@@ -313,8 +317,8 @@ impl StreamsGroupMut<'_> {
         }
     }
 
-    /// A heartbeat with epoch -1 or -2. As in Kafka, a request for a shutdown counts even if the
-    /// member was removed before: its thread has failed all the same.
+    /// Handles a heartbeat with epoch -1 or -2. As in Kafka, a shutdown request is honored even if
+    /// the member was already removed, because its thread has still failed.
     pub(in crate::group) fn leave(
         &mut self,
         request: &StreamsHeartbeat<'_>,

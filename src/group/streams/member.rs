@@ -18,7 +18,7 @@ use crate::group::shared_list::SharedList;
 use crate::group_record::Endpoint;
 use crate::sort::{sort, sort_by_key};
 
-/// The value of a member's metadata record. Its tags are sorted by key, and each key is there once.
+/// The value of a member's metadata record. Its tags are sorted by key, without duplicate keys.
 pub(super) type MemberMetadata = crate::group_record::StreamsGroupMemberMetadataValue;
 
 impl MetadataRecord for MemberMetadata {
@@ -62,14 +62,14 @@ fn strings(metadata: &MemberMetadata) -> impl Iterator<Item = &String> {
     [client_id, client_host, process_id].into_iter().chain(instance_id).chain(rack_id).chain(host)
 }
 
-/// Whether Kafka can read the record. It takes no longer string in a value than in a key.
+/// Whether Kafka can read the record. Kafka has the same string length limit in values as in keys.
 fn fits_record(metadata: &MemberMetadata) -> bool {
     let tags = metadata.client_tags.iter().flat_map(|(key, value)| [key, value]);
     strings(metadata).chain(tags).all(|string| string.len() <= SHORT_STRING_MAX)
 }
 
-/// The metadata after a request; `None` if it is unchanged. Then nothing is allocated, unless the
-/// request has tags that are not sorted.
+/// Returns the metadata after a request; `None` if it is unchanged. In that case nothing is
+/// allocated, unless the request has unsorted tags.
 fn updated(
     known: &MemberMetadata,
     request: &StreamsHeartbeat<'_>,
@@ -126,7 +126,7 @@ pub(super) struct Update {
     pub(super) bump: Option<&'static str>,
 }
 
-/// How much of the changelogs a member has on disk, and where they end, each by task.
+/// A member's cumulative changelog offsets and end offsets, each sorted by task.
 #[derive(Clone, Debug, Default)]
 pub(super) struct TaskOffsets {
     pub(super) offsets: SharedList<(Task, i64)>,
@@ -145,7 +145,7 @@ impl HeapSize for TaskOffsets {
     }
 }
 
-/// The offsets of a request by task, which may not occur twice.
+/// Sorts the offsets of a request by task. A duplicate task is an error.
 fn by_task(
     field: &'static str,
     sent: &[TaskOffset<'_>],
@@ -217,8 +217,8 @@ impl StreamsGroupMut<'_> {
 
     /// The task offsets of a member after its request; `None` if they stay as they are.
     ///
-    /// Deviation: those that exceed the coordinator's memory are dropped. They only guide the
-    /// assignor.
+    /// Deviation: task offsets that exceed the coordinator's memory limit are dropped. They are
+    /// only hints for the assignor.
     pub(super) fn updated_task_offsets(
         &self,
         request: &StreamsHeartbeat<'_>,
@@ -235,7 +235,7 @@ impl StreamsGroupMut<'_> {
             end_offsets: list("TaskEndOffsets", request.task_end_offsets, known.end_offsets)?,
         };
         let mut quota = self.quota();
-        // They are not written, so a backlog of the log does not matter.
+        // Task offsets are not persisted, so a backlog of writes does not matter.
         quota.pending_bytes = 0;
         if let Err(limit) =
             quota.check(Usage::bytes(offsets.heap_size().saturating_sub(known_bytes)))

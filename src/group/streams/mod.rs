@@ -2,8 +2,8 @@
 //! `group.protocol=streams`.
 //!
 //! A streams group is a consumer group with *tasks* in place of partitions, and one *topology* in
-//! place of subscriptions. The coordinator derives the tasks from the topology and the topics that
-//! exist, assigns them, and leads each member to its target by its heartbeats.
+//! place of subscriptions. The coordinator derives the tasks from the topology and the existing
+//! topics, computes a target assignment, and reconciles each member with it through heartbeats.
 //!
 //! Streams groups are off by default: their ids stay reserved, and their requests get
 //! `UNSUPPORTED_VERSION`. The [config](super::GroupConfig::with_streams_groups) turns them on.
@@ -65,8 +65,8 @@
 //!
 //! | term | meaning |
 //! | --- | --- |
-//! | [topology](crate::group_record::StreamsTopology) | what the application reads and writes. The first member brings it, and it stays until the group is deleted |
-//! | [subtopology](crate::group_record::Subtopology) | a part of it, which is connected to the others by *repartition topics* |
+//! | [topology](crate::group_record::StreamsTopology) | the topics that the application reads and writes. The first member sends it, and it stays until the group is deleted |
+//! | [subtopology](crate::group_record::Subtopology) | a part of the topology, connected to the other parts by *repartition topics* |
 //! | changelog | the topic that backs a state store |
 //! | [task](Task) | one partition of each input of a subtopology |
 //! | [role](TaskRole) | whether a member processes a task (active), or replicates its state (standby, warm-up) |
@@ -75,7 +75,7 @@
 //!
 //! # What the host does
 //!
-//! Beside [what it does for all groups](super#what-the-host-does):
+//! In addition to [what it does for all groups](super#what-the-host-does):
 //!
 //! | when | call |
 //! | --- | --- |
@@ -91,16 +91,17 @@
 //!
 //! Clients do not create their repartition topics and changelogs. While some are missing, each
 //! response has [`topics_to_create`](StreamsHeartbeatResponse::topics_to_create). The host creates
-//! them as a `CreateTopics` of that client would, whatever `auto.create.topics.enable` is, and
-//! skips those whose creation is under way or has just failed. It appends a failure to the detail
-//! of [`StatusCode::MissingInternalTopics`]. [`InternalTopics`](crate::broker::InternalTopics) does
-//! this bookkeeping. Once the metadata image has the topics, the next heartbeat assigns the tasks.
+//! them as if that client had sent `CreateTopics`, regardless of `auto.create.topics.enable`, and
+//! skips topics whose creation is in progress or has just failed. It appends creation errors to the
+//! detail of [`StatusCode::MissingInternalTopics`].
+//! [`InternalTopics`](crate::broker::InternalTopics) does this bookkeeping. Once the metadata image
+//! has the topics, the next heartbeat assigns the tasks.
 //!
 //! ## Topology descriptions
 //!
-//! The group's record has the epochs that the [barrier](crate::topology) of KIP-1331 keeps. The
-//! [`broker`](crate::broker) layer joins the two. A host that does so itself declares its
-//! [plugin](StreamsConfig::with_description_plugin), and uses:
+//! The group's record stores the epochs that the [barrier](crate::topology) of KIP-1331 maintains.
+//! The [`broker`](crate::broker) layer connects the barrier to the coordinator. A host that does so
+//! itself declares its [plugin](StreamsConfig::with_description_plugin), and uses:
 //!
 //! | the barrier | calls |
 //! | --- | --- |
@@ -112,16 +113,17 @@
 //!
 //! - A group's topology cannot change, and has no source topics by regular expression. No target
 //!   has warm-up tasks, and the sticky assignor ignores racks.
-//! - More partitions in a source topic stop a stateful application, until its internal topics have
-//!   as many.
-//! - No record holds task offsets, a requested shutdown, or the epoch of the endpoints. When the
-//!   coordinator moves, the first two are lost, and a member may miss one change of the endpoints.
-//! - A shutdown that an unknown member requests as it leaves an empty group stops the next start.
+//! - Adding partitions to a source topic stops a stateful application, until its internal topics
+//!   have the same partition count.
+//! - Task offsets, a shutdown request and the endpoint epoch are not persisted. On a coordinator
+//!   failover the first two are lost, and a member may miss one change of the endpoints.
+//! - If an unknown member requests a shutdown in a leave heartbeat to an empty group, the
+//!   application is shut down at its next start.
 //!
 //! # Without a coordinator
 //!
-//! A host that keeps groups elsewhere takes their rules alone: [`StreamsHeartbeat::validate`],
-//! [`configure()`], the [`assignor`] and [`reconcile()`].
+//! A host that stores groups itself can use the decision functions alone:
+//! [`StreamsHeartbeat::validate`], [`configure()`], the [`assignor`] and [`reconcile()`].
 
 pub mod assignor;
 

@@ -1,4 +1,4 @@
-//! One step of one member towards its target. Kafka: `CurrentAssignmentBuilder`.
+//! Reconciliation: one step of a member towards its target. Kafka: `CurrentAssignmentBuilder`.
 
 use alloc::vec::Vec;
 
@@ -6,32 +6,32 @@ use super::tasks::TaskRole::{Active, Standby, Warmup};
 use super::tasks::{CurrentTasks, OwnedTasks, Task, TaskReport, TaskRole, Tasks};
 use crate::group::modern::{MemberState, UnknownMemberState};
 
-/// What a member is to reach, and what its request reports.
+/// A member's target assignment, and the owned tasks in its request.
 #[derive(Clone, Copy, Debug)]
 #[allow(clippy::exhaustive_structs, reason = "all that decides")]
 pub struct TaskTarget<'a> {
     /// The epoch of the target assignment.
     pub epoch: i32,
-    /// The member's part of it.
+    /// The member's tasks in the target assignment.
     pub tasks: &'a Tasks,
     /// The tasks that the client runs; `None` if the request has no lists of tasks.
     pub owned: Option<TaskReport<'a>>,
 }
 
-/// Where a task is held in some role, assigned or pending revocation, as a member sees it.
+/// Which process holds a task in a role, assigned or pending revocation, relative to a member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 #[allow(clippy::exhaustive_enums, reason = "all that decides")]
 pub enum Holder {
-    /// By no member.
+    /// No member holds it.
     None,
-    /// Only by members of other processes.
+    /// Only members of other processes hold it.
     OtherProcess,
-    /// By a member of its own process.
+    /// A member of the same process holds it.
     SameProcess,
 }
 
-/// Moves a member one step towards its target. Returns what it becomes, or `None` if it stays as
-/// it is. O(t log t), with t tasks in the member, its target and its report.
+/// Moves a member one step towards its target. Returns its new current assignment, or `None` if
+/// that is unchanged. O(t log t), with t tasks in the member, its target and its report.
 ///
 /// A member first revokes the tasks that it must, in its old epoch. It gets an active task once no
 /// other member has it as active, and any task once no other member of its process holds it, since
@@ -108,7 +108,7 @@ fn is_blocked(
     }
 }
 
-/// The member's next step. It is in `revocation_epoch` if it has to revoke tasks.
+/// Returns the member's next assignment, with epoch `revocation_epoch` if it has to revoke tasks.
 fn advance(
     member: &CurrentTasks,
     target: &TaskTarget<'_>,
@@ -125,7 +125,7 @@ fn advance(
         } else if is_blocked(member, role, task, holder) {
             is_waiting = true;
         } else if role == Standby && assigned.contains(Active, task) {
-            // A demotion. The active task is revoked all the same.
+            // A demotion. The active task is still revoked.
             kept.push((role, task));
         } else if role != Active && assigned.contains(counterpart(role), task) {
             kept.push((role, task));

@@ -1,4 +1,4 @@
-//! The records of streams groups, from and to the changes that they make.
+//! Conversions between the records of streams groups and the changes that they make.
 
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
@@ -55,7 +55,7 @@ pub(in crate::group) fn change_of(value: Value<'_>) -> Change<'_, Streams> {
     }
 }
 
-/// Pairs by key; of equal keys the last.
+/// Sorts pairs by key. For duplicate keys the last pair wins.
 fn by_key<K: Ord, V>(pairs: impl IntoIterator<Item = (K, V)>) -> impl Iterator<Item = (K, V)> {
     let mut map = BTreeMap::new();
     map.extend(pairs);
@@ -77,7 +77,8 @@ fn read_current(value: CurrentValue) -> CurrentTasks {
     }
 }
 
-/// The tasks of three lists, by role. `since` is the epoch of those whose record lacks it.
+/// Reads the active, standby and warm-up tasks. `since` is the assignment epoch of tasks whose
+/// record has none.
 fn read(lists: [Vec<TaskIds>; 3], since: i32) -> OwnedTasks {
     let mut all = Vec::new();
     for (role, list) in TaskRole::ALL.into_iter().zip(lists) {
@@ -133,7 +134,7 @@ fn current_value(member: &CurrentTasks) -> CurrentValue {
     CurrentValue {
         epoch: member.epoch,
         previous_epoch: member.previous_epoch,
-        // The number of the unknown state is the largest.
+        // Saturates, because the unknown state already has the largest code.
         state: member.state.number().saturating_add(1),
         active_tasks: list(&assigned.tasks.active, Some(&assigned.active_epochs)),
         standby_tasks: list(&assigned.tasks.standby, None),
@@ -155,8 +156,8 @@ fn list(tasks: &[Task], epochs: Option<&[i32]>) -> Vec<TaskIds> {
 }
 
 impl Tasks {
-    /// The memory of the ids of its subtopologies, if each list has its own. It is more than their
-    /// entries take in a record.
+    /// The memory of its subtopology ids, assuming that each list has its own copies. It exceeds
+    /// the size of their entries in a record.
     pub(super) fn subtopology_bytes(&self) -> usize {
         let entries =
             TaskRole::ALL.into_iter().flat_map(|role| Task::by_subtopology(self.of(role)));

@@ -1,4 +1,4 @@
-//! A heartbeat of a streams group, its response, and why it is refused.
+//! The request, response and errors of `StreamsGroupHeartbeat`.
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -15,25 +15,26 @@ use crate::group::shared_list::SharedList;
 use crate::group_record::{Endpoint, InternalTopic, StreamsTopology};
 use crate::topic::{TopicName, is_internal, is_valid_name};
 
-/// `StreamsGroupHeartbeat`: all that a member of a streams group sends. `None` is null, which means
-/// that nothing has changed. The default has nulls, and version 1.
+/// A `StreamsGroupHeartbeat` request. `None` is null, which means unchanged since the last
+/// heartbeat. The default has nulls, and version 1.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[allow(clippy::exhaustive_structs, reason = "the fields of the request")]
 #[doc(alias = "StreamsGroupHeartbeatRequest")]
 pub struct StreamsHeartbeat<'a> {
     /// The group's id: the `application.id`.
     pub group_id: &'a str,
-    /// The member's id, which the client makes.
+    /// The member id, which the client generates.
     pub member_id: &'a str,
     /// The member's epoch: 0 to join, -1 to leave, -2 if a static member leaves temporarily.
     pub member_epoch: i32,
-    /// The epoch of the endpoints that the client has.
+    /// The epoch of the client's endpoint information: Kafka's `EndpointInformationEpoch`.
     pub endpoint_epoch: i32,
     /// The instance id of a static member.
     pub instance_id: Option<&'a str>,
     /// The rack of the client.
     pub rack_id: Option<&'a str>,
-    /// How long the member may take to revoke tasks, in milliseconds; -1 if that has not changed.
+    /// The rebalance timeout in milliseconds, within which the member must revoke tasks; -1 if
+    /// unchanged.
     pub rebalance_timeout_ms: i32,
     /// The topology of the application, if the member joins.
     pub topology: Option<&'a StreamsTopology>,
@@ -43,22 +44,22 @@ pub struct StreamsHeartbeat<'a> {
     pub standby_tasks: Option<TaskList<'a>>,
     /// Its warm-up tasks.
     pub warmup_tasks: Option<TaskList<'a>>,
-    /// The instance of the application that the member is a thread of.
+    /// The process id, which identifies the application instance that the member is a thread of.
     pub process_id: Option<&'a str>,
     /// The host and port at which its process serves interactive queries. In a join, null means
     /// that it has none.
     pub user_endpoint: Option<(&'a str, u16)>,
-    /// Its tags, as keys and values.
+    /// The client tags, as keys and values.
     pub client_tags: Option<&'a [(&'a str, &'a str)]>,
-    /// How much of each task's changelogs it has on disk.
+    /// The cumulative changelog offsets of each task's local state.
     pub task_offsets: Option<&'a [TaskOffset<'a>]>,
-    /// Where those changelogs end.
+    /// The cumulative changelog end offsets of each task.
     pub task_end_offsets: Option<&'a [TaskOffset<'a>]>,
     /// Whether all members are to shut down.
     pub shutdown_application: bool,
     /// The client id in the header of the request.
     pub client_id: &'a str,
-    /// Where it connects from: `/` and the address.
+    /// The client host: `/` and the client's address.
     pub client_host: &'a str,
     /// The version of the request.
     pub version: i16,
@@ -115,11 +116,11 @@ impl<'a> StreamsHeartbeat<'a> {
         Some(TaskReport { active, standby, warmup })
     }
 
-    /// Checks everything that does not depend on the group, in Kafka's order. The coordinator
-    /// does this itself. O(size of the topology).
+    /// Validates everything that does not depend on the group, in Kafka's order. The coordinator
+    /// calls this itself. O(size of the topology).
     ///
     /// # Errors
-    /// `Request`, `Topology`; `Failed` for an id that no record can hold.
+    /// `Request`, `Topology`; `Failed` for an id that is too long for a record.
     pub fn validate(&self) -> Result<(), StreamsGroupError> {
         let error = |field, fault| Err(StreamsGroupError::Request { field, fault });
         let subtopologies = || self.topology.iter().flat_map(|topology| &topology.subtopologies);
@@ -192,14 +193,14 @@ pub struct StreamsHeartbeatResponse {
     pub heartbeat_interval_ms: i32,
     /// How often the member sends its task offsets, in milliseconds.
     pub task_offset_interval_ms: i32,
-    /// The lag at which a warm-up task has caught up. Version 0 has a field of 32 bits instead,
+    /// The lag at which a warm-up task counts as caught up. Version 0 has a 32-bit field instead,
     /// which is always 0.
     pub acceptable_recovery_lag: i64,
     /// The conditions of the group and the member. Never null in the message.
     pub status: Vec<Status>,
-    /// The tasks that the member may run; `None`, which is three nulls, if they have not changed.
+    /// The tasks that the member may run; `None`, sent as three null lists, if unchanged.
     pub tasks: Option<Tasks>,
-    /// Counts the changes of `endpoints`.
+    /// The endpoint information epoch, which is bumped when `endpoints` changes.
     pub endpoint_epoch: i32,
     /// The partitions of each member that has an endpoint; `None` if the client has them already.
     pub endpoints: Option<SharedList<EndpointPartitions>>,
@@ -214,11 +215,11 @@ pub struct StreamsHeartbeatResponse {
     pub is_description_required: bool,
 }
 
-/// A condition that a successful response reports.
+/// A status in a successful heartbeat response.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 #[allow(clippy::exhaustive_structs, reason = "the fields of the message")]
 pub struct Status {
-    /// Which condition.
+    /// The status code.
     pub code: StatusCode,
     /// A message for the client's log.
     pub detail: String,
@@ -233,7 +234,7 @@ pub enum StatusCode {
     StaleTopology = 0,
     /// A source topic does not exist. The client stops after two heartbeat intervals.
     MissingSourceTopics = 1,
-    /// A topic has another number of partitions than the topology needs. The client stops.
+    /// A topic's partition count differs from what the topology needs. The client stops.
     IncorrectlyPartitionedTopics = 2,
     /// Internal topics have to be created. The client waits.
     MissingInternalTopics = 3,
@@ -246,7 +247,7 @@ pub enum StatusCode {
 }
 
 impl StatusCode {
-    /// Its number in a response.
+    /// Returns its code on the wire.
     pub const fn number(self) -> i8 {
         self as i8
     }
@@ -261,11 +262,11 @@ pub struct EndpointPartitions {
     pub endpoint: Endpoint,
     /// The input partitions of its active tasks, by topic.
     pub active: Vec<(TopicName, Vec<i32>)>,
-    /// Those of its standby and warm-up tasks.
+    /// The input partitions of its standby and warm-up tasks, by topic.
     pub standby: Vec<(TopicName, Vec<i32>)>,
 }
 
-/// Why a streams group refuses a request.
+/// The error of a request to a streams group.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum StreamsGroupError {
@@ -283,8 +284,8 @@ pub enum StreamsGroupError {
     /// The topology is not valid.
     #[error(transparent)]
     Topology(#[from] TopologyError),
-    /// The member has another topology than the group, and not an older one. The group has to be
-    /// deleted before that topology can be used.
+    /// The member's topology differs from the group's, and is not older. The group has to be
+    /// deleted before the new topology can be used.
     #[error("Topology updates are not supported yet.")]
     TopologyUpdate,
     /// There is no such group, or it is of another type.
@@ -306,13 +307,13 @@ pub enum StreamsGroupError {
     /// The change needs a write that is larger than a batch of the log, and cannot be split.
     #[error("the group is too large for this change: its records exceed one batch of the log")]
     TooLarge,
-    /// Another member has the instance id now.
+    /// Another member has the instance id now: `FENCED_INSTANCE_ID`.
     #[error("another member has taken over the instance id")]
     FencedInstance,
-    /// The member that has the instance id has not left.
+    /// The member that has the instance id has not left: `UNRELEASED_INSTANCE_ID`.
     #[error("the instance id is in use")]
     UnreleasedInstance,
-    /// The member has another epoch, and must drop its tasks and join again.
+    /// The request has the wrong member epoch. The member must drop its tasks and re-join.
     #[error(
         "the request has epoch {received} and the member epoch {current}; it must abandon all its tasks and rejoin"
     )]
@@ -322,7 +323,8 @@ pub enum StreamsGroupError {
         /// The member's epoch.
         current: i32,
     },
-    /// A later version of Kafka wrote the member's state. It must drop its tasks and join again.
+    /// A later version of Kafka wrote the member's state. The member must drop its tasks and
+    /// re-join.
     #[error("the member is in an unknown state; it must abandon all its tasks and rejoin")]
     UnknownState,
     /// The assignor has failed, the group has reached its last epoch or has lost its topology, a
@@ -332,13 +334,13 @@ pub enum StreamsGroupError {
     /// The records of the request are not committed, or the coordinator is not ready.
     #[error("the coordinator is not available: {code}")]
     Unavailable {
-        /// The code.
+        /// The error code.
         code: ErrorCode,
     },
 }
 
 impl StreamsGroupError {
-    /// The code that Kafka returns.
+    /// Returns Kafka's error code.
     pub const fn code(&self) -> ErrorCode {
         match self {
             Self::Disabled => ErrorCode::UnsupportedVersion,

@@ -15,7 +15,8 @@ use crate::group::heap;
 use crate::group::modern::{Change, Member};
 use crate::group::runtime::TimerKey;
 
-/// An input of a task in the list of endpoints, if it is the member's only one of its topic.
+/// The memory of a task's input topic in the endpoint list, if no other task of the member reads
+/// that topic.
 const INPUT_BYTES: usize = 256;
 
 impl StreamsGroup {
@@ -31,7 +32,8 @@ impl StreamsGroup {
 }
 
 impl StreamsGroupMut<'_> {
-    /// Lets a group that was empty wait for more members. Later joins do not prolong that.
+    /// Starts the initial rebalance delay, in which a group that was empty waits for more members.
+    /// Later joins do not extend it.
     pub(super) fn start_initial_delay(&mut self) {
         let delay_ms = self.context.initial_rebalance_delay_ms;
         if delay_ms > 0 && self.group.own.delay.is_none() {
@@ -40,8 +42,8 @@ impl StreamsGroupMut<'_> {
         }
     }
 
-    /// Ends the initial delay, and assigns the tasks as the last heartbeat has configured them. If
-    /// that is not possible now, the next heartbeat does it.
+    /// Ends the initial delay, and assigns the tasks of the topology that the last heartbeat
+    /// configured. If that is not possible now, the next heartbeat assigns them.
     pub(in crate::group) fn end_initial_delay(&mut self) {
         self.timers.cancel(&mut self.group.own.delay);
         if let Some(configuration) = self.group.own.soft.configuration.clone()
@@ -53,10 +55,10 @@ impl StreamsGroupMut<'_> {
         }
     }
 
-    /// Makes a new target assignment if the group needs one. Returns whether that is delayed.
-    /// `realigns` keeps the present targets for the new epoch.
+    /// Computes a new target assignment if the group needs one. Returns whether the assignment is
+    /// delayed. With `realigns`, the current targets are kept for the new epoch.
     ///
-    /// If the tasks exceed the limits, a new member is refused. Other members go on with the old
+    /// If the tasks exceed the limits, a new member is rejected. Existing members keep the old
     /// assignment, and the group backs off.
     pub(super) fn update_target(
         &mut self,
@@ -98,7 +100,7 @@ impl StreamsGroupMut<'_> {
         Ok(false)
     }
 
-    /// At most the memory of an assignment, with the endpoints for it. O(subtopologies).
+    /// Returns an upper bound on the memory of an assignment and its endpoints. O(subtopologies).
     fn task_bytes(&self, configured: &ConfiguredTopology) -> usize {
         let members = self.group.len();
         let replicas = (self.group.standby_replicas() as usize).saturating_add(1).min(members);
@@ -160,7 +162,7 @@ fn target_of(assignment: &TaskAssignment, index: usize, configured: &ConfiguredT
 struct MemberInput<'g> {
     member: &'g Member<Streams>,
     tags: Vec<(&'g str, &'g str)>,
-    /// What is assigned to it, by role. Neither its target nor what it revokes counts.
+    /// Its assigned tasks, by role: not its target, and without tasks pending revocation.
     tasks: [Vec<TaskId>; 3],
     offsets: [Vec<(TaskId, i64)>; 2],
 }

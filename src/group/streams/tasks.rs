@@ -23,14 +23,14 @@ impl Task {
         Self { subtopology: subtopology.into(), partition }
     }
 
-    /// Divides a sorted list of tasks by subtopology, as messages and records have them.
+    /// Groups a sorted list of tasks by subtopology, as messages and records list them.
     pub fn by_subtopology(tasks: &[Self]) -> impl Iterator<Item = (&str, &[Self])> {
         let groups = tasks.chunk_by(|one, next| one.subtopology == next.subtopology);
         groups.filter_map(|tasks| Some((&*tasks.first()?.subtopology, tasks)))
     }
 }
 
-/// What a member does with a task.
+/// The role in which a member holds a task.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 #[allow(clippy::exhaustive_enums, reason = "the roles of KIP-1071")]
 pub enum TaskRole {
@@ -48,7 +48,7 @@ impl TaskRole {
     pub const ALL: [Self; 3] = [Self::Active, Self::Standby, Self::Warmup];
 }
 
-/// Tasks by role. Each list is sorted, and has no task twice. Cloning is O(1).
+/// Tasks by role. Each list is sorted, without duplicates. Cloning is O(1).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[allow(clippy::exhaustive_structs, reason = "one list for each role")]
 #[doc(alias = "TasksTuple")]
@@ -105,7 +105,7 @@ impl Tasks {
     }
 }
 
-/// Takes tasks in any order, and more than once.
+/// Accepts tasks in any order, and drops duplicates.
 impl FromIterator<(TaskRole, Task)> for Tasks {
     fn from_iter<I: IntoIterator<Item = (TaskRole, Task)>>(tasks: I) -> Self {
         let mut tasks = Vec::from_iter(tasks);
@@ -119,7 +119,7 @@ impl FromIterator<(TaskRole, Task)> for Tasks {
     }
 }
 
-/// Tasks that a member holds, with the epochs at which it got the active ones.
+/// Tasks that a member holds, with the assignment epochs of the active tasks.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[allow(clippy::exhaustive_structs, reason = "all that the record holds")]
 #[doc(alias = "TasksTupleWithEpochs")]
@@ -127,7 +127,7 @@ pub struct OwnedTasks {
     /// The tasks.
     pub tasks: Tasks,
     /// The assignment epoch of each active task, in the same order. Offset commits with an older
-    /// epoch are refused.
+    /// epoch are rejected.
     pub active_epochs: SharedList<i32>,
 }
 
@@ -143,24 +143,25 @@ impl OwnedTasks {
     }
 }
 
-/// What a member holds: the value of its `StreamsGroupCurrentMemberAssignment` record.
+/// A member's current assignment: the value of its `StreamsGroupCurrentMemberAssignment` record.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[allow(clippy::exhaustive_structs, reason = "all that the record holds")]
 pub struct CurrentTasks {
-    /// How far it has come. The record's numbers are one higher than a consumer group's.
+    /// The member's reconciliation state. Its code in the record is one higher than in a consumer
+    /// group's record.
     pub state: MemberState,
-    /// Its epoch; -2 for a static member that has left temporarily.
+    /// The member epoch; -2 for a static member that has left temporarily.
     pub epoch: i32,
-    /// The epoch before its last move.
+    /// The previous member epoch.
     pub previous_epoch: i32,
     /// The tasks that it may run.
     pub assigned: OwnedTasks,
-    /// The tasks that it has to revoke. It still holds them.
+    /// The tasks pending revocation. The member still holds them.
     pub pending: OwnedTasks,
 }
 
 impl CurrentTasks {
-    /// That of a member that has just joined.
+    /// The assignment of a member that has just joined.
     pub const NEW: Self = Self {
         state: MemberState::Stable,
         epoch: 0,
@@ -175,10 +176,10 @@ impl CurrentTasks {
     }
 }
 
-/// Tasks in a request: the partitions of each subtopology, in any order.
+/// Tasks in a request: subtopology ids with their partitions, in any order.
 pub type TaskList<'a> = &'a [(&'a str, &'a [i32])];
 
-/// The tasks that a client runs, according to its request.
+/// The owned tasks that a client reports in its heartbeat.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[allow(clippy::exhaustive_structs, reason = "one list for each role")]
 pub struct TaskReport<'a> {
@@ -201,8 +202,9 @@ impl<'a> TaskReport<'a> {
         self.entries().flat_map(|(role, id, tasks)| tasks.iter().map(move |&it| (role, id, it)))
     }
 
-    /// The role of each of its tasks, and its position among `tasks`; `None` if it is not there.
-    /// An id may be long, so it is looked up once for all partitions of its entry.
+    /// Returns the role of each reported task and its position in `tasks`; `None` if it is not
+    /// there. A subtopology id may be long, so it is looked up once for all partitions of its
+    /// entry.
     fn positions(self, tasks: &Tasks) -> impl Iterator<Item = Option<(TaskRole, usize)>> {
         self.entries().flat_map(move |(role, id, partitions)| {
             let (start, known) = tasks.of_subtopology(role, id);
@@ -213,19 +215,20 @@ impl<'a> TaskReport<'a> {
         })
     }
 
-    /// Whether it has one of these tasks, in the same role.
+    /// Whether the report has any of these tasks, in the same role.
     pub fn has_any(self, tasks: &Tasks) -> bool {
         self.positions(tasks).any(|position| position.is_some())
     }
 
-    /// Whether it has nothing but these tasks. As in Kafka, an entry without partitions counts for
-    /// its subtopology.
+    /// Whether the report is a subset of these tasks. As in Kafka, an entry without partitions
+    /// still requires a task of its subtopology.
     pub fn is_within(self, tasks: &Tasks) -> bool {
         let has_subtopology = |(role, id, _)| !tasks.of_subtopology(role, id).1.is_empty();
         self.entries().all(has_subtopology) && self.positions(tasks).all(|it| it.is_some())
     }
 
-    /// Whether it has exactly these tasks. Allocates nothing if it has them in their order.
+    /// Whether the report has exactly these tasks. Allocates nothing if it lists them in the same
+    /// order.
     pub fn is_exactly(self, tasks: &Tasks) -> bool {
         let expected = || tasks.iter().map(|(role, it)| (role, &*it.subtopology, it.partition));
         if self.tasks().eq(expected()) {

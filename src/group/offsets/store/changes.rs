@@ -1,7 +1,7 @@
-//! Changes of offsets that are not replicated.
+//! The undo log of offset changes that are not replicated yet.
 //!
-//! Each change leaves an undo entry, until the log has replicated it. A slot points to the last
-//! entry of its partition, and that to the one before, so that what is replicated can be read at
+//! Each change has an undo entry until its record is replicated. A slot points to the last entry of
+//! its partition, and each entry to the previous one, so that the replicated offset can be read at
 //! any time.
 
 use super::{Key, OffsetStore, SOON};
@@ -16,7 +16,7 @@ pub(super) enum ChangeKind {
     Removed,
     /// The pending offset of this producer.
     Pending(i64),
-    /// Whether the group was known.
+    /// The previous value of the group's `is_known`.
     Known(bool),
 }
 
@@ -30,7 +30,7 @@ pub(super) struct Change {
 
 impl UndoLog for OffsetStore {
     fn position(&self) -> u32 {
-        // Each change takes more bytes than 2^32 of them would leave.
+        // Memory runs out long before there are 2^32 changes.
         self.first.wrapping_add(u32::try_from(self.changes.len()).unwrap_or(u32::MAX))
     }
 
@@ -103,7 +103,7 @@ impl OffsetStore {
         }
     }
 
-    /// Gives up the slot of an offset that is gone for good.
+    /// Removes the slot of a deleted offset, if the deletion at `position` is its last change.
     fn clear_slot(&mut self, key: Key, position: u32) {
         let Some(group) = self.groups.get_mut(key.group) else { return };
         let slot = group.pages.get(key.topic, key.partition);
@@ -120,7 +120,7 @@ impl OffsetStore {
         }
     }
 
-    /// Which change, before that with the number `below`, has left a partition as it is in `slot`.
+    /// Returns the index of the change that wrote `slot`, if that index is less than `below`.
     fn change_of(&self, slot: &Slot, key: Key, below: usize) -> Option<usize> {
         let index = slot.change.wrapping_sub(self.first) as usize;
         let change = self.changes.get(index).filter(|_| index < below)?;
@@ -129,7 +129,7 @@ impl OffsetStore {
         is_it.then_some(index)
     }
 
-    /// What of a slot is replicated. O(changes of the partition that are not).
+    /// Returns the replicated version of a slot. O(unreplicated changes of the partition).
     pub(in crate::group::offsets) fn replicated<'a>(
         &'a self,
         key: Key,
@@ -143,7 +143,7 @@ impl OffsetStore {
         (!slot.is_gone()).then_some(slot)
     }
 
-    /// Everything that has changed is in the log, and is not rolled back any more.
+    /// Drops all undo entries: every change is in the log, and cannot be rolled back any more.
     pub(in crate::group) fn keep_all(&mut self) {
         self.commit_to(self.position());
     }

@@ -1,7 +1,8 @@
 //! The offsets of one partition of `__consumer_offsets`: committed, and pending in open
 //! transactions.
 //!
-//! Records and markers change the store when they are decided, and when they are read from the log.
+//! Records and markers are applied to the store when they are generated, and when they are
+//! replayed.
 
 mod changes;
 
@@ -18,7 +19,7 @@ use crate::slab::{Named, Registry};
 use crate::time::Timestamp;
 use changes::{Change, ChangeKind};
 
-/// A partition of a group, by the keys of its names.
+/// A group, topic and partition, with the group id and topic name as interned keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Key {
     pub(super) group: u32,
@@ -34,15 +35,15 @@ impl Key {
 pub(super) struct Group {
     name: Box<[u8]>,
     pub(super) pages: Pages,
-    /// No part of it has to be looked at by an expiration before this time.
+    /// The earliest time at which an expiration has to check this group.
     due: i64,
     /// How many committed offsets it has.
     pub(super) offsets: u32,
-    /// How many pending offsets, and changes that may be rolled back, name it by its key.
+    /// How many pending offsets and undo entries refer to its key.
     references: u32,
     /// A group of this name exists, even if it has no offsets.
     is_known: bool,
-    /// The next expiration has to look at it, although it has no offsets.
+    /// The next expiration has to check the group, even if it has no offsets.
     is_watched: bool,
 }
 
@@ -61,7 +62,7 @@ impl Named<[u8]> for Group {
 #[derive(Clone, Debug)]
 struct Topic {
     name: Box<[u8]>,
-    /// How many pages, pending offsets and changes name it by its key.
+    /// How many pages, pending offsets and undo entries refer to its key.
     references: u64,
     /// The groups that have pages or pending offsets of it.
     groups: BTreeSet<u32>,
@@ -73,29 +74,29 @@ impl Named<[u8]> for Topic {
     }
 }
 
-/// What a group takes beside its slot in the table and its offsets.
+/// The memory of a group, without its slot in the table and its offsets.
 const fn group_bytes(name: &[u8]) -> usize {
     heap::allocation(name.len()) + heap::tree_entry::<(i64, u32)>()
 }
 
-/// What a topic takes beside its slot in the table.
+/// The memory of a topic, without its slot in the table.
 const fn topic_bytes(name: &[u8]) -> usize {
     heap::allocation(name.len()) + heap::tree::<u32>(0)
 }
 
-/// What a pending transactional offset takes.
+/// The memory of a pending transactional offset.
 pub(super) const PENDING_OFFSET_BYTES: usize = heap::tree_entry::<((i64, Key), Slot)>()
     + heap::tree_entry::<(Key, i64)>()
     + heap::tree_entry::<u32>();
 
-/// How far an expiration has come in the groups that are due.
+/// The position of an expiration among the groups that are due.
 #[derive(Clone, Copy, Debug)]
 pub(in crate::group) struct DueCursor((i64, u32));
 
-/// No time at which anything is due.
+/// The due time of a group that needs no expiration.
 const NEVER: i64 = i64::MAX;
 
-/// The next expiration.
+/// The due time of a group that the next expiration has to check.
 const SOON: i64 = i64::MIN;
 
 /// The offsets of one partition of `__consumer_offsets`.
@@ -103,17 +104,17 @@ const SOON: i64 = i64::MIN;
 pub(in crate::group) struct OffsetStore {
     pub(super) retention_ms: i64,
     pub(super) metadata_max: usize,
-    /// The most bytes that the names in the records of one commit may have.
+    /// The maximum total size of the group ids and topic names in the records of one commit.
     pub(super) names_max_bytes: usize,
     pub(super) groups: Registry<Group, [u8]>,
     topics: Registry<Topic, [u8]>,
     pub(super) offset_metadata: MetadataTable,
     pub(super) pending: BTreeMap<(i64, Key), Slot>,
-    /// The same by partition.
+    /// The keys of `pending`, ordered by partition and then producer id.
     pub(super) open: BTreeSet<(Key, i64)>,
-    /// Groups by the time at which an expiration has to look at them.
+    /// Groups by the time at which an expiration has to check them.
     due: BTreeSet<(i64, u32)>,
-    /// What may be rolled back, and the number of the first. Numbers start again at 0 some time.
+    /// The undo log. `first` is the position of its first entry; positions wrap around.
     changes: VecDeque<Change>,
     first: u32,
     /// How many records were applied.
@@ -145,7 +146,7 @@ impl OffsetStore {
         }
     }
 
-    /// Its groups, offsets and memory, without undo entries. O(1).
+    /// Returns the group count, offset count and memory, without undo entries. O(1).
     pub(in crate::group) fn usage(&self) -> Usage {
         // The roots of the three trees.
         const ROOTS: usize = 3 * heap::tree::<((i64, Key), Slot)>(0);
@@ -159,7 +160,7 @@ impl OffsetStore {
         }
     }
 
-    /// About what a new group adds to the store.
+    /// The approximate memory that a new group adds to the store.
     pub(super) const fn new_group_bytes(name: &str) -> usize {
         size_of::<Group>() + group_bytes(name.as_bytes())
     }
@@ -172,8 +173,7 @@ impl OffsetStore {
             + self.offset_metadata.spare_bytes()
     }
 
-    /// Applies a record of a log that is being read, if it is that of an offset or of the end of a
-    /// group.
+    /// Replays an offset record or a group tombstone. Ignores other records.
     pub(in crate::group) fn replay(&mut self, record: &GroupRecord<'_>, producer_id: Option<i64>) {
         match record {
             GroupRecord::OffsetCommit { key, value }
@@ -199,8 +199,8 @@ impl OffsetStore {
         self.keep_all();
     }
 
-    /// Applies the end of a producer's transaction: its pending offsets count from now on, or
-    /// never. O(s log n).
+    /// Applies a transaction marker: commits or discards the producer's pending offsets. O(s log
+    /// n).
     pub(in crate::group) fn end_transaction(&mut self, producer_id: i64, is_committed: bool) {
         while let Some((&(_, key), &slot)) = self
             .pending
@@ -217,13 +217,13 @@ impl OffsetStore {
         }
     }
 
-    /// The key of a group of which something is kept.
+    /// Returns the key of a group, if the store has an entry for it.
     #[inline]
     pub(in crate::group) fn find(&self, name: Text<'_>) -> Option<u32> {
         self.groups.find(name.as_bytes())
     }
 
-    /// The key of a group of which something is to be kept.
+    /// Returns the key of a group, inserting an entry if there is none.
     pub(super) fn entry(&mut self, name: Text<'_>) -> u32 {
         let name = name.as_bytes();
         self.groups.find_or_insert(name, || {
@@ -248,8 +248,8 @@ impl OffsetStore {
         })
     }
 
-    /// The partitions of a topic that have committed or pending offsets, in all groups. One that
-    /// has both comes twice. O(those).
+    /// Returns the partitions of a topic that have committed or pending offsets, in all groups. A
+    /// partition may be returned more than once. O(those offsets).
     pub(super) fn keys_of_topic(&self, topic: u32) -> impl Iterator<Item = Key> {
         let groups = self.topics.get(topic).into_iter().flat_map(|topic| &topic.groups);
         groups.flat_map(move |&group| {
@@ -258,7 +258,7 @@ impl OffsetStore {
         })
     }
 
-    /// The slots of a group in order: those of one topic, or of all. Some may be gone.
+    /// Returns a group's slots in order, for one topic or for all topics. Some may be vacant.
     pub(super) fn slots(
         &self,
         group: u32,
@@ -322,7 +322,7 @@ impl OffsetStore {
         self.changes.push_back(Change { key, kind, before: Slot::gone(key.partition) });
     }
 
-    /// The names of a partition of a group.
+    /// Resolves a key to its group id, topic name and partition.
     pub(super) fn named(&self, key: Key) -> OffsetCommitKey<'_> {
         let group_id = self.groups.get(key.group).map_or(&[][..], |group| &*group.name).into();
         OffsetCommitKey { group_id, topic: self.topic_name(key.topic), partition: key.partition }
@@ -332,7 +332,8 @@ impl OffsetStore {
         self.topics.get(topic).map_or(&[][..], |topic| &*topic.name).into()
     }
 
-    /// Writes offsets, at least one, that differ from `value` in their numbers alone.
+    /// Writes one or more offsets that differ from `value` only in partition, offset and leader
+    /// epoch.
     #[inline]
     pub(super) fn write(
         &mut self,
@@ -371,8 +372,8 @@ impl OffsetStore {
         self.schedule_expiration(group, self.expires_at(value));
     }
 
-    /// Commits offsets for as long as they replace others in one page, as nearly all do. Returns
-    /// the first one that does not.
+    /// The fast path: commits offsets as long as they overwrite existing offsets in one page, as
+    /// nearly all do. Returns the first offset that does not.
     #[inline]
     fn overwrite(
         &mut self,
@@ -392,7 +393,7 @@ impl OffsetStore {
         Some(slot)
     }
 
-    /// Removes the offset of a partition, and its pending ones.
+    /// Removes the committed and pending offsets of a partition.
     pub(super) fn remove(&mut self, key: Key) {
         while let Some(producer_id) = self.first_producer(key) {
             self.set_pending(producer_id, key, Slot::gone(key.partition));
@@ -402,13 +403,13 @@ impl OffsetStore {
         }
     }
 
-    /// Puts a committed offset, or none, in place of the present one.
+    /// Replaces the committed offset, or deletes it if `slot` is vacant.
     fn set(&mut self, key: Key, slot: Slot) {
         self.replace(key, slot, || 1);
         self.schedule_expiration(key.group, self.due_at(&slot));
     }
 
-    /// The same without regard to when it expires. `more` is as for [`Pages::entry`].
+    /// Like `set`, but schedules no expiration. `more` is as for [`Pages::entry`].
     fn replace(&mut self, key: Key, mut slot: Slot, more: impl FnOnce() -> usize) {
         slot.change = self.position();
         let Some(group) = self.groups.get_mut(key.group) else { return };
@@ -426,8 +427,8 @@ impl OffsetStore {
         }
     }
 
-    /// Counts an offset of a group that has come or gone. A group that has none left is looked at
-    /// by the next expiration.
+    /// Updates the counts for an added or deleted offset. A group without offsets becomes due for
+    /// the next expiration.
     #[cold]
     fn count(&mut self, index: u32, is_gone: bool) {
         let Some(group) = self.groups.get_mut(index) else { return };
@@ -438,7 +439,7 @@ impl OffsetStore {
         }
     }
 
-    /// When an offset expires at the earliest, whatever its group does.
+    /// Returns the earliest time at which an offset can expire, whatever its group's state.
     fn due_at(&self, slot: &Slot) -> i64 {
         if slot.is_gone() { NEVER } else { self.expires_at(&self.value(slot)) }
     }
@@ -456,7 +457,7 @@ impl OffsetStore {
         }
     }
 
-    /// Moves a group to its place in the order of what is due.
+    /// Sets the due time of a group, and updates the `due` index.
     #[cold]
     fn set_due(&mut self, index: u32, at: i64) {
         let Some(group) = self.groups.get_mut(index) else { return };
@@ -469,8 +470,8 @@ impl OffsetStore {
         }
     }
 
-    /// Has expirations look at a group that has become empty: when the retention ends that counts
-    /// from then on, or soon if it has no offsets.
+    /// Schedules the expiration of a group that has become empty: one retention period after
+    /// `since`, or at the next expiration if it has no offsets.
     pub(in crate::group) fn watch(&mut self, group_id: Text<'_>, since: Option<Timestamp>) {
         let index = self.entry(group_id);
         let Some(group) = self.groups.get_mut(index) else { return };
@@ -492,8 +493,8 @@ impl OffsetStore {
         self.remove_if_unused(index);
     }
 
-    /// The groups after `cursor` that an expiration has to look at, each with the number of its
-    /// offsets. O(1) if there is none.
+    /// Returns the groups after `cursor` that an expiration has to check, each with its offset
+    /// count. O(1) if there is none.
     pub(in crate::group) fn due_groups(
         &self,
         cursor: Option<DueCursor>,
@@ -509,7 +510,7 @@ impl OffsetStore {
 
     /// Replaces or removes a producer's pending transactional offset.
     fn set_pending(&mut self, producer_id: i64, key: Key, slot: Slot) {
-        // The change holds the names, also if nothing is pending any more.
+        // The undo entry keeps the group and topic keys alive, even if nothing is pending any more.
         self.hold(key);
         let before = self.put_pending(producer_id, key, slot);
         self.changes.push_back(Change { key, kind: ChangeKind::Pending(producer_id), before });
@@ -560,7 +561,7 @@ impl OffsetStore {
         self.remove_if_unused(index);
     }
 
-    /// The name of a topic goes with the last reference to it.
+    /// Drops one reference to a topic, and removes the topic with its last reference.
     fn release_topic(&mut self, Key { group, topic, .. }: Key) {
         let is_used = self.slots(group, Some(topic)).next().is_some()
             || self.open_of_topic(group, topic).next().is_some();
@@ -597,7 +598,7 @@ impl OffsetStore {
         self.open.range((key, i64::MIN)..=(key, i64::MAX)).next().map(|&(_, id)| id)
     }
 
-    /// Whether there is such a producer.
+    /// Whether any open transaction has a pending offset of a partition.
     pub(super) fn is_open(&self, key: Key) -> bool {
         !self.open.is_empty() && self.first_producer(key).is_some()
     }
@@ -611,15 +612,15 @@ impl OffsetStore {
             .filter(move |&key| last.replace(key) != Some(key))
     }
 
-    /// The log was read to its end: no more memory is kept than its offsets take. O(offsets).
+    /// Frees the spare capacity of all pages, at the end of the load. O(offsets).
     pub(in crate::group) fn loaded(&mut self) {
         self.bytes -= self.groups.iter_mut().map(|(_, group)| group.pages.shrink()).sum::<usize>();
     }
 }
 
-/// Whether an offset that is pending in a transaction replaces the committed one when the
-/// transaction is committed: if its record is the later one. When the transaction ends makes no
-/// difference.
+/// Whether a pending transactional offset replaces the committed offset when its transaction
+/// commits: it does if its record is later in the log. The arguments are the positions of the two
+/// records. The position of the marker does not matter.
 pub const fn wins(staged: u64, present: Option<u64>) -> bool {
     match present {
         Some(present) => staged > present,

@@ -126,8 +126,8 @@ pub struct TaskAssignment {
 }
 
 impl TaskAssignment {
-    /// An assignment from the active and the standby tasks of each member, in the order of
-    /// [`TaskGroupSpec::members`]. A task that is twice in one list counts once.
+    /// Creates an assignment from the active and the standby tasks of each member, in the order of
+    /// [`TaskGroupSpec::members`]. Duplicates within a list are dropped.
     pub fn new<T: IntoIterator<Item = TaskId>>(members: impl IntoIterator<Item = (T, T)>) -> Self {
         let mut assignment = Self::default();
         for (active, standby) in members {
@@ -153,8 +153,8 @@ pub trait TaskAssignor {
     /// The name by which the group config `streams.assignor.name` selects it.
     fn name(&self) -> &str;
 
-    /// A new target. It must name only tasks that exist, have each task active on one member at
-    /// most, and have no task twice in one process.
+    /// Computes a new target assignment. It must have only tasks that exist, each task active on at
+    /// most one member, and no task twice in one process.
     ///
     /// # Errors
     /// [`AssignorError`]. The group keeps its target.

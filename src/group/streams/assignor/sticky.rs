@@ -32,17 +32,17 @@ pub(super) fn assign(group: &TaskGroupSpec<'_>) -> Result<TaskAssignment, Assign
 struct Task {
     id: TaskId,
     is_stateful: bool,
-    /// The member that has it as an active task; of several, the last.
+    /// The member that has it as an active task; the last one, if several do.
     previous_owner: Option<usize>,
-    /// Its part of `Sticky::candidates`.
+    /// Its range in `Sticky::candidates`.
     candidates: Range<usize>,
     owner: Option<usize>,
-    /// Its part of `Sticky::standbys` after `keep_standbys`.
+    /// Its range in `Sticky::standbys` after `keep_standbys`.
     kept_standbys: Range<usize>,
     missing_standbys: u32,
 }
 
-/// A member that has state of a task. Of those of one task, the most caught-up sorts first.
+/// A member that has state of a task. Among a task's candidates, the most caught-up sorts first.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Candidate {
     task: usize,
@@ -54,7 +54,7 @@ struct Candidate {
 struct Sticky {
     /// By subtopology and partition.
     tasks: Vec<Task>,
-    /// Each subtopology's part of `tasks`.
+    /// Each subtopology's range in `tasks`.
     subtopologies: Vec<Range<usize>>,
     candidates: Vec<Candidate>,
     /// Task and member of each standby so far.
@@ -62,8 +62,8 @@ struct Sticky {
     loads: Loads,
     active_quota: Quota,
     total_quota: Quota,
-    /// For each process, a task that it has. Standbys are assigned task by task, and this is
-    /// complete for the current one.
+    /// For each process, a task that it has. Standbys are assigned task by task, and every process
+    /// that has the current task is marked with it.
     marks: Vec<Option<usize>>,
 }
 
@@ -301,7 +301,7 @@ impl Load {
     }
 }
 
-/// The most tasks that a member keeps. It shrinks as members reach it.
+/// The maximum number of tasks that a member keeps. It is recomputed whenever a member reaches it.
 struct Quota {
     remaining: Load,
     per_member: u64,
@@ -317,7 +317,7 @@ impl Quota {
         count < self.per_member
     }
 
-    /// A member has received a task, and has `count` now.
+    /// Records that a member has received a task, and now has `count` tasks.
     const fn record(&mut self, count: u64) {
         if count == self.per_member {
             let Load { tasks, members } = self.remaining;
@@ -326,8 +326,8 @@ impl Quota {
     }
 }
 
-/// Indexes by load. It moves its elements as Java's `PriorityQueue` does, which `BinaryHeap` does
-/// not: that decides ties, and so the assignment.
+/// A min-heap of indexes by load. Unlike `BinaryHeap`, it sifts exactly as Java's `PriorityQueue`
+/// does, which determines ties, and so the assignment.
 #[derive(Default)]
 struct LoadHeap(Vec<(Load, usize)>);
 
@@ -363,9 +363,9 @@ impl LoadHeap {
 
 struct Process {
     load: Load,
-    /// Its part of `Loads::by_process`.
+    /// Its range in `Loads::by_process`.
     members: Range<usize>,
-    /// Its members. Empty until it is needed, and again after a task went to a given member.
+    /// Its members by load. Built lazily, and cleared by `add_to_member`.
     heap: LoadHeap,
 }
 
