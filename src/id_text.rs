@@ -10,7 +10,7 @@ const BASE64: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz
 pub(crate) const LEN: usize = 22;
 
 /// A decoded id.
-pub(crate) struct Read {
+pub(crate) struct Decoded {
     /// The id, most significant half first.
     pub(crate) bits: u128,
     /// The bits of the last character beyond the id's 128: 0 in a string that Kafka writes.
@@ -28,15 +28,15 @@ pub(crate) struct WrongCharacter {
 pub(crate) fn random(random: &mut (impl Random + ?Sized)) -> NonZeroU128 {
     /// The version 4 and variant bits, with all random bits zero.
     const FIXED: NonZeroU128 = NonZeroU128::new(0x4 << 76 | 0b10 << 62).unwrap();
-    const DRAWN: u128 = !(0xf << 76 | 0b11 << 62);
+    const RANDOM_BITS: u128 = !(0xf << 76 | 0b11 << 62);
     const HALF_WORD: NonZeroU32 = NonZeroU32::new(1 << 16).unwrap();
     // One id in 64 starts with `-`, so only a broken generator reaches this limit.
-    const MAX_DRAWS: usize = 16;
+    const MAX_ATTEMPTS: usize = 16;
     let draw = || {
         let draws = (0..8).map(|_| u128::from(random.below(HALF_WORD)));
-        FIXED | draws.fold(0, |bits, draw| bits << 16 | draw) & DRAWN
+        FIXED | draws.fold(0, |bits, draw| bits << 16 | draw) & RANDOM_BITS
     };
-    let mut draws = core::iter::repeat_with(draw).take(MAX_DRAWS);
+    let mut draws = core::iter::repeat_with(draw).take(MAX_ATTEMPTS);
     draws.find(|id| !write(id.get()).starts_with(b"-")).unwrap_or(FIXED)
 }
 
@@ -64,7 +64,7 @@ pub(crate) fn write(mut bits: u128) -> [u8; LEN] {
 }
 
 /// Decodes an id.
-pub(crate) fn read(text: &[u8; LEN]) -> Result<Read, WrongCharacter> {
+pub(crate) fn read(text: &[u8; LEN]) -> Result<Decoded, WrongCharacter> {
     let mut bits = 0_u128;
     let mut beyond = 0;
     for (position, &byte) in text.iter().enumerate() {
@@ -76,7 +76,7 @@ pub(crate) fn read(text: &[u8; LEN]) -> Result<Read, WrongCharacter> {
             beyond = sextet & 0b1111;
         }
     }
-    Ok(Read { bits, beyond })
+    Ok(Decoded { bits, beyond })
 }
 
 /// The six bits that a character stands for.

@@ -33,7 +33,7 @@ pub trait Random {
 /// The maximum number of samples for one result. A sample is rejected with a probability below one
 /// half, so a sound generator reaches the limit with a probability below 2^-64. The limit keeps a
 /// broken generator (always zero, for example) from looping forever.
-const MAX_DRAWS: u32 = 64;
+const MAX_SAMPLES: u32 = 64;
 
 /// Unbiased rejection sampling: the 2^32 equally likely samples are divided into `bound` equal
 /// buckets, and a sample in the remainder is rejected. Cost: O(1), at most two samples on average.
@@ -42,7 +42,7 @@ impl<R: Rng + ?Sized> Random for R {
         let bound = bound.get();
         let rest = bound.wrapping_neg() % bound;
         let mut number = 0;
-        for _ in 0..MAX_DRAWS {
+        for _ in 0..MAX_SAMPLES {
             // The high half of sample * bound is the sample's bucket, and the low half is its
             // position in the bucket.
             let product = u64::from(self.next_u32()) * u64::from(bound);

@@ -10,7 +10,7 @@ use foldhash::fast::FixedState;
 use hashbrown::HashTable;
 
 /// A full slab doubles its capacity below this length, and grows by an eighth from this length on.
-const DOUBLED: usize = 1024;
+const DOUBLING_LIMIT: usize = 1024;
 
 /// Entries with stable keys. A key is reused after its entry is removed.
 #[derive(Clone, Debug)]
@@ -42,7 +42,7 @@ impl<T> Slab<T> {
             if self.slots.is_empty() {
                 // Many slabs only ever hold one entry, as for groups with one member.
                 self.slots.reserve_exact(1);
-            } else if self.slots.len() == self.slots.capacity() && self.slots.len() >= DOUBLED {
+            } else if self.slots.len() == self.slots.capacity() && self.slots.len() >= DOUBLING_LIMIT {
                 // Doubling would leave up to half of the capacity unused.
                 self.slots.reserve_exact(self.slots.len() / 8);
             }

@@ -17,13 +17,13 @@ const CHECKSUM: usize = 17;
 
 /// The position of the first byte that the CRC covers. The base offset and the leader epoch come
 /// before it, because the broker sets them.
-const CHECKED_FROM: usize = 21;
+const CRC_COVERAGE_START: usize = 21;
 
 /// The only format since Kafka 4.0 (KIP-98, KIP-724).
 pub(crate) const MAGIC: i8 = 2;
 
 /// The minimum size of a record: without key, value and headers.
-const LEAST_RECORD: usize = 7;
+const MIN_RECORD_SIZE: usize = 7;
 
 const COMPRESSION: i16 = 0b111;
 const APPEND_TIME: i16 = 1 << 3;
@@ -176,7 +176,7 @@ impl BatchHeader {
         let &Self { count, last_offset_delta, .. } = self;
         let possible = match (self.compression, bytes) {
             (_, 0) => 0..=0,
-            (Compression::None, bytes) => 1..=bytes / LEAST_RECORD,
+            (Compression::None, bytes) => 1..=bytes / MIN_RECORD_SIZE,
             _ => 1..=usize::MAX,
         };
         let has_offsets = i64::from(count) <= i64::from(last_offset_delta) + 1;
@@ -240,7 +240,7 @@ pub(crate) fn seal(batch: &mut [u8]) {
 pub(crate) fn seal_header(header: &mut [u8; HEADER], records: &[u8]) {
     let length = i32::try_from(HEADER - LENGTH_END + records.len()).unwrap_or(i32::MAX);
     put(header, LENGTH_END - 4, length.to_be_bytes());
-    let checksum = crc32c(&[&header[CHECKED_FROM..], records]);
+    let checksum = crc32c(&[&header[CRC_COVERAGE_START..], records]);
     put(header, CHECKSUM, checksum.to_be_bytes());
 }
 
@@ -248,7 +248,7 @@ pub(crate) fn seal_header(header: &mut [u8; HEADER], records: &[u8]) {
 pub(crate) fn checksums(batch: &[u8]) -> (u32, u32) {
     let claimed = batch.get(CHECKSUM..).and_then(<[u8]>::first_chunk);
     let claimed = claimed.map_or(0, |bytes| u32::from_be_bytes(*bytes));
-    (claimed, crc32c(&[batch.get(CHECKED_FROM..).unwrap_or_default()]))
+    (claimed, crc32c(&[batch.get(CRC_COVERAGE_START..).unwrap_or_default()]))
 }
 
 fn put(batch: &mut [u8], at: usize, field: [u8; 4]) {

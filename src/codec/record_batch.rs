@@ -16,7 +16,7 @@ use crate::time::Timestamp;
 const MAGIC_AT: usize = 16;
 
 /// The minimum batch length of any format, and of format 2.
-const LEAST_LENGTHS: (i32, i32) = (14, 49);
+const MIN_BATCH_LENGTHS: (i32, i32) = (14, 49);
 
 /// Why bytes are not a valid record batch, or not a valid batch of a producer.
 ///
@@ -127,7 +127,7 @@ pub(crate) fn split_first(bytes: &[u8]) -> Result<(&[u8], &[u8]), RecordBatchErr
     let incomplete = RecordBatchError::Incomplete { needed: HEADER, available };
     let length = { bytes.get(LENGTH_END - 4..) }.and_then(<[u8]>::first_chunk).ok_or(incomplete)?;
     let length = i32::from_be_bytes(*length);
-    if length < LEAST_LENGTHS.0 {
+    if length < MIN_BATCH_LENGTHS.0 {
         return Err(RecordBatchError::BatchLength { length });
     }
     let magic = bytes.get(MAGIC_AT).ok_or(incomplete)?.cast_signed();
@@ -138,7 +138,7 @@ pub(crate) fn split_first(bytes: &[u8]) -> Result<(&[u8], &[u8]), RecordBatchErr
     if available < needed.min(HEADER) {
         return Err(incomplete);
     }
-    if length < LEAST_LENGTHS.1 {
+    if length < MIN_BATCH_LENGTHS.1 {
         return Err(RecordBatchError::BatchLength { length });
     }
     bytes.split_at_checked(needed).ok_or(RecordBatchError::Incomplete { needed, available })

@@ -7,12 +7,12 @@
 use alloc::vec::Vec;
 use thiserror::Error;
 
-fn cut(bytes: &[u8], longest: usize) -> &[u8] {
-    bytes.get(..longest).unwrap_or(bytes)
+fn truncated(bytes: &[u8], max_len: usize) -> &[u8] {
+    bytes.get(..max_len).unwrap_or(bytes)
 }
 
 /// A length, saturated to 31 bits.
-fn number(length: usize) -> u32 {
+fn saturated_length(length: usize) -> u32 {
     i32::try_from(length).unwrap_or(i32::MAX).cast_unsigned()
 }
 
@@ -58,7 +58,7 @@ pub(crate) fn put_varlong(value: i64, out: &mut Vec<u8>) {
 #[inline]
 pub(crate) fn put_string(string: Option<&[u8]>, out: &mut Vec<u8>) {
     let Some(string) = string else { return out.extend_from_slice(&(-1_i16).to_be_bytes()) };
-    let string = cut(string, i16::MAX as usize);
+    let string = truncated(string, i16::MAX as usize);
     out.extend_from_slice(&i16::try_from(string.len()).unwrap_or(i16::MAX).to_be_bytes());
     out.extend_from_slice(string);
 }
@@ -107,7 +107,7 @@ pub(crate) const fn check_short_string(
 #[inline]
 pub(crate) fn put_bytes(bytes: Option<&[u8]>, out: &mut Vec<u8>) {
     let Some(bytes) = bytes else { return out.extend_from_slice(&(-1_i32).to_be_bytes()) };
-    let bytes = cut(bytes, i32::MAX as usize);
+    let bytes = truncated(bytes, i32::MAX as usize);
     put_count(bytes.len(), out);
     out.extend_from_slice(bytes);
 }
@@ -115,19 +115,19 @@ pub(crate) fn put_bytes(bytes: Option<&[u8]>, out: &mut Vec<u8>) {
 /// The number of elements of an `ARRAY`.
 #[inline]
 pub(crate) fn put_count(count: usize, out: &mut Vec<u8>) {
-    out.extend_from_slice(&number(count).to_be_bytes());
+    out.extend_from_slice(&saturated_length(count).to_be_bytes());
 }
 
 /// The number of elements of a `COMPACT_ARRAY`, or null.
 #[inline]
 pub(crate) fn put_compact_count(count: Option<usize>, out: &mut Vec<u8>) {
-    put_uvarint(count.map_or(0, |count| number(count) + 1), out);
+    put_uvarint(count.map_or(0, |count| saturated_length(count) + 1), out);
 }
 
 /// `COMPACT_NULLABLE_BYTES`.
 #[inline]
 pub(crate) fn put_compact_bytes(bytes: Option<&[u8]>, out: &mut Vec<u8>) {
-    let bytes = bytes.map(|bytes| cut(bytes, i32::MAX as usize));
+    let bytes = bytes.map(|bytes| truncated(bytes, i32::MAX as usize));
     put_compact_count(bytes.map(<[u8]>::len), out);
     out.extend_from_slice(bytes.unwrap_or_default());
 }
@@ -145,7 +145,7 @@ pub(crate) fn put_tag(tag: u32, field: &[u8], out: &mut Vec<u8>) {
         out.extend_from_slice(&[tag, size]);
     } else {
         put_uvarint(tag, out);
-        put_uvarint(number(field.len()), out);
+        put_uvarint(saturated_length(field.len()), out);
     }
     out.extend_from_slice(field);
 }
@@ -156,7 +156,7 @@ pub(crate) fn put_long_tag(tag: u32, out: &mut Vec<u8>, field: impl FnOnce(&mut 
     let start = out.len();
     field(out);
     let end = out.len();
-    put_uvarint(number(end - start), out);
+    put_uvarint(saturated_length(end - start), out);
     let size = out.len() - end;
     if let Some(field) = out.get_mut(start..) {
         field.rotate_right(size);

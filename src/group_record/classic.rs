@@ -11,13 +11,13 @@ use crate::codec::{
 use crate::time::Timestamp;
 
 /// The version that Kafka writes.
-const WRITTEN: i16 = 3;
+const WRITE_VERSION: i16 = 3;
 
 /// The highest version of a value, and the first one with tagged fields.
 const FLEXIBLE: i16 = 4;
 
 /// The rebalance timeout of a version 0 value, which lacks the field.
-const NONE: i32 = -1;
+const NO_REBALANCE_TIMEOUT: i32 = -1;
 
 /// The sentinel for no state timestamp. Versions 0 and 1 lack the field.
 const NO_TIME: i64 = -1;
@@ -67,7 +67,7 @@ pub struct GroupMetadataMember<'a> {
 
 impl<'a> GroupMetadataValue<'a> {
     /// The version that Kafka writes.
-    pub const VERSION: i16 = WRITTEN;
+    pub const VERSION: i16 = WRITE_VERSION;
 
     /// Appends the value to `out` without the fields that this version lacks. `version` is clamped
     /// to `0..=4`. O(bytes).
@@ -160,7 +160,7 @@ impl<'a> Element<'a> for GroupMetadataMember<'a> {
         let client_id = Text::read(reader, is_flexible, "client id")?;
         let client_host = Text::read(reader, is_flexible, "client host")?;
         let rebalance_timeout_ms =
-            if version >= 1 { reader.int32("rebalance time-out")? } else { NONE };
+            if version >= 1 { reader.int32("rebalance time-out")? } else { NO_REBALANCE_TIMEOUT };
         let session_timeout_ms = reader.int32("session time-out")?;
         let mut bytes = |field| {
             let bytes =

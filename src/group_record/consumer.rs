@@ -200,11 +200,11 @@ pub struct AssignedPartitions<'a> {
 impl AssignedPartitions<'_> {
     fn put(&self, has_epochs: bool, out: &mut Vec<u8>) {
         out.extend_from_slice(self.topic_id.as_bytes());
-        put_numbers(&self.partitions, out);
+        put_int32_array(&self.partitions, out);
         let is_written = has_epochs && !self.epochs.is_empty();
         put_uvarint(u32::from(is_written), out);
         if is_written {
-            put_long_tag(0, out, |out| put_numbers(&self.epochs, out));
+            put_long_tag(0, out, |out| put_int32_array(&self.epochs, out));
         }
     }
 }
@@ -343,7 +343,7 @@ fn put_strings(texts: &List<'_, Text<'_>>, out: &mut Vec<u8>) {
     }
 }
 
-fn put_numbers(numbers: &List<'_, i32>, out: &mut Vec<u8>) {
+fn put_int32_array(numbers: &List<'_, i32>, out: &mut Vec<u8>) {
     put_compact_count(Some(numbers.len()), out);
     for number in numbers {
         out.extend_from_slice(&number.to_be_bytes());

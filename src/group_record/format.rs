@@ -7,7 +7,7 @@ use core::str;
 /// The only version of a value.
 const VERSION: i16 = 0;
 
-pub(super) fn put_head(out: &mut Vec<u8>, epoch: i32) {
+pub(super) fn put_version_and_epoch(out: &mut Vec<u8>, epoch: i32) {
     out.extend_from_slice(&VERSION.to_be_bytes());
     out.extend_from_slice(&epoch.to_be_bytes());
 }
@@ -55,7 +55,7 @@ impl<'a> Reader<'a> {
     }
 
     /// Checks the value's version, and reads the group epoch.
-    pub(super) fn head(&mut self) -> Result<i32, GroupRecordError> {
+    pub(super) fn version_and_epoch(&mut self) -> Result<i32, GroupRecordError> {
         let version = i16::from_be_bytes(self.array()?);
         if version != VERSION {
             return Err(GroupRecordError::Version { version });

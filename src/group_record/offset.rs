@@ -19,7 +19,7 @@ const EXPIRING: i16 = 1;
 const WITH_LEADER_EPOCH: i16 = 3;
 
 /// No leader epoch.
-const NONE: i32 = -1;
+const NO_LEADER_EPOCH: i32 = -1;
 
 /// No expiry time.
 const NO_TIME: i64 = -1;
@@ -120,7 +120,7 @@ impl<'a> OffsetCommitValue<'a> {
         out.extend_from_slice(&version.to_be_bytes());
         out.extend_from_slice(&self.offset.to_be_bytes());
         if version >= WITH_LEADER_EPOCH {
-            out.extend_from_slice(&self.leader_epoch.unwrap_or(NONE).to_be_bytes());
+            out.extend_from_slice(&self.leader_epoch.unwrap_or(NO_LEADER_EPOCH).to_be_bytes());
         }
         put_short_string(Some(self.metadata.as_bytes()), "metadata", out)
             .inspect_err(|_| out.truncate(start))?;
@@ -137,7 +137,7 @@ impl<'a> OffsetCommitValue<'a> {
         let mut head = [0; 14];
         head[..2].copy_from_slice(&FLEXIBLE.to_be_bytes());
         head[2..10].copy_from_slice(&self.offset.to_be_bytes());
-        head[10..].copy_from_slice(&self.leader_epoch.unwrap_or(NONE).to_be_bytes());
+        head[10..].copy_from_slice(&self.leader_epoch.unwrap_or(NO_LEADER_EPOCH).to_be_bytes());
         out.extend_from_slice(&head);
         match self.metadata.as_bytes() {
             // The common case.
@@ -163,7 +163,7 @@ impl<'a> OffsetCommitValue<'a> {
         let version = super::read_version(reader, highest)?;
         let offset = reader.int64("offset")?;
         let leader_epoch =
-            if version >= WITH_LEADER_EPOCH { reader.int32("leader epoch")? } else { NONE };
+            if version >= WITH_LEADER_EPOCH { reader.int32("leader epoch")? } else { NO_LEADER_EPOCH };
         let metadata = Text::read(reader, version == FLEXIBLE, "metadata")?;
         let commit_time = Timestamp::from_millis(reader.int64("commit time")?);
         let expires = if version == EXPIRING { reader.int64("expiry time")? } else { NO_TIME };
@@ -178,7 +178,7 @@ impl<'a> OffsetCommitValue<'a> {
         }
         Ok(Self {
             offset,
-            leader_epoch: Some(leader_epoch).filter(|&epoch| epoch != NONE),
+            leader_epoch: Some(leader_epoch).filter(|&epoch| epoch != NO_LEADER_EPOCH),
             metadata,
             commit_time,
             expire_time: (expires != NO_TIME).then(|| Timestamp::from_millis(expires)),
@@ -203,7 +203,7 @@ impl OffsetNumbers {
         place[..4].copy_from_slice(&self.partition.to_be_bytes());
         place[6..14].copy_from_slice(&self.offset.to_be_bytes());
         if version >= WITH_LEADER_EPOCH {
-            place[14..].copy_from_slice(&self.leader_epoch.unwrap_or(NONE).to_be_bytes());
+            place[14..].copy_from_slice(&self.leader_epoch.unwrap_or(NO_LEADER_EPOCH).to_be_bytes());
         }
     }
 }

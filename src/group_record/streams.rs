@@ -14,7 +14,7 @@ pub use record::{
 pub use topology::{CopartitionGroup, InternalTopic, StreamsTopology, Subtopology};
 
 use super::error::GroupRecordError;
-use super::format::{Reader, put_head};
+use super::format::{Reader, put_version_and_epoch};
 use super::read_version;
 use crate::codec::{self, Flexible, flexible_struct, put_tag, put_uvarint};
 use alloc::string::String;
@@ -69,7 +69,7 @@ impl StreamsGroupMetadataValue {
 
     /// Appends the value's bytes to `out`, its version first.
     pub fn encode(&self, out: &mut Vec<u8>) {
-        put_head(out, self.epoch);
+        put_version_and_epoch(out, self.epoch);
         out.extend_from_slice(&self.metadata_hash.to_be_bytes());
         let epoch = |epoch: i32| (epoch != NO_EPOCH).then(|| epoch.to_be_bytes().to_vec());
         let fields = [
@@ -96,7 +96,7 @@ impl StreamsGroupMetadataValue {
     /// [`GroupRecordError`].
     pub fn decode(bytes: &[u8]) -> Result<Self, GroupRecordError> {
         let mut reader = Reader(bytes);
-        let mut value = Self::new(reader.head()?, i64::from_be_bytes(reader.array()?));
+        let mut value = Self::new(reader.version_and_epoch()?, i64::from_be_bytes(reader.array()?));
         reader.tags(|tag, field| {
             let epoch = match tag {
                 0 => &mut value.validated_topology_epoch,

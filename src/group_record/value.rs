@@ -1,7 +1,7 @@
 //! The values of the metadata records of consumer groups and share groups.
 
 use super::error::GroupRecordError;
-use super::format::{Reader, put_head};
+use super::format::{Reader, put_version_and_epoch};
 use super::read_version;
 use crate::codec::{self, put_tag, put_uvarint};
 use alloc::vec::Vec;
@@ -31,7 +31,7 @@ pub struct ConsumerGroupMetadataValue {
 impl ConsumerGroupMetadataValue {
     /// Appends the value's bytes to `out`, its version first.
     pub fn encode(&self, out: &mut Vec<u8>) {
-        put_head(out, self.epoch);
+        put_version_and_epoch(out, self.epoch);
         let hash = (self.metadata_hash != 0).then_some(self.metadata_hash.to_be_bytes());
         put_uvarint(u32::from(hash.is_some()), out);
         if let Some(hash) = hash {
@@ -45,7 +45,7 @@ impl ConsumerGroupMetadataValue {
     /// [`GroupRecordError`].
     pub fn decode(bytes: &[u8]) -> Result<Self, GroupRecordError> {
         let mut reader = Reader(bytes);
-        let mut value = Self { epoch: reader.head()?, metadata_hash: 0 };
+        let mut value = Self { epoch: reader.version_and_epoch()?, metadata_hash: 0 };
         reader.tags(|tag, field| {
             if tag == 0 {
                 value.metadata_hash = i64::from_be_bytes(field.array()?);
@@ -84,7 +84,7 @@ pub struct ShareGroupMetadataValue {
 impl ShareGroupMetadataValue {
     /// Appends the value's bytes to `out`, its version first.
     pub fn encode(&self, out: &mut Vec<u8>) {
-        put_head(out, self.epoch);
+        put_version_and_epoch(out, self.epoch);
         out.extend_from_slice(&self.metadata_hash.to_be_bytes());
         put_uvarint(0, out);
     }
@@ -95,7 +95,7 @@ impl ShareGroupMetadataValue {
     /// [`GroupRecordError`].
     pub fn decode(bytes: &[u8]) -> Result<Self, GroupRecordError> {
         let mut reader = Reader(bytes);
-        let epoch = reader.head()?;
+        let epoch = reader.version_and_epoch()?;
         let metadata_hash = i64::from_be_bytes(reader.array()?);
         reader.tags(|_, _| Ok(false))?;
         reader.end()?;

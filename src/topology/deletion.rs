@@ -289,7 +289,7 @@ impl TopologyManager {
                 if progress == Progress::Deleted {
                     self.pushes.clear_group(&group_id);
                     self.conversions.clear_group(&group_id);
-                    self.yielded.insert(group_id, (id, index));
+                    self.unlocked_early.insert(group_id, (id, index));
                 }
             }
         }
@@ -309,7 +309,7 @@ impl TopologyManager {
         let mut beliefs = Vec::new();
         for Deleting { group_id, progress } in &called {
             if *progress == Progress::Deleted {
-                self.yielded.remove(group_id);
+                self.unlocked_early.remove(group_id);
                 self.busy.insert(group_id.clone(), id);
                 let latest = groups.latest(group_id);
                 if let Some(belief) = latest.and_then(|group| after_delete(group.belief)) {

@@ -28,7 +28,7 @@ impl TopologyManager {
             }
             _ => None,
         };
-        [cleanup, self.calls.next_end()].into_iter().flatten().min()
+        [cleanup, self.calls.earliest_deadline()].into_iter().flatten().min()
     }
 
     /// Handles expired timers: fails plugin calls that have timed out, and starts a cleanup unless
@@ -41,7 +41,7 @@ impl TopologyManager {
         now: Monotonic,
     ) {
         let mut has_timed_out = false;
-        while let Some(token) = self.calls.overdue(now) {
+        while let Some(token) = self.calls.first_timed_out(now) {
             debug!(token = token.number(), "topology description plugin call timed out");
             let ending = Ending::Failed(Some("Topology description plugin did not answer.".into()));
             self.ended(token, ending, groups, random, now);
@@ -83,15 +83,15 @@ impl TopologyManager {
         // Also free the memory of the tables.
         self.busy.clear();
         self.busy.shrink_to_fit();
-        self.yielded.clear();
-        self.yielded.shrink_to_fit();
+        self.unlocked_early.clear();
+        self.unlocked_early.shrink_to_fit();
         self.uncleaned.clear();
         self.uncleaned.shrink_to_fit();
         self.pushes.clear_all();
         self.conversions.clear_all();
         self.cycle = None;
         for token in dropped {
-            self.withdraw(token);
+            self.cancel_call(token);
         }
         let ids: Vec<_> = self.operations.keys().copied().collect();
         for id in ids {
@@ -107,7 +107,7 @@ impl TopologyManager {
     }
 
     /// Cancels a plugin call whose effect was not polled yet.
-    fn withdraw(&mut self, token: Token) {
+    fn cancel_call(&mut self, token: Token) {
         let Some(call) = self.calls.remove(token) else { return };
         let id = call.operation;
         match self.operations.remove(&id).map(|it| it.kind) {

@@ -45,7 +45,7 @@ pub struct TopologyManager {
     /// Groups that were unlocked early: their description is deleted, but their operation still
     /// waits for other groups. A new operation may lock them. The value is the waiting operation
     /// and the group's index in it.
-    pub(super) yielded: HashMap<Arc<str>, (OperationId, usize), FixedState>,
+    pub(super) unlocked_early: HashMap<Arc<str>, (OperationId, usize), FixedState>,
     pub(super) calls: Calls,
     /// The candidates of the next cleanup: all eligible groups, and some that no longer are.
     pub(super) uncleaned: HashSet<Arc<str>, FixedState>,
@@ -92,7 +92,7 @@ impl TopologyManager {
             next_operation: 0,
             operations: BTreeMap::new(),
             busy: HashMap::with_hasher(hasher.clone()),
-            yielded: HashMap::with_hasher(hasher.clone()),
+            unlocked_early: HashMap::with_hasher(hasher.clone()),
             calls: Calls::default(),
             uncleaned: HashSet::with_hasher(hasher),
             cycle: None,
@@ -181,7 +181,7 @@ impl TopologyManager {
 
     /// Takes over a group from an operation that released it before it ended.
     fn overtake(&mut self, group_id: &str) {
-        if let Some((id, index)) = self.yielded.remove(group_id)
+        if let Some((id, index)) = self.unlocked_early.remove(group_id)
             && let Some(Operation { kind: Kind::Deletion(deletion), .. }) =
                 self.operations.get_mut(&id)
             && let DeletionStep::Calling { groups, .. } = &mut deletion.step

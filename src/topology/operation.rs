@@ -255,7 +255,7 @@ impl Operation {
                     barriers.iter().map(|it| it.group_id().clone()).collect()
                 }
                 DeletionStep::Calling { groups, .. } => {
-                    with(groups, Progress::Called).cloned().collect()
+                    ids_with_progress(groups, Progress::Called).cloned().collect()
                 }
                 DeletionStep::Finalizing(_) => Vec::new(),
             },
@@ -269,7 +269,7 @@ impl Operation {
                 (Some(group_id), None)
             }
             Kind::Deletion(Deletion { step: DeletionStep::Finalizing(groups), .. }) => {
-                (None, Some(with(groups, Progress::Deleted)))
+                (None, Some(ids_with_progress(groups, Progress::Deleted)))
             }
             _ => (None, None),
         };
@@ -311,15 +311,15 @@ impl Operation {
     }
 
     /// The groups that the operation has unlocked early, each with its index.
-    pub(super) fn yielded(&self) -> impl Iterator<Item = (usize, &Arc<str>)> {
+    pub(super) fn unlocked_early(&self) -> impl Iterator<Item = (usize, &Arc<str>)> {
         let groups = match &self.kind {
             Kind::Deletion(Deletion { step: DeletionStep::Calling { groups, .. }, .. }) => {
                 &**groups
             }
             _ => &[],
         };
-        let yielded = groups.iter().enumerate().filter(|(_, it)| it.progress == Progress::Deleted);
-        yielded.map(|(index, it)| (index, &it.group_id))
+        let unlocked_early = groups.iter().enumerate().filter(|(_, it)| it.progress == Progress::Deleted);
+        unlocked_early.map(|(index, it)| (index, &it.group_id))
     }
 
     /// Whether the operation's fields are consistent. A deserialized operation may not be.
@@ -330,7 +330,7 @@ impl Operation {
             }
             Kind::Deletion(Deletion {
                 step: DeletionStep::Calling { groups, awaited }, ..
-            }) => *awaited > 0 && with(groups, Progress::Called).count() == *awaited,
+            }) => *awaited > 0 && ids_with_progress(groups, Progress::Called).count() == *awaited,
             _ => true,
         }
     }
@@ -342,7 +342,7 @@ impl Operation {
 }
 
 /// The ids of the groups of a deletion that have this `progress`.
-fn with(groups: &[Deleting], progress: Progress) -> impl Iterator<Item = &Arc<str>> {
+fn ids_with_progress(groups: &[Deleting], progress: Progress) -> impl Iterator<Item = &Arc<str>> {
     groups.iter().filter(move |it| it.progress == progress).map(|it| &it.group_id)
 }
 

@@ -225,12 +225,12 @@ impl Calls {
     }
 
     /// The earliest deadline.
-    pub(super) fn next_end(&self) -> Option<Monotonic> {
+    pub(super) fn earliest_deadline(&self) -> Option<Monotonic> {
         self.ends.first().map(|(ends, _)| *ends)
     }
 
     /// The first call that has timed out.
-    pub(super) fn overdue(&self, now: Monotonic) -> Option<Token> {
+    pub(super) fn first_timed_out(&self, now: Monotonic) -> Option<Token> {
         self.ends.first().filter(|(ends, _)| *ends <= now).map(|(_, token)| *token)
     }
 
@@ -247,11 +247,11 @@ impl Calls {
 /// delete. Remove them with [`forget`](Self::forget) once no call of the group can arrive any more.
 #[derive(Clone, Debug)]
 pub struct InMemoryPlugin<D> {
-    groups: HashMap<Arc<str>, Kept<D>, FixedState>,
+    groups: HashMap<Arc<str>, PluginEntry<D>, FixedState>,
 }
 
 #[derive(Clone, Debug)]
-struct Kept<D> {
+struct PluginEntry<D> {
     fence: Token,
     description: Option<(TopologyEpoch, D)>,
 }
@@ -281,10 +281,10 @@ impl<D> InMemoryPlugin<D> {
         description: Option<(TopologyEpoch, D)>,
     ) -> bool {
         match self.groups.get_mut(group_id) {
-            Some(kept) if kept.fence > fence => return false,
-            Some(kept) => *kept = Kept { fence, description },
+            Some(entry) if entry.fence > fence => return false,
+            Some(entry) => *entry = PluginEntry { fence, description },
             None => {
-                self.groups.insert(group_id.clone(), Kept { fence, description });
+                self.groups.insert(group_id.clone(), PluginEntry { fence, description });
             }
         }
         true

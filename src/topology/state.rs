@@ -292,14 +292,14 @@ impl TopologyManager {
             .map(|ShardState { calls_from, cleanup_due }| Shard { calls_from, cleanup_due });
         manager.next_token = state.next_token;
         manager.next_operation = state.next_operation;
-        enter(&mut manager.pushes, &state.push_windows);
-        enter(&mut manager.conversions, &state.conversion_windows);
+        import_windows(&mut manager.pushes, &state.push_windows);
+        import_windows(&mut manager.conversions, &state.conversion_windows);
         manager.uncleaned.extend(state.uncleaned.iter().cloned());
         for (id, operation) in &state.operations {
             if !operation.is_lost {
                 manager.busy.extend(operation.held().into_iter().map(|group_id| (group_id, *id)));
-                let yielded = operation.yielded();
-                manager.yielded.extend(yielded.map(|(at, group_id)| (group_id.clone(), (*id, at))));
+                let unlocked_early = operation.unlocked_early();
+                manager.unlocked_early.extend(unlocked_early.map(|(at, group_id)| (group_id.clone(), (*id, at))));
             }
             manager.operations.insert(*id, operation.clone());
         }
@@ -312,14 +312,14 @@ impl TopologyManager {
     }
 }
 
-fn enter(backoff: &mut Backoff, windows: &[(Box<str>, BackoffWindow)]) {
+fn import_windows(backoff: &mut Backoff, windows: &[(Box<str>, BackoffWindow)]) {
     for (group_id, window) in windows {
         backoff.insert(group_id.clone(), *window);
     }
 }
 
 /// The highest sequence number that an import accepts. It leaves 2^63 numbers to issue.
-const NUMBERS_MAX: u64 = u64::MAX / 2;
+const SEQUENCE_MAX: u64 = u64::MAX / 2;
 
 impl TopologyState {
     fn check(&self) -> Result<(), TopologyStateError> {
@@ -359,7 +359,7 @@ impl TopologyState {
 
     fn check_operations(&self) -> Result<(), TopologyStateError> {
         let is_past = |(id, _): &(OperationId, _)| id.number() < self.next_operation;
-        if self.next_operation > NUMBERS_MAX || !self.operations.last().is_none_or(is_past) {
+        if self.next_operation > SEQUENCE_MAX || !self.operations.last().is_none_or(is_past) {
             return Err(TopologyStateError::Numbers { list: "operations" });
         }
         if let Some((id, _)) = self.operations.iter().find(|(_, it)| !it.is_consistent()) {
@@ -374,7 +374,7 @@ impl TopologyState {
             }
         }
         for (_, operation) in self.operations.iter().filter(|(_, it)| !it.is_lost) {
-            for (_, group_id) in operation.yielded() {
+            for (_, group_id) in operation.unlocked_early() {
                 // Overtaken groups are not among these, since the operation no longer writes them.
                 if !taken.insert(group_id.clone()) {
                     return Err(TopologyStateError::TwoOperations(group_id.clone()));
@@ -397,7 +397,7 @@ impl TopologyState {
         let next = self.next_token;
         let is_numbered = self.shard.is_none() || next.leader_epoch() >= 0;
         let is_past = |call: &CallState| call.token < next;
-        if !is_numbered || next.number() > NUMBERS_MAX || !self.calls.last().is_none_or(is_past) {
+        if !is_numbered || next.number() > SEQUENCE_MAX || !self.calls.last().is_none_or(is_past) {
             return Err(TopologyStateError::Numbers { list: "calls" });
         }
         let mut calls: Vec<_> = self.calls.iter().map(|it| (it.operation, it.index)).collect();

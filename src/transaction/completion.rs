@@ -56,9 +56,9 @@ struct Marked(BTreeSet<usize>);
 
 impl Marked {
     /// In lists up to this length, a marked partition is removed immediately.
-    const SHORT: usize = 256;
+    const EAGER_REMOVAL_MAX: usize = 256;
     /// Longer lists are compacted when one in this many of their partitions is marked.
-    const SHARE: usize = 32;
+    const COMPACTION_RATIO: usize = 32;
 
     /// The index of a partition that still lacks its marker.
     fn find_missing(&self, list: &[TopicPartition], topic: &str, partition: i32) -> Option<usize> {
@@ -67,12 +67,12 @@ impl Marked {
 
     /// Marks a partition. The list is empty once all are marked. Amortized O(log partitions).
     fn insert(&mut self, list: &mut Vec<TopicPartition>, index: usize) {
-        if list.len() <= Self::SHORT {
+        if list.len() <= Self::EAGER_REMOVAL_MAX {
             list.remove(index);
             return;
         }
         self.0.insert(index);
-        if self.0.len() * Self::SHARE >= list.len() {
+        if self.0.len() * Self::COMPACTION_RATIO >= list.len() {
             let mut marked = core::mem::take(&mut self.0).into_iter().peekable();
             let mut indexes = 0..;
             list.retain(|_| indexes.next().and_then(|index| marked.next_if_eq(&index)).is_none());
@@ -225,11 +225,11 @@ impl TransactionCoordinator {
         let Some(it) = self.completions.get_mut(completion) else { return };
         if it.step == Step::Marking {
             it.step = Step::Writing;
-            self.write_last_record(completion, env);
+            self.write_completion_record(completion, env);
         }
     }
 
-    fn write_last_record(&mut self, completion: Key, env: &TransactionEnv<'_>) {
+    fn write_completion_record(&mut self, completion: Key, env: &TransactionEnv<'_>) {
         let Some(&Completion { id, decided, .. }) = self.completions.get(completion) else {
             return;
         };
@@ -240,7 +240,7 @@ impl TransactionCoordinator {
 
     /// Handles a failed write of the completion record. Deviation: after an unexpected error, Kafka
     /// stops its marker sender thread, or blocks the transactional id.
-    pub(super) fn not_completed(
+    pub(super) fn on_completion_write_failed(
         &mut self,
         completion: Key,
         code: ErrorCode,
@@ -274,13 +274,13 @@ impl TransactionCoordinator {
         it.is_backing_off = false;
         let delayed = core::mem::take(&mut it.delayed);
         self.mark(completion, Some(&delayed));
-        self.write_again(completion, env);
+        self.retry_failed_write(completion, env);
     }
 
-    fn write_again(&mut self, completion: Key, env: &TransactionEnv<'_>) {
+    fn retry_failed_write(&mut self, completion: Key, env: &TransactionEnv<'_>) {
         let Some(it) = self.completions.get_mut(completion) else { return };
         if core::mem::take(&mut it.has_failed_write) {
-            self.write_last_record(completion, env);
+            self.write_completion_record(completion, env);
         }
     }
 
@@ -289,7 +289,7 @@ impl TransactionCoordinator {
     pub(super) fn retry_all(&mut self, env: &TransactionEnv<'_>) {
         let completions: Vec<Key> = self.completions.keys().collect();
         for completion in completions {
-            self.write_again(completion, env);
+            self.retry_failed_write(completion, env);
         }
         while let Some(completion) = self.deadlines.take_retry(env.now) {
             self.retry(completion, env);

@@ -37,7 +37,7 @@ pub(super) struct TransactionMetadata {
     /// When the coordinator checks whether the open transaction has timed out.
     pub(super) timeout: Monotonic,
     /// The id's bucket in the [`ExpirationOrder`].
-    pub(super) used: i32,
+    pub(super) expiration_bucket: i32,
     /// The pending state, which is being written or waits for markers. It blocks other transitions.
     pub(super) pending: Option<TransactionState>,
     /// The epoch was bumped to fence the producer, and the write failed. Kafka:
@@ -70,7 +70,7 @@ pub struct TransactionCoordinator {
     pub(super) uncommitted: BinaryHeap<Reverse<(i64, Key)>>,
     pub(super) completions: Slots<Completion>,
     pub(super) deadlines: Deadlines,
-    pub(super) used: ExpirationOrder,
+    pub(super) expiration_order: ExpirationOrder,
     pub(super) effects: VecDeque<TransactionEffect>,
     pub(super) counters: TransactionCounters,
     pub(super) usage: Usage,
@@ -89,7 +89,7 @@ impl TransactionCoordinator {
     pub fn new(config: TransactionConfig, epoch: i32) -> Self {
         Self {
             ids: Registry::new(config.hash_seed),
-            used: ExpirationOrder::new(config.expiration_ms),
+            expiration_order: ExpirationOrder::new(config.expiration_ms),
             topics: HashSet::with_hasher(FixedState::with_seed(config.hash_seed)),
             config,
             epoch,
@@ -185,7 +185,7 @@ impl TransactionCoordinator {
         env: &mut TransactionEnv<'_>,
     ) {
         if let Err(error) = self.init(request, init, env) {
-            log_refusal(init.transactional_id, error);
+            log_request_error(init.transactional_id, error);
             self.fail(DeferredEvent::Initialized, Some(request), error);
         }
     }
@@ -244,7 +244,7 @@ impl TransactionCoordinator {
             id: id.into(),
             entry,
             timeout: NEVER,
-            used: i32::MAX,
+            expiration_bucket: i32::MAX,
             pending: None,
             has_failed_fence: false,
         })
@@ -269,7 +269,7 @@ impl TransactionCoordinator {
     ) {
         let mut list = self.lists.take();
         if let Err(error) = self.add(request, add, &mut list, env) {
-            log_refusal(add.transactional_id, error);
+            log_request_error(add.transactional_id, error);
             self.fail(DeferredEvent::Added, Some(request), error);
         }
         self.lists.put_back(list);
@@ -329,7 +329,7 @@ impl TransactionCoordinator {
             }
             Ok((_, TransactionDecision::Abort)) => debug_assert!(false, "only a start fences"),
             Err(error) => {
-                log_refusal(end.transactional_id, error);
+                log_request_error(end.transactional_id, error);
                 self.fail(DeferredEvent::Ended, Some(request), error);
             }
         }
@@ -419,7 +419,7 @@ impl TransactionCoordinator {
 }
 
 /// Logs the request errors that matter to an operator: fencing and limits.
-fn log_refusal(transactional_id: &str, error: TransactionError) {
+fn log_request_error(transactional_id: &str, error: TransactionError) {
     match error {
         TransactionError::Fenced { received, current } => info!(
             transactional_id,

@@ -65,9 +65,9 @@ pub fn decide_init(
     let is_new = current.producer_epoch == NO_EPOCH;
     let fenced = |received| TransactionError::Fenced { received, current: current.producer() };
     if let Some(expected) = request.expected {
-        let is_renewed =
+        let is_rotated =
             expected.id == current.previous_producer_id && expected.epoch >= FINAL_EPOCH;
-        if !is_new && expected.id != current.producer_id && !is_renewed {
+        if !is_new && expected.id != current.producer_id && !is_rotated {
             return Err(fenced(expected));
         }
     }
@@ -296,18 +296,18 @@ fn decide_end_with_new_epoch(
     let (state, epoch) = (current.state, current.producer_epoch);
     // A client that missed the response retries with its old producer id and epoch. Since then the
     // epoch was bumped, or the producer id was rotated.
-    let is_raised = received.epoch.checked_add(1) == Some(epoch);
-    let is_renewed =
+    let is_bumped = received.epoch.checked_add(1) == Some(epoch);
+    let is_rotated =
         received.id == current.previous_producer_id && received.epoch == FINAL_EPOCH && epoch == 0;
-    if received.id != current.producer_id && !is_renewed {
+    if received.id != current.producer_id && !is_rotated {
         return Err(TransactionError::UnknownProducer { received });
     }
     let is_current = received.epoch == epoch;
-    let is_repeated = is_raised || is_renewed;
+    let is_retry = is_bumped || is_rotated;
     let fenced = TransactionError::Fenced { received, current: current.producer() };
     let is_valid = match state {
-        PrepareCommit | PrepareAbort => is_raised,
-        CompleteCommit | CompleteAbort => is_repeated || is_current,
+        PrepareCommit | PrepareAbort => is_bumped,
+        CompleteCommit | CompleteAbort => is_retry || is_current,
         _ => is_current,
     };
     if !is_valid {
@@ -316,17 +316,17 @@ fn decide_end_with_new_epoch(
 
     match (state, request.commit) {
         (Ongoing, commit) => {
-            let values = ended(current, prepared(commit), env)?;
+            let values = prepared_with_bump(current, prepared(commit), env)?;
             Ok(TransactionDecision::Write(change(current, values, PartitionChange::Keep)))
         }
         // No partition was added. The client cannot know that, and gets a bumped epoch.
         (Empty | CompleteCommit | CompleteAbort, false) if is_current => {
             let started = env.time;
-            let values = TransactionValues { started, ..ended(current, PrepareAbort, env)? };
+            let values = TransactionValues { started, ..prepared_with_bump(current, PrepareAbort, env)? };
             Ok(TransactionDecision::Write(change(current, values, PartitionChange::Keep)))
         }
         (PrepareCommit, true) | (PrepareAbort, false) => Err(TransactionError::Concurrent),
-        (CompleteCommit, true) | (CompleteAbort, false) if is_repeated => {
+        (CompleteCommit, true) | (CompleteAbort, false) if is_retry => {
             // Deviation: Kafka returns an epoch that cannot end a transaction.
             if epoch > FINAL_EPOCH {
                 return Err(fenced);
@@ -335,13 +335,13 @@ fn decide_end_with_new_epoch(
         }
         // The coordinator has aborted the transaction. Deviation: Kafka returns INVALID_TXN_STATE,
         // which is fatal for the client (KAFKA-20785).
-        (CompleteAbort, true) if is_repeated => Err(fenced),
+        (CompleteAbort, true) if is_retry => Err(fenced),
         _ => Err(TransactionError::State { state }),
     }
 }
 
 /// Returns the values of a prepared transaction, with a bumped epoch.
-fn ended(
+fn prepared_with_bump(
     current: &TransactionValues,
     state: TransactionState,
     env: &mut TransactionEnv<'_>,
@@ -376,12 +376,12 @@ pub fn decide_abort(
     let current = &entry.values;
     let state = TransactionState::PrepareAbort;
     let values = if env.transaction_version.raises_epoch() {
-        ended(current, state, env)?
+        prepared_with_bump(current, state, env)?
     } else {
-        let raise = i16::from(!has_failed);
+        let bump = i16::from(!has_failed);
         TransactionValues {
             next_producer_id: NONE,
-            producer_epoch: current.producer_epoch.saturating_add(raise),
+            producer_epoch: current.producer_epoch.saturating_add(bump),
             last_producer_epoch: NO_EPOCH,
             state,
             updated: env.time,
@@ -404,9 +404,9 @@ pub fn decide_completion(entry: &TransactionEntry, now: Timestamp) -> EntryChang
         TransactionState::PrepareCommit => TransactionState::CompleteCommit,
         _ => TransactionState::CompleteAbort,
     };
-    let is_renewed = current.client_version.raises_epoch() && current.next_producer_id != NONE;
+    let is_rotated = current.client_version.raises_epoch() && current.next_producer_id != NONE;
     let producer =
-        if is_renewed { ProducerKey::new(current.next_producer_id, 0) } else { current.producer() };
+        if is_rotated { ProducerKey::new(current.next_producer_id, 0) } else { current.producer() };
     let values = TransactionValues {
         producer_id: producer.id,
         producer_epoch: producer.epoch,

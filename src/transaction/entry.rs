@@ -273,7 +273,7 @@ pub(super) struct ListPool(Vec<Vec<TopicPartition>>);
 impl ListPool {
     /// Lists with a larger capacity are freed, so that a few large transactions do not hold memory
     /// forever.
-    const LONGEST: usize = 64;
+    const CAPACITY_MAX: usize = 64;
     /// The maximum number of pooled lists.
     const LISTS_MAX: usize = 1_024;
 
@@ -283,7 +283,7 @@ impl ListPool {
     }
 
     pub(super) fn put_back(&mut self, mut list: Vec<TopicPartition>) {
-        if (1..=Self::LONGEST).contains(&list.capacity()) && self.0.len() < Self::LISTS_MAX {
+        if (1..=Self::CAPACITY_MAX).contains(&list.capacity()) && self.0.len() < Self::LISTS_MAX {
             list.clear();
             self.0.push(list);
         }

@@ -87,7 +87,7 @@ impl TransactionCoordinator {
         self.topics = HashSet::default();
         let (mut prepared, mut ongoing) = (Vec::new(), Vec::new());
         for (id, metadata) in self.ids.iter_mut() {
-            self.used.put(id, metadata);
+            self.expiration_order.put(id, metadata);
             match metadata.entry.values.state {
                 TransactionState::Ongoing => ongoing.push(id),
                 state if state.is_prepared() => prepared.push(id),

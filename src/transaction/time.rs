@@ -23,11 +23,11 @@ const EXPIRATION_CHUNK: usize = 4_096;
 
 /// The maximum size of a tombstone, excluding its transactional id: versions, lengths, offset and
 /// attributes. It has neither value nor headers.
-const TOMBSTONE: usize = 28;
+const TOMBSTONE_OVERHEAD: usize = 28;
 
 /// The backoff before the abort of a timed-out transaction is retried, if it needs a new producer
 /// id and none is available, in milliseconds.
-const PRODUCER_ID_MS: i64 = 1_000;
+const PRODUCER_ID_BACKOFF_MS: i64 = 1_000;
 
 /// An expired timer.
 #[derive(Clone, Copy, Debug)]
@@ -130,7 +130,7 @@ impl Deadlines {
 pub(super) struct ExpirationOrder {
     /// A bucket spans 2^`width` milliseconds.
     width: u32,
-    steps: BTreeMap<i32, Vec<u32>>,
+    buckets: BTreeMap<i32, Vec<u32>>,
     /// The buckets that the running pass still has to check.
     pending: VecDeque<(i32, vec::IntoIter<u32>)>,
 }
@@ -140,34 +140,34 @@ impl ExpirationOrder {
     pub(super) fn new(expiration_ms: i64) -> Self {
         // Four seconds is the shortest width at which bucket indexes fit into 32 bits.
         let width = (expiration_ms / 256).max(1).ilog2().max(12);
-        Self { width, steps: BTreeMap::new(), pending: VecDeque::new() }
+        Self { width, buckets: BTreeMap::new(), pending: VecDeque::new() }
     }
 
-    fn step(&self, time: Timestamp) -> i32 {
-        let step = time.as_millis() >> self.width;
-        i32::try_from(step).unwrap_or(if step < 0 { i32::MIN } else { i32::MAX })
+    fn bucket(&self, time: Timestamp) -> i32 {
+        let bucket = time.as_millis() >> self.width;
+        i32::try_from(bucket).unwrap_or(if bucket < 0 { i32::MIN } else { i32::MAX })
     }
 
     /// Puts an id into the bucket of its last update. Its entry in any other bucket is stale.
     pub(super) fn put(&mut self, id: u32, metadata: &mut TransactionMetadata) {
-        metadata.used = self.step(metadata.entry.values.updated);
-        self.steps.entry(metadata.used).or_default().push(id);
+        metadata.expiration_bucket = self.bucket(metadata.entry.values.updated);
+        self.buckets.entry(metadata.expiration_bucket).or_default().push(id);
     }
 
     /// Moves an id to an earlier bucket if the clock went back between two of its updates.
-    pub(super) fn moved_back(&mut self, id: u32, metadata: &mut TransactionMetadata) {
-        if self.step(metadata.entry.values.updated) < metadata.used {
+    pub(super) fn move_to_earlier_bucket(&mut self, id: u32, metadata: &mut TransactionMetadata) {
+        if self.bucket(metadata.entry.values.updated) < metadata.expiration_bucket {
             self.put(id, metadata);
         }
     }
 
     /// Starts a pass over all buckets up to the bucket of `time`, unless a pass is running.
     fn start_expiration(&mut self, time: Timestamp) {
-        let last = self.step(time);
+        let last = self.bucket(time);
         if self.pending.is_empty() {
-            while let Some(first) = self.steps.first_entry().filter(|first| *first.key() <= last) {
-                let (step, ids) = first.remove_entry();
-                self.pending.push_back((step, ids.into_iter()));
+            while let Some(first) = self.buckets.first_entry().filter(|first| *first.key() <= last) {
+                let (bucket, ids) = first.remove_entry();
+                self.pending.push_back((bucket, ids.into_iter()));
             }
         }
     }
@@ -175,9 +175,9 @@ impl ExpirationOrder {
     /// Returns the next id of the pass, with the bucket that it was in.
     fn next_to_check(&mut self) -> Option<(i32, u32)> {
         loop {
-            let (step, ids) = self.pending.front_mut()?;
+            let (bucket, ids) = self.pending.front_mut()?;
             if let Some(id) = ids.next() {
-                return Some((*step, id));
+                return Some((*bucket, id));
             }
             self.pending.pop_front();
         }
@@ -243,7 +243,7 @@ impl TransactionCoordinator {
             Some(limit) if limit <= env.time => match self.abort(id, None, env) {
                 Ok(()) => self.counters.timed_out += 1,
                 // The client would have no producer id to continue with.
-                Err(_) => self.schedule_timeout(id, env.now.saturating_add(PRODUCER_ID_MS), env),
+                Err(_) => self.schedule_timeout(id, env.now.saturating_add(PRODUCER_ID_BACKOFF_MS), env),
             },
             _ => self.schedule_timeout(id, env.now, env),
         }
@@ -253,20 +253,20 @@ impl TransactionCoordinator {
     pub(super) fn expire(&mut self, env: &TransactionEnv<'_>) -> bool {
         let limit = env.time.saturating_add(self.config.expiration_ms.saturating_neg());
         let (mut expired, mut bytes) = (Vec::new(), BATCH_HEADER);
-        self.used.start_expiration(limit);
+        self.expiration_order.start_expiration(limit);
         for _ in 0..EXPIRATION_CHUNK {
-            let Some((step, id)) = self.used.next_to_check() else { break };
-            let Some(metadata) = self.ids.get_mut(id).filter(|it| it.used == step) else {
+            let Some((bucket, id)) = self.expiration_order.next_to_check() else { break };
+            let Some(metadata) = self.ids.get_mut(id).filter(|it| it.expiration_bucket == bucket) else {
                 continue;
             };
             // The id stays in a bucket until its tombstone is committed.
-            self.used.put(id, metadata);
+            self.expiration_order.put(id, metadata);
             let values = &metadata.entry.values;
             if values.updated > limit || metadata.pending.is_some() || !values.state.may_expire() {
                 continue;
             }
             metadata.pending = Some(TransactionState::Dead);
-            let size = metadata.id.len() + TOMBSTONE;
+            let size = metadata.id.len() + TOMBSTONE_OVERHEAD;
             if bytes + size > self.config.batch_max_bytes && !expired.is_empty() {
                 self.write_tombstones(core::mem::take(&mut expired), env);
                 bytes = BATCH_HEADER;
@@ -277,6 +277,6 @@ impl TransactionCoordinator {
         if !expired.is_empty() {
             self.write_tombstones(expired, env);
         }
-        self.used.pending.is_empty()
+        self.expiration_order.pending.is_empty()
     }
 }

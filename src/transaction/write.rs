@@ -238,9 +238,9 @@ impl TransactionCoordinator {
         self.usage.add(&metadata.id, &metadata.entry);
         metadata.pending = None;
         if before.producer_epoch == NO_EPOCH {
-            self.used.put(id, metadata);
+            self.expiration_order.put(id, metadata);
         } else if values.updated < before.updated {
-            self.used.moved_back(id, metadata);
+            self.expiration_order.move_to_earlier_bucket(id, metadata);
         }
         let response = match event {
             DeferredEvent::Initialized => {
@@ -284,7 +284,7 @@ impl TransactionCoordinator {
         warn!(transactional_id = &*metadata.id, %state, %code, "transaction record refused");
         let error = TransactionError::not_written(code);
         if let DeferredEvent::Completed(completion) = event {
-            return self.not_completed(completion, error.code(), env);
+            return self.on_completion_write_failed(completion, error.code(), env);
         }
         metadata.pending = None;
         let (is_abort, epoch) =
