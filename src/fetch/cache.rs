@@ -22,11 +22,12 @@ use crate::time::Monotonic;
 ///
 /// A fetch takes three steps. The cache is not borrowed while the host reads its logs.
 ///
-/// 1. [`begin`](Self::begin) classifies the request and applies its lists to the session.
-/// 2. [`visit`](Self::visit) returns the partitions to read. If a delayed fetch is visited again,
-///    the last visit counts.
-/// 3. [`finish`](Self::finish) decides which partitions the response includes, and stores what it
-///    reports. [`throttle`](Self::throttle) makes a response that only delays the client.
+/// 1. [`begin`](Self::begin) classifies the request and applies its requested and forgotten
+///    partitions to the session.
+/// 2. [`visit`](Self::visit) returns the partitions to read. If it is called again for a delayed
+///    fetch, the last result applies.
+/// 3. [`finish`](Self::finish) decides which partitions the response includes, and stores the
+///    reported offsets. [`throttle`](Self::throttle) returns an empty, throttled response instead.
 ///
 /// No call blocks, so a host with several threads keeps the cache behind a mutex. If that lock is
 /// contended, use a cache for each shard ([`of_shard`](Self::of_shard)) and a
@@ -38,9 +39,9 @@ pub struct FetchCache {
     pub(super) sessions: Sessions,
     /// Empty unless the host marks changes.
     pub(super) watched: WatchIndex,
-    /// How often [`mark_all`](Self::mark_all) was called.
+    /// The number of calls to [`mark_all`](Self::mark_all).
     pub(super) marked_all: u64,
-    /// How many sessions each principal has, if that is limited.
+    /// The session count of each principal. Empty unless there is a limit per principal.
     pub(super) principals: HashMap<u64, u32, FixedState>,
     pub(super) shards: Shards,
     pub(super) stats: CacheStats,
@@ -71,39 +72,41 @@ impl FetchCache {
         }
     }
 
-    /// One shard of those that `config` describes, as a cache of its own. `None` if there is no
+    /// Creates a cache that holds only one of the shards in `config`. Returns `None` if there is no
     /// such shard. The limits apply to each such cache separately.
     ///
     /// A [`ShardRouter`](super::ShardRouter) routes requests: an incremental request by its session
-    /// id, a full request round-robin. If a full request names a session, [`close`](Self::close) it
-    /// in the cache that contains it.
+    /// id, a full request round-robin. If a full request has a session id, [`close`](Self::close)
+    /// that session in the cache that contains it.
     pub fn of_shard(config: CacheConfig, shard: u32) -> Option<Self> {
         let mut cache = Self::new(config);
         cache.shards.only(shard as usize)?;
         Some(cache)
     }
 
-    /// Begins a fetch: classifies the request, and applies its lists to its session.
+    /// Begins a fetch: classifies the request, and applies its requested and forgotten partitions
+    /// to its session.
     ///
-    /// - A full request, whose epoch is 0 or -1, closes the session that it names, whichever client
-    ///   created it. With epoch 0 it asks for a new one.
-    /// - An incremental request is accepted if it matches its session. The session then applies the
-    ///   request's lists and expects the next epoch.
+    /// - A full request, whose epoch is 0 or -1, closes the session with its session id, whichever
+    ///   client created that session. With epoch 0 it asks for a new session.
+    /// - An incremental request is accepted if it matches its session. The session is then updated
+    ///   and expects the next epoch.
     /// - Otherwise the response is an error, and nothing changes:
     ///   [`FetchSessionIdNotFound`](ErrorCode::FetchSessionIdNotFound) (70),
     ///   [`InvalidFetchSessionEpoch`](ErrorCode::InvalidFetchSessionEpoch) (71), or
-    ///   [`FetchSessionTopicIdError`](ErrorCode::FetchSessionTopicIdError) (106) for a request by
-    ///   id of a session by name and the reverse.
+    ///   [`FetchSessionTopicIdError`](ErrorCode::FetchSessionTopicIdError) (106) if the request
+    ///   uses topic ids and the session uses topic names, or the reverse.
     ///
     /// `names` must not change during the call. It is queried once for each topic, and only from
     /// version 13 on; a host without topic ids passes `&()`.
     ///
-    /// Amortised O(partitions in the request) and O(unresolved topics in the session, or all topics
-    /// of a session that it closes).
+    /// Amortised O(partitions in the request) plus O(unresolved topics in the session), or O(topics
+    /// of the session) if the request closes it.
     ///
-    /// Deviation: Kafka fails with `UNKNOWN_SERVER_ERROR` if no shard issues the session id, and if
-    /// several partitions come under the all-zero topic id. Here such a session is not found, and
-    /// such a topic is never resolved.
+    /// Deviation: Kafka fails with `UNKNOWN_SERVER_ERROR` if the session id is in no shard's range,
+    /// and if the request has several partitions with the all-zero topic id. Here such a session is
+    /// not found, and such a topic is never resolved.
+    #[doc(alias = "newContext")]
     pub fn begin(
         &mut self,
         request: &FetchRequest<'_>,
@@ -154,8 +157,8 @@ impl FetchCache {
         FetchContext::of_session(request.version, pending, partitions)
     }
 
-    /// Applies the lists of a request to its session. Returns whether they added a partition, or
-    /// `None` if the session is empty now.
+    /// Applies a request's requested and forgotten partitions to its session. Returns whether a
+    /// partition was added, or `None` if the session is empty now.
     #[inline(never)]
     fn update(
         &mut self,
@@ -196,9 +199,10 @@ impl FetchCache {
     ///
     /// With [`ChangeTracking::On`](super::ChangeTracking::On) these are the partitions that may
     /// have changed, and the cache clears their marks. If the session has accepted a later request
-    /// since, there are none, and the response will be an error.
+    /// since, no partitions are returned, and the response will be an error.
     ///
     /// O(partitions visited); O(changed · log changed) with change tracking.
+    #[doc(alias = "foreachPartition")]
     pub fn visit<'a>(&'a mut self, context: &'a FetchContext) -> Visit<'a> {
         match &context.fetch {
             Fetch::OfSession(pending, _) => match self.sessions.awaiting_mut(pending) {
@@ -209,8 +213,8 @@ impl FetchCache {
         }
     }
 
-    /// Finds the slots of a context's partitions, for reads whose results are keyed by topic and
-    /// partition.
+    /// Returns a lookup of the slots of a context's partitions, for read results that are keyed by
+    /// topic and partition.
     pub fn slots<'a>(&'a self, context: &'a FetchContext) -> SlotFinder<'a> {
         SlotFinder::new(self.table(context))
     }
@@ -227,9 +231,9 @@ impl FetchCache {
         }
     }
 
-    /// Returns the size in bytes of the response that [`finish`](Self::finish) would make of these
-    /// reads, which is what Kafka charges to quotas: encoded at the request's version with its
-    /// length of 4 bytes, without a header and without node endpoints.
+    /// Returns the size in bytes of the response that [`finish`](Self::finish) would build from
+    /// these reads, which is what Kafka charges to quotas. It is the encoded size at the request's
+    /// version, including the 4-byte length prefix and excluding the header and the node endpoints.
     ///
     /// O(reads).
     pub fn response_size(&self, context: &FetchContext, reads: &[PartitionRead]) -> u64 {
@@ -247,15 +251,16 @@ impl FetchCache {
     }
 
     /// Finishes a fetch: sets on each read whether the response includes it
-    /// ([`PartitionRead::is_included`]), and stores what the response reports.
+    /// ([`PartitionRead::is_included`]), and stores the reported offsets in the session.
     ///
-    /// The response includes partitions in the order of the reads, and none that the context does
-    /// not have. A full fetch of epoch 0 creates a session of the partitions that were read, in the
-    /// same order, and evicts at most one for it. If there is no room, the session id is 0 and the
-    /// response is complete anyway.
+    /// The response includes partitions in the order of the reads, and only partitions of the
+    /// context. A full fetch with epoch 0 creates a session with the partitions that were read, in
+    /// the same order, and evicts at most one other session. If there is no room, the session id is
+    /// 0 and the response is still complete.
     ///
     /// O(reads). For a new session O(partitions in the request), and amortised O(log sessions +
     /// topics of the evicted session).
+    #[doc(alias = "updateAndGenerateResponseData")]
     pub fn finish(
         &mut self,
         context: FetchContext,
@@ -278,7 +283,7 @@ impl FetchCache {
         }
     }
 
-    /// Finishes a request whose session was removed or has accepted a later one.
+    /// Finishes a request whose session was removed or has accepted a later request.
     #[cold]
     fn finish_late(&mut self, pending: &PendingFetch, reads: &mut [PartitionRead]) -> FetchAnswer {
         if let Some(mut table) = self.shards.take_detached(pending) {
@@ -324,8 +329,10 @@ impl FetchCache {
     /// Finishes a fetch whose client is over its quota. The response has no partitions and asks the
     /// client to wait for `throttle_time_ms`.
     ///
-    /// The response is empty, and lacks even the error of [`ContextKind::Error`], as in Kafka. The
-    /// session keeps the request's lists, and the next response reports what this one did not.
+    /// As in Kafka, the response does not even carry the error of [`ContextKind::Error`]. The
+    /// session keeps the request's changes, and the next response reports what this response
+    /// omitted.
+    #[doc(alias = "getThrottledResponse")]
     #[allow(clippy::needless_pass_by_value, reason = "a context is finished once")]
     pub fn throttle(&mut self, context: FetchContext, throttle_time_ms: i32) -> FetchAnswer {
         let mut error = ErrorCode::None;
@@ -367,21 +374,23 @@ pub struct CacheStats {
     /// Sessions that were not created, because of a limit or because there was no room and none
     /// could be evicted.
     pub refused: u64,
-    /// Sessions closed by a full request that named them, or by losing their last partition.
+    /// Sessions closed by a full request with their id, or because their last partition was
+    /// removed.
     pub closed: u64,
     /// Sessions removed because they went beyond a limit.
     pub over_limit: u64,
     /// Sessions evicted because they were stale.
     pub evicted_stale: u64,
-    /// Consumers' sessions evicted for a follower's.
+    /// Consumer sessions evicted for a follower session.
     pub evicted_unprivileged: u64,
-    /// Sessions evicted for a bigger one.
+    /// Sessions evicted for a session with more partitions.
     pub evicted_smaller: u64,
-    /// Requests for an unknown session (70).
+    /// Requests that failed with `FETCH_SESSION_ID_NOT_FOUND`.
     pub not_found: u64,
-    /// Requests with an unexpected epoch (71).
+    /// Requests that failed with `INVALID_FETCH_SESSION_EPOCH`.
     pub invalid_epoch: u64,
-    /// Requests with topic ids for a session that uses topic names, and the reverse (106).
+    /// Requests that failed with `FETCH_SESSION_TOPIC_ID_ERROR`: they use topic ids and the session
+    /// uses topic names, or the reverse.
     pub topic_id_error: u64,
 }
 

@@ -2,7 +2,7 @@
 
 use thiserror::Error;
 
-/// The largest allowed partition limit: what a request of 2^31 bytes can list.
+/// The largest allowed partition limit: the most partitions that fit in a request of 2^31 bytes.
 const PARTITIONS_MAX: u32 = 1 << 27;
 
 /// The config of a [`FetchCache`](super::FetchCache).
@@ -33,7 +33,8 @@ pub(super) struct Limits {
     pub(super) detached_partitions: u32,
 }
 
-/// Whether the host marks the partitions that change.
+/// Whether the host reports partition changes to the cache, so that fetches can skip unchanged
+/// partitions.
 ///
 /// With change tracking a partition of a session is in one of these states:
 ///
@@ -45,7 +46,7 @@ pub enum ChangeTracking {
     #[default]
     Off,
     /// The host marks each change with [`FetchCache::mark`](super::FetchCache::mark). A fetch
-    /// visits the partitions that may have changed, and the responses are the same.
+    /// visits only the partitions that may have changed. The responses are the same as with `Off`.
     On,
 }
 
@@ -53,7 +54,7 @@ pub enum ChangeTracking {
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum ConfigError {
-    /// A number is out of its range.
+    /// A value is out of range.
     #[error("{name} is {value}, not in {min}..={max}")]
     OutOfRange {
         /// The config's name.
@@ -90,16 +91,16 @@ impl Default for CacheConfig {
 }
 
 impl CacheConfig {
-    /// How many sessions a shard may have.
+    /// The maximum number of sessions per shard.
     pub(super) const fn shard_slots(&self) -> usize {
         (self.slots / self.shards) as usize
     }
 
-    /// How many sessions the cache holds: 0 to 2147483647, by default 1000. Kafka's
+    /// Sets the maximum number of sessions: 0 to 2147483647, by default 1000. Kafka's
     /// `max.incremental.fetch.session.cache.slots`.
     ///
-    /// The slots are divided among the shards, rounded down: with 8 shards, 1001 slots are 1000,
-    /// and 7 are none.
+    /// The slots are divided among the shards, rounded down: with 8 shards, 1001 slots allow 1000
+    /// sessions, and 7 slots allow none.
     ///
     /// # Errors
     /// [`ConfigError::OutOfRange`].
@@ -108,9 +109,9 @@ impl CacheConfig {
         Ok(self)
     }
 
-    /// How many shards there are: 1 to 1024, by default 8 (KAFKA-9401). A session is evicted only
-    /// for a new one of its shard. [`ShardRouter`](super::ShardRouter) documents which ids a shard
-    /// issues.
+    /// Sets the number of shards: 1 to 1024, by default 8 (KAFKA-9401). A session is evicted only
+    /// for a new session in the same shard. [`ShardRouter`](super::ShardRouter) documents the
+    /// session id range of each shard.
     ///
     /// # Errors
     /// [`ConfigError::OutOfRange`].
@@ -119,8 +120,9 @@ impl CacheConfig {
         Ok(self)
     }
 
-    /// How long a session is idle before it is stale, and how old it is before a bigger one can
-    /// evict it: in milliseconds, from 0 on, by default 120000.
+    /// Sets the eviction threshold in milliseconds: 0 or more, by default 120000. A session is
+    /// stale after being idle for this long, and can be evicted by a larger session once it is this
+    /// old.
     ///
     /// # Errors
     /// [`ConfigError::OutOfRange`].
@@ -133,15 +135,15 @@ impl CacheConfig {
         Ok(self)
     }
 
-    /// The shard of the first session, taken modulo the number of shards: by default 0.
+    /// Sets the shard of the first session, modulo the number of shards: by default 0.
     #[must_use]
     pub const fn with_first_shard(mut self, counter: i32) -> Self {
         self.first_shard = counter;
         self
     }
 
-    /// The seed of the hash tables, by default 0. Draw it at random, since clients choose the keys.
-    /// No response depends on it.
+    /// Sets the seed of the hash tables, by default 0. Use a random seed, since clients choose the
+    /// keys (hash flooding). No response depends on it.
     #[must_use]
     pub const fn with_hash_seed(mut self, seed: u64) -> Self {
         self.hash_seed = seed;
@@ -170,7 +172,7 @@ impl CacheConfig {
         Ok(self)
     }
 
-    /// The maximum number of partitions in all sessions together. By default there is no limit.
+    /// The maximum total number of partitions in all sessions. By default there is no limit.
     /// Exceeding it has the same effect as exceeding
     /// [`with_session_partitions_max`](Self::with_session_partitions_max).
     #[must_use]
@@ -183,13 +185,13 @@ impl CacheConfig {
     /// Exceeding it has the same effect as exceeding
     /// [`with_session_partitions_max`](Self::with_session_partitions_max).
     ///
-    /// A session takes up to 9 times the bytes of the requests that listed its partitions, up to 12
-    /// times with [`ChangeTracking::On`], and some 700 bytes of its own. Most take 2 to 4 times
-    /// these bytes: 60 to 70 for a partition, and 70 for a topic. [`CacheStats::bytes`] is the sum.
+    /// A session takes up to 9 times the size of the requests that listed its partitions (12 times
+    /// with [`ChangeTracking::On`]), plus about 700 bytes. Most sessions take 2 to 4 times that
+    /// size: 60 to 70 bytes per partition, and 70 per topic. [`CacheStats::bytes`] is the sum.
     ///
-    /// The limit does not count topic names that the host's metadata shares, removed sessions
-    /// ([`with_detached_max`](Self::with_detached_max)), and the lists of full requests that wait
-    /// for their response. It does not refuse an imported state.
+    /// The limit does not count topic names shared with the host's metadata, removed sessions
+    /// ([`with_detached_max`](Self::with_detached_max)), or the partitions of full requests that
+    /// await their response. It is not enforced when a state is imported.
     ///
     /// [`CacheStats::bytes`]: super::CacheStats::bytes
     #[must_use]
@@ -198,13 +200,14 @@ impl CacheConfig {
         self
     }
 
-    /// The maximum number of partitions that a response of a session may repeat: by default 1000.
+    /// The maximum number of unchanged partitions that an incremental response may repeat: by
+    /// default 1000.
     ///
-    /// Every response repeats the partitions that have an error, a preferred read replica or a
-    /// diverging epoch, until that ends. If there are more of them than the limit, the response is
+    /// Every response repeats a partition for as long as it has an error, a preferred read replica
+    /// or a diverging epoch. If more partitions than the limit are repeated, the response is
     /// complete and the session is removed. The next request gets `FETCH_SESSION_ID_NOT_FOUND`
-    /// (70), and the client lists its partitions again. Partitions with records or with changed
-    /// offsets do not count, so neither does the first response with an error.
+    /// (70), and the client sends a full request. Partitions with records or with changed offsets
+    /// do not count, so neither does the first response with an error.
     ///
     /// Deviation: Kafka has no such limit. There, a session of 100,000 topics that do not exist
     /// gets a response of 5 MB to each request of 50 bytes. Ordinary clients stop asking for such
@@ -215,17 +218,17 @@ impl CacheConfig {
         self
     }
 
-    /// The maximum number of sessions per principal. By default there is no limit. A request for
-    /// another one gets a complete response and no session (KAFKA-12797).
+    /// The maximum number of sessions per principal. By default there is no limit. A request for a
+    /// further session gets a complete response and no session (KAFKA-12797).
     #[must_use]
     pub const fn with_principal_sessions_max(mut self, sessions: u32) -> Self {
         self.limits.principal_sessions = sessions;
         self
     }
 
-    /// How many removed sessions, with how many partitions together, each shard keeps for delayed
-    /// fetches: by default 32 and 131072. Beyond that the oldest are dropped, and the response to
-    /// their fetch is `INVALID_FETCH_SESSION_EPOCH` (71).
+    /// The maximum number of removed sessions that each shard keeps to finish their delayed
+    /// fetches, and of their partitions in total: by default 32 and 131072. Beyond that the oldest
+    /// sessions are dropped, and their fetches fail with `INVALID_FETCH_SESSION_EPOCH` (71).
     #[must_use]
     pub const fn with_detached_max(mut self, sessions: u32, partitions: u32) -> Self {
         self.limits.detached_sessions = sessions;
@@ -233,9 +236,9 @@ impl CacheConfig {
         self
     }
 
-    /// Checks that each shard has a slot, unless 0 slots turn sessions off. With fewer slots than
-    /// shards the cache would silently hold no session. The setters check all else. Call it at
-    /// startup.
+    /// Checks that each shard has a slot, unless sessions are disabled with 0 slots. With fewer
+    /// slots than shards the cache would silently hold no session. The setters validate everything
+    /// else. Call it at startup.
     ///
     /// # Errors
     /// [`ConfigError::OutOfRange`].

@@ -17,9 +17,9 @@ use crate::topic::{TopicId, TopicName};
 /// [`FetchCache::finish`](super::FetchCache::finish) or
 /// [`FetchCache::throttle`](super::FetchCache::throttle).
 ///
-/// Dropping it does not undo the fetch: the session keeps the request's lists and expects the next
-/// epoch, so that a repeated request gets error 71. What the response would have reported is left
-/// for the next one.
+/// Dropping it does not undo the fetch: the session keeps the request's changes and expects the
+/// next epoch, so a retry of the request gets `INVALID_FETCH_SESSION_EPOCH`. The next response
+/// reports what the dropped response would have reported.
 #[derive(Debug)]
 #[must_use = "`finish` or `throttle` makes the response"]
 pub struct FetchContext {
@@ -53,7 +53,7 @@ pub(super) struct NewSession {
     pub(super) principal: u64,
 }
 
-/// A session that was removed because this request took it beyond a limit. The request still gets
+/// A session that was removed because this request made it exceed a limit. The request still gets
 /// its response.
 #[derive(Debug)]
 pub(super) struct OverLimitSession {
@@ -69,22 +69,22 @@ pub(super) struct PendingFetch {
     /// Distinguishes sessions that reuse one key.
     pub(super) generation: u32,
     pub(super) session_id: i32,
-    /// The request's epoch. A session that awaits another one has accepted a later request since.
+    /// The request's epoch. If the session awaits another epoch, it has accepted a later request.
     pub(super) epoch: i32,
 }
 
-/// What a request was classified as.
+/// The kind of a fetch request. Kafka has a subclass of `FetchContext` for each.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum ContextKind {
-    /// The request does not match the session that it names. The response is an error.
+    /// The request's session is unknown or does not match the request. The response is an error.
     Error,
-    /// A request of a session. It visits the session's partitions, and the response includes those
-    /// that changed.
+    /// An incremental request. It visits the session's partitions, and the response includes the
+    /// partitions that changed.
     Incremental,
-    /// A request that lists its partitions and asks for a session.
+    /// A full request that asks for a new session.
     Full,
-    /// A request that lists its partitions and wants no session.
+    /// A full request that asks for no session.
     Sessionless,
 }
 
@@ -112,7 +112,7 @@ impl FetchContext {
         )
     }
 
-    /// A request that ends its session, or has none.
+    /// A request that closes its session, or has no session.
     pub(super) fn sessionless(
         request: &FetchRequest<'_>,
         names: &impl TopicNames,
@@ -139,7 +139,7 @@ impl FetchContext {
         Self::uncached(version, Uncached::OverLimit(OverLimitSession { session_id, table }))
     }
 
-    /// What the request was classified as.
+    /// The kind of the request.
     pub const fn kind(&self) -> ContextKind {
         match self.fetch {
             Fetch::Uncached(Uncached::Error(_)) => ContextKind::Error,
@@ -173,11 +173,11 @@ impl FetchContext {
         self.version
     }
 
-    /// How many partitions the fetch is for. A visit may show fewer, since it leaves out those that
-    /// did not change.
+    /// The number of partitions in the fetch. A visit may return fewer, since it omits unchanged
+    /// partitions.
     ///
-    /// A fetch has nothing to wait for if none of these partitions can be read. The number of
-    /// visited partitions does not show that.
+    /// A fetch need not be delayed if none of these partitions can be read. Use this count for that
+    /// check, not the number of visited partitions.
     pub fn partition_count(&self) -> usize {
         match &self.fetch {
             &Fetch::OfSession(_, partitions) => partitions as usize,
@@ -204,10 +204,10 @@ impl Uncached {
 pub struct FetchPartition<'a> {
     /// The argument of [`PartitionRead::new`](super::PartitionRead::new).
     pub slot: Slot,
-    /// The topic's id; zero in a request by name.
+    /// The topic id; zero if the request uses topic names.
     pub topic_id: TopicId,
-    /// The topic's name. `None` if the metadata does not know the id: the partition has error 100,
-    /// `UNKNOWN_TOPIC_ID`.
+    /// The topic name. `None` if the metadata does not know the id: the partition then fails with
+    /// `UNKNOWN_TOPIC_ID` (100).
     pub topic: Option<&'a TopicName>,
     /// The partition's index.
     pub partition: i32,
@@ -217,7 +217,7 @@ pub struct FetchPartition<'a> {
 
 /// The partitions to read for a context, in order.
 ///
-/// Made by [`FetchCache::visit`](super::FetchCache::visit).
+/// Returned by [`FetchCache::visit`](super::FetchCache::visit).
 #[derive(Clone, Debug)]
 pub struct Visit<'a> {
     entries: &'a [Entry],
@@ -268,14 +268,14 @@ impl<'a> Iterator for Visit<'a> {
 /// Finds the slots of a context's partitions, for reads whose results are keyed by topic and
 /// partition.
 ///
-/// Made by [`FetchCache::slots`](super::FetchCache::slots). O(1), and fastest in the order of the
-/// visit.
+/// Returned by [`FetchCache::slots`](super::FetchCache::slots). A lookup is O(1), and fastest in
+/// the order of the visit.
 #[derive(Clone, Debug)]
 pub struct SlotFinder<'a> {
     table: Option<&'a PartitionTable>,
     /// The topic that was found last.
     topic: Option<u32>,
-    /// The slot after the one that was found last.
+    /// The slot after the last slot found.
     next: Slot,
 }
 
@@ -295,7 +295,7 @@ impl<'a> SlotFinder<'a> {
             Some(index) => index,
             None => *self.topic.insert(table.find_topic(key)?),
         };
-        // Partitions are read in the order of the session, which often is that of its slots.
+        // Partitions are read in the session's order, which is often slot order.
         let slot = if table.is_at(self.next, index, partition) {
             self.next
         } else {

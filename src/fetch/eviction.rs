@@ -1,4 +1,4 @@
-//! Whether there is room for a new session, and which one is evicted for it (KIP-227).
+//! Session eviction: whether a new session fits, and which session is evicted for it (KIP-227).
 
 use alloc::collections::BTreeSet;
 use core::ops::Range;
@@ -13,8 +13,8 @@ use super::table::as_u32;
 use crate::time::Monotonic;
 
 impl FetchCache {
-    /// Makes room for a new session. Returns the id range of its shard, or `None` if a limit is
-    /// reached or no session can be evicted.
+    /// Checks the limits for a new session, and evicts a session if the shard is full. Returns the
+    /// shard's id range, or `None` if a limit is reached or no session can be evicted.
     pub(super) fn make_room(
         &mut self,
         new: &NewSession,
@@ -45,12 +45,13 @@ impl FetchCache {
         Some(ids)
     }
 
-    /// The number of sessions of that principal, which is counted only if it is limited.
+    /// The session count of a principal. Always 0 unless there is a limit per principal.
     pub(super) fn sessions_of(&self, principal: u64) -> u32 {
         self.principals.get(&principal).copied().unwrap_or(0)
     }
 
-    /// The session of a full shard that is evicted for a new one of that privilege and size.
+    /// Selects the session to evict from a full shard for a new session with this privilege and
+    /// size.
     fn victim(
         &mut self,
         shard: usize,
@@ -96,8 +97,8 @@ type Rank = (bool, u32, i32);
 
 /// The orders in which the sessions of a shard are evicted.
 ///
-/// They are maintained from the time when the shard is full until it is half empty. Building them
-/// costs O(log sessions) for each session that was created since.
+/// The orders are maintained from the time when the shard is full until it is half empty. Building
+/// them costs O(log sessions) for each session that was created while they were not maintained.
 ///
 /// Using a session changes nothing here unless its size changes or its age passes the threshold.
 /// The order by last use is updated lazily: an outdated time is corrected when it would make the
@@ -120,7 +121,7 @@ struct Orders {
 /// A session's keys in the orders, while those are maintained.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct EvictionKey {
-    /// Its time in the order by use.
+    /// The session's timestamp in the order by last use.
     used: Monotonic,
     size: u32,
     is_old: bool,
@@ -205,14 +206,14 @@ impl EvictionOrder {
         }
     }
 
-    /// The first session in the order by use, if its time there makes it stale. If it was used
-    /// since, [`renew`](Self::renew) it and call this again.
+    /// Returns the least recently used session, if it is stale by its stored timestamp. If the
+    /// session was used since, [`renew`](Self::renew) it and call this again.
     pub(super) fn stale(&self, now: Monotonic) -> Option<(Monotonic, i32)> {
         let &(used, id) = self.orders.as_ref()?.uses.first()?;
         self.exceeds_threshold(used, now).then_some((used, id))
     }
 
-    /// Orders a session by its last use.
+    /// Updates a session's timestamp in the order by last use.
     pub(super) fn renew(&mut self, id: i32, eviction_key: &mut EvictionKey, last_used: Monotonic) {
         if let Some(orders) = &mut self.orders {
             orders.uses.remove(&(eviction_key.used, id));
@@ -221,7 +222,7 @@ impl EvictionOrder {
         eviction_key.used = last_used;
     }
 
-    /// The session that a new one of that privilege and size evicts, if none is stale.
+    /// The session that a new session with this privilege and size evicts if no session is stale.
     pub(super) fn displaced(
         &self,
         is_privileged: bool,

@@ -48,7 +48,7 @@ pub enum Change {
     ReplicaSelection,
     /// The follower's in-sync state, broker epoch or fencing changed.
     FollowerState,
-    /// Anything. Affects every session that has the partition.
+    /// Any change. Affects every session that has the partition.
     Unspecified,
 }
 
@@ -72,18 +72,19 @@ pub struct Marked {
     pub session_id: i32,
     /// The kind of the session's fetcher.
     pub fetcher: FetcherKind,
-    /// The time of the last request during which the partition was quiet. `None` if it was due for
-    /// a visit already. [`FetchCache::quiet_at`] explains its use.
+    /// The time of the last request during which the partition was quiet (unchanged, and so not
+    /// visited). `None` if it was due for a visit already. [`FetchCache::quiet_at`] explains its
+    /// use.
     pub quiet_at: Option<Monotonic>,
-    /// Whether a fetch of the session waits for its response: wake it, so that it visits the
+    /// Whether the session has a delayed fetch. If so, wake the fetch, so that it visits the
     /// partition.
     pub is_waiting: bool,
 }
 
 impl FetchCache {
-    /// Marks a partition as changed, in the sessions by id that have the topic with this id and in
-    /// those by name that have the topic with this name. Calls `on_marked` for each session that
-    /// the change affects.
+    /// Marks a partition as changed in all sessions that have it. Sessions that use topic ids are
+    /// matched by `topic_id`, the others by `topic`. Calls `on_marked` for each session that the
+    /// change affects.
     ///
     /// Does nothing without [`ChangeTracking::On`]. O(sessions that have partitions of the topic).
     pub fn mark(
@@ -104,7 +105,8 @@ impl FetchCache {
     }
 
     /// Makes every session visit all of its partitions once, with the next request or the next
-    /// visit. For changes whose extent the host does not know, such as new access rules. O(1).
+    /// visit. Use it if the host does not know which partitions a change affects, as with new ACLs.
+    /// O(1).
     pub const fn mark_all(&mut self) {
         self.marked_all = self.marked_all.wrapping_add(1);
     }
@@ -112,14 +114,15 @@ impl FetchCache {
     /// Returns the time of the last request during which this partition was quiet: it had nothing
     /// to report and was not visited. `None` if the partition is due for a visit or unknown. O(1).
     ///
-    /// A follower was caught up with a quiet partition at that time. The host did not read the
-    /// partition for that fetch, so its own last caught-up time may be older. A host that checks
-    /// the lag of followers queries this time for the check, and also before it is overwritten:
+    /// At that time a follower was caught up on the partition. The host did not read the partition
+    /// for that fetch, so its own `lastCaughtUpTimeMs` may be older. A host that checks follower
+    /// lag queries this time for the check, and also before it is overwritten:
     ///
-    /// - before [`begin`](Self::begin), for what a follower's request lists, forgets or closes;
+    /// - before [`begin`](Self::begin), for the partitions that a follower's request lists or
+    ///   forgets, and for those of a session that it closes;
     /// - for each partition that a [`visit`](Self::visit) returns, since it may return all of them.
     ///
-    /// A [`mark`](Self::mark) that ends the quiet time reports it: [`Marked::quiet_at`].
+    /// A [`mark`](Self::mark) of a quiet partition returns this time in [`Marked::quiet_at`].
     pub fn quiet_at(
         &self,
         session_id: i32,
@@ -139,8 +142,8 @@ impl FetchCache {
         matches!(self.config.tracking, ChangeTracking::On)
     }
 
-    /// Applies a request's changes of its session to the index of watched topics, and compacts the
-    /// session if it has shrunk.
+    /// Applies a request's session changes to the index of watched topics, and compacts the session
+    /// if it has shrunk.
     pub(super) fn apply_delta(&mut self, session_key: u32, delta: &TableDelta) {
         if self.tracks_changes() {
             for &slot in &delta.added {
@@ -185,7 +188,7 @@ impl FetchCache {
         }
     }
 
-    /// Makes marks of a partition find the session.
+    /// Adds a partition of the session to the index, so that marks of it find the session.
     fn watch(&mut self, session_key: u32, slot: Slot) {
         let Some(session) = self.sessions.get_mut(session_key) else { return };
         let Some(entry) = session.table.entry(slot) else { return };
@@ -219,8 +222,8 @@ impl Session {
         }
         let slot = self.table.find_in_topic(topic, partition)?;
         let entry = self.table.entry_mut(slot)?;
-        // If one id has two topics, one resolved and one not, the partition is marked under its
-        // own.
+        // If the table has two topics with this id, one resolved and one not, the partition is
+        // marked only through the topic that it belongs to.
         if entry.topic() != topic {
             return None;
         }
@@ -240,13 +243,13 @@ impl Session {
 #[derive(Clone, Debug)]
 pub(super) struct WatchIndex {
     topics: HashTable<WatchedTopic>,
-    /// How many of the topics are known by name.
+    /// The number of topics that are keyed by name.
     named: usize,
     watchers: Slab<Watcher>,
     hasher: FixedState,
 }
 
-/// How a mark and a session name a topic: by id, or in a session by name by name.
+/// A topic's key in the index: its id, or its name if the session uses topic names.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum WatchKey {
     Id(TopicId),
@@ -266,8 +269,8 @@ struct Watcher {
     session: u32,
     /// The topic's index in the session's table.
     topic: u32,
-    /// The bits of the session's partitions, see [`bit_of`]. Those whose bit is clear are not
-    /// there.
+    /// A one-hash Bloom filter of the session's partitions, see [`bit_of`]. A partition whose bit
+    /// is clear is not in the session.
     partitions: NonZeroU64,
     /// The next and the previous watcher of the same topic.
     next: u32,
@@ -277,14 +280,14 @@ struct Watcher {
 /// How many unused watchers an empty index keeps capacity for.
 const SPARE: usize = 16;
 
-/// One of 64 bits.
+/// The partition's bit in a 64-bit filter.
 const fn bit_of(partition: i32) -> NonZeroU64 {
     let bit = 1 << (partition.cast_unsigned() & 63);
     if let Some(bit) = NonZeroU64::new(bit) { bit } else { NonZeroU64::MIN }
 }
 
 impl WatchIndex {
-    /// The maximum number of bytes that a topic of a session takes here.
+    /// The maximum number of bytes that a topic of a session takes in this index.
     pub(super) const BYTES: usize =
         2 * size_of::<Option<Watcher>>() + (size_of::<WatchedTopic>() + 1) * 16 / 7;
 
@@ -314,7 +317,7 @@ impl WatchIndex {
         watch
     }
 
-    /// Makes one watcher follow another. Either may be none.
+    /// Links `next` after `one`. Either may be `NIL`.
     fn link(&mut self, one: u32, next: u32) {
         if let Some(one) = self.watchers.get_mut(one) {
             one.next = next;
@@ -350,7 +353,7 @@ impl WatchIndex {
         }
     }
 
-    /// The topics of sessions that may have this partition, by the topic's id and by its name.
+    /// The watchers that may have this partition, looked up by topic id and by topic name.
     #[inline]
     fn watchers(&self, id: TopicId, name: &str, partition: i32) -> impl Iterator<Item = &Watcher> {
         let by_id = self.first(id.seeded_hash(&self.hasher), |key| match key {
@@ -434,7 +437,7 @@ mod tests {
         }
     }
 
-    /// What is listed: by session and topic, its key, its number, and what it covers.
+    /// The expected watchers, by session and topic: topic key, watcher key and partitions.
     type Listed = BTreeMap<(u32, u32), (u8, u32, BTreeSet<i32>)>;
 
     fn nth(listed: &Listed, which: usize) -> Option<(u32, u32)> {

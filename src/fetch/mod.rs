@@ -14,12 +14,13 @@
 //!
 //! | term | meaning |
 //! | --- | --- |
-//! | full request | lists all partitions that the fetcher wants, and closes the session that it names; its epoch is 0 or -1 |
+//! | full request | lists all partitions that the fetcher wants, and closes the session with its session id; its epoch is 0 or -1 |
 //! | incremental request | lists the partitions to add to its session, to change and to forget; its epoch is 1 or higher |
-//! | session by id, by name | a session that a request of v13 or higher created knows topics by id (KIP-516), any other by name; this never changes |
-//! | unresolved partition | a partition whose topic id the metadata does not know (KAFKA-13111): it has error 100 until the topic is known |
-//! | privileged session | a follower's session: a consumer's evicts it only when it is stale |
+//! | session by id, by name | a session created by a request of v13 or higher uses topic ids (KIP-516), any other uses topic names; this never changes |
+//! | unresolved partition | a partition whose topic id the metadata does not know (KAFKA-13111): it fails with `UNKNOWN_TOPIC_ID` until the topic is known |
+//! | privileged session | a follower's session: a consumer's session evicts it only when it is stale |
 //! | context | a fetch between its request and its response: [`FetchContext`] |
+//! | visit | the iteration over the partitions that the host reads for a fetch: Kafka's `foreachPartition` |
 //! | report | the values that a response contains for a partition; the session stores the high watermark and log start offset |
 //! | mark | a call by which the host reports that a partition has changed |
 //!
@@ -80,16 +81,16 @@
 //! ```
 //!
 //! Reads may be passed to the third step in any order, such as the order in which concurrent reads
-//! complete. The next fetch visits the partitions that returned records last, in that order.
+//! complete. Partitions that returned records move to the end of the session, in that order.
 //!
-//! A delayed fetch reads again when it is woken. If the host marks changes, see below, it visits
-//! again too, and the last visit counts. Otherwise the first visit is enough.
+//! A delayed fetch reads again when it is woken. With change tracking, see below, it also calls
+//! `visit` again, and the last result applies. Otherwise the first visit is enough.
 //!
 //! A broker with quotas asks for the [size](FetchCache::response_size) of the response before the
 //! third step, and [throttles](FetchCache::throttle) the fetch instead if it is too large.
 //!
-//! Dropping a fetch between the steps does not undo it: the session keeps the request's lists and
-//! expects the next epoch. Nothing is lost, since the next response reports what this one did not.
+//! Dropping a fetch between the steps does not undo it: the session keeps the request's changes and
+//! expects the next epoch. Nothing is lost, since the next response reports what was not reported.
 //!
 //! `examples/fetch.rs` shows a session request by request, with both of its sides.
 //! `examples/fetch_host.rs` connects the cache to a broker with wire types of its own, asynchronous
@@ -108,7 +109,7 @@
 //! | an error | yes, each time | -1, so that the next read without an error is included too | only with records |
 //! | none of these | no | as it was | no |
 //!
-//! # Changes instead of visits
+//! # Change tracking
 //!
 //! By default a fetch visits every partition of its session, though most are unchanged. With
 //! [`ChangeTracking::On`] the host marks what changes ([`FetchCache::mark`]), and a fetch visits
@@ -125,12 +126,12 @@
 //! | topic or partition created, deleted, created again; topic id learnt | `Metadata` | yes | yes |
 //! | in-sync replicas, broker epoch or fencing of the follower changed | `FollowerState` | yes | no |
 //! | anything changed that a replica selector looks at | `ReplicaSelection` | no | yes |
-//! | access rules changed, or anything else that the reads of a session depend on | [`FetchCache::mark_all`], or another [`Profile`] | yes | yes |
+//! | ACLs changed, or anything else that the reads of a session depend on | [`FetchCache::mark_all`], or another [`Profile`] | yes | yes |
 //!
-//! The cache itself marks the partitions that a request lists. It visits a partition again while
-//! its reads return data, withhold data ([`PartitionRead::with_revisit`]), fail or redirect the
-//! fetcher, and after a fetch that reported nothing, because it was throttled, dropped, or followed
-//! by the next request.
+//! The cache itself marks the partitions that a request lists. It keeps visiting a partition while
+//! its reads return data, withhold data ([`PartitionRead::with_revisit`]), fail, or have a
+//! preferred read replica or a diverging epoch. It also revisits the partitions of a fetch that
+//! reported nothing because it was throttled, dropped, or superseded by the next request.
 
 mod cache;
 mod config;

@@ -6,14 +6,14 @@ use core::ops::Range;
 use super::read::Slot;
 use super::table::{NIL, as_u32};
 
-/// Slots, each at a position. Some positions are holes.
+/// An ordered list of slots. A removal leaves a hole, so that other slots keep their positions.
 ///
 /// Partitions are removed anywhere and appended at the end. Those that are served round-robin are
 /// removed from the front, where holes cost nothing.
 #[derive(Clone, Debug)]
 pub(super) struct Order {
     slots: Vec<u32>,
-    /// How many holes come before the first slot.
+    /// The number of holes before the first slot.
     head: usize,
     /// The position of the first element. Positions wrap around.
     first: u32,
@@ -27,12 +27,12 @@ impl Order {
         Self { slots: Vec::with_capacity(slots), head: 0, first: 0 }
     }
 
-    /// Makes room for that many slots in an empty order.
+    /// Reserves capacity for this many slots in an empty order.
     pub(super) fn reserve(&mut self, slots: usize) {
         self.slots.reserve_exact(slots);
     }
 
-    /// The bytes that it has allocated.
+    /// The allocated size in bytes.
     pub(super) fn bytes(&self) -> usize {
         self.slots.capacity() * size_of::<u32>()
     }
@@ -77,9 +77,8 @@ impl Order {
         }
     }
 
-    /// Closes the holes if there are more of them than slots, of which there are `live`. `moved` is
-    /// called with each slot that has another position then. Costs O(1) for each removal since the
-    /// last call.
+    /// Removes the holes if they outnumber the `live` slots. Calls `moved` with each slot whose
+    /// position may have changed, and its new position. Amortised O(1) per removal.
     pub(super) fn pack(&mut self, live: usize, mut moved: impl FnMut(Slot, u32)) {
         if self.slots.len() <= 2 * live + SPARE {
             return;

@@ -13,8 +13,8 @@ use crate::topic::{TopicId, TopicName};
 pub struct Slot(pub(super) u32);
 
 impl Slot {
-    /// The slot as an index. It is below the number of partitions that the context has or had, so
-    /// that a host can keep an array beside them.
+    /// The slot as an index. It is below the number of partitions that the context has or had, so a
+    /// host can index an array of its own with it.
     pub const fn as_usize(self) -> usize {
         self.0 as usize
     }
@@ -46,7 +46,7 @@ const INCLUDED: u16 = 1 << 6;
 impl PartitionRead {
     /// A read without error and, so far, without records.
     ///
-    /// Both offsets are those that the response would carry; -1 stands for an unknown one.
+    /// Both offsets are the values for the response; -1 means unknown.
     pub const fn new(slot: Slot, high_watermark: i64, log_start_offset: i64) -> Self {
         Self {
             slot,
@@ -64,56 +64,57 @@ impl PartitionRead {
         Self::new(slot, -1, -1).with_error(error)
     }
 
-    /// This read with an error. Its offsets stay as they are.
+    /// Sets the error. The offsets are unchanged.
     #[must_use]
     pub const fn with_error(mut self, error: ErrorCode) -> Self {
         self.error = error;
         self
     }
 
-    /// This read with that many bytes of records.
+    /// Sets the size of the records in bytes.
     #[must_use]
     pub const fn with_records(mut self, size_bytes: u32) -> Self {
         self.records_size = size_bytes;
         self
     }
 
-    /// This read, with a preferred read replica (KIP-392).
+    /// Records that the read has a preferred read replica (KIP-392).
     #[must_use]
     pub const fn with_preferred_replica(self) -> Self {
         self.with(PREFERRED_REPLICA)
     }
 
-    /// This read, with the epoch in which the fetcher's log diverges (KIP-595).
+    /// Records that the read has a diverging epoch (KIP-595).
     #[must_use]
     pub const fn with_diverging_epoch(self) -> Self {
         self.with(DIVERGING_EPOCH)
     }
 
-    /// This read, with the partition's leader (KIP-951), which affects only the response's size.
+    /// Records that the read has a `currentLeader` (KIP-951), which affects only the response's
+    /// size.
     #[must_use]
     pub const fn with_current_leader(self) -> Self {
         self.with(CURRENT_LEADER)
     }
 
-    /// This read, with a snapshot id, which affects only the response's size.
+    /// Records that the read has a snapshot id, which affects only the response's size.
     #[must_use]
     pub const fn with_snapshot_id(self) -> Self {
         self.with(SNAPSHOT_ID)
     }
 
-    /// This read with a list of that many aborted transactions, which affects only the response's
-    /// size. Without this call the list is null.
+    /// Sets the number of aborted transactions, which affects only the response's size. Without
+    /// this call the list is null.
     #[must_use]
     pub const fn with_aborted_transactions(mut self, count: u32) -> Self {
         self.aborted_transactions = count;
         self.with(ABORTED_TRANSACTIONS)
     }
 
-    /// This read of a partition that the session's next request visits even if nothing marks it.
+    /// Makes the session's next request visit the partition even if it is not marked.
     ///
-    /// Needed where the read withheld data (a limit, a throttle, a remote tier), and for a follower
-    /// that is not in sync.
+    /// Needed if the read withheld data (because of a size limit, a quota or tiered storage), and
+    /// for a follower that is not in the ISR.
     #[must_use]
     pub const fn with_revisit(self) -> Self {
         self.with(REVISIT)
@@ -133,7 +134,7 @@ impl PartitionRead {
         self.has(PREFERRED_REPLICA | DIVERGING_EPOCH)
     }
 
-    /// Whether it has a rare field that affects the response's size.
+    /// Whether the read has a rarely set field that affects the response's size.
     pub(super) const fn has_rare_fields(&self) -> bool {
         self.has(DIVERGING_EPOCH | CURRENT_LEADER | SNAPSHOT_ID | ABORTED_TRANSACTIONS)
     }
@@ -158,7 +159,7 @@ impl PartitionRead {
         self.log_start_offset
     }
 
-    /// How many bytes of records there are.
+    /// The size of the records in bytes.
     pub const fn records_size(&self) -> u32 {
         self.records_size
     }
@@ -173,12 +174,12 @@ impl PartitionRead {
         self.has(PREFERRED_REPLICA)
     }
 
-    /// Whether there is an epoch in which the fetcher's log diverges.
+    /// Whether there is a diverging epoch.
     pub const fn has_diverging_epoch(&self) -> bool {
         self.has(DIVERGING_EPOCH)
     }
 
-    /// Whether the partition's leader is there.
+    /// Whether there is a `currentLeader`.
     pub const fn has_current_leader(&self) -> bool {
         self.has(CURRENT_LEADER)
     }
@@ -219,7 +220,7 @@ pub struct FetchAnswer {
     pub session_id: i32,
     /// How long the fetcher is throttled, in milliseconds.
     pub throttle_time_ms: i32,
-    /// The session that was evicted to make room for the new one.
+    /// The session that was evicted to make room for the new session.
     pub evicted: Option<Evicted>,
 }
 
@@ -229,12 +230,12 @@ impl FetchAnswer {
     }
 }
 
-/// A session that was evicted for a new one.
+/// A session that was evicted for a new session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub struct Evicted {
-    /// The id that the session had. If a fetch of it waits for data, finish it now: marks do not
-    /// reach the session any more.
+    /// The id that the session had. If the session has a delayed fetch, finish that fetch now:
+    /// marks no longer reach the session.
     pub session_id: i32,
     /// The principal that created it.
     pub principal: u64,
@@ -248,9 +249,9 @@ pub struct Evicted {
 pub enum EvictionReason {
     /// It had been idle for longer than the eviction threshold.
     Stale,
-    /// It was a consumer's, and the new one is a follower's.
+    /// It was a consumer session, and the new session is a follower session.
     Unprivileged,
-    /// It was older than the eviction threshold, and the new one has more partitions.
+    /// It was older than the eviction threshold, and the new session has more partitions.
     Smaller,
 }
 

@@ -15,12 +15,12 @@ pub(super) const FIRST_VERSION_WITH_TOPIC_IDS: i16 = 13;
 pub struct FetchMetadata {
     /// The session's id; 0 for none.
     pub session_id: i32,
-    /// The session's epoch: 0 asks for a new session, -1 ends one, 1 and above continue one.
+    /// The session epoch: 0 creates a session, -1 closes the session, 1 and above continue it.
     pub epoch: i32,
 }
 
 impl FetchMetadata {
-    /// "No session" as an id.
+    /// The session id that means no session.
     pub const INVALID_SESSION_ID: i32 = 0;
     /// The epoch of a full request that asks for a session.
     pub const INITIAL_EPOCH: i32 = 0;
@@ -36,7 +36,7 @@ impl FetchMetadata {
         self.epoch == Self::INITIAL_EPOCH || self.epoch == Self::FINAL_EPOCH
     }
 
-    /// The epoch after `epoch`: 1 after 2147483647, and -1 after any negative one.
+    /// The epoch after `epoch`: 1 after 2147483647, and -1 after any negative epoch.
     pub const fn next_epoch(epoch: i32) -> i32 {
         if epoch < 0 {
             Self::FINAL_EPOCH
@@ -89,7 +89,7 @@ impl FetcherKind {
     }
 }
 
-/// The fetch parameters of one partition. [`new`](Self::new) has what a plain consumer sends.
+/// The fetch parameters of one partition. Kafka: `FetchRequest.PartitionData`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[allow(clippy::exhaustive_structs, reason = "the wire's fields, constructed by hosts")]
@@ -100,9 +100,9 @@ pub struct FetchParams {
     pub log_start_offset: i64,
     /// The maximum number of bytes to return for this partition.
     pub max_bytes: i32,
-    /// The leader epoch that the fetcher knows; a negative one counts as absent.
+    /// The fetcher's `currentLeaderEpoch`; a negative epoch counts as absent.
     pub leader_epoch: Option<i32>,
-    /// The epoch of the last record that the fetcher has; a negative one counts as absent.
+    /// The epoch of the last record that the fetcher has; a negative epoch counts as absent.
     pub last_fetched_epoch: Option<i32>,
 }
 
@@ -129,7 +129,7 @@ pub struct PartitionRequest {
     pub params: FetchParams,
 }
 
-/// The partitions that a request names under one topic.
+/// A topic of a fetch request, with its partitions.
 #[derive(Clone, Copy, Debug)]
 #[allow(clippy::exhaustive_structs, reason = "the wire's fields, constructed by hosts")]
 pub struct RequestTopic<'a> {
@@ -141,7 +141,7 @@ pub struct RequestTopic<'a> {
     pub partitions: &'a [PartitionRequest],
 }
 
-/// The partitions that a request removes from its session, under one topic.
+/// A topic of a fetch request's `forgottenTopicsData`: partitions to remove from the session.
 #[derive(Clone, Copy, Debug)]
 #[allow(clippy::exhaustive_structs, reason = "the wire's fields, constructed by hosts")]
 pub struct ForgottenTopic<'a> {
@@ -153,7 +153,7 @@ pub struct ForgottenTopic<'a> {
     pub partitions: &'a [i32],
 }
 
-/// What the reads of a request depend on, beside the parameters of each partition.
+/// The request-level settings that affect reads, in addition to each partition's parameters.
 ///
 /// If the profile differs from that of the session's previous request, all partitions are visited.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
@@ -162,15 +162,15 @@ pub struct ForgottenTopic<'a> {
 pub struct Profile {
     /// Whether the isolation level is `read_committed`.
     pub read_committed: bool,
-    /// A fingerprint that the host computes of everything else: replica id and epoch, rack and
-    /// client metadata, listener, principal, the version of its access rules.
+    /// A fingerprint, computed by the host, of everything else that affects reads: replica id and
+    /// epoch, rack and client metadata, listener, principal, the version of the ACLs.
     pub host: u64,
 }
 
 /// A fetch request, borrowed from what the host decoded.
 ///
-/// [`with_lists`](Self::with_lists) makes one of any list of partitions, and has an example. For
-/// the messages of the crate `kafka-protocol`, `wire::fetch::with_request` does it.
+/// [`with_lists`](Self::with_lists) builds a request from any list of partitions, and has an
+/// example. For the messages of the crate `kafka-protocol`, use `wire::fetch::with_request`.
 #[derive(Clone, Copy, Debug)]
 #[allow(clippy::exhaustive_structs, reason = "constructed by hosts")]
 pub struct FetchRequest<'a> {
@@ -180,7 +180,7 @@ pub struct FetchRequest<'a> {
     pub metadata: FetchMetadata,
     /// Consumer or follower.
     pub fetcher: FetcherKind,
-    /// What reads depend on beside the partitions.
+    /// The request-level settings that affect reads.
     pub profile: Profile,
     /// A key that identifies the principal: see
     /// [`with_principal_sessions_max`](super::CacheConfig::with_principal_sessions_max).
@@ -205,9 +205,9 @@ impl FetchRequest<'_> {
         }
     }
 
-    /// Calls `then` with this request and these partitions, which come one by one in wire order,
-    /// each with the id and the name of its topic. The id is used from version 13 on, the name
-    /// below.
+    /// Calls `then` with a copy of this request that has the `requested` and `forgotten`
+    /// partitions. Both iterators yield partitions in wire order, each with its topic's id and
+    /// name. The id is used from version 13 on, the name in older versions.
     ///
     /// O(partitions).
     ///
@@ -279,7 +279,7 @@ impl FetchRequest<'_> {
 
 /// A list of partitions, in which adjacent partitions of one topic are grouped.
 struct ByTopic<'t, P> {
-    /// Each topic with the end of its partitions.
+    /// Each topic with the end index of its range in `partitions`.
     topics: Vec<(TopicId, &'t str, usize)>,
     partitions: Vec<P>,
 }

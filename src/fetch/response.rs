@@ -1,8 +1,8 @@
 //! From reads to a response: which partitions it includes, what the session stores of them, and how
 //! many bytes it takes.
 //!
-//! [`inclusion`] and [`retention`] decide on one partition by plain values, for hosts that keep
-//! sessions elsewhere.
+//! [`inclusion`] and [`retention`] are pure functions of one partition, for hosts that store
+//! sessions themselves.
 
 use super::read::PartitionRead;
 use super::request::FIRST_VERSION_WITH_TOPIC_IDS;
@@ -25,12 +25,12 @@ impl Reported {
     pub const NOTHING: Self = Self { high_watermark: -1, log_start_offset: -1 };
 }
 
-/// Returns whether an incremental response includes this partition, and what has been reported of
-/// it once it was sent.
+/// Returns whether an incremental response includes this partition, and the offsets to store as
+/// reported once the response is sent.
 ///
-/// A response includes a partition that has records, an error, a preferred read replica
-/// (KAFKA-8443) or a diverging epoch, and one whose high watermark or log start offset differs from
-/// the reported one. After an error the stored high watermark is -1, so that the first read without
+/// A response includes a partition if it has records, an error, a preferred read replica
+/// (KAFKA-8443) or a diverging epoch, or if its high watermark or log start offset differs from the
+/// reported value. After an error the stored high watermark is -1, so that the first read without
 /// an error is included too (KIP-227). Kafka: `CachedPartition.maybeUpdateResponseData`.
 ///
 /// ```
@@ -45,6 +45,7 @@ impl Reported {
 ///     assert_eq!(reported.high_watermark, 9);
 /// }
 /// ```
+#[doc(alias = "maybeUpdateResponseData")]
 #[inline]
 pub fn inclusion(reported: Reported, read: &PartitionRead) -> (bool, Reported) {
     let has_failed = read.error() != ErrorCode::None;
@@ -69,23 +70,25 @@ const fn differs(reported: Reported, read: &PartitionRead) -> bool {
         || reported.log_start_offset != read.log_start_offset()
 }
 
-/// Why the session's next fetch has to visit a partition that a response has just reported.
+/// Why the session's next fetch has to revisit a partition after a response. Unrelated to log
+/// retention.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum Retention {
-    /// There is data at the fetch offset: it was returned and is not confirmed yet, or was
-    /// withheld.
+    /// There is data at the fetch offset: it was returned and the fetch offset has not advanced
+    /// yet, or it was withheld.
     Data,
     /// The partition has an error, which every response repeats.
     Error,
-    /// The fetcher is redirected, which every response repeats.
+    /// The partition has a preferred read replica or a diverging epoch, which every response
+    /// repeats.
     Redirect,
     /// The offsets that were read have not been reported yet.
     Untold,
 }
 
-/// Returns why the next fetch has to visit a partition even if nothing marks it, given the read and
-/// what has been reported since.
+/// Returns why the next fetch has to visit a partition even if it is not marked, given the read and
+/// the offsets reported after it.
 ///
 /// `None` means that another read would find nothing to report unless the partition changes.
 #[inline]
@@ -104,9 +107,9 @@ pub fn retention(reported: Reported, read: &PartitionRead) -> Option<Retention> 
 }
 
 impl PartitionTable {
-    /// Decides which of the reads an incremental response includes, and stores what it reports.
-    /// Partitions that return records move to the end of the order. `done` is called with each
-    /// entry afterwards, even with a free one.
+    /// Decides which of the reads an incremental response includes, and stores the reported
+    /// offsets. Partitions that return records move to the end of the order. `done` is then called
+    /// with each read's entry, even if the entry is free.
     ///
     /// Returns how many partitions are included although they are unchanged. Amortised O(reads).
     #[inline]
@@ -115,8 +118,8 @@ impl PartitionTable {
         reads: &mut [PartitionRead],
         mut done: impl FnMut(&mut Entry, &PartitionRead),
     ) -> usize {
-        // Partitions that return records each time are at the end already, in the order of the
-        // reads: in one run up to the end.
+        // Partitions that return records in every fetch already form one contiguous run at the end,
+        // in the order of the reads, and need not move.
         let end = self.order.end();
         let (mut runs, mut run_end, mut repeated) = (0_usize, end, 0);
         for read in &mut *reads {
@@ -160,8 +163,8 @@ impl PartitionTable {
         self.pack();
     }
 
-    /// Makes this the table of a new session: it keeps the partitions that were read, in the order
-    /// of the reads, with what the response reports. The response includes all of them.
+    /// Turns this into the table of a new session: keeps the partitions that were read, in the
+    /// order of the reads, and stores their reported offsets. The response includes all of them.
     pub(super) fn report_all(&mut self, reads: &mut [PartitionRead]) {
         let mut in_order = self.order.as_slice().iter();
         let mut is_in_order = true;
@@ -181,8 +184,8 @@ impl PartitionTable {
         }
     }
 
-    /// Puts the partitions in the order of the reads, of which the first counts if there are
-    /// several of one partition, and removes those that were not read.
+    /// Puts the partitions in the order of the reads, and removes the partitions that were not
+    /// read. If a partition was read several times, its first read sets its position.
     fn reorder(&mut self, reads: &[PartitionRead]) {
         self.order.clear();
         for entry in self.entries.iter_mut().filter(|entry| entry.is_live()) {
@@ -198,12 +201,12 @@ impl PartitionTable {
     }
 }
 
-/// From this version on lengths are varints and structs end with tags.
+/// The first flexible version: lengths are varints and structs end with tagged fields.
 const FIRST_FLEXIBLE: i16 = 12;
 /// From this version on responses have the same fields.
 const LAST: i16 = FIRST_VERSION_WITH_TOPIC_IDS;
 
-/// The bytes of each part of a response, in one version of the Fetch API.
+/// The size in bytes of each part of a response, in one version of the Fetch API.
 #[derive(Clone, Copy, Debug)]
 struct Sizes {
     is_flexible: bool,
@@ -212,13 +215,13 @@ struct Sizes {
     empty: u8,
     /// A topic without its name and its partitions.
     topic: u8,
-    /// A partition without records, and without what few partitions have.
+    /// A partition without records and without the rarely set fields.
     partition: u8,
     /// An aborted transaction.
     aborted: u8,
 }
 
-/// By version.
+/// The sizes, indexed by version.
 #[allow(clippy::indexing_slicing, clippy::cast_sign_loss, reason = "evaluated when it is compiled")]
 static SIZES: [Sizes; LAST as usize + 1] = {
     let mut sizes = [Sizes::new(0); LAST as usize + 1];
@@ -255,8 +258,8 @@ impl Sizes {
             (false, true) => 1 + 1,
             (false, false) => 2 + 4,
         };
-        // Index, error and high watermark, then what came with later versions: the last stable
-        // offset, the log start offset, the preferred replica.
+        // Index, error and high watermark, then the fields of later versions: the last stable
+        // offset, the log start offset, the preferred read replica.
         let mut partition = 14;
         if version >= 4 {
             partition += 8;
@@ -276,7 +279,7 @@ impl Sizes {
             4
         };
         if is_flexible {
-            // The tags.
+            // The tagged fields.
             empty += 1;
             topic += 1;
             partition += 1;
@@ -289,13 +292,13 @@ impl Sizes {
         Self { is_flexible, has_topic_ids, empty, topic, partition, aborted }
     }
 
-    /// What a length or count takes beyond what one below 127 does.
+    /// The extra bytes that a length or count takes, compared with a value below 127.
     #[inline]
     const fn longer(self, length: u64) -> u64 {
         if self.is_flexible && length > 126 { compact(length) - 1 } else { 0 }
     }
 
-    /// The size of the rare fields.
+    /// The size of the rarely set fields.
     #[cold]
     fn rare_fields(self, read: &PartitionRead) -> u64 {
         let aborted = read.aborted_transactions().map_or(0, u64::from);
@@ -310,11 +313,11 @@ impl Sizes {
     }
 }
 
-/// The length of a compact length or count: an unsigned varint of one more.
+/// The encoded size of a compact length or count: `count + 1` as an unsigned varint.
 #[inline]
 const fn compact(count: u64) -> u64 {
     let bits = 64 - (count + 1).leading_zeros() as u64;
-    // Bits over 7, rounded up, for up to 64 bits.
+    // `bits.div_ceil(7)`, for up to 64 bits.
     (bits * 9 + 64) >> 6
 }
 
@@ -343,7 +346,7 @@ impl PartitionTable {
     ) -> u64 {
         let sizes = Sizes::of(version);
         let (mut bytes, mut topics, mut partitions) = (0, 0, 0);
-        // The topic whose element is open, and how many partitions came before it.
+        // The current topic of the response, and the number of partitions before it.
         let (mut open, mut before) = (NIL, 0);
         for read in reads {
             let entry = self.entries.get(read.slot().as_usize());

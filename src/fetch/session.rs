@@ -1,4 +1,4 @@
-//! One live session, and how it is found.
+//! A cached session, and the lookup of sessions by id.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -18,7 +18,7 @@ use crate::time::Monotonic;
 /// A session: its cached partitions, and the properties that decide its eviction. Kafka:
 /// `FetchSession`.
 ///
-/// A request without partitions touches nothing behind `table`.
+/// A request without partitions does not dereference `table`.
 #[derive(Debug)]
 #[repr(C)]
 pub(super) struct Session {
@@ -35,7 +35,8 @@ pub(super) struct Session {
     pub(super) last_used: Monotonic,
     /// The profile of the last request.
     pub(super) profile: Profile,
-    /// The kind of the last request's sender. A session is bound only to its id.
+    /// Whether the last request came from a consumer or a follower. Any client that knows the
+    /// session id may use the session.
     pub(super) asked_by: FetcherKind,
     pub(super) uses_topic_ids: bool,
     /// Whether there may be unresolved topics.
@@ -43,7 +44,7 @@ pub(super) struct Session {
     /// `None` if the host does not mark changes.
     pub(super) visits: Option<VisitList>,
     pub(super) table: Box<PartitionTable>,
-    /// The kind of its creator. A follower's session is privileged.
+    /// Whether a consumer or a follower created the session. A follower's session is privileged.
     pub(super) fetcher: FetcherKind,
     pub(super) principal: u64,
     pub(super) created: Monotonic,
@@ -87,7 +88,7 @@ impl Session {
         bytes as u64
     }
 
-    /// Applies the lists of a request: first what it adds and alters, then what it forgets.
+    /// Applies a request: first its added and altered partitions, then its forgotten partitions.
     pub(super) fn update(
         &mut self,
         request: &FetchRequest<'_>,
@@ -130,8 +131,8 @@ impl Session {
         (epoch != 0).then_some(PendingFetch { key, generation, session_id, epoch })
     }
 
-    /// Whether this request waits for its response. It does not if a later one was accepted, or if
-    /// the request began in the cache that this one's state was exported from.
+    /// Whether this request waits for its response. False if a later request was accepted, or if
+    /// the request began in another cache, whose state this cache imported.
     #[inline]
     const fn awaits(&self, pending: &PendingFetch) -> bool {
         self.awaited == pending.epoch
@@ -139,7 +140,7 @@ impl Session {
             && self.generation == pending.generation
     }
 
-    /// Ends the wait with a response that reports nothing.
+    /// Finishes the pending request with a throttled response, which reports nothing.
     pub(super) const fn throttle(&mut self) {
         self.awaited = 0;
     }
@@ -150,8 +151,8 @@ impl Session {
         EvictionPriority { is_privileged, size, created, last_used }
     }
 
-    /// The partitions that the accepted request visits. `marked_all` counts how often all sessions
-    /// were marked.
+    /// The partitions that the accepted request visits. `marked_all` is the number of calls to
+    /// `FetchCache::mark_all`.
     #[inline]
     pub(super) fn visit(&mut self, marked_all: u64) -> Visit<'_> {
         match &mut self.visits {
@@ -160,7 +161,7 @@ impl Session {
         }
     }
 
-    /// Ends the wait with a response to these reads: see [`PartitionTable::report`].
+    /// Finishes the pending request with a response to these reads: see [`PartitionTable::report`].
     #[inline]
     pub(super) fn report(&mut self, reads: &mut [PartitionRead], marked_all: u64) -> usize {
         self.awaited = 0;
@@ -171,7 +172,7 @@ impl Session {
         }
     }
 
-    /// The session as exported.
+    /// Exports the session's state.
     pub(super) fn export(&self, marked_all: u64) -> SessionState {
         let visits = self.visits.as_ref();
         SessionState {
@@ -260,8 +261,8 @@ impl Sessions {
 
 /// The keys of sessions by id: a hash table with linear probing, at most three quarters full.
 ///
-/// The broker draws the ids at random, so there is no need to guard against chosen ones. A look-up
-/// touches one cache line.
+/// The broker generates the ids at random, so hash flooding is not a concern. A lookup touches one
+/// cache line.
 #[derive(Clone, Debug, Default)]
 pub(super) struct SessionIds {
     /// Ids with their keys. The id 0, which no session has, stands for a free cell. The length is a
@@ -273,7 +274,7 @@ pub(super) struct SessionIds {
 const FREE: (i32, u32) = (0, 0);
 
 impl SessionIds {
-    /// The maximum number of bytes that a session takes here.
+    /// The maximum number of bytes that a session takes in this table.
     pub(super) const BYTES: usize = size_of::<(i32, u32)>() * 8 / 3;
 
     /// The cell where the search for an id starts.
@@ -284,7 +285,7 @@ impl SessionIds {
         (product >> 32) as usize
     }
 
-    /// The cell that holds the id, or the free one where it belongs.
+    /// The cell that holds the id, or the free cell where it would be inserted.
     #[inline]
     fn cell(&self, id: i32) -> Option<(usize, (i32, u32))> {
         let mask = self.cells.len().wrapping_sub(1);
@@ -304,7 +305,7 @@ impl SessionIds {
         (found == id && id != 0).then_some(key)
     }
 
-    /// Adds an id that is not there.
+    /// Inserts an id, which must be absent.
     pub(super) fn insert(&mut self, id: i32, key: u32) {
         self.len += 1;
         if 4 * self.len > 3 * self.cells.len() {
@@ -332,7 +333,7 @@ impl SessionIds {
         }
     }
 
-    /// Removes an id that is there.
+    /// Removes an id, which must be present.
     pub(super) fn remove(&mut self, id: i32) {
         let Some((mut free, _)) = self.cell(id) else { return };
         self.len -= 1;
@@ -341,7 +342,8 @@ impl SessionIds {
         loop {
             at = (at + 1) & mask;
             let Some(&cell) = self.cells.get(at).filter(|&&cell| cell != FREE) else { break };
-            // It may move to the free cell unless its search starts behind that one.
+            // Backward shift: the id moves to the free cell unless its probing starts after that
+            // cell.
             let start = Self::start(cell.0) & mask;
             if at.wrapping_sub(start) & mask >= at.wrapping_sub(free) & mask {
                 self.set(free, cell);

@@ -24,11 +24,11 @@ use crate::time::Monotonic;
 /// Distributes sessions over shards, and finds the shard of a session by its id (KAFKA-9401).
 ///
 /// Shard k issues the ids from max(1, k·R) up to but not including (k + 1)·R, where R is 2147483647
-/// over the number of shards, rounded down.
+/// divided by the number of shards, rounded down.
 #[derive(Clone, Debug)]
 pub struct ShardRouter {
     shards: u32,
-    /// How many ids a shard has.
+    /// The number of session ids per shard.
     range: u32,
     counter: i32,
 }
@@ -39,7 +39,7 @@ impl ShardRouter {
         Self::new(config.shards, config.first_shard)
     }
 
-    /// The first session goes to shard `counter` modulo the number of shards, which is not 0.
+    /// The first session goes to shard `counter` modulo `shards`, which must not be 0.
     pub(super) const fn new(shards: u32, counter: i32) -> Self {
         Self { shards, range: i32::MAX.cast_unsigned() / shards, counter }
     }
@@ -70,12 +70,12 @@ impl ShardRouter {
     }
 }
 
-/// A shard of the cache, with a range of session ids. A session is evicted only for a new one of
-/// its shard.
+/// A shard of the cache, with a range of session ids. A session is evicted only for a new session
+/// in the same shard. Kafka: `FetchSessionCacheShard`.
 #[derive(Debug)]
 pub(super) struct Shard {
     pub(super) ids: Range<i32>,
-    /// How many sessions it has.
+    /// The number of sessions.
     pub(super) sessions: usize,
     pub(super) order: EvictionOrder,
     detached: DetachedSessions,
@@ -104,7 +104,7 @@ impl Shards {
         Self { all: router.ranges().map(new).collect(), first: 0, router, are_ordered: false }
     }
 
-    /// Keeps one shard. `None` if there is no such shard.
+    /// Drops all shards except this one. Returns `None` if there is no such shard.
     pub(super) fn only(&mut self, shard: usize) -> Option<()> {
         let only = self.all.drain(..).nth(shard)?;
         self.all.push(only);
@@ -121,27 +121,28 @@ impl Shards {
         self.router.shard_of(session_id)?.checked_sub(self.first)
     }
 
-    /// The index of the shard that issues this id, and how many sessions it has.
+    /// The index and the session count of the shard that issues this id.
     pub(super) fn usage(&self, session_id: i32) -> Option<(usize, usize)> {
         let index = self.index_of(session_id)?;
         Some((self.first + index, self.all.get(index)?.sessions))
     }
 
-    /// The partitions of a session that was removed while this request of it waited.
+    /// The partitions of a session that was removed while this request was pending.
     #[cold]
     pub(super) fn detached(&self, pending: &PendingFetch) -> Option<&PartitionTable> {
         self.all.get(self.index_of(pending.session_id)?)?.detached.find(pending)
     }
 
-    /// Removes and returns those partitions.
+    /// Removes and returns the partitions of a session that was removed while this request was
+    /// pending.
     #[cold]
     pub(super) fn take_detached(&mut self, pending: &PendingFetch) -> Option<Box<PartitionTable>> {
         self.get_mut(pending.session_id)?.detached.take(pending)
     }
 }
 
-/// Sessions that were removed while a fetch of theirs waited: enough of each to finish the fetch as
-/// if the session were still cached.
+/// Sessions that were removed while they had a pending fetch. Each keeps enough state to finish the
+/// fetch as if the session were still cached.
 ///
 /// Their number is limited, since a fetch whose connection was lost is never finished.
 #[derive(Debug)]
@@ -240,15 +241,15 @@ impl FetchCache {
         self.watch_all(key);
     }
 
-    /// Closes a session if it is there, like a full request that names it. A fetch of the session
-    /// that waits still gets its response.
+    /// Closes a session if it exists, like a full request with its id. A pending fetch of the
+    /// session still gets its response.
     pub fn close(&mut self, session_id: i32) {
         if let Some(key) = self.sessions.find(session_id) {
             self.remove(key, Removal::Closed);
         }
     }
 
-    /// Removes a session. Returns its table, unless a fetch of it waits, which keeps the table.
+    /// Removes a session. Returns its table, unless a pending fetch still needs the table.
     pub(super) fn remove(&mut self, key: u32, why: Removal) -> Option<Box<PartitionTable>> {
         let session = self.take(key, why)?;
         let Some(pending) = session.awaited() else { return Some(session.table) };
@@ -291,7 +292,7 @@ impl FetchCache {
     }
 }
 
-/// An id in that range that is not taken.
+/// Generates an unused session id in this range.
 fn free_id(
     ids: Range<i32>,
     random: &mut impl Random,

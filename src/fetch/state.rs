@@ -22,8 +22,8 @@ use crate::topic::{TopicId, TopicName};
 
 /// Everything that a cache keeps between fetches, except its counters.
 ///
-/// With the feature `serde` it can be stored. Every later release reads what this one wrote. Its
-/// times are those of the host's monotonic clock, which has to continue from there.
+/// With the feature `serde` it can be stored, and every later release can read it. Its times come
+/// from the host's monotonic clock, which must continue from those values after an import.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[cfg_attr(feature = "serde", serde(into = "StoredCache", from = "StoredCache"))]
@@ -46,9 +46,10 @@ pub struct SessionState {
     pub epoch: i32,
     /// Whether topics are named by id.
     pub uses_topic_ids: bool,
-    /// The kind of its creator.
+    /// Whether a consumer or a follower created the session.
     pub fetcher: FetcherKind,
-    /// The kind of the last request's sender. A session is bound only to its id.
+    /// Whether the last request came from a consumer or a follower. Any client that knows the
+    /// session id may use the session.
     pub asked_by: FetcherKind,
     /// The principal that created it.
     pub principal: u64,
@@ -56,12 +57,12 @@ pub struct SessionState {
     pub profile: Profile,
     /// When it was created.
     pub created: Monotonic,
-    /// When a request of it was last accepted.
+    /// When the session last accepted a request.
     pub last_used: Monotonic,
     /// Whether the next fetch visits all partitions. Always so without change tracking.
     pub visits_all: bool,
-    /// The time of the last request during which all unchanged partitions were quiet. `None` if
-    /// there is no such time.
+    /// The time of the last request during which all unchanged partitions were quiet (not visited).
+    /// `None` if there is no such time.
     pub quiet_at: Option<Monotonic>,
     /// The partitions in the order of the session.
     pub partitions: Vec<CachedPartition>,
@@ -72,7 +73,7 @@ pub struct SessionState {
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[allow(clippy::exhaustive_structs, reason = "constructed by hosts that keep sessions elsewhere")]
 pub struct CachedPartition {
-    /// The topic's id; zero in a session by name.
+    /// The topic id; zero if the session uses topic names.
     pub topic_id: TopicId,
     /// The topic's name. `None` while the id is unresolved.
     pub topic: Option<TopicName>,
@@ -80,7 +81,7 @@ pub struct CachedPartition {
     pub partition: i32,
     /// The fetch parameters.
     pub params: FetchParams,
-    /// What the session's responses last reported.
+    /// The offsets that the session's responses last reported.
     pub reported: Reported,
     /// Whether the next fetch visits the partition even if nothing marks it.
     pub is_changed: bool,
@@ -95,7 +96,7 @@ pub enum StateError {
     NoShard {
         /// The index.
         shard: u32,
-        /// How many shards there are, numbered from 0.
+        /// The number of shards. Indexes start at 0.
         shards: u32,
     },
     /// No shard of the cache issues this id.
@@ -104,13 +105,13 @@ pub enum StateError {
         /// The id.
         session_id: i32,
     },
-    /// Two sessions have one id.
+    /// Two sessions have the same id.
     #[error("session id {session_id} occurs twice")]
     DuplicateSession {
         /// The id.
         session_id: i32,
     },
-    /// An epoch that no live session expects.
+    /// A session's epoch is below 1.
     #[error("session {session_id} expects epoch {epoch}, below 1")]
     Epoch {
         /// The session.
@@ -118,7 +119,7 @@ pub enum StateError {
         /// The epoch.
         epoch: i32,
     },
-    /// A session by name has a partition with a topic id or without a name.
+    /// A session that uses topic names has a partition with a topic id or without a topic name.
     #[error("session {session_id} is by name, and its partition {partition} is not")]
     NotByName {
         /// The session.
@@ -126,7 +127,7 @@ pub enum StateError {
         /// The partition's index.
         partition: i32,
     },
-    /// A session has one partition twice.
+    /// A session contains a partition twice.
     #[error("session {session_id} has partition {partition} of one topic twice")]
     DuplicatePartition {
         /// The session.
@@ -139,9 +140,9 @@ pub enum StateError {
     ShardFull {
         /// The shard's index.
         shard: usize,
-        /// How many sessions it may have.
+        /// The shard's capacity in sessions.
         capacity: usize,
-        /// How many there are.
+        /// The number of sessions.
         sessions: usize,
     },
     /// A session has more partitions than the limit.
@@ -149,7 +150,7 @@ pub enum StateError {
     SessionPartitions {
         /// The session.
         session_id: i32,
-        /// How many partitions it has.
+        /// The number of partitions.
         partitions: usize,
         /// The limit.
         max: u32,
@@ -157,7 +158,7 @@ pub enum StateError {
     /// All sessions together have more partitions than the limit.
     #[error("the sessions have {partitions} partitions, over the limit of {max}")]
     CachedPartitions {
-        /// How many partitions they have.
+        /// The total number of partitions.
         partitions: u64,
         /// The limit.
         max: u64,
@@ -167,7 +168,7 @@ pub enum StateError {
     PrincipalSessions {
         /// The principal.
         principal: u64,
-        /// How many sessions it has.
+        /// The principal's session count.
         sessions: u32,
         /// The limit.
         max: u32,
@@ -177,8 +178,8 @@ pub enum StateError {
 impl FetchCache {
     /// Returns everything that the cache keeps between fetches. O(cached partitions).
     ///
-    /// Contexts belong to this cache. One that imports the state finishes them with an error, after
-    /// which their clients ask for new sessions.
+    /// Fetches in progress are not exported. A cache that imports the state finishes their contexts
+    /// with an error, after which their clients ask for new sessions.
     pub fn export(&self) -> CacheState {
         let sessions = self.sessions.iter().map(|session| session.export(self.marked_all));
         let mut sessions: Vec<_> = sessions.collect();
@@ -186,7 +187,7 @@ impl FetchCache {
         CacheState { sessions, next_shard: self.shards.router.counter() }
     }
 
-    /// A cache with this state. O(cached partitions).
+    /// Creates a cache from an exported state. O(cached partitions).
     ///
     /// # Errors
     /// The first value in `state` that is invalid with this config.
@@ -194,12 +195,12 @@ impl FetchCache {
         Self::new(config).with_state(state)
     }
 
-    /// One shard as a cache of its own ([`of_shard`](Self::of_shard)), with this state. O(cached
+    /// Creates a single-shard cache ([`of_shard`](Self::of_shard)) from an exported state. O(cached
     /// partitions).
     ///
     /// # Errors
     /// [`StateError::NoShard`], or the first value in `state` that is invalid for this shard, such
-    /// as a session of another one.
+    /// as a session of another shard.
     pub fn import_shard(
         config: CacheConfig,
         shard: u32,
@@ -255,8 +256,8 @@ impl FetchCache {
         self.insert(session);
     }
 
-    /// Sets the epoch that a session expects. Its wrap-around is two thousand million requests
-    /// away.
+    /// Sets the epoch that a session expects. Lets tests reach the wrap-around, which otherwise
+    /// takes two billion requests.
     #[doc(hidden)]
     pub fn set_session_epoch(&mut self, session_id: i32, epoch: i32) {
         let key = self.sessions.find(session_id);
@@ -267,7 +268,7 @@ impl FetchCache {
 }
 
 impl SessionState {
-    /// Validates the session by itself.
+    /// Validates the session, independently of other sessions.
     fn check(&self, partitions_max: u32, seed: u64) -> Result<(), StateError> {
         let session_id = self.id;
         if self.epoch < 1 {
@@ -301,8 +302,8 @@ impl SessionState {
     }
 }
 
-/// The stored form of a [`CacheState`]: a variant for each version that a release wrote. The newest
-/// is written, all are read.
+/// The serialized form of a [`CacheState`], with a variant for each released format version. The
+/// newest version is written, and all versions are read.
 #[cfg(feature = "serde")]
 #[derive(serde::Serialize, serde::Deserialize)]
 enum StoredCache {

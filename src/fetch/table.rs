@@ -1,5 +1,4 @@
-//! The partitions of one session, or of one full request: in their order, found by topic and
-//! partition.
+//! The ordered partitions of one session or one full request, indexed by topic and partition.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -112,12 +111,13 @@ fn stored_epoch(epoch: Option<i32>) -> i32 {
     epoch.unwrap_or(NO_EPOCH).max(NO_EPOCH)
 }
 
-/// What the lists of a request changed in a table.
+/// The changes that a request's requested and forgotten partitions made to a table.
 #[derive(Debug, Default)]
 pub(super) struct TableDelta {
     /// The slots of partitions that were added. Some may have been forgotten by the same request.
     pub(super) added: Vec<u32>,
-    /// The slots of partitions that were there before, likewise.
+    /// The slots of requested partitions that were already in the table. Some may have been
+    /// forgotten by the same request.
     pub(super) altered: Vec<u32>,
     /// The topics that lost their last partition. [`TopicTable::release`] frees their indexes.
     pub(super) emptied: Vec<u32>,
@@ -136,10 +136,10 @@ impl TableDelta {
     }
 }
 
-/// Partitions, found in O(1). Each keeps its slot while it is there.
+/// A table of partitions with O(1) lookup. A partition keeps its slot until it is removed.
 ///
 /// Slots and topic indexes have 30 bits. A table cannot outgrow them: a request has at most 2^31
-/// bytes and names a partition or topic with 16, and a session's growth is limited to 2^27.
+/// bytes, a partition or topic takes 16 of them, and a session is limited to 2^27 partitions.
 #[derive(Clone, Debug)]
 pub(super) struct PartitionTable {
     /// By slot. Some may be free.
@@ -167,9 +167,9 @@ impl PartitionTable {
         }
     }
 
-    /// The partitions that a full request lists. If one is repeated, its first position and its
-    /// last parameters count. `closed` is the table of the session that the request closed: its
-    /// memory is reused.
+    /// Builds the table of a full request. A duplicate partition keeps its first position and its
+    /// last parameters. `closed` is the table of the session that the request closed: its memory is
+    /// reused.
     pub(super) fn of_request(
         request: &FetchRequest<'_>,
         names: &impl TopicNames,
@@ -212,9 +212,9 @@ impl PartitionTable {
         for topic in request.topics {
             let key = Key::new(self.topics.uses_ids, &topic.id, topic.name);
             let hash = key.hash(&self.hasher);
-            // A topic with this key, and the one that new partitions belong to. The second has the
-            // name that the metadata knows now, which is looked up once, and only if a partition is
-            // new.
+            // `known` is any topic with this key. `current` is the topic for new partitions. It has
+            // the name from the current metadata, which is looked up once, and only if a partition
+            // is new.
             let mut known = self.topics.find(key, hash);
             let mut current = None;
             let mut partitions = topic.partitions;
@@ -290,7 +290,7 @@ impl PartitionTable {
         let slot = self.free_entry;
         if let Some(free) = self.entries.get_mut(slot as usize) {
             self.free_entry = free.position;
-            // A visit list that contains the slot keeps it.
+            // The slot may still be in the visit list, so its tracking state is kept.
             new.set_tracked(free.tracked());
             *free = new;
         }
@@ -345,7 +345,7 @@ impl PartitionTable {
         }
     }
 
-    /// Closes the holes of the order if there are more than partitions.
+    /// Removes the holes of the order if they outnumber the partitions.
     pub(super) fn pack(&mut self) {
         let entries = &mut self.entries;
         self.order.pack(self.live as usize, |slot, position| {
@@ -355,8 +355,8 @@ impl PartitionTable {
         });
     }
 
-    /// The bytes that the table takes, itself included. Names that belong to the metadata count
-    /// there.
+    /// The table's size in bytes, including the struct itself. Topic names shared with the metadata
+    /// are not counted.
     pub(super) fn bytes(&self) -> usize {
         size_of::<Self>()
             + self.entries.capacity() * size_of::<Entry>()
@@ -367,16 +367,15 @@ impl PartitionTable {
 
     /// Whether most of the memory is held for partitions or topics that are gone.
     ///
-    /// By then so many were added since the last compaction that the cost of
-    /// [`compacted`](Self::compacted) is amortised.
+    /// By then, enough entries were added since the last compaction to amortise the cost of
+    /// [`compacted`](Self::compacted).
     pub(super) fn is_sparse(&self) -> bool {
         let (topics, topic_capacity) = self.topics.usage();
         self.entries.capacity() > 4 * self.len() + SPARE
             || topic_capacity > (4 * topics + SPARE).max(self.len())
     }
 
-    /// The same partitions in as little memory as they need, with slots and topic indexes of their
-    /// own.
+    /// Returns a copy without unused capacity. Slots and topic indexes are reassigned.
     pub(super) fn compacted(&self) -> Self {
         let (topics, _) = self.topics.usage();
         let mut compact = Self {
@@ -405,7 +404,7 @@ impl PartitionTable {
         })
     }
 
-    /// Appends an exported partition that is not there.
+    /// Appends an exported partition, which must be absent.
     pub(super) fn import(&mut self, exported: &CachedPartition) {
         let key = match &exported.topic {
             Some(name) if !self.topics.uses_ids => Key::Name(name),
@@ -440,7 +439,7 @@ impl PartitionTable {
         self.index.find(hash, is_match).map(|&slot| Slot(slot))
     }
 
-    /// Whether a slot holds this partition of this topic, likewise.
+    /// Whether a slot holds this partition of this topic, whatever name the topic was resolved to.
     #[inline]
     pub(super) fn is_at(&self, slot: Slot, topic: u32, partition: i32) -> bool {
         self.entry(slot).is_some_and(|entry| {

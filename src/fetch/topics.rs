@@ -19,27 +19,27 @@ pub(super) const UNWATCHED: u32 = NIL;
 /// Up to this many topics are searched linearly, without a hash table.
 const UNINDEXED: usize = 8;
 
-/// A topic, or in a session by id the part of it that was resolved to one name: partitions of one
-/// id that were added before and after its name was known have topics of their own. A look-up finds
-/// any of them.
+/// A topic of a session. One topic id can have several `Topic`s, one for each name that it resolved
+/// to: partitions added before and after the name became known belong to different ones. A lookup
+/// by id returns any of them.
 #[derive(Clone, Debug)]
 pub(super) struct Topic {
     pub(super) id: TopicId,
     /// `None` if the id is unresolved.
     pub(super) name: Option<TopicName>,
     pub(super) hash: u32,
-    /// How many partitions it has. If none, its index is free or about to be.
+    /// The number of partitions. If 0, the topic's index is free or about to be freed.
     pub(super) partitions: u32,
     /// Whether the topic is in the list of unresolved topics.
     is_listed: bool,
     /// The key of the topic's watcher.
     pub(super) watch: u32,
-    /// Where most of the partitions are. All topics of one id have the same run.
+    /// The run that holds most of the partitions. All topics with the same id have the same run.
     pub(super) run: Run,
 }
 
 impl Topic {
-    /// How marks name the topic.
+    /// The topic's key in the index of watched topics.
     pub(super) fn watch_key(&self, uses_topic_ids: bool) -> WatchKey {
         match &self.name {
             Some(name) if !uses_topic_ids => WatchKey::Name(TopicName::clone(name)),
@@ -48,21 +48,21 @@ impl Topic {
     }
 }
 
-/// Partitions of a topic that were added one after the other in even steps, like those that one of
-/// several brokers leads. They are found without an index.
+/// Partitions of a topic in consecutive slots whose indexes have a constant stride, like the
+/// partitions that one of several brokers leads. They are found without a hash lookup.
 ///
-/// If a partition has left, its slot may hold another one.
+/// After a partition is removed, its slot may hold another partition.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Run {
     /// The slot of the first partition; the others follow.
     slot: u32,
     partition: i32,
-    /// From one partition to the next, up or down; 0 if there is no run.
+    /// The stride between partition indexes, positive or negative; 0 if there is no run.
     step: i32,
 }
 
 impl Run {
-    /// How many of these partitions make a run, from the first on.
+    /// The length of the longest prefix of `partitions` that forms a run.
     pub(super) fn length(partitions: &[PartitionRequest]) -> usize {
         let Some(first) = partitions.first().filter(|first| first.partition >= 0) else { return 0 };
         let step = Self::new(0, partitions).step;
@@ -74,7 +74,7 @@ impl Run {
         1 + rest.count()
     }
 
-    /// The run that these partitions make from this slot on.
+    /// The run of these partitions, starting at this slot.
     pub(super) fn new(slot: u32, partitions: &[PartitionRequest]) -> Self {
         let mut indexes = partitions.iter().map(|requested| requested.partition);
         let partition = indexes.next().unwrap_or(0);
@@ -90,7 +90,7 @@ impl Run {
     }
 }
 
-/// How a request names a topic.
+/// How a request identifies a topic: by id or by name.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Key<'a> {
     Id(&'a TopicId),
@@ -128,7 +128,7 @@ pub(super) struct TopicTable {
     /// A superset of the indexes of unresolved topics.
     unresolved: Vec<u32>,
     pub(super) uses_ids: bool,
-    /// The bytes of names that came with requests.
+    /// The size in bytes of the topic names copied from requests.
     name_bytes: usize,
 }
 
@@ -176,7 +176,7 @@ impl TopicTable {
         self.topics.get_mut(index as usize)
     }
 
-    /// How many topics there are, and for how many there is memory.
+    /// The number of topics, and the capacity.
     pub(super) fn usage(&self) -> (usize, usize) {
         (self.topics.len() - self.free.len(), self.topics.capacity())
     }
@@ -265,7 +265,7 @@ impl TopicTable {
         let topics = &self.topics;
         let rehash = |&index: &u32| topics.get(index as usize).map_or(0, |it| spread(it.hash));
         if self.index.is_empty() {
-            // The others were searched one by one until now.
+            // The other topics were searched linearly until now.
             for (other, topic) in topics.iter().enumerate() {
                 let other = as_u32(other);
                 if topic.partitions > 0 && other != index {
@@ -287,7 +287,8 @@ impl TopicTable {
         self.name_bytes -= self.owned(name.as_ref());
     }
 
-    /// The bytes of a name that came with a request: two reference counts and its bytes.
+    /// The heap size of a name copied from a request: two reference counts and the string. 0 for a
+    /// name shared with the metadata.
     fn owned(&self, name: Option<&TopicName>) -> usize {
         let bytes = |name: &TopicName| 2 * size_of::<usize>() + name.len().next_multiple_of(8);
         name.filter(|_| !self.uses_ids).map_or(0, bytes)
@@ -317,7 +318,7 @@ fn name_of(id: TopicId, names: &impl TopicNames) -> Option<TopicName> {
     if id.is_zero() { None } else { names.topic_name(id) }
 }
 
-/// Spreads the 32 bits that a topic keeps of its hash over the 64 that a hash table wants.
+/// Spreads a topic's stored 32-bit hash over the 64 bits that the hash table needs.
 fn spread(hash: u32) -> u64 {
     u64::from(hash).wrapping_mul(0x9e37_79b9_7f4a_7c15)
 }
@@ -347,7 +348,7 @@ mod tests {
             for (slot, requested) in (7..).zip(run) {
                 prop_assert_eq!(found.slot_of(requested.partition), Some(Slot(slot)));
             }
-            // Two partitions that are not negative always make a run, unless they are one.
+            // Two non-negative partitions always form a run, unless they are equal.
             let is_one = rest.first().is_none_or(|next| next.partition < 0 || next.partition == first);
             prop_assert!(run.len() >= 2 || first < 0 || is_one);
         }

@@ -9,7 +9,7 @@ use super::state::SessionState;
 use super::table::{Entry, PartitionTable, as_u32};
 use crate::time::Monotonic;
 
-/// What the next fetch has to do with a partition, or with all of a session.
+/// The change tracking state of a partition, or of a whole session.
 ///
 /// | state | listed | after a mark | after a visit | after a response that leaves nothing to report | after one that leaves something |
 /// | --- | --- | --- | --- | --- | --- |
@@ -18,9 +18,9 @@ use crate::time::Monotonic;
 /// | `Due` | yes | `Marked` | `Due` | `Settled` | `Due` |
 /// | `Marked` | yes | `Marked` | `Due` | `Marked` | `Marked` |
 ///
-/// The list is that of [`VisitList`]. A response reports what was read after the visit, so it never
-/// settles a mark that came after the visit. A visit of the whole session leaves `Settled` as it
-/// is, and the response to it makes everything `Quiet` that it leaves nothing of.
+/// "Listed" means in the [`VisitList`]. A response reports what was read after the visit, so it
+/// never clears a mark that came after the visit. A visit of the whole session leaves `Settled`
+/// unchanged, and its response makes every partition `Quiet` that has nothing left to report.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub(super) enum Tracked {
@@ -51,7 +51,7 @@ pub(super) struct VisitList {
     all: Tracked,
     /// The time of the last request during which every quiet partition was quiet.
     quiet_at: Option<Monotonic>,
-    /// How often all sessions had been marked when this one was last looked at.
+    /// The number of calls to `FetchCache::mark_all` that this session has observed.
     marked_all: u64,
 }
 
@@ -76,8 +76,8 @@ impl VisitList {
         2 * table.entries.len() * size_of::<u32>()
     }
 
-    /// Whether the next fetch visits all partitions. `marked_all` counts how often all sessions
-    /// were marked.
+    /// Whether the next fetch visits all partitions. `marked_all` is the number of calls to
+    /// `FetchCache::mark_all`.
     pub(super) const fn is_all(&self, marked_all: u64) -> bool {
         self.all.is_due() || self.marked_all != marked_all
     }
@@ -104,7 +104,8 @@ impl VisitList {
         self.slots = due(table).collect();
     }
 
-    /// Marks a partition. If it was quiet until now, returns the last request during which it was.
+    /// Marks a partition. If it was quiet until now, returns the time of the last request during
+    /// which it was quiet.
     #[inline]
     pub(super) fn mark(&mut self, slot: Slot, entry: &mut Entry) -> Option<Monotonic> {
         let was_quiet = entry.tracked() == Tracked::Quiet;
@@ -164,7 +165,7 @@ impl VisitList {
         Visit::of_slots(table, &self.slots)
     }
 
-    /// Reports like [`PartitionTable::report`], and lists what the next fetch has to visit.
+    /// Like [`PartitionTable::report`], and also updates the list of partitions for the next fetch.
     #[inline(never)]
     pub(super) fn report(
         &mut self,
@@ -174,7 +175,7 @@ impl VisitList {
     ) -> usize {
         self.observe(marked_all);
         match self.all {
-            // All are visited again.
+            // The next fetch visits all partitions anyway.
             Tracked::Marked => table.report_untracked(reads),
             Tracked::Due => {
                 let live = table.entries.iter_mut().filter(|entry| entry.is_live());
@@ -210,8 +211,8 @@ impl VisitList {
         })
     }
 
-    /// Lists what is due, after a response to a visit of all partitions. None was quiet during that
-    /// request.
+    /// Rebuilds the list from the due partitions, after the response to a visit of all partitions.
+    /// No partition was quiet during that request.
     fn settle_all(&mut self, table: &mut PartitionTable) {
         self.all = Tracked::Quiet;
         self.quiet_at = None;

@@ -1,4 +1,4 @@
-//! An append between its decision and its commit.
+//! An append between its validation and its commit.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -15,18 +15,18 @@ use super::verification::Guard;
 use crate::time::Timestamp;
 use crate::transaction_version::TransactionVersion;
 
-/// Batches that are written together, and what they will change.
+/// Batches that are written together, and their pending changes to the producer state.
 ///
-/// [`ProducerStates::begin`] makes it, [`ProducerStates::push`] decides on one batch after the
-/// other, and [`ProducerStates::commit`] follows the log's write. It borrows nothing: it may wait,
-/// and move to another thread. Dropping it is a clean abort.
+/// [`ProducerStates::begin`] creates it, [`ProducerStates::push`] validates each batch, and
+/// [`ProducerStates::commit`] applies the changes after the log write. It borrows nothing, so it
+/// may be held across a wait or moved to another thread. Dropping it is a clean abort.
 #[derive(Debug)]
 #[must_use = "an append that is not committed changes nothing"]
 pub struct Append {
     pub(super) origin: Origin,
     pub(super) guard: Option<Guard>,
     pub(super) transaction_version: Option<TransactionVersion>,
-    /// The revision of the producers when it was begun.
+    /// The revision of the producer state when the append began.
     pub(super) revision: u64,
     /// The offset after the last batch; below 0 without batches.
     pub(super) end_offset: i64,
@@ -46,14 +46,14 @@ impl Append {
         }
     }
 
-    /// Presents the guard of the verification that the append waited for.
+    /// Sets the verification guard (KIP-890) of the verification that the append waited for.
     pub const fn with_guard(mut self, guard: Option<Guard>) -> Self {
         self.guard = guard;
         self
     }
 
     /// Sets the level of the feature `transaction.version` at which the markers were written.
-    /// Required of a coordinator's markers; unknown for what is replicated or read back.
+    /// Required for a coordinator's markers; unknown for replicated or replayed batches.
     pub const fn with_transaction_version(mut self, version: TransactionVersion) -> Self {
         self.transaction_version = Some(version);
         self
@@ -64,12 +64,12 @@ impl Append {
         self.origin
     }
 
-    /// The offset after the last accepted batch; `None` without one.
+    /// The offset after the last accepted batch; `None` if no batch was accepted.
     pub const fn end_offset(&self) -> Option<i64> {
         if self.end_offset < 0 { None } else { Some(self.end_offset) }
     }
 
-    /// Copies of the producers that change, if there is more than one batch.
+    /// The staged copies of the changed producers, if there is more than one batch.
     pub(super) fn stage(&self) -> Option<&Stage> {
         match &self.staged {
             Staged::Many(stage) => Some(stage),
@@ -78,10 +78,10 @@ impl Append {
     }
 }
 
-/// An append that borrows the producers until it is committed, so that its commit cannot fail.
+/// An append that borrows the producer state until it is committed, so that its commit cannot fail.
 ///
-/// [`ProducerStates::append`] makes it, for hosts that hold the lock of a log while they write to
-/// it. Dropping it is a clean abort.
+/// Returned by [`ProducerStates::append`], for hosts that hold the log's lock during the write.
+/// Dropping it is a clean abort.
 #[derive(Debug)]
 #[must_use = "an append that is not committed changes nothing"]
 pub struct HeldAppend<'a> {
@@ -106,8 +106,8 @@ impl<'a> HeldAppend<'a> {
         self
     }
 
-    /// Decides on the next batch, as [`ProducerStates::push`] does. Allocates nothing once there
-    /// was an append of as many batches.
+    /// Validates the next batch, like [`ProducerStates::push`]. Allocates nothing if an earlier
+    /// append had as many batches.
     ///
     /// # Errors
     /// [`ProducerAppendError`].
@@ -119,33 +119,32 @@ impl<'a> HeldAppend<'a> {
         self.states.push(&mut self.append, batch)
     }
 
-    /// The producers that change, each with its entry as it will be. See
-    /// [`ProducerStates::staged`].
+    /// The changed producers, each with its entry after the commit. See [`ProducerStates::staged`].
     pub fn staged(&self) -> impl Iterator<Item = (i64, ProducerEntry)> {
         self.states.staged(&self.append)
     }
 
-    /// Follows the log's write, as [`ProducerStates::commit`] does.
+    /// Applies the changes after the log write, like [`ProducerStates::commit`].
     pub fn commit(self, now: Timestamp) {
         let committed = self.states.commit(self.append, now);
         debug_assert_eq!(committed, Ok(()), "nothing else could change the producers");
     }
 }
 
-/// What an append will change of producers.
+/// An append's pending changes to the producer state.
 #[derive(Debug)]
 pub(super) enum Staged {
     Nothing,
     /// One batch, the usual case, is applied in place.
     One(Step),
-    /// Several are applied to copies.
+    /// Several batches are applied to copies of the entries.
     Many(Box<Stage>),
 }
 
-/// An accepted batch, packed, as an append is moved into its commit.
+/// An accepted batch in packed form, since the append is moved into `commit`.
 ///
-/// It is made of single fields. The caller has just written the batch so, and reading it back in
-/// larger pieces would wait for those writes.
+/// It is copied field by field. The caller has just written the batch's fields, and wider loads
+/// would stall on those stores.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Step {
     pub(super) producer_id: i64,
@@ -159,7 +158,7 @@ pub(super) struct Step {
     epoch: i16,
     kind: Kind,
     position: Option<Position>,
-    /// The verification that ends with the batch.
+    /// The guard of the verification that this batch completes.
     pub(super) verified: Option<Guard>,
 }
 
@@ -239,11 +238,11 @@ impl Step {
 #[derive(Debug, Default)]
 pub(super) struct Stage {
     pub(super) producers: Vec<StagedProducer>,
-    /// Where each one is in `producers`.
+    /// Each producer's index in `producers`.
     by_id: HashMap<i64, usize, FixedState>,
-    /// How many of them are new.
+    /// The number of new producers in `producers`.
     pub(super) new: usize,
-    /// How many more of the others have a transaction open than before.
+    /// The change in the number of existing producers that have an open transaction.
     pub(super) open: isize,
     pub(super) started: Vec<OngoingTransaction>,
     pub(super) completed: Vec<CompletedTransaction>,
@@ -254,7 +253,7 @@ pub(super) struct StagedProducer {
     pub(super) id: i64,
     pub(super) slot: Option<u32>,
     pub(super) entry: ProducerEntry,
-    /// The verification that ends.
+    /// The guard of the verification that the append completes.
     pub(super) verified: Option<Guard>,
 }
 
@@ -295,7 +294,7 @@ impl Stage {
         }
     }
 
-    /// Empties it for the next append.
+    /// Clears the stage for the next append.
     pub(super) fn clear(&mut self) {
         self.producers.clear();
         self.producers.shrink_to(KEPT);

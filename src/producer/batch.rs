@@ -1,4 +1,4 @@
-//! What the decision needs of a record batch, and how it is read from the batch's bytes.
+//! The fields of a record batch that validation needs, and how they are parsed from its bytes.
 
 use core::cmp::Ordering;
 
@@ -7,44 +7,47 @@ use crate::codec::{
 };
 use crate::time::Timestamp;
 
-/// The origin of the append.
+/// The origin of an append. Kafka: `AppendOrigin`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[allow(clippy::exhaustive_enums, reason = "Kafka's AppendOrigin")]
+#[doc(alias = "AppendOrigin")]
 pub enum Origin {
     /// A producer, through a produce request to the leader.
     Client,
     /// A group, share or transaction coordinator on the leader.
     Coordinator,
-    /// The leader, through this follower's fetches; or the log itself, when it is read back.
+    /// The leader, through this follower's fetches; or the log itself, when it is replayed.
     Replication,
     /// The leader of the metadata log.
     RaftLeader,
 }
 
-/// How a transaction ends.
+/// The type of a transaction marker. Kafka: `ControlRecordType`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[allow(clippy::exhaustive_enums, reason = "committed or not")]
+#[doc(alias = "ControlRecordType")]
 pub enum MarkerKind {
-    /// Its records do not count.
+    /// The transaction is aborted.
     Abort,
-    /// Its records count.
+    /// The transaction is committed.
     Commit,
 }
 
-/// The control record that ends a transaction.
+/// The control record that ends a transaction. Kafka: `EndTransactionMarker`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[allow(clippy::exhaustive_structs, reason = "Kafka's EndTransactionMarker and its timestamp")]
+#[doc(alias = "EndTransactionMarker")]
 pub struct EndMarker {
     /// How the transaction ends.
     pub kind: MarkerKind,
     /// The epoch of the transaction coordinator that wrote the marker: 0 and above from a
-    /// coordinator, any number in a log.
+    /// coordinator, any value when read from a log.
     pub coordinator_epoch: i32,
     /// The record's timestamp, not the batch's.
     pub timestamp: Timestamp,
 }
 
-/// What a batch holds.
+/// The content of a batch: data records, or a transaction marker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[allow(clippy::exhaustive_enums, reason = "data or control")]
 pub enum Content {
@@ -52,22 +55,23 @@ pub enum Content {
     Data {
         /// The sequence of the first record; -1 if the records have none.
         base_sequence: i32,
-        /// The highest timestamp of the records, or the append time if the topic keeps that
-        /// instead.
+        /// The highest timestamp of the records, or the append time if the topic uses
+        /// `LogAppendTime`.
         max_timestamp: Timestamp,
         /// Whether the batch belongs to a transaction.
         is_transactional: bool,
     },
-    /// The end of a transaction.
+    /// A transaction marker.
     Marker(EndMarker),
-    /// The header of a marker whose record the log cleaner removed.
+    /// An empty control batch: the log cleaner removed the marker record and kept the header.
     EmptiedMarker {
         /// The highest timestamp in the header; -1 if there is none.
         max_timestamp: Timestamp,
     },
 }
 
-/// Where a batch lies in the log's files. Kept for the host and never interpreted.
+/// The physical position of a batch in the log, as in Kafka's `LogOffsetMetadata`. Stored for the
+/// host and never interpreted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[allow(
@@ -81,7 +85,8 @@ pub struct Position {
     pub byte: i32,
 }
 
-/// The header of a batch with the offsets that the log gives to it. Of a marker, its record too.
+/// The header of a batch with the offsets that the log assigns to it. For a marker, also its
+/// control record.
 ///
 /// [`RecordBatch::producer_batch_at`] reads it from the bytes of a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -95,14 +100,15 @@ pub struct ProducerBatch {
     pub base_offset: i64,
     /// The offset of the last record, at most 2147483647 above the first.
     pub last_offset: i64,
-    /// Records, or the end of a transaction.
+    /// Data records, or a transaction marker.
     pub content: Content,
-    /// Where the batch will lie, if the host wants to know where the first unstable batch is.
+    /// The position at which the batch will be written, if the host needs the position of the first
+    /// unstable offset.
     pub position: Option<Position>,
 }
 
 impl ProducerBatch {
-    /// The last offset less the first, if both are legal.
+    /// The last offset minus the base offset, if both are valid.
     #[inline]
     pub(super) fn offset_delta(&self) -> Option<i32> {
         let delta = self.last_offset.checked_sub(self.base_offset)?;
@@ -110,7 +116,7 @@ impl ProducerBatch {
         i32::try_from(delta).ok().filter(|_| is_legal)
     }
 
-    /// Whether the batch belongs to a transaction, as data or as its end.
+    /// Whether the batch belongs to a transaction, as data or as its marker.
     pub const fn is_transactional(&self) -> bool {
         !matches!(self.content, Content::Data { is_transactional: false, .. })
     }
@@ -134,7 +140,8 @@ impl ProducerBatch {
 /// The highest sequence. 0 follows it.
 pub const MAX_SEQUENCE: i32 = i32::MAX;
 
-/// The sequence of a batch that has none: one without a producer, a marker, or a commit of offsets.
+/// The sequence of a batch that has none: a batch without a producer, a marker, or a transactional
+/// offset commit.
 pub const NO_SEQUENCE: i32 = -1;
 
 /// The sequence `by` records after `sequence`, for a `by` of 0 and above. Never panics.
@@ -151,7 +158,7 @@ pub const fn increment(sequence: i32, by: i32) -> i32 {
 
 /// The sequence `by` records before `sequence`, for a `by` of 0 and above. Never panics.
 ///
-/// 0 records before -1 is 2147483647, as in Kafka. No decision depends on it.
+/// `decrement(-1, 0)` is 2147483647, as in Kafka. No validation depends on it.
 pub const fn decrement(sequence: i32, by: i32) -> i32 {
     sequence.wrapping_sub(by) & MAX_SEQUENCE
 }
@@ -161,8 +168,9 @@ pub const fn last_sequence(base_sequence: i32, offset_delta: i32) -> i32 {
     if base_sequence < 0 { NO_SEQUENCE } else { increment(base_sequence, offset_delta) }
 }
 
-/// Whether a batch that starts at `next` continues one that ends at `last`. After a `last` of -1,
-/// the sequence must be 0.
+/// Whether a batch with base sequence `next` is in sequence after a batch with last sequence
+/// `last`. After a `last` of -1, `next` must be 0.
+#[doc(alias = "inSequence")]
 pub const fn follows(last: i32, next: i32) -> bool {
     if last == MAX_SEQUENCE {
         return next == 0;
@@ -170,11 +178,11 @@ pub const fn follows(last: i32, next: i32) -> bool {
     next == last + 1
 }
 
-/// Compares two sequences around the wrap: `one` is less if it is 1 to 2^30 records before `other`.
-/// -1 is less than every sequence.
+/// Compares two sequences with wrap-around: `one` is less if it is 1 to 2^30 records before
+/// `other`. -1 is less than every sequence.
 ///
-/// Deviation: Kafka compares plain integers. A producer with a pending batch on each side of the
-/// wrap then has the first one refused forever.
+/// Deviation: Kafka compares plain integers. If a producer has a pending batch on each side of the
+/// wrap-around, Kafka rejects the first batch forever.
 pub const fn compare(one: i32, other: i32) -> Ordering {
     if one == other {
         return Ordering::Equal;
@@ -191,12 +199,12 @@ const ABORT: i16 = 0;
 const COMMIT: i16 = 1;
 
 impl RecordBatch<'_> {
-    /// What [`ProducerStates::push`](super::ProducerStates::push) decides on, at the offset in the
-    /// bytes: for a batch that is replicated or read back. O(1).
+    /// Returns the input of [`ProducerStates::push`](super::ProducerStates::push), using the base
+    /// offset in the header: for a replicated or replayed batch. O(1).
     ///
-    /// A control batch of a producer is read as the end of a transaction. One without a producer is
-    /// of the metadata quorum: it is returned as data without a producer, and its records are not
-    /// read.
+    /// A control batch with a producer id is parsed as a transaction marker. A control batch
+    /// without one belongs to the metadata quorum: it is returned as data without a producer, and
+    /// its records are not read.
     ///
     /// # Errors
     /// [`RecordBatchError`], if a control batch of a producer does not end a transaction.
@@ -204,11 +212,11 @@ impl RecordBatch<'_> {
         self.producer_batch_at(self.header().base_offset)
     }
 
-    /// The same at the offset that the log gives to the batch: for a batch from a client or
-    /// coordinator.
+    /// Like [`producer_batch`](Self::producer_batch), with the base offset that the log assigns:
+    /// for a batch from a client or coordinator.
     ///
     /// # Errors
-    /// Those of [`producer_batch`](Self::producer_batch), and [`RecordBatchError::Offsets`].
+    /// The errors of [`producer_batch`](Self::producer_batch), and [`RecordBatchError::Offsets`].
     pub fn producer_batch_at(&self, base_offset: i64) -> Result<ProducerBatch, RecordBatchError> {
         let header = self.header();
         header.check_offsets(base_offset)?;
@@ -241,7 +249,7 @@ impl RecordBatch<'_> {
         }
         let mut records = self.records()?;
         let marker = records.next().transpose()?.map(|record| end_marker(&record)).transpose()?;
-        // Whether something follows.
+        // Fails if bytes follow the record.
         records.next().transpose()?;
         Ok(marker)
     }
@@ -263,7 +271,7 @@ fn end_marker(record: &Record<'_>) -> Result<EndMarker, RecordBatchError> {
     Ok(EndMarker { kind, coordinator_epoch, timestamp: record.timestamp })
 }
 
-/// The fields behind the version.
+/// Checks the version prefix, and returns a reader of the fields after it.
 fn versioned<'a>(
     bytes: Option<&'a [u8]>,
     field: &'static str,
@@ -276,8 +284,8 @@ fn versioned<'a>(
     Ok(reader)
 }
 
-/// The bytes of a marker's record: its length, attributes, timestamp and offset deltas, a key of 4
-/// bytes and a value of 6, each behind its length, and no headers.
+/// The size of a marker's record: its length, attributes, timestamp and offset deltas, a
+/// length-prefixed key of 4 bytes and value of 6 bytes, and no headers.
 const MARKER_RECORD: usize = 17;
 
 /// Returns the control batch that ends a transaction of that producer, equal to what Kafka's

@@ -1,4 +1,4 @@
-//! How the producers of a partition are kept, and for how long.
+//! The config of a partition's producer state: expiration, verification and limits.
 
 use core::time::Duration;
 
@@ -11,12 +11,13 @@ use super::verification::Guard;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 #[allow(clippy::exhaustive_enums, reason = "the record's time or the host's")]
 pub enum ExpiryTime {
-    /// The timestamp of its last batch or marker, as in Kafka. In topics with the producers'
-    /// timestamps, an old one lets a producer expire at once, and a future one keeps it forever.
+    /// The timestamp of its last batch or marker, as in Kafka. In `CreateTime` topics, an old
+    /// timestamp lets a producer expire at once, and a future timestamp keeps it forever.
     #[default]
     Record,
-    /// The host's time at its last batch or marker. Snapshots do not hold it: after loading, it is
-    /// the record's timestamp, or the time of loading if that is earlier.
+    /// The host's time when its last batch or marker was appended. Snapshots do not store this
+    /// time: after loading, it is the record's timestamp, or the time of loading if that is
+    /// earlier.
     Append,
 }
 
@@ -40,7 +41,7 @@ pub struct ProducerConfig {
 #[allow(missing_docs, reason = "the message explains the fields")]
 #[non_exhaustive]
 pub enum ProducerConfigError {
-    /// A number is out of its range.
+    /// A value is out of range.
     #[error("{name} is {value}, not in {min}..={max}")]
     OutOfRange { name: &'static str, value: i64, min: i64, max: i64 },
 }
@@ -62,7 +63,7 @@ impl Default for ProducerConfig {
 }
 
 impl ProducerConfig {
-    /// How long producers without an open transaction are remembered after their last batch, and
+    /// Sets how long producers without an open transaction are kept after their last batch, and
     /// verifications after they were started: Kafka's `producer.id.expiration.ms`. One day by
     /// default (KIP-854). [`Duration::MAX`] keeps them forever.
     #[must_use]
@@ -71,7 +72,8 @@ impl ProducerConfig {
         self
     }
 
-    /// The same in milliseconds, in the range of Kafka's config: 0 to 2147483647, which is 24 days.
+    /// Sets the expiration in milliseconds, in the range of Kafka's config: 0 to 2147483647 (24
+    /// days).
     ///
     /// # Errors
     /// [`ProducerConfigError::OutOfRange`].
@@ -101,30 +103,30 @@ impl ProducerConfig {
         Ok(self)
     }
 
-    /// The time from which a producer's age is counted. The record's by default.
+    /// Sets the time from which a producer's age is counted. The record timestamp by default.
     #[must_use]
     pub const fn with_expiry_time(mut self, expiry_time: ExpiryTime) -> Self {
         self.expiry_time = expiry_time;
         self
     }
 
-    /// At which sequence unknown producers may start. At any by default.
+    /// Sets the sequence at which an unknown producer may start. Any sequence by default.
     #[must_use]
     pub const fn with_first_sequence(mut self, first_sequence: FirstSequence) -> Self {
         self.first_sequence = first_sequence;
         self
     }
 
-    /// The most producers of the partition, and the most pending verifications, 1 and above. No
-    /// limit by default.
+    /// Sets the maximum number of producers of the partition, and of pending verifications: 1 and
+    /// above. No limit by default.
     ///
-    /// When a new producer would exceed it, those that would expire first are forgotten as if they
-    /// had: one in sixteen of the limit, but at least one.
-    /// [`next_forgotten`](super::ProducerStates::next_forgotten) names them. A producer with an
-    /// open transaction is never forgotten. If all have one, a new producer is refused
+    /// When a new producer would exceed the limit, the producers that would expire first are
+    /// evicted: a sixteenth of the limit, but at least one.
+    /// [`next_forgotten`](super::ProducerStates::next_forgotten) returns their ids. A producer with
+    /// an open transaction is never evicted. If all producers have one, a new producer is rejected
     /// ([`TooManyProducers`](super::ProducerAppendError::TooManyProducers)). A follower accepts it,
-    /// as its leader did: until transactions end, there are more producers than the limit. The same
-    /// can happen after loading.
+    /// as its leader did, and exceeds the limit until transactions end. The same can happen after
+    /// loading.
     ///
     /// # Errors
     /// [`ProducerConfigError::OutOfRange`].
@@ -138,8 +140,8 @@ impl ProducerConfig {
         Ok(self)
     }
 
-    /// Whether [`ProducerStates::next_forgotten`](super::ProducerStates::next_forgotten) names the
-    /// producers that were forgotten. Off by default.
+    /// Sets whether [`ProducerStates::next_forgotten`](super::ProducerStates::next_forgotten)
+    /// returns the ids of removed producers. Off by default.
     ///
     /// Their ids are kept until the host asks for them, 8 bytes each.
     #[must_use]
@@ -148,18 +150,19 @@ impl ProducerConfig {
         self
     }
 
-    /// The guard of the first verification. Number 1 by default.
+    /// Sets the guard of the first verification. 1 by default.
     ///
-    /// A host that replaces the state of a partition while verifications are in progress sets one
-    /// that the old state did not reach. Kafka has one counter for all partitions of a process.
+    /// A host that replaces the state of a partition while verifications are in progress sets a
+    /// guard that the old state never issued. Kafka has one counter for all partitions of a
+    /// process.
     #[must_use]
     pub const fn with_first_guard(mut self, guard: Guard) -> Self {
         self.first_guard = guard;
         self
     }
 
-    /// The seed of the hash tables. Clients choose the keys, so draw it at random. 0 by default. No
-    /// response depends on it.
+    /// Sets the seed of the hash tables, by default 0. Use a random seed, since clients choose the
+    /// keys (hash flooding). No response depends on it.
     #[must_use]
     pub const fn with_hash_seed(mut self, seed: u64) -> Self {
         self.hash_seed = seed;
@@ -167,7 +170,7 @@ impl ProducerConfig {
     }
 
     /// Checks that producers are kept long enough to detect a duplicate: as in Kafka, the
-    /// expiration must be at least 1 ms. The setters check all else. Call it at startup.
+    /// expiration must be at least 1 ms. The setters validate everything else. Call it at startup.
     ///
     /// # Errors
     /// [`ProducerConfigError::OutOfRange`].

@@ -1,5 +1,4 @@
-//! What is remembered of one producer, how an accepted batch changes it, and the bytes in which a
-//! host stores it.
+//! The state of one producer, how an accepted batch changes it, and its serialized form.
 
 use alloc::vec::Vec;
 use core::fmt;
@@ -16,14 +15,14 @@ use crate::time::Timestamp;
 /// The epoch of an unknown producer.
 pub(super) const NO_EPOCH: i16 = -1;
 
-/// The first offset of no transaction, in memory and in snapshots.
+/// The offset that means "none", in memory and in snapshots.
 pub(super) const NO_OFFSET: i64 = -1;
 
-/// What is remembered of one producer: Kafka's `ProducerStateEntry`.
+/// The state of one producer: Kafka's `ProducerStateEntry`.
 ///
-/// A plain value of some 150 bytes. Hosts that keep producers in storage of their own read it with
-/// [`from_bytes`](Self::from_bytes), let [`judge`](super::judge()) decide on a batch, change it
-/// with [`apply`](Self::apply), and write it in the same transaction as the batch.
+/// A plain value of about 150 bytes. Hosts that keep producers in storage of their own read it with
+/// [`from_bytes`](Self::from_bytes), validate a batch with [`judge`](super::judge()), update the
+/// entry with [`apply`](Self::apply), and write it atomically with the batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[cfg_attr(
@@ -31,21 +30,22 @@ pub(super) const NO_OFFSET: i64 = -1;
     serde(into = "super::export::StoredEntry", from = "super::export::StoredEntry")
 )]
 #[repr(C)]
+#[doc(alias = "ProducerStateEntry")]
 pub struct ProducerEntry {
     // The epoch is read first, and then the fields that identify a retry.
     epoch: i16,
     coordinator_epoch: i32,
     window: BatchWindow,
     last_timestamp: Timestamp,
-    /// -1: no transaction is open.
+    /// The first offset of the open transaction; -1 if none is open.
     transaction: i64,
 }
 
-/// What an applied batch means for transactions.
+/// How an applied batch changed its producer's transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[allow(clippy::exhaustive_enums, reason = "a batch starts one, ends one, or neither")]
 pub enum TransactionChange {
-    /// No transaction started or ended, or an empty one ended.
+    /// No transaction started or ended, or an empty transaction ended.
     Unchanged,
     /// A transaction started. Its first offset is the base offset of the batch.
     Started,
@@ -54,7 +54,7 @@ pub enum TransactionChange {
 }
 
 impl ProducerEntry {
-    /// A producer of which nothing is known.
+    /// The entry of an unknown producer.
     pub const UNKNOWN: Self = Self {
         epoch: NO_EPOCH,
         coordinator_epoch: -1,
@@ -63,8 +63,8 @@ impl ProducerEntry {
         transaction: NO_OFFSET,
     };
 
-    /// An entry of these values. The epochs are -1 and above. `current_transaction` is the first
-    /// offset of the open transaction; a negative one means that none is open.
+    /// Creates an entry. The epochs are -1 and above. `current_transaction` is the first offset of
+    /// the open transaction; a negative offset means that none is open.
     pub const fn new(
         epoch: i16,
         coordinator_epoch: i32,
@@ -79,7 +79,7 @@ impl ProducerEntry {
         Self { epoch, coordinator_epoch, window, last_timestamp, transaction }
     }
 
-    /// Whether nothing is known of the producer. Any epoch and sequence of it is then accepted.
+    /// Whether the producer is unknown. Any epoch and sequence is then accepted.
     pub const fn is_unknown(&self) -> bool {
         self.epoch == NO_EPOCH
     }
@@ -95,6 +95,7 @@ impl ProducerEntry {
     }
 
     /// The first offset of the open transaction.
+    #[doc(alias = "currentTxnFirstOffset")]
     pub const fn current_transaction(&self) -> Option<i64> {
         if self.transaction < 0 { None } else { Some(self.transaction) }
     }
@@ -110,16 +111,16 @@ impl ProducerEntry {
     }
 
     /// The highest timestamp of the last batch, or the timestamp of the last marker, whichever was
-    /// written last. It can go back. -1 if there was neither.
+    /// written last. It can decrease. -1 if there was neither.
     pub const fn last_timestamp(&self) -> Timestamp {
         self.last_timestamp
     }
 
-    /// Changes the entry by an accepted batch: what the producer will be once the batch is written.
+    /// Applies an accepted batch. The result is the producer's state once the batch is written.
     ///
-    /// Deviation: an emptied marker raises the epoch. Kafka ignores it for a known producer, so
-    /// that a log that is read back after the cleaner came fences less than before. For an unknown
-    /// producer Kafka makes an entry without an epoch.
+    /// Deviation: an empty control batch bumps the epoch. Kafka ignores it for a known producer, so
+    /// a log that is replayed after compaction fences fewer epochs than before. For an unknown
+    /// producer Kafka creates an entry without an epoch.
     #[inline]
     pub fn apply(&mut self, batch: &ProducerBatch) -> TransactionChange {
         match batch.content {
@@ -169,7 +170,7 @@ impl ProducerEntry {
         change
     }
 
-    /// Sets the epoch, which may be lower. Batches of another epoch are forgotten; an open
+    /// Sets the epoch, which may be lower. The cached batches of another epoch are dropped; an open
     /// transaction stays.
     #[inline]
     fn set_epoch(&mut self, epoch: i16) {
@@ -179,12 +180,12 @@ impl ProducerEntry {
         }
     }
 
-    /// Sets the epoch of this staged copy of `committed` to that of a batch that is about to be
-    /// applied.
+    /// Sets the epoch of this staged copy of `committed` to the epoch of a batch that is about to
+    /// be applied.
     ///
-    /// An append may leave the committed epoch and come back to it. It then finds the committed
-    /// batches again, as in Kafka, which merges what it staged. Only a replica meets this, behind a
-    /// leader that had lost its state.
+    /// An append may leave the committed epoch and return to it. The committed batches are then
+    /// restored, as in Kafka, which merges the staged entry into the committed entry. This happens
+    /// only on a follower whose leader had lost its producer state.
     pub(super) fn restage(&mut self, batch: &ProducerBatch, committed: &Self) {
         let is_emptied = matches!(batch.content, Content::EmptiedMarker { .. });
         if self.epoch != batch.producer_epoch && !is_emptied {
@@ -196,10 +197,10 @@ impl ProducerEntry {
     }
 }
 
-/// The version of an entry's bytes.
+/// The format version of a serialized entry.
 const VERSION: u8 = 1;
 
-/// Why bytes are not a producer's entry.
+/// Why an entry cannot be decoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[allow(missing_docs, reason = "the message of each variant explains its fields")]
 #[non_exhaustive]
@@ -213,7 +214,7 @@ pub enum ProducerEntryError {
     /// Bytes follow the last batch.
     #[error("{count} bytes follow the entry")]
     Trailing { count: usize },
-    /// A number is out of its range.
+    /// A value is out of range.
     #[error("{field} is {value}")]
     Value { field: &'static str, value: i64 },
 }
@@ -228,10 +229,10 @@ impl From<Malformed> for ProducerEntryError {
     }
 }
 
-/// Storing one producer.
+/// Serialization.
 impl ProducerEntry {
-    /// The entry as some 20 to 60 bytes, with all batches of its window. Every later release reads
-    /// them.
+    /// Serializes the entry, with all batches of its window, to about 20 to 60 bytes. Every later
+    /// release can read them.
     ///
     /// ```
     /// use kafka_coordination::producer::{ProducerEntry, ProducerEntryError};
@@ -250,7 +251,7 @@ impl ProducerEntry {
         put_varlong(self.window.len.into(), &mut out);
         let mut before = self.before_window();
         for batch in self.window.iter() {
-            // Each number as its distance from what it mostly is, which takes one byte.
+            // Each field is delta-encoded against its expected value, which usually takes one byte.
             let usual = before.next(batch.offset_delta);
             put_varlong(batch.offset_delta.into(), &mut out);
             put_varlong(batch.last_offset.wrapping_sub(usual.last_offset), &mut out);
@@ -263,7 +264,7 @@ impl ProducerEntry {
         out
     }
 
-    /// Reads what [`to_bytes`](Self::to_bytes) of this or an earlier release returned.
+    /// Deserializes the output of [`to_bytes`](Self::to_bytes) of this or an earlier release.
     ///
     /// # Errors
     /// [`ProducerEntryError`].
@@ -310,7 +311,7 @@ impl ProducerEntry {
         }
     }
 
-    /// The batch that the first one of the window is written relative to.
+    /// The base against which the first batch of the window is delta-encoded.
     const fn before_window(&self) -> CachedBatch {
         CachedBatch {
             last_sequence: -1,
@@ -321,7 +322,7 @@ impl ProducerEntry {
     }
 }
 
-/// A number of at least `least` that fits its type.
+/// Converts a field's value, checking that it fits `T` and is at least `least`.
 fn number<T: TryFrom<i64> + PartialOrd + Copy>(
     value: i64,
     field: &'static str,
@@ -331,20 +332,21 @@ fn number<T: TryFrom<i64> + PartialOrd + Copy>(
     number.ok_or(ProducerEntryError::Value { field, value })
 }
 
-/// How many batches of a producer are remembered: as many as a client may have in flight
-/// (KAFKA-5494).
+/// The number of batches cached per producer: as many as a client may have in flight (KAFKA-5494).
+#[doc(alias = "NUM_BATCHES_TO_RETAIN")]
 pub const WINDOW: usize = 5;
 
-/// What is remembered of an appended batch.
+/// The cached metadata of an appended batch. Kafka: `BatchMetadata`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[allow(clippy::exhaustive_structs, reason = "what Kafka remembers, and its snapshots hold")]
+#[doc(alias = "BatchMetadata")]
 pub struct CachedBatch {
     /// The sequence of the last record; -1 if it has none.
     pub last_sequence: i32,
     /// The offset of the last record, 0 and above.
     pub last_offset: i64,
-    /// The last offset less the first, 0 and above. The sequences span as much.
+    /// The last offset minus the first, 0 and above. The sequences have the same delta.
     pub offset_delta: i32,
     /// The highest timestamp of the records. After a snapshot was loaded, the producer's last
     /// timestamp.
@@ -352,7 +354,7 @@ pub struct CachedBatch {
 }
 
 impl CachedBatch {
-    /// The sequence of the first record. Without meaning for a batch without sequences.
+    /// The sequence of the first record. Meaningless for a batch without sequences.
     pub const fn first_sequence(&self) -> i32 {
         decrement(self.last_sequence, self.offset_delta)
     }
@@ -363,7 +365,7 @@ impl CachedBatch {
         self.last_offset.saturating_sub(self.offset_delta as i64)
     }
 
-    /// A batch of that length right behind this one.
+    /// The batch with this offset delta that would directly follow this batch.
     const fn next(&self, offset_delta: i32) -> Self {
         Self {
             last_sequence: increment(increment(self.last_sequence, 1), offset_delta),
@@ -374,16 +376,16 @@ impl CachedBatch {
     }
 }
 
-/// The last batches of a producer, by which its retries are recognized: at most [`WINDOW`], oldest
-/// first, inline.
+/// The last batches of a producer, used to detect duplicates: at most [`WINDOW`], oldest first,
+/// stored inline.
 ///
-/// The fields that identify a retry come first, for all batches; the rest follows, batch by batch.
-/// Among many producers a look-up costs the cache lines that it reads.
+/// The fields that identify a duplicate come first, for all batches; the rest follows, batch by
+/// batch. With many producers, cache misses dominate the cost of a lookup.
 #[derive(Clone, Copy)]
 #[repr(C)]
 pub struct BatchWindow {
     last_sequences: [i32; WINDOW],
-    /// Where the next batch goes. With fewer than five batches they lie below it.
+    /// The ring position of the next batch. With fewer than five batches, all are below it.
     next: u8,
     len: u8,
     offset_deltas: [i32; WINDOW],
@@ -407,26 +409,27 @@ impl BatchWindow {
         ends: [End { offset: 0, timestamp: 0 }; WINDOW],
     };
 
-    /// How many batches there are, 0 to 5.
+    /// The number of batches, 0 to 5.
     pub const fn len(&self) -> usize {
         self.len as usize
     }
 
-    /// Whether there are none.
+    /// Whether there are no batches.
     pub const fn is_empty(&self) -> bool {
         self.len == 0
     }
 
     /// Returns the oldest batch with exactly these first and last sequences. Part of a batch, or a
-    /// range over two, does not count.
+    /// range that spans two batches, does not match.
+    #[doc(alias = "findDuplicateBatch")]
     #[inline]
     pub fn find(&self, first_sequence: i32, last_sequence: i32) -> Option<CachedBatch> {
-        // One comparison of all rules out most batches, which are new.
+        // Fast path: most batches are new and match no last sequence.
         if !self.last_sequences.contains(&last_sequence) {
             return None;
         }
-        // The ends of all batches are read, and the others masked out: their cache lines are then
-        // requested at once, and not only when it is known which batch it is.
+        // The ends of all batches are read, and non-matching ones are masked out. Their cache lines
+        // are then requested in parallel, before the match is known.
         let (mut matches, mut end) = (0_u32, End { offset: 0, timestamp: 0 });
         for position in 0..WINDOW {
             if let (Some(&last), Some(it)) =
@@ -451,7 +454,7 @@ impl BatchWindow {
         (position < self.len() && batch.first_sequence() == first_sequence).then_some(batch)
     }
 
-    /// The same if several batches end so, or did.
+    /// The slow path of `find`, if several ring positions, live or stale, have this last sequence.
     #[cold]
     fn find_in_order(&self, first_sequence: i32, last_sequence: i32) -> Option<CachedBatch> {
         self.iter().find(|batch| {
@@ -481,7 +484,7 @@ impl BatchWindow {
         (0..self.len()).rev().filter_map(|age| self.at(self.position(age)))
     }
 
-    /// Appends a batch. A sixth one drops the oldest.
+    /// Appends a batch. If the window is full, the oldest batch is dropped.
     #[inline]
     pub fn push(&mut self, batch: CachedBatch) {
         let at = usize::from(self.next);

@@ -1,4 +1,4 @@
-//! Forgetting producers: by age, and at the limit.
+//! Producer expiration, and eviction at the limit on producers.
 
 use alloc::collections::BinaryHeap;
 use core::cmp::Reverse;
@@ -9,19 +9,20 @@ use super::states::ProducerStates;
 use super::table::{NEVER, ProducerTable};
 use crate::time::Timestamp;
 
-/// At the limit, one in this many of it is forgotten at once.
+/// The number of producers evicted at once is the limit divided by this value.
 const SHARE: usize = 16;
 
-/// Forgetting producers.
+/// Expiration and eviction.
 impl ProducerStates {
-    /// Forgets producers and pending verifications that have reached their age. Returns the number
-    /// of producers; [`next_forgotten`](Self::next_forgotten) names them. Kafka calls it every 10
-    /// minutes (`producer.id.expiration.check.interval.ms`).
+    /// Removes expired producers and expired pending verifications. Returns the number of removed
+    /// producers; [`next_forgotten`](Self::next_forgotten) returns their ids. Kafka does this every
+    /// 10 minutes (`producer.id.expiration.check.interval.ms`).
     ///
-    /// A producer with an open transaction is never forgotten. After a producer is forgotten, its
-    /// next batch is accepted with any epoch and sequence, and old duplicates are not detected.
+    /// A producer with an open transaction never expires. After a producer is removed, its next
+    /// batch is accepted with any epoch and sequence, and old duplicates are not detected.
     ///
-    /// O(n), a scan of 8 bytes a producer; O(1) for each that is forgotten.
+    /// O(n), a scan of 8 bytes per producer, plus O(1) per removed producer.
+    #[doc(alias = "removeExpiredProducers")]
     pub fn expire(&mut self, now: Timestamp) -> usize {
         self.verifications.expire(self.config.expiration_ms, now);
         let Some(last) = self.last_expired(now) else {
@@ -37,18 +38,18 @@ impl ProducerStates {
             self.table.remove_due(is_due, due);
             self.revision += 1;
         }
-        // If the limit is reached again, the ages are noted again.
+        // The heap is rebuilt if the limit is reached again.
         self.ages = None;
         due
     }
 
-    /// The id of a producer that was forgotten and has not written since, whatever removed it: age,
-    /// the limit, truncation, or a snapshot that was loaded. `None` when all were returned.
+    /// Returns the id of the next producer that was removed and has not written since, whether by
+    /// expiration, eviction, truncation, or loading a snapshot. `None` when all ids were returned.
     ///
-    /// Hosts that store producers delete the stored one: after each commit, expiry and truncation,
-    /// but not between the write of an append and its commit. Nothing is returned unless
-    /// [`ProducerConfig::with_forgotten_named`](super::ProducerConfig::with_forgotten_named) is
-    /// set.
+    /// Hosts that store producers delete the stored entry. Call it after each commit, expiration
+    /// and truncation, but not between the write of an append and its commit. Nothing is returned
+    /// unless [`ProducerConfig::with_forgotten_named`](super::ProducerConfig::with_forgotten_named)
+    /// is set.
     pub fn next_forgotten(&mut self) -> Option<i64> {
         while let Some(producer_id) = self.forgotten.pop() {
             if self.table.find(producer_id).is_none() {
@@ -58,20 +59,20 @@ impl ProducerStates {
         None
     }
 
-    /// The highest stamp that has reached its age; `None` if no stamp can be as low.
+    /// The highest timestamp that has expired; `None` if the subtraction underflows.
     pub(super) fn last_expired(&self, now: Timestamp) -> Option<i64> {
         let last = now.as_millis().checked_sub(self.config.expiration_ms)?;
         Some(last.min(NEVER - 1))
     }
 
-    /// How many producers over the limit there would be with that many new ones.
+    /// The number of producers over the limit after `new` producers are added.
     #[inline]
     pub(super) fn excess(&self, new: usize) -> usize {
         (self.table.len() + new).saturating_sub(self.config.producers_max as usize)
     }
 
-    /// Forgets enough producers for that many new ones, if so many may be forgotten. O(log n) a
-    /// producer, counted over many, whatever transactions are open.
+    /// Evicts enough producers to fit `new` more, as far as producers can be evicted. Amortised
+    /// O(log n) per producer, however many transactions are open.
     pub(super) fn make_room(&mut self, new: usize) {
         let excess = self.excess(new);
         if excess == 0 {
@@ -96,7 +97,8 @@ impl ProducerStates {
         }
     }
 
-    /// Follows a producer's stamp from one value to the next, from [`NEVER`] for a new one.
+    /// Records a change of a producer's timestamp in the eviction heap. `before` is [`NEVER`] for a
+    /// new producer.
     #[inline]
     pub(super) fn note_age(&mut self, producer_id: i64, before: i64, stamp: i64) {
         if let Some(ages) = &mut self.ages
@@ -107,31 +109,31 @@ impl ProducerStates {
     }
 }
 
-/// Producers by age, kept only for a partition that has reached its limit.
+/// A min-heap of producers by timestamp, kept only for a partition that has reached its limit.
 ///
-/// Appends raise stamps all the time, and nothing is moved for that: a noted stamp may be older
-/// than the producer's, and is corrected when its turn comes. Only a producer that is new, or whose
-/// stamp goes down, is noted.
+/// Appends raise timestamps all the time, so the heap is updated lazily: an entry may be older than
+/// the producer's timestamp, and is corrected when it reaches the top. An entry is pushed only for
+/// a producer that is new, or whose timestamp decreases.
 ///
-/// Invariant: for each producer that can expire, its stamp or a lower one is noted.
+/// Invariant: for each producer that can expire, the heap has its timestamp or a lower one.
 #[derive(Debug)]
 pub(super) struct Ages {
-    /// Stamps and ids.
+    /// Timestamps and producer ids.
     noted: BinaryHeap<Reverse<(i64, i64)>>,
 }
 
 impl Ages {
-    /// With fewer notes it is not worth while to drop those that are out of date.
+    /// With fewer heap entries, a rebuild to drop the outdated ones is not worthwhile.
     const LEAST: usize = 64;
 
-    /// The ages of all producers. O(n).
+    /// Builds the heap of all producers that can expire. O(n).
     pub(super) fn of(table: &ProducerTable) -> Self {
         let can_expire = |&(_, stamp): &(i64, i64)| stamp < NEVER;
         let noted = { table.stamps() }.filter(can_expire).map(|(id, stamp)| Reverse((stamp, id)));
         Self { noted: noted.collect() }
     }
 
-    /// Notes a producer that is new, or whose stamp went down. O(log n), counted over many.
+    /// Pushes a producer that is new, or whose timestamp decreased. Amortised O(log n).
     pub(super) fn note(&mut self, producer_id: i64, stamp: i64, table: &ProducerTable) {
         self.noted.push(Reverse((stamp, producer_id)));
         if self.noted.len() > 2 * table.len() + Self::LEAST {
@@ -139,10 +141,10 @@ impl Ages {
         }
     }
 
-    /// The slot of the producer that would expire first; of equal ones, that of the lowest id. The
-    /// caller removes the producer. O(log n), counted over many.
+    /// Pops the producer that would expire first, and returns its slot. The lowest id breaks ties.
+    /// The caller removes the producer. Amortised O(log n).
     pub(super) fn next(&mut self, table: &ProducerTable) -> Option<u32> {
-        // If many wrote since, it is cheaper to look at all.
+        // If many entries are outdated, rebuilding the heap is cheaper than correcting them.
         let mut corrections = table.len() / 16 + Self::LEAST;
         loop {
             let Reverse((noted, id)) = *self.noted.peek()?;
@@ -158,7 +160,8 @@ impl Ages {
                     if stamp == Some(noted) {
                         return slot;
                     }
-                    // It left, or cannot expire now: when it can again, its stamp goes down.
+                    // The producer was removed, or cannot expire now. Once it can, its timestamp
+                    // decreases and it is pushed again.
                 }
             }
             corrections = corrections.saturating_sub(1);

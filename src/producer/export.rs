@@ -1,4 +1,4 @@
-//! The exact state, as values that leave and enter, and their stored form.
+//! Export and import of the exact producer state, and its serialized form.
 
 use crate::sort::sort_by_key;
 use alloc::vec::Vec;
@@ -16,9 +16,9 @@ use super::transactions::{CompletedTransaction, OngoingTransaction, Unreplicated
 use super::verification::{Guard, Verification};
 use crate::time::Timestamp;
 
-/// All that [`ProducerStates`] hold, except for their config. Snapshot files hold less.
+/// The whole state of a [`ProducerStates`], except for its config. Snapshot files hold less.
 ///
-/// With the feature `serde` it can be stored. Every later release reads what this one wrote.
+/// With the feature `serde` it can be stored, and every later release can read it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[cfg_attr(feature = "serde", serde(into = "StoredProducers", from = "StoredProducers"))]
@@ -26,8 +26,7 @@ use crate::time::Timestamp;
 pub struct ExportedProducers {
     /// The producers, by ascending id.
     pub producers: Vec<ProducerRow>,
-    /// The transactions without a marker, and those that ended and are not confirmed, by first
-    /// offset.
+    /// The transactions that have no marker or whose completion is not confirmed, by first offset.
     pub ongoing: Vec<OngoingTransaction>,
     /// The transactions that ended and are not confirmed, in the order of the log.
     pub unconfirmed: Vec<CompletedTransaction>,
@@ -39,7 +38,7 @@ pub struct ExportedProducers {
     pub next_guard: Guard,
     /// The end, exclusive, of the log prefix that the state covers.
     pub map_end_offset: i64,
-    /// The same once all transactions that ended are confirmed.
+    /// The value of `map_end_offset` once all completed transactions are confirmed.
     pub end_offset: i64,
     /// The offsets of the snapshot files, ascending.
     pub snapshots: Vec<i64>,
@@ -52,12 +51,12 @@ pub struct ExportedProducers {
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[allow(clippy::exhaustive_structs, reason = "an exact state has no optional parts")]
 pub struct ProducerRow {
-    /// 0 and above.
+    /// The producer id, 0 and above.
     pub producer_id: i64,
-    /// What is known of the producer.
+    /// The producer's state.
     pub entry: ProducerEntry,
-    /// The time from which its age is counted. With [`ExpiryTime::Record`], and while a transaction
-    /// is open, its last timestamp.
+    /// The time from which the producer's age is counted. It equals the entry's last timestamp with
+    /// [`ExpiryTime::Record`], and while a transaction is open.
     pub heard_of: Timestamp,
 }
 
@@ -66,37 +65,39 @@ pub struct ProducerRow {
 #[allow(missing_docs, reason = "the message of each variant explains its fields")]
 #[non_exhaustive]
 pub enum ProducerStateError {
-    /// The id or epoch of a producer is below the legal ones.
+    /// The id of a producer is negative, or its epoch is below -1.
     #[error("producer {producer_id} has epoch {epoch}")]
     Producer { producer_id: i64, epoch: i16 },
     /// Two producers have the same id.
     #[error("producer {producer_id} occurs twice")]
     DuplicateProducer { producer_id: i64 },
-    /// The sequence or the offsets of a batch are not possible.
+    /// The sequence or the offsets of a batch are invalid.
     #[error("producer {producer_id} has no possible batch that ends at {last_offset}")]
     Batch { producer_id: i64, last_offset: i64 },
-    /// A transaction does not belong to its producer, starts at the same offset as another one, or
-    /// has an offset that no log has.
+    /// A transaction does not match its producer's entry, starts at the same offset as another
+    /// transaction, or has an invalid offset.
     #[error("the transaction at offset {first_offset} of producer {producer_id} is not possible")]
     Transaction { producer_id: i64, first_offset: i64 },
-    /// A verification has no producer, or a guard that another one has or that is still to be used.
+    /// A verification has a negative or duplicate producer id, or its guard is a duplicate or was
+    /// not issued yet.
     #[error("the verification of producer {producer_id} with guard {guard} is not possible")]
     Verification { producer_id: i64, guard: u64 },
-    /// An offset is negative, or the covered log prefix does not end where the unconfirmed
-    /// transactions require.
+    /// An offset is negative, or the map end offset differs from the end offset although no
+    /// transaction is unconfirmed.
     #[error("offset {offset} is not possible")]
     Offset { offset: i64 },
 }
 
 impl ProducerStates {
-    /// The state of a log whose producers the host has stored: of each its id, and its entry as
-    /// [`staged`](Self::staged) returned it last. O(n).
+    /// Restores the state of a log from the producers that the host has stored: each producer's id,
+    /// and its entry as last returned by [`staged`](Self::staged). O(n).
     ///
-    /// Open transactions follow from the entries. Ended ones count as replicated. A host that
-    /// writes snapshots too then calls [`set_map_end_offset`](Self::set_map_end_offset).
+    /// Open transactions are derived from the entries. Completed transactions count as replicated.
+    /// A host that also writes snapshots then calls
+    /// [`set_map_end_offset`](Self::set_map_end_offset).
     ///
     /// # Errors
-    /// [`ProducerStateError`], if the entries are not those of one log.
+    /// [`ProducerStateError`], if the entries are invalid or contradict each other.
     pub fn with_producers(
         config: ProducerConfig,
         producers: impl IntoIterator<Item = (i64, ProducerEntry)>,
@@ -116,7 +117,7 @@ impl ProducerStates {
         Self::import(config, &state)
     }
 
-    /// The exact state. O(n) if the producers came by ascending id, else O(n log n).
+    /// Exports the exact state. O(n) if the producers were added in id order, else O(n log n).
     pub fn export(&self) -> ExportedProducers {
         let by_append = self.config.expiry_time == ExpiryTime::Append;
         let slots = self.table.sorted().into_iter();
@@ -145,8 +146,8 @@ impl ProducerStates {
         }
     }
 
-    /// The state that was exported. O(n). The guards continue from the exported state, not from the
-    /// first one in the config.
+    /// Imports an exported state. O(n). Verification guards continue from the exported state, not
+    /// from the config's first guard.
     ///
     /// # Errors
     /// [`ProducerStateError`], if the state contradicts itself.
@@ -166,7 +167,7 @@ impl ProducerStates {
         for &completed in &state.unconfirmed {
             states.transactions.end(completed);
         }
-        // By marker, as they came.
+        // In marker order, as they were originally added.
         let mut unreplicated = state.unreplicated.clone();
         sort_by_key(&mut unreplicated, |transaction| transaction.last_offset);
         for transaction in unreplicated {
@@ -294,8 +295,8 @@ fn set(capacity: usize) -> HashSet<i64, FixedState> {
     HashSet::with_capacity_and_hasher(capacity, FixedState::default())
 }
 
-/// The stored form of [`ExportedProducers`]: a variant for each version that a release wrote. The
-/// newest is written, all are read.
+/// The serialized form of [`ExportedProducers`], with a variant for each released format version.
+/// The newest version is written, and all versions are read.
 #[cfg(feature = "serde")]
 #[derive(serde::Serialize, serde::Deserialize)]
 enum StoredProducers {
@@ -333,8 +334,8 @@ impl From<StoredProducers> for ExportedProducers {
     }
 }
 
-/// The stored form of a [`ProducerEntry`]: a variant for each version that a release wrote. The
-/// newest is written, all are read.
+/// The serialized form of a [`ProducerEntry`], with a variant for each released format version. The
+/// newest version is written, and all versions are read.
 #[cfg(feature = "serde")]
 #[derive(serde::Serialize, serde::Deserialize)]
 pub(super) enum StoredEntry {

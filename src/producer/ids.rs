@@ -1,22 +1,23 @@
-//! Producer ids: blocks of them, each given to one broker, and each id to one producer.
+//! Producer id allocation: each block of ids goes to one broker, and each id to one producer.
 
 use thiserror::Error;
 
 use crate::error_code::ErrorCode;
 use crate::time::Monotonic;
 
-/// How long after a refusal no block is requested, in milliseconds.
+/// The backoff after a failed block request, in milliseconds.
 const PAUSE_MS: i64 = 50;
 
-/// Consecutive producer ids that one broker may give out.
+/// Consecutive producer ids that one broker may assign. Kafka: `ProducerIdsBlock`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[doc(alias = "ProducerIdsBlock")]
 pub struct ProducerIdBlock {
     first: i64,
     /// Exclusive.
     end: i64,
 }
 
-/// Numbers that are not a block of producer ids.
+/// A first id and a length that do not form a valid block of producer ids.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[error("{length} producer ids from {first} on")]
 pub struct InvalidProducerIdBlock {
@@ -25,13 +26,13 @@ pub struct InvalidProducerIdBlock {
 }
 
 impl ProducerIdBlock {
-    /// How many ids Kafka's controller gives out at a time.
+    /// The block size of Kafka's controller.
     pub const LENGTH: i32 = 1_000;
 
     /// `length` ids from `first` on.
     ///
     /// # Errors
-    /// [`InvalidProducerIdBlock`], if a number is negative or the ids do not fit into 63 bits.
+    /// [`InvalidProducerIdBlock`], if an argument is negative or the ids do not fit into 63 bits.
     pub const fn new(first: i64, length: i32) -> Result<Self, InvalidProducerIdBlock> {
         match first.checked_add(length as i64) {
             Some(end) if first >= 0 && length >= 0 => Ok(Self { first, end }),
@@ -44,8 +45,8 @@ impl ProducerIdBlock {
         self.first
     }
 
-    /// The id after the last one, where the next block starts. Store it before the block is used,
-    /// so that no id is given out again after a restart.
+    /// The exclusive end, where the next block starts. Persist it before the block is used, so that
+    /// no id is reused after a restart.
     pub const fn end(&self) -> i64 {
         self.end
     }
@@ -57,11 +58,11 @@ impl ProducerIdBlock {
     }
 }
 
-/// Gives out producer ids from blocks. No id comes twice, unless a block is granted twice. Kafka:
-/// `RPCProducerIdManager`.
+/// Assigns producer ids from blocks. No id is returned twice, unless a block is granted twice.
+/// Kafka: `RPCProducerIdManager`.
 ///
 /// A broker requests its blocks from the controller (`AllocateProducerIds`), so that all brokers of
-/// a cluster give out different ids. A single broker makes them itself:
+/// a cluster assign different ids. A single broker allocates the blocks itself:
 ///
 /// ```
 /// use kafka_coordination::Monotonic;
@@ -85,20 +86,21 @@ impl ProducerIdBlock {
 /// # Ok::<(), kafka_coordination::producer::InvalidProducerIdBlock>(())
 /// ```
 #[derive(Clone, Debug, Default)]
+#[doc(alias("ProducerIdManager", "RPCProducerIdManager"))]
 pub struct ProducerIds {
     current: Option<ProducerIdBlock>,
     next_id: i64,
     next: Option<ProducerIdBlock>,
     /// A block was requested, and is not in use yet.
     is_requesting: bool,
-    /// The host is to request it now.
+    /// The host must send the block request now.
     must_request: bool,
     /// No block is requested before this time.
     backoff_until: Option<Monotonic>,
 }
 
 impl ProducerIds {
-    /// Without ids. The first call of [`take`](Self::take) makes a request.
+    /// Creates an allocator without ids. The first call of [`take`](Self::take) requests a block.
     pub const fn new() -> Self {
         Self {
             current: None,
@@ -113,7 +115,8 @@ impl ProducerIds {
     /// The next producer id. Call [`poll_request`](Self::poll_request) afterwards. O(1).
     ///
     /// # Errors
-    /// `COORDINATOR_LOAD_IN_PROGRESS` if the next block has not come. The client retries.
+    /// `COORDINATOR_LOAD_IN_PROGRESS` if the next block has not arrived. The client retries.
+    #[doc(alias = "generateProducerId")]
     pub fn take(&mut self, now: Monotonic) -> Result<i64, ErrorCode> {
         if self.current.is_none_or(|block| self.next_id >= block.end)
             && let Some(next) = self.next.take()
@@ -141,15 +144,15 @@ impl ProducerIds {
         }
     }
 
-    /// Whether the host is to request a block. Returns `true` once a request; then report the
+    /// Whether the host must request a block. Returns `true` once per request; then report the
     /// outcome with [`granted`](Self::granted), [`refused`](Self::refused) or
     /// [`timed_out`](Self::timed_out).
     pub const fn poll_request(&mut self) -> bool {
         core::mem::replace(&mut self.must_request, false)
     }
 
-    /// A block has come. One that does not lie behind the current one counts as refused, as some of
-    /// its ids may be in use.
+    /// Handles a granted block. A block that starts before the end of the current block is treated
+    /// as a failed request, as some of its ids may be in use.
     pub fn granted(&mut self, block: ProducerIdBlock, now: Monotonic) {
         if self.current.is_some_and(|current| block.first < current.end) {
             self.refused(now);
@@ -159,14 +162,13 @@ impl ProducerIds {
         self.backoff_until = None;
     }
 
-    /// An error came in place of a block, or the connection was lost. The next request waits for 50
-    /// ms.
+    /// Handles an error response or a lost connection. The next request backs off for 50 ms.
     pub const fn refused(&mut self, now: Monotonic) {
         self.backoff_until = Some(now.saturating_add(PAUSE_MS));
         self.is_requesting = false;
     }
 
-    /// No response came in time. The next request need not wait.
+    /// Handles a request timeout. The next request does not back off.
     pub const fn timed_out(&mut self) {
         self.is_requesting = false;
     }

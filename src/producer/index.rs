@@ -1,5 +1,5 @@
-//! The storage under the table of producers, where each append costs the cache lines that it reads:
-//! an [`Index`] from hashes to slots, and [`Pages`] of entries.
+//! The storage of the producer table, laid out to minimize cache misses per append: an [`Index`]
+//! from hashes to slots, and [`Pages`] of entries.
 
 use alloc::vec;
 use alloc::vec::Vec;
@@ -28,7 +28,7 @@ struct Bucket {
 
 const EMPTY: Bucket = Bucket { hash: 0, slot: u32::MAX };
 
-/// The fewest buckets of an index that has allocated.
+/// The minimum number of buckets once an index has allocated.
 const MIN_BUCKETS: usize = 8;
 
 impl Index {
@@ -69,7 +69,7 @@ impl Index {
         mut matches: impl FnMut(u32) -> bool,
     ) -> Result<(usize, u32), usize> {
         let mut position = self.home(hash);
-        // Ends, as a quarter of the buckets is empty.
+        // Terminates, since at least a quarter of the buckets are empty.
         while let Some(bucket) = self.buckets.get(position).filter(|it| it.slot != EMPTY.slot) {
             if bucket.hash == hash && matches(bucket.slot) {
                 return Ok((position, bucket.slot));
@@ -145,13 +145,13 @@ impl Index {
         }
     }
 
-    /// How many probes lead from one position to another.
+    /// The probe distance from one position to another.
     const fn distance(&self, from: usize, to: usize) -> usize {
         if from <= to { to - from } else { to + self.buckets.len() - from }
     }
 }
 
-/// How many elements a page has. A power of two.
+/// The number of elements per page. A power of two.
 const PAGE: usize = 4096;
 
 /// A vector in pages, which grows without copying its elements.
@@ -214,8 +214,8 @@ mod tests {
     use proptest::prelude::*;
 
     proptest! {
-        /// Hashes of few values, so that they collide, at both ends of the range, so that probing
-        /// wraps around.
+        /// The hashes have few distinct values, so that they collide. They lie at both ends of the
+        /// range, so that probing wraps around.
         #[test]
         fn an_index_does_what_a_map_does(
             steps in prop::collection::vec((0_u32..3, any::<bool>(), 0_u32..40), 0..300),

@@ -1,4 +1,4 @@
-//! The decision on one batch of one producer, and why a batch is refused.
+//! Validation of one batch against its producer's state, and the validation errors.
 
 use core::cmp::Ordering;
 
@@ -13,20 +13,20 @@ use super::verification::{Guard, Verification};
 use crate::error_code::ErrorCode;
 use crate::transaction_version::TransactionVersion;
 
-/// What to do with a batch that is not refused.
+/// What to do with a batch that passed validation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[allow(clippy::exhaustive_enums, reason = "written or known")]
 #[must_use = "a duplicate must not be written again"]
 pub enum ProducerVerdict {
     /// Write it.
     New,
-    /// Write it. It has no producer, and changes none.
+    /// Write it. It has no producer id, and changes no producer state.
     NoProducer,
-    /// Do not write it: the log has it. Respond with success with these offsets, once the last one
-    /// is replicated as far as the producer asked for.
+    /// Do not write it: it is a duplicate. Respond with success and these offsets, once the last
+    /// offset is replicated as the request's `acks` requires.
     ///
-    /// For a topic with the producers' timestamps, the append time in the response is -1, as it was
-    /// the first time. Kafka returns the timestamp of the batch.
+    /// For a `CreateTime` topic, the log append time in the response is -1, as it was the first
+    /// time. Kafka returns the timestamp of the batch.
     Duplicate(CachedBatch),
 }
 
@@ -34,16 +34,16 @@ pub enum ProducerVerdict {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 #[allow(clippy::exhaustive_enums, reason = "a batch has no other verdict")]
 pub enum FirstSequence {
-    /// At any: retention or expiry may have removed what was known (KIP-360).
+    /// At any sequence: retention or expiration may have removed the producer's state (KIP-360).
     #[default]
     Any,
-    /// At 0 in a log that never held a record, that is at base offset 0; elsewhere at any
-    /// (KAFKA-15591).
+    /// At sequence 0 in a log that never held a record, that is at base offset 0; otherwise at any
+    /// sequence (KAFKA-15591).
     ///
-    /// The first of several batches in flight to a new partition may be refused because metadata is
-    /// late. The second one is then not taken for the first.
+    /// The first of several in-flight batches to a new partition may be rejected because the
+    /// broker's metadata lags. This rule keeps the second batch from being accepted as the first.
     ZeroInNewLog,
-    /// At 0. A producer that expired can only continue with a new epoch.
+    /// At sequence 0. A producer that expired can only continue with a new epoch.
     Zero,
 }
 
@@ -66,20 +66,20 @@ pub enum Verify {
 pub struct Circumstances<'a> {
     /// The origin of the append.
     pub origin: Origin,
-    /// The guard that the append presents.
+    /// The append's verification guard.
     pub guard: Option<Guard>,
-    /// The level at which markers were written; `None` if unknown, as for what is read from a log.
+    /// The transaction version of the markers; `None` if unknown, as for batches read from a log.
     pub transaction_version: Option<TransactionVersion>,
     /// The producer's pending verification.
     pub verification: Option<&'a Verification>,
     /// Whether transactions must be verified.
     pub verify: Verify,
-    /// Where unknown producers may start.
+    /// The sequence at which an unknown producer may start.
     pub first_sequence: FirstSequence,
 }
 
 impl Circumstances<'_> {
-    /// Those of an append without a guard, with Kafka's defaults.
+    /// The context of an append without a guard, with Kafka's defaults.
     pub const fn new(origin: Origin) -> Self {
         Self {
             origin,
@@ -97,18 +97,19 @@ impl Circumstances<'_> {
 ///
 /// | check, in this order | client | coordinator | replication | raft leader |
 /// | --- | --- | --- | --- | --- |
-/// | form of the batch | 87 | 87 | 87 | 87 |
+/// | valid offsets, sequence and epoch | 87 | 87 | 87 | 87 |
 /// | same sequences as one of the last five batches of this epoch | duplicate | | | |
 /// | transaction not open: stale epoch, then guard | 47, 48 | 47, 48 | | |
 /// | epoch below the known one | 47 | 47 | | 47 |
 /// | sequence | 45 | | | |
 /// | open transaction: not transactional, or of a later epoch | 48 | 48 | | 48 |
 ///
-/// Markers: the epoch by the rule of their transaction version (47), then the coordinator epoch
-/// (52). Replication accepts any.
+/// The cells are error codes: see [`ProducerAppendError::code`]. For a marker, the producer epoch
+/// is checked by the rule of its transaction version (47), then the coordinator epoch (52).
+/// Replication accepts any epoch.
 ///
 /// Deviation: a follower accepts a batch outside its producer's open transaction, as the leader
-/// did. Kafka's follower refuses it, and can no longer load such a log.
+/// did. Kafka's follower rejects it, and can no longer load such a log.
 ///
 /// # Errors
 /// [`ProducerAppendError`], except [`TransactionOffset`](ProducerAppendError::TransactionOffset),
@@ -138,8 +139,8 @@ pub fn judge(
     }
 }
 
-/// The verdict on most batches of clients, with few comparisons: on retries, and on the next batch
-/// of a producer without a transaction. `None` leaves the decision to [`judge`].
+/// The fast path for client batches: handles duplicates, and the next batch of a producer without a
+/// transaction. `None` means that [`judge`] must validate the batch.
 ///
 /// Valid only while no verification of the producer is pending.
 #[inline]
@@ -328,7 +329,7 @@ fn judge_marker(
         return Ok(ProducerVerdict::New);
     };
     let verdict = match circumstances.transaction_version {
-        // The record does not hold the version. The leader has judged by it.
+        // The record does not store the version. The leader has already validated the marker.
         None if circumstances.origin == Origin::Replication => Ok(()),
         None => return Err(ProducerAppendError::NoTransactionVersion { producer_id }),
         Some(version) => check_marker_epoch(entry, batch, version),
@@ -350,9 +351,9 @@ fn judge_marker(
     }
 }
 
-/// Under version 2 a marker has a later epoch than its transaction. Two markers have the same one:
-/// a marker that is sent again, when no transaction is open any more (KAFKA-19999), and that of the
-/// highest epoch, which cannot be raised (KAFKA-20090).
+/// With transaction version 2, a marker has a higher epoch than its transaction. There are two
+/// exceptions: a retried marker, when no transaction is open any more (KAFKA-19999), and a marker
+/// with the maximum epoch, which cannot be bumped (KAFKA-20090).
 const fn check_marker_epoch(
     entry: &ProducerEntry,
     batch: &ProducerBatch,
@@ -371,7 +372,7 @@ const fn check_marker_epoch(
 #[allow(missing_docs, reason = "the message of each variant explains its fields")]
 #[non_exhaustive]
 pub enum ProducerAppendError {
-    /// The offsets are negative, go back, or span more than a batch can.
+    /// The offsets are negative, decrease, or span more than a batch can.
     #[error("a batch from offset {base_offset} to {last_offset} is not possible here")]
     Offsets { base_offset: i64, last_offset: i64 },
     /// A client's batch has a producer but no sequence, or the sequence is below -1.
@@ -385,21 +386,21 @@ pub enum ProducerAppendError {
     /// A client sent a control batch.
     #[error("producer {producer_id} sent a control batch")]
     MarkerFromClient { producer_id: i64 },
-    /// A later epoch of the producer fenced this one.
+    /// The batch's producer epoch is fenced by a higher epoch.
     #[error("epoch {epoch} of producer {producer_id} is fenced by {current}")]
     StaleEpoch { producer_id: i64, epoch: i16, current: i16 },
-    /// A late marker of an earlier transaction, which must not end the open one (KIP-1228).
+    /// A late marker of an earlier transaction, which must not end the open transaction (KIP-1228).
     #[error("marker of producer {producer_id} with epoch {epoch} is of an earlier transaction")]
     LateMarker { producer_id: i64, epoch: i16 },
-    /// The batch neither follows the last one nor repeats one of the last five. After a last
-    /// sequence of -1, 0 must come.
+    /// The batch neither follows the last batch nor duplicates one of the last five. After a last
+    /// sequence of -1, the base sequence must be 0.
     #[error("producer {producer_id} sent sequence {base_sequence} after {last_sequence}")]
     OutOfOrder { producer_id: i64, base_sequence: i32, last_sequence: i32 },
     /// A new epoch must start at sequence 0.
     #[error("epoch {epoch} of producer {producer_id} starts at sequence {base_sequence}")]
     EpochStart { producer_id: i64, epoch: i16, base_sequence: i32 },
-    /// A producer without remembered batches must start at sequence 0: under transaction version 2
-    /// (KAFKA-18202), or by [`FirstSequence`].
+    /// A producer without cached batches must start at sequence 0: with transaction version 2
+    /// (KAFKA-18202), or as required by [`FirstSequence`].
     #[error("producer {producer_id} has no batches here and starts at sequence {base_sequence}")]
     ProducerStart { producer_id: i64, base_sequence: i32 },
     /// The verification of a batch with a lower sequence is pending (KAFKA-14920).
@@ -413,7 +414,7 @@ pub enum ProducerAppendError {
     OutsideTransaction { producer_id: i64, first_offset: i64 },
     /// A batch of a later epoch would join the open transaction.
     ///
-    /// Deviation: Kafka accepts it and refuses the marker later, so that the transaction hangs.
+    /// Deviation: Kafka accepts it and rejects the marker later, so that the transaction hangs.
     #[error("epoch {epoch} of producer {producer_id} would join the transaction of {current}")]
     EpochInTransaction { producer_id: i64, epoch: i16, current: i16 },
     /// A later coordinator has replaced the one that sent the marker.
@@ -422,20 +423,22 @@ pub enum ProducerAppendError {
     /// Misuse: a marker without a transaction version, which only replication may append.
     #[error("marker of producer {producer_id} without transaction version")]
     NoTransactionVersion { producer_id: i64 },
-    /// Another transaction starts at this offset: the log is not the one that the producers are of.
+    /// Another transaction starts at this offset: the producer state does not match the log.
     #[error("a transaction starts at offset {first_offset} already")]
     TransactionOffset { first_offset: i64 },
     /// The limit on producers is reached, and all of them have a transaction open.
     #[error("{producers} producers have a transaction open, over the limit of {max}")]
     TooManyProducers { producers: usize, max: u32 },
-    /// Misuse: the producers changed after the append was begun.
+    /// Misuse: the producer state changed after the append began.
     #[error("the append was begun before the producers changed")]
     Superseded,
 }
 
 impl ProducerAppendError {
-    /// Kafka's code for it: 87, 47, 45, 48 or 52; -1 for misuse; 19, which clients retry, at the
-    /// limit.
+    /// The Kafka error code: `INVALID_RECORD` (87), `INVALID_PRODUCER_EPOCH` (47),
+    /// `OUT_OF_ORDER_SEQUENCE_NUMBER` (45), `INVALID_TXN_STATE` (48) or
+    /// `TRANSACTION_COORDINATOR_FENCED` (52). Misuse is `UNKNOWN_SERVER_ERROR` (-1). The limit on
+    /// producers is `NOT_ENOUGH_REPLICAS` (19), which clients retry.
     pub const fn code(&self) -> ErrorCode {
         match self {
             Self::Offsets { .. }

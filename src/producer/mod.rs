@@ -1,11 +1,10 @@
-//! Idempotent and transactional producers (KIP-98): what a partition's log knows of the producers
-//! that write to it.
+//! Idempotent and transactional producers (KIP-98): the producer state of a partition's log.
 //!
 //! Start at [`ProducerStates`]. Each partition log has one, on leaders and followers. It decides
-//! whether a batch is new, a retry of a batch that the log has, or an error: a gap, a fenced epoch,
-//! a transaction that was not verified. It keeps the open transactions, and with them the last
-//! stable offset. It forgets producers by age. After a restart it is rebuilt from snapshots, whose
-//! bytes are Kafka's, and from the log behind them.
+//! whether a batch is new, a duplicate, or an error: a sequence gap, a fenced epoch, a transaction
+//! that was not verified. It tracks the open transactions, and with them the last stable offset. It
+//! expires idle producers. After a restart it is rebuilt from a snapshot, in Kafka's file format,
+//! and from the log after the snapshot.
 //!
 //! # Vocabulary
 //!
@@ -13,19 +12,19 @@
 //! | --- | --- |
 //! | producer id, epoch | identify a producer; a higher epoch fences the lower ones. -1: the batch has no producer |
 //! | sequence | numbers the records of a producer's epoch in a partition; after 2147483647 comes 0 |
-//! | window | the last five batches of a producer's epoch, by which its retries are recognized |
+//! | window | the last five batches of a producer's epoch, cached to detect duplicates |
 //! | origin | where an append comes from: a client, a coordinator, or the leader's log through replication |
 //! | marker | the control record that ends a transaction in this log |
 //! | ongoing transaction | has no marker yet, or one that the host has not confirmed |
 //! | unreplicated transaction | has a marker that the high watermark has not passed |
-//! | last stable offset | where readers of committed records stop: at the first offset of an ongoing or unreplicated transaction |
-//! | verification, guard | the request that asks the coordinator whether a transaction may start here (KIP-890), and the number that ties the append to it |
-//! | map end | the end, exclusive, of the part of the log that the state covers |
-//! | snapshot offset | the map end at which a snapshot was taken; also the number in its file's name |
+//! | last stable offset | where `read_committed` consumers stop: at the first offset of an ongoing or unreplicated transaction |
+//! | verification, guard | the request that asks the coordinator whether a transaction may start in this partition (KIP-890), and the token that ties the append to it |
+//! | map end offset | the exclusive end of the log prefix that the state covers |
+//! | snapshot offset | the map end offset at which a snapshot was taken; also the number in its file name |
 //!
 //! # An append
 //!
-//! An append takes three steps: decide, write, commit. An append that is dropped changes nothing.
+//! An append takes three steps: validate, write, commit. An append that is dropped changes nothing.
 //!
 //! ```
 //! use kafka_coordination::Timestamp;
@@ -99,36 +98,37 @@
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 //!
-//! A log appends one batch after the other. Commit or drop an append before you begin the next one,
-//! or its commit is refused. Everything else may happen in between. Only the guard of a
-//! verification lasts longer than an append. A host that holds the lock of the log during the write
-//! uses [`ProducerStates::append`], whose commit cannot fail.
+//! Appends to a log are sequential. Commit or drop an append before you begin the next one, or its
+//! commit fails. Any other call may happen in between. Only a verification guard outlives an
+//! append. A host that holds the log's lock during the write uses [`ProducerStates::append`], whose
+//! commit cannot fail.
 //!
 //! [`RecordBatch`] reads a [`ProducerBatch`] from the bytes of a record batch. [`ProducerIds`]
-//! gives out producer ids. An id must never be given out twice, not even after a restart.
+//! assigns producer ids. An id must never be assigned twice, not even after a restart.
 //!
-//! # What else happens
+//! # Other log events
 //!
 //! | when | call |
 //! | --- | --- |
 //! | the high watermark moves | [`on_high_watermark`](ProducerStates::on_high_watermark) |
-//! | the log start moves | [`on_log_start`](ProducerStates::on_log_start) |
+//! | the log start offset moves | [`on_log_start`](ProducerStates::on_log_start) |
 //! | a segment is rolled | [`set_map_end_offset`](ProducerStates::set_map_end_offset), then write the snapshot that is [due](ProducerStates::snapshot_due) |
 //! | a segment is deleted | [`forget_snapshot`](ProducerStates::forget_snapshot) |
 //! | every ten minutes | [`expire`](ProducerStates::expire) |
 //! | the broker starts, or the log is truncated | [`rebuild`](ProducerStates::rebuild) |
 //! | the broker no longer leads the partition | [`clear_verifications`](ProducerStates::clear_verifications) |
 //!
-//! A snapshot holds the last batch of each producer. After a rebuild from the newest snapshot, the
-//! default as in Kafka, a retry of an older batch is refused, and an idempotent client writes that
-//! batch a second time. The other choices of [`ReloadFrom`] read more of the log and avoid this.
-//! `examples/producer.rs` is a log with segments and snapshots, which is rebuilt after a crash.
+//! A snapshot holds only the last batch of each producer. After a rebuild from the newest snapshot,
+//! the default as in Kafka, a retry of an older batch is rejected, and an idempotent client writes
+//! that batch a second time. The other variants of [`ReloadFrom`] replay more of the log and avoid
+//! this. `examples/producer.rs` is a log with segments and snapshots, which is rebuilt after a
+//! crash.
 //!
 //! # Producers stored with the log
 //!
-//! A host whose storage can write several things atomically needs neither snapshots nor a rebuild.
-//! It writes the producers that an append changes together with the batches.
-//! [`staged`](ProducerStates::staged) returns them between push and commit, as they will be.
+//! A host whose storage has atomic multi-key writes needs neither snapshots nor a rebuild. It
+//! writes the producers that an append changes together with the batches. Between push and commit,
+//! [`staged`](ProducerStates::staged) returns their entries as they will be after the commit.
 //!
 //! ```
 //! use kafka_coordination::Timestamp;
@@ -203,11 +203,12 @@
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 //!
-//! After truncation, delete the producers that are named and write the others again: they may have
-//! gone back.
+//! After truncation, delete the producers that [`next_forgotten`](ProducerStates::next_forgotten)
+//! returns and rewrite the others: their entries may have been rolled back.
 //!
-//! Hosts that do not want the producers in memory take the decision alone: [`judge()`] looks at one
-//! batch and one [`ProducerEntry`]. `examples/sql_rows.rs` does this with rows of an SQL database.
+//! Hosts that do not keep producers in memory use only the validation: [`judge()`] validates one
+//! batch against one [`ProducerEntry`]. `examples/sql_rows.rs` does this with rows of an SQL
+//! database.
 
 // First, so that the docs of `ProducerStates` begin with its methods for an append.
 mod states;

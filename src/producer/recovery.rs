@@ -1,4 +1,4 @@
-//! Snapshots, truncation, and rebuilding the state from a snapshot and the log behind it.
+//! Snapshots, truncation, and rebuilding the state from a snapshot and the log after it.
 
 use crate::sort::{sort, sort_by_key};
 use alloc::collections::BTreeSet;
@@ -18,26 +18,27 @@ use crate::time::Timestamp;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 #[allow(clippy::exhaustive_enums, reason = "the newest, an older one, by offset, or none")]
 pub enum ReloadFrom {
-    /// The newest, as in Kafka. It holds only the newest batch of each producer. A retry of an
-    /// older one is then refused with 45, and an idempotent client writes that batch a second time.
+    /// The newest snapshot, as in Kafka. It holds only the newest batch of each producer. A retry
+    /// of an older batch then fails with `OUT_OF_ORDER_SEQUENCE_NUMBER`, and an idempotent client
+    /// writes that batch a second time.
     #[default]
     Newest,
-    /// The one before the newest, if there is one. Reading the log after it fills the windows of
+    /// The second newest snapshot, if there is one. Replaying the log after it fills the windows of
     /// the producers that wrote since.
     OneBefore,
-    /// The newest of at most this offset. Without one the oldest, after which most of the log is
-    /// read.
+    /// The newest snapshot at or below this offset. If there is none, the oldest snapshot, after
+    /// which most of the log is replayed.
     ///
-    /// From the high watermark, no transaction is taken as replicated before its marker is. From
-    /// the fifth last batch of each producer that may have batches in flight, all of their retries
-    /// are recognized.
+    /// With the high watermark as the offset, no transaction counts as replicated before its marker
+    /// is. With an offset at or below the fifth last batch of each producer that may have batches
+    /// in flight, all their duplicates are detected.
     AtMost(i64),
-    /// None: the log is read from its start. All windows are then full, as far as the log reaches.
-    /// Producers whose batches are all below the start of the log are forgotten.
+    /// No snapshot: the log is replayed from its start, which fills all windows as far as the log
+    /// allows. Producers whose batches are all below the log start offset are lost.
     LogStart,
 }
 
-/// What truncating means for the host.
+/// What the host must do after a truncation.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[must_use = "the files of dropped snapshots are to be deleted, and the state may have to be loaded"]
 #[non_exhaustive]
@@ -63,7 +64,7 @@ pub enum ProducerLoadError {
     /// Deviation: Kafka loads the snapshot, and fails when the second transaction ends.
     #[error("two transactions start at offset {first_offset}")]
     DuplicateTransaction { first_offset: i64 },
-    /// A transaction starts behind the log prefix that the snapshot covers.
+    /// A transaction starts at or after the snapshot's offset.
     ///
     /// Deviation: Kafka loads the snapshot.
     #[error("a transaction of producer {producer_id} starts at {first_offset}, not below {offset}")]
@@ -79,8 +80,8 @@ pub enum ProducerLoadError {
 
 /// Snapshots and truncation.
 impl ProducerStates {
-    /// The offset at which a snapshot is to be written. `None` if the last one covers as much, or
-    /// an ended transaction is not confirmed.
+    /// The offset at which a snapshot should be written. `None` if the last snapshot is up to date,
+    /// or a completed transaction is not confirmed.
     ///
     /// Kafka writes one when a segment is rolled (after
     /// [`set_map_end_offset`](Self::set_map_end_offset) with its base offset), when the log is
@@ -91,8 +92,8 @@ impl ProducerStates {
         is_due.then_some(end)
     }
 
-    /// Adds the snapshot of this offset, whose file is there. Write it under another name and
-    /// rename it: a longer file of the same name would keep its end.
+    /// Registers the snapshot file at this offset. Write the file under a temporary name and rename
+    /// it: overwriting a longer file in place would leave trailing bytes.
     pub fn snapshot_written(&mut self, offset: i64) {
         self.snapshots.insert(offset);
     }
@@ -114,21 +115,23 @@ impl ProducerStates {
         self.snapshots.remove_all(|it| it < offset)
     }
 
-    /// Sets the snapshots that there are, by the offsets of the files in the log's directory.
-    /// [`snapshot_offset`](super::snapshot_offset) reads them from the names.
+    /// Sets the known snapshots to the offsets of the files in the log's directory.
+    /// [`snapshot_offset`](super::snapshot_offset) parses them from the file names.
     pub fn list_snapshots(&mut self, offsets: impl IntoIterator<Item = i64>) {
         self.snapshots.list(offsets);
     }
 
     /// Drops the snapshots that belong to no segment, given the segments' base offsets. The highest
-    /// one stays if it is above all of them. Returns the offsets of the dropped ones. At start-up,
-    /// after [`list_snapshots`](Self::list_snapshots).
+    /// such snapshot stays if it is above all base offsets. Returns the dropped offsets. Call it at
+    /// startup, after [`list_snapshots`](Self::list_snapshots).
+    #[doc(alias = "removeStraySnapshots")]
     pub fn forget_stray_snapshots(&mut self, segments: impl IntoIterator<Item = i64>) -> Vec<i64> {
         self.snapshots.remove_stray(segments)
     }
 
-    /// The log now starts at `offset`. Producers and open transactions stay, even if all their
+    /// Handles a new log start offset. Producers and open transactions stay, even if all their
     /// records are deleted (KIP-360).
+    #[doc(alias = "onLogStartOffsetIncremented")]
     pub fn on_log_start(&mut self, offset: i64) {
         self.transactions.release_below(offset);
         if self.end_offset < offset {
@@ -138,12 +141,13 @@ impl ProducerStates {
         self.snapshots.set_last(self.snapshots.latest().unwrap_or(offset));
     }
 
-    /// The log now reaches from `log_start` to `log_end`, exclusive, which is not above the high
-    /// watermark.
+    /// Handles a truncation of the log to the range from `log_start` to `log_end`, exclusive.
+    /// `log_end` is not above the high watermark.
     ///
-    /// Snapshots outside of the log are dropped, and one at its start. A state that covers exactly
-    /// this log stays. Any other is cleared: load a snapshot, and replay the log after it. Pending
-    /// verifications stay.
+    /// Snapshots outside of the log or at `log_start` are dropped. If the map end offset equals
+    /// `log_end`, the state stays. Otherwise it is cleared: load a snapshot, and replay the log
+    /// after it. Pending verifications stay.
+    #[doc(alias = "truncateAndReload")]
     pub fn truncate(&mut self, log_start: i64, log_end: i64) -> Truncation {
         let deleted = self.snapshots.remove_all(|offset| offset > log_end || offset <= log_start);
         let must_load = log_end != self.map_end_offset();
@@ -157,8 +161,9 @@ impl ProducerStates {
         Truncation { deleted, must_load }
     }
 
-    /// The log is empty and starts at `offset`. Clears everything except pending verifications.
-    /// Returns the snapshots whose files are to be deleted.
+    /// Handles a full truncation: the log is empty and starts at `offset`. Clears everything except
+    /// pending verifications. Returns the snapshots whose files are to be deleted.
+    #[doc(alias = "truncateFullyAndStartAt")]
     pub fn truncate_fully(&mut self, offset: i64) -> Vec<i64> {
         self.clear(offset);
         self.snapshots.set_last(0);
@@ -180,8 +185,8 @@ impl ProducerStates {
     /// The snapshot to load after [`truncate`](Self::truncate); `None` if the log is to be replayed
     /// from its start.
     ///
-    /// If the file is damaged, drop the snapshot with [`forget_snapshot`](Self::forget_snapshot),
-    /// delete the file, and ask again. A file that cannot be read is not damaged.
+    /// If the file is corrupt, drop the snapshot with [`forget_snapshot`](Self::forget_snapshot),
+    /// delete the file, and call this again. An I/O error does not mean that the file is corrupt.
     pub fn snapshot_to_load(&self, from: ReloadFrom) -> Option<i64> {
         let latest = self.snapshots.latest();
         let wanted = match from {
@@ -195,12 +200,13 @@ impl ProducerStates {
         wanted.or(latest)
     }
 
-    /// Replaces all producers and transactions by those of a snapshot of that offset. Producers
-    /// that have reached their age are left out, unless they have a transaction open. Returns how
-    /// many.
+    /// Replaces all producers and transactions with the contents of the snapshot at `offset`.
+    /// Expired producers are skipped, unless they have an open transaction. Returns the number of
+    /// skipped producers.
     ///
     /// Then replay the log from [`map_end_offset`](Self::map_end_offset) on: begin, push and commit
-    /// with [`Origin::Replication`](super::Origin::Replication), and confirm what ends.
+    /// with [`Origin::Replication`](super::Origin::Replication), and confirm completed
+    /// transactions.
     ///
     /// # Errors
     /// [`ProducerLoadError`].
@@ -254,7 +260,7 @@ impl ProducerStates {
     }
 }
 
-/// Whether a snapshot of that offset can hold this entry.
+/// Checks that this entry is valid in a snapshot at `offset`.
 fn check(saved: &SnapshotEntry, offset: i64) -> Result<(), ProducerLoadError> {
     let &SnapshotEntry { producer_id, last_offset, offset_delta, .. } = saved;
     if last_offset >= 0 && i64::from(offset_delta) > last_offset {
@@ -267,16 +273,16 @@ fn check(saved: &SnapshotEntry, offset: i64) -> Result<(), ProducerLoadError> {
     Ok(())
 }
 
-/// What a log without any snapshot means.
+/// How to rebuild the state of a log that has no snapshot.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 #[allow(clippy::exhaustive_enums, reason = "it is read or not")]
 pub enum MissingSnapshots {
-    /// Producers may have written to it: it is read from its start.
+    /// Replay the log from its start, since producers may have written to it.
     #[default]
     Scan,
-    /// No producer wrote to it: it is not read. Kafka assumes this on the first load after a clean
-    /// shutdown, for logs from before there were snapshots. If the snapshots were lost, all
-    /// producers are forgotten.
+    /// Assume that no producer wrote to the log, and do not replay it. Kafka assumes this on the
+    /// first load after a clean shutdown, for logs that predate snapshots. If the snapshots were
+    /// lost, all producer state is lost.
     Trust,
 }
 
@@ -286,29 +292,29 @@ pub enum MissingSnapshots {
 pub enum RebuildStep {
     /// Delete the files of these snapshots.
     Delete(Vec<i64>),
-    /// Read the snapshot of this offset and pass it to [`ProducerStates::load_snapshot`]. If it is
-    /// damaged, or cannot be loaded, call [`ProducerStates::forget_snapshot`] and delete the file.
+    /// Read the snapshot at this offset and pass it to [`ProducerStates::load_snapshot`]. If it is
+    /// corrupt, or cannot be loaded, call [`ProducerStates::forget_snapshot`] and delete the file.
     Load(i64),
     /// Write the snapshot of this offset and call [`ProducerStates::snapshot_written`].
     Write(i64),
     /// Read the batches of this segment that lie between these offsets, and replay them: begin,
-    /// push and commit with [`Origin::Replication`](super::Origin::Replication), then confirm what
-    /// ended.
+    /// push and commit with [`Origin::Replication`](super::Origin::Replication), then confirm
+    /// completed transactions.
     Replay {
         /// The base offset of the segment.
         segment: i64,
         /// The lowest base offset of a batch.
         from: i64,
-        /// Exclusive. No batch that is to be replayed ends here or later.
+        /// The exclusive end: every batch to replay has its last offset below it.
         until: i64,
     },
 }
 
 /// A rebuild in progress, which the host polls for the next step.
 ///
-/// It ends with the state that was lost, up to the end of the log, except for what a snapshot does
-/// not hold: older batches than the newest one of a producer that did not write since, producers
-/// that reached their age, and unreplicated transactions whose marker the snapshot covers.
+/// It restores the state up to the end of the log, except for what a snapshot does not hold: all
+/// but the newest batch of a producer that did not write since the snapshot, expired producers, and
+/// unreplicated transactions whose marker is below the snapshot's offset.
 #[derive(Clone, Debug)]
 pub struct Rebuild {
     /// The base offsets of the segments, ascending.
@@ -323,13 +329,13 @@ pub struct Rebuild {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Phase {
-    /// Write the wanted snapshots from this one on, without reading the log.
+    /// Write the snapshots from this index of `snapshot_offsets` on, without reading the log.
     Trust(usize),
     Truncate,
-    /// Load a snapshot. This one was tried before.
+    /// Load a snapshot. The field is the offset of the previous attempt.
     Load(Option<i64>),
-    /// Continue with the segment of this number. The flag means that its snapshot was written, if
-    /// it was due.
+    /// Continue with the segment at this index. The flag means that its snapshot was written, if it
+    /// was due.
     Replay(usize, bool),
     Finish,
     Done,
@@ -342,6 +348,7 @@ impl ProducerStates {
     /// [`forget_stray_snapshots`](Self::forget_stray_snapshots).
     ///
     /// The log is not read if the state covered all of it and had no producer.
+    #[doc(alias = "rebuildProducerState")]
     pub fn rebuild(
         &self,
         segments: impl IntoIterator<Item = i64>,
@@ -419,8 +426,8 @@ impl Rebuild {
         }
     }
 
-    /// The offsets at which snapshots are wanted: the base offsets of the last two segments, and
-    /// the end.
+    /// The offsets at which snapshots are written: the base offsets of the last two segments, and
+    /// the log end offset.
     fn wanted(&self) -> Vec<i64> {
         let segments = self.segments.iter().rev().take(2).rev();
         segments.copied().chain([self.log_end]).collect()
@@ -499,12 +506,12 @@ impl Snapshots {
         self.last
     }
 
-    /// The newest snapshot of at most `offset`.
+    /// The newest snapshot at or below `offset`.
     fn latest_until(&self, offset: i64) -> Option<i64> {
         self.offsets.range(..=offset).next_back().copied()
     }
 
-    /// Replaces all. Negative offsets are ignored.
+    /// Replaces all offsets. Negative offsets are ignored.
     pub(super) fn list(&mut self, offsets: impl IntoIterator<Item = i64>) {
         self.offsets = offsets.into_iter().filter(|&offset| offset >= 0).collect();
     }
@@ -522,15 +529,15 @@ impl Snapshots {
         self.offsets.remove(&offset)
     }
 
-    /// Drops all that are `unwanted`. Returns their offsets, ascending.
+    /// Drops the snapshots for which `unwanted` is true. Returns their offsets, ascending.
     fn remove_all(&mut self, unwanted: impl Fn(i64) -> bool) -> Vec<i64> {
         let removed: Vec<_> = self.iter().filter(|&offset| unwanted(offset)).collect();
         self.offsets.retain(|&offset| !unwanted(offset));
         removed
     }
 
-    /// Drops those that belong to no segment. The highest of them stays if it is above all
-    /// segments, as the one of a clean shutdown is, at the end of the log.
+    /// Drops the snapshots that belong to no segment. The highest of them stays if it is above all
+    /// base offsets, like the snapshot that a clean shutdown writes at the log end offset.
     fn remove_stray(&mut self, segments: impl IntoIterator<Item = i64>) -> Vec<i64> {
         let mut bases: Vec<_> = segments.into_iter().collect();
         sort(&mut bases);

@@ -1,5 +1,4 @@
-//! Snapshot files: their names, their bytes, and what they hold of a producer. All are equal to
-//! Kafka's.
+//! Producer snapshot files: their names, format and entries, which are all the same as Kafka's.
 
 use alloc::format;
 use alloc::string::String;
@@ -35,27 +34,27 @@ pub fn deleted_snapshot_file_name(offset: i64) -> String {
 
 /// The offset of the snapshot file of that name; `None` if it is not a snapshot file.
 ///
-/// Deviation: only names as Kafka writes them count, with 20 digits. Kafka accepts any number, and
-/// cannot start when something else stands before `.snapshot`.
+/// Deviation: only names with 20 digits, as Kafka writes them, are accepted. Kafka accepts any
+/// number, and fails to start if anything else precedes `.snapshot`.
 pub fn snapshot_offset(file_name: &str) -> Option<i64> {
     let digits = file_name.strip_suffix(SUFFIX)?;
     let is_written_so = digits.len() == 20 && digits.bytes().all(|byte| byte.is_ascii_digit());
     if is_written_so { digits.parse().ok() } else { None }
 }
 
-/// What a snapshot holds of a producer: only the newest of its batches.
+/// A producer's entry in a snapshot. It has only the producer's newest batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[allow(clippy::exhaustive_structs, reason = "the fields of version 1, the only one")]
 pub struct SnapshotEntry {
-    /// 0 and above.
+    /// The producer id, 0 and above.
     pub producer_id: i64,
-    /// -1 if it is unknown.
+    /// The producer epoch; -1 if it is unknown.
     pub producer_epoch: i16,
     /// The last sequence of the newest batch; -1 if there is no batch, or it has no sequence.
     pub last_sequence: i32,
     /// The last offset of the newest batch; -1 without a batch.
     pub last_offset: i64,
-    /// The last offset of the newest batch less its first; 0 without a batch.
+    /// The last offset of the newest batch minus its first; 0 without a batch.
     pub offset_delta: i32,
     /// The producer's last timestamp, in ms; -1 if there is none.
     pub timestamp: i64,
@@ -66,7 +65,7 @@ pub struct SnapshotEntry {
 }
 
 impl SnapshotEntry {
-    /// What a snapshot holds of a producer with this entry.
+    /// Converts a producer's entry to its snapshot entry.
     pub fn new(producer_id: i64, entry: &ProducerEntry) -> Self {
         let newest = entry.window().newest();
         Self {
@@ -83,8 +82,7 @@ impl SnapshotEntry {
 }
 
 impl From<&SnapshotEntry> for ProducerEntry {
-    /// What is known of a producer after its snapshot was loaded. A batch without an offset is
-    /// none.
+    /// Converts a loaded snapshot entry. A negative last offset means that there is no batch.
     #[inline]
     fn from(saved: &SnapshotEntry) -> Self {
         let timestamp = Timestamp::from_millis(saved.timestamp);
@@ -105,21 +103,21 @@ impl From<&SnapshotEntry> for ProducerEntry {
 /// The only version.
 const VERSION: i16 = 1;
 
-/// The bytes of version, checksum and count.
+/// The size of the header: version, checksum and count.
 const HEADER: usize = 10;
 
-/// Where the bytes start that the checksum covers.
+/// The position from which the checksum covers the bytes.
 const CHECKED_FROM: usize = 6;
 
-/// The bytes of a producer.
+/// The size of a producer's entry.
 const ENTRY: usize = 46;
 
-/// Why bytes are not a snapshot. The host deletes the file and tries an older one.
+/// Why a snapshot cannot be parsed. The host deletes the file and tries an older snapshot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[allow(missing_docs, reason = "the message of each variant explains its fields")]
 #[non_exhaustive]
 pub enum ProducerSnapshotError {
-    /// The snapshot is shorter than a header, or than its number of producers takes.
+    /// The snapshot is shorter than a header, or too short for its producer count.
     #[error("{actual} bytes, of at least {expected}")]
     Truncated { expected: u64, actual: usize },
     /// Bytes follow the last producer.
@@ -136,14 +134,14 @@ pub enum ProducerSnapshotError {
     /// The checksum is wrong.
     #[error("checksum {expected:08x}, but the bytes have {actual:08x}")]
     Checksum { expected: u32, actual: u32 },
-    /// A number of a producer is below the one that stands for "none".
+    /// A field of a producer is below its minimum, which is 0 or the sentinel -1.
     ///
     /// Deviation: Kafka accepts it if the checksum is right.
     #[error("{field} of producer {producer_id} is {value}")]
     Field { producer_id: i64, field: &'static str, value: i64 },
 }
 
-/// The checked bytes of a snapshot.
+/// A validated view of the bytes of a snapshot file.
 ///
 /// ```
 /// use kafka_coordination::producer::{ProducerSnapshotError, Snapshot};
@@ -199,12 +197,12 @@ impl<'a> Snapshot<'a> {
         self.entries.len()
     }
 
-    /// Whether there are none.
+    /// Whether there are no producers.
     pub const fn is_empty(&self) -> bool {
         self.entries.is_empty()
     }
 
-    /// The producers in the order of the bytes.
+    /// The producers in file order.
     pub fn iter(&self) -> impl ExactSizeIterator<Item = SnapshotEntry> + use<'a> {
         self.entries.iter().map(read)
     }
@@ -212,7 +210,7 @@ impl<'a> Snapshot<'a> {
 
 fn check(entry: &SnapshotEntry) -> Result<(), ProducerSnapshotError> {
     let SnapshotEntry { producer_id, .. } = *entry;
-    // Each number with the least that it may be.
+    // Each field with its minimum.
     let fields = [
         ("producer id", producer_id, 0),
         ("epoch", entry.producer_epoch.into(), -1),
@@ -227,8 +225,8 @@ fn check(entry: &SnapshotEntry) -> Result<(), ProducerSnapshotError> {
     }
 }
 
-/// Appends to `out` the bytes of a snapshot of these producers, in their order: of the first
-/// 2147483647, as the format can count no more.
+/// Encodes a snapshot of these producers, in the given order, and appends it to `out`. Only the
+/// first 2147483647 producers are written, as the count is an `i32`.
 pub fn encode_snapshot(entries: impl ExactSizeIterator<Item = SnapshotEntry>, out: &mut Vec<u8>) {
     let start = out.len();
     out.reserve_exact(HEADER + entries.len() * ENTRY);
@@ -249,13 +247,13 @@ pub fn encode_snapshot(entries: impl ExactSizeIterator<Item = SnapshotEntry>, ou
 }
 
 impl ProducerStates {
-    /// Appends to `out` the bytes of a snapshot of all producers, by ascending id: those that
-    /// Kafka writes for these producers in that order. O(n) if they came in that order, else
-    /// O(n log n).
+    /// Encodes a snapshot of all producers, by ascending id, and appends it to `out`. Kafka writes
+    /// the same bytes for these producers in that order. O(n) if the producers were added in id
+    /// order, else O(n log n).
     ///
-    /// The host writes them to a file with the [name](snapshot_file_name) of the offset
-    /// that is [due](Self::snapshot_due), and then calls
-    /// [`snapshot_written`](Self::snapshot_written). The log's lock is not needed for the file.
+    /// The host writes the bytes to a file with the [name](snapshot_file_name) of the offset that
+    /// is [due](Self::snapshot_due), and then calls [`snapshot_written`](Self::snapshot_written).
+    /// It need not hold the log's lock while it writes the file.
     pub fn encode_snapshot(&self, out: &mut Vec<u8>) {
         let slots = self.table.sorted();
         let entries = slots.iter().map(|&slot| {
@@ -280,7 +278,7 @@ fn write(entry: &SnapshotEntry) -> [u8; ENTRY] {
         .bytes()
 }
 
-/// Reads a producer. The bytes are as many as its fields take.
+/// Decodes a producer's entry. The array has exactly the size of the fields, so no read fails.
 #[inline]
 fn read(bytes: &[u8; ENTRY]) -> SnapshotEntry {
     let mut fields = Reader::new(bytes);

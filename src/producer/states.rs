@@ -1,5 +1,5 @@
-//! The producers of one partition log, and the way of an appended batch: begin, push, the log's
-//! write, commit.
+//! The producer state of one partition log, and the path of an append: begin, push, log write,
+//! commit.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -20,16 +20,17 @@ use super::transactions::{OngoingTransaction, Transactions};
 use super::verification::{Verification, Verifications};
 use crate::time::Timestamp;
 
-/// What a partition's log knows of its producers: Kafka's `ProducerStateManager`.
+/// The producer state of a partition's log: Kafka's `ProducerStateManager`.
 ///
 /// The [module](super) shows an append.
 #[derive(Debug)]
+#[doc(alias = "ProducerStateManager")]
 pub struct ProducerStates {
     pub(super) config: ProducerConfig,
     pub(super) table: ProducerTable,
-    /// Present from when the limit was reached until producers expire.
+    /// The eviction heap. Built when the limit on producers is reached, and dropped by `expire`.
     pub(super) ages: Option<Ages>,
-    /// The ids that the host has not asked for.
+    /// The ids of removed producers that `next_forgotten` has not returned yet.
     pub(super) forgotten: Vec<i64>,
     pub(super) transactions: Transactions,
     pub(super) verifications: Verifications,
@@ -40,15 +41,15 @@ pub struct ProducerStates {
     pub(super) confirmed_end_offset: i64,
     /// Counts changes of producers, so that an outdated append is recognized.
     pub(super) revision: u64,
-    /// The lists of the last append of several batches.
+    /// The stage of the last append of several batches. Reused to avoid allocations.
     pub(super) spare: Option<Box<Stage>>,
 }
 
-/// Misuse: an append cannot be committed, because the producers changed after it was begun, or are
-/// those of another partition. Nothing changed.
+/// Misuse: an append cannot be committed, because the producer state changed after the append
+/// began, or belongs to another partition. Nothing changed.
 ///
-/// A host that appends to a log in one place at a time never meets it, and
-/// [`ProducerStates::append`] rules it out. If the log has the batches already, rebuild the state
+/// A host that serializes its appends to a log never gets this error, and
+/// [`ProducerStates::append`] rules it out. If the batches are already written, rebuild the state
 /// from the log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Error)]
 #[error("the append was begun before the producers changed")]
@@ -87,8 +88,8 @@ impl ProducerStates {
         Append::new(origin, self.revision)
     }
 
-    /// Begins an append that borrows the producers, for hosts that hold their lock while the log is
-    /// written. Its commit cannot fail. O(1).
+    /// Begins an append that borrows the producer state, for hosts that hold their lock while the
+    /// log is written. Its commit cannot fail. O(1).
     ///
     /// ```
     /// use kafka_coordination::Timestamp;
@@ -115,15 +116,15 @@ impl ProducerStates {
         HeldAppend::new(self, append)
     }
 
-    /// Decides on the next batch of an append, given what was pushed before. O(1). The second batch
-    /// of an append allocates.
+    /// Validates the next batch of an append, taking the earlier batches into account. O(1). The
+    /// second batch of an append allocates.
     ///
-    /// A batch that is refused or a duplicate leaves the append as it was. To write all batches or
-    /// none, as Kafka does, drop the append then.
+    /// A rejected or duplicate batch leaves the append unchanged. To write all batches or none, as
+    /// Kafka does, drop the append in that case.
     ///
-    /// Deviation: each batch is judged by what the batches before it left behind. Kafka judges
-    /// partly by the state before the append, and would accept a client's gap or duplicate within
-    /// one. Its broker accepts only one batch from a client.
+    /// Deviation: each batch is validated against the state after the preceding batches. Kafka
+    /// validates partly against the state before the append, and would accept a client's gap or
+    /// duplicate within one append. Its broker accepts only one batch from a client.
     ///
     /// # Errors
     /// [`ProducerAppendError`].
@@ -153,7 +154,7 @@ impl ProducerStates {
         self.push_first(append, batch, slot)
     }
 
-    /// Decides on the first batch of an append, whose producer is in this slot.
+    /// Validates the first batch of an append, whose producer is in this slot.
     #[inline(never)]
     fn push_first(
         &self,
@@ -176,7 +177,8 @@ impl ProducerStates {
         Ok(verdict)
     }
 
-    /// Decides on a batch that is not the first of its append, or that cannot belong to it.
+    /// Validates a batch that is not the first of its append. Also rejects an outdated append, and
+    /// offsets that decrease.
     #[inline(never)]
     fn push_next(
         &self,
@@ -217,7 +219,7 @@ impl ProducerStates {
         Ok(verdict)
     }
 
-    /// Moves the only batch of an append to an empty stage, so that others can follow.
+    /// Moves the only batch of an append to an empty stage, so that more batches can follow.
     pub(super) fn stage(&self, append: &mut Append, mut stage: Box<Stage>) {
         if let Staged::One(step) = append.staged {
             stage.push(&step, self.entry(step.slot()));
@@ -259,7 +261,8 @@ impl ProducerStates {
         Ok(verdict)
     }
 
-    /// Whether there is room for another new producer, or one that may be forgotten for it.
+    /// Checks that another new producer fits within the limit, or that a producer can be evicted
+    /// for it.
     fn check_room(&self, append: &Append) -> Result<(), ProducerAppendError> {
         let (new, open) = append.stage().map_or((0, 0), |stage| (stage.new, stage.open));
         let (producers, max) = (self.table.len(), self.config.producers_max);
@@ -294,18 +297,18 @@ impl ProducerStates {
         one.into_iter().chain(many.iter().map(|staged| (staged.id, staged.entry)))
     }
 
-    /// Whether an append can still be committed: no producer changed after it was begun.
+    /// Whether an append can still be committed: no producer changed after the append began.
     pub const fn is_current(&self, append: &Append) -> bool {
         append.revision == self.revision
     }
 
-    /// Follows the log's write of an append. O(1) a batch; allocates nothing for one batch of a
+    /// Applies an append after its log write. O(1) per batch; allocates nothing for one batch of a
     /// known producer. `now` matters only with [`ExpiryTime::Append`].
     ///
     /// Then confirm the transactions that ended: [`next_completed`](Self::next_completed).
     ///
     /// # Errors
-    /// [`CommitError`] if the producers changed after the append was begun.
+    /// [`CommitError`] if the producer state changed after the append began.
     pub fn commit(&mut self, mut append: Append, now: Timestamp) -> Result<(), CommitError> {
         if append.revision != self.revision {
             return Err(CommitError);
@@ -388,7 +391,7 @@ impl ProducerStates {
                 self.note_age(staged.id, before, heard_of);
             }
         }
-        // Only now may slots move.
+        // Eviction moves slots, so it must follow the updates by slot.
         self.make_room(stage.new);
         for staged in &stage.producers {
             if staged.slot.is_none() {
@@ -434,8 +437,9 @@ impl ProducerStates {
         self.table.get(producer_id).is_some_and(|entry| entry.is_in_transaction(epoch))
     }
 
-    /// All producers by ascending id, with those that are due to expire: the response to
-    /// `DescribeProducers`. O(n) if they came in that order, else O(n log n).
+    /// All producers by ascending id, including expired producers that are not removed yet: the
+    /// response to `DescribeProducers`. O(n) if they were added in id order, else O(n log n).
+    #[doc(alias = "activeProducers")]
     pub fn producers(&self) -> impl Iterator<Item = (i64, &ProducerEntry)> {
         let slots = self.table.sorted().into_iter();
         slots.filter_map(|slot| Some((self.table.id(slot)?, self.table.entry(slot)?)))
@@ -469,7 +473,8 @@ impl ProducerStates {
     }
 
     /// Changes the config. A lower limit or a shorter expiration takes effect with the next new
-    /// producer, expiry or load. The first guard and the hash seed stay as they were.
+    /// producer, call of [`expire`](Self::expire), or snapshot load. The first guard and the hash
+    /// seed are unchanged.
     pub fn reconfigure(&mut self, config: ProducerConfig) {
         self.config = config;
     }
@@ -481,7 +486,7 @@ fn log_refusal(batch: &ProducerBatch, error: &ProducerAppendError) {
     info!(producer_id, producer_epoch, %error, "batch refused");
 }
 
-/// The stamp that expiry goes by.
+/// The timestamp from which a producer's age is counted, or `NEVER` while a transaction is open.
 #[inline]
 pub(super) fn stamp_of(config: &ProducerConfig, entry: &ProducerEntry, now: Timestamp) -> i64 {
     if entry.current_transaction().is_some() {

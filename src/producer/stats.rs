@@ -5,7 +5,7 @@ use super::states::ProducerStates;
 use super::transactions::UnreplicatedTransaction;
 use super::verification::Verification;
 
-/// What a [`ProducerStates`] holds.
+/// The gauges of a [`ProducerStates`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ProducerStats {
@@ -17,14 +17,15 @@ pub struct ProducerStats {
     pub unreplicated_transactions: usize,
     /// Verifications that wait for a coordinator, or for their batch.
     pub verifications: usize,
-    /// An estimate of the memory of all these.
+    /// The estimated memory of all of the above, in bytes.
     pub bytes: usize,
 }
 
 impl ProducerStates {
-    /// What the state holds. O(1).
+    /// Returns the gauges. O(1).
     pub fn stats(&self) -> ProducerStats {
-        /// A producer id, with its entries in the hash table and in the order of expiration.
+        /// The size of a producer id, with its entries in the hash table and in the expiration
+        /// order.
         const KEY: usize = 40;
         let producers = self.table.len();
         let ongoing_transactions = self.transactions.ongoing_count();

@@ -1,5 +1,5 @@
-//! KIP-890 by request version: whether a partition's leader adds or verifies, and which errors the
-//! client can handle.
+//! KIP-890 by request version: whether the leader adds a partition to the transaction or only
+//! verifies it, and which errors the client can handle.
 
 use super::verification::EpochBump;
 use crate::error_code::ErrorCode;
@@ -27,14 +27,14 @@ use crate::error_code::ErrorCode;
 pub enum TransactionSupport {
     /// The client adds partitions itself, and the leader verifies.
     Legacy,
-    /// The same, and the client knows `TRANSACTION_ABORTABLE`.
+    /// Like `Legacy`, and the client also handles `TRANSACTION_ABORTABLE`.
     AbortableError,
     /// Transaction version 2: the leader adds partitions, and each transaction has a new epoch.
     AddPartitions,
 }
 
 impl TransactionSupport {
-    /// That of a `Produce` request.
+    /// The support level of a `Produce` request at this version.
     pub const fn of_produce(version: i16) -> Self {
         match version {
             ..=10 => Self::Legacy,
@@ -43,7 +43,7 @@ impl TransactionSupport {
         }
     }
 
-    /// That of a `TxnOffsetCommit` request.
+    /// The support level of a `TxnOffsetCommit` request at this version.
     pub const fn of_txn_offset_commit(version: i16) -> Self {
         match version {
             ..=3 => Self::Legacy,
@@ -80,7 +80,7 @@ impl TransactionSupport {
     /// The error in the `TxnOffsetCommit` response for this error of the coordinator.
     pub const fn offset_commit_error(self, error: ErrorCode) -> ErrorCode {
         match error {
-            // Clients retry it without looking for their coordinator again.
+            // Clients retry it without another `FindCoordinator` request.
             ErrorCode::NetworkException => ErrorCode::CoordinatorLoadInProgress,
             other => self.known_error(other),
         }

@@ -1,4 +1,4 @@
-//! The producers of a partition: found by id in O(1), scanned in the order of memory.
+//! The producers of a partition, with O(1) lookup by id and scans in memory order.
 
 use alloc::vec::Vec;
 
@@ -7,14 +7,14 @@ use foldhash::fast::FixedState;
 use super::entry::ProducerEntry;
 use super::index::{Index, Pages};
 
-/// The stamp of a producer that cannot expire, because it has a transaction open.
+/// The timestamp of a producer that cannot expire, because it has an open transaction.
 pub(super) const NEVER: i64 = i64::MAX;
 
 /// Producers in slots 0 to n - 1.
 ///
-/// Among many producers, an append costs the cache lines that it reads: one of the index, and those
-/// of the slot. The stamps, which expiry reads, lie apart: 8 bytes for each producer. Slots move
-/// when a producer is removed.
+/// With many producers, cache misses dominate the cost of an append: one cache line of the index,
+/// and the lines of the slot. The timestamps that expiration scans are stored separately, 8 bytes
+/// per producer. Slots move when a producer is removed.
 #[derive(Clone, Debug)]
 pub(super) struct ProducerTable {
     index: Index,
@@ -26,7 +26,7 @@ pub(super) struct ProducerTable {
     is_sorted: bool,
 }
 
-/// A producer with its id. Starts at the start or in the middle of a cache line.
+/// A producer's entry with its id. Aligned to half a cache line.
 #[derive(Clone, Copy, Debug)]
 #[repr(C, align(32))]
 struct Slot {
@@ -93,7 +93,7 @@ impl ProducerTable {
         self.find_entry(producer_id).map(|(_, entry)| entry)
     }
 
-    /// The entry of a producer in its slot, and its stamp.
+    /// The entry and the timestamp in a slot, if the slot holds this producer.
     #[inline]
     pub(super) fn slot_mut(
         &mut self,
@@ -123,28 +123,28 @@ impl ProducerTable {
         true
     }
 
-    /// How many producers have a stamp that is due. O(n).
+    /// The number of producers whose timestamp satisfies `is_due`. O(n).
     pub(super) fn count(&self, is_due: impl Fn(i64) -> bool) -> usize {
         self.stamps.iter().filter(|&&stamp| is_due(stamp)).count()
     }
 
-    /// The ids of the producers whose stamps are due.
+    /// The ids of the producers whose timestamp satisfies `is_due`.
     pub(super) fn due(&self, is_due: impl Fn(i64) -> bool) -> impl Iterator<Item = i64> {
         self.stamps().filter(move |&(_, stamp)| is_due(stamp)).map(|(id, _)| id)
     }
 
-    /// Id and stamp of all producers, by slot.
+    /// The id and timestamp of each producer, in slot order.
     pub(super) fn stamps(&self) -> impl Iterator<Item = (i64, i64)> {
         (0..).zip(&self.stamps).filter_map(|(slot, &stamp)| Some((self.id(slot)?, stamp)))
     }
 
-    /// Removes the producers whose stamps are due, of which there are `count`.
+    /// Removes the `count` producers whose timestamp satisfies `is_due`.
     pub(super) fn remove_due(&mut self, is_due: impl Fn(i64) -> bool, count: usize) {
         if count == 0 {
             return;
         }
         if count <= self.len() / 8 {
-            // From the last slot down, so that what moves into a gap is known to stay.
+            // In reverse, so that a producer that moves into a gap has already been checked.
             for slot in (0..as_slot(self.len())).rev() {
                 if self.stamp(slot).is_some_and(&is_due) {
                     self.remove(slot);
@@ -171,7 +171,7 @@ impl ProducerTable {
         }
     }
 
-    /// Puts a producer that is in one slot into another one too.
+    /// Copies a producer from one slot to another.
     fn relocate(&mut self, from: usize, to: usize) {
         let from = (self.slots.get(from).copied(), self.stamps.get(from).copied());
         if let (Some(slot), Some(stamp)) = from
@@ -182,7 +182,7 @@ impl ProducerTable {
         }
     }
 
-    /// Removes the producer in a slot; the last one moves into it. O(1).
+    /// Removes the producer in a slot; the last producer moves into that slot. O(1).
     pub(super) fn remove(&mut self, slot: u32) {
         let Some(end) = self.len().checked_sub(1) else { return };
         let last = as_slot(end);
@@ -212,7 +212,7 @@ impl ProducerTable {
         self.index = Index::default();
     }
 
-    /// The slots by ascending producer id. O(n) if they lie in that order, else O(n log n).
+    /// The slots by ascending producer id. O(n) if they are already sorted, else O(n log n).
     pub(super) fn sorted(&self) -> Vec<u32> {
         let mut slots: Vec<_> = (0..as_slot(self.len())).collect();
         if !self.is_sorted {

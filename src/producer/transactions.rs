@@ -1,5 +1,5 @@
-//! The transactions of a partition, from their first batch until their end is replicated, and the
-//! offset up to which readers of committed data may read.
+//! The transactions of a partition, from their first batch until their marker is replicated, and
+//! the last stable offset.
 
 use crate::sort::sort_by_key;
 use alloc::collections::VecDeque;
@@ -12,35 +12,36 @@ use super::batch::{Position, ProducerBatch};
 use super::states::ProducerStates;
 use crate::time::Timestamp;
 
-/// How much longer than the longest timeout a transaction may take before it is late, in ms.
+/// The margin beyond `transaction.max.timeout.ms` after which a transaction is late, in ms.
 const LATE_BUFFER_MS: i64 = 300_000;
 
-/// A transaction that has its marker.
+/// A transaction whose marker was appended. Kafka: `CompletedTxn`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[allow(clippy::exhaustive_structs, reason = "Kafka's CompletedTxn")]
+#[doc(alias = "CompletedTxn")]
 pub struct CompletedTransaction {
-    /// 0 and above.
+    /// The producer id, 0 and above.
     pub producer_id: i64,
     /// The offset of the first record.
     pub first_offset: i64,
     /// The offset of the marker.
     pub last_offset: i64,
-    /// Whether it was aborted. Only aborted ones go into the transaction index.
+    /// Whether it was aborted. Only aborted transactions go into the transaction index.
     pub is_aborted: bool,
 }
 
-/// A transaction without a marker, or with one that the host has not confirmed.
+/// A transaction without a marker, or whose completion the host has not confirmed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[allow(clippy::exhaustive_structs, reason = "what is known of one")]
 pub struct OngoingTransaction {
     /// The offset of the first record.
     pub first_offset: i64,
-    /// 0 and above.
+    /// The producer id, 0 and above.
     pub producer_id: i64,
-    /// Where the first batch lies. Unknown if the host passed no position, and after the log was
-    /// read back.
+    /// The position of the first batch. `None` if the host passed no position, and after the state
+    /// was rebuilt.
     pub position: Option<Position>,
 }
 
@@ -59,54 +60,56 @@ impl OngoingTransaction {
 pub struct UnreplicatedTransaction {
     /// The offset of the first record.
     pub first_offset: i64,
-    /// 0 and above.
+    /// The producer id, 0 and above.
     pub producer_id: i64,
     /// The offset of the marker.
     pub last_offset: i64,
-    /// Where the first batch lies. Unknown if the host passed no position, and after the log was
-    /// read back.
+    /// The position of the first batch. `None` if the host passed no position, and after the state
+    /// was rebuilt.
     pub position: Option<Position>,
 }
 
-/// The first offset of a transaction that readers of committed data may not read yet.
+/// The first offset of a transaction that `read_committed` consumers may not read yet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[allow(clippy::exhaustive_structs, reason = "an offset and where it lies")]
 pub struct UnstableOffset {
-    /// 0 and above.
+    /// The offset, 0 and above.
     pub offset: i64,
-    /// Where the batch lies. Unknown if the host passed no position, and after the log was read
-    /// back.
+    /// The position of the batch. `None` if the host passed no position, and after the state was
+    /// rebuilt.
     pub position: Option<Position>,
 }
 
 /// Transactions and the last stable offset.
 impl ProducerStates {
-    /// The transaction that ended first and is not confirmed, with the last stable offset at its
-    /// end. An aborted one goes into the transaction index with that offset.
+    /// Returns the oldest completed transaction that is not confirmed, with the last stable offset
+    /// at its completion. An aborted transaction goes into the transaction index with that offset.
     ///
     /// The transaction is ongoing until [`confirm_completed`](Self::confirm_completed) is called,
-    /// after the index was written (KAFKA-7866). A host without an index to write, as when a log is
-    /// read back, confirms at once.
+    /// after the index was written (KAFKA-7866). A host that has no index to write, for example
+    /// during a replay, confirms at once.
     pub fn next_completed(&self) -> Option<(CompletedTransaction, i64)> {
         self.transactions.next_ended()
     }
 
     /// Completes the transaction of [`next_completed`](Self::next_completed): it becomes stable
     /// when its marker is replicated. O(log n) in the ongoing transactions.
+    #[doc(alias = "completeTxn")]
     pub fn confirm_completed(&mut self) {
         self.transactions.confirm_ended();
         self.advance_confirmed_end();
     }
 
     /// Releases the transactions whose marker is below the high watermark. O(released).
+    #[doc(alias = "onHighWatermarkUpdated")]
     pub fn on_high_watermark(&mut self, high_watermark: i64) {
         self.transactions.release_below(high_watermark);
     }
 
-    /// How far readers of committed data may read, exclusive: the first unstable offset, but
-    /// neither below the start of the log nor above the high watermark. O(1).
+    /// The last stable offset, the exclusive limit for `read_committed` consumers: the first
+    /// unstable offset, but neither below the log start offset nor above the high watermark. O(1).
     ///
-    /// Read the high watermark once a fetch, and pass the same one here (KAFKA-9807).
+    /// Read the high watermark once per fetch, and pass that value here (KAFKA-9807).
     pub fn last_stable_offset(&self, high_watermark: i64, log_start_offset: i64) -> i64 {
         let unstable = self.first_unstable_offset().map(|it| it.offset.max(log_start_offset));
         unstable.unwrap_or(high_watermark).min(high_watermark)
@@ -123,8 +126,8 @@ impl ProducerStates {
         self.transactions.first_ongoing().map(|transaction| transaction.first_offset)
     }
 
-    /// Whether the transaction that started first is overdue: no batch for 5 minutes longer than a
-    /// transaction may take. O(1).
+    /// Whether the oldest ongoing transaction is late: its last batch is older than
+    /// `transaction.max.timeout.ms` plus 5 minutes. O(1).
     pub fn has_late_transaction(&self, now: Timestamp) -> bool {
         let producer = self.transactions.first_ongoing().map(|it| it.producer_id);
         let entry = producer.and_then(|producer_id| self.table.get(producer_id));
@@ -149,8 +152,8 @@ impl ProducerStates {
 pub(super) struct Transactions {
     ongoing: Ordered<OngoingTransaction>,
     unreplicated: Unreplicated,
-    /// Those that ended, in the order of the log. They are ongoing until the host has written the
-    /// index.
+    /// The completed transactions, in log order. They stay ongoing until the host has written the
+    /// transaction index.
     ended: VecDeque<CompletedTransaction>,
 }
 
@@ -206,8 +209,9 @@ impl Transactions {
         self.ended.push_back(completed);
     }
 
-    /// The transaction that ended first and is not confirmed, with its last stable offset: the
-    /// lowest first offset of any other ongoing one, but at most the offset after its marker.
+    /// The oldest completed transaction that is not confirmed, with its last stable offset: the
+    /// lowest first offset of any other ongoing transaction, but at most the offset after its
+    /// marker.
     ///
     /// Deviation: Kafka ignores all transactions of the same producer. A follower that gets the
     /// marker and that producer's next transaction in one append then indexes too large an offset,
@@ -242,12 +246,12 @@ impl Transactions {
         self.unreplicated.add(transaction);
     }
 
-    /// Releases those whose marker is below this offset. O(released).
+    /// Releases the transactions whose marker is below this offset. O(released).
     pub(super) fn release_below(&mut self, offset: i64) {
         self.unreplicated.release_below(offset);
     }
 
-    /// The one that started first.
+    /// The ongoing transaction with the lowest first offset.
     pub(super) fn first_ongoing(&self) -> Option<&OngoingTransaction> {
         self.ongoing.first().map(|(_, transaction)| transaction)
     }
@@ -264,11 +268,11 @@ impl Transactions {
     }
 }
 
-/// Values by offset. Inserting above all keys is O(1) and below the highest one O(n); any other
-/// operation is O(log n), counted over many. Nothing is allocated while its size stays.
+/// A sorted map keyed by offset. Inserting above all keys is O(1), and elsewhere O(n); any other
+/// operation is amortised O(log n). Nothing is allocated unless it grows.
 ///
-/// Removed values leave gaps behind, until half of the slots are gaps. The first and the last slot
-/// never are.
+/// Removed values leave gaps, which are compacted once they make up half of the slots. The first
+/// and the last slot are never gaps.
 #[derive(Clone, Debug)]
 struct Ordered<T> {
     slots: VecDeque<(i64, Option<T>)>,
@@ -301,7 +305,7 @@ impl<T> Ordered<T> {
         slot.is_some_and(|(_, value)| value.is_some())
     }
 
-    /// Inserts a value under a key that is not there; a key that is there keeps its value.
+    /// Inserts a value if the key is absent; an existing key keeps its value.
     fn insert(&mut self, key: i64, value: T) {
         match self.find(key) {
             Ok(at) => {
@@ -338,19 +342,20 @@ impl<T> Ordered<T> {
         self.iter().next()
     }
 
-    /// By ascending key.
+    /// Iterates by ascending key.
     fn iter(&self) -> impl Iterator<Item = (i64, &T)> {
         self.slots.iter().filter_map(|(key, value)| Some((*key, value.as_ref()?)))
     }
 }
 
-/// Transactions that ended, by marker: in the order in which they come, and in which the high
-/// watermark releases them. Each operation is O(1), counted over many, except adding a marker below
-/// another one, which is O(n). Nothing is allocated while its size stays.
+/// Completed transactions in marker order, which is the order in which they arrive and in which the
+/// high watermark releases them. Each operation is amortised O(1), except adding a marker out of
+/// order, which is O(n). Nothing is allocated unless it grows.
 #[derive(Clone, Debug)]
 struct Unreplicated {
     by_marker: VecDeque<UnreplicatedTransaction>,
-    /// Those that start below all with later markers. The first of them starts below all.
+    /// A monotonic queue of the transactions that start before all transactions with later markers.
+    /// Its front has the lowest first offset.
     lowest: VecDeque<UnreplicatedTransaction>,
     first_offsets: HashSet<i64, FixedState>,
 }
@@ -374,12 +379,12 @@ impl Unreplicated {
         self.first_offsets.clear();
     }
 
-    /// Whether one starts at this offset.
+    /// Whether a transaction starts at this offset.
     fn contains(&self, first_offset: i64) -> bool {
         self.first_offsets.contains(&first_offset)
     }
 
-    /// Adds a transaction, unless one starts where it does.
+    /// Adds a transaction, unless another transaction has the same first offset.
     fn add(&mut self, transaction: UnreplicatedTransaction) {
         if !self.first_offsets.insert(transaction.first_offset) {
             return;
@@ -407,7 +412,7 @@ impl Unreplicated {
         self.lowest.push_back(transaction);
     }
 
-    /// Releases those whose marker is below this offset.
+    /// Releases the transactions whose marker is below this offset.
     fn release_below(&mut self, offset: i64) {
         while let Some(&UnreplicatedTransaction { first_offset, last_offset, .. }) =
             self.by_marker.front()
@@ -421,12 +426,12 @@ impl Unreplicated {
         }
     }
 
-    /// The one that starts first.
+    /// The transaction with the lowest first offset.
     fn first(&self) -> Option<&UnreplicatedTransaction> {
         self.lowest.front()
     }
 
-    /// By first offset. O(n log n).
+    /// Iterates by first offset. O(n log n).
     fn iter(&self) -> impl Iterator<Item = &UnreplicatedTransaction> {
         let mut all: Vec<_> = self.by_marker.iter().collect();
         sort_by_key(&mut all, |transaction| transaction.first_offset);

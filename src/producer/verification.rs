@@ -1,5 +1,5 @@
-//! Verification of transactions with their coordinator (KIP-890): what is pending, and the guards
-//! that tie an append to the verification that it waited for.
+//! Verification of transactions with their coordinator (KIP-890): the pending verifications, and
+//! the guards that tie an append to the verification that it waited for.
 
 use core::cmp::Ordering;
 use core::num::NonZeroU64;
@@ -15,18 +15,20 @@ use super::states::ProducerStates;
 use crate::error_code::ErrorCode;
 use crate::time::Timestamp;
 
-/// Ties an append to one verification. Each verification of a partition has another one.
+/// A verification guard, which ties an append to one verification. Each verification of a partition
+/// has a different guard. Kafka: `VerificationGuard`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
+#[doc(alias = "VerificationGuard")]
 pub struct Guard(NonZeroU64);
 
 impl Guard {
-    /// The guard of that number.
+    /// Creates the guard with this value.
     pub const fn new(number: NonZeroU64) -> Self {
         Self(number)
     }
 
-    /// Its number, 1 and above.
+    /// The guard's value, 1 and above.
     pub const fn number(self) -> u64 {
         self.0.get()
     }
@@ -37,15 +39,15 @@ impl Guard {
 }
 
 impl Default for Guard {
-    /// The first one.
+    /// The first guard.
     fn default() -> Self {
         Self(NonZeroU64::MIN)
     }
 }
 
-/// Whether the client that asks for a verification supports transaction version 2, where each end
-/// of a transaction raises the producer's epoch: requests `Produce` from version 12 on, and
-/// `TxnOffsetCommit` from 5 on.
+/// Whether the client that asks for a verification supports transaction version 2, which bumps the
+/// producer epoch at the end of each transaction: `Produce` from version 12 on, and
+/// `TxnOffsetCommit` from version 5 on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[allow(clippy::exhaustive_enums, reason = "it does or does not")]
@@ -56,10 +58,11 @@ pub enum EpochBump {
     Unsupported,
 }
 
-/// A pending verification of whether a transaction may start here: Kafka's
+/// A pending verification of whether a transaction may start in this partition: Kafka's
 /// `VerificationStateEntry`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
+#[doc(alias = "VerificationStateEntry")]
 pub struct Verification {
     created: Timestamp,
     guard: Guard,
@@ -69,7 +72,7 @@ pub struct Verification {
 }
 
 impl Verification {
-    /// A verification of these values, for hosts that keep it elsewhere.
+    /// Creates a verification, for hosts that store verifications themselves.
     pub const fn new(
         guard: Guard,
         sequence: i32,
@@ -80,7 +83,7 @@ impl Verification {
         Self { created, guard, lowest_sequence: sequence, epoch, epoch_bump }
     }
 
-    /// The time of the first request. Later ones do not renew it.
+    /// The time of the first request. Later requests do not renew it.
     pub const fn created(&self) -> Timestamp {
         self.created
     }
@@ -90,8 +93,8 @@ impl Verification {
         self.guard
     }
 
-    /// The lowest sequence that was requested in this epoch. Higher ones have to wait
-    /// (KAFKA-14920).
+    /// The lowest sequence that was requested in this epoch. Batches with higher sequences have to
+    /// wait (KAFKA-14920).
     pub const fn lowest_sequence(&self) -> i32 {
         self.lowest_sequence
     }
@@ -106,7 +109,8 @@ impl Verification {
         matches!(self.epoch_bump, EpochBump::Supported)
     }
 
-    /// Takes another request of the same producer into account.
+    /// Updates the lowest sequence and the epoch with another request of the same producer.
+    #[doc(alias = "maybeUpdateLowestSequenceAndEpoch")]
     pub fn observe(&mut self, sequence: i32, epoch: i16) {
         let is_lower = compare(sequence, self.lowest_sequence) == Ordering::Less;
         if epoch > self.epoch || (epoch == self.epoch && is_lower) {
@@ -115,8 +119,8 @@ impl Verification {
         }
     }
 
-    /// Whether the verification stays pending after this accepted batch: if the batch does not
-    /// belong to a transaction, or ends the one before the transaction that is verified
+    /// Whether the verification stays pending after this accepted batch. It does if the batch is
+    /// not transactional, or is the marker of the transaction that precedes the one being verified
     /// (KAFKA-18575).
     pub const fn outlives(&self, batch: &ProducerBatch) -> bool {
         !batch.is_transactional()
@@ -131,16 +135,17 @@ impl Verification {
 #[allow(missing_docs, reason = "the message of each variant explains its fields")]
 #[non_exhaustive]
 pub enum VerificationError {
-    /// A later epoch of the producer fenced this one (KAFKA-18042).
+    /// The request's producer epoch is fenced by a higher epoch (KAFKA-18042).
     #[error("epoch {epoch} of producer {producer_id} is fenced by {current}")]
     StaleEpoch { producer_id: i64, epoch: i16, current: i16 },
-    /// The limit on producers also holds for pending verifications.
+    /// The number of pending verifications has reached the limit on producers.
     #[error("{max} verifications are pending, as many as may be")]
     TooMany { max: u32 },
 }
 
 impl VerificationError {
-    /// Kafka's code for it: 47; at the limit 19, which clients retry.
+    /// The Kafka error code: `INVALID_PRODUCER_EPOCH` (47), or at the limit `NOT_ENOUGH_REPLICAS`
+    /// (19), which clients retry.
     pub const fn code(&self) -> ErrorCode {
         match self {
             Self::StaleEpoch { .. } => ErrorCode::InvalidProducerEpoch,
@@ -151,20 +156,23 @@ impl VerificationError {
 
 /// Verifications.
 impl ProducerStates {
-    /// Starts the verification of a transaction with its coordinator, or joins the pending one. The
-    /// leader calls it before it appends a batch that may start a transaction here. O(1).
+    /// Starts the verification of a transaction with its coordinator, or joins the pending
+    /// verification. The leader calls it before it appends a batch that may start a transaction in
+    /// this partition. O(1).
     ///
-    /// Returns the guard to present with the append once the coordinator has agreed. `None` means
-    /// that the transaction is open here, and nothing is to be verified.
+    /// Returns the guard to pass with the append once the coordinator has verified the transaction.
+    /// `None` means that the transaction is already open in this partition and needs no
+    /// verification.
     ///
-    /// `sequence` is the first one of the batch; -1 for commits of offsets.
+    /// `sequence` is the batch's base sequence; -1 for transactional offset commits.
     ///
-    /// Deviation: sequences are compared around their wrap, and a request of another client version
-    /// starts a new verification with a new guard. Kafka compares plain integers, and keeps to the
-    /// rules of the first request.
+    /// Deviation: sequences are compared with wrap-around, and a request with a different
+    /// `epoch_bump` starts a new verification with a new guard. Kafka compares plain integers, and
+    /// keeps the `supportsEpochBump` of the first request.
     ///
     /// # Errors
     /// [`VerificationError`].
+    #[doc(alias = "maybeStartTransactionVerification")]
     pub fn start_verification(
         &mut self,
         producer_id: i64,
@@ -185,12 +193,12 @@ impl ProducerStates {
         started
     }
 
-    /// Drops a verification that the coordinator refused permanently. Returns whether it was
-    /// pending.
+    /// Drops a verification that the coordinator rejected with a non-retriable error. Returns
+    /// whether it was pending.
     ///
-    /// Kafka keeps it, with the sequence that was requested. A late copy of an old batch then
-    /// blocks the producer's next transaction. A host that must respond exactly as Kafka does not
-    /// call this.
+    /// Kafka keeps the verification, with the requested sequence. A late duplicate of an old batch
+    /// then blocks the producer's next transaction. Do not call this if responses must match
+    /// Kafka's exactly.
     pub fn abandon_verification(&mut self, producer_id: i64, guard: Guard) -> bool {
         self.verifications.remove_guarded(producer_id, guard)
     }
@@ -249,7 +257,7 @@ impl Verifications {
 
     #[inline]
     pub(super) fn get(&self, producer_id: i64) -> Option<&Verification> {
-        // Mostly nothing is pending, and then nothing is hashed.
+        // Usually nothing is pending, so skip the hashing.
         if self.pending.is_empty() { None } else { self.pending.get(&producer_id) }
     }
 
@@ -311,7 +319,7 @@ impl Verifications {
         has_it
     }
 
-    /// Removes those that are at least this old.
+    /// Removes the verifications that are at least `age_ms` old.
     pub(super) fn expire(&mut self, age_ms: i64, now: Timestamp) {
         let now = now.as_millis();
         self.pending.retain(|_, it| now.saturating_sub(it.created.as_millis()) < age_ms);

@@ -8,7 +8,7 @@ use crate::topic::{TopicId, TopicIdPartition, TopicName};
 use core::borrow::Borrow;
 use core::mem;
 
-/// The builder of a fetch request, which collects all partitions to fetch. Made by
+/// The builder of a fetch request, which collects all partitions to fetch. Returned by
 /// [`FetcherSession::wish`]. Kafka: `FetchSessionHandler.Builder`.
 ///
 /// Dropping it leaves the session as it was.
@@ -21,12 +21,12 @@ pub struct WishList<'a> {
     is_full: bool,
     /// Whether a partition was added without a topic id.
     lacks_ids: bool,
-    /// How many of the session's entries were named so far.
+    /// The number of the session's existing entries that were added to this builder so far.
     kept: usize,
-    /// The topic that was named last, and its id.
+    /// The topic that was added last, and its id.
     topic: u32,
     id: TopicId,
-    /// The entry that was named last.
+    /// The entry that was added last.
     last: u32,
     /// Whether the list of changes is insufficient: an entry was added twice and may be unchanged
     /// after all, or its topic id changed.
@@ -34,7 +34,7 @@ pub struct WishList<'a> {
 }
 
 impl FetcherSession {
-    /// Opens the builder of the next request.
+    /// Returns the builder of the next request.
     ///
     /// Add *all* partitions that are to be fetched, changed or not. The session forgets those that
     /// are missing. The same order each time is fastest.
@@ -60,13 +60,13 @@ impl FetcherSession {
         }
     }
 
-    /// Builds the next request from the partitions of the last plan, without those that are
-    /// `removed`, and with those that are `changed` or new.
+    /// Builds the next request from the partitions of the previous request, minus `removed`, plus
+    /// the new or modified partitions in `changed`.
     ///
     /// This is the incremental counterpart of [`wish`](Self::wish), for a fetcher that knows what
     /// has changed. It also builds a full request when one is needed. A partition in both lists
-    /// stays. A removal under another topic id than the session's is ignored. The plan may list the
-    /// changed partitions in any order.
+    /// stays. A removal is ignored if its topic id differs from the session's. The plan may list
+    /// the changed partitions in any order.
     ///
     /// O(changed · log changed) without allocation, if only parameters change and all topics have
     /// ids. Otherwise O(partitions of the session).
@@ -130,8 +130,8 @@ impl<'a> WishList<'a> {
     /// Adds a partition of the topic `name`; `id` is [`TopicId::ZERO`] if the fetcher does not know
     /// it.
     ///
-    /// If the partition was added before, the last id and parameters count. A single addition
-    /// without an id keeps the request from using topic ids. O(1).
+    /// If the partition was added before, the last id and parameters win. A single addition without
+    /// an id keeps the request from using topic ids. O(1).
     #[inline]
     pub fn add(&mut self, id: TopicId, name: &str, request: &PartitionRequest) {
         self.select_topic(id, name);
@@ -173,7 +173,8 @@ impl<'a> WishList<'a> {
         FetchPlan::new(session, can_use_ids)
     }
 
-    /// Builds a request that keeps all partitions and topic ids of the session, named or not.
+    /// Builds a request that sends only the altered partitions. The session keeps all its
+    /// partitions and topic ids, whether or not they were added to this builder.
     fn build_alterations(self) -> FetchPlan<'a> {
         let session = self.session;
         session.requested.clear();
@@ -325,8 +326,8 @@ impl FetcherSession {
     }
 
     /// Applies the builder `generation`, which contains `kept` of the session's partitions. Returns
-    /// whether all removed partitions can be forgotten by topic id. Without `needs_full_diff`,
-    /// every change is an alteration.
+    /// whether all removed partitions can be forgotten by topic id. Unless `needs_full_diff` is
+    /// set, every recorded change is a real change of fetch parameters.
     pub(super) fn update_partitions(
         &mut self,
         generation: u32,
@@ -358,13 +359,14 @@ impl FetcherSession {
         can_forget_by_id
     }
 
-    /// Whether the changes came in the session's order, so that the rest of it need not be looked
-    /// at.
+    /// Whether the changes were recorded in the session's order, so that the session need not be
+    /// scanned.
     fn changes_are_in_order(&self) -> bool {
         self.order_ascends && self.changes.slots().is_sorted()
     }
 
-    /// Removes what the builder does not name, and lists what it changed, in the session's order.
+    /// Removes the partitions that were not added to the builder, and lists the changed partitions,
+    /// in the session's order.
     fn settle_all(&mut self, generation: u32, has_removed: bool) {
         let mut order = mem::take(&mut self.order);
         if has_removed {
@@ -396,12 +398,12 @@ impl FetcherSession {
         false
     }
 
-    /// Links what was dropped of one topic and id, in order.
+    /// Links the dropped partitions that have the same topic and id into a list, in order.
     fn link_dropped(&mut self) {
         for position in 0..self.dropped.len() {
             let Some(&dropped) = self.dropped.get(position) else { return };
-            // There are at most twice as many as entries, but the relevant ones fit into 32 bits:
-            // see `Pending`.
+            // There are at most twice as many dropped partitions as entries, but the relevant
+            // indexes fit into 32 bits: see `Pending`.
             let index = u32::try_from(position).unwrap_or(NO_SLOT);
             let before = self.topics.record_dropped(dropped.topic, index);
             let (earlier, later) = self.dropped.split_at_mut(position);
@@ -425,7 +427,7 @@ impl Dropped {
     }
 }
 
-/// Where the partition after the one in `last` is likely to be.
+/// The likely slots of the partition that follows the entry in slot `last`.
 #[inline]
 fn guesses(entries: &Entries, last: u32) -> [u32; 2] {
     let next = entries.get_if(last).map_or(NO_SLOT, |last| last.next);

@@ -1,5 +1,5 @@
-//! The partitions of a session, indexed by topic and partition, and the changes that the open
-//! builder made to them.
+//! The partitions of a session, indexed by topic and partition, and the changes that the request
+//! builder in progress made to them.
 
 use crate::fetch::request::{FetchParams, PartitionRequest};
 use crate::topic::TopicId;
@@ -73,18 +73,18 @@ impl PartitionData {
     }
 }
 
-/// How the open builder has changed an entry.
+/// How the request builder in progress has changed an entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Pending(u32);
 
 impl Pending {
     /// The entry is unchanged.
     pub(super) const NOTHING: Self = Self(u32::MAX);
-    /// The open builder added the entry.
+    /// The builder in progress added the entry.
     pub(super) const NEW: Self = Self(u32::MAX - 1);
 
-    /// The parameters changed: the index of the change. If that change belongs to another entry,
-    /// the index is left from an earlier builder and this entry is unchanged.
+    /// The parameters changed; `index` points into `Changes`. If that change belongs to another
+    /// entry, the index is left over from an earlier builder and this entry is unchanged.
     fn change(index: usize) -> Self {
         // There are at most as many changes as entries.
         Self(u32::try_from(index).unwrap_or(Self::NOTHING.0))
@@ -97,11 +97,11 @@ pub(super) struct Entry {
     pub(super) data: PartitionData,
     /// The topic's slot; `NO_SLOT` in a free entry.
     pub(super) topic: u32,
-    /// The generation in which a builder or a response last named the entry.
+    /// The generation of the last builder or response that contained the entry.
     pub(super) seen: u32,
     pub(super) pending: Pending,
-    /// A hint: the entry that last followed this one in a builder, unless that is in the next slot.
-    /// In a free entry, the next free one.
+    /// A hint: the entry that last followed this entry in a builder, unless it is in the next slot.
+    /// In a free entry, the next free slot.
     pub(super) next: u32,
 }
 
@@ -123,7 +123,7 @@ impl Entry {
     }
 }
 
-/// The entries that the open builder changed, each once, with their previous data.
+/// The entries that the builder in progress changed, each once, with their previous data.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Changes {
     /// Separate from the previous data, since most plans need only the slots.
@@ -185,7 +185,7 @@ impl Entries {
         Self { slots: Vec::new(), index: HashTable::new(), free: NO_SLOT, hasher }
     }
 
-    /// How many slots there are, free ones included.
+    /// The number of slots, including free slots.
     #[cfg(test)]
     pub(super) fn len(&self) -> usize {
         self.slots.len()
@@ -218,7 +218,7 @@ impl Entries {
         self.index.find(hash, is_match).copied()
     }
 
-    /// Adds an entry whose topic and partition are not there yet.
+    /// Inserts an entry. Its topic and partition must not be present yet.
     pub(super) fn insert(&mut self, topic: u32, data: PartitionData, pending: Pending) -> u32 {
         let entry = Entry { data, topic, seen: 0, pending, next: NO_SLOT };
         let slot = if self.free == NO_SLOT {
@@ -253,7 +253,7 @@ impl Entries {
         }
     }
 
-    /// Forgets when entries were last seen.
+    /// Resets the `seen` generation of all entries.
     pub(super) fn reset_seen(&mut self) {
         for entry in &mut self.slots {
             entry.seen = 0;

@@ -28,12 +28,12 @@ use topics::{KnownIds, Topics};
 
 /// A fetcher's side of its session with one broker.
 ///
-/// A round has four steps:
+/// A fetch takes four steps:
 ///
-/// 1. [`wish`](Self::wish) opens a request builder, the [`WishList`]. Add *every* partition that is
-///    to be fetched.
-/// 2. [`WishList::build`] returns the plan of the request. From now on the session contains the
-///    planned partitions.
+/// 1. [`wish`](Self::wish) returns a request builder, the [`WishList`]. Add *every* partition that
+///    is to be fetched.
+/// 2. [`WishList::build`] returns the plan: the contents of the request. From now on the session
+///    contains the planned partitions.
 /// 3. Send the request.
 /// 4. [`handle_response`](Self::handle_response) returns whether the partitions of the response may
 ///    be processed. If the request was not sent, or its response was lost, call
@@ -42,13 +42,13 @@ use topics::{KnownIds, Topics};
 /// One request is in flight at a time.
 ///
 /// A fetcher that knows which partitions have changed replaces the first two steps by
-/// [`update`](Self::update), and pays nothing for the others.
+/// [`update`](Self::update), and pays nothing for unchanged partitions.
 ///
 /// # Cost
 ///
-/// A partition takes 72 bytes, and 56 more while a plan changes it. Each topic's name is held once.
-/// Memory follows the largest builder so far. A round that adds no partition and no topic allocates
-/// nothing.
+/// A partition takes 72 bytes, and 56 more while a plan changes it. Each topic name is stored once.
+/// Buffers keep the capacity of the largest request built so far. A fetch that adds no partition
+/// and no topic allocates nothing.
 ///
 /// # Example
 ///
@@ -84,27 +84,27 @@ use topics::{KnownIds, Topics};
 ///
 /// # How a plan treats a partition
 ///
-/// The session's map is keyed by topic *name* and partition, also where requests name topics by id.
+/// The session is keyed by topic *name* and partition, even if requests use topic ids.
 ///
 /// | id in the session | id in the builder | other fields | the partition is | topic ids can be used |
 /// | --- | --- | --- | --- | --- |
-/// | none | none | equal | implied | no |
+/// | none | none | equal | unchanged: omitted | no |
 /// | none | X | any | altered: sent | if all others have ids |
 /// | X | none | any | altered: sent | no |
-/// | X | X | equal | implied | yes |
+/// | X | X | equal | unchanged: omitted | yes |
 /// | X | X | differs | altered: sent | yes |
 /// | X | Y | any | replaced: sent, and X is forgotten from version 13 on | yes |
 /// | – | any | | added: sent | if it has an id |
-/// | X | – | | removed: forgotten | as without it |
+/// | X | – | | removed: forgotten | if all others have ids |
 /// | none | – | | removed: forgotten | no, it can only be forgotten by name (KAFKA-13079) |
 ///
 /// # What a response does to the metadata of the next request
 ///
-/// With (i, e) as the request's metadata, the first matching row applies:
+/// With (i, e) as the request's session id and epoch, the first matching row applies:
 ///
 /// | request | response | verdict | next |
 /// | --- | --- | --- | --- |
-/// | any | error 70 | [`Failed`](ResponseVerdict::Failed) | (0, 0) |
+/// | any | `FETCH_SESSION_ID_NOT_FOUND` | [`Failed`](ResponseVerdict::Failed) | (0, 0) |
 /// | any | another error | [`Failed`](ResponseVerdict::Failed) | (i, 0) |
 /// | full | throttled, no partitions (KIP-219) | [`Throttled`](ResponseVerdict::Throttled) | (0, 0) |
 /// | full | not exactly the session's partitions, or unknown ids | [`Invalid`](ResponseVerdict::Invalid) | (0, 0), see [`LeakedSession`] |
@@ -125,23 +125,23 @@ pub struct FetcherSession {
     known_ids: KnownIds,
     /// The session's partitions, as slots of `entries`, in its order.
     order: Vec<u32>,
-    /// Whether the slots in `order` ascend, so that the order of two entries is that of their
-    /// slots.
+    /// Whether `order` is sorted by slot, so that comparing two slots compares their positions.
     order_ascends: bool,
-    /// The generation of the last builder or response. The entries that it named store this value.
+    /// The generation of the last builder or response. The entries that it contained store this
+    /// value.
     generation: u32,
-    /// Whether a builder was opened and not built.
+    /// Whether a builder was created and not built.
     is_open: bool,
-    /// While a builder is open: the slots that it added (all that it names, if the request is
-    /// full). Afterwards, of an incremental request: the slots that it sends.
+    /// While a builder is in progress: the slots of its new partitions, or of all its partitions if
+    /// the request is full. Once an incremental request is built: the slots to send.
     requested: Vec<u32>,
-    /// While a builder is open: which of the session's entries it changed.
+    /// While a builder is in progress: the existing entries that it changed.
     changes: Changes,
-    /// What the last plan forgets, then what it replaces.
+    /// The last request's `toForget` partitions, then its `toReplace` partitions.
     dropped: Vec<Dropped>,
-    /// While a plan is made: what it replaces.
+    /// While a request is built: its `toReplace` partitions.
     replaced: Vec<Dropped>,
-    /// The length of the forgotten part of `dropped`.
+    /// The number of `toForget` partitions in `dropped`.
     forgotten: usize,
     /// The counters of [`stats`](Self::stats), without its gauge.
     counters: FetcherStats,
@@ -153,17 +153,17 @@ struct Dropped {
     id: TopicId,
     topic: u32,
     partition: i32,
-    /// The next one of the same topic and id.
+    /// The index of the next dropped partition with the same topic and id.
     next: u32,
-    /// Whether it is the first of its topic and id.
+    /// Whether this is the first dropped partition with this topic and id.
     is_first: bool,
 }
 
 impl FetcherSession {
-    /// A fetcher without a session. Its next request is full and asks for one.
+    /// Creates a fetcher without a session. Its next request is full and asks for a new session.
     ///
-    /// `hash_seed` seeds the hash tables. No request depends on it. Draw it at random if others
-    /// choose the names of topics.
+    /// `hash_seed` seeds the hash tables. No request depends on it. Use a random seed if topic
+    /// names are untrusted (hash flooding).
     pub fn new(hash_seed: u64) -> Self {
         let hasher = FixedState::with_seed(hash_seed);
         Self {
@@ -185,7 +185,7 @@ impl FetcherSession {
         }
     }
 
-    /// What happens to a session if the response that opened it does not match the request.
+    /// Sets how to handle a new session whose first response does not match the request.
     #[must_use]
     pub fn with_leaked_session(mut self, leaked_session: LeakedSession) -> Self {
         self.leaked_session = leaked_session;
@@ -209,21 +209,21 @@ impl FetcherSession {
         (!is_new).then(|| self.previous(slot).params())
     }
 
-    /// The name of a topic id in responses to the last plan, from version 13 on. If an id was added
-    /// under several names, the first one counts. O(1).
+    /// Resolves a topic id in a response to the last plan, from version 13 on. If an id was added
+    /// under several names, the first name wins. O(1).
     pub fn topic_name(&self, id: TopicId) -> Option<&TopicName> {
         let topic = self.known_ids.topic(id)?;
         Some(self.topics.name(topic))
     }
 
-    /// The topic ids of the last plan with their names. None if it cannot use topic ids.
+    /// The topic ids of the last plan with their names. Empty if the plan cannot use topic ids.
     pub fn topic_names(&self) -> impl Iterator<Item = (TopicId, &TopicName)> {
         let known = self.known_ids.iter();
         known.map(|(id, topic)| (id, self.topics.name(topic)))
     }
 
-    /// Call it if the request could not be sent, or if its response was lost. The next request is
-    /// full and names the session, so that the broker closes it.
+    /// Handles a request that could not be sent, or whose response was lost. The next request is
+    /// full and carries the session id, so that the broker closes the session.
     pub fn handle_error(&mut self) {
         self.counters.failed_requests = self.counters.failed_requests.saturating_add(1);
         self.next = self.next.next_close_existing_attempt_new();
@@ -260,10 +260,10 @@ pub enum RestoreError {
     /// An epoch is below -1, or above 0 without a session.
     #[error("the epoch {} cannot follow in the session {}", .next.epoch, .next.session_id)]
     Epoch {
-        /// The metadata that was given.
+        /// The rejected session id and epoch.
         next: FetchMetadata,
     },
-    /// A partition is there twice.
+    /// A partition is listed twice.
     #[error("partition {partition} of topic {topic:?} is listed twice")]
     DuplicatePartition {
         /// The topic's name.
@@ -283,7 +283,7 @@ pub enum RestoreError {
         /// The name.
         topic: TopicName,
     },
-    /// A topic id has a name that no partition has.
+    /// A topic id maps to a topic that has no partition in the session.
     #[error("no partition belongs to topic {topic:?} of topic id {id:?}")]
     UnusedTopicId {
         /// The id.
@@ -291,7 +291,7 @@ pub enum RestoreError {
         /// Its name.
         topic: TopicName,
     },
-    /// Some topic ids have names, and that of a partition has none.
+    /// Some topic ids have names, but this partition's topic id has none.
     #[error("topic id {id:?} of partition {partition} of topic {topic:?} has no name")]
     UnnamedTopicId {
         /// The id, or the all-zero id.
@@ -304,9 +304,9 @@ pub enum RestoreError {
 }
 
 impl FetcherSession {
-    /// A session with the state of another one: its [`next_metadata`](Self::next_metadata),
-    /// [`partitions`](Self::partitions) and [`topic_names`](Self::topic_names). O(partitions +
-    /// topic ids).
+    /// Restores a session from the [`next_metadata`](Self::next_metadata),
+    /// [`partitions`](Self::partitions) and [`topic_names`](Self::topic_names) of another session.
+    /// O(partitions + topic ids).
     ///
     /// # Errors
     ///
@@ -385,8 +385,8 @@ mod tests {
 
     const PARTITIONS: i32 = 3;
 
-    /// One round in which the response includes every partition. Returns how many the request
-    /// listed.
+    /// Runs one fetch whose response includes every partition. Returns the number of partitions in
+    /// the request.
     fn round(session: &mut FetcherSession, id: TopicId, name: &str) -> usize {
         let request = |partition| PartitionRequest { partition, params: FetchParams::new(0, 100) };
         let mut wish = session.wish();

@@ -70,13 +70,13 @@ impl<'a> FetchPlan<'a> {
         self.session.next
     }
 
-    /// Whether every partition of the request has a topic id. If not, only versions below 13 can
-    /// carry it.
+    /// Whether every partition of the request has a topic id. If not, the request must use a
+    /// version below 13.
     pub fn can_use_topic_ids(&self) -> bool {
         self.can_use_topic_ids
     }
 
-    /// The version of the request, if the broker and the fetcher share all versions up to `latest`.
+    /// The version of the request, given the `latest` version that both broker and fetcher support.
     pub fn version(&self, latest: i16) -> i16 {
         if self.can_use_topic_ids { latest } else { latest.min(FIRST_VERSION_WITH_TOPIC_IDS - 1) }
     }
@@ -86,9 +86,9 @@ impl<'a> FetchPlan<'a> {
         self.session.order.is_empty() && self.session.forgotten == 0
     }
 
-    /// The partitions that the request lists. A full one lists all. An incremental one lists those
-    /// that were added, in the order of the builder, then those that were altered or replaced, in
-    /// the order of the session.
+    /// The partitions that the request lists. A full request lists all partitions. An incremental
+    /// request lists the added partitions, in the order of the builder, then the altered or
+    /// replaced partitions, in the order of the session.
     pub fn to_send(&self) -> PlannedPartitions<'a> {
         PlannedPartitions::new(self.session, self.slots_to_send())
     }
@@ -111,7 +111,7 @@ impl<'a> FetchPlan<'a> {
         self.session.partitions()
     }
 
-    /// The topic ids of the session with their names. None if the request cannot use topic ids.
+    /// The topic ids of the session with their names. Empty if the request cannot use topic ids.
     pub fn topic_names(&self) -> impl Iterator<Item = (TopicId, &'a TopicName)> {
         self.session.topic_names()
     }
@@ -142,15 +142,15 @@ impl<'a> FetchPlan<'a> {
         })
     }
 
-    /// The topics that the request forgets at `version`, in the order of their first partitions.
-    /// Partitions of one name and id share an element, unless one of that name and another id lies
-    /// between them.
+    /// The request's `forgottenTopicsData` at `version`, ordered by each topic's first partition.
+    /// Partitions with the same topic name and id share an element, unless a partition with that
+    /// name and another id lies between them.
     ///
-    /// From version 13 on the replaced partitions are among them. Below, the broker would forget
-    /// the partition that it was just sent.
+    /// From version 13 on it includes the replaced partitions. In older versions it must not: the
+    /// broker would forget the partition that the same request adds.
     ///
-    /// Deviation: Kafka puts all partitions of a name under the first one's id, also those that had
-    /// another id.
+    /// Deviation: Kafka lists all partitions of a topic name under the first partition's id, even
+    /// if they had another id.
     pub fn forgotten(
         &self,
         version: i16,
@@ -176,7 +176,7 @@ impl<'a> FetchPlan<'a> {
         if self.session.next.is_full() { &self.session.order } else { &self.session.requested }
     }
 
-    /// What is forgotten, and what is replaced.
+    /// The `toForget` partitions and the `toReplace` partitions.
     fn dropped(&self) -> (&'a [Dropped], &'a [Dropped]) {
         let dropped = &self.session.dropped;
         dropped.split_at_checked(self.session.forgotten).unwrap_or_default()
@@ -187,7 +187,7 @@ impl<'a> FetchPlan<'a> {
     }
 }
 
-/// Partitions of a session.
+/// An iterator over partitions of a session.
 #[derive(Clone, Debug)]
 pub struct PlannedPartitions<'a> {
     session: &'a FetcherSession,
@@ -222,7 +222,7 @@ impl<'a> Iterator for PlannedPartitions<'a> {
 
 impl ExactSizeIterator for PlannedPartitions<'_> {}
 
-/// Partitions that are to leave the broker's session.
+/// An iterator over partitions that the broker is to remove from the session.
 #[derive(Clone, Debug)]
 pub struct ForgottenPartitions<'a> {
     session: &'a FetcherSession,

@@ -7,7 +7,7 @@ use crate::fetch::request::{FIRST_VERSION_WITH_TOPIC_IDS, FetchMetadata};
 use crate::topic::TopicId;
 use core::fmt;
 
-/// A fetch response without its topics.
+/// The top-level fields of a `FetchResponse`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[allow(clippy::exhaustive_structs, reason = "the wire's fields, constructed by hosts")]
 pub struct ResponseHead {
@@ -21,7 +21,7 @@ pub struct ResponseHead {
     pub throttle_time_ms: i32,
 }
 
-/// The partitions that a fetch response names under one topic.
+/// A topic of a fetch response, with its partition indexes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[allow(clippy::exhaustive_structs, reason = "the wire's fields, constructed by hosts")]
 #[doc(alias = "FetchableTopicResponse")]
@@ -34,18 +34,18 @@ pub struct AnsweredTopic<'a, P> {
     pub partitions: P,
 }
 
-/// What happens to a session that the broker opened with a full response that does not match the
+/// How to handle a session that the broker created with a full response that does not match the
 /// request.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum LeakedSession {
-    /// Nothing, as in Kafka. The next request is (0, 0), and the session stays in the broker's
-    /// cache until it is evicted.
+    /// Do nothing, as in Kafka. The next request has session id 0 and epoch 0, and the session
+    /// stays in the broker's cache until it is evicted.
     #[default]
     Leave,
-    /// The next request names the session, so that the broker closes it.
+    /// The next request carries the session id, so that the broker closes the session.
     ///
-    /// Deviation: Kafka leaves it.
+    /// Deviation: Kafka leaves the session open.
     Close,
 }
 
@@ -55,9 +55,9 @@ pub enum LeakedSession {
 pub struct Mismatch {
     /// Partitions of the session that a full response leaves out.
     pub missing_partitions: usize,
-    /// Partitions of the response that are not in the session, repetitions included.
+    /// Partitions of the response that are not in the session, including duplicates.
     pub extra_partitions: usize,
-    /// Topics of the response whose id the request does not know, repetitions included.
+    /// Topics of the response with an id that the session does not know, including duplicates.
     pub extra_topic_ids: usize,
 }
 
@@ -77,7 +77,7 @@ impl fmt::Display for Mismatch {
     }
 }
 
-/// What a response means for the session.
+/// The result of handling a fetch response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 #[must_use = "the partitions of a response may be processed only if the verdict allows it"]
@@ -93,8 +93,9 @@ pub enum ResponseVerdict {
     /// The broker throttles the fetcher, and sent a full response without partitions (KIP-219). Not
     /// processable.
     Throttled,
-    /// A top-level error. Not processable. Errors 70, 71 and 106 are normal: the next request is
-    /// full.
+    /// A top-level error. Not processable. `FETCH_SESSION_ID_NOT_FOUND`,
+    /// `INVALID_FETCH_SESSION_EPOCH` and `FETCH_SESSION_TOPIC_ID_ERROR` are normal: the next
+    /// request is full.
     Failed(ErrorCode),
     /// The response does not match the request. Not processable.
     Invalid(Mismatch),
@@ -112,8 +113,8 @@ impl FetcherSession {
     /// sets the [metadata](Self::next_metadata) of the next request: [`FetcherSession`] has the
     /// table.
     ///
-    /// `topics` is what the response lists. It is not read if there is an error. O(partitions in
-    /// the response).
+    /// `topics` are the topics of the response. They are not read if there is a top-level error.
+    /// O(partitions in the response).
     pub fn handle_response<'t, P: IntoIterator<Item = i32>>(
         &mut self,
         head: ResponseHead,
@@ -188,7 +189,7 @@ impl FetcherSession {
         (ResponseVerdict::Continued, self.next.next_incremental())
     }
 
-    /// Looks up what a response lists.
+    /// Looks up the partitions of a response in the session, and counts them.
     fn read<'t, P: IntoIterator<Item = i32>>(
         &mut self,
         version: i16,
@@ -225,12 +226,12 @@ impl FetcherSession {
     }
 }
 
-/// What a response lists.
+/// The partition counts of a response.
 #[derive(Clone, Copy, Debug, Default)]
 struct Contents {
-    /// Partitions whose topic has a name, repetitions included.
+    /// Partitions whose topic name is known, including duplicates.
     partitions: usize,
-    /// Partitions of the session, each once.
+    /// Distinct partitions that are in the session.
     known: usize,
     extra: Mismatch,
 }

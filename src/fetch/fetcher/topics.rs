@@ -1,4 +1,4 @@
-//! The topics of a session by name, and the topic ids that a request knows.
+//! The topics of a session by name, and the map from topic ids to those topics.
 
 use super::entries::NO_SLOT;
 use crate::slab::{Named, Registry};
@@ -12,11 +12,11 @@ use hashbrown::HashTable;
 #[derive(Clone, Debug)]
 struct Topic {
     name: TopicName,
-    /// How many entries there are of this topic.
+    /// The number of entries of this topic.
     entries: u32,
     /// A hint: the index of the topic's id among the known ids when it was last added.
     id_index: u32,
-    /// The index of the topic's last dropped partition. It may be left from an earlier plan.
+    /// The index of the topic's last dropped partition. It may be left over from an earlier plan.
     last_dropped: u32,
 }
 
@@ -30,7 +30,7 @@ impl Named for Topic {
 #[derive(Clone, Debug)]
 pub(super) struct Topics {
     all: Registry<Topic>,
-    /// Topics without entries. The last plan may still name them.
+    /// Topics without entries. The last plan may still refer to them.
     idle: Vec<u32>,
 }
 
@@ -83,7 +83,8 @@ impl Topics {
         &mut self.get_mut(index).id_index
     }
 
-    /// Records that a plan drops a partition of the topic. Returns the previously dropped one.
+    /// Records that a plan drops a partition of the topic. Returns the index of the topic's
+    /// previous dropped partition.
     pub(super) fn record_dropped(&mut self, index: u32, dropped: u32) -> u32 {
         mem::replace(&mut self.get_mut(index).last_dropped, dropped)
     }
@@ -132,7 +133,7 @@ fn is_same(one: &str, other: &str) -> bool {
 /// The number of unused ids that is tolerated without a clean-up.
 const SLACK: usize = 16;
 
-/// An id and its topic in two builders: the last one that was built, and the open one.
+/// A topic id and its topic in two builders: the last finished one, and the one in progress.
 #[derive(Clone, Copy, Debug)]
 struct KnownId {
     id: TopicId,
@@ -153,7 +154,7 @@ impl KnownId {
     }
 }
 
-/// The map from ids to topics, for the last finished builder and for the open one.
+/// The map from topic ids to topics, for the last finished builder and for the builder in progress.
 ///
 /// Each builder has its own generation. 0 means none.
 #[derive(Clone, Debug)]
@@ -161,11 +162,11 @@ pub(super) struct KnownIds {
     ids: Vec<KnownId>,
     index: HashTable<u32>,
     hasher: FixedState,
-    /// The generation whose ids are known.
+    /// The generation of the last finished builder; 0 if its request does not use topic ids.
     built: u32,
     /// The number of ids in the last finished builder.
     live: usize,
-    /// The number of ids in the open builder.
+    /// The number of ids in the builder in progress.
     named: usize,
 }
 
@@ -175,7 +176,7 @@ impl KnownIds {
         Self { ids: Vec::new(), index: HashTable::new(), hasher, built: 0, live: 0, named: 0 }
     }
 
-    /// How many ids there are, unused ones included.
+    /// The number of ids, including unused ids.
     #[cfg(test)]
     pub(super) fn len(&self) -> usize {
         self.ids.len()
@@ -192,8 +193,8 @@ impl KnownIds {
         self.ids.iter().filter_map(move |known| Some((known.id, known.topic(built?)?)))
     }
 
-    /// Opens a builder: discards the ids of an unfinished one, and drops unused ids if there are
-    /// many.
+    /// Starts a builder: discards the ids of an unfinished builder, and drops unused ids if there
+    /// are many.
     pub(super) fn open(&mut self) {
         self.named = 0;
         if self.ids.len() <= 2 * self.live + SLACK {
@@ -254,7 +255,7 @@ impl KnownIds {
 
     fn add(&mut self, id: TopicId) -> u32 {
         let nothing = Binding { generation: 0, topic: NO_SLOT };
-        // Each id was named with a partition, and those are limited.
+        // Each id was added with a partition, and the number of partitions is limited.
         let index = u32::try_from(self.ids.len()).unwrap_or(NO_SLOT);
         self.ids.push(KnownId { id, bindings: [nothing; 2] });
         self.enter(index);
