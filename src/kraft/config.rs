@@ -14,16 +14,16 @@ use thiserror::Error;
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[allow(clippy::exhaustive_structs, reason = "released as exhaustive")]
 pub struct QuorumConfig {
-    /// `node.id`, at least 0. `None` for a tool that only observes.
+    /// `node.id`, at least 0. `None` for a tool that is only an observer.
     pub local_id: Option<i32>,
     /// The `directory.id` of the directory that holds the metadata log.
     pub local_directory_id: DirectoryId,
-    /// Where the replica listens.
+    /// The endpoints of the replica's controller listeners.
     pub local_endpoints: Endpoints,
     /// The levels of `kraft.version` that the replica supports.
     pub supported_versions: SupportedVersions,
-    /// `controller.quorum.election.timeout.ms`: the shortest election timeout. A random part of up
-    /// to as much again is added.
+    /// `controller.quorum.election.timeout.ms`: the minimum election timeout. Random jitter of up
+    /// to the same length is added.
     pub election_timeout_ms: u32,
     /// `controller.quorum.fetch.timeout.ms`: a follower considers its leader failed after this many
     /// milliseconds without a fetch response.
@@ -36,15 +36,15 @@ impl QuorumConfig {
         self.local_id.map(|id| ReplicaKey::new(id, self.local_directory_id))
     }
 
-    /// The replica's entry among the voters, if it has a node id.
+    /// The replica's voter set entry, if it has a node id.
     pub fn local_node(&self) -> Option<VoterNode> {
         let key = self.local_key()?;
         let endpoints = self.local_endpoints.clone();
         Some(VoterNode { key, endpoints, supported_versions: self.supported_versions })
     }
 
-    /// One to two election timeouts, in milliseconds. Draws one random number, or none if the
-    /// timeout is 0.
+    /// Returns a random timeout of one to two times `election_timeout_ms`, in milliseconds.
+    /// Consumes one random number, or none if the timeout is 0.
     pub(super) fn draw_election_timeout(&self, random: &mut impl Random) -> i64 {
         NonZeroU32::new(self.election_timeout_ms)
             .map_or(0, |timeout| i64::from(timeout.get()) + i64::from(random.below(timeout)))
@@ -66,12 +66,12 @@ pub struct ReplicaConfig {
     /// downwards. If this is empty, the static voters are used.
     pub bootstrap: Vec<Node>,
     /// Whether the replica may become a voter, because the process is a controller. Such a replica
-    /// flushes what it fetches before it acknowledges it.
+    /// flushes fetched records before it acknowledges them.
     pub can_become_voter: bool,
     /// `controller.quorum.auto.join.enable`: whether the replica adds itself to the voters. Off by
     /// default.
     pub auto_join: bool,
-    /// Milliseconds that a fetch may wait at the leader: 500 by default.
+    /// The `max_wait_ms` of the replica's `Fetch` requests: 500 by default.
     pub fetch_max_wait_ms: u32,
     /// `controller.quorum.fetch.max.bytes`: 1 MiB by default.
     pub fetch_max_bytes: i32,
@@ -85,13 +85,13 @@ pub struct ReplicaConfig {
     /// `controller.quorum.election.backoff.max.ms`: the longest that a voter waits for an election
     /// after its leader has resigned. 1,000 by default.
     pub election_backoff_max_ms: u32,
-    /// `controller.quorum.append.linger.ms`, how long appended records wait for others to share
-    /// their batch: 25 by default.
+    /// `controller.quorum.append.linger.ms`, how long appended records wait for their batch to
+    /// fill: 25 by default.
     pub append_linger_ms: u32,
-    /// The maximum number of bytes of one batch: 8 MiB by default.
+    /// The maximum size of a batch, in bytes: 8 MiB by default.
     pub max_batch_bytes: usize,
     /// The maximum number of batches that wait to be written: 10 by default. Beyond that,
-    /// [`prepare_append`](crate::kraft::Replica::prepare_append) refuses records.
+    /// [`prepare_append`](crate::kraft::Replica::prepare_append) returns an error.
     pub max_batches: usize,
 }
 
@@ -152,7 +152,7 @@ impl ReplicaConfig {
     }
 }
 
-/// The bytes of a batch header and one record with an empty value.
+/// The size of a batch header and one record with an empty value, in bytes.
 const SMALLEST_BATCH: i64 = 68;
 
 /// Why [`ReplicaConfig::validate`] or
@@ -161,7 +161,7 @@ const SMALLEST_BATCH: i64 = 68;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum ReplicaConfigError {
-    /// A number is too small.
+    /// A value is below its minimum.
     #[error("{name} is {value}, but must be at least {min}")]
     OutOfRange {
         /// The config's name.

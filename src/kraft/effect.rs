@@ -12,32 +12,32 @@ use bytes::Bytes;
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[allow(clippy::exhaustive_structs, reason = "released as exhaustive")]
 pub struct Persist {
-    /// The state.
+    /// The election state.
     pub election: ElectionState,
-    /// The level of `kraft.version`, which decides the form of the file: see
+    /// The level of `kraft.version`, which determines the version of the quorum-state file: see
     /// [`ElectionState::to_file`].
     pub version: KRaftVersion,
 }
 
-/// The records of a `Fetch` response: whole batches, starting with the one that contains `from`.
+/// The log range to read for a `Fetch` response: batches from the one that contains `from` on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ReadRecords {
-    /// An offset of the first batch.
+    /// The fetch offset, which lies in the first batch.
     pub from: i64,
-    /// The maximum number of bytes. The first batch is always whole. The last one may be cut.
+    /// The maximum number of bytes. The first batch is always whole. The last one may be partial.
     pub max_bytes: i32,
 }
 
-/// The bytes of a `FetchSnapshot` response.
+/// The snapshot range to read for a `FetchSnapshot` response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ReadSnapshot {
-    /// The snapshot.
+    /// The snapshot id.
     pub snapshot: OffsetAndEpoch,
     /// The position of the first byte.
     pub position: i64,
-    /// How many bytes.
+    /// The number of bytes.
     pub length: usize,
 }
 
@@ -49,31 +49,31 @@ pub struct Correlation {
     pub(super) id: u64,
 }
 
-/// The response to a request.
+/// The response that the replica sends to an inbound request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Reply {
-    /// To `Vote`: whether the vote is granted.
+    /// A `Vote` response: whether the vote is granted.
     Vote(Answer<bool>),
-    /// To `BeginQuorumEpoch`.
+    /// A `BeginQuorumEpoch` response.
     BeginQuorumEpoch(Answer<()>),
-    /// To `EndQuorumEpoch`.
+    /// An `EndQuorumEpoch` response.
     EndQuorumEpoch(Answer<()>),
-    /// To `Fetch`. The host reads the records when it executes this.
+    /// A `Fetch` response. The host reads the records when it executes the effect.
     Fetch(Answer<FetchedRecords<Option<ReadRecords>>>),
-    /// To `FetchSnapshot`. The host reads the bytes when it executes this.
+    /// A `FetchSnapshot` response. The host reads the bytes when it executes the effect.
     FetchSnapshot(Answer<FetchedSnapshot<Option<ReadSnapshot>>>),
-    /// To `AddRaftVoter`, `RemoveRaftVoter` or `UpdateRaftVoter`.
+    /// An `AddRaftVoter`, `RemoveRaftVoter` or `UpdateRaftVoter` response.
     VoterChange {
-        /// Whether the voters have changed.
+        /// The result of the voter change.
         result: Result<(), ChangeError>,
-        /// The leader. Only for `UpdateRaftVoter`.
+        /// The current leader. Only for `UpdateRaftVoter`.
         leader: Option<CurrentLeader>,
     },
 }
 
-/// What the host does for the replica. Each effect must be complete before the next one is
-/// executed.
+/// An action that the host executes for the replica. Each effect must be complete before the next
+/// one is executed.
 ///
 /// The host has to report the completion of some effects. Until it does, the replica does nothing
 /// that depends on them, and [`Replica::waits_for`](crate::kraft::Replica::waits_for) returns them:
@@ -91,21 +91,21 @@ pub enum Reply {
 #[must_use = "an effect is to be carried out"]
 #[non_exhaustive]
 pub enum ReplicaEffect {
-    /// Make this election state durable, before anything that follows.
+    /// Make this election state durable before executing any later effect.
     Persist(Persist),
     /// Send a request. Its response, or its failure, goes to
     /// [`Replica::handle_response`](crate::kraft::Replica::handle_response).
     Send {
         /// The correlation id of the request.
         correlation: Correlation,
-        /// The receiver.
+        /// The destination node.
         to: Node,
         /// The request.
         request: Request,
     },
     /// Respond to a request.
     Reply {
-        /// The id under which the host passed it in.
+        /// The id that the host passed in with the request.
         request: RequestId,
         /// The response.
         reply: Reply,
@@ -119,12 +119,12 @@ pub enum ReplicaEffect {
     },
     /// Make the log durable, then call [`Replica::flushed`](crate::kraft::Replica::flushed).
     Flush {
-        /// The end of what has to be durable, exclusive.
+        /// The offset up to which the log must be durable, exclusive.
         end_offset: i64,
     },
     /// Truncate the log, then call [`Replica::truncated`](crate::kraft::Replica::truncated).
     Truncate {
-        /// The new end. A log that drops whole batches may end earlier.
+        /// The new log end offset. A log that drops whole batches may end earlier.
         end_offset: i64,
     },
     /// The log is committed up to this offset, exclusive. The offset never decreases.
@@ -135,10 +135,10 @@ pub enum ReplicaEffect {
     WriteSnapshot(Bytes),
     /// The snapshot that is being received is complete, and ahead of the whole log.
     ///
-    /// Read it to its end first, since a damaged one must not replace the log. Make it durable,
-    /// replace the log by an empty one that starts at the snapshot's end, then call
-    /// [`Replica::snapshot_installed`](crate::kraft::Replica::snapshot_installed) with its control
-    /// records.
+    /// Read the whole snapshot first, since a corrupt one must not replace the log. Make it
+    /// durable, replace the log by an empty one that starts at the snapshot's end offset, then call
+    /// [`Replica::snapshot_installed`](crate::kraft::Replica::snapshot_installed) with the
+    /// snapshot's control records.
     InstallSnapshot(OffsetAndEpoch),
     /// Drop the snapshot that is being received.
     DropSnapshot,
@@ -147,14 +147,15 @@ pub enum ReplicaEffect {
     Deliver {
         /// The first offset.
         from: i64,
-        /// The end, exclusive.
+        /// The end offset, exclusive.
         to: i64,
     },
     /// Replace the content of the state machine by this snapshot, then call
     /// [`Replica::applied`](crate::kraft::Replica::applied) with its offset.
     ///
-    /// On a formatted quorum the first one is the bootstrap checkpoint, which was never committed.
-    /// Report it even if the state machine takes nothing from it: records are delivered after that.
+    /// On a formatted quorum the first snapshot is the bootstrap checkpoint, which was never
+    /// committed. Call `applied` even if the state machine ignores it: records are delivered only
+    /// after that.
     LoadSnapshot(OffsetAndEpoch),
     /// The leader has changed. The state machine of a new leader is notified of its own leadership
     /// only when it has applied all records that were committed before.
@@ -166,8 +167,8 @@ pub enum ReplicaEffect {
     },
     /// The shutdown is complete.
     ShutdownCompleted {
-        /// Whether another replica leads, or no handover was needed. Otherwise the shutdown timed
-        /// out.
+        /// Whether another replica is the leader, or no handover was needed. Otherwise the shutdown
+        /// timed out.
         is_graceful: bool,
     },
 }

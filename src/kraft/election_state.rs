@@ -5,11 +5,11 @@ use crate::sort::sort;
 use alloc::vec::Vec;
 use thiserror::Error;
 
-/// What a replica persists of its epoch: the leader, if it is known, and the replica's vote
+/// The persisted state of a replica's epoch: the leader, if it is known, and the replica's vote
 /// (KIP-595, KIP-853).
 ///
-/// It is durable before anything that follows from it becomes visible: a vote before its response,
-/// an epoch before a request that carries it, leadership before the epoch's first record.
+/// Persist it before acting on it: store a vote before sending the `Vote` response, an epoch before
+/// sending a request with that epoch, and leadership before appending the epoch's first record.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ElectionState {
     pub(super) epoch: i32,
@@ -18,7 +18,7 @@ pub struct ElectionState {
     pub(super) voters: Vec<i32>,
 }
 
-/// A node id that has to name a node is negative.
+/// A node id is negative where the id of a real node is required.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[error("node id {id} is negative")]
 #[allow(clippy::exhaustive_structs, reason = "released as exhaustive")]
@@ -27,7 +27,7 @@ pub struct NegativeNodeId {
     pub id: i32,
 }
 
-/// Fails for an id that stands for "none" or for a bootstrap server.
+/// Rejects negative ids, which mean "no node" or a bootstrap server.
 const fn node(id: i32) -> Result<i32, NegativeNodeId> {
     if id < 0 { Err(NegativeNodeId { id }) } else { Ok(id) }
 }
@@ -47,8 +47,8 @@ impl ElectionState {
         Ok(Self::new(epoch, None, Some(voted_key), voters))
     }
 
-    /// An epoch led by `leader_id`. A vote of the same epoch is kept beside it, whichever replica
-    /// it was for.
+    /// An epoch led by `leader_id`. A vote of the same epoch is kept too, even if it was for
+    /// another replica.
     ///
     /// # Errors
     ///
@@ -62,7 +62,7 @@ impl ElectionState {
         Ok(Self::new(epoch, Some(node(leader_id)?), voted_key, voters))
     }
 
-    /// An epoch of which nothing is known.
+    /// An epoch with no known leader and no vote.
     pub fn with_unknown_leader(epoch: i32, voters: impl IntoIterator<Item = i32>) -> Self {
         Self::new(epoch, None, None, voters)
     }
@@ -94,7 +94,7 @@ impl ElectionState {
         self.voted_key
     }
 
-    /// Ids of the voters, ascending and distinct. Only files of version 0 hold them.
+    /// The voter ids, ascending and distinct. Only version 0 of the quorum-state file stores them.
     pub fn voters(&self) -> &[i32] {
         &self.voters
     }
@@ -108,8 +108,8 @@ impl ElectionState {
         Ok(self.leader_id == Some(node(id)?))
     }
 
-    /// Whether the replica has voted for `key`. A vote that was stored without a directory id is
-    /// for every directory of its node.
+    /// Whether the replica has voted for `key`. A vote that was stored without a directory id
+    /// matches every directory id of its node.
     ///
     /// # Errors
     ///

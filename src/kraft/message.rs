@@ -1,6 +1,6 @@
 //! The requests and responses of the quorum, independent of their wire format.
 //!
-//! | API | received, for | sent by the replica | its response |
+//! | API | inbound request and its handler | outbound request | response to the outbound request |
 //! | --- | --- | --- | --- |
 //! | `Vote` | [`VoteRequest`], [`handle_vote`](crate::kraft::Replica::handle_vote) | [`Request::Vote`] | [`Response::Vote`] |
 //! | `BeginQuorumEpoch` | [`BeginQuorumEpochRequest`], [`handle_begin_quorum_epoch`](crate::kraft::Replica::handle_begin_quorum_epoch) | [`Request::BeginQuorumEpoch`] | [`Response::BeginQuorumEpoch`] |
@@ -45,8 +45,8 @@ impl Node {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[allow(clippy::exhaustive_structs, reason = "released as exhaustive")]
 pub struct RequestHeader<'a> {
-    /// The cluster id of the request; `None` matches every cluster. An empty string is a cluster
-    /// id, and a wrong one.
+    /// The cluster id of the request; `None` matches every cluster. An empty string is not treated
+    /// as `None`, and does not match.
     pub cluster_id: Option<&'a str>,
     /// Whether the request names partition 0 of the metadata topic and nothing else. `Fetch` names
     /// the topic by id, the others by name.
@@ -65,15 +65,15 @@ pub struct VoteRequest {
     pub voter: Option<ReplicaKey>,
     /// The sender.
     pub candidate: ReplicaKey,
-    /// The epoch that the sender wants to lead. In a pre-vote, the epoch that it is in.
+    /// The candidate's epoch. In a pre-vote, the sender's current epoch.
     pub epoch: i32,
-    /// Where the sender's log ends.
+    /// The sender's log end offset and last epoch.
     pub log_end: OffsetAndEpoch,
     /// Whether this is a pre-vote, which is not binding (KIP-996).
     pub is_pre_vote: bool,
 }
 
-/// `BeginQuorumEpoch`: the sender leads.
+/// `BeginQuorumEpoch`: the sender announces that it is the leader.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[allow(clippy::exhaustive_structs, reason = "released as exhaustive")]
 pub struct BeginQuorumEpochRequest {
@@ -81,9 +81,9 @@ pub struct BeginQuorumEpochRequest {
     pub voter: Option<ReplicaKey>,
     /// The sender.
     pub leader_id: i32,
-    /// The epoch that it leads.
+    /// The leader epoch.
     pub epoch: i32,
-    /// Where the sender listens; empty in version 0.
+    /// The sender's endpoints; empty in version 0.
     pub leader_endpoints: Endpoints,
 }
 
@@ -93,11 +93,11 @@ pub struct BeginQuorumEpochRequest {
 pub struct EndQuorumEpochRequest {
     /// The sender.
     pub leader_id: i32,
-    /// The epoch that it has led.
+    /// The epoch that the sender resigns from.
     pub epoch: i32,
-    /// The replicas that should lead next, the best first; without directory ids in version 0.
+    /// The preferred successors, the best first; without directory ids in version 0.
     pub preferred_candidates: Vec<ReplicaKey>,
-    /// Where the sender listens; empty in version 0.
+    /// The sender's endpoints; empty in version 0.
     pub leader_endpoints: Endpoints,
 }
 
@@ -105,11 +105,12 @@ pub struct EndQuorumEpochRequest {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[allow(clippy::exhaustive_enums, reason = "released as exhaustive")]
 pub enum KnownHighWatermark {
-    /// The request has no such field. A new high watermark alone does not end its wait.
+    /// The request version has no such field. A new high watermark alone does not complete the
+    /// delayed fetch.
     Unsupported,
-    /// The fetcher knows none.
+    /// The fetcher knows no high watermark.
     Unknown,
-    /// This one.
+    /// The fetcher knows this high watermark.
     At(i64),
 }
 
@@ -121,7 +122,7 @@ pub struct FetchRecordsRequest {
     pub replica: ReplicaKey,
     /// The sender's current leader epoch.
     pub leader_epoch: i32,
-    /// Where the sender's log ends.
+    /// The fetch offset and the last fetched epoch, which are the end of the sender's log.
     pub log_end: OffsetAndEpoch,
     /// Milliseconds that the request may wait for records.
     pub max_wait_ms: i32,
@@ -139,7 +140,7 @@ pub struct FetchSnapshotRequest {
     pub replica: ReplicaKey,
     /// The sender's current leader epoch.
     pub leader_epoch: i32,
-    /// The snapshot.
+    /// The snapshot id.
     pub snapshot: OffsetAndEpoch,
     /// The position of the first byte.
     pub position: i64,
@@ -147,15 +148,16 @@ pub struct FetchSnapshotRequest {
     pub max_bytes: i32,
 }
 
-/// When the leader responds to an `AddRaftVoter` (KIP-1186).
+/// When the leader responds to an `AddRaftVoter`: the `AckWhenCommitted` field (KIP-1186).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+#[doc(alias = "AckWhenCommitted")]
 #[allow(clippy::exhaustive_enums, reason = "released as exhaustive")]
 pub enum Acknowledge {
-    /// When the new voters are committed.
+    /// When the new voter set is committed.
     #[default]
     Committed,
-    /// When they are appended. A replica that adds itself does not fetch while it waits for the
-    /// response.
+    /// When the new voter set is appended. A replica that adds itself does not fetch while it waits
+    /// for the response.
     Appended,
 }
 
@@ -163,12 +165,12 @@ pub enum Acknowledge {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[allow(clippy::exhaustive_structs, reason = "released as exhaustive")]
 pub struct AddVoter<'a> {
-    /// The cluster id of the request; `None` matches every cluster. An empty string is a cluster
-    /// id, and a wrong one.
+    /// The cluster id of the request; `None` matches every cluster. An empty string is not treated
+    /// as `None`, and does not match.
     pub cluster_id: Option<&'a str>,
     /// The new voter.
     pub voter: ReplicaKey,
-    /// Where the new voter listens.
+    /// The new voter's endpoints.
     pub endpoints: Endpoints,
     /// When to respond.
     pub acknowledge: Acknowledge,
@@ -184,8 +186,8 @@ pub struct RemoveVoter<'a> {
     pub voter: ReplicaKey,
 }
 
-/// `UpdateRaftVoter`, as a leader receives it: a voter reports where it listens and which levels of
-/// `kraft.version` it supports.
+/// `UpdateRaftVoter`, as a leader receives it: a voter reports its endpoints and the levels of
+/// `kraft.version` that it supports.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[allow(clippy::exhaustive_structs, reason = "released as exhaustive")]
 pub struct UpdateVoter<'a> {
@@ -195,11 +197,11 @@ pub struct UpdateVoter<'a> {
     pub leader_epoch: i32,
     /// The sender.
     pub voter: ReplicaKey,
-    /// Where the sender listens.
+    /// The sender's endpoints.
     pub endpoints: Endpoints,
-    /// The lowest level that it supports.
+    /// The lowest level that the sender supports.
     pub min_version: i16,
-    /// The highest level that it supports.
+    /// The highest level that the sender supports.
     pub max_version: i16,
     /// The listener that received the request. The response has the leader's address at this
     /// listener.
@@ -210,11 +212,11 @@ pub struct UpdateVoter<'a> {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[allow(clippy::exhaustive_structs, reason = "released as exhaustive")]
 pub struct AddVoterRequest {
-    /// Milliseconds that the response may take.
+    /// The request timeout, in milliseconds.
     pub timeout_ms: i32,
     /// The sender.
     pub voter: ReplicaKey,
-    /// Where the sender listens.
+    /// The sender's endpoints.
     pub endpoints: Endpoints,
 }
 
@@ -226,9 +228,9 @@ pub struct UpdateVoterRequest {
     pub leader_epoch: i32,
     /// The sender.
     pub voter: ReplicaKey,
-    /// Where the sender listens.
+    /// The sender's endpoints.
     pub endpoints: Endpoints,
-    /// The levels of `kraft.version` that it supports.
+    /// The levels of `kraft.version` that the sender supports.
     pub supported_versions: SupportedVersions,
 }
 
@@ -262,7 +264,7 @@ pub enum Request {
 #[doc(alias = "PartitionData")]
 #[allow(clippy::exhaustive_structs, reason = "released as exhaustive")]
 pub struct PartitionAnswer<T> {
-    /// The error of the partition.
+    /// The partition-level error code.
     pub error: ErrorCode,
     /// The leader that the responder knows.
     pub leader_id: Option<i32>,
@@ -277,7 +279,7 @@ pub struct PartitionAnswer<T> {
 #[doc(alias = "Response")]
 #[allow(clippy::exhaustive_structs, reason = "released as exhaustive")]
 pub struct Answer<T> {
-    /// The error of the whole response.
+    /// The top-level error code.
     pub error: ErrorCode,
     /// The data of the metadata partition; `None` if the response does not have exactly this
     /// partition.
@@ -287,7 +289,7 @@ pub struct Answer<T> {
 }
 
 impl<T> Answer<T> {
-    /// A response that has an error and nothing else.
+    /// A response with only a top-level error code.
     pub const fn failed(error: ErrorCode) -> Self {
         Self { error, partition: None, nodes: Vec::new() }
     }
@@ -299,11 +301,12 @@ impl<T> Answer<T> {
 pub struct FetchedRecords<R> {
     /// The leader's high watermark, if it knows one.
     pub high_watermark: Option<i64>,
-    /// The first offset of the leader's log.
+    /// The leader's log start offset.
     pub log_start_offset: i64,
-    /// The fetcher's log differs from the leader's, from here on at the latest.
+    /// The diverging epoch and its end offset. The fetcher's log diverges from the leader's at or
+    /// before this offset.
     pub diverging: Option<OffsetAndEpoch>,
-    /// The fetcher needs this snapshot first.
+    /// The id of the snapshot that the fetcher must fetch first.
     pub snapshot: Option<OffsetAndEpoch>,
     /// The records.
     pub records: R,
@@ -313,7 +316,7 @@ pub struct FetchedRecords<R> {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[allow(clippy::exhaustive_structs, reason = "released as exhaustive")]
 pub struct FetchedSnapshot<R> {
-    /// The snapshot.
+    /// The snapshot id.
     pub snapshot: OffsetAndEpoch,
     /// The size of the whole snapshot, in bytes.
     pub size: i64,
@@ -341,15 +344,15 @@ pub struct LogBatch {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[allow(clippy::exhaustive_enums, reason = "released as exhaustive")]
 pub enum BatchContent {
-    /// Records of the host's state machine, yet to be encoded: one value each.
+    /// Data records of the host's state machine, not yet encoded: the value of each record.
     Records(Vec<Bytes>),
-    /// Control records, yet to be encoded.
+    /// Control records, not yet encoded.
     Control(Vec<ControlRecord>),
-    /// A batch from the leader, which is written as it is.
+    /// An encoded batch from the leader, which is appended unchanged.
     Encoded {
         /// The whole batch.
         bytes: Bytes,
-        /// What the host has decoded of a control batch; `None` for a batch of data.
+        /// The control records, decoded by the host; `None` for a data batch.
         control: Option<Vec<ControlRecord>>,
     },
 }
@@ -358,39 +361,39 @@ pub enum BatchContent {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Response {
-    /// To `Vote`: whether the vote is granted.
+    /// A `Vote` response: whether the vote is granted.
     Vote(Answer<bool>),
-    /// To `BeginQuorumEpoch`.
+    /// A `BeginQuorumEpoch` response.
     BeginQuorumEpoch(Answer<()>),
-    /// To `EndQuorumEpoch`.
+    /// An `EndQuorumEpoch` response.
     EndQuorumEpoch(Answer<()>),
-    /// To `Fetch`: whole batches, whose checksums the host has verified.
+    /// A `Fetch` response: whole batches, whose checksums the host has verified.
     Fetch(Answer<FetchedRecords<Vec<LogBatch>>>),
-    /// To `FetchSnapshot`.
+    /// A `FetchSnapshot` response.
     FetchSnapshot(Answer<FetchedSnapshot<Bytes>>),
-    /// To `UpdateRaftVoter`.
+    /// An `UpdateRaftVoter` response.
     UpdateVoter {
         /// The error.
         error: ErrorCode,
-        /// The leader that the sender of the response knows.
+        /// The leader that the responder knows.
         leader_id: Option<i32>,
-        /// The epoch of the sender of the response.
+        /// The responder's epoch.
         epoch: i32,
-        /// Where the leader listens.
+        /// The leader's endpoints.
         leader_endpoints: Endpoints,
     },
-    /// To `AddRaftVoter`.
+    /// An `AddRaftVoter` response.
     AddVoter(ErrorCode),
-    /// To `RemoveRaftVoter`.
+    /// A `RemoveRaftVoter` response.
     RemoveVoter(ErrorCode),
-    /// To `ApiVersions`, from a controller.
+    /// An `ApiVersions` response from a controller.
     ApiVersions {
         /// The error.
         error: ErrorCode,
         /// The levels of `kraft.version` that the node supports, if the response has them.
         supported_versions: Option<SupportedVersions>,
     },
-    /// To `ApiVersions`, from a broker, which cannot be a voter. [`Response::api_versions`]
+    /// An `ApiVersions` response from a broker, which cannot be a voter. [`Response::api_versions`]
     /// distinguishes a broker from a controller.
     Broker,
     /// There is no response: the connection broke (`BROKER_NOT_AVAILABLE`), authentication failed
@@ -404,8 +407,8 @@ const VOTE: i16 = 52;
 impl Response {
     /// The response to `ApiVersions` from a node that serves the APIs with these keys.
     ///
-    /// Brokers have levels of `kraft.version` as controllers do. But only controllers serve `Vote`,
-    /// so a node that does not is a broker.
+    /// Both brokers and controllers advertise levels of `kraft.version`. But only controllers serve
+    /// `Vote`, so a node that does not is a broker.
     ///
     /// ```
     /// use kafka_coordination::ErrorCode;

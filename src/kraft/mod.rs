@@ -1,7 +1,7 @@
 //! The metadata quorum (KIP-595, KIP-853): its voters, its elections, and its high watermark.
 //!
-//! Start at [`Replica`], one member of the quorum; the rest is what it is made of. The repository's
-//! `examples/kraft.rs` has a quorum of three in one process.
+//! Start at [`Replica`], one member of the quorum; the other types are its components. The
+//! repository's `examples/kraft.rs` has a quorum of three in one process.
 //!
 //! | module | |
 //! | --- | --- |
@@ -18,8 +18,8 @@
 //! | replica key | a replica's id and the id of its metadata directory: with another disk it is another replica |
 //! | voter | a replica that votes and counts for commits |
 //! | observer | any other replica that fetches |
-//! | static voters | those of the configuration, without directory ids, in effect while the log has none |
-//! | voters in effect | those of the last voters record of the log, committed or not |
+//! | static voters | the voters of `controller.quorum.voters`, without directory ids; in effect while the log has no `VotersRecord` |
+//! | voters in effect | the voters of the log's last `VotersRecord`, committed or not |
 //! | `kraft.version` | 0: voters are static; 1: they are in the log and can change |
 //! | bootstrap checkpoint | the snapshot that formatting writes, with id (0, 0); its records take effect at offset -1 |
 //!
@@ -98,7 +98,7 @@ pub use voter_changes::{ChangeError, CurrentLeader, UpgradeError, UpgradeMode};
 #[deprecated(note = "moved to the submodules of `kraft`")]
 pub use released::*;
 
-/// What a [`Replica`] is made of, for the tests of this crate.
+/// The internal components of a [`Replica`], exported for the tests of this crate.
 #[doc(hidden)]
 pub mod inside {
     pub use super::epoch::{

@@ -19,8 +19,8 @@ use thiserror::Error;
 
 /// The state machine of one replica's epochs (KIP-595, KIP-853, KIP-996). Kafka: `QuorumState`.
 ///
-/// Each transition takes effect at once and returns the state that was left, with what has to be
-/// durable before anything that follows from the new one becomes visible.
+/// Each transition takes effect at once. It returns the previous state, and the election state to
+/// persist before acting on the new state.
 #[derive(Clone, Debug)]
 pub struct QuorumState {
     pub(super) config: QuorumConfig,
@@ -29,30 +29,30 @@ pub struct QuorumState {
     pub(super) generation: u64,
 }
 
-/// A transition that was made.
+/// The result of a state transition.
 #[derive(Debug)]
 #[must_use]
 #[allow(clippy::exhaustive_structs, reason = "released as exhaustive")]
 pub struct Entered {
-    /// The state that was left.
+    /// The previous state.
     pub left: EpochState,
-    /// What has to be durable first; `None` if nothing that is persisted has changed.
+    /// The election state to persist first; `None` if no persisted field has changed.
     pub persist: Option<Persist>,
 }
 
-/// A replica in its first state.
+/// The result of [`QuorumState::start`].
 #[derive(Debug)]
 #[must_use]
 #[allow(clippy::exhaustive_structs, reason = "released as exhaustive")]
 pub struct Started {
-    /// The replica.
+    /// The initial quorum state.
     pub quorum: QuorumState,
-    /// What has to be durable before anything else happens, even if it is what was persisted
-    /// before.
+    /// The election state to persist before anything else happens, even if it equals the stored
+    /// one.
     pub persist: Persist,
 }
 
-/// A replica cannot start from what was persisted, or with this configuration.
+/// A replica cannot start from the stored election state, or with this configuration.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum StartError {
@@ -70,25 +70,25 @@ pub enum StartError {
     },
 }
 
-/// A transition that must not be made. A replica that follows the protocol never asks for one.
+/// An illegal state transition. A replica that follows the protocol never requests one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum TransitionError {
-    /// Epochs only grow.
+    /// The new epoch is not above the current epoch.
     #[error("epoch {new} is not above {current}")]
     Epoch {
         /// The replica's epoch.
         current: i32,
-        /// The epoch asked for.
+        /// The requested epoch.
         new: i32,
     },
-    /// There is no epoch after the largest.
+    /// The epoch is `i32::MAX`, and cannot be incremented.
     #[error("there is no epoch after {}", i32::MAX)]
     LastEpoch,
     /// The state allows no such transition.
     #[error("not allowed in the state {0:?}")]
     State(ReplicaRole),
-    /// The replica is no voter.
+    /// The replica is not a voter.
     #[error("the replica is not a voter")]
     NotVoter,
     /// The replica has no node id.
@@ -97,7 +97,7 @@ pub enum TransitionError {
     /// The replica cannot follow itself, nor handle its own `Vote` request.
     #[error("{id} is the replica itself")]
     Itself {
-        /// Its id.
+        /// The local node id.
         id: i32,
     },
     /// The replica has voted in this epoch.
@@ -115,7 +115,7 @@ pub enum TransitionError {
     /// The follower already knows at least as many endpoints of its leader.
     #[error("{known} endpoints of the leader are known already")]
     NoMoreEndpoints {
-        /// How many.
+        /// The number of known endpoints.
         known: usize,
     },
     /// No majority has granted its vote.
@@ -124,7 +124,7 @@ pub enum TransitionError {
 }
 
 impl QuorumState {
-    /// Enters the first state. `stored` is what was persisted, if anything ever was;
+    /// Enters the initial state. `stored` is the persisted election state, if there is one;
     /// `last_fetched_epoch` is the epoch at the end of the log.
     ///
     /// A replica that led the persisted epoch starts as [`Resigned`]: it may have lost records that
@@ -165,13 +165,13 @@ impl QuorumState {
         &self.state
     }
 
-    /// The state, to record votes, fetches and offsets in it. None of that changes what is
-    /// persisted.
+    /// The mutable state, for recording votes, fetches and offsets. None of these changes the
+    /// persisted election state.
     pub const fn state_mut(&mut self) -> &mut EpochState {
         &mut self.state
     }
 
-    /// A number that changes with every transition, so that a response to a request of an earlier
+    /// A counter that every transition increments, so that a response to a request of an earlier
     /// state can be recognised.
     pub const fn generation(&self) -> u64 {
         self.generation
@@ -197,7 +197,8 @@ impl QuorumState {
         self.state.leader_id().is_some_and(|leader| Some(leader) != self.config.local_id)
     }
 
-    /// Makes a transition. It is persisted if `durable` has the latest voters of the log.
+    /// Transitions to `next`. If `durable` is `Some`, it holds the log's latest voters and the new
+    /// state is persisted.
     fn enter(&mut self, next: EpochState, durable: Option<LogVoters<'_>>) -> Entered {
         let persist =
             durable.map(|log| Persist { election: next.election(), version: log.kraft_version });
@@ -209,7 +210,7 @@ impl QuorumState {
         TransitionError::State(self.state.kind())
     }
 
-    /// The vote, if `epoch` is still the one in which it was given.
+    /// Returns the replica's vote if `epoch` is the current epoch.
     fn vote_in(&self, epoch: i32) -> Option<ReplicaKey> {
         self.state.voted_key().filter(|_| epoch == self.epoch())
     }
@@ -219,11 +220,12 @@ impl QuorumState {
         local.ok_or(TransitionError::NotVoter)
     }
 
-    /// To [`Unattached`] in a higher epoch. A [`Prospective`] replica whose election is lost may
-    /// stay in its own.
+    /// Transitions to [`Unattached`] in a higher epoch. A [`Prospective`] replica that has lost its
+    /// election may stay in its current epoch.
     ///
     /// A running election timeout continues, so that messages of ever higher epochs do not postpone
-    /// an election forever. A follower, a leader and a rejected prospective replica draw a new one.
+    /// an election forever. A follower, a leader and a rejected prospective replica get a new
+    /// random timeout.
     ///
     /// # Errors
     ///
@@ -264,8 +266,8 @@ impl QuorumState {
         Ok(self.enter(EpochState::Unattached(next), Some(log)))
     }
 
-    /// To [`Unattached`] in the same epoch, when the leader's id becomes known but not its address.
-    /// The vote and the running election timeout are kept.
+    /// Transitions to [`Unattached`] in the same epoch, when the leader's id becomes known but not
+    /// its address. The vote and the running election timeout are kept.
     ///
     /// `Deviation:` Kafka terminates on a leader without an address.
     ///
@@ -303,9 +305,9 @@ impl QuorumState {
         Ok(self.enter(EpochState::Unattached(next), Some(log)))
     }
 
-    /// The log was truncated, or replaced by a snapshot, and its voters may have changed. An
-    /// unattached observer that is a voter now starts an election after a timeout, as if it had
-    /// been one from the start. That draws one random number.
+    /// Handles a truncation or a snapshot installation, which may have changed the voters. An
+    /// unattached observer that has become a voter gets an election timeout like any other voter.
+    /// That consumes one random number.
     pub(super) fn log_replaced(
         &mut self,
         log: LogVoters<'_>,
@@ -321,8 +323,9 @@ impl QuorumState {
         }
     }
 
-    /// Gives the vote of the current epoch to `key`, as [`EpochState::can_grant_vote`] allowed. An
-    /// [`Unattached`] or [`Prospective`] replica stays what it is, with a new election timeout.
+    /// Records a vote for `key` in the current epoch, after [`EpochState::can_grant_vote`] has
+    /// allowed it. An [`Unattached`] or [`Prospective`] replica keeps its role, with a new election
+    /// timeout.
     ///
     /// # Errors
     ///
@@ -370,12 +373,12 @@ impl QuorumState {
         Ok(self.enter(next, Some(log)))
     }
 
-    /// To [`Prospective`] in the same epoch: a voter asks whether it would be elected. The epoch's
-    /// leader and the vote are kept, and nothing is persisted.
+    /// Transitions to [`Prospective`] in the same epoch, to request pre-votes. The epoch's leader
+    /// and the vote are kept, and nothing is persisted.
     ///
     /// # Errors
     ///
-    /// The replica is no voter, or a leader or prospective already.
+    /// The replica is not a voter, is the leader, or is already prospective.
     pub fn become_prospective(
         &mut self,
         log: LogVoters<'_>,
@@ -399,11 +402,11 @@ impl QuorumState {
         Ok(self.enter(EpochState::Prospective(next), None))
     }
 
-    /// To [`Candidate`] in the next epoch: the replica votes for itself.
+    /// Transitions to [`Candidate`] in the next epoch: the replica votes for itself.
     ///
     /// # Errors
     ///
-    /// The replica is no voter or not prospective, or there is no next epoch.
+    /// The replica is not a voter or not prospective, or there is no next epoch.
     pub fn become_candidate(
         &mut self,
         log: LogVoters<'_>,
@@ -424,12 +427,12 @@ impl QuorumState {
         Ok(self.enter(EpochState::Candidate(next), Some(log)))
     }
 
-    /// To [`Leader`] of the same epoch. The replica's log ends at `epoch_start_offset`, where the
-    /// epoch's first record goes.
+    /// Transitions to [`Leader`] of the same epoch. `epoch_start_offset` is the log end offset,
+    /// where the epoch's first record goes.
     ///
     /// # Errors
     ///
-    /// The replica is no voter, no candidate, or not elected.
+    /// The replica is not a voter, not a candidate, or not elected.
     pub fn become_leader(
         &mut self,
         epoch_start_offset: i64,
@@ -455,8 +458,8 @@ impl QuorumState {
         Ok(self.enter(EpochState::Leader(leader), Some(log)))
     }
 
-    /// To [`Follower`] of `leader_id`: in a higher epoch, or in the same one if no leader is known.
-    /// A follower may also receive more endpoints of its leader (KAFKA-16927).
+    /// Transitions to [`Follower`] of `leader_id`: in a higher epoch, or in the same one if no
+    /// leader is known. A follower may also receive more endpoints of its leader (KAFKA-16927).
     ///
     /// This does not check which leader an epoch has: a host that sees two leaders of one epoch has
     /// to stop.
@@ -503,14 +506,14 @@ impl QuorumState {
         Ok(self.enter(EpochState::Follower(next), Some(log)))
     }
 
-    /// To [`Resigned`] in the same epoch. Nothing is persisted: on disk the replica stays the
-    /// epoch's leader.
+    /// Transitions to [`Resigned`] in the same epoch. Nothing is persisted: on disk the replica
+    /// stays the epoch's leader.
     ///
-    /// A leader that is no voter any more may resign too (KAFKA-17332).
+    /// A leader that is no longer a voter may resign too (KAFKA-17332).
     ///
     /// # Errors
     ///
-    /// The replica does not lead.
+    /// The replica is not the leader.
     pub fn become_resigned(
         &mut self,
         preferred_successors: Vec<ReplicaKey>,
@@ -526,11 +529,11 @@ impl QuorumState {
 }
 
 impl EpochState {
-    /// Whether a replica in this state may give its vote, or its pre-vote, to `key`, given whether
-    /// the log of `key` is at least as complete as its own.
+    /// Whether a replica in this state may grant its vote, or its pre-vote, to `key`, given whether
+    /// the log of `key` is at least as up to date as the local log.
     ///
-    /// Neither of the two needs to be a voter: each may be one in a voter set that the other does
-    /// not know.
+    /// Neither replica needs to be a voter: each may be in a voter set that the other does not
+    /// know.
     pub fn can_grant_vote(
         &self,
         key: ReplicaKey,

@@ -1,4 +1,4 @@
-//! The quorum-state file: an [`ElectionState`] as a line of JSON, equal to Kafka's to the byte.
+//! The quorum-state file: an [`ElectionState`] as a line of JSON, byte-identical to Kafka's.
 
 use crate::kraft::election_state::ElectionState;
 use crate::kraft::voters::{DirectoryId, KRaftVersion, ParseDirectoryIdError, ReplicaKey};
@@ -8,7 +8,8 @@ use alloc::vec::Vec;
 use serde_json::{Map, Value};
 use thiserror::Error;
 
-/// More than any quorum-state file has, in bytes: it bounds what reading a broken one costs.
+/// The maximum line length in bytes. It exceeds any valid file, and bounds the cost of parsing a
+/// corrupt one.
 const MAX_LEN: usize = 1 << 20;
 
 /// The string for "no directory id".
@@ -21,7 +22,7 @@ const NO_NODE: i32 = -1;
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum QuorumStateError {
-    /// It is longer than any such file.
+    /// The first line is longer than that of any valid file.
     #[error("the first line has {length} bytes, at most {MAX_LEN} are read")]
     Length {
         /// The first line's length.
@@ -36,8 +37,7 @@ pub enum QuorumStateError {
     /// The object has no version.
     #[error("the object has no data_version")]
     NoVersion,
-    /// The file is of a version that is not known (KAFKA-15412: it must not be taken for one that
-    /// is).
+    /// The file has an unknown version (KAFKA-15412: it must not be read as a known one).
     #[error("data_version {version} is not supported")]
     UnsupportedVersion {
         /// The file's version.
@@ -49,13 +49,13 @@ pub enum QuorumStateError {
         /// The field's name.
         field: &'static str,
     },
-    /// The directory id of the vote is no such id.
+    /// `votedDirectoryId` is not a valid directory id.
     #[error("votedDirectoryId: {0}")]
     Directory(ParseDirectoryIdError),
 }
 
 impl ElectionState {
-    /// The file's content: version 0 at `kraft.version` 0, version 1 from 1 on.
+    /// Serialises the quorum-state file: version 0 at `kraft.version` 0, version 1 from 1 on.
     ///
     /// Version 0 has no field for the directory id of the vote, and version 1 none for the voters.
     pub fn to_file(&self, version: KRaftVersion) -> String {
@@ -82,14 +82,15 @@ impl ElectionState {
         }
     }
 
-    /// Reads a file of either version. Only its first line counts, and unknown fields are ignored.
+    /// Parses a file of either version. Only the first line is read, and unknown fields are
+    /// ignored.
     ///
-    /// Stricter than Kafka's reader with what no replica writes: numbers have to be whole, ids at
-    /// least -1, and nothing may follow the object on its line.
+    /// It is stricter than Kafka's reader, but only on content that no replica writes: numbers must
+    /// be integers, ids at least -1, and nothing may follow the object on its line.
     ///
     /// # Errors
     ///
-    /// The line is not such an object.
+    /// The first line is not a valid quorum-state object.
     pub fn from_file(content: &[u8]) -> Result<Self, QuorumStateError> {
         let line = content.split(|byte| matches!(byte, b'\n' | b'\r')).next().unwrap_or_default();
         if line.len() > MAX_LEN {
@@ -157,7 +158,7 @@ impl Fields<'_> {
         ids.collect::<Option<_>>().ok_or(QuorumStateError::Field { field })
     }
 
-    /// A field of version 1, which a file of version 0 may have.
+    /// Reads `votedDirectoryId`, which is required in version 1 and optional in version 0.
     fn directory(&self, version: i64) -> Result<Option<DirectoryId>, QuorumStateError> {
         let field = "votedDirectoryId";
         if version == 0 && !self.0.contains_key(field) {

@@ -1,4 +1,4 @@
-//! Names and calls of the first release, where they were.
+//! Aliases and wrappers that keep the paths and methods of the first release compiling.
 
 use crate::kraft::election_state::ElectionState;
 use crate::kraft::quorum::{Entered, TransitionError};
@@ -80,7 +80,7 @@ mod ticket {
     use crate::kraft::epoch::EpochState;
     use thiserror::Error;
 
-    /// A transition that was decided and not made yet. Dropping it changes nothing.
+    /// A transition that is prepared but not yet applied. Dropping it changes nothing.
     #[derive(Debug)]
     #[must_use = "the transition is not made until it is committed"]
     pub struct Transition {
@@ -90,7 +90,7 @@ mod ticket {
     }
 
     impl Transition {
-        /// What has to be durable first; `None` if nothing is new.
+        /// The election state to persist first; `None` if it is unchanged.
         pub const fn persist(&self) -> Option<&Persist> {
             self.persist.as_ref()
         }
@@ -101,17 +101,17 @@ mod ticket {
         }
     }
 
-    /// A transition was decided in another state than the one it is to leave.
+    /// The state has changed since the transition was prepared.
     #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
     #[error("the transition was decided {behind} transitions ago")]
     #[allow(clippy::exhaustive_structs, reason = "released as exhaustive")]
     pub struct StaleTransition {
-        /// Transitions made since then.
+        /// The number of transitions applied since then.
         pub behind: u64,
     }
 }
 
-/// Each transition in two steps: decided first, and applied by [`commit`](Self::commit).
+/// Two-step transitions: each is prepared first, and applied by [`commit`](Self::commit).
 impl QuorumState {
     fn decide(
         &self,
@@ -122,11 +122,11 @@ impl QuorumState {
         Ok(Transition { persist, next: next.state, generation: self.generation })
     }
 
-    /// Makes a transition whose [`persist`](Transition::persist) is durable. Returns the state that
-    /// was left.
+    /// Applies a transition whose [`persist`](Transition::persist) is durable. Returns the previous
+    /// state.
     ///
     /// # Errors
-    /// Another transition was made since it was decided; nothing changes.
+    /// Another transition was applied since this one was prepared; nothing changes.
     pub fn commit(&mut self, transition: Transition) -> Result<EpochState, StaleTransition> {
         let behind = self.generation.wrapping_sub(transition.generation);
         if behind != 0 {
@@ -182,7 +182,7 @@ impl QuorumState {
     /// See [`become_prospective`](Self::become_prospective).
     ///
     /// # Errors
-    /// The replica is no voter, or a leader or prospective already.
+    /// The replica is not a voter, is the leader, or is already prospective.
     pub fn to_prospective(
         &self,
         log: LogVoters<'_>,
@@ -195,7 +195,7 @@ impl QuorumState {
     /// See [`become_candidate`](Self::become_candidate).
     ///
     /// # Errors
-    /// The replica is no voter or not prospective, or there is no next epoch.
+    /// The replica is not a voter or not prospective, or there is no next epoch.
     pub fn to_candidate(
         &self,
         log: LogVoters<'_>,
@@ -208,7 +208,7 @@ impl QuorumState {
     /// See [`become_leader`](Self::become_leader).
     ///
     /// # Errors
-    /// The replica is no voter, no candidate, or not elected.
+    /// The replica is not a voter, not a candidate, or not elected.
     pub fn to_leader(
         &self,
         epoch_start_offset: i64,
@@ -237,7 +237,7 @@ impl QuorumState {
     /// See [`become_resigned`](Self::become_resigned).
     ///
     /// # Errors
-    /// The replica does not lead.
+    /// The replica is not the leader.
     pub fn to_resigned(
         &self,
         preferred_successors: Vec<ReplicaKey>,

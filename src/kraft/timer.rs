@@ -2,7 +2,7 @@
 
 use crate::time::Monotonic;
 
-/// A deadline, and the time at which it was set: an earlier `now` counts as that time.
+/// A deadline, and the time at which it was set. An earlier `now` is clamped to that time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Timer {
     set: Monotonic,
@@ -24,7 +24,7 @@ impl Timer {
         self.deadline.millis_since(self.set.max(now))
     }
 
-    /// Expires in `ms` milliseconds from now on.
+    /// Restarts the timer, to expire in `ms` milliseconds.
     pub(super) fn reset(&mut self, ms: i64, now: Monotonic) {
         self.set = self.set.max(now);
         self.deadline = self.set.saturating_add(ms);

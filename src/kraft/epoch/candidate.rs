@@ -13,9 +13,9 @@ use thiserror::Error;
 pub enum VoterAnswer {
     /// No response yet.
     Unrecorded,
-    /// It has granted its vote.
+    /// The voter has granted its vote.
     Granted,
-    /// It has refused its vote.
+    /// The voter has rejected the request.
     Rejected,
 }
 
@@ -30,7 +30,7 @@ pub struct VoteTally {
     rejected: usize,
 }
 
-/// The id is that of no voter of the election.
+/// The id is not in the election's voter set.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[error("{id} is not a voter of this election")]
 #[allow(clippy::exhaustive_structs, reason = "released as exhaustive")]
@@ -58,7 +58,7 @@ impl VoteTally {
     ///
     /// # Errors
     ///
-    /// The id is no voter's.
+    /// The id is not in the election's voter set.
     pub fn verdict(&self, id: i32) -> Result<VoterAnswer, UnknownVoter> {
         let index = self.index(id)?;
         self.votes.get(index).map(|(_, vote)| *vote).ok_or(UnknownVoter { id })
@@ -82,7 +82,7 @@ impl VoteTally {
         self.granted > self.votes.len() / 2
     }
 
-    /// Whether so many voters have refused that no majority is left. O(1).
+    /// Whether so many voters have rejected the request that no majority is possible. O(1).
     pub const fn is_rejected(&self) -> bool {
         self.votes.len() - self.rejected <= self.votes.len() / 2
     }
@@ -105,7 +105,7 @@ pub enum RecordVoteError {
     /// The replica is neither prospective nor a candidate.
     #[error("the replica seeks no votes")]
     NotNominee,
-    /// The id is no voter's.
+    /// The id is not in the election's voter set.
     #[error(transparent)]
     UnknownVoter(#[from] UnknownVoter),
     /// The voter has given a candidate the opposite response before.
@@ -119,8 +119,8 @@ pub enum RecordVoteError {
     OwnVote,
 }
 
-/// A voter that asks whether it would be elected (KIP-996). Nothing of this is persisted, and the
-/// epoch stays.
+/// A voter that requests pre-votes (KIP-996). This state is not persisted, and does not change the
+/// epoch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Prospective {
     pub(in crate::kraft) epoch: i32,

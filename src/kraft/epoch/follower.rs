@@ -24,8 +24,8 @@ pub struct Unattached {
 }
 
 impl Unattached {
-    /// The timeout that was set when this state was entered, in milliseconds; [`i64::MAX`] is
-    /// never.
+    /// The election timeout that was set when this state was entered, in milliseconds; [`i64::MAX`]
+    /// never expires.
     pub const fn election_timeout_ms(&self) -> i64 {
         self.election_timeout_ms
     }
@@ -43,7 +43,7 @@ impl Unattached {
 pub struct HighWatermarkRegression {
     /// The high watermark that the follower knows.
     pub known: i64,
-    /// The new one; `None` is below all others.
+    /// The received high watermark; `None` counts as lower than any offset.
     pub new: Option<i64>,
 }
 
@@ -76,7 +76,7 @@ impl Follower {
         self.leader_id
     }
 
-    /// Where the leader listens; never empty.
+    /// The leader's endpoints; never empty.
     pub const fn leader_endpoints(&self) -> &Endpoints {
         &self.leader_endpoints
     }
@@ -91,8 +91,8 @@ impl Follower {
         self.has_fetched_from_leader
     }
 
-    /// A fetch from the leader succeeded: the fetch timeout restarts, and the follower rejects
-    /// pre-votes from now on.
+    /// Records a successful fetch from the leader: the fetch timeout restarts, and the follower
+    /// rejects pre-votes from now on.
     pub fn fetch_succeeded(&mut self, now: Monotonic) {
         self.fetch_timer.reset(self.fetch_timeout_ms, now);
         self.has_fetched_from_leader = true;
@@ -103,14 +103,15 @@ impl Follower {
         self.fetch_timer.reset(i64::from(timeout_ms), now);
     }
 
-    /// The leader has resigned, so the fetch timeout expires after this backoff. The follower
-    /// grants pre-votes from now on (KAFKA-20895).
+    /// Records that the leader has resigned, so the fetch timeout expires after this backoff. The
+    /// follower grants pre-votes from now on (KAFKA-20895).
     pub(in crate::kraft) fn leader_resigned(&mut self, backoff_ms: i64, now: Monotonic) {
         self.fetch_timer.reset(backoff_ms, now);
         self.has_leader_resigned = true;
     }
 
-    /// Whether it is time to consider an update of this replica's entry among the voters.
+    /// Whether the update-voter timer has expired, so that this replica should check whether its
+    /// voter set entry needs a change.
     pub fn update_voter_due(&self, now: Monotonic) -> bool {
         self.update_voter_timer.remaining_ms(now) == 0
     }
@@ -121,12 +122,12 @@ impl Follower {
         self.update_voter_timer.reset(period, now);
     }
 
-    /// Whether this leader has accepted an update of this voter's entry.
+    /// Whether the leader has accepted an `UpdateRaftVoter` from this voter.
     pub const fn has_updated_leader(&self) -> bool {
         self.has_updated_leader
     }
 
-    /// The leader has accepted an update of this voter's entry.
+    /// Records that the leader has accepted an `UpdateRaftVoter` from this voter.
     pub const fn set_updated_leader(&mut self) {
         self.has_updated_leader = true;
     }
@@ -141,7 +142,7 @@ impl Follower {
     ///
     /// # Errors
     ///
-    /// One is known, and the new one is below it, negative or `None`; nothing changes.
+    /// A high watermark is known, and the new one is lower, negative or `None`; nothing changes.
     pub fn update_high_watermark(
         &mut self,
         new: Option<i64>,
@@ -179,7 +180,7 @@ impl Resigned {
         &self.unacknowledged
     }
 
-    /// The replicas that should lead next: the voters, those with the longest logs first.
+    /// The preferred successors: the voters, by descending log end offset.
     pub fn preferred_successors(&self) -> &[ReplicaKey] {
         &self.preferred_successors
     }
@@ -189,10 +190,10 @@ impl Resigned {
         self.election_timer.remaining_ms(now)
     }
 
-    /// A voter has responded to `EndQuorumEpoch`.
+    /// Records that a voter has responded to `EndQuorumEpoch`.
     ///
-    /// `Deviation:` an id that is not a voter's is ignored. In Kafka the response of a voter that
-    /// was removed meanwhile ends the process.
+    /// `Deviation:` the id of a non-voter is ignored. In Kafka the response of a voter that was
+    /// removed meanwhile terminates the process.
     pub fn acknowledge(&mut self, id: i32) {
         self.unacknowledged.retain(|voter| *voter != id);
     }

@@ -1,5 +1,4 @@
-//! The states in which a replica can be during an epoch, each with what it knows and waits for
-//! (KIP-595, KIP-996).
+//! The states of a replica within an epoch, each with its data and timers (KIP-595, KIP-996).
 
 mod candidate;
 mod follower;
@@ -21,13 +20,13 @@ use crate::kraft::voters::{Endpoints, ReplicaKey};
 pub enum ReplicaRole {
     /// It has no leader to fetch from, and requests no votes.
     Unattached,
-    /// It asks the voters whether they would elect it (KIP-996).
+    /// It requests pre-votes from the voters (KIP-996).
     Prospective,
     /// It has voted for itself in a new epoch, and asks the other voters for their votes.
     Candidate,
     /// It fetches from the leader.
     Follower,
-    /// It leads.
+    /// It is the leader.
     Leader,
     /// It has led this epoch, and will neither lead nor vote in it again.
     Resigned,
@@ -88,7 +87,7 @@ impl EpochState {
         }
     }
 
-    /// Where the leader listens, if that is known.
+    /// The leader's endpoints, if they are known.
     pub const fn leader_endpoints(&self) -> Option<&Endpoints> {
         match self {
             Self::Unattached(_) | Self::Candidate(_) => None,
@@ -99,8 +98,7 @@ impl EpochState {
         }
     }
 
-    /// The replica's vote in this epoch. That a leader has voted for itself follows from its
-    /// leadership, and is not kept.
+    /// The replica's vote in this epoch. A leader's vote for itself is implied, and is not stored.
     pub const fn voted_key(&self) -> Option<ReplicaKey> {
         match self {
             Self::Unattached(state) => state.voted_key,
@@ -123,8 +121,8 @@ impl EpochState {
         }
     }
 
-    /// The state as it is persisted. The voters are those at the time when the state was entered:
-    /// only files of version 0 have them.
+    /// The election state to persist. Its voters are those at the time when the state was entered:
+    /// only version 0 of the quorum-state file stores them.
     pub fn election(&self) -> ElectionState {
         let (epoch, leader_id, voted_key) = (self.epoch(), self.leader_id(), self.voted_key());
         let with = |voters: &[i32]| {

@@ -24,8 +24,8 @@ use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 use thiserror::Error;
 
-/// The first voters of a quorum, as an operator names them when a node is formatted. Kafka: the
-/// options of `kafka-storage format`, of which at most one is given.
+/// The initial voters of a quorum, as an operator specifies them when a node is formatted. Kafka:
+/// the options of `kafka-storage format`, of which at most one is given.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum InitialQuorum {
@@ -34,7 +34,7 @@ pub enum InitialQuorum {
     Unspecified,
     /// `--standalone`: this controller is the only voter.
     Standalone,
-    /// `--initial-controllers`: these, which all of them must be formatted with.
+    /// `--initial-controllers`: the initial voters. Each must be formatted with the same list.
     Controllers(DynamicVoters),
     /// `--no-initial-controllers`: this node will fetch the voters from the leader.
     NoControllers,
@@ -58,7 +58,7 @@ pub struct FormatRequest<'a> {
     pub node: &'a NodeConfig,
     /// The cluster's id, if it is given.
     pub cluster_id: Option<&'a str>,
-    /// The first voters.
+    /// The initial voters.
     pub initial_quorum: InitialQuorum,
     /// The level of the feature `kraft.version`, if it is given.
     pub kraft_version: Option<i16>,
@@ -75,23 +75,23 @@ pub struct FormatRequest<'a> {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[allow(clippy::exhaustive_enums, reason = "released as exhaustive")]
 pub enum Formatted {
-    /// There must not be any.
+    /// Fail if any directory is formatted already.
     #[default]
     Refuse,
     /// Leave them as they are, with their ids. Kafka: `--ignore-formatted`.
     Ignore,
 }
 
-/// What is to be written.
+/// The directories and the bootstrap checkpoint that the host has to write.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct FormatPlan {
-    /// The level of `kraft.version` at the start.
+    /// The initial level of `kraft.version`.
     pub kraft_version: KRaftVersion,
-    /// The directories to be formatted, in the order of the request; those that are already are not
-    /// among them.
+    /// The directories to be formatted, in the order of the request. Directories that are formatted
+    /// already are omitted.
     pub directories: Vec<NewDirectory>,
-    /// The first voters, if they were named.
+    /// The initial voters, if they were specified.
     pub voters: Option<VoterSet>,
     has_controller: bool,
 }
@@ -104,29 +104,29 @@ pub struct NewDirectory {
     pub path: String,
     /// The `directory.id` of its `meta.properties`.
     pub id: DirectoryId,
-    /// What it is for.
+    /// The directory's purpose.
     pub kind: DirectoryKind,
 }
 
-/// What a directory is for.
+/// The purpose of a directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum DirectoryKind {
     /// Partitions only.
     Data,
-    /// The metadata log; no voters were named.
+    /// The metadata log; no initial voters were specified.
     StaticMetadata,
-    /// The metadata log of one of the first voters.
+    /// The metadata log of an initial voter.
     DynamicMetadataVoter,
-    /// The metadata log of a node that is not among the first voters.
+    /// The metadata log of a node that is not an initial voter.
     DynamicMetadataNonVoter,
 }
 
 impl FormatPlan {
-    /// The start of the bootstrap checkpoint. The host writes the file
+    /// The header of the bootstrap checkpoint. The host writes the file
     /// `00000000000000000000-0000000000.checkpoint` to `__cluster_metadata-0` in the
-    /// [directory](Self::checkpoint_directory) of the metadata log: this header, the first
-    /// metadata, and a footer.
+    /// [directory](Self::checkpoint_directory) of the metadata log: this header, the bootstrap
+    /// metadata records, and a footer.
     pub fn checkpoint(&self, now: Timestamp) -> SnapshotHeader {
         SnapshotHeader {
             last_contained_log_timestamp: now,
@@ -144,8 +144,7 @@ impl FormatPlan {
 }
 
 impl FormatRequest<'_> {
-    /// Decides what is to be written, and writes nothing. The ids of directories are drawn from
-    /// `random`.
+    /// Plans the formatting, without writing anything. Directory ids are generated from `random`.
     ///
     /// # Errors
     /// [`FormatError`], the first that applies in the order of its variants.
@@ -215,7 +214,7 @@ impl FormatRequest<'_> {
         Ok(listener)
     }
 
-    /// The level at the start. It does not depend on the release (KAFKA-19719).
+    /// The initial `kraft.version`. It does not depend on the release version (KAFKA-19719).
     fn level(&self) -> Result<KRaftVersion, FormatError> {
         let is_dynamic = self.node.has_dynamic_quorum();
         let Some(level) = self.kraft_version else {
@@ -272,16 +271,16 @@ pub enum FormatError {
     /// A broker cannot be the only voter.
     #[error("a standalone quorum is asked for, but the node is no controller")]
     StandaloneBroker,
-    /// The only voter cannot be reached.
+    /// A standalone controller has no controller listener.
     #[error("a standalone quorum is asked for, but the node has no controller listener")]
     NoControllerListener,
-    /// The node's own entry among the voters would not be valid.
+    /// The node's own voter set entry would be invalid.
     #[error("the node cannot be the only voter: {0}")]
     Standalone(#[from] ParseVoterError),
-    /// The first voters are not valid.
+    /// The initial voters are invalid.
     #[error("initial controllers: {0}")]
     Controllers(#[from] ParseVotersError),
-    /// The first voters of a dynamic quorum are not named.
+    /// The initial voters of a dynamic quorum are not specified.
     #[error(
         "the node is a controller without static voters: say whether it is standalone, which the \
          initial controllers are, or that it has none"
@@ -299,10 +298,10 @@ pub enum FormatError {
     /// The node has no directory.
     #[error("no directory to format")]
     NoDirectories,
-    /// The listener of controllers is not named.
+    /// `controller.listener.names` is empty, or its first name is blank.
     #[error("controller.listener.names is empty, or its first name blank")]
     NoControllerListenerName,
-    /// The metadata log's directory is not among the others.
+    /// The metadata log directory is not one of the node's directories.
     #[error("the metadata log directory {path} is not one of the directories")]
     MetadataDirectory {
         /// The directory.
@@ -314,10 +313,10 @@ pub enum FormatError {
         /// The level.
         level: i16,
     },
-    /// A dynamic quorum has its voters in the log, which level 0 has not.
+    /// A dynamic quorum stores its voters in the log, which level 0 does not support.
     #[error("kraft.version 0 with a dynamic quorum: set controller.quorum.voters, or level 1")]
     LevelZeroOfDynamicQuorum,
-    /// Static voters belong to level 0.
+    /// Static voters require level 0.
     #[error("kraft.version {level} with the static voters of controller.quorum.voters")]
     LevelOfStaticQuorum {
         /// The level.

@@ -6,7 +6,7 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use thiserror::Error;
 
-/// `process.roles`: what a node is.
+/// `process.roles`: whether a node is a broker, a controller or both.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum ProcessRoles {
@@ -102,9 +102,9 @@ impl NodeConfig {
     /// The advertised addresses of a controller, in the order of `controller.listener.names`. An
     /// empty host stands for the machine's own name.
     ///
-    /// Each is the advertised listener of that name, or else the listener itself. If the default
-    /// listener names no host to which others could connect, it is the node's address among the
-    /// static voters (KAFKA-20380).
+    /// Each is the advertised listener of that name, or else the entry in `listeners`. If the
+    /// default listener's host is empty or `0.0.0.0`, the node's address in the static voters is
+    /// used (KAFKA-20380).
     pub fn advertised_controller_listeners(&self) -> Vec<Endpoint> {
         let names = self.controller_listener_names.iter().enumerate();
         let listeners = names.filter_map(|(index, name)| {
@@ -167,7 +167,7 @@ impl NodeConfig {
     }
 }
 
-/// Whether a listener has the name that a property gives it.
+/// Whether an endpoint's listener name equals `name` after normalisation.
 fn has_name(endpoint: &Endpoint, name: &str) -> bool {
     ListenerName::normalised(name).is_ok_and(|name| name == endpoint.listener)
 }
@@ -208,8 +208,8 @@ pub enum NodeConfigError {
     /// A broker-only node cannot become a voter.
     #[error("controller.quorum.auto.join.enable is set, but the node is no controller")]
     BrokerJoins,
-    /// A controller listener does not exist. Names of listeners are upper-cased, so one that has a
-    /// lower-case letter never does.
+    /// A controller listener name is not in `listeners`. The names there are upper-cased, so a name
+    /// with a lower-case letter never matches.
     #[error("{name} of controller.listener.names is not in listeners")]
     ControllerListenerMissing {
         /// The name.

@@ -1,4 +1,4 @@
-//! Voters and bootstrap servers as a configuration or an operator writes them.
+//! Parsing of voters and bootstrap servers from configs and command-line options.
 
 use crate::kraft::voters::{
     DirectoryId, Endpoint, Endpoints, Host, ListenerName, ParseDirectoryIdError, ReplicaKey,
@@ -14,7 +14,7 @@ use core::num::ParseIntError;
 use core::str::FromStr;
 use thiserror::Error;
 
-/// The host of a socket that listens everywhere, and to which no node can connect.
+/// The wildcard address: a socket can bind to it, but no node can connect to it.
 pub(super) const NON_ROUTABLE: &str = "0.0.0.0";
 
 /// A host and a port. As a string `host:port`, with brackets around an IPv6 address or not; a
@@ -77,8 +77,8 @@ impl FromStr for BootstrapServers {
     }
 }
 
-/// `controller.quorum.voters`: static voters, `id@host:port` separated by commas. Of several with
-/// one id the last stays.
+/// `controller.quorum.voters`: static voters, `id@host:port` separated by commas. For duplicate ids
+/// the last wins.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct StaticVoters {
     addresses: BTreeMap<i32, Address>,
@@ -90,7 +90,7 @@ impl StaticVoters {
         self.addresses.is_empty()
     }
 
-    /// Where the voter with this id is.
+    /// The address of the voter with this id.
     pub fn get(&self, id: i32) -> Option<&Address> {
         self.addresses.get(&id)
     }
@@ -103,8 +103,8 @@ impl StaticVoters {
     /// The static voter set, with each voter at the default controller listener.
     ///
     /// # Errors
-    /// [`AddressError::NonRoutable`]: a host is `0.0.0.0`. The configuration may have it, but no node can connect to
-    /// it.
+    /// [`AddressError::NonRoutable`]: a host is `0.0.0.0`. The configuration allows that address,
+    /// but no node can connect to it.
     pub fn to_voter_set(&self, listener: &ListenerName) -> Result<VoterSet, AddressError> {
         let mut addresses = self.iter();
         if let Some((id, _)) = addresses.find(|(_, address)| &*address.host == NON_ROUTABLE) {
@@ -136,8 +136,8 @@ impl FromStr for StaticVoters {
     }
 }
 
-/// The entries of a list in a configuration. An empty string has none; two commas in a row have an
-/// empty one between them.
+/// Splits a comma-separated config value. An empty string has no entries; two commas in a row yield
+/// an empty entry.
 fn entries(text: &str) -> impl Iterator<Item = &str> {
     let text = text.trim();
     let entries = text.split(',').map(str::trim);
@@ -218,7 +218,7 @@ impl DynamicVoter {
         self.node_id
     }
 
-    /// The host, without brackets. Empty is taken for the node's own machine, `localhost`.
+    /// The host, without brackets. An empty host means `localhost`.
     pub fn host(&self) -> &str {
         &self.host
     }
@@ -233,9 +233,9 @@ impl DynamicVoter {
         self.directory_id
     }
 
-    /// The voter as it is written to the bootstrap checkpoint: at one listener, and with levels 0
-    /// and 1 of `kraft.version`. Its host is the string that Java has for it: an IPv6 address is
-    /// written in full.
+    /// The voter as it is written to the bootstrap checkpoint: with one listener, and with levels 0
+    /// and 1 of `kraft.version`. Its host is formatted as in Java: an IPv6 address is written in
+    /// full.
     pub fn to_voter_node(&self, listener: &ListenerName) -> VoterNode {
         let endpoint = Endpoint::new(listener.clone(), as_java_writes(&self.host), self.port);
         VoterNode {
@@ -289,7 +289,7 @@ impl FromStr for DynamicVoter {
 /// The voters of a new quorum: at least one, each id once. Kafka: `DynamicVoters`.
 ///
 /// As a string they are separated by commas. Every node of the quorum must be formatted with the
-/// same ones.
+/// same voters.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DynamicVoters {
     voters: BTreeMap<i32, DynamicVoter>,
@@ -325,7 +325,7 @@ impl DynamicVoters {
     }
 
     /// The voter set of the bootstrap checkpoint, with each voter at the default controller
-    /// listener, whose name is taken as it is.
+    /// listener, whose name is not normalised.
     pub fn to_voter_set(&self, listener: &ListenerName) -> VoterSet {
         self.iter().map(|voter| voter.to_voter_node(listener)).collect()
     }
@@ -341,7 +341,7 @@ impl fmt::Display for DynamicVoters {
     }
 }
 
-/// Reads voters between commas; nothing between two of them, or behind the last, is no voter.
+/// Parses comma-separated voters. Empty entries are skipped.
 impl FromStr for DynamicVoters {
     type Err = ParseVotersError;
 
@@ -351,8 +351,8 @@ impl FromStr for DynamicVoters {
     }
 }
 
-/// As Java writes a host: an IPv6 address with all its eight parts, or as the IPv4 address that it
-/// stands for; an empty host as `localhost`; any other as it is.
+/// Formats a host as Java does: an IPv6 address with all eight groups, an IPv4-mapped address as
+/// IPv4, an empty host as `localhost`, and any other host unchanged.
 fn as_java_writes(host: &Host) -> Host {
     if host.is_empty() {
         return "localhost".into();
@@ -364,7 +364,7 @@ fn as_java_writes(host: &Host) -> Host {
     address.segments().map(|part| format!("{part:x}")).join(":").into()
 }
 
-/// Without spaces and control characters at both ends, as Java trims.
+/// Strips spaces and control characters from both ends, like Java's `String.trim`.
 fn trim(text: &str) -> &str {
     text.trim_matches(|character| character <= ' ')
 }
@@ -373,7 +373,7 @@ fn trim(text: &str) -> &str {
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum ParseVoterError {
-    /// Nothing separates the id from the host.
+    /// There is no `@` between the id and the host.
     #[error("no @ in a voter, which is id@host:port:directory")]
     NoAt,
     /// Nothing is before the `@`.
@@ -420,16 +420,16 @@ pub enum ParseVoterError {
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum ParseVotersError {
-    /// There is no voter in it.
+    /// The list is empty.
     #[error("no voters")]
     NoVoters,
-    /// Two voters have one id.
+    /// Two voters have the same id.
     #[error("node id {node_id} is there twice")]
     DuplicateNodeId {
         /// The id.
         node_id: i32,
     },
-    /// One of them is invalid.
+    /// A voter is invalid.
     #[error(transparent)]
     Voter(#[from] ParseVoterError),
 }

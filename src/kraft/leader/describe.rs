@@ -1,4 +1,4 @@
-//! What `DescribeQuorum` returns.
+//! The `DescribeQuorum` response.
 
 use super::Leader;
 use super::replicas::ReplicaState;
@@ -12,9 +12,9 @@ use alloc::vec::Vec;
 pub enum DescribeVersion {
     /// Ids and offsets.
     V0,
-    /// And when replicas fetched and caught up.
+    /// Adds the last fetch and last caught-up timestamps.
     V1,
-    /// And directory ids, and the endpoints of voters.
+    /// Adds directory ids, and the endpoints of voters.
     V2,
 }
 
@@ -25,7 +25,7 @@ pub enum DescribeVersion {
 pub struct QuorumDescription {
     /// The leader.
     pub leader_id: i32,
-    /// The epoch that it leads.
+    /// The leader epoch.
     pub leader_epoch: i32,
     /// The high watermark; -1 if it is not known yet.
     pub high_watermark: i64,
@@ -45,7 +45,7 @@ pub struct ReplicaDescription {
     pub replica_id: i32,
     /// Its directory id, if it has one; from version 2 on.
     pub directory_id: Option<DirectoryId>,
-    /// Where its log ends, as far as the leader knows; -1 if unknown.
+    /// Its log end offset, as far as the leader knows; -1 if unknown.
     pub log_end_offset: i64,
     /// When it last fetched, in milliseconds since the Unix epoch; -1 if it never did. From version
     /// 1 on.
@@ -65,11 +65,11 @@ pub struct NodeDescription {
 }
 
 impl Leader {
-    /// What `DescribeQuorum` returns: the voters, and the observers whose session has not expired.
-    /// O(voters + observers).
+    /// Returns the `DescribeQuorum` response: the voters, and the observers whose session has not
+    /// expired. O(voters + observers).
     ///
-    /// The leader stores times of the monotonic clock. `timestamp` is the time of the wall clock at
-    /// `now`, by which they are converted.
+    /// The leader stores monotonic times. They are converted by means of `timestamp`, the
+    /// wall-clock time at `now`.
     pub fn describe_quorum(
         &self,
         version: DescribeVersion,

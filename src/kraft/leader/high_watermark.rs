@@ -2,10 +2,10 @@
 
 use alloc::vec::Vec;
 
-/// The largest end offset that a majority of voters has reached, given that of each voter. -1
-/// stands for an unknown one; `None` if a majority is unknown.
+/// Returns the largest end offset that a majority of voters has reached, given each voter's end
+/// offset in `ends`. -1 stands for an unknown offset; `None` if no majority has a known offset.
 ///
-/// A leader commits this offset if a record of its own epoch lies below: see
+/// A leader commits this offset if a record of its own epoch lies below it: see
 /// [`Leader::high_watermark`](super::Leader::high_watermark). Reorders `ends`, so that nothing is
 /// allocated. O(voters).
 ///
@@ -30,12 +30,12 @@ pub fn majority_end_offset(ends: &mut [i64]) -> Option<i64> {
 pub(super) struct HighWatermark {
     epoch_start_offset: i64,
     offset: Option<i64>,
-    /// What the selection reorders; kept, so that it is allocated once.
+    /// The buffer of end offsets that the selection reorders; reused, so that it is allocated once.
     scratch: Vec<i64>,
 }
 
 impl HighWatermark {
-    /// Not known yet, in an epoch that starts at this offset.
+    /// An unknown high watermark, in an epoch that starts at this offset.
     pub(super) const fn new(epoch_start_offset: i64) -> Self {
         Self { epoch_start_offset, offset: None, scratch: Vec::new() }
     }
@@ -48,8 +48,8 @@ impl HighWatermark {
         self.offset
     }
 
-    /// Moves to what a majority of voters has reached, if that is ahead and a record of the
-    /// leader's own epoch lies below; returns the offset if it moved. `ends`: see
+    /// Advances to the offset that a majority of voters has reached, if it is higher and a record
+    /// of the leader's own epoch lies below it. Returns the new offset if it moved. For `ends`, see
     /// [`majority_end_offset`].
     pub(super) fn advance(&mut self, ends: impl Iterator<Item = i64>) -> Option<i64> {
         self.scratch.clear();

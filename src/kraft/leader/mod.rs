@@ -26,11 +26,11 @@ pub const CAUGHT_UP_WITHIN_MS: i64 = 3_600_000;
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[allow(clippy::exhaustive_structs, reason = "released as exhaustive")]
 pub struct Election {
-    /// The replica's own entry among the voters, as it is configured.
+    /// The replica's own voter set entry, as it is configured.
     pub local: VoterNode,
-    /// The epoch that it leads.
+    /// The leader epoch.
     pub epoch: i32,
-    /// Where its log ends: the offset of the epoch's first record.
+    /// The log end offset, which is the offset of the epoch's first record.
     pub epoch_start_offset: i64,
     /// The latest voters of its log, or the static ones.
     pub voters: VoterSet,
@@ -42,7 +42,7 @@ pub struct Election {
     pub fetch_timeout_ms: u32,
 }
 
-/// Why a [`Leader`] refuses a call; nothing has changed then.
+/// Why a [`Leader`] rejects a call; nothing has changed then.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum LeaderError {
@@ -52,26 +52,26 @@ pub enum LeaderError {
         /// The replica.
         id: i32,
     },
-    /// Only a voter is elected.
+    /// The replica is not a voter, and so cannot be the leader.
     #[error("{key} is not a voter")]
     NotAVoter {
         /// The replica.
         key: ReplicaKey,
     },
-    /// The leader's own log does not get shorter.
+    /// The leader's log end offset or flushed offset would decrease.
     #[error("the leader's log goes back from {from} to {to}")]
     EndOffsetWentBack {
-        /// The known end.
+        /// The previous offset.
         from: i64,
-        /// The new end.
+        /// The new offset.
         to: i64,
     },
-    /// More would be flushed than was appended.
+    /// The flushed offset would exceed the log end offset.
     #[error("{offset} is beyond the end of the leader's log, {end}")]
     BeyondEnd {
         /// The offset.
         offset: i64,
-        /// The end of the log.
+        /// The log end offset.
         end: i64,
     },
     /// An offset is negative.
@@ -98,14 +98,14 @@ impl LeaderError {
     }
 }
 
-/// How far an upgrade of `kraft.version` has come in a leader's epoch.
+/// The progress of a `kraft.version` upgrade in a leader's epoch.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum Upgrade {
     /// The epoch started at level 1 or above: there is nothing to upgrade to.
     NotNeeded,
-    /// The epoch started at level 0. These are the static voters, with what each has reported of
-    /// itself by `UpdateRaftVoter`. They are kept in memory, and lost with the epoch.
+    /// The epoch started at level 0. Holds the volatile voters: the static voters, updated by their
+    /// `UpdateRaftVoter` requests. They are kept in memory, and lost when the epoch ends.
     Collecting(VoterSet),
     /// An upgrade to this level was accepted.
     Requested(KRaftVersion),
@@ -175,11 +175,11 @@ pub struct Leader {
     epoch: i32,
     granting_voters: Vec<i32>,
     replicas: Replicas,
-    /// The last reported end of the leader's own log. The leader's own replica state may be behind
-    /// that: a voter that is added again without a directory id starts at the offset that it had
-    /// when it was removed.
+    /// The last reported log end offset of the leader. The leader's own replica state may lag
+    /// behind it: a voter that is added again without a directory id starts at the offset that it
+    /// had when it was removed.
     appended: i64,
-    /// How much of the leader's own log counts for commits.
+    /// The leader's flushed offset, up to which its own log counts towards the high watermark.
     flushed: Option<i64>,
     high_watermark: HighWatermark,
     /// The interval in which a majority must fetch.
@@ -193,7 +193,7 @@ impl Leader {
     /// The leader that was just elected.
     ///
     /// # Errors
-    /// - [`LeaderError::NoDirectoryId`]: the replica has none.
+    /// - [`LeaderError::NoDirectoryId`]: the replica has no directory id.
     /// - [`LeaderError::NotAVoter`]: it is not in the voter set.
     pub fn new(election: Election, now: Monotonic) -> Result<Self, LeaderError> {
         let Election { local, epoch, epoch_start_offset, voters, .. } = election;
@@ -231,8 +231,8 @@ impl Leader {
         })
     }
 
-    /// The leader's own entry among the voters, as it is configured. Its endpoints are those that
-    /// it reports to others.
+    /// The leader's own voter set entry, as it is configured. It advertises these endpoints to
+    /// other replicas.
     pub const fn local(&self) -> &VoterNode {
         &self.local
     }
@@ -241,7 +241,7 @@ impl Leader {
         self.local.key.id
     }
 
-    /// The epoch that it leads.
+    /// The leader epoch.
     pub const fn epoch(&self) -> i32 {
         self.epoch
     }
@@ -256,11 +256,11 @@ impl Leader {
         &self.granting_voters
     }
 
-    /// The leader's own log ends at `end_offset` after an append, which may have changed the
-    /// voters: `voters` are the latest ones in it. Returns the high watermark if it moved.
+    /// Records the leader's log end offset after an append. `voters` is the log's latest voter set,
+    /// which the append may have changed. Returns the high watermark if it moved.
     ///
-    /// `voters` is compared with the known ones, cheaply if it is a clone of them. O(1) if the
-    /// voters stay the same, O(voters²) otherwise.
+    /// `voters` is compared with the known voter set, cheaply if it is a clone of that set. O(1) if
+    /// the voters stay the same, O(voters²) otherwise.
     ///
     /// # Errors
     /// - [`LeaderError::EndOffsetWentBack`]: a leader's log does not get shorter.
@@ -285,15 +285,15 @@ impl Leader {
         Ok(None)
     }
 
-    /// The leader's own log is durable up to `end_offset`, exclusive, and counts so far for
-    /// commits. Returns the high watermark if it moved. O(voters).
+    /// Records that the leader's own log is durable up to `end_offset`, exclusive. Only that part
+    /// counts towards the high watermark. Returns the high watermark if it moved. O(voters).
     ///
-    /// `Deviation:` Kafka counts what is appended, before it is flushed, so that records which a
+    /// `Deviation:` Kafka counts appended records before they are flushed, so that records which a
     /// single voter has reported as committed may be lost.
     ///
     /// # Errors
-    /// - [`LeaderError::EndOffsetWentBack`]: less than was flushed.
-    /// - [`LeaderError::BeyondEnd`]: more than was appended.
+    /// - [`LeaderError::EndOffsetWentBack`]: the offset is below the previous flushed offset.
+    /// - [`LeaderError::BeyondEnd`]: the offset is above the log end offset.
     pub fn flushed(&mut self, end_offset: i64) -> Result<Option<i64>, LeaderError> {
         if let Some(from) = self.flushed.filter(|&from| end_offset < from) {
             return Err(LeaderError::EndOffsetWentBack { from, to: end_offset });
@@ -305,16 +305,17 @@ impl Leader {
         Ok(self.advance_high_watermark())
     }
 
-    /// A replica fetched from `offset`, validly: its log neither diverged, nor was it sent to a
-    /// snapshot. Returns the high watermark if it moved.
+    /// Records a valid fetch from `offset`: one whose response has neither a diverging epoch nor a
+    /// snapshot id. Returns the high watermark if it moved.
     ///
-    /// A negative id is not a replica, and is not recorded. An offset below that of an earlier
-    /// fetch is accepted: the replica has lost its disk. O(voters + log observers), and no
-    /// allocation except for a new observer; once a minute a new one costs O(observers).
+    /// A negative id is not a replica, and is not recorded. An offset below the replica's previous
+    /// fetch offset is accepted: the replica has lost its disk. O(voters + log observers), and no
+    /// allocation except for a new observer; once a minute a new observer costs O(observers).
     ///
     /// # Errors
     /// - [`LeaderError::IsLeader`]: the leader does not fetch from itself.
     /// - [`LeaderError::NegativeOffset`].
+    #[doc(alias = "updateReplicaState")]
     pub fn fetched(
         &mut self,
         replica: ReplicaKey,
@@ -348,8 +349,8 @@ impl Leader {
         Ok(self.advance_high_watermark())
     }
 
-    /// Records that a replica fetched a snapshot, or updated its entry among the voters. For a
-    /// voter this counts for check-quorum. O(voters).
+    /// Records a `FetchSnapshot` or `UpdateRaftVoter` from a replica. For a voter this counts for
+    /// check-quorum. O(voters).
     ///
     /// # Errors
     /// - [`LeaderError::IsLeader`].
@@ -365,10 +366,11 @@ impl Leader {
         Ok(())
     }
 
-    /// The voter with this id responded to `BeginQuorumEpoch`.
+    /// Records that the voter with this id has responded to `BeginQuorumEpoch`.
     ///
-    /// `Deviation:` an id that is not a voter, like that of one that was removed meanwhile, is
-    /// ignored; it terminates Kafka.
+    /// `Deviation:` the id of a non-voter, such as a voter that was removed meanwhile, is ignored;
+    /// it terminates Kafka.
+    #[doc(alias = "addAcknowledgementFrom")]
     pub fn acknowledged(&mut self, voter_id: i32) {
         if let Some(voter) = self.replicas.voter_mut(voter_id) {
             voter.state.has_acknowledged = true;
@@ -376,7 +378,7 @@ impl Leader {
     }
 
     /// The end of the committed part of the log, exclusive. `None` until a record of the leader's
-    /// own epoch is committed, with which all before it are. It never decreases.
+    /// own epoch is committed, which commits all earlier records too. It never decreases.
     pub const fn high_watermark(&self) -> Option<i64> {
         self.high_watermark.offset()
     }
@@ -392,7 +394,7 @@ impl Leader {
         self.high_watermark.advance(ends)
     }
 
-    /// The latest voters of the leader's log, committed or not: those that count.
+    /// The latest voter set of the leader's log, committed or not. Majorities are counted over it.
     pub const fn voters(&self) -> &VoterSet {
         self.replicas.set()
     }
@@ -419,7 +421,7 @@ impl Leader {
         self.replicas.get(key)
     }
 
-    /// Where the leader's own log ends.
+    /// The leader's log end offset.
     pub fn end_offset(&self) -> Option<i64> {
         self.replicas.get(&self.local.key)?.end_offset
     }
@@ -440,9 +442,10 @@ impl Leader {
     }
 
     /// Milliseconds until the leader must resign, because no majority has fetched for one and a
-    /// half fetch timeouts. 0 if it must, [`i64::MAX`] if it is the only voter.
+    /// half fetch timeouts. 0 if it must resign now, [`i64::MAX`] if it is the only voter.
     ///
-    /// `Deviation:` in Kafka a leader with one voter never has to, even if that is another replica.
+    /// `Deviation:` in Kafka check-quorum never expires with a single voter, even if that voter is
+    /// not the leader.
     pub fn check_quorum_remaining_ms(&self, now: Monotonic) -> i64 {
         if self.is_only_voter() { i64::MAX } else { self.check_quorum.timer.remaining_ms(now) }
     }
@@ -461,7 +464,7 @@ impl Leader {
         }
     }
 
-    /// The ids of the voters that have fetched in the running interval of check-quorum.
+    /// The ids of the voters that have fetched in the current check-quorum interval.
     pub fn fetched_voters(&self) -> impl Iterator<Item = i32> {
         let fetched = self.replicas.voters.iter().filter(|voter| voter.has_fetched);
         fetched.map(|voter| voter.state.key.id)
@@ -484,18 +487,19 @@ impl Leader {
             .filter(move |state| state.key.id != self.id() && state.is_silent_for(period_ms, now))
     }
 
-    /// `BeginQuorumEpoch` was sent, and is due again after half a fetch timeout.
+    /// Restarts the `BeginQuorumEpoch` timer after sending: it is due again in half a fetch
+    /// timeout.
     pub fn restart_begin_quorum(&mut self, now: Monotonic) {
         self.begin_quorum.restart(now);
     }
 
-    /// How far an upgrade of `kraft.version` has come in this epoch.
+    /// The progress of a `kraft.version` upgrade in this epoch.
     pub const fn upgrade(&self) -> &Upgrade {
         &self.upgrade
     }
 
-    /// The static voters, with what each has reported of itself. `None` if the epoch started at
-    /// level 1 or an upgrade was accepted.
+    /// The static voters, updated by their `UpdateRaftVoter` requests. `None` if the epoch started
+    /// at level 1 or an upgrade was accepted.
     pub const fn volatile_voters(&self) -> Option<&VoterSet> {
         match &self.upgrade {
             Upgrade::Collecting(voters) => Some(voters),
@@ -503,7 +507,7 @@ impl Leader {
         }
     }
 
-    /// Replaces the volatile voters, if they are `expected`. Returns whether they were.
+    /// Replaces the volatile voters if they equal `expected`. Returns whether they were replaced.
     pub fn replace_volatile_voters(&mut self, expected: &VoterSet, voters: VoterSet) -> bool {
         let is_current = self.volatile_voters() == Some(expected);
         if is_current {
@@ -512,8 +516,8 @@ impl Leader {
         is_current
     }
 
-    /// The level to which an upgrade was accepted in this epoch. It counts for `UpdateFeatures` and
-    /// `ApiVersions` at once; voter changes go by the level in the log.
+    /// The level to which an upgrade was accepted in this epoch. `UpdateFeatures` and `ApiVersions`
+    /// report it at once; voter changes use the level in the log.
     pub const fn requested_version(&self) -> Option<KRaftVersion> {
         match self.upgrade {
             Upgrade::Requested(level) => Some(level),
@@ -521,7 +525,7 @@ impl Leader {
         }
     }
 
-    /// An upgrade to this level was accepted.
+    /// Records that an upgrade to this level was accepted.
     pub(in crate::kraft) fn request_version(&mut self, level: KRaftVersion) {
         self.upgrade = Upgrade::Requested(level);
     }

@@ -40,41 +40,42 @@ impl ReplicaState {
         self.key
     }
 
-    /// Where a voter listens; empty for observers.
+    /// A voter's endpoints; empty for observers.
     pub const fn endpoints(&self) -> &Endpoints {
         &self.endpoints
     }
 
-    /// The offset of its last fetch: it has all records below. For the leader itself, the end of
-    /// its log. `None` if unknown.
+    /// The replica's last fetch offset: it has all records below that offset. For the leader
+    /// itself, the log end offset. `None` if unknown.
     pub const fn end_offset(&self) -> Option<i64> {
         self.end_offset
     }
 
-    /// When it last fetched.
+    /// The time of the replica's last fetch.
     pub const fn last_fetch(&self) -> Option<Monotonic> {
         self.last_fetch
     }
 
-    /// Where the leader's log ended at its last fetch.
+    /// The leader's log end offset at the replica's last fetch.
     pub const fn leader_end_at_last_fetch(&self) -> Option<i64> {
         self.leader_end_at_last_fetch
     }
 
-    /// The last time when it was caught up with the leader.
+    /// The last time when the replica was caught up with the leader.
     pub const fn last_caught_up(&self) -> Option<Monotonic> {
         self.last_caught_up
     }
 
-    /// Whether it has acknowledged this leader, by a fetch or a response to `BeginQuorumEpoch`.
+    /// Whether the replica has acknowledged this leader, by a fetch or a `BeginQuorumEpoch`
+    /// response.
     pub const fn has_acknowledged(&self) -> bool {
         self.has_acknowledged
     }
 
-    /// The replica has fetched from `offset`, while the leader's log ended at `leader_end`.
+    /// Records a fetch from `offset`. `leader_end` is the leader's log end offset.
     pub(super) fn fetched(&mut self, offset: i64, leader_end: Option<i64>, now: Monotonic) {
         if let Some(leader_end) = leader_end {
-            // It is at the end, or has at least what there was at its fetch before this one.
+            // Caught up: at the leader's log end offset, now or as of the previous fetch.
             let had = |end: i64| end > 0 && offset >= end;
             if offset >= leader_end {
                 self.last_caught_up = self.last_caught_up.max(Some(now));
@@ -88,7 +89,7 @@ impl ReplicaState {
         self.has_acknowledged = true;
     }
 
-    /// Whether its last fetch is `ms` milliseconds ago or more, or it never fetched.
+    /// Whether the replica's last fetch was at least `ms` milliseconds ago, or it never fetched.
     pub(super) fn is_silent_for(&self, ms: i64, now: Monotonic) -> bool {
         self.last_fetch.is_none_or(|last| now.millis_since(last) >= ms)
     }
@@ -105,7 +106,7 @@ pub(super) struct Replicas {
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Voter {
     pub(super) state: ReplicaState,
-    /// Whether it fetched in the running interval of check-quorum.
+    /// Whether the voter has fetched in the current check-quorum interval.
     pub(super) has_fetched: bool,
 }
 
@@ -132,18 +133,18 @@ impl Replicas {
         self.voters.iter_mut().find(|voter| voter.state.key.id == id)
     }
 
-    /// The voter that `key` is, or the observer with exactly that key.
+    /// The voter that matches `key`, or the observer with exactly that key.
     pub(super) fn get(&self, key: &ReplicaKey) -> Option<&ReplicaState> {
         let voter = self.voter(key.id).map(|voter| &voter.state);
         voter.filter(|state| state.key.matches(key)).or_else(|| self.observers.get(key))
     }
 
-    /// The voter that `key` is.
+    /// The voter that matches `key`.
     pub(super) fn voter_of(&mut self, key: &ReplicaKey) -> Option<&mut Voter> {
         self.voters.iter_mut().find(|voter| voter.state.key.matches(key))
     }
 
-    /// The state of that replica. An unknown one is added as an observer.
+    /// Returns the state of this replica. An unknown replica is added as an observer.
     pub(super) fn known_or_new(&mut self, key: ReplicaKey) -> &mut ReplicaState {
         match self.voters.iter_mut().find(|voter| voter.state.key.matches(&key)) {
             Some(voter) => &mut voter.state,
@@ -154,7 +155,7 @@ impl Replicas {
     /// Switches to another voter set. The state of each replica is kept, and a voter that was
     /// removed becomes an observer.
     ///
-    /// Fetches of the running check-quorum interval stay with the voters that stay. Returns whether
+    /// Voters that remain keep their fetches of the current check-quorum interval. Returns whether
     /// the set has changed.
     pub(super) fn set_voters(&mut self, set: &VoterSet) -> bool {
         if self.set == *set {
@@ -188,9 +189,9 @@ pub const OBSERVER_SESSION_MS: i64 = 300_000;
 
 /// The maximum number of observers that a leader tracks.
 ///
-/// Beyond that, a new one is served but not tracked until the session of another one expires: it is
-/// not described, and cannot be added to the voters. So a replica that fetches regularly is never
-/// displaced, however many others fetch.
+/// Beyond that, a new observer is served but not tracked until another observer's session expires:
+/// `DescribeQuorum` omits it, and it cannot be added to the voters. So a replica that fetches
+/// regularly is never evicted, however many others fetch.
 ///
 /// `Deviation:` Kafka tracks any number, each until a `DescribeQuorum` is served after it has
 /// expired.
@@ -206,7 +207,7 @@ const EXPIRY_INTERVAL_MS: i64 = 60_000;
 pub(super) struct Observers {
     leader: ReplicaKey,
     states: BTreeMap<ReplicaKey, ReplicaState>,
-    /// When expired ones were last removed.
+    /// When expired observers were last removed.
     last_expiry: Monotonic,
 }
 
@@ -237,7 +238,8 @@ impl Observers {
         self.states.entry(key).or_insert_with(|| ReplicaState::new(key, Endpoints::empty()))
     }
 
-    /// As [`known_or_new`](Self::known_or_new), unless it is new and there is no room for it.
+    /// As [`known_or_new`](Self::known_or_new), but `None` for a new observer if the limit is
+    /// reached.
     pub(super) fn fetching(
         &mut self,
         key: ReplicaKey,
@@ -267,7 +269,7 @@ impl Observers {
     }
 }
 
-/// Whether an observer's session has not expired. That of the leader itself never does.
+/// Whether an observer's session has not expired. The leader's own session never expires.
 fn is_current(state: &ReplicaState, leader: ReplicaKey, now: Monotonic) -> bool {
     state.key == leader || !state.is_silent_for(OBSERVER_SESSION_MS, now)
 }
@@ -317,7 +319,7 @@ mod tests {
     fn a_replica_that_fetches_regularly_stays_tracked() {
         let most = i32::try_from(OBSERVERS_MAX).unwrap();
         let mut observers = Observers::new(LEADER, at(0));
-        // More than there is room for, each once a second.
+        // More observers than the limit, each fetching once a second.
         for round in 0..400 {
             for id in (1..most + 100).step_by(if round == 0 { 1 } else { 97 }) {
                 fetch(&mut observers, id, round * 1_000);

@@ -1,4 +1,4 @@
-//! Which replica should lead after a leader that resigns.
+//! The preferred successors of a leader that resigns, and their election backoff.
 
 use super::Leader;
 use crate::kraft::voters::ReplicaKey;
@@ -7,9 +7,9 @@ use alloc::vec::Vec;
 use core::cmp::Reverse;
 
 impl Leader {
-    /// The other voters, those with the longest logs first: the candidates that `EndQuorumEpoch`
-    /// names. Of equals the lower key comes first, and voters that never fetched come last.
-    /// O(voters · log voters).
+    /// The other voters, by descending log end offset: the preferred candidates of
+    /// `EndQuorumEpoch`. On a tie the lower key comes first, and voters that never fetched come
+    /// last. O(voters · log voters).
     pub fn preferred_successors(&self) -> Vec<ReplicaKey> {
         let local = self.local().key;
         let others = self.voter_states().filter(|state| !state.key().matches(&local));
@@ -23,10 +23,10 @@ impl Leader {
 /// How long a voter waits before it starts an election after a leader's `EndQuorumEpoch`, in
 /// milliseconds.
 ///
-/// `candidates` are those that the request names, in its order, without directory ids where it has
-/// none; `backoff_max_ms` is `controller.quorum.election.backoff.max.ms`. The first candidate does
-/// not wait. The last one waits half of the maximum, and each one before it half as long. A voter
-/// that is not named waits for the maximum, but not at all if the request names none.
+/// `candidates` are the request's preferred candidates, in order, with directory ids if the request
+/// has them; `backoff_max_ms` is `controller.quorum.election.backoff.max.ms`. The first candidate
+/// does not wait. The last one waits half of the maximum, and each one before it half as long. A
+/// voter that is not listed waits for the maximum, or not at all if the list is empty.
 /// O(candidates).
 ///
 /// ```

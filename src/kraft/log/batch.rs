@@ -1,4 +1,4 @@
-//! Record batches of format 2, as the metadata log and its snapshots hold them.
+//! Record batches with magic 2, as stored in the metadata log and its snapshots.
 
 use super::control_record::{ControlMessage, ControlRecord, ControlRecordType};
 use super::record_error::{EncodeError, RecordError, write_or_roll_back};
@@ -23,7 +23,7 @@ pub struct MetadataBatch<'a> {
     pub epoch: i32,
     /// The highest timestamp of the records.
     pub append_timestamp: Timestamp,
-    /// The control records, or `None` for a batch of data, which is not looked into.
+    /// The control records, or `None` for a data batch, whose records are not decoded.
     pub control_records: Option<Vec<ControlMessage<'a>>>,
     /// The batch's bytes.
     pub bytes: &'a [u8],
@@ -31,10 +31,10 @@ pub struct MetadataBatch<'a> {
 
 /// Reads the batches of a log or a snapshot, up to the end or the first error.
 ///
-/// The checksum of each is verified before the batch is read. A last batch that is cut off is
-/// ignored. Kafka: `RecordsIterator`.
+/// Each batch's checksum is verified before it is decoded. A truncated last batch is ignored.
+/// Kafka: `RecordsIterator`.
 ///
-/// What is allocated is bounded by the bytes, not by the count of records that they claim.
+/// Allocation is bounded by the input size, not by the record count in a batch header.
 #[derive(Clone, Debug)]
 pub struct MetadataBatches<'a> {
     rest: &'a [u8],
@@ -53,7 +53,7 @@ impl<'a> MetadataBatches<'a> {
                 return Err(BatchError::Length { length });
             }
             Err(RecordBatchError::Magic { magic }) => return Err(BatchError::Magic { magic }),
-            // Only the start of a batch is left, or nothing.
+            // Only a partial batch is left, or nothing.
             Err(_) => return Ok(None),
         };
         let batch = parse(bytes)?;
@@ -74,7 +74,7 @@ impl<'a> Iterator for MetadataBatches<'a> {
     }
 }
 
-/// Reads a batch that is whole.
+/// Decodes a complete batch.
 fn parse(bytes: &[u8]) -> Result<MetadataBatch<'_>, BatchError> {
     let (expected, actual) = checksums(bytes);
     if actual != expected {
@@ -110,7 +110,7 @@ fn parse_records(
     mut reader: Reader<'_>,
     count: i32,
 ) -> Result<Vec<ControlMessage<'_>>, BatchError> {
-    // Grows with what is read: the count may be wrong.
+    // Not preallocated, since the count is untrusted.
     let mut records = Vec::new();
     for _ in 0..count {
         let size = reader.varint("record size")?;
@@ -120,8 +120,8 @@ fn parse_records(
     Ok(records)
 }
 
-/// Reads a control record by the rules of Kafka's `RecordsIterator`, which are not those for
-/// records of clients: it has a key, a value, the batch's timestamp and no headers.
+/// Reads a control record by the rules of Kafka's `RecordsIterator`, which differ from the rules
+/// for client records: it must have a key, a value, the batch's timestamp and no headers.
 fn parse_record(mut reader: Reader<'_>) -> Result<ControlMessage<'_>, BatchError> {
     reader.int8("attributes")?;
     let delta = reader.varint("timestamp delta")?;
@@ -138,7 +138,7 @@ fn parse_record(mut reader: Reader<'_>) -> Result<ControlMessage<'_>, BatchError
     Ok(ControlMessage::decode(key, value)?)
 }
 
-/// A key or value, which must be there and not be empty.
+/// Reads a length-prefixed key or value, which must be neither null nor empty.
 fn sized<'a>(reader: &mut Reader<'a>, field: &'static str) -> Result<&'a [u8], BatchError> {
     let size = reader.varint(field)?;
     match usize::try_from(size) {
@@ -178,7 +178,7 @@ impl<'o> Encoder<'o> {
     /// Writes a record.
     ///
     /// # Errors
-    /// [`EncodeError::TooLarge`], [`EncodeError::Offsets`]. The batch is as it was.
+    /// [`EncodeError::TooLarge`], [`EncodeError::Offsets`]. The batch is unchanged.
     pub(super) fn push(&mut self, key: Option<&[u8]>, value: &[u8]) -> Result<(), EncodeError> {
         let BatchHeader { base_offset, count: offset_delta, .. } = self.header;
         let count = usize::try_from(offset_delta).unwrap_or_default() + 1;
@@ -193,8 +193,8 @@ impl<'o> Encoder<'o> {
     /// Completes the batch.
     ///
     /// # Errors
-    /// [`EncodeError::TooLarge`] if it has no record, or more bytes than a batch can. What was
-    /// written remains at the end of the buffer.
+    /// [`EncodeError::TooLarge`] if it has no record, or exceeds `i32::MAX` bytes. The bytes
+    /// written so far remain at the end of the buffer.
     pub(super) fn finish(self) -> Result<(), EncodeError> {
         let Self { out, start, mut header, .. } = self;
         let batch = out.get_mut(start..).unwrap_or_default();
@@ -211,8 +211,8 @@ impl<'o> Encoder<'o> {
     }
 }
 
-/// Appends to `out` the batch of these control records, at offsets from `base_offset` on, in an
-/// epoch and at a time; equal to what Kafka writes. O(bytes).
+/// Encodes these control records as one batch with the given base offset, epoch and timestamp, and
+/// appends it to `out`. The bytes equal Kafka's. O(bytes).
 ///
 /// # Errors
 /// [`EncodeError`]. Nothing is appended then.
@@ -249,7 +249,7 @@ impl<'o> ControlBatch<'o> {
     /// Writes a record.
     ///
     /// # Errors
-    /// [`EncodeError`]. The batch is as it was.
+    /// [`EncodeError`]. The batch is unchanged.
     pub fn push(&mut self, record: &ControlRecord) -> Result<(), EncodeError> {
         self.value.clear();
         record.encode_value(&mut self.value)?;
@@ -259,7 +259,7 @@ impl<'o> ControlBatch<'o> {
     /// Writes a record whose value is encoded already.
     ///
     /// # Errors
-    /// [`EncodeError::TooLarge`], [`EncodeError::Offsets`]. The batch is as it was.
+    /// [`EncodeError::TooLarge`], [`EncodeError::Offsets`]. The batch is unchanged.
     pub fn push_value(
         &mut self,
         control_type: ControlRecordType,
@@ -271,19 +271,18 @@ impl<'o> ControlBatch<'o> {
     /// Completes the batch.
     ///
     /// # Errors
-    /// [`EncodeError::TooLarge`] if it has no record, or more bytes than a batch can. What was
-    /// written remains at the end of `out`.
+    /// [`EncodeError::TooLarge`] if it has no record, or exceeds `i32::MAX` bytes. The bytes
+    /// written so far remain at the end of `out`.
     pub fn finish(self) -> Result<(), EncodeError> {
         self.encoder.finish()
     }
 }
 
-/// Appends to `out` the batch of these records of the state machine, one a value, without keys, at
-/// offsets from `base_offset` on, in an epoch and at a time; equal to what Kafka writes,
-/// uncompressed. O(bytes).
+/// Encodes these values as the keyless records of one uncompressed data batch with the given base
+/// offset, epoch and timestamp, and appends it to `out`. The bytes equal Kafka's. O(bytes).
 ///
 /// # Errors
-/// [`EncodeError`]: also for no records at all. Nothing is appended then.
+/// [`EncodeError`], also if `values` is empty. Nothing is appended then.
 pub fn encode_data_batch<V: AsRef<[u8]>>(
     base_offset: i64,
     epoch: i32,
@@ -300,13 +299,13 @@ pub fn encode_data_batch<V: AsRef<[u8]>>(
     })
 }
 
-/// Appends to `out` the bytes of a batch of the quorum's log: values and control records as Kafka's
-/// leaders write them at this time, without compression; a batch that came from a leader as it is.
-/// O(bytes).
+/// Appends a batch of the metadata log to `out`. Data and control records are encoded as Kafka's
+/// leaders do, with this timestamp and without compression; a batch from a leader is copied
+/// unchanged. O(bytes).
 ///
 /// # Errors
-/// [`EncodeError`]: of what is too large, has no records, or does not have as many as there are offsets. Nothing is
-/// appended then.
+/// [`EncodeError`] if the batch is too large or empty, or its record count does not match its
+/// offset range. Nothing is appended then.
 pub fn encode_log_batch(
     batch: &LogBatch,
     timestamp: Timestamp,
@@ -338,11 +337,11 @@ fn check_offsets(batch: &LogBatch, count: usize) -> Result<(), EncodeError> {
     Err(EncodeError::Offsets { base_offset, count })
 }
 
-/// Why bytes are not a batch that the quorum's log may hold.
+/// Why bytes are not a valid batch of the metadata log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum BatchError {
-    /// The length is less than that of any batch.
+    /// The batch length is below the minimum.
     #[error("a batch of length {length}")]
     Length {
         /// The length.
@@ -365,7 +364,7 @@ pub enum BatchError {
     /// A control batch without records.
     #[error("{count} control records")]
     Count {
-        /// The number.
+        /// The record count.
         count: i32,
     },
     /// The offsets decrease or overflow.
@@ -373,25 +372,25 @@ pub enum BatchError {
     Offsets {
         /// The first offset.
         base_offset: i64,
-        /// How far the last one is from it.
+        /// The last offset delta.
         delta: i32,
     },
-    /// A record, its key or its value is not there, or empty.
+    /// A record has a negative size, or its key or value is null or empty.
     #[error("a record, key or value of size {size}")]
     RecordSize {
         /// The size.
         size: i32,
     },
-    /// A control record has a timestamp of its own.
+    /// A control record has a non-zero timestamp delta.
     #[error("a control record with timestamp delta {delta}")]
     TimestampDelta {
-        /// How far it is from the batch's.
+        /// The timestamp delta.
         delta: i32,
     },
     /// A control record has headers.
     #[error("a control record with {headers} headers")]
     Headers {
-        /// How many.
+        /// The header count.
         headers: i32,
     },
     /// A record cannot be read.
@@ -400,8 +399,8 @@ pub enum BatchError {
 }
 
 impl BatchError {
-    /// Whether the bytes were damaged, rather than written so. Kafka returns `CORRUPT_MESSAGE` for
-    /// these.
+    /// Whether the bytes are corrupt, rather than intact but invalid. Kafka returns
+    /// `CORRUPT_MESSAGE` for these errors.
     pub const fn is_corrupt(&self) -> bool {
         matches!(self, Self::Length { .. } | Self::Checksum { .. })
             || matches!(self, Self::Magic { magic } if *magic < 0 || *magic > MAGIC)

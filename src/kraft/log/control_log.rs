@@ -11,12 +11,12 @@ use crate::time::Timestamp;
 use alloc::vec::Vec;
 use thiserror::Error;
 
-/// The voters and the level of `kraft.version` along a log, read up to an offset. Kafka:
+/// The history of the voter set and of `kraft.version` in a log, read up to an offset. Kafka:
 /// `KRaftControlRecordStateMachine`.
 ///
 /// A control record takes effect when it is read, committed or not. The voters in effect are the
-/// last ones of the log, or the static ones of the configuration while the log has none. The host
-/// reports every append, truncation and snapshot.
+/// log's last voter set, or the static voters while the log has none. The host reports every
+/// append, truncation and snapshot.
 ///
 /// ```
 /// use kafka_coordination::kraft::log::{ControlLog, ControlRecord, NextRead};
@@ -40,7 +40,7 @@ use thiserror::Error;
 pub struct ControlLog {
     voters: VoterHistory,
     versions: LogHistory<KRaftVersion>,
-    /// All records below this offset are read. -1 if nothing is, not even the bootstrap checkpoint.
+    /// The next offset to read. -1 if nothing has been read, not even the bootstrap checkpoint.
     next_offset: i64,
 }
 
@@ -66,7 +66,7 @@ impl<'a> From<&'a ControlLog> for LogVoters<'a> {
     }
 }
 
-/// What is to be read next.
+/// The snapshot or log range that the host must read next.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[allow(clippy::exhaustive_enums, reason = "released as exhaustive")]
 pub enum NextRead {
@@ -94,8 +94,8 @@ impl ControlLog {
         }
     }
 
-    /// What the host has to read next, given the id of its latest snapshot and the bounds of its
-    /// log. Call this at the start, and after a snapshot was installed, until it returns
+    /// Returns what the host has to read next, given the id of its latest snapshot and the bounds
+    /// of its log. Call this at startup, and after a snapshot was installed, until it returns
     /// [`NextRead::Nothing`].
     pub fn next_read(
         &mut self,
@@ -104,7 +104,7 @@ impl ControlLog {
         log_end_offset: i64,
     ) -> NextRead {
         match latest_snapshot {
-            // Before anything is read even the bootstrap checkpoint is due, whose end is 0.
+            // The first read loads any snapshot, even the bootstrap checkpoint, which ends at 0.
             Some(id)
                 if self.next_offset == NOTHING_READ || self.is_behind(log_start_offset, id) =>
             {
@@ -118,7 +118,7 @@ impl ControlLog {
         NextRead::Nothing
     }
 
-    /// Replaces everything by the control records of the snapshot that ends at `end_offset`.
+    /// Replaces the whole history by the control records of the snapshot that ends at `end_offset`.
     /// Wherever they are in the file, they take effect at `end_offset - 1`, which is -1 for the
     /// bootstrap checkpoint.
     ///
@@ -139,8 +139,8 @@ impl ControlLog {
         Ok(())
     }
 
-    /// Reads a batch of control records that the log holds from `base_offset` on, each at an offset
-    /// of its own. O(records), and O(voters) for those of voters.
+    /// Applies a control batch whose records have consecutive offsets from `base_offset` on.
+    /// O(records), plus O(voters) for each `VotersRecord`.
     ///
     /// # Errors
     /// [`ControlLogError::Position`] if it is not the batch that is to be read next; nothing
@@ -160,8 +160,7 @@ impl ControlLog {
         Ok(())
     }
 
-    /// Skips a batch of data that the log holds from `base_offset` to `last_offset`, or over
-    /// several that follow each other. O(1).
+    /// Skips a data batch, or several consecutive ones, from `base_offset` to `last_offset`. O(1).
     ///
     /// # Errors
     /// [`ControlLogError::Position`] if it is not the batch that is to be read next; nothing
@@ -184,22 +183,22 @@ impl ControlLog {
         self.on_control_batch(batch.base_offset, &records)
     }
 
-    /// The log was truncated and now ends at `end_offset`, which may be lower than what was asked
-    /// for, as a log drops whole batches. The next batch is read from there.
+    /// Reports that the log was truncated and now ends at `end_offset`. That may be below the
+    /// requested offset, as a log drops whole batches. The next batch is read from there.
     ///
     /// `Deviation:` Kafka continues reading at its old position, and never reads the records that
     /// replace the truncated ones, such as a new leader's voters.
     pub fn truncate_to(&mut self, end_offset: i64) {
-        // The bootstrap checkpoint is no part of the log.
+        // The bootstrap checkpoint is not part of the log.
         let end_offset = end_offset.max(0);
         self.voters.truncate_new_entries(end_offset);
         self.versions.truncate_new_entries(end_offset);
-        // What is not read yet stays so.
+        // Never move the read position forward.
         self.next_offset = self.next_offset.min(end_offset);
     }
 
-    /// A snapshot that ends at `end_offset` is complete. Entries that were superseded before its
-    /// last record are dropped.
+    /// Reports that a snapshot that ends at `end_offset` is complete. Entries that were superseded
+    /// before its last record are dropped.
     ///
     /// `Deviation:` Kafka keeps the entry that is in effect one record later, and so may drop
     /// voters that a snapshot with the same end must contain.
@@ -209,8 +208,8 @@ impl ControlLog {
         self.versions.truncate_old_entries(last);
     }
 
-    /// The end of what is read. -1 if nothing is; 0 if the bootstrap checkpoint is, or there is
-    /// none.
+    /// The next offset to read. -1 if nothing has been read; 0 once the bootstrap checkpoint is
+    /// read, or if there is none.
     pub const fn next_offset(&self) -> i64 {
         self.next_offset
     }
@@ -220,13 +219,13 @@ impl ControlLog {
         self.voters.last_value()
     }
 
-    /// The offset of the voter set in effect: -1 if it is that of the bootstrap checkpoint, `None`
-    /// if it is the static one.
+    /// The offset of the voter set in effect: -1 if it comes from the bootstrap checkpoint, `None`
+    /// for the static voters.
     pub fn voters_offset(&self) -> Option<i64> {
         self.voters.last_offset()
     }
 
-    /// The voters of the configuration.
+    /// The static voters of the configuration.
     pub const fn static_voters(&self) -> &VoterSet {
         self.voters.static_voters()
     }
@@ -234,7 +233,7 @@ impl ControlLog {
     /// Whether there are static voters that a voter set of the log overrides. Kafka: the metric
     /// `ignored-static-voters`.
     ///
-    /// `Deviation:` Kafka's stays raised when a snapshot without voters takes the log's place.
+    /// `Deviation:` Kafka's metric stays set when a snapshot without voters replaces the log.
     pub fn ignores_static_voters(&self) -> bool {
         !self.static_voters().is_empty() && self.voters_offset().is_some()
     }
@@ -244,11 +243,10 @@ impl ControlLog {
         self.versions.last_entry().map(|(_, version)| *version).unwrap_or_default()
     }
 
-    /// The voter set that the log holds at `offset`; `None` if there is only the static one. O(log
-    /// n).
+    /// The log's voter set at `offset`; `None` if only the static voters apply there. O(log n).
     ///
     /// # Errors
-    /// [`NotReadError`] if the log is not read so far.
+    /// [`NotReadError`] if the log has not been read up to that offset.
     pub fn voters_at(&self, offset: i64) -> Result<Option<&VoterSet>, NotReadError> {
         self.check_read(offset)?;
         Ok(self.voters.value_at_or_before(offset))
@@ -257,7 +255,7 @@ impl ControlLog {
     /// The level of `kraft.version` at `offset`. O(log n).
     ///
     /// # Errors
-    /// [`NotReadError`] if the log is not read so far.
+    /// [`NotReadError`] if the log has not been read up to that offset.
     pub fn kraft_version_at(&self, offset: i64) -> Result<KRaftVersion, NotReadError> {
         self.check_read(offset)?;
         Ok(self.versions.value_at_or_before(offset).copied().unwrap_or_default())
@@ -266,7 +264,7 @@ impl ControlLog {
     /// The header of a snapshot that ends at `end_offset`.
     ///
     /// # Errors
-    /// [`NotReadError`] if the log is not read so far.
+    /// [`NotReadError`] if the log has not been read up to that offset.
     pub fn snapshot_header(
         &self,
         end_offset: i64,
@@ -288,17 +286,17 @@ impl ControlLog {
         self.versions.iter().map(|(offset, version)| (offset, *version))
     }
 
-    /// Whether records are missing that were deleted from the log, and are in the snapshot.
+    /// Whether unread records were deleted from the log, and must be loaded from the snapshot.
     const fn is_behind(&self, log_start_offset: i64, snapshot: OffsetAndEpoch) -> bool {
         self.next_offset < log_start_offset && self.next_offset < snapshot.offset
     }
 
-    /// Where the log is to be read from.
+    /// The log offset to read next.
     const fn log_position(&self) -> i64 {
         if self.next_offset == NOTHING_READ { 0 } else { self.next_offset }
     }
 
-    /// Where the log is read up to after this batch.
+    /// Checks that a batch starts at the read position, and returns the position after it.
     fn advance(&self, base_offset: i64, end: Option<i64>) -> Result<i64, ControlLogError> {
         let expected = self.log_position();
         let position = ControlLogError::Position { expected, base_offset };
@@ -386,7 +384,7 @@ pub enum EpochStartError {
         /// The replica.
         key: ReplicaKey,
     },
-    /// The log holds a level that has its voters in the log, and no voters.
+    /// The log's `kraft.version` requires a voter set in the log, but the log has none.
     #[error("no voters in the log at kraft.version {kraft_version}")]
     NoVoters {
         /// The level.
@@ -398,15 +396,15 @@ pub enum EpochStartError {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum ControlLogError {
-    /// A batch does not follow what is read, or has no records.
+    /// A batch does not start at the next offset to read, or has no records.
     #[error("a batch at {base_offset}, where one at {expected} is to be read")]
     Position {
-        /// Where the log is to be read from.
+        /// The next offset to read.
         expected: i64,
-        /// Where the batch starts.
+        /// The batch's base offset.
         base_offset: i64,
     },
-    /// A snapshot has two records of voters, or two of the level.
+    /// A snapshot has more than one `VotersRecord` or `KRaftVersionRecord`.
     #[error(transparent)]
     History(#[from] HistoryError),
     /// A record is invalid.
@@ -414,7 +412,7 @@ pub enum ControlLogError {
     Record(#[from] InvalidControlRecord),
 }
 
-/// The log is not read up to an offset.
+/// The log has not been read up to the requested offset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[error("offset {offset} is asked for, and the log is read up to {next_offset}")]
 #[allow(clippy::exhaustive_structs, reason = "released as exhaustive")]

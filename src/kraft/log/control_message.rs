@@ -18,7 +18,7 @@ pub struct LeaderChangeMessage {
     pub leader_id: i32,
     /// The voters at the start of the epoch.
     pub voters: Vec<ReplicaKey>,
-    /// Those that elected it.
+    /// The voters that granted their votes to the leader.
     pub granting_voters: Vec<ReplicaKey>,
 }
 
@@ -56,7 +56,7 @@ impl LeaderChangeMessage {
         })
     }
 
-    /// Reads a message of version 0 or 1 off the start of `bytes`.
+    /// Decodes a message of version 0 or 1 from the start of `bytes`, and advances `bytes`.
     ///
     /// # Errors
     /// [`RecordError`].
@@ -109,7 +109,7 @@ impl KRaftVersionRecord {
         out.push(NO_TAGGED_FIELDS);
     }
 
-    /// Reads a message off the start of `bytes`.
+    /// Decodes a message from the start of `bytes`, and advances `bytes`.
     ///
     /// # Errors
     /// [`RecordError`].
@@ -129,7 +129,7 @@ impl KRaftVersionRecord {
 pub struct SnapshotHeaderRecord {
     /// Written as 0 by Kafka, and ignored.
     pub version: i16,
-    /// The timestamp of the last record of the log that the snapshot stands for.
+    /// The timestamp of the last log record that the snapshot contains.
     pub last_contained_log_timestamp: Timestamp,
 }
 
@@ -141,7 +141,7 @@ impl SnapshotHeaderRecord {
         out.push(NO_TAGGED_FIELDS);
     }
 
-    /// Reads a message off the start of `bytes`.
+    /// Decodes a message from the start of `bytes`, and advances `bytes`.
     ///
     /// # Errors
     /// [`RecordError`].
@@ -170,7 +170,7 @@ impl SnapshotFooterRecord {
         out.push(NO_TAGGED_FIELDS);
     }
 
-    /// Reads a message off the start of `bytes`.
+    /// Decodes a message from the start of `bytes`, and advances `bytes`.
     ///
     /// # Errors
     /// [`RecordError`].

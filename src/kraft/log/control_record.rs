@@ -33,7 +33,7 @@ pub enum ControlRecordType {
 }
 
 impl ControlRecordType {
-    /// The type with this number, if Kafka defines it.
+    /// The type with this type id, if Kafka defines it.
     pub const fn from_id(type_id: i16) -> Option<Self> {
         Some(match type_id {
             0 => Self::Abort,
@@ -47,18 +47,18 @@ impl ControlRecordType {
         })
     }
 
-    /// The type's number.
+    /// The type id.
     pub const fn id(self) -> i16 {
         self as i16
     }
 
-    /// The key of records of this type: the key's version, 0, and the number.
+    /// The key of records of this type: the key version, 0, followed by the type id.
     pub const fn key(self) -> [u8; 4] {
         let [high, low] = self.id().to_be_bytes();
         [0, 0, high, low]
     }
 
-    /// The number of the type that a record's key names, known or not. Keys of later versions are
+    /// Parses the type id, known or not, from a control record's key. Keys of later versions are
     /// read as well, and their extra fields are ignored.
     ///
     /// # Errors
@@ -82,7 +82,7 @@ pub enum ControlRecord {
     LeaderChange(LeaderChange),
     /// A snapshot starts.
     SnapshotHeader {
-        /// The timestamp of the last record that the snapshot stands for.
+        /// The timestamp of the last log record that the snapshot contains.
         last_contained_log_timestamp: Timestamp,
     },
     /// A snapshot ends.
@@ -101,7 +101,7 @@ pub struct LeaderChange {
     pub leader_id: i32,
     /// The voters at the start of the epoch.
     pub voters: Vec<i32>,
-    /// Those that elected it.
+    /// The voters that granted their votes to the leader.
     pub granting_voters: Vec<i32>,
 }
 
@@ -164,7 +164,7 @@ impl<'a> ControlMessage<'a> {
     /// Reads a control record of the quorum's log or of its snapshots. Bytes after the message are
     /// ignored, as in Kafka.
     ///
-    /// Only a leader change allocates, and no more than its bytes can hold. O(bytes).
+    /// Only a leader change allocates, bounded by the size of the value. O(bytes).
     ///
     /// # Errors
     /// [`RecordError`].
@@ -244,11 +244,11 @@ pub enum InvalidControlRecord {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[allow(clippy::exhaustive_structs, reason = "released as exhaustive")]
 pub struct SnapshotHeader {
-    /// The timestamp of the last record of the log that the snapshot stands for.
+    /// The timestamp of the last log record that the snapshot contains.
     pub last_contained_log_timestamp: Timestamp,
-    /// The level of `kraft.version` there; at level 0 it is not written.
+    /// The level of `kraft.version` at that record; at level 0 it is not written.
     pub kraft_version: KRaftVersion,
-    /// The voters there, if the log had any.
+    /// The voter set at that record, if the log had one.
     pub voters: Option<VoterSet>,
 }
 

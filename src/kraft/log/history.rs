@@ -4,8 +4,8 @@ use crate::kraft::voters::VoterSet;
 use alloc::vec::Vec;
 use thiserror::Error;
 
-/// The values that the records of a log set: each holds from its record on, until the next one.
-/// Kafka: `TreeMapLogHistory`.
+/// A history of values by log offset: each is in effect from its record until the next one. Kafka:
+/// `TreeMapLogHistory`.
 ///
 /// Offsets start at -1, which is the offset of the bootstrap checkpoint's content.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -15,10 +15,10 @@ pub struct LogHistory<T> {
 }
 
 impl<T> LogHistory<T> {
-    /// The lowest offset: that of the bootstrap checkpoint.
+    /// The lowest offset, which is the offset of the bootstrap checkpoint's records.
     pub const BOOTSTRAP_OFFSET: i64 = -1;
 
-    /// No value.
+    /// An empty history.
     pub const fn new() -> Self {
         Self { entries: Vec::new() }
     }
@@ -26,7 +26,7 @@ impl<T> LogHistory<T> {
     /// Adds the value of the record at `offset`. O(1).
     ///
     /// # Errors
-    /// [`HistoryError`] if the offset is below -1 or not above that of the last value.
+    /// [`HistoryError`] if the offset is below -1 or not above the last entry's offset.
     pub fn add_at(&mut self, offset: i64, value: T) -> Result<(), HistoryError> {
         if offset < Self::BOOTSTRAP_OFFSET {
             return Err(HistoryError::Offset { offset });
@@ -56,7 +56,7 @@ impl<T> LogHistory<T> {
         self.entries.truncate(self.entries.partition_point(|&(at, _)| at < end_offset));
     }
 
-    /// Drops the values that hold only before `start_offset`. O(n).
+    /// Drops the values that were superseded at or before `start_offset`. O(n).
     pub fn truncate_old_entries(&mut self, start_offset: i64) {
         let after = self.entries.partition_point(|&(at, _)| at <= start_offset);
         self.entries.drain(..after.saturating_sub(1));
@@ -72,12 +72,12 @@ impl<T> LogHistory<T> {
         self.entries.iter().map(|(offset, value)| (*offset, value))
     }
 
-    /// How many values there are.
+    /// The number of entries.
     pub const fn len(&self) -> usize {
         self.entries.len()
     }
 
-    /// Whether there is none.
+    /// Whether the history has no entries.
     pub const fn is_empty(&self) -> bool {
         self.entries.is_empty()
     }
@@ -93,13 +93,13 @@ impl<T> Default for LogHistory<T> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum HistoryError {
-    /// No record is at that offset.
+    /// The offset is below -1.
     #[error("offset {offset} is below -1")]
     Offset {
         /// The offset.
         offset: i64,
     },
-    /// Offsets of one history rise.
+    /// The offset is not above the last entry's offset.
     #[error("offset {offset} is not above {last}")]
     NotAbove {
         /// The offset.
@@ -118,7 +118,7 @@ pub struct VoterHistory {
 }
 
 impl VoterHistory {
-    /// No voter set in the log; the static one may be empty.
+    /// A history with no voter set from the log. The static voter set may be empty.
     pub const fn new(static_voters: VoterSet) -> Self {
         Self { static_voters, history: LogHistory::new() }
     }
@@ -152,7 +152,7 @@ impl VoterHistory {
         self.history.last_entry()
     }
 
-    /// The offset of the last set of the log; `None` if the static one holds.
+    /// The offset of the log's last voter set; `None` if the static voters are in effect.
     pub fn last_offset(&self) -> Option<i64> {
         self.last_entry().map(|(offset, _)| offset)
     }
@@ -162,7 +162,7 @@ impl VoterHistory {
         self.last_entry().map_or(&self.static_voters, |(_, voters)| voters)
     }
 
-    /// The set that holds while the log has none.
+    /// The static voter set, which is in effect while the log has none.
     pub const fn static_voters(&self) -> &VoterSet {
         &self.static_voters
     }
@@ -172,7 +172,7 @@ impl VoterHistory {
         self.history.truncate_new_entries(end_offset);
     }
 
-    /// Drops the sets that hold only before `start_offset`.
+    /// Drops the sets that were superseded at or before `start_offset`.
     pub fn truncate_old_entries(&mut self, start_offset: i64) {
         self.history.truncate_old_entries(start_offset);
     }

@@ -4,15 +4,16 @@ use crate::leader_epoch::{EpochEntry, LeaderEpochs, OffsetAndEpoch};
 use alloc::vec::Vec;
 use thiserror::Error;
 
-/// How a fetcher's log compares with this one.
+/// The result of validating a fetch offset and epoch against this log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[doc(alias = "ValidOffsetAndEpoch")]
 #[allow(clippy::exhaustive_enums, reason = "released as exhaustive")]
 pub enum LogPosition {
-    /// Both have the same records up to the fetcher's end.
+    /// Both logs have the same records up to the fetch offset.
     Valid,
-    /// They differ, from here on at the latest.
+    /// The logs diverge at or before this epoch's end offset.
     Diverging(OffsetAndEpoch),
-    /// The records that follow were deleted. This snapshot has them.
+    /// The records at the fetch offset were deleted. This snapshot has them.
     Snapshot(OffsetAndEpoch),
 }
 
@@ -21,14 +22,14 @@ pub enum LogPosition {
 #[error("truncation to {offset} is below the high watermark {high_watermark}")]
 #[allow(clippy::exhaustive_structs, reason = "released as exhaustive")]
 pub struct BelowHighWatermark {
-    /// The new end.
+    /// The requested log end offset.
     pub offset: i64,
     /// The end of the committed part.
     pub high_watermark: i64,
 }
 
 /// The bounds of a log, the offsets at which its epochs start, and its snapshots. The host reports
-/// what changes. O(epochs + snapshots).
+/// every change. O(epochs + snapshots).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LogIndex {
     start_offset: i64,
@@ -64,12 +65,12 @@ impl LogIndex {
         index
     }
 
-    /// The first offset of the log.
+    /// The log start offset.
     pub const fn start_offset(&self) -> i64 {
         self.start_offset
     }
 
-    /// The offset that the next record gets.
+    /// The log end offset, which the next record gets.
     pub const fn end_offset(&self) -> i64 {
         self.end_offset
     }
@@ -89,19 +90,19 @@ impl LogIndex {
         self.snapshots.last().copied()
     }
 
-    /// The epoch at the end of the log: that of its last record, or of a leader that has not
-    /// written yet.
+    /// The epoch at the end of the log: the epoch of its last record, or the epoch of a leader that
+    /// has not written yet.
     pub fn last_fetched_epoch(&self) -> i32 {
         let snapshot = || self.latest_snapshot().map_or(0, |snapshot| snapshot.epoch);
         self.epochs.latest().map_or_else(snapshot, |latest| latest.epoch)
     }
 
-    /// Where the log ends. Votes compare this.
+    /// The log end offset and the last epoch. Voters compare this pair before granting a vote.
     pub fn end(&self) -> OffsetAndEpoch {
         OffsetAndEpoch::new(self.end_offset, self.last_fetched_epoch())
     }
 
-    /// The largest epoch up to `epoch` that the log has, and where it ends.
+    /// The largest epoch up to `epoch` that the log has, and that epoch's end offset.
     pub fn end_offset_for_epoch(&self, epoch: i32) -> OffsetAndEpoch {
         match self.epochs.around(epoch) {
             (_, None) => self.end(),
@@ -113,7 +114,8 @@ impl LogIndex {
         }
     }
 
-    /// Whether a log that ends at `offset` in `epoch` is a part of this one.
+    /// Validates a fetch offset and epoch: whether a log that ends there is a prefix of this log.
+    #[doc(alias = "validateOffsetAndEpoch")]
     pub fn position(&self, offset: i64, epoch: i32) -> LogPosition {
         if self.start_offset == 0 && offset == 0 {
             return LogPosition::Valid;
@@ -133,8 +135,8 @@ impl LogIndex {
         LogPosition::Valid
     }
 
-    /// The offset to which to truncate this log, given that it differs from its leader's from
-    /// `diverging` on.
+    /// The offset to which to truncate this log, given the diverging epoch of the leader's `Fetch`
+    /// response.
     pub fn truncation_offset(&self, diverging: OffsetAndEpoch) -> i64 {
         if diverging.epoch == 0 {
             return diverging.offset.min(self.end_offset);
@@ -143,25 +145,25 @@ impl LogIndex {
         if own.epoch == diverging.epoch { own.offset.min(diverging.offset) } else { own.offset }
     }
 
-    /// A leader's epoch starts at the end of the log. It has no records yet.
+    /// Records that a leader's epoch starts at the log end offset. It has no records yet.
     pub fn start_epoch(&mut self, epoch: i32) {
         if self.epochs.latest().is_none_or(|latest| latest.epoch < epoch) {
             self.epochs.push(EpochEntry { epoch, start_offset: self.end_offset });
         }
     }
 
-    /// A batch was appended that ends with `last_offset`.
+    /// Records an appended batch that ends with `last_offset`.
     pub fn append(&mut self, last_offset: i64, epoch: i32) {
         self.start_epoch(epoch);
         self.end_offset = last_offset.saturating_add(1);
     }
 
-    /// The end of the part that must not be truncated, exclusive: what is known to be committed, or
-    /// is in a snapshot, since snapshots have committed records only. After a start only the
-    /// snapshots are known.
+    /// The end of the part that must not be truncated, exclusive: the records that are known to be
+    /// committed or are in a snapshot, since snapshots have committed records only. After a restart
+    /// only the snapshots are known.
     ///
-    /// `Deviation:` Kafka truncates what a snapshot has, and then knows neither the voters nor
-    /// `kraft.version` of before.
+    /// `Deviation:` Kafka truncates records that a snapshot contains, and then knows neither the
+    /// earlier voters nor the earlier `kraft.version`.
     pub fn committed_offset(&self) -> i64 {
         let latest = self.latest_snapshot().map_or(0, |snapshot| snapshot.offset);
         if latest <= self.end_offset {
@@ -171,7 +173,7 @@ impl LogIndex {
         }
     }
 
-    /// The log was truncated and ends at `end_offset`.
+    /// Records that the log was truncated and ends at `end_offset`.
     ///
     /// # Errors
     ///
@@ -186,21 +188,21 @@ impl LogIndex {
         Ok(())
     }
 
-    /// The log is committed up to `offset`.
+    /// Raises the high watermark to `offset`, capped at the log end offset.
     pub fn set_high_watermark(&mut self, offset: i64) {
         self.high_watermark = self.high_watermark.max(offset.min(self.end_offset));
     }
 
-    /// A snapshot was made or found.
+    /// Records a snapshot that was created, received or found on disk.
     pub fn add_snapshot(&mut self, snapshot: OffsetAndEpoch) {
         if let Err(index) = self.snapshots.binary_search(&snapshot) {
             self.snapshots.insert(index, snapshot);
         }
     }
 
-    /// Whether the log is behind a snapshot that does not exist here yet: when it is installed, it
-    /// replaces the log. It is ahead of the whole log and of all snapshots, and has all that is
-    /// committed.
+    /// Whether the log is behind a snapshot that does not exist here yet, so that installing the
+    /// snapshot would replace the log. Such a snapshot is ahead of the whole log and of all local
+    /// snapshots, and has all committed records.
     pub fn is_behind(&self, snapshot: OffsetAndEpoch) -> bool {
         self.latest_snapshot().is_none_or(|latest| latest < snapshot)
             && self.high_watermark <= snapshot.offset
@@ -217,8 +219,8 @@ impl LogIndex {
         snapshot.epoch > end.epoch || snapshot != end && snapshot.offset >= end.offset
     }
 
-    /// If the latest snapshot is ahead of the whole log, it replaces the log, which is empty then
-    /// and starts at its end. Returns whether it did.
+    /// Replaces the log by an empty one that starts at the latest snapshot's end offset, if that
+    /// snapshot is ahead of the whole log. Returns whether the log was replaced.
     pub fn truncate_to_latest_snapshot(&mut self) -> bool {
         let newest = self.epochs.latest().map_or(0, |latest| latest.epoch);
         let end = OffsetAndEpoch::new(self.end_offset, newest);
@@ -230,8 +232,8 @@ impl LogIndex {
         true
     }
 
-    /// The records and the older snapshots before `snapshot` are deleted, if that is allowed: the
-    /// snapshot exists, and is in the committed part of the log. Returns whether it is.
+    /// Drops the records and the older snapshots before `snapshot`, if the snapshot exists and is
+    /// in the committed part of the log. Returns whether they were dropped.
     pub fn delete_before(&mut self, snapshot: OffsetAndEpoch) -> bool {
         let offset = snapshot.offset;
         let allowed = self.snapshots.contains(&snapshot)

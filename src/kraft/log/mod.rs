@@ -3,7 +3,7 @@
 //! | | |
 //! | --- | --- |
 //! | [`LogIndex`] | where the log starts and ends, its epochs, its snapshots, what is committed |
-//! | [`ControlLog`] | the voters and the level of `kraft.version` along the log |
+//! | [`ControlLog`] | the history of the voter set and of `kraft.version` in the log |
 //! | [`ControlRecord`] | one control record |
 //! | `encode_log_batch`, `MetadataBatches` | the bytes of batches, equal to Kafka's |
 //! | `encode_snapshot_header`, `encode_snapshot_footer`, `SnapshotReader` | the bytes of snapshots |

@@ -1,60 +1,60 @@
-//! The strings and arrays of control records, and why a record cannot be read or written.
+//! The compact strings and arrays of control records, and the errors of decoding and encoding.
 
 use crate::codec::{Malformed, Reader, put_uvarint};
 use alloc::vec::Vec;
 use thiserror::Error;
 
-/// Why bytes are not the control record that they should be.
+/// Why bytes cannot be decoded as a control record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum RecordError {
     /// The bytes end too early.
     #[error("{field} needs {needed} bytes, of which {remaining} are there")]
     Truncated {
-        /// What was to be read.
+        /// The field name.
         field: &'static str,
-        /// How many bytes it needs.
+        /// The number of bytes that the field needs.
         needed: usize,
-        /// How many are left.
+        /// The number of remaining bytes.
         remaining: usize,
     },
-    /// More elements than the bytes left can hold.
+    /// An array declares more elements than the remaining bytes can hold.
     #[error("{count} elements of {field} in {remaining} bytes")]
     Count {
-        /// The list.
+        /// The array's field name.
         field: &'static str,
-        /// How many elements it claims.
+        /// The declared element count.
         count: u32,
-        /// How many bytes are left.
+        /// The number of remaining bytes.
         remaining: usize,
     },
     /// A varint has more than five bytes.
     #[error("{field} has too many bytes for a number")]
     VarintTooLong {
-        /// What was to be read.
+        /// The field name.
         field: &'static str,
     },
-    /// A string or list that must be there is null.
+    /// A non-nullable string or array is null.
     #[error("{field} is null")]
     Null {
-        /// What was to be read.
+        /// The field name.
         field: &'static str,
     },
-    /// A string is longer than any may be: 32767 bytes.
+    /// A string is longer than the maximum of 32767 bytes.
     #[error("{field} of {length} bytes")]
     StringTooLong {
-        /// What was to be read.
+        /// The field name.
         field: &'static str,
-        /// How many bytes it claims.
+        /// The declared length in bytes.
         length: usize,
     },
     /// A string is not UTF-8.
     ///
-    /// `Deviation:` Kafka replaces it by U+FFFD, and so cannot write the record back as it
-    /// was.
+    /// `Deviation:` Kafka replaces invalid bytes by U+FFFD, and so cannot re-encode the record
+    /// unchanged.
     #[error("{field} is not UTF-8")]
     NotUtf8 {
-        /// What was to be read.
+        /// The field name.
         field: &'static str,
     },
     /// The message has no such version.
@@ -66,7 +66,7 @@ pub enum RecordError {
     /// A control record's key has less than four bytes.
     #[error("a control record's key of {length} bytes")]
     Key {
-        /// How many bytes it has.
+        /// The key's length in bytes.
         length: usize,
     },
     /// The version of a control record's key is negative.
@@ -75,11 +75,10 @@ pub enum RecordError {
         /// The version.
         version: i16,
     },
-    /// The metadata log has no control records of this type: they end transactions, or the type is
-    /// unknown.
+    /// The type is not valid in the metadata log: it is a transaction marker, or unknown.
     #[error("control record of type {type_id}")]
     Type {
-        /// The number of the type.
+        /// The type id.
         type_id: i16,
     },
 }
@@ -91,13 +90,13 @@ pub enum EncodeError {
     /// A string has more than 32767 bytes.
     #[error("a string of {length} bytes")]
     StringTooLong {
-        /// How many bytes it has.
+        /// The string's length in bytes.
         length: usize,
     },
-    /// More elements, or more bytes, than the format can count.
+    /// An element count or a size exceeds what the format can represent.
     #[error("too much for one record or batch: {length}")]
     TooLarge {
-        /// How many there are.
+        /// The count or size.
         length: usize,
     },
     /// The message has no such version.
@@ -106,18 +105,18 @@ pub enum EncodeError {
         /// The version.
         version: i16,
     },
-    /// The version of the message has no place for a directory id.
+    /// This version of the message has no field for a directory id.
     #[error("version 0 of the message has no place for the directory id of {id}")]
     DirectoryId {
         /// The voter.
         id: i32,
     },
-    /// An offset of the batch is above the highest there is.
+    /// An offset of the batch overflows, or the record count does not match the offset range.
     #[error("{count} records from offset {base_offset} on")]
     Offsets {
         /// The first offset.
         base_offset: i64,
-        /// How many records there are.
+        /// The record count.
         count: usize,
     },
     /// A snapshot has voters only from `kraft.version` 1 on.
@@ -125,7 +124,7 @@ pub enum EncodeError {
     VotersAtLevelZero,
 }
 
-/// What every structure ends with: the number of its tagged fields.
+/// The tagged field count that ends every struct.
 pub(super) const NO_TAGGED_FIELDS: u8 = 0;
 
 /// The longest string, in bytes.
@@ -144,7 +143,7 @@ impl From<Malformed> for RecordError {
     }
 }
 
-/// Reads the number of elements of a list, each of which takes at least `least` bytes.
+/// Reads the length of a compact array whose elements take at least `least` bytes each.
 #[inline]
 pub(super) fn read_count(
     reader: &mut Reader<'_>,
@@ -179,7 +178,7 @@ pub(super) fn utf8<'a>(field: &'static str, text: &'a [u8]) -> Result<&'a str, R
     core::str::from_utf8(text).map_err(|_| RecordError::NotUtf8 { field })
 }
 
-/// Writes the number of elements of a list.
+/// Writes the length of a compact array or string.
 #[inline]
 pub(super) fn put_length(length: usize, out: &mut Vec<u8>) -> Result<(), EncodeError> {
     let count = u32::try_from(length).ok().and_then(|length| length.checked_add(1));

@@ -7,8 +7,8 @@ use crate::time::Timestamp;
 use alloc::vec::Vec;
 use thiserror::Error;
 
-/// Appends to `out` the first batch of the snapshot whose id has this epoch. Returns the offset at
-/// which the next batch starts: offsets in a snapshot count from 0, and are not those of the log.
+/// Appends to `out` the header batch of a snapshot whose id has this epoch. Returns the base offset
+/// of the next batch: offsets in a snapshot count from 0, and are not log offsets.
 ///
 /// # Errors
 /// [`EncodeError`]. Nothing is appended then.
@@ -23,11 +23,11 @@ pub fn encode_snapshot_header(
     i64::try_from(records.len()).map_err(|_| EncodeError::TooLarge { length: records.len() })
 }
 
-/// Appends to `out` the last batch of the snapshot whose id has this epoch; `base_offset` is where
-/// the batch before ended.
+/// Appends to `out` the footer batch of a snapshot whose id has this epoch; `base_offset` is the
+/// end offset of the previous batch.
 ///
 /// # Errors
-/// None, for any offset from 0 on.
+/// Never fails for a non-negative offset.
 pub fn encode_snapshot_footer(
     base_offset: i64,
     epoch: i32,
@@ -37,7 +37,7 @@ pub fn encode_snapshot_footer(
     encode_control_batch(base_offset, epoch, now, &[ControlRecord::SnapshotFooter], out)
 }
 
-/// Reads the batches of a snapshot file, the first and the last included. Kafka:
+/// Reads the batches of a snapshot file, including the header and the footer. Kafka:
 /// `RecordsSnapshotReader`.
 #[derive(Clone, Debug)]
 pub struct SnapshotReader<'a> {
@@ -62,12 +62,12 @@ impl<'a> SnapshotReader<'a> {
         }
     }
 
-    /// The timestamp of the last record of the log that the snapshot stands for.
+    /// The timestamp of the last log record that the snapshot contains.
     pub const fn last_contained_log_timestamp(&self) -> Timestamp {
         self.last_contained_log_timestamp
     }
 
-    /// Reads to the end, and returns all control records. Of batches of data only the checksums are
+    /// Reads to the end, and returns all control records. For data batches only the checksums are
     /// verified.
     ///
     /// # Errors

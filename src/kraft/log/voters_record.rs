@@ -1,4 +1,4 @@
-//! The voters as the log holds them.
+//! Encoding and decoding of `VotersRecord`.
 
 use super::record_error::{
     EncodeError, NO_TAGGED_FIELDS, RecordError, put_length, put_string, read_count, read_string,
@@ -12,16 +12,16 @@ use crate::kraft::voters::{
 use alloc::vec::Vec;
 use thiserror::Error;
 
-/// The least bytes of a voter: id, directory id, no endpoints, versions, no tagged fields twice.
+/// The minimum size of a voter: id, directory id, no endpoints, versions, two tagged field counts.
 const MIN_VOTER_BYTES: usize = 4 + 16 + 1 + 4 + 1 + 1;
 
-/// The least bytes of an endpoint: empty name and host, port, no tagged fields.
+/// The minimum size of an endpoint: empty name and host, port, tagged field count.
 const MIN_ENDPOINT_BYTES: usize = 1 + 1 + 2 + 1;
 
-/// A view of the voters in the bytes of a record: in the record's order, with names as they are,
-/// repeated or not. Kafka: `VotersRecord`.
+/// A borrowed view of an encoded voters record: voters in the record's order, with listener names
+/// not normalised and duplicates kept. Kafka: `VotersRecord`.
 ///
-/// [`to_voter_set`](Self::to_voter_set) makes a [`VoterSet`] of them.
+/// [`to_voter_set`](Self::to_voter_set) converts it to a [`VoterSet`].
 #[derive(Clone, Copy, Debug)]
 pub struct VotersRecord<'a> {
     version: i16,
@@ -40,7 +40,7 @@ pub struct RecordVoter<E> {
     pub endpoints: E,
     /// The lowest supported level of `kraft.version`.
     pub min_supported_version: i16,
-    /// The highest.
+    /// The highest supported level of `kraft.version`.
     pub max_supported_version: i16,
 }
 
@@ -57,8 +57,8 @@ pub struct RecordEndpoint<'a> {
 }
 
 impl<'a> VotersRecord<'a> {
-    /// Checks the message at the start of `bytes`, and removes it from them. Copies and allocates
-    /// nothing. O(bytes).
+    /// Validates the message at the start of `bytes`, and advances `bytes` past it. Copies and
+    /// allocates nothing. O(bytes).
     ///
     /// # Errors
     /// [`RecordError`].
@@ -86,8 +86,8 @@ impl<'a> VotersRecord<'a> {
         (0..self.count).map_while(move |_| read_voter(&mut reader, RecordEndpoints::read).ok())
     }
 
-    /// The voter set: names are upper-cased; of several voters with one id, and of several
-    /// endpoints with one name, the last stays.
+    /// Converts to a voter set. Listener names are upper-cased. For duplicate voter ids or listener
+    /// names, the last entry wins.
     ///
     /// # Errors
     /// [`InvalidVoter`].
@@ -105,7 +105,7 @@ pub struct RecordEndpoints<'a> {
 }
 
 impl<'a> RecordEndpoints<'a> {
-    /// Takes endpoints off a reader, and is a view of them.
+    /// Validates `count` endpoints, advances the reader past them, and returns a view of them.
     fn read(reader: &mut Reader<'a>, count: usize) -> Result<Self, RecordError> {
         let endpoints = Self { reader: *reader, count };
         for _ in 0..count {
@@ -131,7 +131,7 @@ impl<'a> Iterator for RecordEndpoints<'a> {
 
 impl ExactSizeIterator for RecordEndpoints<'_> {}
 
-/// Reads a voter. `endpoints` reads its endpoints, of which it gets the number.
+/// Reads a voter. `endpoints` reads its endpoints, given their count.
 fn read_voter<'a, E, F: From<RecordError> + From<Malformed>>(
     reader: &mut Reader<'a>,
     endpoints: impl FnOnce(&mut Reader<'a>, usize) -> Result<E, F>,
@@ -160,7 +160,7 @@ fn read_endpoint<'a, N, F: From<RecordError> + From<Malformed>>(
     Ok((name, host, port))
 }
 
-/// Reads voters, and makes a set of them.
+/// Reads `count` voters into a voter set.
 fn read_voter_set(reader: &mut Reader<'_>, count: usize) -> Result<VoterSet, InvalidVoter> {
     let mut voters: Vec<VoterNode> = Vec::with_capacity(count);
     for _ in 0..count {
@@ -193,8 +193,8 @@ fn read_endpoints(
     })
 }
 
-/// Appends to `out` the record of these voters, in their order. `version` is the number that Kafka
-/// writes as 0.
+/// Appends to `out` the record of these voters, in their order. `version` is the record's version
+/// field, which Kafka writes as 0.
 ///
 /// # Errors
 /// [`EncodeError::StringTooLong`], [`EncodeError::TooLarge`]. Nothing is appended then.
@@ -221,7 +221,7 @@ where
             }
             out.extend_from_slice(&voter.min_supported_version.to_be_bytes());
             out.extend_from_slice(&voter.max_supported_version.to_be_bytes());
-            // Of the versions and of the voter.
+            // The tagged fields of the version range, then of the voter.
             out.extend_from_slice(&[NO_TAGGED_FIELDS; 2]);
         }
         out.push(NO_TAGGED_FIELDS);
@@ -230,9 +230,9 @@ where
 }
 
 impl VoterSet {
-    /// Reads the `VotersRecord` at the start of `bytes`, and removes it from them:
+    /// Decodes the `VotersRecord` at the start of `bytes`, and advances `bytes` past it:
     /// [`VotersRecord::decode`] and [`VotersRecord::to_voter_set`] in one pass. O(bytes), and O(n
-    /// log n) if the voters do not ascend.
+    /// log n) if the voters are not sorted by id.
     ///
     /// # Errors
     /// [`InvalidVoter`].

@@ -49,8 +49,8 @@ impl Replica {
         context: &mut Context<'_>,
     ) -> Result<Result<bool, ErrorCode>, Fatal> {
         let VoteRequest { voter, candidate, epoch, log_end, is_pre_vote } = *request;
-        // A candidate's log ends in an earlier epoch than the one that it wants to lead. In a
-        // pre-vote, the two may be equal.
+        // A candidate's last log epoch is below its candidate epoch. In a pre-vote, the two may be
+        // equal.
         let is_legal = log_end.offset >= 0
             && log_end.epoch >= 0
             && if is_pre_vote { log_end.epoch <= epoch } else { log_end.epoch < epoch };
@@ -88,13 +88,14 @@ impl Replica {
     /// Whether this is a follower whose fetch timeout has expired.
     ///
     /// `Deviation:` an observer grants pre-votes then. In Kafka it rejects them forever, since it
-    /// never leaves its leader. If that leader is gone permanently, and had made the observer a
-    /// voter without its knowledge, its pre-vote may be needed to elect any replica.
+    /// never stops following its leader. If that leader is gone permanently, and had made the
+    /// observer a voter without the observer's knowledge, that pre-vote may be needed to elect any
+    /// replica.
     fn has_fetch_timed_out(&self, now: Monotonic) -> bool {
         matches!(self.quorum.state(), EpochState::Follower(state) if state.remaining_fetch_ms(now) == 0)
     }
 
-    /// Does what every transition requires. The election state is persisted first.
+    /// Runs the steps that follow every transition. The election state is persisted first.
     pub(super) fn entered(&mut self, entered: Entered, context: &Context<'_>) {
         if let Some(persist) = entered.persist {
             self.persist(persist);
@@ -136,7 +137,7 @@ impl Replica {
         self.count_votes(context)
     }
 
-    /// Requests binding votes. The replica starts here if a peer does not support pre-votes.
+    /// Requests binding votes. The replica skips to this step if a peer does not support pre-votes.
     pub(super) fn become_candidate(&mut self, context: &mut Context<'_>) -> Result<(), Fatal> {
         let latest = LogVoters::from(&self.control);
         let entered = self.quorum.become_candidate(latest, &mut context.random, context.now)?;
@@ -161,7 +162,7 @@ impl Replica {
         let voters: Vec<ReplicaKey> = tally.voters(VoterAnswer::Unrecorded).collect();
         let mut wait_ms = i64::MAX;
         for voter in voters {
-            // It may have been removed from the voters meanwhile.
+            // The voter may have been removed from the voter set since the election started.
             let Some(node) = self.voter_node(voter.id) else { continue };
             let request = Request::Vote(VoteRequest {
                 voter: Some(voter),
@@ -190,8 +191,8 @@ impl Replica {
         }
     }
 
-    /// Moves to the next state if a majority has granted its vote, or back if no majority is
-    /// possible.
+    /// Advances to candidate or leader if a majority has granted its vote. Ends a pre-vote round in
+    /// which no majority is possible.
     pub(super) fn count_votes(&mut self, context: &mut Context<'_>) -> Result<(), Fatal> {
         match self.quorum.state() {
             EpochState::Prospective(state) if state.tally().is_granted() => {
@@ -207,8 +208,8 @@ impl Replica {
         }
     }
 
-    /// A prospective replica would not be elected. It goes back to the leader that it knows, if it
-    /// knows one.
+    /// Handles a lost pre-vote round: the prospective replica follows its last known leader again,
+    /// or else becomes unattached.
     pub(super) fn lose_election(&mut self, context: &mut Context<'_>) -> Result<(), Fatal> {
         let state = self.quorum.state();
         let (epoch, leader) = (state.epoch(), state.leader_id());

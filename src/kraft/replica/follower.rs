@@ -47,7 +47,7 @@ impl Replica {
     }
 
     /// Handles an `EndQuorumEpoch`. A follower starts an election, at once if it is the preferred
-    /// successor, else after a while. It grants pre-votes from now on (KAFKA-20895).
+    /// successor, else after a backoff. It grants pre-votes from now on (KAFKA-20895).
     pub fn handle_end_quorum_epoch(
         &mut self,
         id: RequestId,
@@ -105,19 +105,19 @@ impl Replica {
         Ok(None)
     }
 
-    /// Whether a message names another leader of this epoch than the one that is known.
+    /// Whether a message names a different leader for the current epoch than the known leader.
     pub(super) fn is_contradicted_by(&self, named: Option<i32>, epoch: i32) -> bool {
         let known = self.leader_id();
         epoch == self.quorum.epoch() && named.is_some() && known.is_some() && named != known
     }
 
-    /// Where a leader listens, by its own message or else by the latest voters.
+    /// Returns the leader's endpoints: those in the message, or else those in the latest voter set.
     pub(super) fn endpoints_of(&self, leader_id: i32, named: &Endpoints) -> Endpoints {
         if named.is_empty() { self.control.voters().endpoints(leader_id) } else { named.clone() }
     }
 
-    /// Applies the leader that a message names, if it is new. The caller has checked that it is not
-    /// this replica, and does not contradict the known leader.
+    /// Applies the leader and epoch of a message, if they are new. The caller has checked that the
+    /// leader is not this replica, and does not contradict the known leader.
     pub(super) fn maybe_transition(
         &mut self,
         leader_id: Option<i32>,
@@ -194,8 +194,8 @@ impl Replica {
         let EpochState::Follower(follower) = self.quorum.state() else { return Ok(i64::MAX) };
         let remaining = follower.remaining_fetch_ms(now);
         if remaining == 0 {
-            // While the log changes it is not known where it ends, nor whether the replica is a
-            // voter.
+            // During a truncation or a snapshot installation, the log end offset and the voter set
+            // are unknown.
             if self.log_change.is_some() {
                 return Ok(i64::MAX);
             }
@@ -255,10 +255,10 @@ impl Replica {
         self.send_change(request, context)
     }
 
-    /// Sends the leader a request that changes voters. The next one is considered a while after it
-    /// was sent.
+    /// Sends a voter change request to the leader. Sending it restarts the update-voter timer,
+    /// which delays the next request.
     fn send_change(&mut self, request: Request, context: &mut Context<'_>) -> i64 {
-        // A leader whose address at this listener is unknown can only be found by asking others.
+        // If the leader has no known address for this listener, discover it by a bootstrap server.
         let Some(leader) = self.leader_node() else { return self.fetch_from_bootstrap(context) };
         let sent = self.send(leader, request, context);
         if sent.correlation.is_none() {
@@ -271,8 +271,8 @@ impl Replica {
         sent.wait_ms.min(self.connections.bootstrap_backoff_ms(context.now))
     }
 
-    /// Fetches from the leader, or asks a bootstrap server while the leader does not respond.
-    /// Returns the milliseconds until that may be done again.
+    /// Fetches from the leader, or from a bootstrap server while the leader does not respond.
+    /// Returns the milliseconds until the next fetch may be sent.
     fn fetch_from_best(&mut self, context: &mut Context<'_>) -> i64 {
         if !self.is_log_settled() {
             return i64::MAX;
@@ -301,8 +301,8 @@ impl Replica {
         self.send(leader, request, context).wait_ms
     }
 
-    /// Asks a bootstrap server, if nothing is in flight. Returns the milliseconds until that may be
-    /// done again.
+    /// Fetches from a bootstrap server, if no request is in flight. Returns the milliseconds until
+    /// the next fetch may be sent.
     pub(super) fn fetch_from_bootstrap(&mut self, context: &mut Context<'_>) -> i64 {
         if !self.is_log_settled() {
             return i64::MAX;
@@ -328,14 +328,14 @@ impl Replica {
         })
     }
 
-    /// The key that this replica fetches under.
+    /// The replica key for this replica's `Fetch` and `FetchSnapshot` requests.
     fn fetcher(&self) -> ReplicaKey {
         let quorum = &self.config.quorum;
         ReplicaKey::new(quorum.local_id.unwrap_or(-1), quorum.local_directory_id)
     }
 
-    /// Whether the next fetch may report the log's end: a replica that may vote acknowledges only
-    /// durable records.
+    /// Whether the next fetch may report the log end offset: a replica that may vote acknowledges
+    /// only durable records.
     fn is_log_settled(&self) -> bool {
         self.log_change.is_none()
             && (!self.flushes_what_it_fetches() || self.flushed >= self.log.end_offset())
@@ -373,8 +373,8 @@ impl Replica {
             if let Some(high_watermark) = fetched.high_watermark.filter(|offset| *offset >= 0) {
                 self.commit_as_follower(high_watermark)?;
             }
-            // Another server may have sent all that the snapshot has. It does not replace the log
-            // then.
+            // Records from another server may have caught the log up with the snapshot, which then
+            // must not replace the log.
             if self.download.is_some_and(|download| !self.log.is_behind(download.snapshot)) {
                 self.drop_download();
             }
@@ -385,9 +385,9 @@ impl Replica {
         Ok(if made_progress { Connection::Free } else { Connection::BackOff })
     }
 
-    /// Appends whole batches in order, up to one of a later epoch than this one (KAFKA-18723).
-    /// Returns whether there are none or some of them were appended: batches that cannot be
-    /// appended are not fetched again at once.
+    /// Appends whole batches in order, stopping at one whose epoch is above the current epoch
+    /// (KAFKA-18723). Returns `false` if there are batches and none was appended, so that the fetch
+    /// is retried only after a backoff.
     fn append_fetched(&mut self, batches: Vec<LogBatch>) -> bool {
         let epoch = self.quorum.epoch();
         let (is_empty, before) = (batches.is_empty(), self.log.end_offset());
@@ -397,7 +397,7 @@ impl Replica {
                 && batch.last_offset >= batch.base_offset
                 && batch.last_offset < i64::MAX
                 && batch.epoch >= self.log.last_fetched_epoch();
-            // What does not continue the log is ignored.
+            // A batch that does not continue the log is ignored, along with the remaining batches.
             if !follows || batch.epoch > epoch || !self.record_batch(&batch) {
                 tracing::debug!(
                     base_offset = batch.base_offset,
@@ -430,8 +430,8 @@ impl Replica {
         let Some(follower) = self.follower_mut() else { return Ok(()) };
         // A high watermark below the known one is ignored.
         if follower.update_high_watermark(Some(high_watermark)) == Ok(true) {
-            // A leader that was just elected may know a lower one than this replica has known in
-            // another role.
+            // A newly elected leader may report a lower high watermark than this replica knew in an
+            // earlier role.
             if high_watermark >= self.log.high_watermark() {
                 self.effect(ReplicaEffect::HighWatermark(high_watermark));
             }

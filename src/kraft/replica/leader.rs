@@ -20,7 +20,7 @@ use crate::time::{Monotonic, Timestamp};
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 
-/// The response to a fetch; the host reads the records.
+/// The body of a `Fetch` response; the host reads the records.
 type Served = FetchedRecords<Option<ReadRecords>>;
 
 /// A run of fetches from replicas in later epochs, which the leader has rejected.
@@ -47,22 +47,22 @@ struct DelayedFetch {
 pub(super) struct DelayedFetches {
     /// By sequence number.
     fetches: BTreeMap<u64, DelayedFetch>,
-    /// The deadline of each, and its sequence number.
+    /// The deadline and sequence number of each fetch.
     deadlines: BTreeSet<(Monotonic, u64)>,
     next: u64,
 }
 
 impl DelayedFetches {
-    /// The maximum number of delayed fetches. Every replica has one.
+    /// The maximum number of delayed fetches. Each fetching replica has one delayed fetch.
     const MAX: usize = 10_000;
 
     pub(super) fn len(&self) -> usize {
         self.fetches.len()
     }
 
-    /// Delays a fetch. If there are too many, returns the one with the latest deadline, so that
-    /// peers which would wait for days cannot displace the fetches of replicas, which wait for half
-    /// a second.
+    /// Delays a fetch. If there are too many, evicts and returns the one with the latest deadline,
+    /// so that peers which would wait for days cannot displace the fetches of replicas, which wait
+    /// for half a second.
     fn delay(&mut self, fetch: DelayedFetch) -> Option<DelayedFetch> {
         let number = self.next;
         self.next = number.wrapping_add(1);
@@ -94,8 +94,8 @@ impl Replica {
 
     /// Handles a `Fetch` of the metadata partition, at once or when there are records.
     ///
-    /// `batch_base` is the first offset of the batch that holds the request's offset. It is that
-    /// offset itself if the log ends there or does not have it.
+    /// `batch_base` is the base offset of the batch that contains the fetch offset. Pass the fetch
+    /// offset itself if it is the log end offset or is not in the log.
     ///
     /// O(voters + log observers), and O(log n) for a fetch that waits with n others. A new high
     /// watermark completes all delayed fetches.
@@ -189,7 +189,7 @@ impl Replica {
         (ErrorCode::None, body)
     }
 
-    /// A replica has everything below `offset`.
+    /// Records that `replica` has all records below `offset`, and advances the high watermark.
     fn record_fetch(
         &mut self,
         replica: ReplicaKey,
@@ -201,7 +201,7 @@ impl Replica {
         if let Some(high_watermark) = moved.map_err(|_| ErrorCode::UnknownServerError)?
             && let Err(fatal) = self.commit_as_leader(high_watermark, context)
         {
-            // A leader whose state machine cannot be fed has stopped already.
+            // Committed records cannot be delivered to the state machine, which stops the replica.
             self.fatal = Some(fatal);
         }
         Ok(())
@@ -217,16 +217,16 @@ impl Replica {
         }
     }
 
-    /// Starts an election in the epoch of a replica whose fetches have been rejected for a fetch
-    /// timeout because it is in a later epoch. By then an ordinary election would be over. Epochs
-    /// never decrease, so this is the only way to serve it.
+    /// Starts an election in a fetcher's epoch, once fetches from later epochs have been rejected
+    /// for a whole fetch timeout. By then an ordinary election would be over. Epochs never
+    /// decrease, so this is the only way to serve that fetcher.
     ///
     /// `Deviation:` Kafka's leader only rejects the replica, and sees later epochs only in `Vote`
     /// requests. But a voter that was removed and does not know it may send those to replicas other
     /// than this leader. Then neither that voter nor those replicas get any more records.
     ///
     /// The leader keeps its epoch
-    /// - until something of its own epoch is committed, so that the log grows however often this
+    /// - until a record of its own epoch is committed, so that the log grows however often this
     ///   happens;
     /// - if it has written its own removal, which others may not be able to commit without it;
     /// - if the replica's log is ahead of its own, since there is another leader then.
@@ -286,7 +286,7 @@ impl Replica {
         }
     }
 
-    /// Begins the leadership that an election has decided, with the epoch's first records.
+    /// Transitions to leader after a won election, and queues the epoch's first control records.
     pub(super) fn become_leader(&mut self, context: &mut Context<'_>) -> Result<(), Fatal> {
         let end_offset = self.log.end_offset();
         let latest = LogVoters::from(&self.control);
@@ -325,7 +325,7 @@ impl Replica {
         let append_wait = self.write_appends(context)?;
         let begin_wait = self.begin_quorum_epoch(context);
         let Some(leader) = self.leader_mut() else { return Ok(0) };
-        // A removal that was just committed may have asked for it.
+        // The leader's own removal may just have been committed, which requests a resignation.
         if leader.is_resignation_requested() {
             return Ok(0);
         }
@@ -363,7 +363,7 @@ impl Replica {
         wait_ms
     }
 
-    /// The leader's high watermark has advanced.
+    /// Applies the leader's new high watermark, and completes the operations that wait for it.
     pub(super) fn commit_as_leader(
         &mut self,
         high_watermark: i64,
@@ -379,7 +379,7 @@ impl Replica {
     fn resign_leadership(&mut self, context: &mut Context<'_>) -> Result<(), Fatal> {
         let EpochState::Leader(leader) = self.quorum.state() else { return Ok(()) };
         let successors = leader.preferred_successors();
-        // Completed while this replica still leads: the epoch has no other leader.
+        // Fail the fetches while this replica still leads: the epoch has no other leader.
         self.fail_delayed_fetches(ErrorCode::NotLeaderOrFollower);
         let latest = LogVoters::from(&self.control);
         let (random, now) = (&mut context.random, context.now);
@@ -390,7 +390,7 @@ impl Replica {
     }
 
     /// Sends `EndQuorumEpoch` to the voters that have not responded to it. Returns the milliseconds
-    /// until something is due again.
+    /// until the next poll.
     pub(super) fn poll_resigned(&mut self, context: &mut Context<'_>) -> Result<i64, Fatal> {
         let EpochState::Resigned(state) = self.quorum.state() else { return Ok(i64::MAX) };
         let (epoch, leader_id) = (state.epoch, state.local_id);
@@ -418,7 +418,7 @@ impl Replica {
         Ok(wait_ms.min(remaining))
     }
 
-    /// A voter has responded to `BeginQuorumEpoch` or `EndQuorumEpoch`.
+    /// Records that a voter has responded to `BeginQuorumEpoch` or `EndQuorumEpoch`.
     pub(super) fn acknowledged(&mut self, voter: i32) {
         match self.quorum.state_mut() {
             EpochState::Leader(leader) => leader.acknowledged(voter),
@@ -434,10 +434,10 @@ impl Replica {
         }
     }
 
-    /// What `DescribeQuorum` returns. `None` if this replica does not lead, which is
-    /// `NOT_LEADER_OR_FOLLOWER`.
+    /// Returns the `DescribeQuorum` response. `None` if this replica is not the leader: respond
+    /// with `NOT_LEADER_OR_FOLLOWER` then.
     ///
-    /// `timestamp` is the time of the wall clock at `now`. O(voters + observers).
+    /// `timestamp` is the wall-clock time at `now`. O(voters + observers).
     pub fn describe_quorum(
         &self,
         version: DescribeVersion,

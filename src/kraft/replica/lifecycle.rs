@@ -19,7 +19,7 @@ use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 use thiserror::Error;
 
-/// What the host finds on the replica's disk.
+/// The persisted state that the host recovers from the replica's disk at startup.
 #[derive(Clone, Debug)]
 #[allow(clippy::exhaustive_structs, reason = "released as exhaustive")]
 pub struct Storage {
@@ -37,7 +37,7 @@ pub struct Storage {
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum StartReplicaError {
-    /// Its epoch cannot be entered.
+    /// The initial quorum state is invalid.
     #[error(transparent)]
     Quorum(#[from] StartError),
     /// There are neither bootstrap servers nor static voters to ask for the leader.
@@ -46,9 +46,9 @@ pub enum StartReplicaError {
     /// The control records were not read up to the log's end: see [`ControlLog::next_read`].
     #[error("control records are read up to {read}, and the log ends at {end_offset}")]
     ControlLog {
-        /// The end of what was read.
+        /// The offset up to which control records were read.
         read: i64,
-        /// The end of the log.
+        /// The log end offset.
         end_offset: i64,
     },
 }
@@ -64,7 +64,7 @@ pub(super) struct Shutdown {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum ResignError {
-    /// The epoch is still to come.
+    /// The epoch is above the replica's current epoch.
     #[error("epoch {epoch} is above {current}")]
     FutureEpoch {
         /// The epoch.
@@ -81,8 +81,8 @@ pub enum ResignError {
 }
 
 impl Replica {
-    /// Starts a replica, which has effects to execute then. The only voter of a quorum leads at
-    /// once.
+    /// Starts a replica. Execute its effects afterwards. The only voter of a quorum becomes leader
+    /// at once.
     ///
     /// # Errors
     ///
@@ -170,12 +170,12 @@ impl Replica {
     }
 
     /// When to call [`handle_timeout`](Self::handle_timeout); at once, if that time has passed.
-    /// `None` if nothing waits for time to pass, or the replica has stopped.
+    /// `None` if no timer is running, or the replica has stopped.
     pub const fn next_deadline(&self) -> Option<Monotonic> {
         if self.fatal.is_some() { None } else { self.wake }
     }
 
-    /// Does what is due: expires timeouts, sends requests, writes records.
+    /// Runs the work that is due: expires timeouts, sends requests, writes records.
     ///
     /// O(1), some nanoseconds, if nothing is due. An expired fetch costs O(log n) if n are delayed.
     /// New records complete all delayed fetches, 10,000 at most: O(n).
@@ -205,8 +205,8 @@ impl Replica {
         });
     }
 
-    /// Whether nothing is due. An update of a follower's entry among the voters sets no deadline,
-    /// as in Kafka, but is done when the host calls.
+    /// Whether nothing is due. As in Kafka, a follower's update-voter timer sets no deadline, but
+    /// is checked whenever the host calls `handle_timeout`.
     fn is_idle(&self, now: Monotonic) -> bool {
         let is_due = match self.quorum.state() {
             EpochState::Follower(follower) => follower.update_voter_due(now),
@@ -276,7 +276,7 @@ impl Replica {
         }
     }
 
-    /// Returns whether a shutdown is complete.
+    /// Completes a shutdown that can finish or has timed out. Returns whether it is complete.
     fn complete_shutdown(&mut self, context: &Context<'_>) -> bool {
         let Some(Shutdown { deadline, is_completed }) = self.shutdown else { return false };
         let has_time = deadline.millis_since(context.now) > 0;
@@ -294,7 +294,7 @@ impl Replica {
         is_over
     }
 
-    /// Why the replica has stopped, if it has.
+    /// The fatal error that has stopped the replica, if any.
     pub const fn fatal(&self) -> Option<&Fatal> {
         self.fatal.as_ref()
     }

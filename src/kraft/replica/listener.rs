@@ -9,13 +9,14 @@ use crate::time::Monotonic;
 /// What has been delivered to the state machine. Kafka: `ListenerContext`.
 #[derive(Clone, Debug)]
 pub(super) struct ListenerContext {
-    /// The next offset that it needs; `None` if it has nothing, not even the bootstrap checkpoint.
+    /// The next offset to deliver; `None` if the state machine has applied nothing, not even the
+    /// bootstrap checkpoint.
     next_offset: Option<i64>,
     /// The last delivery, until the state machine has applied it.
     delivered: Option<ReplicaEffect>,
-    /// The last leader that it was notified of, and its epoch.
+    /// The leader id and epoch of the last `LeaderChanged` notification.
     leader: (Option<i32>, i32),
-    /// Whether it receives notifications: from the first call after the start on.
+    /// Whether notifications are enabled. The first `update_listener` call enables them.
     is_listening: bool,
 }
 
@@ -24,7 +25,7 @@ impl ListenerContext {
         Self { next_offset: None, delivered: None, leader: (None, 0), is_listening: false }
     }
 
-    /// The delivery that it has not applied yet.
+    /// The delivery that the state machine has not applied yet.
     pub(super) const fn delivered(&self) -> Option<&ReplicaEffect> {
         self.delivered.as_ref()
     }
@@ -45,8 +46,8 @@ impl Replica {
     pub(super) fn update_listener(&mut self) -> Result<(), Fatal> {
         self.listener.is_listening = true;
         // A leader that was just elected or has resigned reports no high watermark to others, but
-        // what was committed before stays so. `Deviation:` Kafka's state machine waits in that
-        // case, although the records could be delivered.
+        // committed records stay committed. `Deviation:` Kafka's state machine waits in that case,
+        // although the records could be delivered.
         let committed = self.log.high_watermark();
         let committed = (committed > self.log.start_offset()).then_some(committed);
         if let Some(high_watermark) = self.quorum.state().high_watermark().max(committed) {

@@ -58,7 +58,7 @@ pub enum Fatal {
         /// The end of the committed part.
         high_watermark: i64,
     },
-    /// The cluster has refused the replica: `CLUSTER_AUTHORIZATION_FAILED`.
+    /// A peer has responded with `CLUSTER_AUTHORIZATION_FAILED`.
     #[error("the replica is not authorised")]
     Unauthorised,
     /// A batch does not continue the log.
@@ -66,7 +66,7 @@ pub enum Fatal {
     Gap {
         /// The batch's first offset.
         base_offset: i64,
-        /// Where the log ends.
+        /// The log end offset.
         end_offset: i64,
     },
     /// The state machine needs records that were deleted, and there is no snapshot.
@@ -78,12 +78,12 @@ pub enum Fatal {
     /// The protocol demands a transition that is not possible.
     #[error("a transition is not possible: {0}")]
     Transition(#[from] TransitionError),
-    /// The records that start an epoch cannot be made.
+    /// The control records that start an epoch cannot be built.
     #[error("the epoch cannot be started: {0}")]
     EpochStart(#[from] EpochStartError),
 }
 
-/// The time and the randomness of one call.
+/// The current time and the random number generator of one call.
 struct Context<'a> {
     now: Monotonic,
     random: &'a mut dyn Random,
@@ -95,16 +95,16 @@ struct Context<'a> {
 /// executes the effects that [`poll_effect`](Self::poll_effect) returns, in their order.
 /// [`next_deadline`](Self::next_deadline) returns when to call
 /// [`handle_timeout`](Self::handle_timeout); calling it early or twice is harmless. First pass in
-/// what has arrived by then: a timeout that is due takes effect even if a response waits that would
-/// have prevented it.
+/// the messages that have arrived by then: a timeout that is due takes effect even if an
+/// unprocessed response would have prevented it.
 ///
 /// # A host
 ///
-/// This one has the only voter of a quorum, and keeps its log in a vector. It handles every effect,
-/// and reports the completion of those that the replica [waits for](Self::waits_for). The
-/// repository's `examples/kraft.rs` has a quorum of three in one process, and `examples/controller`
-/// is a host with sockets and files. With the feature `wire`, `wire::kraft` converts the messages
-/// from and to bytes.
+/// This example host runs the only voter of a quorum, and keeps its log in a vector. It handles
+/// every effect, and reports the completion of those that the replica [waits for](Self::waits_for).
+/// The repository's `examples/kraft.rs` has a quorum of three in one process, and
+/// `examples/controller` is a host with sockets and files. With the feature `wire`, `wire::kraft`
+/// converts the messages from and to bytes.
 ///
 /// ```
 /// use kafka_coordination::kraft::format::DynamicVoters;
@@ -251,9 +251,9 @@ pub struct Replica {
     config: ReplicaConfig,
     quorum: QuorumState,
     log: LogIndex,
-    /// How much of the log is durable.
+    /// The offset up to which the log is durable, exclusive.
     flushed: i64,
-    /// How much of the log the host was last asked to make durable.
+    /// The end offset of the last `Flush` effect.
     flushing: i64,
     /// The truncation or snapshot installation whose completion the host has not reported yet.
     log_change: Option<ReplicaEffect>,
@@ -265,7 +265,7 @@ pub struct Replica {
     rejected: Option<RejectedFetches>,
     listener: ListenerContext,
     shutdown: Option<Shutdown>,
-    /// When there is something to do; `None` if nothing waits for time to pass.
+    /// The next deadline; `None` if no timer is running.
     wake: Option<Monotonic>,
     effects: VecDeque<ReplicaEffect>,
     fatal: Option<Fatal>,
@@ -295,19 +295,19 @@ impl Replica {
     /// although all of them are up. No committed record is lost, and an operator can recover them:
     ///
     /// - **No replica leads.** A leader wrote its own removal, and crashed before enough of the
-    ///   other voters had it. They need its vote, which it does not grant to a replica with a
-    ///   shorter log. Stop one of the voters that are left, replace its log and its snapshots by
-    ///   those of the removed replica, keep its quorum-state file, and start it. To avoid this,
-    ///   stop a leader by [`shut_down`](Self::shut_down) before it is removed.
+    ///   other voters had replicated that record. They need its vote, which it does not grant to a
+    ///   replica with a shorter log. Stop one of the remaining voters, replace its log and its
+    ///   snapshots by those of the removed replica, keep its quorum-state file, and start it. To
+    ///   avoid this, stop a leader by [`shut_down`](Self::shut_down) before it is removed.
     /// - **One of Kafka's controllers rejects pre-votes in favour of a leader that is gone
-    ///   permanently.** That leader had made it a voter, which it does not know, and no replica is
-    ///   elected without its pre-vote. Restart it. An observer of this crate grants pre-votes once
-    ///   its fetch timeout has expired.
-    /// - **A leader that is one of Kafka's controllers refuses some replicas** with
-    ///   `UNKNOWN_LEADER_EPOCH`. A voter that was removed while it was away has started an
-    ///   election. It and the replicas that it asked are in a later epoch, which the leader never
-    ///   sees. Stop them all, and then start them with empty disks. A leader of this crate moves on
-    ///   to the later epoch by itself.
+    ///   permanently.** That leader had made the controller a voter without the controller's
+    ///   knowledge, and no replica is elected without its pre-vote. Restart the controller. An
+    ///   observer of this crate grants pre-votes once its fetch timeout has expired.
+    /// - **A leader that is one of Kafka's controllers rejects some replicas** with
+    ///   `UNKNOWN_LEADER_EPOCH`. A voter that was removed while it was unreachable has started an
+    ///   election. It and the replicas that received its `Vote` requests are in a later epoch,
+    ///   which the leader never sees. Stop them all, and then start them with empty disks. A leader
+    ///   of this crate moves on to the later epoch by itself.
     pub fn is_observer(&self) -> bool {
         self.quorum.is_observer(self.latest_voters())
     }
@@ -317,12 +317,12 @@ impl Replica {
         LogVoters::from(&self.control)
     }
 
-    /// The bounds of the log, and what is committed.
+    /// The log's start and end offsets, high watermark, epochs and snapshots.
     pub const fn log(&self) -> &LogIndex {
         &self.log
     }
 
-    /// The voters and `kraft.version` along the log.
+    /// The history of the voter set and of `kraft.version` in the log.
     pub const fn control_log(&self) -> &ControlLog {
         &self.control
     }
@@ -332,8 +332,7 @@ impl Replica {
         &self.config
     }
 
-    /// The whole state of the epoch, which replays of Kafka's own steps compare and hosts do not
-    /// need.
+    /// The full quorum state, for tests that compare it with traces of Kafka. Hosts do not need it.
     #[doc(hidden)]
     pub const fn inspect(&self) -> &QuorumState {
         &self.quorum

@@ -1,5 +1,5 @@
-//! What all messages have in common: validating a request, building its response, one request in
-//! flight to each node, and the epoch and leader in every response.
+//! Logic common to all RPCs: request validation, response building, the limit of one in-flight
+//! request per node, and handling of the epoch and leader in every response.
 
 use super::{Context, Fatal, Replica};
 use crate::error_code::ErrorCode;
@@ -116,8 +116,8 @@ impl Connections {
         self.busy = busy;
     }
 
-    /// The first idle bootstrap server from a random one on; `None` while a request is in flight to
-    /// any node. Draws one random number, if nothing is in flight.
+    /// Returns the first idle bootstrap server, searching from a random index; `None` while a
+    /// request is in flight to any node. Consumes one random number if no request is in flight.
     pub(super) fn ready_bootstrap(
         &mut self,
         now: Monotonic,
@@ -133,7 +133,7 @@ impl Connections {
         ready.find(|node| !self.busy.contains_key(&node.id)).cloned()
     }
 
-    /// Milliseconds until a bootstrap server may be asked.
+    /// Milliseconds until a request may be sent to a bootstrap server.
     pub(super) fn bootstrap_backoff_ms(&mut self, now: Monotonic) -> i64 {
         self.remove_idle(now);
         let mut backoff = self.retry_backoff_ms;
@@ -156,7 +156,7 @@ impl Connections {
         matches!(self.busy.get(&correlation.node), Some(Busy::Awaiting { id, .. }) if *id == correlation.id)
     }
 
-    /// A response was handled, if it is still expected.
+    /// Sets the connection's state after a response, unless the response is no longer expected.
     pub(super) fn received(
         &mut self,
         correlation: Correlation,
@@ -306,7 +306,7 @@ impl Replica {
         }
         let partition = partition.ok_or(Stop::Handled(Connection::BackOff))?;
         let PartitionAnswer { error, leader_id, epoch, .. } = partition;
-        // The response names the leader's address under the listener by which it came.
+        // The response has the leader's address for the listener that the request was sent to.
         let endpoints = leader_id.map_or_else(Endpoints::empty, |leader_id| {
             let nodes = nodes.iter().map(|node| (node.id, &*node.host, node.port));
             Endpoints::from_response(&self.config.listener, leader_id, nodes)
@@ -334,7 +334,7 @@ impl Replica {
             None => endpoints,
         };
         let local = self.quorum.epoch();
-        // Kafka sends the same request again at once.
+        // Back off here, whereas Kafka retries the request at once.
         if epoch < local || error == ErrorCode::UnknownLeaderEpoch {
             return Err(Stop::Handled(Connection::BackOff));
         }
@@ -367,8 +367,8 @@ impl Replica {
             }
         }
         match error {
-            // Kafka terminates on an invalid request, and sends one to a wrong voter again at once.
-            // What this replica sends is valid, so the peer is wrong.
+            // Kafka terminates on `INVALID_REQUEST`, and retries at once on `INVALID_VOTER_KEY`.
+            // This replica's requests are valid, so the peer is at fault.
             ErrorCode::BrokerNotAvailable
             | ErrorCode::InvalidRequest
             | ErrorCode::InvalidVoterKey => Err(Stop::Handled(Connection::BackOff)),
@@ -381,7 +381,7 @@ impl Replica {
         self.connections.send(to, request, &mut self.effects, context.now)
     }
 
-    /// Where a voter is reached by the other replicas, by the latest voters.
+    /// Returns a voter's address for the default listener, from the latest voter set.
     pub(super) fn voter_node(&self, id: i32) -> Option<Node> {
         let endpoint = self.control.voters().endpoint(id, &self.config.listener)?;
         Some(Node::at(id, endpoint))
@@ -474,9 +474,8 @@ impl Replica {
         self.effects.push_back(effect);
     }
 
-    /// Makes the host persist an election state. Of consecutive states only the last one is
-    /// written, since it keeps the promises of the others. Responses that were queued in between
-    /// are sent after it.
+    /// Queues a `Persist` effect. Of consecutive election states only the last one is written,
+    /// since it supersedes the others. Responses that were queued in between are sent after it.
     pub(super) fn persist(&mut self, persist: Persist) {
         let is_outgoing = |effect: &ReplicaEffect| {
             matches!(effect, ReplicaEffect::Reply { .. } | ReplicaEffect::LeaderChanged { .. })

@@ -1,4 +1,4 @@
-//! Snapshots: sent by a leader, received by a follower, made by the state machine.
+//! Snapshots: sent by a leader, received by a follower, created by the state machine.
 
 use super::{Fatal, Replica};
 use crate::error_code::ErrorCode;
@@ -19,7 +19,7 @@ use bytes::Bytes;
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Download {
     pub(super) snapshot: OffsetAndEpoch,
-    /// How many bytes have been received so far.
+    /// The number of bytes received so far.
     pub(super) position: i64,
 }
 
@@ -122,8 +122,8 @@ impl Replica {
         Connection::Free
     }
 
-    /// Appends a chunk to the snapshot that is being received. Returns whether it is the next
-    /// chunk. Kafka terminates on any other.
+    /// Appends a chunk to the snapshot that is being received. Returns whether it is the expected
+    /// next chunk. Kafka terminates on an unexpected chunk.
     fn append_chunk(
         &mut self,
         snapshot: OffsetAndEpoch,
@@ -148,8 +148,9 @@ impl Replica {
         true
     }
 
-    /// Reports that the snapshot that was received is durable, and that the log starts at its end
-    /// if the snapshot is ahead of the whole log. `control_records` are those of the snapshot.
+    /// Reports that the received snapshot is durable and, if it is ahead of the whole log, that the
+    /// log now starts at the snapshot's end offset. `control_records` are the snapshot's control
+    /// records.
     pub fn snapshot_installed(
         &mut self,
         snapshot: OffsetAndEpoch,
@@ -176,9 +177,8 @@ impl Replica {
         });
     }
 
-    /// Whether the state machine may make this snapshot: it is of the committed part of the log,
-    /// and does not exist yet. It has to end where a batch ends, which the host checks
-    /// (KAFKA-14619).
+    /// Whether the state machine may create this snapshot: it covers only committed records, and
+    /// does not exist yet. The host must check that it ends on a batch boundary (KAFKA-14619).
     pub fn may_make_snapshot(&self, snapshot: OffsetAndEpoch) -> bool {
         let OffsetAndEpoch { offset, epoch } = snapshot;
         (self.log.start_offset()..=self.log.high_watermark()).contains(&offset)
@@ -186,9 +186,9 @@ impl Replica {
             && !self.log.snapshots().contains(&snapshot)
     }
 
-    /// Reports that the host has made this snapshot, durably. Returns whether it counts, which it
-    /// does if [`may_make_snapshot`](Self::may_make_snapshot) allows it. The history of control
-    /// records before it is dropped.
+    /// Reports that the host has created this snapshot and made it durable. Returns whether it is
+    /// accepted, which it is if [`may_make_snapshot`](Self::may_make_snapshot) allows it. The
+    /// history of control records before the snapshot is dropped.
     pub fn snapshot_made(&mut self, snapshot: OffsetAndEpoch) -> bool {
         let may = self.may_make_snapshot(snapshot);
         if may {
@@ -201,6 +201,7 @@ impl Replica {
     /// Returns whether the host may delete the records and the older snapshots before this
     /// snapshot: it exists, and is within the committed part of the log. If so, the replica treats
     /// them as deleted.
+    #[doc(alias = "deleteBeforeSnapshot")]
     pub fn delete_before(&mut self, snapshot: OffsetAndEpoch) -> bool {
         self.log.delete_before(snapshot)
     }

@@ -1,12 +1,12 @@
-//! What an operator sees of a replica: its metrics, and the events of elections and voter changes.
+//! A replica's metrics, and the log events of elections and voter changes.
 
 use super::Replica;
 use crate::kraft::epoch::{EpochState, ReplicaRole};
 use crate::kraft::voters::VoterSet;
 use tracing::info;
 
-/// The metrics of a [`Replica`]. Where Kafka has one in its group `raft-metrics`, the field names
-/// it. Counters start at 0 with the replica.
+/// The metrics of a [`Replica`]. A field's doc names the equivalent metric of Kafka's
+/// `raft-metrics` group, if there is one. Counters start at 0 when the replica starts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 #[doc(alias = "KafkaRaftMetrics")]
@@ -25,13 +25,13 @@ pub struct ReplicaStats {
     pub voters: u64,
     /// `number-of-observers`: the observers that a leader tracks. 0 in any other role.
     pub observers: u64,
-    /// The fetches that wait at a leader for new records.
+    /// The number of delayed fetches, which wait at a leader for new records.
     pub delayed_fetches: u64,
-    /// The elections in which this replica was a candidate. Pre-votes do not count.
+    /// The number of elections in which this replica was a candidate. Pre-votes do not count.
     pub elections: u64,
-    /// The epochs whose leader it has learned or become.
+    /// The number of epochs in which this replica has discovered the leader or become the leader.
     pub leader_changes: u64,
-    /// The truncations of its log after it has diverged from a leader's.
+    /// The number of log truncations after a divergence from a leader's log.
     pub truncations: u64,
 }
 

@@ -21,7 +21,7 @@ use crate::time::Monotonic;
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 
-/// What a replica has only while it leads.
+/// The leader-only state of a replica.
 #[derive(Clone, Debug)]
 pub(super) struct Leading {
     pub(super) accumulator: Accumulator,
@@ -66,7 +66,7 @@ impl EffectSink for ReplicaSink<'_> {
             // address.
             self.connections.received(last, Connection::Free, self.now);
         }
-        // Requests name any id, and each is a connection.
+        // Each id that a request names gets a connection entry, so prune the idle entries.
         self.connections.remove_idle(self.now);
         let node = Node::at(voter_id, &endpoint);
         let sent = self.connections.send(node, Request::ApiVersions, self.effects, self.now);
@@ -172,7 +172,7 @@ impl Replica {
         self.reply(id, Reply::VoterChange { result: Err(error), leader });
     }
 
-    /// Passes an admitted request to the changes.
+    /// Passes a validated request to the voter change handler.
     fn start_change(
         &mut self,
         now: Monotonic,
@@ -214,7 +214,8 @@ impl Replica {
         deadline.flatten().map_or(i64::MAX, |deadline| deadline.millis_since(now))
     }
 
-    /// The high watermark has moved. A leader that is no longer a voter must resign.
+    /// Notifies the voter changes of a new high watermark. A leader that is no longer a voter must
+    /// resign.
     pub(super) fn on_high_watermark_for_changes(&mut self, now: Monotonic) {
         let resigns = self.with_changes(now, |changes, leader, log, sink| {
             changes.high_watermark_moved(leader, log, sink);
@@ -229,8 +230,8 @@ impl Replica {
         self.leading.as_ref().is_some_and(|leading| leading.probe == Some(correlation))
     }
 
-    /// A probed node has responded to `ApiVersions`, or the request has failed. An unexpected
-    /// response is ignored: its change is over, and another one may have probed another node.
+    /// Handles the response to an `ApiVersions` probe, or the probe's failure. An unexpected
+    /// response is ignored: its change has ended, and a later change may have probed another node.
     pub(super) fn handle_probe_response(
         &mut self,
         correlation: Correlation,
@@ -276,8 +277,8 @@ impl Replica {
         }
     }
 
-    /// The level of `kraft.version` that `ApiVersions` and `UpdateFeatures` report: that of the
-    /// log, or the one to which this leader is about to upgrade.
+    /// The level of `kraft.version` that `ApiVersions` and `UpdateFeatures` report: the level in
+    /// the log, or the level to which this leader is about to upgrade.
     pub fn kraft_version(&self) -> KRaftVersion {
         let requested = match self.quorum.state() {
             EpochState::Leader(leader) => leader.requested_version(),
@@ -286,9 +287,9 @@ impl Replica {
         requested.unwrap_or_else(|| self.control.kraft_version())
     }
 
-    /// Upgrades `kraft.version` for a caller that led in `epoch`. Returns whether there is
-    /// something to upgrade; it is written when [`handle_timeout`](Self::handle_timeout) is called
-    /// next, which is due then.
+    /// Upgrades `kraft.version`; `epoch` is the caller's leader epoch. Returns whether an upgrade
+    /// is needed. Its records are written by the next [`handle_timeout`](Self::handle_timeout),
+    /// which is due at once.
     ///
     /// # Errors
     ///

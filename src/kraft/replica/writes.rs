@@ -1,5 +1,5 @@
-//! What is written to the log: the records of a leader, in batches, and how the host reports that
-//! appends, flushes and truncations are done.
+//! Log writes: batching of a leader's records, and the host's reports that appends, flushes and
+//! truncations are complete.
 
 use super::voter_changes::Leading;
 use super::{Context, Fatal, Replica};
@@ -15,20 +15,20 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 use thiserror::Error;
 
-/// Records cannot be appended; nothing is.
+/// Why records cannot be appended. None of them is appended then.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum ReplicaAppendError {
     /// The replica does not lead in that epoch.
     #[error("the replica does not lead in epoch {epoch}")]
     NotLeader {
-        /// The epoch that was named.
+        /// The caller's epoch.
         epoch: i32,
     },
     /// The epoch is above the replica's.
     #[error("epoch {epoch} is still to come")]
     FutureEpoch {
-        /// The epoch that was named.
+        /// The caller's epoch.
         epoch: i32,
     },
     /// There are no records.
@@ -37,26 +37,26 @@ pub enum ReplicaAppendError {
     /// Too many batches wait to be written.
     #[error("{waiting} batches wait to be written")]
     TooManyBatches {
-        /// How many.
+        /// The number of waiting batches.
         waiting: usize,
     },
     /// The records do not fit into one batch, and are never split.
     #[error("{bytes} bytes of records do not fit into a batch of {limit}")]
     TooLarge {
-        /// The bytes of a batch with just these records.
+        /// The size in bytes of a batch with just these records.
         bytes: usize,
         /// The maximum number of bytes of a batch.
         limit: usize,
     },
-    /// There is no offset left for them.
+    /// The records' offsets would overflow `i64`.
     #[error("no offsets are left")]
     OffsetsExhausted,
 }
 
-/// The bytes of a batch without records.
+/// The size of a batch header, in bytes.
 const BATCH_HEADER: usize = 61;
 
-/// The bytes of a record's attributes, timestamp delta (0), key length (null) and header count (0).
+/// The size of a record's attributes, timestamp delta (0), key length (null) and header count (0).
 const RECORD_FIXED: usize = 4;
 
 /// The batch that is being filled.
@@ -67,11 +67,10 @@ struct Open {
     bytes: usize,
 }
 
-/// What a leader is to write in its epoch. Kafka: `BatchAccumulator`.
+/// The batches that a leader has yet to write in its epoch. Kafka: `BatchAccumulator`.
 ///
-/// Records of one append go into one batch. Those that are only prepared wait until they are
-/// scheduled, and what is behind them waits too. Both the number of waiting batches and the bytes
-/// of each are bounded.
+/// The records of one append go into one batch. Prepared records wait until they are scheduled, and
+/// so do all later records. Both the number of waiting batches and the size of each are bounded.
 #[derive(Clone, Debug)]
 pub(super) struct Accumulator {
     epoch: i32,
@@ -151,13 +150,13 @@ impl Accumulator {
         Ok(next_offset.saturating_sub(1))
     }
 
-    /// Everything that is prepared may be written when its time has come.
+    /// Allows all prepared records to be drained once the linger time has expired.
     const fn schedule(&mut self) {
         self.prepared = None;
     }
 
-    /// Accepts a control batch, which is written as soon as all before it is. Returns the offset of
-    /// its last record.
+    /// Queues a control batch, which is written as soon as all earlier batches are. Returns the
+    /// offset of its last record.
     pub(super) fn control(
         &mut self,
         records: Vec<ControlRecord>,
@@ -184,7 +183,7 @@ impl Accumulator {
         after.ok_or(ReplicaAppendError::OffsetsExhausted)
     }
 
-    /// The open batch waits to be written.
+    /// Closes the open batch and queues it for writing.
     fn complete(&mut self) {
         self.linger = None;
         if let Some(Open { base_offset, records, .. }) = self.open.take() {
@@ -201,8 +200,8 @@ impl Accumulator {
         self.prepared.is_none_or(|prepared| batch.last_offset < prepared)
     }
 
-    /// Milliseconds until [`drain`](Self::drain) is due; [`i64::MAX`] if nothing waits for time to
-    /// pass.
+    /// Milliseconds until [`drain`](Self::drain) is due; [`i64::MAX`] if no batch is writable and
+    /// the linger timer is not running.
     fn drain_in_ms(&self, now: Monotonic) -> i64 {
         if self.completed.front().is_some_and(|batch| self.is_writable(batch)) {
             return 0;
@@ -220,8 +219,8 @@ impl Accumulator {
 
 impl Replica {
     /// Accepts records of the state machine, to be written in one batch once
-    /// [`schedule_append`](Self::schedule_append) is called. Returns the offset of the last one,
-    /// which holds if this replica still leads then.
+    /// [`schedule_append`](Self::schedule_append) is called. Returns the offset of the last record,
+    /// which is valid if this replica is still the leader then.
     ///
     /// # Errors
     ///
@@ -254,7 +253,7 @@ impl Replica {
         Ok(())
     }
 
-    /// Writes what is due. Returns the milliseconds until more is.
+    /// Writes the batches that are due. Returns the milliseconds until the next drain.
     pub(super) fn write_appends(&mut self, context: &mut Context<'_>) -> Result<i64, Fatal> {
         let now = context.now;
         let Some(Leading { accumulator, .. }) = &mut self.leading else { return Ok(i64::MAX) };
@@ -309,7 +308,7 @@ impl Replica {
         recorded
     }
 
-    /// Makes the host flush what was appended, if anything is not durable.
+    /// Queues a `Flush` effect if the log has unflushed records.
     pub(super) fn flush(&mut self) {
         let end_offset = self.log.end_offset();
         if self.flushed < end_offset {
@@ -324,7 +323,7 @@ impl Replica {
             replica.flushed = replica.flushed.max(end_offset.min(replica.log.end_offset()));
             let flushed = replica.flushed;
             if let Some(leader) = replica.leader_mut() {
-                // A leader that has written nothing in its epoch has nothing to count.
+                // The high watermark does not move before the leader has written in its epoch.
                 if let Ok(Some(high_watermark)) = leader.flushed(flushed) {
                     replica.commit_as_leader(high_watermark, context)?;
                 }
@@ -342,8 +341,8 @@ impl Replica {
         self.effect(effect);
     }
 
-    /// Reports that the log was truncated and ends at `end_offset`, which is what was asked for, or
-    /// less.
+    /// Reports that the log was truncated and ends at `end_offset`, which is at most the requested
+    /// offset.
     pub fn truncated(&mut self, end_offset: i64, random: &mut dyn Random, now: Monotonic) {
         self.run(now, random, |replica, context| {
             let (from, voters) = (replica.log.end_offset(), replica.control.voters().clone());
@@ -351,7 +350,7 @@ impl Replica {
                 let (offset, high_watermark) = (below.offset, below.high_watermark);
                 return Err(Fatal::Diverged { offset, high_watermark });
             }
-            // Voters of the truncated part do not vote any more: the role may have changed.
+            // Truncation may revert the voter set, and so change whether this replica is a voter.
             replica.control.truncate_to(end_offset);
             replica.report_truncation(from);
             replica.report_voters(&voters);
@@ -361,7 +360,7 @@ impl Replica {
         });
     }
 
-    /// The log change is complete, so polling resumes.
+    /// Resumes polling after a truncation or a snapshot installation has completed.
     pub(super) fn log_replaced(&mut self, context: &mut Context<'_>) {
         self.log_change = None;
         self.wake = Some(context.now);
@@ -370,7 +369,7 @@ impl Replica {
     }
 }
 
-/// The bytes of records in a batch that holds `first` records already.
+/// The encoded size of `records` in a batch that already holds `first` records.
 fn encoded_size(first: usize, records: &[Bytes]) -> usize {
     let sizes = (first..).zip(records).map(|(index, value)| {
         let length = value.len();
@@ -383,7 +382,7 @@ fn encoded_size(first: usize, records: &[Bytes]) -> usize {
     sizes.fold(0, usize::saturating_add)
 }
 
-/// The bytes of a number as a zigzag varint.
+/// The encoded size of a number as a zigzag varint.
 const fn varint_size(number: usize) -> usize {
     let bits = (usize::BITS - number.leading_zeros()) as usize + 1;
     bits.div_ceil(7)

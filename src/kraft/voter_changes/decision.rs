@@ -1,5 +1,5 @@
-//! Whether voters may change and which ones come next, as functions of plain values: first whether
-//! a request is for this replica and is valid, then whether the change can be made.
+//! Pure functions that validate a voter change and compute the next voter set: first whether a
+//! request is for this replica and is valid, then whether the change can be made.
 
 use super::error::{ChangeError, UpgradeError};
 use crate::kraft::leader::Upgrade;
@@ -36,8 +36,8 @@ pub enum ReceiverRole {
     Other,
 }
 
-/// Checks whether an `AddRaftVoter` is for this replica and is valid. Returns where to ask the new
-/// voter which levels of `kraft.version` it supports.
+/// Checks whether an `AddRaftVoter` is for this replica and is valid. Returns the new voter's
+/// endpoint, for the `ApiVersions` request that checks its levels of `kraft.version`.
 ///
 /// # Errors
 /// In this order:
@@ -130,9 +130,9 @@ const fn check_key(voter: ReplicaKey) -> Result<(), ChangeError> {
 pub struct Situation<'a> {
     /// Whether a change is in progress.
     pub pending: PendingChange,
-    /// The leader's high watermark, once it has committed a record of its own epoch. An older one
-    /// does not count: a change that an earlier leader wrote may be in the log and not be
-    /// committed.
+    /// The leader's high watermark, once it has committed a record of its own epoch. A high
+    /// watermark from an earlier epoch does not count: an earlier leader's change may be in the log
+    /// and not be committed.
     pub high_watermark: Option<i64>,
     /// The voters of the leader's log.
     pub log: LogVoters<'a>,
@@ -142,9 +142,9 @@ pub struct Situation<'a> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[allow(clippy::exhaustive_enums, reason = "released as exhaustive")]
 pub enum PendingChange {
-    /// No.
+    /// No change is in progress.
     No,
-    /// Yes, and only one may be at a time.
+    /// A change is in progress. Only one is allowed at a time.
     Yes,
 }
 
@@ -188,7 +188,7 @@ impl<'a> LogVoters<'a> {
 /// - [`ChangeError::HighWatermarkUnknown`].
 /// - [`ChangeError::UnsupportedVersion`].
 /// - [`ChangeError::VotersNotInLog`], [`ChangeError::UncommittedVoters`].
-/// - [`ChangeError::Voters`]: the id is a voter's, whatever its directory id.
+/// - [`ChangeError::Voters`]: a voter already has this id, with any directory id.
 pub fn check_add(situation: &Situation<'_>, voter: ReplicaKey) -> Result<(), ChangeError> {
     situation.changeable()?;
     if let Some(known) = situation.log.voters.get(voter.id) {
@@ -197,7 +197,8 @@ pub fn check_add(situation: &Situation<'_>, voter: ReplicaKey) -> Result<(), Cha
     Ok(())
 }
 
-/// The voters with a new one, given which levels it supports and whether it has caught up.
+/// Returns the voter set with the voter added, given its supported levels and whether it has caught
+/// up.
 ///
 /// # Errors
 /// In this order:
@@ -222,13 +223,13 @@ pub fn decide_add(
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[allow(clippy::exhaustive_enums, reason = "released as exhaustive")]
 pub enum Progress {
-    /// Yes.
+    /// The voter has caught up.
     CaughtUp,
-    /// No.
+    /// The voter lags behind the leader.
     Behind,
 }
 
-/// The voters without one.
+/// Returns the voter set with the voter removed.
 ///
 /// # Errors
 /// Those of [`check_add`] up to [`ChangeError::UncommittedVoters`], and last:
@@ -241,8 +242,8 @@ pub fn decide_remove(
     Ok(situation.log.voters.remove_voter(voter)?)
 }
 
-/// Checks whether a voter's entry may be updated now. Returns where to ask the voter what it
-/// supports. That it is a voter at all is checked by [`decide_update`].
+/// Checks whether a voter's entry may be updated now. Returns the endpoint for the `ApiVersions`
+/// request to the voter. [`decide_update`] checks that the replica is a voter at all.
 ///
 /// # Errors
 /// In this order:
@@ -259,25 +260,25 @@ pub fn check_update<'a>(
     endpoint.ok_or_else(|| ChangeError::NoDefaultListener { listener: default_listener.clone() })
 }
 
-/// Where an updated voter set goes.
+/// An updated voter set, and where to store it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[allow(clippy::exhaustive_enums, reason = "released as exhaustive")]
 pub enum UpdatedVoters {
-    /// To the log.
+    /// Append it to the log.
     Write(VoterSet),
-    /// To the leader's memory: at level 0 of `kraft.version` the log has no voters.
+    /// Keep it in the leader's memory: at level 0 of `kraft.version` the log has no voters.
     Keep {
-        /// The voters that were collected so far.
+        /// The leader's current volatile voters.
         expected: VoterSet,
-        /// The same with the updated entry.
+        /// The volatile voters with the updated entry.
         voters: VoterSet,
     },
 }
 
-/// The voters with an updated entry, given which levels the voter supports.
+/// Returns the voter set with an updated entry, given the voter's supported levels.
 ///
-/// `collected` are the static voters with the updates of this epoch, at level 0 of `kraft.version`.
-/// Directory ids are not compared there.
+/// `collected` are the leader's volatile voters at level 0 of `kraft.version`: the static voters
+/// with the updates of this epoch. Directory ids are not compared at that level.
 ///
 /// # Errors
 /// In this order:
@@ -322,26 +323,26 @@ fn check_level(
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[allow(clippy::exhaustive_enums, reason = "released as exhaustive")]
 pub enum UpgradeMode {
-    /// Yes.
+    /// Validate and apply the upgrade.
     Apply,
-    /// No: it is only checked.
+    /// Only validate the upgrade.
     ValidateOnly,
 }
 
-/// What an upgrade does.
+/// The action that an upgrade of `kraft.version` requires.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[allow(clippy::exhaustive_enums, reason = "released as exhaustive")]
 pub enum UpgradeDecision {
     /// Nothing: the level is in effect, or requested already.
     Nothing,
-    /// It writes the level and, if they differ from those of the configuration, the voters.
+    /// Write the level and, if they differ from the static voters, the voters.
     Write {
         /// The voters; `None`: they have not changed.
         voters: Option<VoterSet>,
     },
 }
 
-/// What an upgrade to `level` does, given the voters that the leader has collected in its epoch.
+/// Decides on an upgrade to `level`, given the leader's volatile voters in `collected`.
 ///
 /// # Errors
 /// In this order:

@@ -1,4 +1,4 @@
-//! Why voters, or the level of `kraft.version`, do not change.
+//! The errors of voter changes and of `kraft.version` upgrades.
 
 use crate::error_code::ErrorCode;
 use crate::kraft::voters::{
@@ -8,7 +8,7 @@ use alloc::boxed::Box;
 use thiserror::Error;
 
 /// Why a voter change is rejected or aborted. The response has [`code`](Self::code) and, if it has
-/// a field for it, the message, which is the crate's own.
+/// a message field, this error's message, whose wording is not Kafka's.
 ///
 /// `REQUEST_TIMED_OUT` is Kafka's "try again later".
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
@@ -19,7 +19,7 @@ pub enum ChangeError {
     InconsistentClusterId {
         /// The cluster's id.
         expected: Box<str>,
-        /// The id of the request.
+        /// The cluster id in the request.
         received: Box<str>,
     },
     /// The replica does not lead.
@@ -33,7 +33,7 @@ pub enum ChangeError {
     StaleEpoch {
         /// The replica's epoch.
         epoch: i32,
-        /// The sender's.
+        /// The sender's epoch.
         received: i32,
     },
     /// The sender knows a newer epoch.
@@ -41,10 +41,10 @@ pub enum ChangeError {
     FutureEpoch {
         /// The replica's epoch.
         epoch: i32,
-        /// The sender's.
+        /// The sender's epoch.
         received: i32,
     },
-    /// The key is not a valid voter's: the id is negative, or there is no directory id.
+    /// The voter key is invalid: the id is negative, or there is no directory id.
     #[error("{voter} is no key of a voter")]
     InvalidVoter {
         /// The key.
@@ -58,7 +58,7 @@ pub enum ChangeError {
         /// The highest level.
         max: i16,
     },
-    /// The voter does not have the listener by which replicas talk to each other.
+    /// The voter has no endpoint for the default controller listener.
     #[error("there is no endpoint for listener {listener}")]
     NoDefaultListener {
         /// The listener.
@@ -76,19 +76,19 @@ pub enum ChangeError {
     /// The leader has not committed a record of its own epoch yet.
     #[error("the leader has not committed a record of its epoch yet")]
     HighWatermarkUnknown,
-    /// The level of `kraft.version` does not allow it.
+    /// The level of `kraft.version` does not support voter changes.
     #[error("kraft.version is {}, which has no changes of voters", .level.level())]
     UnsupportedVersion {
         /// The level.
         level: KRaftVersion,
     },
-    /// The voters are static ones, which the log does not hold.
+    /// The voters are static: the log has no voter set.
     #[error("the log does not hold the voters")]
     VotersNotInLog,
     /// The last change is not committed.
     #[error("voters at offset {offset} are not committed: the high watermark is {high_watermark}")]
     UncommittedVoters {
-        /// Where it is.
+        /// The offset of its `VotersRecord`.
         offset: i64,
         /// The high watermark.
         high_watermark: i64,
@@ -145,7 +145,7 @@ pub enum ChangeError {
     /// An upgrade of `kraft.version` is being written.
     #[error("an upgrade of kraft.version is being written")]
     UpgradeUnderWay,
-    /// The change was not done in time. If its record was written it may still be committed.
+    /// The change timed out. If its record was written it may still be committed.
     #[error("the change was not done in time")]
     TimedOut,
     /// The leader resigned. If the change's record was written it may still be committed.
@@ -191,20 +191,20 @@ pub enum UpgradeError {
     /// The replica does not lead.
     #[error("this replica does not lead")]
     NotLeader,
-    /// The caller led in an earlier epoch.
+    /// The caller's epoch is below the leader's epoch.
     #[error("the leader's epoch is {epoch}, later than {received}")]
     StaleEpoch {
         /// The leader's epoch.
         epoch: i32,
-        /// The caller's.
+        /// The caller's epoch.
         received: i32,
     },
-    /// The caller means a later epoch.
+    /// The caller's epoch is above the leader's epoch.
     #[error("the leader's epoch is {epoch}, earlier than {received}")]
     FutureEpoch {
         /// The leader's epoch.
         epoch: i32,
-        /// The caller's.
+        /// The caller's epoch.
         received: i32,
     },
     /// An upgrade to another level was accepted in this epoch.
@@ -213,7 +213,7 @@ pub enum UpgradeError {
         /// That level.
         requested: KRaftVersion,
     },
-    /// The level cannot go down.
+    /// `kraft.version` cannot be downgraded.
     #[error("kraft.version is {} and cannot go down to {}", .current.level(), .requested.level())]
     Downgrade {
         /// The level in the log.
@@ -221,10 +221,10 @@ pub enum UpgradeError {
         /// The requested level.
         requested: KRaftVersion,
     },
-    /// The epoch did not start at level 0, so that no voters were collected in it.
+    /// The leader has no volatile voters, because its epoch did not start at level 0.
     #[error("no voters were collected in this epoch")]
     NothingCollected,
-    /// The collected voters are not those of the configuration: something is wrong on this replica.
+    /// The ids of the volatile voters differ from the static voters: an internal error.
     #[error("the collected voters are not those that are configured")]
     OtherVoters,
     /// A voter does not support the level, or has not reported yet that it does.
@@ -235,7 +235,7 @@ pub enum UpgradeError {
         /// The level.
         level: KRaftVersion,
     },
-    /// A collected voter has no directory id: something is wrong on this replica.
+    /// A volatile voter has no directory id: an internal error.
     #[error("voter {id} has no directory id")]
     NoDirectoryId {
         /// The voter.

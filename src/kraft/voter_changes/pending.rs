@@ -46,15 +46,15 @@ pub(in crate::kraft) struct View<'a> {
     pub(in crate::kraft) now: Monotonic,
 }
 
-/// The changes of voters in one leader's epoch, one at a time. Requests come here when they are
-/// admitted.
+/// The voter changes of one leader's epoch, one at a time. Requests have already passed
+/// `admit_add`, `admit_remove` or `admit_update`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(in crate::kraft) struct Changes {
     timeout_ms: u32,
     lag_max: u64,
     pending: Option<Pending>,
-    /// When an addition or a removal was first rejected because of a change in progress, since one
-    /// was last accepted.
+    /// When a change in progress first blocked an addition or a removal. Cleared when an addition
+    /// or a removal is accepted.
     first_blocked: Option<Monotonic>,
     written: Written,
 }
@@ -64,7 +64,7 @@ pub(in crate::kraft) struct Changes {
 struct Pending {
     /// The request, until its response is sent.
     request: Option<RequestId>,
-    /// The listener at which the response has the leader's address, if it has.
+    /// The listener for the leader's endpoint in the response. Only for `UpdateRaftVoter`.
     listener: Option<ListenerName>,
     timer: Timer,
     stage: Stage,
@@ -78,7 +78,7 @@ enum Stage {
     Writing(Acknowledge),
 }
 
-/// A change that continues when its voter has responded.
+/// A change that continues when its voter has responded to `ApiVersions`.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 enum Probed {
     Add { voter: ReplicaKey, endpoints: Endpoints, acknowledge: Acknowledge },
@@ -90,8 +90,8 @@ enum Probed {
 /// It outlives the change that it belongs to: the record of a change that has timed out may still
 /// be on its way to the log.
 ///
-/// `Deviation:` Kafka does not track it, and may write a voter set after it that differs in two
-/// voters.
+/// `Deviation:` Kafka does not track this record, and may follow it with a voter set that differs
+/// in two voters.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 enum Written {
     Nothing,
@@ -110,8 +110,8 @@ impl Probed {
 }
 
 impl Pending {
-    /// Whether an addition or a removal may preempt it: nothing of it is written, and the replica
-    /// that requested it for itself will retry.
+    /// Whether an addition or a removal may preempt this change: it has written nothing yet, and
+    /// the replica that requested it for itself will retry.
     const fn is_preemptible(&self) -> bool {
         let Stage::Probing(probed) = &self.stage else { return false };
         matches!(probed, Probed::Update(_) | Probed::Add { acknowledge: Acknowledge::Appended, .. })
@@ -119,8 +119,8 @@ impl Pending {
 }
 
 impl Changes {
-    /// No change, at the start of an epoch. `lag_max` is how many records a new voter may be behind
-    /// the leader.
+    /// Creates the state for a new epoch, with no change in progress. `lag_max` is the maximum lag
+    /// of a new voter, in records.
     pub(in crate::kraft) const fn new(timeout_ms: u32, lag_max: u64) -> Self {
         let written = Written::Nothing;
         Self { timeout_ms, lag_max, pending: None, first_blocked: None, written }
@@ -147,7 +147,7 @@ impl Changes {
         }
     }
 
-    /// Adds a voter: unless [`check_add`] refuses, it is probed at `endpoint` with `ApiVersions`.
+    /// Adds a voter: unless [`check_add`] fails, it is probed at `endpoint` with `ApiVersions`.
     pub(in crate::kraft) fn add(
         &mut self,
         request: RequestId,
@@ -168,7 +168,7 @@ impl Changes {
         self.probe(request, None, probed, endpoint, view, sink);
     }
 
-    /// Removes a voter: unless [`decide_remove`] refuses, the other voters are written.
+    /// Removes a voter: unless [`decide_remove`] fails, the remaining voters are written.
     pub(in crate::kraft) fn remove(
         &mut self,
         request: RequestId,
@@ -220,8 +220,8 @@ impl Changes {
         }
     }
 
-    /// A probe has completed or failed. Returns the next state of the connection. Does nothing if
-    /// no probe is pending.
+    /// Handles the outcome of a probe. Returns the next state of the connection. Does nothing if no
+    /// probe is pending.
     pub(in crate::kraft) fn probed(
         &mut self,
         outcome: ProbeOutcome,
@@ -248,7 +248,7 @@ impl Changes {
         connection
     }
 
-    /// The probed node is a broker.
+    /// Fails the change in progress, because the probed node is a broker.
     pub(in crate::kraft) fn probed_broker(
         &mut self,
         leader: &Leader,
@@ -296,7 +296,8 @@ impl Changes {
         let key = voter.key;
         let situation = self.situation(self.pending(), View { leader, log, now });
         match decide_update(&situation, leader.volatile_voters(), voter, supported)? {
-            // While it waits for its response the voter does not fetch, and the commit may need it.
+            // Acknowledge on append: the voter does not fetch while it waits for the response, and
+            // the commit may need its fetch.
             UpdatedVoters::Write(voters) => {
                 self.write(voters, Acknowledge::Appended, leader, sink);
             }
@@ -305,7 +306,7 @@ impl Changes {
                 self.finish(Ok(()), leader, sink);
             }
         }
-        // It cannot fail: the leader's own id is refused when the request comes.
+        // Cannot fail: an update with the leader's own id is rejected on arrival.
         let _ = leader.heard_from(key, now);
         Ok(())
     }
@@ -325,8 +326,8 @@ impl Changes {
         }
     }
 
-    /// Upgrades `kraft.version` to `level` for a caller that led in `epoch`. Returns whether there
-    /// is something to upgrade.
+    /// Upgrades `kraft.version` to `level`; `epoch` is the caller's leader epoch. Returns whether
+    /// an upgrade is needed.
     pub(in crate::kraft) fn upgrade(
         &mut self,
         epoch: i32,
@@ -354,7 +355,7 @@ impl Changes {
         Ok(true)
     }
 
-    /// The offset of the queued voters record is known.
+    /// Records the offset of the queued voters record.
     pub(in crate::kraft) fn appended(
         &mut self,
         offset: i64,
@@ -368,10 +369,10 @@ impl Changes {
         }
     }
 
-    /// The high watermark has moved. A leader that is not among the committed voters is to resign.
+    /// Handles a new high watermark. A leader that is not among the committed voters must resign.
     ///
-    /// `Deviation:` in Kafka that happens only when a removal that has not timed out is committed,
-    /// and the leader of a late one continues forever.
+    /// `Deviation:` Kafka's leader resigns only if its removal is committed before the request
+    /// times out. After a later commit it stays leader forever.
     pub(in crate::kraft) fn high_watermark_moved(
         &mut self,
         leader: &mut Leader,
@@ -392,13 +393,13 @@ impl Changes {
         }
     }
 
-    /// The leader resigns, so the change in progress fails.
+    /// Fails the change in progress, because the leader resigns.
     pub(in crate::kraft) fn close(&mut self, leader: &Leader, sink: &mut impl EffectSink) {
         self.finish(Err(ChangeError::LeadershipLost), leader, sink);
     }
 
-    /// Whether a change in progress blocks an addition or a removal. A preemptible one does not if
-    /// an addition or a removal was rejected before, even because of an earlier change.
+    /// Whether a change in progress blocks an addition or a removal. A preemptible change does not
+    /// block if an addition or a removal was rejected before, even because of an earlier change.
     fn blocking_change(&self, now: Monotonic) -> PendingChange {
         let is_preemptible = self.pending.as_ref().is_some_and(Pending::is_preemptible);
         if is_preemptible && self.first_blocked.is_some_and(|before| before < now) {
@@ -408,7 +409,7 @@ impl Changes {
         }
     }
 
-    /// Refuses an addition or a removal.
+    /// Rejects an addition or a removal.
     fn reject(
         &mut self,
         request: RequestId,
@@ -422,13 +423,13 @@ impl Changes {
         sink.respond(request, Err(error), None);
     }
 
-    /// An addition or a removal is accepted, and preempts a change that is still in progress.
+    /// Fails the change in progress, if any, in favour of an accepted addition or removal.
     fn preempt(&mut self, leader: &Leader, sink: &mut impl EffectSink) {
         self.first_blocked = None;
         self.finish(Err(ChangeError::ChangePending), leader, sink);
     }
 
-    /// The log's voters count as if the last record were in the log.
+    /// Builds the inputs of a decision, as if this leader's last voters record were in the log.
     fn situation<'a>(&self, pending: PendingChange, view: View<'a>) -> Situation<'a> {
         let View { leader, log, .. } = view;
         let (pending, offset) = match self.written {
@@ -500,7 +501,7 @@ impl Changes {
         }
     }
 
-    /// The change in progress is over.
+    /// Ends the change in progress with this result.
     fn finish(
         &mut self,
         result: Result<(), ChangeError>,
@@ -511,7 +512,7 @@ impl Changes {
         self.pending = None;
     }
 
-    /// Responds to the request of the change in progress, unless that has happened.
+    /// Responds to the request of the change in progress, unless the response was already sent.
     fn respond_pending(
         &mut self,
         result: Result<(), ChangeError>,

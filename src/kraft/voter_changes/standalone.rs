@@ -41,15 +41,15 @@ impl ChangeConfig {
     }
 
     /// `controller.quorum.request.timeout.ms`: how long a change may take from the request to its
-    /// commit. 2,000 by default. As in Kafka, the timeout of the request itself plays no part.
+    /// commit. 2,000 by default. As in Kafka, the timeout in the request is ignored.
     #[must_use]
     pub fn with_request_timeout_ms(mut self, ms: u32) -> Self {
         self.request_timeout_ms = ms;
         self
     }
 
-    /// How many records a new voter may be behind the leader. Any number by default, as in Kafka
-    /// (KAFKA-19933); but a voter that lags far delays commits until it has caught up.
+    /// The maximum lag of a new voter, in records. Unlimited by default, as in Kafka (KAFKA-19933);
+    /// but a voter that lags far delays commits until it has caught up.
     #[must_use]
     pub fn with_lag_max(mut self, records: u64) -> Self {
         self.lag_max = records;
@@ -73,7 +73,7 @@ pub struct ProbeId(u64);
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct AppendId(u64);
 
-/// What the host does for a change of voters, in the order in which the effects come.
+/// An action that the host executes for a voter change. Execute the effects in order.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[must_use = "an effect is to be carried out"]
 #[non_exhaustive]
@@ -88,8 +88,9 @@ pub enum ChangeEffect {
         /// Its address.
         endpoint: Endpoint,
     },
-    /// Queue one control batch of these records for the log, behind what is queued. The offset of
-    /// the last record goes to [`VoterChanges::appended`]. A leader that cannot append it resigns.
+    /// Queue one control batch of these records for the log, after all queued batches. Pass the
+    /// offset of the last record to [`VoterChanges::appended`]. A leader that cannot append the
+    /// batch resigns.
     Append {
         /// The append's id.
         id: AppendId,
@@ -99,9 +100,9 @@ pub enum ChangeEffect {
     },
     /// Respond to a request.
     Answer {
-        /// The id under which the host passed it in.
+        /// The id that the host passed in with the request.
         request: RequestId,
-        /// Whether the voters have changed.
+        /// The result of the voter change.
         result: Result<(), ChangeError>,
         /// The leader. Only for `UpdateRaftVoter`.
         leader: Option<CurrentLeader>,
@@ -129,9 +130,9 @@ pub enum ProbeOutcome {
 #[must_use]
 #[allow(clippy::exhaustive_enums, reason = "released as exhaustive")]
 pub enum Connection {
-    /// It is free.
+    /// The connection is ready for the next request.
     Free,
-    /// It backs off before the next request.
+    /// The connection backs off before the next request.
     BackOff,
 }
 
@@ -208,9 +209,10 @@ impl EffectSink for Queue {
 /// | added or removed, written | 7 | | | success | 7 | 6 |
 /// | updated, written and acknowledged | 7 | | | over | over | over |
 ///
-/// Numbers are codes of [`ErrorCode`]. In the first column they are the response to the new
-/// request. In the others they end the change, and are the response to its request unless that was
-/// sent before. A record that was written stays in the log.
+/// Numbers are codes of [`ErrorCode`]: 6 is `NOT_LEADER_OR_FOLLOWER`, 7 `REQUEST_TIMED_OUT`, 42
+/// `INVALID_REQUEST` and 127 `VOTER_NOT_FOUND`. Under "a request arrives" they are the response to
+/// the new request. In the other columns they end the change, and are the response to its request
+/// unless that was sent before. A record that was written stays in the log.
 ///
 /// ```
 /// use kafka_coordination::kraft::message::{Acknowledge, AddVoter};
@@ -281,16 +283,16 @@ impl EffectSink for Queue {
 ///
 /// # Preemption
 ///
-/// `UpdateRaftVoter` is that of the release after 4.4 (KAFKA-20661): the leader first probes the
-/// voter at its new endpoint, and that counts as a change in progress. A voter of 4.4 that cannot
-/// be reached there repeats its update as soon as the last one fails.
+/// `UpdateRaftVoter` behaves as in the Kafka release after 4.4 (KAFKA-20661): the leader first
+/// probes the voter at its new endpoint, and that counts as a change in progress. A Kafka 4.4 voter
+/// that cannot be reached there retries its update as soon as the last one fails.
 ///
 /// Therefore an update whose voter is still being probed blocks an addition or a removal only once.
-/// The next one preempts the update, which fails with code 7, and its voter retries. The same holds
-/// for a replica that adds itself
+/// The next addition or removal preempts the update, which fails with `REQUEST_TIMED_OUT`, and its
+/// voter retries. The same holds for a replica that adds itself
 /// ([`Acknowledge::Appended`](crate::kraft::message::Acknowledge::Appended)).
 ///
-/// `Deviation:` Kafka refuses the next one too.
+/// `Deviation:` Kafka rejects the next addition or removal too.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct VoterChanges {
     config: ChangeConfig,
@@ -300,7 +302,7 @@ pub struct VoterChanges {
 }
 
 impl VoterChanges {
-    /// No change, at the start of an epoch.
+    /// Creates the state for a new epoch, with no change in progress.
     pub const fn new(config: ChangeConfig) -> Self {
         let changes = Changes::new(config.request_timeout_ms, config.lag_max);
         Self { config, is_shutting_down: false, changes, queue: Queue::new() }
@@ -311,10 +313,9 @@ impl VoterChanges {
         self.queue.effects.pop_front()
     }
 
-    /// Handles a request to add a voter. Unless it is refused, the voter is probed with
-    /// `ApiVersions`.
+    /// Handles an `AddRaftVoter`. Unless it is rejected, the voter is probed with `ApiVersions`.
     ///
-    /// It is refused with the first of these that applies: [`ChangeError::InconsistentClusterId`],
+    /// It is rejected with the first of these that applies: [`ChangeError::InconsistentClusterId`],
     /// [`ShuttingDown`](ChangeError::ShuttingDown), [`InvalidVoter`](ChangeError::InvalidVoter),
     /// [`NoDefaultListener`](ChangeError::NoDefaultListener),
     /// [`ChangePending`](ChangeError::ChangePending),
@@ -340,10 +341,10 @@ impl VoterChanges {
         }
     }
 
-    /// Handles a request to remove a voter, which may be the leader. Unless it is refused, the
-    /// other voters are written.
+    /// Handles a `RemoveRaftVoter`, which may name the leader. Unless it is rejected, the remaining
+    /// voters are written.
     ///
-    /// It is refused as an addition is, except that no listener is needed.
+    /// It is validated like an addition, except that no listener is needed.
     pub fn remove_voter(
         &mut self,
         request: RequestId,
@@ -360,10 +361,10 @@ impl VoterChanges {
         }
     }
 
-    /// Handles a voter's update of its own entry. Unless it is refused, the voter is probed at its
-    /// new endpoint with `ApiVersions`, as in the release after 4.4 (KAFKA-20661).
+    /// Handles an `UpdateRaftVoter`. Unless it is rejected, the voter is probed at its new endpoint
+    /// with `ApiVersions`, as in the Kafka release after 4.4 (KAFKA-20661).
     ///
-    /// `Deviation:` the leader's own id is refused as an invalid request. It terminates Kafka.
+    /// `Deviation:` the leader's own id is rejected as an invalid request. It terminates Kafka.
     pub fn update_voter(
         &mut self,
         request: RequestId,
@@ -388,7 +389,7 @@ impl VoterChanges {
 
     /// Handles the outcome of a probe. Returns the next state of the probe's connection.
     ///
-    /// An outcome that is not waited for is ignored: the change is over, or continues already.
+    /// An unexpected outcome is ignored: the change has ended, or is past its probe.
     pub fn probed(
         &mut self,
         id: ProbeId,
@@ -404,8 +405,8 @@ impl VoterChanges {
         self.changes.probed(outcome, leader, log, now, &mut self.queue)
     }
 
-    /// A broker has responded to a probe, so the change is rejected. An unexpected response is
-    /// ignored.
+    /// Reports that a broker has responded to a probe, so the change is rejected. An unexpected
+    /// response is ignored.
     ///
     /// `Deviation:` Kafka accepts any node that has `kraft.version` as a voter. A broker never
     /// votes, and the quorum waits for it (KAFKA-19021, KAFKA-21771).
@@ -416,20 +417,20 @@ impl VoterChanges {
         self.changes.probed_broker(leader, now, &mut self.queue);
     }
 
-    /// The voters record of this append is queued, and its last offset is known. Any other append
-    /// is ignored.
+    /// Reports the last offset of a queued append. Ignored unless it is the append of the latest
+    /// voters record.
     pub fn appended(&mut self, id: AppendId, offset: i64, leader: &Leader) {
         if self.queue.append.take_if(|awaited| *awaited == id).is_some() {
             self.changes.appended(offset, leader, &mut self.queue);
         }
     }
 
-    /// The high watermark has moved. Call this before completing the delayed fetches that wait for
-    /// it.
+    /// Reports that the high watermark has moved. Call this before completing the delayed fetches
+    /// that wait for it.
     ///
-    /// `Deviation:` a leader that is not among the committed voters is to resign. In Kafka that
-    /// happens only when a removal that has not timed out is committed, and the leader of a late
-    /// one continues forever.
+    /// `Deviation:` a leader that is not among the committed voters must resign. Kafka's leader
+    /// resigns only if its removal is committed before the request times out. After a later commit
+    /// it stays leader forever.
     pub fn high_watermark_moved(&mut self, leader: &mut Leader, log: LogVoters<'_>) {
         self.changes.high_watermark_moved(leader, log, &mut self.queue);
     }
@@ -455,9 +456,9 @@ impl VoterChanges {
         self.changes.expire(leader, now, &mut self.queue);
     }
 
-    /// Upgrades `kraft.version` to `level` for a caller that led in `epoch`. Returns whether there
-    /// is something to upgrade. An effect writes it, and it counts when it is in the log. The high
-    /// watermark need not be known.
+    /// Upgrades `kraft.version` to `level`; `epoch` is the caller's leader epoch. Returns whether
+    /// an upgrade is needed. An `Append` effect writes it, and it takes effect once it is in the
+    /// log. The high watermark need not be known.
     ///
     /// # Errors
     /// In this order: [`UpgradeError::StaleEpoch`], [`FutureEpoch`](UpgradeError::FutureEpoch),
@@ -478,13 +479,13 @@ impl VoterChanges {
         self.changes.upgrade(epoch, level, mode, leader, log, &mut self.queue)
     }
 
-    /// The leader is about to shut down and accepts no more requests.
+    /// Reports that the leader is about to shut down, so that further requests are rejected.
     pub fn shut_down(&mut self) {
         self.is_shutting_down = true;
     }
 
-    /// The leader resigns, so the change in progress fails. Drop a record that was queued and not
-    /// appended.
+    /// Fails the change in progress, because the leader resigns. The host must drop any record that
+    /// was queued and not appended.
     pub fn close(&mut self, leader: &Leader) {
         self.changes.close(leader, &mut self.queue);
     }

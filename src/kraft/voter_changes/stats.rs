@@ -3,7 +3,7 @@
 use super::ChangeError;
 
 /// The metrics of [`VoterChanges`](super::VoterChanges). Counters start at 0 with the leader's
-/// epoch. A request that is refused at once counts in none of them.
+/// epoch. A request that is rejected at once counts in none of them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ChangeStats {

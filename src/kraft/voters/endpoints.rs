@@ -1,4 +1,4 @@
-//! Where a replica listens: names of listeners, hosts and ports.
+//! The endpoints of a replica: listener names, hosts and ports.
 
 use crate::sort::sort_by;
 use alloc::string::String;
@@ -23,7 +23,7 @@ pub struct Endpoint {
 }
 
 impl Endpoint {
-    /// The listener with this name, which is taken as it is, at `host:port`.
+    /// The listener with this name at `host:port`. The name is not normalised.
     pub fn new(listener: impl Into<ListenerName>, host: impl Into<Host>, port: u16) -> Self {
         Self { listener: listener.into(), host: host.into(), port }
     }
@@ -57,7 +57,7 @@ impl Endpoints {
         Self::default()
     }
 
-    /// These endpoints, with the names as they are. Of several with one name the last stays.
+    /// Collects these endpoints without normalising their names. For duplicate names the last wins.
     ///
     /// O(n log n).
     pub fn new(endpoints: impl IntoIterator<Item = Endpoint>) -> Self {
@@ -65,7 +65,7 @@ impl Endpoints {
     }
 
     /// The endpoints of a request or a `VotersRecord`, given as name, host and port. Names are
-    /// upper-cased, and of several with one name the last stays.
+    /// upper-cased, and for duplicate names the last wins.
     ///
     /// These requests are `BeginQuorumEpoch`, `EndQuorumEpoch`, `AddRaftVoter` and
     /// `UpdateRaftVoter`.
@@ -81,7 +81,7 @@ impl Endpoints {
         endpoints.into_iter().map(endpoint).collect()
     }
 
-    /// As [`new`](Self::new), for `count` endpoints. `endpoint` makes the one at each index.
+    /// As [`new`](Self::new), for `count` endpoints. `endpoint` builds the endpoint at each index.
     pub(in crate::kraft) fn try_new<E>(
         count: usize,
         mut endpoint: impl FnMut(usize) -> Result<Endpoint, E>,
@@ -93,8 +93,8 @@ impl Endpoints {
         (0..count).map(endpoint).collect()
     }
 
-    /// The leader's address in a response, whose nodes are given as id, host and port. It is that
-    /// of the listener by which the response came. Empty if the leader is not among them.
+    /// The leader's endpoint in a response, whose nodes are given as id, host and port. `listener`
+    /// is the listener that the request was sent to. Empty if the leader is not among the nodes.
     ///
     /// These responses are those of `Vote`, `Fetch`, `FetchSnapshot`, `BeginQuorumEpoch` and
     /// `EndQuorumEpoch`.
@@ -137,12 +137,12 @@ impl Endpoints {
         self.entries.iter()
     }
 
-    /// How many there are.
+    /// The number of endpoints.
     pub fn len(&self) -> usize {
         self.entries.len()
     }
 
-    /// Whether there are none.
+    /// Whether there are no endpoints.
     pub fn is_empty(&self) -> bool {
         self.entries.is_empty()
     }
@@ -182,13 +182,13 @@ impl<'a> IntoIterator for &'a Endpoints {
 
 /// The name of a listener, such as `CONTROLLER`; cloning shares it, in O(1).
 ///
-/// Names are compared as they are. Those that come in requests and records are upper-cased first,
-/// by [`normalised`](Self::normalised). Kafka: `ListenerName`.
+/// Names are compared case-sensitively. Names from requests and records are upper-cased first, by
+/// [`normalised`](Self::normalised). Kafka: `ListenerName`.
 #[derive(Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct ListenerName(Arc<str>);
 
 impl ListenerName {
-    /// The name as it is given.
+    /// The name, without normalisation.
     pub fn new(name: impl Into<Arc<str>>) -> Self {
         Self(name.into())
     }
@@ -196,9 +196,9 @@ impl ListenerName {
     /// The upper-cased name.
     ///
     /// # Errors
-    /// [`BlankListenerName`] if nothing but spaces and control characters is in it.
+    /// [`BlankListenerName`] if the name has only spaces and control characters.
     pub fn normalised(name: &str) -> Result<Self, BlankListenerName> {
-        // Java's `trim` takes off every character up to the space.
+        // Java's `trim` removes all characters up to U+0020.
         if name.chars().all(|character| character <= ' ') {
             return Err(BlankListenerName);
         }
@@ -248,7 +248,7 @@ impl From<&str> for ListenerName {
 /// A host as it was configured: a name or an address, never resolved; cloning shares it, in O(1).
 ///
 /// Hosts that differ only in the case of letters are equal, as in Kafka (`InetSocketAddress`). A
-/// name and its address, or two strings of one address, are not.
+/// name and its address, or two spellings of one address, are not.
 #[derive(Clone)]
 pub struct Host(Arc<str>);
 
@@ -269,7 +269,7 @@ impl Host {
             if letter.is_ascii() {
                 return letter.to_ascii_lowercase();
             }
-            // Java looks at one letter at a time: one that becomes several stays as it is.
+            // Java maps one character at a time, so one that expands to several is unchanged.
             let upper = only(letter.to_uppercase()).unwrap_or(letter);
             only(upper.to_lowercase()).unwrap_or(upper)
         })

@@ -1,4 +1,4 @@
-//! The identity of a replica: its id and that of its metadata log directory.
+//! The identity of a replica: its node id and the id of its metadata log directory.
 
 use crate::id_text;
 use crate::random::Random;
@@ -12,7 +12,7 @@ use uuid::Uuid;
 /// A replica's id and, if it is known, the id of its metadata log directory (KIP-853; Kafka:
 /// `ReplicaKey`).
 ///
-/// Equality and order take both ids. [`matches`](Self::matches) checks whether a replica *is* the
+/// Equality and ordering use both ids. [`matches`](Self::matches) checks whether a replica *is* the
 /// one that a voter set or a vote names; it is not symmetric.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[allow(clippy::exhaustive_structs, reason = "released as exhaustive")]
@@ -88,11 +88,11 @@ impl fmt::Display for ReplicaKey {
     }
 }
 
-/// The id of a metadata log directory (KIP-853): a replica that restarts with an empty disk has
-/// another one, and so is another voter.
+/// The id of a metadata log directory (KIP-853): a replica that restarts with an empty disk has a
+/// new directory id, and so is a different voter.
 ///
 /// Kafka: the `directory.id` of `meta.properties`. The all-zero id stands for "none" everywhere, so
-/// it cannot be one of these.
+/// it is not a valid `DirectoryId`.
 ///
 /// Ordered as Kafka orders UUIDs: by the two halves, each a *signed* number.
 ///
@@ -116,8 +116,7 @@ impl DirectoryId {
         }
     }
 
-    /// The id with these bytes, in the order in which they travel on the wire; `None` if they are
-    /// all zero.
+    /// The id with these bytes, in wire order; `None` if they are all zero.
     pub const fn from_bytes(bytes: [u8; 16]) -> Option<Self> {
         Self::from_u128(u128::from_be_bytes(bytes))
     }
@@ -127,7 +126,7 @@ impl DirectoryId {
         Self::from_u128(uuid.as_u128())
     }
 
-    /// A new id, as Kafka makes them: a random UUID (version 4) whose string does not start with
+    /// Generates an id as Kafka does: a random UUID (version 4) whose string does not start with
     /// `-`, which a command line would take for an option.
     pub fn random(random: &mut (impl Random + ?Sized)) -> Self {
         Self(id_text::random(random))
@@ -138,7 +137,7 @@ impl DirectoryId {
         self.0.get()
     }
 
-    /// The id's bytes, in the order in which they travel on the wire.
+    /// The id's bytes, in wire order.
     pub const fn to_bytes(self) -> [u8; 16] {
         self.as_u128().to_be_bytes()
     }
@@ -202,13 +201,13 @@ impl fmt::Debug for DirectoryId {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum ParseDirectoryIdError {
-    /// The string has neither 22 characters nor those and two of padding.
+    /// The string is not 22 characters long, not counting an optional `==` of padding.
     #[error("a directory id has {} characters, not {length}", id_text::LEN)]
     Length {
-        /// How many bytes it has.
+        /// The string's length in bytes.
         length: usize,
     },
-    /// A byte is not of the alphabet of URL-safe base64.
+    /// A byte is not in the URL-safe base64 alphabet.
     #[error("byte {byte:#04x} at {position} is not URL-safe base64")]
     Character {
         /// The byte.
@@ -224,8 +223,8 @@ pub enum ParseDirectoryIdError {
     Zero,
 }
 
-/// Reads what Kafka reads: base64 with or without padding; bits of the last character that are
-/// beyond the id are skipped.
+/// Accepts what Kafka accepts: base64 with or without padding. The excess bits of the last
+/// character are ignored.
 impl FromStr for DirectoryId {
     type Err = ParseDirectoryIdError;
 

@@ -7,10 +7,10 @@ use thiserror::Error;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, PartialOrd, Ord)]
 #[non_exhaustive]
 pub enum KRaftVersion {
-    /// Level 0: the voters are those of the configuration (KIP-595).
+    /// Level 0: static voters, from the configuration (KIP-595).
     #[default]
     V0,
-    /// Level 1: the voters are those of the last voters record, and can change (KIP-853).
+    /// Level 1: dynamic voters, from the log's last `VotersRecord` (KIP-853).
     V1,
 }
 
@@ -18,10 +18,10 @@ impl KRaftVersion {
     /// The feature's name.
     pub const FEATURE_NAME: &'static str = "kraft.version";
 
-    /// The highest level there is.
+    /// The highest known level.
     pub const LATEST: Self = Self::V1;
 
-    /// The level with this number.
+    /// The version with this feature level.
     ///
     /// # Errors
     /// [`UnknownKRaftVersion`].
@@ -33,7 +33,8 @@ impl KRaftVersion {
         }
     }
 
-    /// The level's number.
+    /// The feature level.
+    #[doc(alias = "featureLevel")]
     pub const fn level(self) -> i16 {
         match self {
             Self::V0 => 0,
@@ -51,7 +52,7 @@ impl KRaftVersion {
         self.level()
     }
 
-    /// The number of the metadata version from which on this level is the default.
+    /// The first `metadata.version` level at which this level is the default.
     pub const fn bootstrap_metadata_version(self) -> i16 {
         match self {
             Self::V0 => 7,
@@ -60,7 +61,7 @@ impl KRaftVersion {
     }
 }
 
-/// Writes the number.
+/// Writes the feature level.
 impl fmt::Display for KRaftVersion {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         fmt::Display::fmt(&self.level(), f)
@@ -72,7 +73,7 @@ impl fmt::Display for KRaftVersion {
 #[error("kraft.version {level} is not known")]
 #[allow(clippy::exhaustive_structs, reason = "released as exhaustive")]
 pub struct UnknownKRaftVersion {
-    /// The level's number.
+    /// The feature level.
     pub level: i16,
 }
 
@@ -84,7 +85,7 @@ pub struct SupportedVersions {
 }
 
 impl SupportedVersions {
-    /// Level 0 alone: what is assumed of static voters.
+    /// Only level 0, which is assumed for static voters.
     pub const ONLY_V0: Self = Self { min: 0, max: 0 };
 
     /// All levels that this crate knows: 0 and 1.
@@ -111,7 +112,7 @@ impl SupportedVersions {
         self.max
     }
 
-    /// Whether the level is among them.
+    /// Whether the range contains the level.
     pub const fn contains(self, version: KRaftVersion) -> bool {
         self.min <= version.level() && version.level() <= self.max
     }

@@ -17,7 +17,7 @@ use thiserror::Error;
 pub struct VoterNode {
     /// The voter's key.
     pub key: ReplicaKey,
-    /// Where its controller listeners are.
+    /// The endpoints of its controller listeners.
     pub endpoints: Endpoints,
     /// The levels of `kraft.version` that it supports.
     pub supported_versions: SupportedVersions,
@@ -34,8 +34,8 @@ impl VoterNode {
 /// `VoterSet`.
 ///
 /// An empty set means that the voters are unknown. Ids are unique: a replica that restarts with
-/// another directory must be removed and added. A set never changes. The operations return another
-/// one, in O(n), which shares the endpoints with the old one.
+/// another directory must be removed and added. A set is immutable. The operations return a new
+/// set, in O(n), which shares the endpoints with the old one.
 ///
 /// ```
 /// use kafka_coordination::kraft::voters::{
@@ -67,18 +67,18 @@ pub struct VoterSet {
 }
 
 impl VoterSet {
-    /// No voter.
+    /// The empty set.
     pub fn empty() -> Self {
         Self::default()
     }
 
-    /// The set of these voters. Of several with one id the last stays. O(n log n).
+    /// The set of these voters. For duplicate ids the last wins. O(n log n).
     pub fn new(voters: impl IntoIterator<Item = VoterNode>) -> Self {
         voters.into_iter().collect()
     }
 
-    /// The static voters of a configuration, as id, host and port: without directory ids, each at
-    /// one listener, and with level 0 alone.
+    /// The static voters of a configuration, given as id, host and port. Each has no directory id,
+    /// has one listener, and supports only level 0.
     pub fn from_addresses<H: Into<Host>>(
         listener: &ListenerName,
         addresses: impl IntoIterator<Item = (i32, H, u16)>,
@@ -91,17 +91,17 @@ impl VoterSet {
         addresses.into_iter().map(voter).collect()
     }
 
-    /// How many voters there are.
+    /// The number of voters.
     pub fn len(&self) -> usize {
         self.voters.len()
     }
 
-    /// Whether there is none.
+    /// Whether the set has no voters.
     pub fn is_empty(&self) -> bool {
         self.voters.is_empty()
     }
 
-    /// How many voters are a majority.
+    /// The number of voters that form a majority.
     pub fn majority(&self) -> usize {
         self.len() / 2 + 1
     }
@@ -131,7 +131,7 @@ impl VoterSet {
         self.get(id).map(|voter| voter.endpoints.clone()).unwrap_or_default()
     }
 
-    /// Where the voter with this id is reached by this listener.
+    /// The endpoint of the voter with this id for this listener.
     pub fn endpoint(&self, id: i32, listener: &ListenerName) -> Option<&Endpoint> {
         self.get(id)?.endpoints.get(listener)
     }
@@ -170,11 +170,12 @@ impl VoterSet {
         Ok(self.replaced(index..index, Some(&voter)))
     }
 
-    /// The set without a voter. The key must be exactly that of the set: with the same directory
-    /// id, or without one as well.
+    /// The set without a voter. The key must equal the voter's key exactly: the same directory id,
+    /// or none in both.
     ///
     /// # Errors
-    /// [`VoterChangeError::NotFound`]; [`VoterChangeError::OnlyVoter`]: the last voter stays.
+    /// [`VoterChangeError::NotFound`]; [`VoterChangeError::OnlyVoter`]: the last voter cannot be
+    /// removed.
     pub fn remove_voter(&self, key: &ReplicaKey) -> Result<Self, VoterChangeError> {
         let Some(index) = self.index(key.id) else { return Err(self.not_found(key)) };
         if self.voters.get(index).is_none_or(|voter| voter.key != *key) {
@@ -198,7 +199,7 @@ impl VoterSet {
     }
 
     /// As [`update_voter`](Self::update_voter), whatever directory id the old entry has. At
-    /// `kraft.version` 0 no voters record has directory ids.
+    /// `kraft.version` 0 the static voters have no directory ids.
     ///
     /// # Errors
     /// [`VoterChangeError::NotFound`] if the id is not in the set.
@@ -213,17 +214,17 @@ impl VoterSet {
 
     /// Whether every majority of this set has a voter in common with every majority of the other
     /// one. Only then may one set follow the other: otherwise an epoch could have two leaders, or a
-    /// committed record be lost. Keys are compared whole. An empty set has no majority, so it
-    /// overlaps every other set.
+    /// committed record be lost. Keys are compared with their directory ids. An empty set has no
+    /// majority, so it overlaps every other set.
     ///
-    /// Adding one voter or removing one always keeps it. O(n).
+    /// Adding one voter or removing one always keeps the overlap. O(n).
     ///
     /// `Deviation:` Kafka, which uses this only for a log message, reports an overlap when a voter
-    /// is replaced in one step, and none when two voters are added to two.
+    /// is replaced in one step, and none when two voters are added to a set of two.
     pub fn has_overlapping_majority(&self, other: &Self) -> bool {
         let common =
             self.iter().filter(|v| other.get(v.key.id).is_some_and(|o| o.key == v.key)).count();
-        // At least so many voters of a majority are among the common ones.
+        // The minimum number of common voters in a majority of a set.
         let least = |set: &Self| set.majority().saturating_sub(set.len().saturating_sub(common));
         least(self) + least(other) > common
     }
@@ -301,7 +302,7 @@ pub enum VoterChangeError {
     Duplicate {
         /// The new voter.
         key: ReplicaKey,
-        /// The voter of the set.
+        /// The existing voter with that id.
         voter: ReplicaKey,
     },
     /// The voter is not in the set.
