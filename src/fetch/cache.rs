@@ -130,9 +130,9 @@ impl FetchCache {
             self.stats.topic_id_error += 1;
             return refused(request, ErrorCode::FetchSessionTopicIdError);
         }
-        let has_lists = !request.topics.is_empty() || !request.forgotten.is_empty();
+        let has_changes = !request.topics.is_empty() || !request.forgotten.is_empty();
         let mut has_grown = false;
-        if has_lists || session.cached_size == 0 {
+        if has_changes || session.cached_size == 0 {
             let Some(has_added) = self.update(key, request, names) else {
                 let closed = self.remove(key, Removal::Closed);
                 return FetchContext::sessionless(request, names, self.config.hash_seed, closed);

@@ -76,7 +76,7 @@ impl FetchCache {
             }
             order.renew(id, &mut session.eviction_key, session.last_used);
         }
-        let (id, reason) = order.displaced(is_privileged, size)?;
+        let (id, reason) = order.victim_by_priority(is_privileged, size)?;
         Some((self.sessions.find(id)?, reason))
     }
 
@@ -223,7 +223,7 @@ impl EvictionOrder {
     }
 
     /// The session that a new session with this privilege and size evicts if no session is stale.
-    pub(super) fn displaced(
+    pub(super) fn victim_by_priority(
         &self,
         is_privileged: bool,
         size: u32,

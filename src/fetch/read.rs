@@ -283,10 +283,10 @@ pub fn response_topics<T>(
     let mut topics: Vec<ResponseTopic<T>> = Vec::new();
     let included = reads.iter().zip(found).filter(|(read, _)| read.is_included());
     for (_, (id, name, partition)) in included {
-        let is_open = |last: &&mut ResponseTopic<T>| {
+        let is_same_topic = |last: &&mut ResponseTopic<T>| {
             if version >= FIRST_VERSION_WITH_TOPIC_IDS { last.id == id } else { last.name == name }
         };
-        match topics.last_mut().filter(is_open) {
+        match topics.last_mut().filter(is_same_topic) {
             Some(topic) => topic.partitions.push(partition),
             None => topics.push(ResponseTopic { id, name, partitions: alloc::vec![partition] }),
         }

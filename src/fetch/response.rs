@@ -294,15 +294,15 @@ impl Sizes {
 
     /// The extra bytes that a length or count takes, compared with a value below 127.
     #[inline]
-    const fn longer(self, length: u64) -> u64 {
-        if self.is_flexible && length > 126 { compact(length) - 1 } else { 0 }
+    const fn extra_length_bytes(self, length: u64) -> u64 {
+        if self.is_flexible && length > 126 { compact_length_size(length) - 1 } else { 0 }
     }
 
     /// The size of the rarely set fields.
     #[cold]
     fn rare_fields(self, read: &PartitionRead) -> u64 {
         let aborted = read.aborted_transactions().map_or(0, u64::from);
-        let mut bytes = u64::from(self.aborted) * aborted + self.longer(aborted);
+        let mut bytes = u64::from(self.aborted) * aborted + self.extra_length_bytes(aborted);
         if !self.is_flexible {
             return bytes;
         }
@@ -315,7 +315,7 @@ impl Sizes {
 
 /// The encoded size of a compact length or count: `count + 1` as an unsigned varint.
 #[inline]
-const fn compact(count: u64) -> u64 {
+const fn compact_length_size(count: u64) -> u64 {
     let bits = 64 - (count + 1).leading_zeros() as u64;
     // `bits.div_ceil(7)`, for up to 64 bits.
     (bits * 9 + 64) >> 6
@@ -347,34 +347,34 @@ impl PartitionTable {
         let sizes = Sizes::of(version);
         let (mut bytes, mut topics, mut partitions) = (0, 0, 0);
         // The current topic of the response, and the number of partitions before it.
-        let (mut open, mut before) = (NIL, 0);
+        let (mut current_topic, mut before) = (NIL, 0);
         for read in reads {
             let entry = self.entries.get(read.slot().as_usize());
             let Some(entry) = entry.filter(|entry| must_respond(entry, read)) else { continue };
             let topic = entry.topic();
-            if open != topic {
+            if current_topic != topic {
                 if !entry.is_live() {
                     continue;
                 }
                 // Partitions of one topic may differ in whether its name is known.
-                if !self.topics.is_same(open, topic) {
-                    bytes += self.topic_size(*sizes, topic) + sizes.longer(partitions - before);
+                if !self.topics.is_same(current_topic, topic) {
+                    bytes += self.topic_size(*sizes, topic) + sizes.extra_length_bytes(partitions - before);
                     before = partitions;
                     topics += 1;
                 }
-                open = topic;
+                current_topic = topic;
             }
             partitions += 1;
             let records = u64::from(read.records_size());
             bytes += records;
             if records > 126 {
-                bytes += sizes.longer(records);
+                bytes += sizes.extra_length_bytes(records);
             }
             if read.has_rare_fields() {
                 bytes += sizes.rare_fields(read);
             }
         }
-        bytes += sizes.longer(partitions - before) + sizes.longer(topics);
+        bytes += sizes.extra_length_bytes(partitions - before) + sizes.extra_length_bytes(topics);
         u64::from(sizes.empty) + partitions * u64::from(sizes.partition) + bytes
     }
 
@@ -386,6 +386,6 @@ impl PartitionTable {
         }
         let name = self.topics.get(topic).and_then(|topic| topic.name.as_ref());
         let name = name.map_or(0, |name| name.len() as u64);
-        u64::from(sizes.topic) + name + sizes.longer(name)
+        u64::from(sizes.topic) + name + sizes.extra_length_bytes(name)
     }
 }

@@ -298,11 +298,11 @@ fn free_id(
     random: &mut impl Random,
     is_taken: impl Fn(i32) -> bool,
 ) -> Option<i32> {
-    const DRAWS: usize = 16;
+    const ATTEMPTS: usize = 16;
     let Range { start, end } = ids;
     let count = NonZeroU32::new(end.checked_sub(start)?.try_into().ok()?)?;
     let mut id = start;
-    for _ in 0..DRAWS {
+    for _ in 0..ATTEMPTS {
         id = start.saturating_add_unsigned(random.below(count));
         if ids.contains(&id) && !is_taken(id) {
             return Some(id);

@@ -124,14 +124,14 @@ pub(super) struct TableDelta {
 }
 
 /// How many elements the lists of a [`TableDelta`] keep capacity for.
-const KEPT: usize = 1024;
+const RETAINED_CAPACITY: usize = 1024;
 
 impl TableDelta {
     pub(super) fn clear(&mut self) {
         for list in [&mut self.added, &mut self.altered, &mut self.emptied] {
             list.clear();
             // One huge request must not keep its memory allocated.
-            list.shrink_to(KEPT);
+            list.shrink_to(RETAINED_CAPACITY);
         }
     }
 }

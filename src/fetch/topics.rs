@@ -240,7 +240,7 @@ impl TopicTable {
 
     fn insert(&mut self, id: TopicId, name: Option<TopicName>, hash: u32) -> u32 {
         let is_unresolved = name.is_none();
-        self.name_bytes += self.owned(name.as_ref());
+        self.name_bytes += self.owned_name_bytes(name.as_ref());
         let (partitions, watch, run) = (0, UNWATCHED, Run::default());
         let mut topic = Topic { id, name, hash, partitions, is_listed: is_unresolved, watch, run };
         let mut was_listed = false;
@@ -284,12 +284,12 @@ impl TopicTable {
         if let Ok(found) = self.index.find_entry(spread(topic.hash), |&it| it == index) {
             found.remove();
         }
-        self.name_bytes -= self.owned(name.as_ref());
+        self.name_bytes -= self.owned_name_bytes(name.as_ref());
     }
 
     /// The heap size of a name copied from a request: two reference counts and the string. 0 for a
     /// name shared with the metadata.
-    fn owned(&self, name: Option<&TopicName>) -> usize {
+    fn owned_name_bytes(&self, name: Option<&TopicName>) -> usize {
         let bytes = |name: &TopicName| 2 * size_of::<usize>() + name.len().next_multiple_of(8);
         name.filter(|_| !self.uses_ids).map_or(0, bytes)
     }

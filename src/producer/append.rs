@@ -136,7 +136,7 @@ impl<'a> HeldAppend<'a> {
 pub(super) enum Staged {
     Nothing,
     /// One batch, the usual case, is applied in place.
-    One(Step),
+    One(PackedBatch),
     /// Several batches are applied to copies of the entries.
     Many(Box<Stage>),
 }
@@ -146,13 +146,13 @@ pub(super) enum Staged {
 /// It is copied field by field. The caller has just written the batch's fields, and wider loads
 /// would stall on those stores.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Step {
+pub(super) struct PackedBatch {
     pub(super) producer_id: i64,
     base_offset: i64,
     last_offset: i64,
     timestamp: i64,
     /// Data: the base sequence. Marker: the coordinator epoch.
-    number: i32,
+    sequence_or_epoch: i32,
     /// The slot of the producer, or [`NEW`].
     slot: u32,
     epoch: i16,
@@ -173,10 +173,10 @@ enum Kind {
 /// The slot of an unknown producer.
 const NEW: u32 = u32::MAX;
 
-impl Step {
+impl PackedBatch {
     #[inline]
     pub(super) fn new(batch: &ProducerBatch, slot: Option<u32>, verified: Option<Guard>) -> Self {
-        let (kind, number, timestamp) = match batch.content {
+        let (kind, sequence_or_epoch, timestamp) = match batch.content {
             Content::Data { base_sequence, max_timestamp, is_transactional: false } => {
                 (Kind::Plain, base_sequence, max_timestamp)
             }
@@ -193,7 +193,7 @@ impl Step {
             base_offset: batch.base_offset,
             last_offset: batch.last_offset,
             timestamp: timestamp.as_millis(),
-            number,
+            sequence_or_epoch,
             slot: slot.unwrap_or(NEW),
             epoch: batch.producer_epoch,
             kind,
@@ -210,9 +210,9 @@ impl Step {
 
     #[inline]
     pub(super) fn batch(&self) -> ProducerBatch {
-        let (number, timestamp) = (self.number, Timestamp::from_millis(self.timestamp));
+        let (sequence_or_epoch, timestamp) = (self.sequence_or_epoch, Timestamp::from_millis(self.timestamp));
         let data = |is_transactional| Content::Data {
-            base_sequence: number,
+            base_sequence: sequence_or_epoch,
             max_timestamp: timestamp,
             is_transactional,
         };
@@ -225,7 +225,7 @@ impl Step {
                 Kind::Plain => data(false),
                 Kind::Transactional => data(true),
                 Kind::Marker(kind) => {
-                    Content::Marker(EndMarker { kind, coordinator_epoch: number, timestamp })
+                    Content::Marker(EndMarker { kind, coordinator_epoch: sequence_or_epoch, timestamp })
                 }
                 Kind::Emptied => Content::EmptiedMarker { max_timestamp: timestamp },
             },
@@ -258,7 +258,7 @@ pub(super) struct StagedProducer {
 }
 
 /// The capacity of a list that a [`Stage`] keeps for the next append.
-const KEPT: usize = 1024;
+const RETAINED_CAPACITY: usize = 1024;
 
 impl Stage {
     /// The staged copy of a producer.
@@ -267,9 +267,9 @@ impl Stage {
     }
 
     /// Applies a batch to the copy of its producer, whose entry is `committed`.
-    pub(super) fn push(&mut self, step: &Step, committed: &ProducerEntry) {
+    pub(super) fn push(&mut self, packed: &PackedBatch, committed: &ProducerEntry) {
         let (id, batch, slot, verified) =
-            (step.producer_id, step.batch(), step.slot(), step.verified);
+            (packed.producer_id, packed.batch(), packed.slot(), packed.verified);
         let at = *self.by_id.entry(id).or_insert_with(|| {
             self.producers.push(StagedProducer { id, slot, entry: *committed, verified: None });
             self.new += usize::from(slot.is_none());
@@ -297,13 +297,13 @@ impl Stage {
     /// Clears the stage for the next append.
     pub(super) fn clear(&mut self) {
         self.producers.clear();
-        self.producers.shrink_to(KEPT);
+        self.producers.shrink_to(RETAINED_CAPACITY);
         self.by_id.clear();
-        self.by_id.shrink_to(KEPT);
+        self.by_id.shrink_to(RETAINED_CAPACITY);
         (self.new, self.open) = (0, 0);
         self.started.clear();
-        self.started.shrink_to(KEPT);
+        self.started.shrink_to(RETAINED_CAPACITY);
         self.completed.clear();
-        self.completed.shrink_to(KEPT);
+        self.completed.shrink_to(RETAINED_CAPACITY);
     }
 }

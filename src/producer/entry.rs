@@ -252,12 +252,12 @@ impl ProducerEntry {
         let mut before = self.before_window();
         for batch in self.window.iter() {
             // Each field is delta-encoded against its expected value, which usually takes one byte.
-            let usual = before.next(batch.offset_delta);
+            let expected = before.next(batch.offset_delta);
             put_varlong(batch.offset_delta.into(), &mut out);
-            put_varlong(batch.last_offset.wrapping_sub(usual.last_offset), &mut out);
-            let sequences = i64::from(batch.last_sequence) - i64::from(usual.last_sequence);
+            put_varlong(batch.last_offset.wrapping_sub(expected.last_offset), &mut out);
+            let sequences = i64::from(batch.last_sequence) - i64::from(expected.last_sequence);
             put_varlong(sequences, &mut out);
-            let times = (batch.timestamp.as_millis(), usual.timestamp.as_millis());
+            let times = (batch.timestamp.as_millis(), expected.timestamp.as_millis());
             put_varlong(times.0.wrapping_sub(times.1), &mut out);
             before = batch;
         }
@@ -274,14 +274,14 @@ impl ProducerEntry {
         if version != VERSION {
             return Err(ProducerEntryError::Version { version });
         }
-        let epoch = number(reader.varlong("epoch")?, "epoch", NO_EPOCH)?;
+        let epoch = checked_field(reader.varlong("epoch")?, "epoch", NO_EPOCH)?;
         let coordinator_epoch = reader.varlong("coordinator epoch")?;
         let mut entry = Self {
             epoch,
-            coordinator_epoch: number(coordinator_epoch, "coordinator epoch", i32::MIN)?,
+            coordinator_epoch: checked_field(coordinator_epoch, "coordinator epoch", i32::MIN)?,
             window: BatchWindow::EMPTY,
             last_timestamp: Timestamp::from_millis(reader.varlong("timestamp")?),
-            transaction: number(reader.varlong("transaction")?, "transaction", NO_OFFSET)?,
+            transaction: checked_field(reader.varlong("transaction")?, "transaction", NO_OFFSET)?,
         };
         let batches = reader.varlong("number of batches")?;
         let is_possible = usize::try_from(batches).is_ok_and(|batches| batches <= WINDOW);
@@ -291,15 +291,15 @@ impl ProducerEntry {
         }
         let mut before = entry.before_window();
         for _ in 0..batches {
-            let offset_delta = number(reader.varlong("offset delta")?, "offset delta", 0)?;
-            let usual = before.next(offset_delta);
-            let last_offset = usual.last_offset.wrapping_add(reader.varlong("last offset")?);
+            let offset_delta = checked_field(reader.varlong("offset delta")?, "offset delta", 0)?;
+            let expected = before.next(offset_delta);
+            let last_offset = expected.last_offset.wrapping_add(reader.varlong("last offset")?);
             let last_sequence =
-                i64::from(usual.last_sequence).saturating_add(reader.varlong("last sequence")?);
-            let times = (usual.timestamp.as_millis(), reader.varlong("batch timestamp")?);
+                i64::from(expected.last_sequence).saturating_add(reader.varlong("last sequence")?);
+            let times = (expected.timestamp.as_millis(), reader.varlong("batch timestamp")?);
             before = CachedBatch {
-                last_sequence: number(last_sequence, "last sequence", -1)?,
-                last_offset: number(last_offset, "last offset", i64::from(offset_delta))?,
+                last_sequence: checked_field(last_sequence, "last sequence", -1)?,
+                last_offset: checked_field(last_offset, "last offset", i64::from(offset_delta))?,
                 offset_delta,
                 timestamp: Timestamp::from_millis(times.0.wrapping_add(times.1)),
             };
@@ -323,7 +323,7 @@ impl ProducerEntry {
 }
 
 /// Converts a field's value, checking that it fits `T` and is at least `least`.
-fn number<T: TryFrom<i64> + PartialOrd + Copy>(
+fn checked_field<T: TryFrom<i64> + PartialOrd + Copy>(
     value: i64,
     field: &'static str,
     least: T,
@@ -435,10 +435,10 @@ impl BatchWindow {
             if let (Some(&last), Some(it)) =
                 (self.last_sequences.get(position), self.ends.get(position))
             {
-                let is_it = last == last_sequence;
-                matches |= u32::from(is_it) << position;
-                end.offset |= it.offset & -i64::from(is_it);
-                end.timestamp |= it.timestamp & -i64::from(is_it);
+                let is_match = last == last_sequence;
+                matches |= u32::from(is_match) << position;
+                end.offset |= it.offset & -i64::from(is_match);
+                end.timestamp |= it.timestamp & -i64::from(is_match);
             }
         }
         if !matches.is_power_of_two() {

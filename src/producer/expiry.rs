@@ -10,7 +10,7 @@ use super::table::{NEVER, ProducerTable};
 use crate::time::Timestamp;
 
 /// The number of producers evicted at once is the limit divided by this value.
-const SHARE: usize = 16;
+const EVICTION_DIVISOR: usize = 16;
 
 /// Expiration and eviction.
 impl ProducerStates {
@@ -39,7 +39,7 @@ impl ProducerStates {
             self.revision += 1;
         }
         // The heap is rebuilt if the limit is reached again.
-        self.ages = None;
+        self.eviction_heap = None;
         due
     }
 
@@ -79,11 +79,11 @@ impl ProducerStates {
             return;
         }
         let max = self.config.producers_max as usize;
-        let Self { table, ages, .. } = self;
-        let ages = ages.get_or_insert_with(|| Ages::of(table));
+        let Self { table, eviction_heap, .. } = self;
+        let eviction_heap = eviction_heap.get_or_insert_with(|| EvictionHeap::of(table));
         let mut count = 0;
-        while count < excess.max(max / SHARE)
-            && let Some(slot) = ages.next(table)
+        while count < excess.max(max / EVICTION_DIVISOR)
+            && let Some(slot) = eviction_heap.next(table)
         {
             if self.config.names_forgotten {
                 self.forgotten.extend(table.id(slot));
@@ -100,11 +100,11 @@ impl ProducerStates {
     /// Records a change of a producer's timestamp in the eviction heap. `before` is [`NEVER`] for a
     /// new producer.
     #[inline]
-    pub(super) fn note_age(&mut self, producer_id: i64, before: i64, stamp: i64) {
-        if let Some(ages) = &mut self.ages
+    pub(super) fn track_timestamp(&mut self, producer_id: i64, before: i64, stamp: i64) {
+        if let Some(eviction_heap) = &mut self.eviction_heap
             && stamp < before
         {
-            ages.note(producer_id, stamp, &self.table);
+            eviction_heap.push(producer_id, stamp, &self.table);
         }
     }
 }
@@ -117,26 +117,26 @@ impl ProducerStates {
 ///
 /// Invariant: for each producer that can expire, the heap has its timestamp or a lower one.
 #[derive(Debug)]
-pub(super) struct Ages {
+pub(super) struct EvictionHeap {
     /// Timestamps and producer ids.
-    noted: BinaryHeap<Reverse<(i64, i64)>>,
+    entries: BinaryHeap<Reverse<(i64, i64)>>,
 }
 
-impl Ages {
+impl EvictionHeap {
     /// With fewer heap entries, a rebuild to drop the outdated ones is not worthwhile.
-    const LEAST: usize = 64;
+    const MIN_ENTRIES: usize = 64;
 
     /// Builds the heap of all producers that can expire. O(n).
     pub(super) fn of(table: &ProducerTable) -> Self {
         let can_expire = |&(_, stamp): &(i64, i64)| stamp < NEVER;
-        let noted = { table.stamps() }.filter(can_expire).map(|(id, stamp)| Reverse((stamp, id)));
-        Self { noted: noted.collect() }
+        let entries = { table.stamps() }.filter(can_expire).map(|(id, stamp)| Reverse((stamp, id)));
+        Self { entries: entries.collect() }
     }
 
     /// Pushes a producer that is new, or whose timestamp decreased. Amortised O(log n).
-    pub(super) fn note(&mut self, producer_id: i64, stamp: i64, table: &ProducerTable) {
-        self.noted.push(Reverse((stamp, producer_id)));
-        if self.noted.len() > 2 * table.len() + Self::LEAST {
+    pub(super) fn push(&mut self, producer_id: i64, stamp: i64, table: &ProducerTable) {
+        self.entries.push(Reverse((stamp, producer_id)));
+        if self.entries.len() > 2 * table.len() + Self::MIN_ENTRIES {
             *self = Self::of(table);
         }
     }
@@ -145,19 +145,19 @@ impl Ages {
     /// The caller removes the producer. Amortised O(log n).
     pub(super) fn next(&mut self, table: &ProducerTable) -> Option<u32> {
         // If many entries are outdated, rebuilding the heap is cheaper than correcting them.
-        let mut corrections = table.len() / 16 + Self::LEAST;
+        let mut corrections = table.len() / 16 + Self::MIN_ENTRIES;
         loop {
-            let Reverse((noted, id)) = *self.noted.peek()?;
+            let Reverse((heap_stamp, id)) = *self.entries.peek()?;
             let slot = table.find(id);
             match slot.and_then(|slot| table.stamp(slot)) {
-                Some(stamp) if noted < stamp && stamp < NEVER => {
-                    if let Some(mut first) = self.noted.peek_mut() {
+                Some(stamp) if heap_stamp < stamp && stamp < NEVER => {
+                    if let Some(mut first) = self.entries.peek_mut() {
                         *first = Reverse((stamp, id));
                     }
                 }
                 stamp => {
-                    self.noted.pop();
-                    if stamp == Some(noted) {
+                    self.entries.pop();
+                    if stamp == Some(heap_stamp) {
                         return slot;
                     }
                     // The producer was removed, or cannot expire now. Once it can, its timestamp

@@ -11,7 +11,7 @@ use super::config::{ExpiryTime, ProducerConfig};
 #[cfg(feature = "serde")]
 use super::entry::CachedBatch;
 use super::entry::ProducerEntry;
-use super::states::{ProducerStates, stamp_of};
+use super::states::{ProducerStates, expiry_timestamp};
 use super::transactions::{CompletedTransaction, OngoingTransaction, UnreplicatedTransaction};
 use super::verification::{Guard, Verification};
 use crate::time::Timestamp;
@@ -158,7 +158,7 @@ impl ProducerStates {
         state.check()?;
         let mut states = Self::new(config.with_first_guard(state.next_guard));
         for &ProducerRow { producer_id, entry, heard_of } in &state.producers {
-            let stamp = stamp_of(&states.config, &entry, heard_of);
+            let stamp = expiry_timestamp(&states.config, &entry, heard_of);
             states.table.insert(producer_id, &entry, stamp);
         }
         for &transaction in &state.ongoing {
@@ -232,8 +232,8 @@ impl ExportedProducers {
         }
         let mut accounted = set(self.ongoing.len());
         let mut account = |producer_id: i64, first_offset: i64| {
-            let is_its = owners.get(&first_offset) == Some(&producer_id);
-            if is_its && accounted.insert(first_offset) {
+            let is_owner = owners.get(&first_offset) == Some(&producer_id);
+            if is_owner && accounted.insert(first_offset) {
                 return Ok(());
             }
             Err(ProducerStateError::Transaction { producer_id, first_offset })

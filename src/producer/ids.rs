@@ -6,7 +6,7 @@ use crate::error_code::ErrorCode;
 use crate::time::Monotonic;
 
 /// The backoff after a failed block request, in milliseconds.
-const PAUSE_MS: i64 = 50;
+const RETRY_BACKOFF_MS: i64 = 50;
 
 /// Consecutive producer ids that one broker may assign. Kafka: `ProducerIdsBlock`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -164,7 +164,7 @@ impl ProducerIds {
 
     /// Handles an error response or a lost connection. The next request backs off for 50 ms.
     pub const fn refused(&mut self, now: Monotonic) {
-        self.backoff_until = Some(now.saturating_add(PAUSE_MS));
+        self.backoff_until = Some(now.saturating_add(RETRY_BACKOFF_MS));
         self.is_requesting = false;
     }
 

@@ -144,7 +144,7 @@ pub fn judge(
 ///
 /// Valid only while no verification of the producer is pending.
 #[inline]
-pub(super) fn judge_usual(entry: &ProducerEntry, batch: &ProducerBatch) -> Option<ProducerVerdict> {
+pub(super) fn judge_fast_path(entry: &ProducerEntry, batch: &ProducerBatch) -> Option<ProducerVerdict> {
     let Content::Data { base_sequence, is_transactional, .. } = batch.content else { return None };
     let epoch = entry.epoch();
     if epoch < 0 || epoch != batch.producer_epoch || base_sequence < 0 {
@@ -176,7 +176,7 @@ fn judge_data(
 ) -> Result<ProducerVerdict, ProducerAppendError> {
     let &ProducerBatch { producer_id, producer_epoch: epoch, .. } = batch;
     let origin = circumstances.origin;
-    check_form(batch, data.base_sequence, origin)?;
+    check_sequence_and_epoch_range(batch, data.base_sequence, origin)?;
     if origin == Origin::Client && entry.epoch() == epoch {
         let last = last_sequence(data.base_sequence, data.offset_delta);
         if let Some(known) = entry.window().find(data.base_sequence, last) {
@@ -209,7 +209,7 @@ fn judge_data(
 }
 
 #[inline]
-fn check_form(
+fn check_sequence_and_epoch_range(
     batch: &ProducerBatch,
     base_sequence: i32,
     origin: Origin,

@@ -8,7 +8,7 @@ use thiserror::Error;
 
 use super::entry::ProducerEntry;
 use super::snapshot::SnapshotEntry;
-use super::states::{ProducerStates, stamp_of};
+use super::states::{ProducerStates, expiry_timestamp};
 use super::table::ProducerTable;
 use super::transactions::OngoingTransaction;
 use crate::time::Timestamp;
@@ -175,7 +175,7 @@ impl ProducerStates {
             self.forgotten.extend(self.table.due(|_| true));
         }
         self.table.clear();
-        self.ages = None;
+        self.eviction_heap = None;
         self.transactions.clear();
         self.end_offset = end_offset;
         self.advance_confirmed_end();
@@ -227,7 +227,7 @@ impl ProducerStates {
                 ongoing.push(OngoingTransaction { first_offset, producer_id, position: None });
             }
             let last_seen = entry.last_timestamp().min(now);
-            let stamp = stamp_of(&self.config, &entry, last_seen);
+            let stamp = expiry_timestamp(&self.config, &entry, last_seen);
             if !table.insert(producer_id, &entry, stamp) {
                 return Err(ProducerLoadError::DuplicateProducer { producer_id });
             }
@@ -372,13 +372,13 @@ impl Rebuild {
     pub fn next_step(&mut self, states: &mut ProducerStates) -> Option<RebuildStep> {
         loop {
             match self.phase {
-                Phase::Trust(number) => {
-                    let wanted = self.wanted();
-                    let Some(&offset) = wanted.get(number) else {
+                Phase::Trust(index) => {
+                    let wanted = self.snapshot_offsets();
+                    let Some(&offset) = wanted.get(index) else {
                         self.phase = Phase::Done;
                         continue;
                     };
-                    self.phase = Phase::Trust(number + 1);
+                    self.phase = Phase::Trust(index + 1);
                     states.set_map_end_offset(offset);
                     if let Some(due) = states.snapshot_due() {
                         return Some(RebuildStep::Write(due));
@@ -411,8 +411,8 @@ impl Rebuild {
                     return Some(RebuildStep::Load(offset));
                 }
                 Phase::Replay(..) if !self.replays => self.phase = Phase::Finish,
-                Phase::Replay(number, is_saved) => {
-                    if let Some(step) = self.replay(states, number, is_saved) {
+                Phase::Replay(index, is_saved) => {
+                    if let Some(step) = self.replay(states, index, is_saved) {
                         return Some(step);
                     }
                 }
@@ -428,7 +428,7 @@ impl Rebuild {
 
     /// The offsets at which snapshots are written: the base offsets of the last two segments, and
     /// the log end offset.
-    fn wanted(&self) -> Vec<i64> {
+    fn snapshot_offsets(&self) -> Vec<i64> {
         let segments = self.segments.iter().rev().take(2).rev();
         segments.copied().chain([self.log_end]).collect()
     }
@@ -436,28 +436,28 @@ impl Rebuild {
     fn replay(
         &mut self,
         states: &mut ProducerStates,
-        number: usize,
+        index: usize,
         is_saved: bool,
     ) -> Option<RebuildStep> {
         let end = states.map_end_offset();
-        let base = self.segments.get(number).copied().filter(|&base| base < self.log_end);
+        let base = self.segments.get(index).copied().filter(|&base| base < self.log_end);
         let Some(base) = base.filter(|_| end < self.log_end) else {
             self.phase = Phase::Finish;
             return None;
         };
         let until =
-            self.segments.get(number + 1).map_or(self.log_end, |&next| next.min(self.log_end));
-        self.phase = Phase::Replay(number + 1, false);
+            self.segments.get(index + 1).map_or(self.log_end, |&next| next.min(self.log_end));
+        self.phase = Phase::Replay(index + 1, false);
         let from = base.max(end).max(self.log_start);
         if from >= until {
             return None;
         }
         states.set_map_end_offset(from);
         if !is_saved
-            && self.wanted().contains(&base)
+            && self.snapshot_offsets().contains(&base)
             && let Some(due) = states.snapshot_due()
         {
-            self.phase = Phase::Replay(number, true);
+            self.phase = Phase::Replay(index, true);
             return Some(RebuildStep::Write(due));
         }
         Some(RebuildStep::Replay { segment: base, from, until })

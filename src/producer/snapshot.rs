@@ -38,8 +38,8 @@ pub fn deleted_snapshot_file_name(offset: i64) -> String {
 /// number, and fails to start if anything else precedes `.snapshot`.
 pub fn snapshot_offset(file_name: &str) -> Option<i64> {
     let digits = file_name.strip_suffix(SUFFIX)?;
-    let is_written_so = digits.len() == 20 && digits.bytes().all(|byte| byte.is_ascii_digit());
-    if is_written_so { digits.parse().ok() } else { None }
+    let is_canonical = digits.len() == 20 && digits.bytes().all(|byte| byte.is_ascii_digit());
+    if is_canonical { digits.parse().ok() } else { None }
 }
 
 /// A producer's entry in a snapshot. It has only the producer's newest batch.

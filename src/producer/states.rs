@@ -8,12 +8,12 @@ use core::mem;
 use thiserror::Error;
 use tracing::info;
 
-use super::append::{Append, HeldAppend, Stage, Staged, Step};
+use super::append::{Append, HeldAppend, Stage, Staged, PackedBatch};
 use super::batch::{Origin, ProducerBatch};
 use super::config::{ExpiryTime, ProducerConfig};
 use super::entry::{ProducerEntry, TransactionChange};
-use super::expiry::Ages;
-use super::judge::{Circumstances, ProducerAppendError, ProducerVerdict, judge, judge_usual};
+use super::expiry::EvictionHeap;
+use super::judge::{Circumstances, ProducerAppendError, ProducerVerdict, judge, judge_fast_path};
 use super::recovery::Snapshots;
 use super::table::{NEVER, ProducerTable};
 use super::transactions::{OngoingTransaction, Transactions};
@@ -29,7 +29,7 @@ pub struct ProducerStates {
     pub(super) config: ProducerConfig,
     pub(super) table: ProducerTable,
     /// The eviction heap. Built when the limit on producers is reached, and dropped by `expire`.
-    pub(super) ages: Option<Ages>,
+    pub(super) eviction_heap: Option<EvictionHeap>,
     /// The ids of removed producers that `next_forgotten` has not returned yet.
     pub(super) forgotten: Vec<i64>,
     pub(super) transactions: Transactions,
@@ -68,7 +68,7 @@ impl ProducerStates {
     pub fn new(config: ProducerConfig) -> Self {
         Self {
             table: ProducerTable::new(config.hash_seed),
-            ages: None,
+            eviction_heap: None,
             forgotten: Vec::new(),
             transactions: Transactions::new(),
             verifications: Verifications::new(config.first_guard, config.hash_seed),
@@ -142,10 +142,10 @@ impl ProducerStates {
         if append.origin == Origin::Client
             && self.verifications.is_empty()
             && let Some((slot, entry)) = found
-            && let Some(verdict) = judge_usual(entry, batch)
+            && let Some(verdict) = judge_fast_path(entry, batch)
         {
             if verdict == ProducerVerdict::New {
-                append.staged = Staged::One(Step::new(batch, Some(slot), None));
+                append.staged = Staged::One(PackedBatch::new(batch, Some(slot), None));
                 append.end_offset = batch.last_offset + 1;
             }
             return Ok(verdict);
@@ -169,8 +169,8 @@ impl ProducerStates {
             ProducerVerdict::NoProducer => {}
             ProducerVerdict::New => {
                 let ends = verification.filter(|it| !it.outlives(batch));
-                let step = Step::new(batch, slot, ends.map(Verification::guard));
-                append.staged = Staged::One(step);
+                let packed = PackedBatch::new(batch, slot, ends.map(Verification::guard));
+                append.staged = Staged::One(packed);
             }
         }
         append.end_offset = batch.last_offset + 1;
@@ -209,9 +209,9 @@ impl ProducerStates {
             ProducerVerdict::NoProducer => {}
             ProducerVerdict::New => {
                 let ends = verification.filter(|it| !it.outlives(batch));
-                let step = Step::new(batch, slot, ends.map(Verification::guard));
+                let packed = PackedBatch::new(batch, slot, ends.map(Verification::guard));
                 if let Staged::Many(stage) = &mut append.staged {
-                    stage.push(&step, self.entry(slot));
+                    stage.push(&packed, self.entry(slot));
                 }
             }
         }
@@ -221,8 +221,8 @@ impl ProducerStates {
 
     /// Moves the only batch of an append to an empty stage, so that more batches can follow.
     pub(super) fn stage(&self, append: &mut Append, mut stage: Box<Stage>) {
-        if let Staged::One(step) = append.staged {
-            stage.push(&step, self.entry(step.slot()));
+        if let Staged::One(packed) = append.staged {
+            stage.push(&packed, self.entry(packed.slot()));
             append.staged = Staged::Many(stage);
         }
     }
@@ -245,7 +245,7 @@ impl ProducerStates {
             first_sequence: self.config.first_sequence,
         };
         let verdict =
-            judge(entry, batch, &circumstances).inspect_err(|error| log_refusal(batch, error))?;
+            judge(entry, batch, &circumstances).inspect_err(|error| log_rejection(batch, error))?;
         if verdict == ProducerVerdict::New {
             let starts = entry.current_transaction().is_none()
                 && batch.is_transactional()
@@ -283,10 +283,10 @@ impl ProducerStates {
     pub fn staged(&self, append: &Append) -> impl Iterator<Item = (i64, ProducerEntry)> {
         let staged = if self.is_current(append) { &append.staged } else { &Staged::Nothing };
         let one = match staged {
-            Staged::One(step) => {
-                let mut entry = *self.entry(step.slot());
-                let _ = entry.apply(&step.batch());
-                Some((step.producer_id, entry))
+            Staged::One(packed) => {
+                let mut entry = *self.entry(packed.slot());
+                let _ = entry.apply(&packed.batch());
+                Some((packed.producer_id, entry))
             }
             Staged::Nothing | Staged::Many(_) => None,
         };
@@ -315,8 +315,8 @@ impl ProducerStates {
         }
         match &append.staged {
             Staged::Nothing => {}
-            Staged::One(step) => {
-                self.commit_one(step, now)?;
+            Staged::One(packed) => {
+                self.commit_one(packed, now)?;
                 self.revision += 1;
             }
             Staged::Many(_) => {
@@ -334,15 +334,15 @@ impl ProducerStates {
     }
 
     #[inline]
-    fn commit_one(&mut self, step: &Step, now: Timestamp) -> Result<(), CommitError> {
-        let batch = &step.batch();
-        let change = if let Some(slot) = step.slot() {
+    fn commit_one(&mut self, packed: &PackedBatch, now: Timestamp) -> Result<(), CommitError> {
+        let batch = &packed.batch();
+        let change = if let Some(slot) = packed.slot() {
             let found = self.table.slot_mut(slot, batch.producer_id);
             let (entry, stamp) = found.ok_or(CommitError)?;
             let change = entry.apply(batch);
-            let heard_of = stamp_of(&self.config, entry, now);
-            let before = mem::replace(stamp, heard_of);
-            self.note_age(batch.producer_id, before, heard_of);
+            let last_seen = expiry_timestamp(&self.config, entry, now);
+            let before = mem::replace(stamp, last_seen);
+            self.track_timestamp(batch.producer_id, before, last_seen);
             change
         } else {
             if self.excess(1) > 0 {
@@ -353,11 +353,11 @@ impl ProducerStates {
             }
             let mut entry = ProducerEntry::UNKNOWN;
             let change = entry.apply(batch);
-            let stamp = stamp_of(&self.config, &entry, now);
+            let stamp = expiry_timestamp(&self.config, &entry, now);
             if !self.table.insert(batch.producer_id, &entry, stamp) {
                 return Err(CommitError);
             }
-            self.note_age(batch.producer_id, NEVER, stamp);
+            self.track_timestamp(batch.producer_id, NEVER, stamp);
             change
         };
         match change {
@@ -367,18 +367,18 @@ impl ProducerStates {
             }
             TransactionChange::Completed(completed) => self.transactions.end(completed),
         }
-        if let Some(guard) = step.verified {
+        if let Some(guard) = packed.verified {
             self.verifications.remove_guarded(batch.producer_id, guard);
         }
         Ok(())
     }
 
     fn commit_many(&mut self, mut stage: Box<Stage>, now: Timestamp) -> Result<(), CommitError> {
-        let is_ours = stage.producers.iter().all(|staged| match staged.slot {
+        let slots_match = stage.producers.iter().all(|staged| match staged.slot {
             Some(slot) => self.table.id(slot) == Some(staged.id),
             None => self.table.find(staged.id).is_none(),
         });
-        if !is_ours {
+        if !slots_match {
             return Err(CommitError);
         }
         for staged in &stage.producers {
@@ -386,18 +386,18 @@ impl ProducerStates {
                 && let Some((entry, stamp)) = self.table.slot_mut(slot, staged.id)
             {
                 *entry = staged.entry;
-                let heard_of = stamp_of(&self.config, entry, now);
-                let before = mem::replace(stamp, heard_of);
-                self.note_age(staged.id, before, heard_of);
+                let last_seen = expiry_timestamp(&self.config, entry, now);
+                let before = mem::replace(stamp, last_seen);
+                self.track_timestamp(staged.id, before, last_seen);
             }
         }
         // Eviction moves slots, so it must follow the updates by slot.
         self.make_room(stage.new);
         for staged in &stage.producers {
             if staged.slot.is_none() {
-                let stamp = stamp_of(&self.config, &staged.entry, now);
+                let stamp = expiry_timestamp(&self.config, &staged.entry, now);
                 self.table.insert(staged.id, &staged.entry, stamp);
-                self.note_age(staged.id, NEVER, stamp);
+                self.track_timestamp(staged.id, NEVER, stamp);
             }
             if let Some(guard) = staged.verified {
                 self.verifications.remove_guarded(staged.id, guard);
@@ -481,14 +481,14 @@ impl ProducerStates {
 }
 
 #[cold]
-fn log_refusal(batch: &ProducerBatch, error: &ProducerAppendError) {
+fn log_rejection(batch: &ProducerBatch, error: &ProducerAppendError) {
     let &ProducerBatch { producer_id, producer_epoch, .. } = batch;
     info!(producer_id, producer_epoch, %error, "batch refused");
 }
 
 /// The timestamp from which a producer's age is counted, or `NEVER` while a transaction is open.
 #[inline]
-pub(super) fn stamp_of(config: &ProducerConfig, entry: &ProducerEntry, now: Timestamp) -> i64 {
+pub(super) fn expiry_timestamp(config: &ProducerConfig, entry: &ProducerEntry, now: Timestamp) -> i64 {
     if entry.current_transaction().is_some() {
         return NEVER;
     }

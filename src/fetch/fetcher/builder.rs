@@ -168,7 +168,7 @@ impl<'a> WishList<'a> {
             session.update_partitions(generation, kept, needs_full_diff)
         };
         let can_use_ids = can_forget_by_id && !lacks_ids;
-        session.known_ids.built(can_use_ids.then_some(generation));
+        session.known_ids.finish(can_use_ids.then_some(generation));
         session.is_open = false;
         FetchPlan::new(session, can_use_ids)
     }
@@ -213,7 +213,7 @@ impl<'a> WishList<'a> {
         let guesses = guesses(&session.entries, self.last);
         let mut guesses = guesses
             .into_iter()
-            .map(|slot| session.entries.get_if(slot).map_or(NO_SLOT, |entry| entry.topic));
+            .map(|slot| session.entries.try_get(slot).map_or(NO_SLOT, |entry| entry.topic));
         let found = guesses.find(|topic| session.topics.is(*topic, name));
         let topic = found.unwrap_or_else(|| session.topics.intern(name));
         self.set_topic(id, topic);
@@ -226,7 +226,7 @@ impl<'a> WishList<'a> {
             self.lacks_ids = true;
         } else {
             let index = session.topics.id_index(topic);
-            *index = session.known_ids.name(id, *index, topic, self.generation);
+            *index = session.known_ids.bind(id, *index, topic, self.generation);
         }
         self.topic = topic;
         self.id = id;
@@ -238,7 +238,7 @@ impl<'a> WishList<'a> {
         // Most likely it is in the next slot and has unchanged parameters.
         let slot = self.last.wrapping_add(1);
         let session = &mut *self.session;
-        match session.entries.get_mut_if(slot) {
+        match session.entries.try_get_mut(slot) {
             Some(entry)
                 if entry.topic == self.topic
                     && entry.data.partition == request.partition
@@ -266,13 +266,13 @@ impl<'a> WishList<'a> {
             |entry: &Entry| entry.topic == self.topic && entry.data.partition == request.partition;
         let guesses = guesses(&session.entries, self.last);
         let mut guesses = guesses.into_iter();
-        let found = guesses.find(|slot| session.entries.get_if(*slot).is_some_and(is_match));
+        let found = guesses.find(|slot| session.entries.try_get(*slot).is_some_and(is_match));
         let slot = found.unwrap_or_else(|| {
             let hashed = session.entries.find(self.topic, request.partition);
             let slot = hashed.unwrap_or_else(|| {
                 session.add_entry(self.topic, PartitionData::new(self.id, request))
             });
-            if let Some(last) = session.entries.get_mut_if(self.last) {
+            if let Some(last) = session.entries.try_get_mut(self.last) {
                 last.next = slot;
             }
             slot
@@ -340,12 +340,12 @@ impl FetcherSession {
         }
         let mut can_forget_by_id = true;
         let has_removed = kept < self.order.len();
-        let is_plain =
+        let can_skip_diff =
             self.changes.slots().is_empty() || (!needs_full_diff && self.changes_are_in_order());
-        if is_plain && !has_removed {
+        if can_skip_diff && !has_removed {
             self.changes.move_slots_to(&mut self.requested);
         } else {
-            self.settle_all(generation, has_removed);
+            self.diff_all(generation, has_removed);
             self.changes.clear();
             can_forget_by_id = !self.dropped.iter().any(|dropped| dropped.id.is_zero());
             self.forgotten = self.dropped.len();
@@ -367,7 +367,7 @@ impl FetcherSession {
 
     /// Removes the partitions that were not added to the builder, and lists the changed partitions,
     /// in the session's order.
-    fn settle_all(&mut self, generation: u32, has_removed: bool) {
+    fn diff_all(&mut self, generation: u32, has_removed: bool) {
         let mut order = mem::take(&mut self.order);
         if has_removed {
             order.retain(|slot| self.retain_entry(*slot, generation));
@@ -430,6 +430,6 @@ impl Dropped {
 /// The likely slots of the partition that follows the entry in slot `last`.
 #[inline]
 fn guesses(entries: &Entries, last: u32) -> [u32; 2] {
-    let next = entries.get_if(last).map_or(NO_SLOT, |last| last.next);
+    let next = entries.try_get(last).map_or(NO_SLOT, |last| last.next);
     [last.wrapping_add(1), next]
 }

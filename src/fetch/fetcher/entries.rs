@@ -200,12 +200,12 @@ impl Entries {
     }
 
     /// The entry in `slot`, if there is such a slot.
-    pub(super) fn get_if(&self, slot: u32) -> Option<&Entry> {
+    pub(super) fn try_get(&self, slot: u32) -> Option<&Entry> {
         self.slots.get(slot as usize)
     }
 
     /// The entry in `slot`, if there is such a slot.
-    pub(super) fn get_mut_if(&mut self, slot: u32) -> Option<&mut Entry> {
+    pub(super) fn try_get_mut(&mut self, slot: u32) -> Option<&mut Entry> {
         self.slots.get_mut(slot as usize)
     }
 

@@ -347,7 +347,7 @@ impl FetcherSession {
         topic_names: impl IntoIterator<Item = (TopicId, &'a TopicName)>,
     ) -> Result<(), RestoreError> {
         let generation = self.next_generation();
-        self.known_ids.built(Some(generation));
+        self.known_ids.finish(Some(generation));
         let mut has_names = false;
         for (id, name) in topic_names {
             has_names = true;
@@ -360,9 +360,9 @@ impl FetcherSession {
             let Some(topic) = self.topics.find(name) else {
                 return Err(RestoreError::UnusedTopicId { id, topic: name.clone() });
             };
-            self.known_ids.name(id, NO_SLOT, topic, generation);
+            self.known_ids.bind(id, NO_SLOT, topic, generation);
         }
-        self.known_ids.built(has_names.then_some(generation));
+        self.known_ids.finish(has_names.then_some(generation));
         if !has_names {
             return Ok(());
         }

@@ -167,13 +167,13 @@ pub(super) struct KnownIds {
     /// The number of ids in the last finished builder.
     live: usize,
     /// The number of ids in the builder in progress.
-    named: usize,
+    bound: usize,
 }
 
 #[allow(clippy::indexing_slicing, reason = "the index holds numbers of ids")]
 impl KnownIds {
     pub(super) fn new(hasher: FixedState) -> Self {
-        Self { ids: Vec::new(), index: HashTable::new(), hasher, built: 0, live: 0, named: 0 }
+        Self { ids: Vec::new(), index: HashTable::new(), hasher, built: 0, live: 0, bound: 0 }
     }
 
     /// The number of ids, including unused ids.
@@ -196,7 +196,7 @@ impl KnownIds {
     /// Starts a builder: discards the ids of an unfinished builder, and drops unused ids if there
     /// are many.
     pub(super) fn open(&mut self) {
-        self.named = 0;
+        self.bound = 0;
         if self.ids.len() <= 2 * self.live + SLACK {
             return;
         }
@@ -204,13 +204,13 @@ impl KnownIds {
         self.ids.retain(|known| built != 0 && known.topic(built).is_some());
         self.index.clear();
         for index in (0..).take(self.ids.len()) {
-            self.enter(index);
+            self.add_to_index(index);
         }
     }
 
     /// Binds `id` to `topic` in the builder `generation`, unless it is bound there already. Returns
     /// the id's index, which is found without hashing if it is `guess`.
-    pub(super) fn name(&mut self, id: TopicId, guess: u32, topic: u32, generation: u32) -> u32 {
+    pub(super) fn bind(&mut self, id: TopicId, guess: u32, topic: u32, generation: u32) -> u32 {
         let binding = Binding { generation, topic };
         let guessed = self.ids.get(guess as usize).filter(|known| known.id == id);
         let index = guessed.map(|_| guess).or_else(|| self.index(id));
@@ -219,22 +219,22 @@ impl KnownIds {
         if known.topic(generation).is_none() {
             let kept = usize::from(known.bindings[0].generation == self.built);
             known.bindings[kept] = binding;
-            self.named += 1;
+            self.bound += 1;
         }
         index
     }
 
     /// Finishes the builder `generation`. `None` if its request does not use topic ids.
-    pub(super) fn built(&mut self, generation: Option<u32>) {
+    pub(super) fn finish(&mut self, generation: Option<u32>) {
         self.built = generation.unwrap_or(0);
-        self.live = generation.map_or(0, |_| self.named);
+        self.live = generation.map_or(0, |_| self.bound);
     }
 
     /// Changes the generation of the last finished builder, if there is one, to `generation`.
     pub(super) fn renumber(&mut self, generation: u32) {
         let built = self.built;
-        for named in self.ids.iter_mut().flat_map(|known| &mut known.bindings) {
-            named.generation = if built != 0 && named.generation == built { generation } else { 0 };
+        for binding in self.ids.iter_mut().flat_map(|known| &mut known.bindings) {
+            binding.generation = if built != 0 && binding.generation == built { generation } else { 0 };
         }
         self.built = if built == 0 { 0 } else { generation };
     }
@@ -258,11 +258,11 @@ impl KnownIds {
         // Each id was added with a partition, and the number of partitions is limited.
         let index = u32::try_from(self.ids.len()).unwrap_or(NO_SLOT);
         self.ids.push(KnownId { id, bindings: [nothing; 2] });
-        self.enter(index);
+        self.add_to_index(index);
         index
     }
 
-    fn enter(&mut self, index: u32) {
+    fn add_to_index(&mut self, index: u32) {
         let (ids, hasher) = (&self.ids, &self.hasher);
         let rehash = |index: &u32| hash(hasher, ids[*index as usize].id);
         self.index.insert_unique(rehash(&index), index, rehash);
