@@ -35,10 +35,10 @@ impl DraftTopicHash {
         let count = topic.partition_count();
         let mut head = times(i64::from(fold(topic.id().as_u128())));
         head = times(head.wrapping_add(murmur3(topic.name().as_bytes())));
-        head = times(head.wrapping_add(number(count)));
+        head = times(head.wrapping_add(hash_i32(count)));
         let mut sum = 0_i64;
         for partition in 0..count {
-            sum = sum.wrapping_add(times(number(partition)));
+            sum = sum.wrapping_add(times(hash_i32(partition)));
             let replicas = topic.replicas(partition).unwrap_or_default();
             let racks = replicas.iter().filter_map(|&broker| image.rack(broker));
             for rack in racks.collect::<BTreeSet<_>>() {
@@ -71,7 +71,7 @@ fn fold(bits: u128) -> i32 {
     words.fold(0, |sum, word| sum ^ word)
 }
 
-fn number(value: i32) -> i64 {
+fn hash_i32(value: i32) -> i64 {
     murmur3(&value.to_be_bytes())
 }
 

@@ -253,11 +253,11 @@ impl Subscriptions {
         self.start_update(image.offset());
         for name in topics {
             if let Some(topic) = self.topics.find(name) {
-                self.change(topic);
+                self.invalidate(topic);
             }
         }
         if !racks.is_empty() {
-            self.change_racks(racks, image);
+            self.invalidate_racks(racks, image);
         }
         self.affected()
     }
@@ -272,7 +272,7 @@ impl Subscriptions {
         self.hasher.forget_racks();
         let topics: Vec<_> = self.topics.iter_mut().map(|(key, _)| key).collect();
         for topic in topics {
-            self.change(topic);
+            self.invalidate(topic);
         }
         self.affected()
     }
@@ -288,7 +288,7 @@ impl Subscriptions {
     }
 
     /// Removes a topic's hash, and adds its groups to those that must refresh.
-    fn change(&mut self, key: u32) {
+    fn invalidate(&mut self, key: u32) {
         let Self { topics, groups, affected, update, .. } = self;
         let Some(topic) = topics.get_mut(key) else { return };
         topic.known = Known::Nothing;
@@ -304,7 +304,7 @@ impl Subscriptions {
         }
     }
 
-    fn change_racks(&mut self, racks: &[i32], image: &(impl MetadataImage + ?Sized)) {
+    fn invalidate_racks(&mut self, racks: &[i32], image: &(impl MetadataImage + ?Sized)) {
         self.hasher.forget_racks();
         let mut racks: Vec<_> = racks.into();
         sort(&mut racks);
@@ -321,18 +321,18 @@ impl Subscriptions {
         };
         let mut changed = Vec::new();
         for (key, topic) in self.topics.iter_mut() {
-            let may_be_on_them = match topic.known {
+            let may_have_replica = match topic.known {
                 Known::Nothing => true,
                 Known::Missing => false,
-                Known::Exists { brokers: on, .. } => on.may_meet(brokers),
+                Known::Exists { brokers: on, .. } => on.may_intersect(brokers),
             };
-            if may_be_on_them && image.topic_by_name(&topic.name).is_some_and(has_replica) {
+            if may_have_replica && image.topic_by_name(&topic.name).is_some_and(has_replica) {
                 changed.push(key);
             }
         }
         debug!(brokers = racks.len(), topics = changed.len(), "racks changed");
         for topic in changed {
-            self.change(topic);
+            self.invalidate(topic);
         }
     }
 
@@ -435,12 +435,12 @@ impl Subscriptions {
         }
         wanted.sort_unstable_by(|&a, &b| compare(&self.topics, a, b));
         wanted.dedup();
-        self.exchange(group, &wanted, unused);
+        self.set_topics(group, &wanted, unused);
         self.wanted = wanted;
     }
 
     /// Sets the group's topics to these keys, which are sorted by topic name.
-    fn exchange(&mut self, group: &str, wanted: &[u32], unused: Unused) {
+    fn set_topics(&mut self, group: &str, wanted: &[u32], unused: Unused) {
         if wanted.is_empty() && self.groups.find(group).is_none() {
             return;
         }

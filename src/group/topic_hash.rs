@@ -269,7 +269,7 @@ impl Brokers {
     }
 
     /// Whether two sets may have a broker in common. `false` is exact.
-    pub(super) const fn may_meet(self, other: Self) -> bool {
+    pub(super) const fn may_intersect(self, other: Self) -> bool {
         self.0 & other.0 != 0
     }
 }

@@ -12,7 +12,7 @@ use super::owners::{MemberSet, NO_OWNER};
 pub(super) struct Balancer<'a> {
     sizes: Sizes,
     /// The subscribers of the current topic, sorted by size.
-    line: Vec<u32>,
+    by_size: Vec<u32>,
     stacks: Stacks,
     /// The cached spread of the last member set, valid until a size changes. Consecutive topics
     /// often have the same subscribers.
@@ -21,7 +21,7 @@ pub(super) struct Balancer<'a> {
 
 impl<'a> Balancer<'a> {
     pub(super) fn new(sizes: Vec<usize>) -> Self {
-        Self { sizes: Sizes(sizes), line: Vec::new(), stacks: Stacks::default(), measured: None }
+        Self { sizes: Sizes(sizes), by_size: Vec::new(), stacks: Stacks::default(), measured: None }
     }
 
     pub(super) fn into_sizes(self) -> Vec<usize> {
@@ -29,15 +29,15 @@ impl<'a> Balancer<'a> {
     }
 
     /// Assigns each unassigned partition of a topic to the least loaded subscriber.
-    pub(super) fn give_out(&mut self, subscribers: MemberSet<'a>, owners: &mut [u32]) {
+    pub(super) fn assign_unassigned(&mut self, subscribers: MemberSet<'a>, owners: &mut [u32]) {
         if !owners.contains(&NO_OWNER) {
             return;
         }
         let spread = self.spread(subscribers);
-        self.sizes.line_up(subscribers, spread, &mut self.line);
+        self.sizes.sort_by_size(subscribers, spread, &mut self.by_size);
         let mut least_loaded = LeastLoaded::new(spread);
         for owner in owners.iter_mut().filter(|owner| **owner == NO_OWNER) {
-            let Some(receiver) = least_loaded.next(&self.line, &self.sizes) else { break };
+            let Some(receiver) = least_loaded.next(&self.by_size, &self.sizes) else { break };
             self.sizes.transfer(owner, receiver);
         }
         self.measured = None;
@@ -53,18 +53,18 @@ impl<'a> Balancer<'a> {
         if !can_give(spread.most) || !owners.iter().any(|&owner| can_give(self.sizes.of(owner))) {
             return false;
         }
-        self.sizes.line_up(subscribers, spread, &mut self.line);
-        self.stacks.fill(self.sizes.0.len(), &self.line, owners);
+        self.sizes.sort_by_size(subscribers, spread, &mut self.by_size);
+        self.stacks.fill(self.sizes.0.len(), &self.by_size, owners);
         let (mut most_loaded, mut least_loaded) =
-            (MostLoaded::new(&self.line), LeastLoaded::new(spread));
-        while let Some(donor) = most_loaded.next(&self.line, &self.sizes)
+            (MostLoaded::new(&self.by_size), LeastLoaded::new(spread));
+        while let Some(donor) = most_loaded.next(&self.by_size, &self.sizes)
             && most_loaded.level > least_loaded.goal
         {
             let Some(owner) = self.stacks.pop(donor).and_then(|top| owners.get_mut(top)) else {
-                most_loaded.exclude(&mut self.line);
+                most_loaded.exclude(&mut self.by_size);
                 continue;
             };
-            match least_loaded.next(&self.line, &self.sizes) {
+            match least_loaded.next(&self.by_size, &self.sizes) {
                 Some(receiver) if most_loaded.level > least_loaded.goal => {
                     self.sizes.transfer(owner, receiver);
                 }
@@ -116,16 +116,16 @@ impl Sizes {
     }
 
     /// Sorts members by size, then by index.
-    fn line_up(&self, members: MemberSet<'_>, spread: Spread, line: &mut Vec<u32>) {
+    fn sort_by_size(&self, members: MemberSet<'_>, spread: Spread, by_size: &mut Vec<u32>) {
         let level = |member| self.of(member) - spread.least;
         let levels = spread.most - spread.least + 1;
         // A counting sort pays only if many members share a size. The loops use `for_each`, which
         // iterates over the bitset word by word.
         if levels > members.len() / 8 {
-            line.clear();
-            line.reserve(members.len());
-            members.iter().for_each(|member| line.push(member));
-            line.sort_by_key(|&member| self.of(member));
+            by_size.clear();
+            by_size.reserve(members.len());
+            members.iter().for_each(|member| by_size.push(member));
+            by_size.sort_by_key(|&member| self.of(member));
             return;
         }
         let mut lengths = vec![0; levels];
@@ -136,7 +136,7 @@ impl Sizes {
         });
         let mut sorted = Buckets::new(lengths);
         members.iter().for_each(|member| sorted.push(level(member), member));
-        *line = sorted.items;
+        *by_size = sorted.items;
     }
 }
 
@@ -154,16 +154,16 @@ impl LeastLoaded {
         Self { end: 0, next: 0, goal: spread.least }
     }
 
-    fn next(&mut self, line: &[u32], sizes: &Sizes) -> Option<u32> {
+    fn next(&mut self, by_size: &[u32], sizes: &Sizes) -> Option<u32> {
         if self.next >= self.end {
-            while line.get(self.end).is_some_and(|&member| sizes.of(member) == self.goal) {
+            while by_size.get(self.end).is_some_and(|&member| sizes.of(member) == self.goal) {
                 self.end += 1;
             }
             self.goal += 1;
             self.next = 0;
         }
         self.next += 1;
-        line.get(self.next - 1).copied()
+        by_size.get(self.next - 1).copied()
     }
 }
 
@@ -179,13 +179,13 @@ struct MostLoaded {
 }
 
 impl MostLoaded {
-    fn new(line: &[u32]) -> Self {
-        Self { start: line.len(), end: line.len(), last: line.len(), level: 0 }
+    fn new(by_size: &[u32]) -> Self {
+        Self { start: by_size.len(), end: by_size.len(), last: by_size.len(), level: 0 }
     }
 
-    fn next(&mut self, line: &[u32], sizes: &Sizes) -> Option<u32> {
+    fn next(&mut self, by_size: &[u32], sizes: &Sizes) -> Option<u32> {
         if self.last <= self.start {
-            let before = |start: usize| Some(sizes.of(*line.get(start.checked_sub(1)?)?));
+            let before = |start: usize| Some(sizes.of(*by_size.get(start.checked_sub(1)?)?));
             self.level = if self.start < self.end {
                 self.level.checked_sub(1)?
             } else {
@@ -197,13 +197,13 @@ impl MostLoaded {
             self.last = self.end;
         }
         self.last = self.last.checked_sub(1)?;
-        line.get(self.last).copied()
+        by_size.get(self.last).copied()
     }
 
     /// Excludes the member that was yielded last, which has no partition of the topic left.
-    fn exclude(&mut self, line: &mut [u32]) {
-        if let Some([named, .., highest]) = line.get_mut(self.last..self.end) {
-            mem::swap(named, highest);
+    fn exclude(&mut self, by_size: &mut [u32]) {
+        if let Some([yielded, .., highest]) = by_size.get_mut(self.last..self.end) {
+            mem::swap(yielded, highest);
         }
         self.end -= 1;
     }

@@ -13,16 +13,16 @@ pub(super) fn assign(group: &GroupSpec<'_>) -> Result<GroupAssignment, AssignorE
     let mut owners = Owners::new(group.topics, &subscribers);
     let mut order: Vec<(u32, &MemberSpec<'_>)> = (0..).zip(group.members).collect();
     order.sort_by(|(_, one), (_, other)| compare(one, other));
-    let mut cuts: Vec<Cut<'_>> = owners
+    let mut splitters: Vec<RangeSplitter<'_>> = owners
         .by_topic()
         .zip(subscribers)
-        .map(|(rest, subscribers)| Cut::new(rest, subscribers))
+        .map(|(rest, subscribers)| RangeSplitter::new(rest, subscribers))
         .collect();
     let mut sizes = vec![0; group.members.len()];
     for (index, member) in order {
         let Some(size) = sizes.get_mut(index as usize) else { continue };
         for &topic in member.topics {
-            if let Some(range) = cuts.get_mut(topic as usize).and_then(Cut::next_range) {
+            if let Some(range) = splitters.get_mut(topic as usize).and_then(RangeSplitter::next_range) {
                 range.fill(index);
                 *size += range.len();
             }
@@ -32,7 +32,7 @@ pub(super) fn assign(group: &GroupSpec<'_>) -> Result<GroupAssignment, AssignorE
 }
 
 /// Splits a topic into one range for each subscriber.
-struct Cut<'a> {
+struct RangeSplitter<'a> {
     /// The owners of the partitions that are left.
     rest: &'a mut [u32],
     share: usize,
@@ -40,7 +40,7 @@ struct Cut<'a> {
     extra: usize,
 }
 
-impl<'a> Cut<'a> {
+impl<'a> RangeSplitter<'a> {
     fn new(owners: &'a mut [u32], subscribers: u32) -> Self {
         let ranges = subscribers.max(1) as usize;
         Self { share: owners.len() / ranges, extra: owners.len() % ranges, rest: owners }

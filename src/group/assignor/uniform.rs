@@ -22,7 +22,7 @@ pub(super) fn assign_homogeneous(group: &GroupSpec<'_>) -> Result<GroupAssignmen
     let mut extra = owners.len() % members.len();
     let mut sizes = vec![share; members.len()];
     let mut surplus = Vec::new();
-    let mut waiting = Vec::new();
+    let mut unfilled = Vec::new();
     for ((index, member), size) in (0..).zip(members).zip(&mut sizes) {
         let most = share + usize::from(extra > 0);
         let owned = keep(&mut owners, index, member.owned, most, &mut surplus);
@@ -33,10 +33,10 @@ pub(super) fn assign_homogeneous(group: &GroupSpec<'_>) -> Result<GroupAssignmen
             extra -= 1;
         }
         if owned < *size {
-            waiting.push((index, *size - owned));
+            unfilled.push((index, *size - owned));
         }
     }
-    fill(owners.all(), &waiting, &surplus);
+    fill(owners.all(), &unfilled, &surplus);
     Ok(owners.into_assignment(sizes))
 }
 
@@ -65,9 +65,9 @@ fn keep(
 
 /// Fills each member in `unfilled` up to its quota: first with the unassigned partitions in order,
 /// then with the surplus of other members.
-fn fill(owners: &mut [u32], waiting: &[(u32, usize)], surplus: &[usize]) {
-    let room: usize = waiting.iter().map(|&(_, room)| room).sum();
-    let mut least_loaded = waiting.iter().flat_map(|&(member, room)| iter::repeat_n(member, room));
+fn fill(owners: &mut [u32], unfilled: &[(u32, usize)], surplus: &[usize]) {
+    let room: usize = unfilled.iter().map(|&(_, room)| room).sum();
+    let mut least_loaded = unfilled.iter().flat_map(|&(member, room)| iter::repeat_n(member, room));
     // `take` ends the search at the last unassigned partition.
     let free = owners.iter_mut().filter(|owner| **owner == NO_OWNER).take(room - surplus.len());
     for (owner, receiver) in free.zip(&mut least_loaded) {
@@ -105,7 +105,7 @@ pub(super) fn assign_heterogeneous(
     sort_by(&mut topics, Topic::compare);
     if has_free {
         for topic in &mut topics {
-            balancer.give_out(topic.subscribers, topic.owners);
+            balancer.assign_unassigned(topic.subscribers, topic.owners);
         }
     }
 
@@ -168,12 +168,12 @@ impl Topic<'_> {
         (other_partitions * subscribers)
             .cmp(&(partitions * other_subscribers))
             .then(subscribers.cmp(&other_subscribers))
-            .then_with(|| as_java(self.spec.id).cmp(&as_java(other.spec.id)))
+            .then_with(|| java_sort_key(self.spec.id).cmp(&java_sort_key(other.spec.id)))
     }
 }
 
 /// Returns the sort key of Java's `Uuid`: two signed halves.
-fn as_java(id: TopicId) -> (i64, i64) {
+fn java_sort_key(id: TopicId) -> (i64, i64) {
     let (high, low) = Uuid::from(id).as_u64_pair();
     (high.cast_signed(), low.cast_signed())
 }

@@ -93,7 +93,7 @@ impl OffsetStore {
         for run in commit.offsets.chunk_by(shares_value) {
             let [first, others @ ..] = run else { continue };
             position += run.len();
-            if is_longer(first.metadata, self.metadata_max) {
+            if exceeds_utf16_len(first.metadata, self.metadata_max) {
                 refused.places.extend(position - run.len()..position);
                 continue;
             }
@@ -210,15 +210,15 @@ fn value_of<'a>(
 }
 
 /// Whether a string has more than `max` UTF-16 code units, which is what Kafka counts.
-fn is_longer(string: &str, max: usize) -> bool {
+fn exceeds_utf16_len(string: &str, max: usize) -> bool {
     string.len() > max && string.encode_utf16().count() > max
 }
 
 /// The first version of `OffsetCommit` that has member epochs.
-const WITH_EPOCHS: i16 = 9;
+const MEMBER_EPOCH_VERSION: i16 = 9;
 
 /// The first version of `TxnOffsetCommit` whose clients know the errors of consumer groups.
-const TRANSACTIONAL_WITH_EPOCHS: i16 = 6;
+const TXN_MEMBER_EPOCH_VERSION: i16 = 6;
 
 /// The per-partition validator of a commit: it allows all partitions, or only those that the member
 /// owned at the request's member epoch.
@@ -261,7 +261,7 @@ pub fn may_commit<'a>(
     is_transactional: bool,
 ) -> Result<Permit<'a>, OffsetsError> {
     let has_epochs =
-        caller.version >= if is_transactional { TRANSACTIONAL_WITH_EPOCHS } else { WITH_EPOCHS };
+        caller.version >= if is_transactional { TXN_MEMBER_EPOCH_VERSION } else { MEMBER_EPOCH_VERSION };
     match group {
         None if caller.epoch < 0 => Ok(Permit::EVERYTHING),
         None if has_epochs => Err(OffsetsError::UnknownGroup),

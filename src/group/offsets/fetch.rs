@@ -63,7 +63,7 @@ impl OffsetStore {
         let slot = if is_stable { slot } else { self.replicated(key, slot)? };
         let OffsetCommitValue { offset, leader_epoch, metadata, topic_id, .. } = self.value(slot);
         let is_of_topic = topic_id.is_zero() || id.is_zero() || topic_id == id;
-        (is_of_topic && !slot.is_gone()).then(|| {
+        (is_of_topic && !slot.is_vacant()).then(|| {
             // The metadata is usually empty.
             let metadata =
                 if metadata.is_empty() { Box::default() } else { metadata.to_str_lossy().into() };
@@ -105,19 +105,19 @@ impl OffsetStore {
             }
         }
         if is_stable {
-            self.open_of(group).for_each(|key| put(key, FetchedOffset::Unstable));
+            self.open_keys(group).for_each(|key| put(key, FetchedOffset::Unstable));
         }
         sort_by(&mut found, |one, other| (&one.0, one.1).cmp(&(&other.0, other.1)));
         found
     }
 
     pub(in crate::group) fn inspect(&self) -> InspectOffsets {
-        let shown = |key: Key, slot: &Slot| {
+        let to_inspected = |key: Key, slot: &Slot| {
             let value = self.value(slot);
             let mut bytes = Vec::new();
             // Version 4 can encode metadata of any length.
             value.encode(4, &mut bytes).unwrap_or_default();
-            let OffsetCommitKey { group_id, topic, partition } = self.named(key);
+            let OffsetCommitKey { group_id, topic, partition } = self.resolve_key(key);
             InspectedOffset {
                 group_id: group_id.to_str_lossy().into(),
                 topic: topic.to_str_lossy().into(),
@@ -128,11 +128,11 @@ impl OffsetStore {
             }
         };
         let slots = self.groups.numbered().flat_map(|(group, _)| self.slots(group, None));
-        let committed = slots.filter(|(_, slot)| !slot.is_gone());
+        let committed = slots.filter(|(_, slot)| !slot.is_vacant());
         let mut all = InspectOffsets {
             groups: self.known().map(|group_id| group_id.to_str_lossy().into()).collect(),
-            committed: committed.map(|(key, slot)| shown(key, slot)).collect(),
-            staged: self.pending.iter().map(|(&(id, key), slot)| (id, shown(key, slot))).collect(),
+            committed: committed.map(|(key, slot)| to_inspected(key, slot)).collect(),
+            staged: self.pending.iter().map(|(&(id, key), slot)| (id, to_inspected(key, slot))).collect(),
         };
         sort(&mut all.groups);
         sort(&mut all.committed);

@@ -17,7 +17,7 @@ use crate::time::Timestamp;
 use crate::topic::TopicId;
 
 /// The metadata key that marks a slot without an offset.
-const GONE: u32 = u32::MAX;
+const VACANT: u32 = u32::MAX;
 
 /// A page has 1024 partitions, which bounds the slots shifted by an out-of-order insert.
 const PAGE_BITS: u32 = 10;
@@ -45,20 +45,20 @@ pub(super) struct Slot {
 
 impl Slot {
     /// Returns a vacant slot.
-    pub(super) const fn gone(partition: i32) -> Self {
+    pub(super) const fn vacant(partition: i32) -> Self {
         Self {
             offset: 0,
             commit_time: 0,
             sequence: 0,
             leader_epoch: 0,
             partition,
-            metadata: GONE,
+            metadata: VACANT,
             change: 0,
         }
     }
 
-    pub(super) const fn is_gone(&self) -> bool {
-        self.metadata == GONE
+    pub(super) const fn is_vacant(&self) -> bool {
+        self.metadata == VACANT
     }
 
     /// Whether two partitions of a topic are in one page.
@@ -154,7 +154,7 @@ impl Pages {
             if slots.len() == slots.capacity() {
                 slots.reserve_exact(more().max(slots.len() / 8 + 1));
             }
-            slots.insert(index, Slot::gone(partition));
+            slots.insert(index, Slot::vacant(partition));
             index
         });
         *bytes += page_bytes(slots) - before;
@@ -215,7 +215,7 @@ const fn page_bytes(slots: &Vec<Slot>) -> usize {
 /// The offset of a partition, if this page has one.
 #[inline]
 pub(super) fn live_in(page: &mut [Slot], partition: i32) -> Option<&mut Slot> {
-    page.get_mut(find(page, partition).ok()?).filter(|slot| !slot.is_gone())
+    page.get_mut(find(page, partition).ok()?).filter(|slot| !slot.is_vacant())
 }
 
 /// Returns the index of a partition's slot in its page, or its insertion point. O(1) if the page

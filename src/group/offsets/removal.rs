@@ -26,7 +26,7 @@ impl<U: HeapSize, T> Journal<U, T, OffsetStore> {
         for key in keys {
             if self.store.live(key).is_some() || self.store.is_open(key) {
                 let tombstone =
-                    GroupRecord::OffsetCommit { key: self.store.named(key), value: None };
+                    GroupRecord::OffsetCommit { key: self.store.resolve_key(key), value: None };
                 let written = self.records.put_record(&tombstone);
                 debug_assert!(written.is_ok(), "stored names have been in a record");
                 self.store.remove(key);
@@ -40,7 +40,7 @@ impl<U: HeapSize, T> Journal<U, T, OffsetStore> {
         let mut keys = Vec::new();
         if let Some(group) = self.store.find(group_id.into()) {
             keys.extend(self.store.slots(group, None).map(|(key, _)| key));
-            keys.extend(self.store.open_of(group));
+            keys.extend(self.store.open_keys(group));
         }
         sort(&mut keys);
         self.delete_offsets(keys);
@@ -54,7 +54,7 @@ impl<U: HeapSize, T> Journal<U, T, OffsetStore> {
         &mut self,
         group_id: Text<'_>,
         group: Option<&GroupView<'_>>,
-        may_go: bool,
+        may_delete_group: bool,
         now: Timestamp,
     ) -> bool {
         if group.is_none() && !self.store.knows(group_id) {
@@ -65,8 +65,8 @@ impl<U: HeapSize, T> Journal<U, T, OffsetStore> {
         let view = group.unwrap_or(&GroupView::SIMPLE);
         let (keys, is_last) = self.store.expired(group_id, view, now);
         self.delete_offsets(keys);
-        let goes = is_last && may_go && view.is_unused();
-        if goes {
+        let is_deleted = is_last && may_delete_group && view.is_unused();
+        if is_deleted {
             self.store.forget(group_id);
         } else {
             if let Some(index) = self.store.find(group_id) {
@@ -74,17 +74,17 @@ impl<U: HeapSize, T> Journal<U, T, OffsetStore> {
             }
             self.store.emptied(group_id, view);
         }
-        goes
+        is_deleted
     }
 
-    /// Deletes the offsets [of deleted topics](OffsetStore::of_deleted). Returns whether there were
-    /// any.
+    /// Deletes the offsets [of deleted topics](OffsetStore::keys_of_deleted_topics). Returns
+    /// whether there were any.
     pub(in crate::group) fn delete_topics(
         &mut self,
         topics: &[(&str, TopicId)],
         or_unknown_id: bool,
     ) -> bool {
-        let keys = self.store.of_deleted(topics, or_unknown_id);
+        let keys = self.store.keys_of_deleted_topics(topics, or_unknown_id);
         let has_offsets = !keys.is_empty();
         if has_offsets {
             info!(
@@ -168,10 +168,10 @@ impl OffsetStore {
         now: Timestamp,
     ) -> (Vec<Key>, bool) {
         let Some(group) = self.find(group_id) else { return (Vec::new(), true) };
-        let (base, mut is_last) = (view.expiry_base(), self.open_of(group).next().is_none());
+        let (base, mut is_last) = (view.expiry_base(), self.open_keys(group).next().is_none());
         let mut keys = Vec::new();
         let mut subscribed: Option<(u32, bool)> = None;
-        for (key, slot) in self.slots(group, None).filter(|(_, slot)| !slot.is_gone()) {
+        for (key, slot) in self.slots(group, None).filter(|(_, slot)| !slot.is_vacant()) {
             let value = self.value(slot);
             let is_expired =
                 is_due(value.commit_time, value.expire_time, base, now, self.retention_ms)
@@ -222,7 +222,7 @@ impl OffsetStore {
     /// Deviation: Kafka also deletes an offset committed for a re-created topic, if a transaction
     /// has a pending offset of the old topic. It writes a tombstone for the committed offset and
     /// one for each pending offset, although one is enough.
-    fn of_deleted(&self, topics: &[(&str, TopicId)], or_unknown_id: bool) -> Vec<Key> {
+    fn keys_of_deleted_topics(&self, topics: &[(&str, TopicId)], or_unknown_id: bool) -> Vec<Key> {
         let known =
             topics.iter().filter_map(|&(name, id)| Some((self.find_topic(name.into())?, id)));
         let mut topics: Vec<(u32, TopicId)> = known.collect();

@@ -239,7 +239,7 @@ impl StreamsGroupMut<'_> {
         configured: &ConfiguredTopology,
     ) -> Result<StreamsHeartbeatResponse, StreamsGroupError> {
         self.renew_session(update.member);
-        self.note_shutdown(request);
+        self.record_shutdown_request(request);
         let member = self.group.member(update.member).ok_or(StreamsGroupError::UnknownMember)?;
         let (metadata, assignment) = (member.metadata(), member.assignment());
         let tasks = &assignment.assigned.tasks;
@@ -309,7 +309,7 @@ impl StreamsGroupMut<'_> {
         status
     }
 
-    fn note_shutdown(&mut self, request: &StreamsHeartbeat<'_>) {
+    fn record_shutdown_request(&mut self, request: &StreamsHeartbeat<'_>) {
         let shutdown = &mut self.group.own.soft.shutdown;
         if request.shutdown_application && shutdown.is_none() {
             info!(group = self.id, member = request.member_id, "application shutdown requested");
@@ -323,7 +323,7 @@ impl StreamsGroupMut<'_> {
         &mut self,
         request: &StreamsHeartbeat<'_>,
     ) -> Result<StreamsHeartbeatResponse, StreamsGroupError> {
-        self.note_shutdown(request);
+        self.record_shutdown_request(request);
         let key = self.group.validate_member(request.member_id, request.instance_id)?;
         if request.member_epoch == LEAVE {
             self.remove(key, Removal::Left)?;

@@ -201,11 +201,11 @@ impl StreamsGroupMut<'_> {
             };
             self.quota().check(growth)?;
             // A static member restarts without a rebalance, unless the assignor's input changes.
-            let is_for_assignor = metadata.topology_epoch != before.topology_epoch
+            let changes_assignor_input = metadata.topology_epoch != before.topology_epoch
                 || metadata.rack_id != before.rack_id
                 || metadata.client_tags != before.client_tags
                 || metadata.process_id != before.process_id;
-            if is_for_assignor || request.instance_id.is_none() {
+            if changes_assignor_input || request.instance_id.is_none() {
                 bump = Some(if key.is_some() { "member changed" } else { "member joined" });
             }
             has_new_endpoint = metadata.user_endpoint != before.user_endpoint;

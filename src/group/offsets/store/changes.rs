@@ -4,7 +4,7 @@
 //! its partition, and each entry to the previous one, so that the replicated offset can be read at
 //! any time.
 
-use super::{Key, OffsetStore, SOON};
+use super::{Key, NEXT_EXPIRATION, OffsetStore};
 use crate::group::heap;
 use crate::group::offsets::pages::Slot;
 use crate::group::runtime::UndoLog;
@@ -55,7 +55,7 @@ impl UndoLog for OffsetStore {
             && let Some(Change { key, kind, before }) = self.changes.pop_back()
         {
             match kind {
-                ChangeKind::Committed | ChangeKind::Removed => self.put_back(key, before),
+                ChangeKind::Committed | ChangeKind::Removed => self.restore_slot(key, before),
                 ChangeKind::Pending(producer_id) => {
                     let after = self.put_pending(producer_id, key, before);
                     self.offset_metadata.release(after.metadata);
@@ -65,7 +65,7 @@ impl UndoLog for OffsetStore {
                     if let Some(group) = self.groups.get_mut(key.group) {
                         group.is_known = was_known;
                         if was_known && group.offsets == 0 {
-                            self.schedule_expiration(key.group, SOON);
+                            self.schedule_expiration(key.group, NEXT_EXPIRATION);
                         }
                     }
                     self.release_group(key.group);
@@ -86,16 +86,16 @@ impl OffsetStore {
         if entries <= self.changes.len() { entries } else { 0 }
     }
 
-    fn put_back(&mut self, key: Key, before: Slot) {
+    fn restore_slot(&mut self, key: Key, before: Slot) {
         let keeps_slot =
-            !before.is_gone() || self.change_of(&before, key, self.changes.len()).is_some();
+            !before.is_vacant() || self.change_of(&before, key, self.changes.len()).is_some();
         let Some(group) = self.groups.get_mut(key.group) else { return };
         let entry = group.pages.entry(key.topic, key.partition, || 1, &mut self.bytes);
         let Some((present, _)) = entry else { return };
         let after = core::mem::replace(present, before);
         self.offset_metadata.release(after.metadata);
-        if after.is_gone() != before.is_gone() {
-            self.count(key.group, before.is_gone());
+        if after.is_vacant() != before.is_vacant() {
+            self.update_offset_counts(key.group, before.is_vacant());
         }
         self.schedule_expiration(key.group, self.due_at(&before));
         if !keeps_slot {
@@ -107,7 +107,7 @@ impl OffsetStore {
     fn clear_slot(&mut self, key: Key, position: u32) {
         let Some(group) = self.groups.get_mut(key.group) else { return };
         let slot = group.pages.get(key.topic, key.partition);
-        if slot.is_some_and(|slot| slot.is_gone() && slot.change == position) {
+        if slot.is_some_and(|slot| slot.is_vacant() && slot.change == position) {
             self.remove_slot(key);
         }
     }
@@ -124,9 +124,9 @@ impl OffsetStore {
     fn change_of(&self, slot: &Slot, key: Key, below: usize) -> Option<usize> {
         let index = slot.change.wrapping_sub(self.first) as usize;
         let change = self.changes.get(index).filter(|_| index < below)?;
-        let is_it =
+        let is_same_slot =
             change.key == key && matches!(change.kind, ChangeKind::Committed | ChangeKind::Removed);
-        is_it.then_some(index)
+        is_same_slot.then_some(index)
     }
 
     /// Returns the replicated version of a slot. O(unreplicated changes of the partition).
@@ -140,7 +140,7 @@ impl OffsetStore {
             slot = &self.changes.get(index)?.before;
             below = index;
         }
-        (!slot.is_gone()).then_some(slot)
+        (!slot.is_vacant()).then_some(slot)
     }
 
     /// Drops all undo entries: every change is in the log, and cannot be rolled back any more.

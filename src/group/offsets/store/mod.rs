@@ -97,7 +97,7 @@ pub(in crate::group) struct DueCursor((i64, u32));
 const NEVER: i64 = i64::MAX;
 
 /// The due time of a group that the next expiration has to check.
-const SOON: i64 = i64::MIN;
+const NEXT_EXPIRATION: i64 = i64::MIN;
 
 /// The offsets of one partition of `__consumer_offsets`.
 #[derive(Clone, Debug)]
@@ -208,7 +208,7 @@ impl OffsetStore {
             .next()
             .filter(|((id, _), _)| *id == producer_id)
         {
-            self.set_pending(producer_id, key, Slot::gone(key.partition));
+            self.set_pending(producer_id, key, Slot::vacant(key.partition));
             let present = self.live(key).map(|present| present.sequence);
             if is_committed && wins(slot.sequence, present) {
                 self.offset_metadata.retain(slot.metadata, 1);
@@ -253,8 +253,8 @@ impl OffsetStore {
     pub(super) fn keys_of_topic(&self, topic: u32) -> impl Iterator<Item = Key> {
         let groups = self.topics.get(topic).into_iter().flat_map(|topic| &topic.groups);
         groups.flat_map(move |&group| {
-            let committed = self.slots(group, Some(topic)).filter(|(_, slot)| !slot.is_gone());
-            committed.map(|(key, _)| key).chain(self.open_of_topic(group, topic))
+            let committed = self.slots(group, Some(topic)).filter(|(_, slot)| !slot.is_vacant());
+            committed.map(|(key, _)| key).chain(self.open_keys_of_topic(group, topic))
         })
     }
 
@@ -285,7 +285,7 @@ impl OffsetStore {
     }
 
     /// The keys of a group's pending offsets of a topic.
-    fn open_of_topic(&self, group: u32, topic: u32) -> impl Iterator<Item = Key> {
+    fn open_keys_of_topic(&self, group: u32, topic: u32) -> impl Iterator<Item = Key> {
         let key = |partition| Key { group, topic, partition };
         self.open.range((key(i32::MIN), i64::MIN)..=(key(i32::MAX), i64::MAX)).map(|&(key, _)| key)
     }
@@ -319,11 +319,11 @@ impl OffsetStore {
         group.is_known = is_known;
         group.references += 1;
         let (key, kind) = (Key { group: index, ..Key::FIRST }, ChangeKind::Known(!is_known));
-        self.changes.push_back(Change { key, kind, before: Slot::gone(key.partition) });
+        self.changes.push_back(Change { key, kind, before: Slot::vacant(key.partition) });
     }
 
     /// Resolves a key to its group id, topic name and partition.
-    pub(super) fn named(&self, key: Key) -> OffsetCommitKey<'_> {
+    pub(super) fn resolve_key(&self, key: Key) -> OffsetCommitKey<'_> {
         let group_id = self.groups.get(key.group).map_or(&[][..], |group| &*group.name).into();
         OffsetCommitKey { group_id, topic: self.topic_name(key.topic), partition: key.partition }
     }
@@ -396,10 +396,10 @@ impl OffsetStore {
     /// Removes the committed and pending offsets of a partition.
     pub(super) fn remove(&mut self, key: Key) {
         while let Some(producer_id) = self.first_producer(key) {
-            self.set_pending(producer_id, key, Slot::gone(key.partition));
+            self.set_pending(producer_id, key, Slot::vacant(key.partition));
         }
         if self.live(key).is_some() {
-            self.set(key, Slot::gone(key.partition));
+            self.set(key, Slot::vacant(key.partition));
         }
     }
 
@@ -415,33 +415,33 @@ impl OffsetStore {
         let Some(group) = self.groups.get_mut(key.group) else { return };
         let entry = group.pages.entry(key.topic, key.partition, more, &mut self.bytes);
         let Some((present, is_new_page)) = entry else { return };
-        let kind = if slot.is_gone() { ChangeKind::Removed } else { ChangeKind::Committed };
-        let had_offset = !present.is_gone();
+        let kind = if slot.is_vacant() { ChangeKind::Removed } else { ChangeKind::Committed };
+        let had_offset = !present.is_vacant();
         self.changes.push_back(Change { key, kind, before: core::mem::replace(present, slot) });
         if is_new_page && let Some(topic) = self.topics.get_mut(key.topic) {
             topic.references += 1;
             topic.groups.insert(key.group);
         }
-        if had_offset == slot.is_gone() {
-            self.count(key.group, had_offset);
+        if had_offset == slot.is_vacant() {
+            self.update_offset_counts(key.group, had_offset);
         }
     }
 
     /// Updates the counts for an added or deleted offset. A group without offsets becomes due for
     /// the next expiration.
     #[cold]
-    fn count(&mut self, index: u32, is_gone: bool) {
+    fn update_offset_counts(&mut self, index: u32, is_gone: bool) {
         let Some(group) = self.groups.get_mut(index) else { return };
         group.offsets = if is_gone { group.offsets - 1 } else { group.offsets + 1 };
         self.offsets = if is_gone { self.offsets - 1 } else { self.offsets + 1 };
         if group.offsets == 0 {
-            self.schedule_expiration(index, SOON);
+            self.schedule_expiration(index, NEXT_EXPIRATION);
         }
     }
 
     /// Returns the earliest time at which an offset can expire, whatever its group's state.
     fn due_at(&self, slot: &Slot) -> i64 {
-        if slot.is_gone() { NEVER } else { self.expires_at(&self.value(slot)) }
+        if slot.is_vacant() { NEVER } else { self.expires_at(&self.value(slot)) }
     }
 
     fn expires_at(&self, value: &OffsetCommitValue<'_>) -> i64 {
@@ -477,7 +477,7 @@ impl OffsetStore {
         let Some(group) = self.groups.get_mut(index) else { return };
         group.is_watched = true;
         if group.offsets == 0 {
-            self.schedule_expiration(index, SOON);
+            self.schedule_expiration(index, NEXT_EXPIRATION);
         } else if let Some(since) = since {
             self.schedule_expiration(index, since.saturating_add(self.retention_ms).as_millis());
         }
@@ -489,7 +489,7 @@ impl OffsetStore {
         group.is_watched = false;
         let is_unused = group.offsets == 0 && group.is_known;
         let earliest = self.slots(index, None).map(|(_, slot)| self.due_at(slot)).min();
-        self.set_due(index, if is_unused { SOON } else { earliest.unwrap_or(NEVER) });
+        self.set_due(index, if is_unused { NEXT_EXPIRATION } else { earliest.unwrap_or(NEVER) });
         self.remove_if_unused(index);
     }
 
@@ -517,12 +517,12 @@ impl OffsetStore {
     }
 
     fn put_pending(&mut self, producer_id: i64, key: Key, slot: Slot) -> Slot {
-        let before = if slot.is_gone() {
+        let before = if slot.is_vacant() {
             self.pending.remove(&(producer_id, key))
         } else {
             self.pending.insert((producer_id, key), slot)
         };
-        match (before.is_some(), slot.is_gone()) {
+        match (before.is_some(), slot.is_vacant()) {
             (false, false) => {
                 self.open.insert((key, producer_id));
                 self.hold(key);
@@ -530,13 +530,13 @@ impl OffsetStore {
             (true, true) => {
                 self.open.remove(&(key, producer_id));
                 if self.groups.get(key.group).is_some_and(|group| group.offsets == 0) {
-                    self.schedule_expiration(key.group, SOON);
+                    self.schedule_expiration(key.group, NEXT_EXPIRATION);
                 }
                 self.release(key);
             }
             _ => {}
         }
-        before.unwrap_or_else(|| Slot::gone(key.partition))
+        before.unwrap_or_else(|| Slot::vacant(key.partition))
     }
 
     fn hold(&mut self, key: Key) {
@@ -564,7 +564,7 @@ impl OffsetStore {
     /// Drops one reference to a topic, and removes the topic with its last reference.
     fn release_topic(&mut self, Key { group, topic, .. }: Key) {
         let is_used = self.slots(group, Some(topic)).next().is_some()
-            || self.open_of_topic(group, topic).next().is_some();
+            || self.open_keys_of_topic(group, topic).next().is_some();
         let Some(entry) = self.topics.get_mut(topic) else { return };
         if !is_used {
             entry.groups.remove(&group);
@@ -590,7 +590,7 @@ impl OffsetStore {
     /// The committed offset of a partition.
     pub(super) fn live(&self, key: Key) -> Option<&Slot> {
         let slot = self.groups.get(key.group)?.pages.get(key.topic, key.partition);
-        slot.filter(|slot| !slot.is_gone())
+        slot.filter(|slot| !slot.is_vacant())
     }
 
     /// A producer whose open transaction has a pending offset of a partition.
@@ -604,7 +604,7 @@ impl OffsetStore {
     }
 
     /// The partitions of a group for which open transactions have pending offsets, in order.
-    pub(super) fn open_of(&self, group: u32) -> impl Iterator<Item = Key> {
+    pub(super) fn open_keys(&self, group: u32) -> impl Iterator<Item = Key> {
         let first = Key { group, ..Key::FIRST };
         let open = self.open.range((first, i64::MIN)..).map(|&(key, _)| key);
         let mut last = None;

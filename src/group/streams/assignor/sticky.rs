@@ -93,7 +93,7 @@ impl Sticky {
             active_quota: Quota::new(Load { tasks: active, members }),
             total_quota: Quota::new(Load { tasks: total, members }),
         };
-        sticky.read_history(group);
+        sticky.read_previous_assignment(group);
         sticky
     }
 
@@ -103,7 +103,7 @@ impl Sticky {
     }
 
     /// Finds the previous owner and the candidates of each task.
-    fn read_history(&mut self, group: &TaskGroupSpec<'_>) {
+    fn read_previous_assignment(&mut self, group: &TaskGroupSpec<'_>) {
         // For each task, the index of its latest candidate.
         let mut latest = vec![usize::MAX; self.tasks.len()];
         for (member, spec) in group.members.iter().enumerate() {
