@@ -45,7 +45,7 @@ impl QuorumConfig {
 
     /// Returns a random timeout of one to two times `election_timeout_ms`, in milliseconds.
     /// Consumes one random number, or none if the timeout is 0.
-    pub(super) fn draw_election_timeout(&self, random: &mut impl Random) -> i64 {
+    pub(super) fn random_election_timeout(&self, random: &mut impl Random) -> i64 {
         NonZeroU32::new(self.election_timeout_ms)
             .map_or(0, |timeout| i64::from(timeout.get()) + i64::from(random.below(timeout)))
     }

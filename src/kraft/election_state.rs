@@ -28,7 +28,7 @@ pub struct NegativeNodeId {
 }
 
 /// Rejects negative ids, which mean "no node" or a bootstrap server.
-const fn node(id: i32) -> Result<i32, NegativeNodeId> {
+const fn validate_node_id(id: i32) -> Result<i32, NegativeNodeId> {
     if id < 0 { Err(NegativeNodeId { id }) } else { Ok(id) }
 }
 
@@ -43,7 +43,7 @@ impl ElectionState {
         voted_key: ReplicaKey,
         voters: impl IntoIterator<Item = i32>,
     ) -> Result<Self, NegativeNodeId> {
-        node(voted_key.id)?;
+        validate_node_id(voted_key.id)?;
         Ok(Self::new(epoch, None, Some(voted_key), voters))
     }
 
@@ -59,7 +59,7 @@ impl ElectionState {
         voted_key: Option<ReplicaKey>,
         voters: impl IntoIterator<Item = i32>,
     ) -> Result<Self, NegativeNodeId> {
-        Ok(Self::new(epoch, Some(node(leader_id)?), voted_key, voters))
+        Ok(Self::new(epoch, Some(validate_node_id(leader_id)?), voted_key, voters))
     }
 
     /// An epoch with no known leader and no vote.
@@ -105,7 +105,7 @@ impl ElectionState {
     ///
     /// The id is negative.
     pub fn is_leader(&self, id: i32) -> Result<bool, NegativeNodeId> {
-        Ok(self.leader_id == Some(node(id)?))
+        Ok(self.leader_id == Some(validate_node_id(id)?))
     }
 
     /// Whether the replica has voted for `key`. A vote that was stored without a directory id
@@ -115,7 +115,7 @@ impl ElectionState {
     ///
     /// The key's id is negative.
     pub fn is_voted_candidate(&self, key: ReplicaKey) -> Result<bool, NegativeNodeId> {
-        node(key.id)?;
+        validate_node_id(key.id)?;
         Ok(self.voted_key.is_some_and(|voted| voted.matches(&key)))
     }
 }

@@ -154,7 +154,7 @@ impl QuorumState {
             return Err(StartError::VoteWithoutId { epoch: stored.epoch() });
         }
 
-        let state = first_state(&config, &stored, last_fetched_epoch, log, random, now);
+        let state = initial_state(&config, &stored, last_fetched_epoch, log, random, now);
         let quorum = Self { config, state, generation: 0 };
         let persist = Persist { election: quorum.state.election(), version: log.kraft_version };
         Ok(Started { quorum, persist })
@@ -253,7 +253,7 @@ impl QuorumState {
             EpochState::Resigned(state) => Some(state.remaining_election_ms(now)),
             EpochState::Prospective(_) | EpochState::Follower(_) | EpochState::Leader(_) => None,
         };
-        let timeout_ms = running.unwrap_or_else(|| self.config.draw_election_timeout(random));
+        let timeout_ms = running.unwrap_or_else(|| self.config.random_election_timeout(random));
         let next = Unattached {
             epoch,
             leader_id,
@@ -317,7 +317,7 @@ impl QuorumState {
         let is_observer = self.is_observer(log);
         let EpochState::Unattached(state) = &mut self.state else { return };
         if !is_observer && state.election_timeout_ms == i64::MAX {
-            let timeout_ms = self.config.draw_election_timeout(random);
+            let timeout_ms = self.config.random_election_timeout(random);
             state.election_timeout_ms = timeout_ms;
             state.election_timer = Timer::new(timeout_ms, now);
         }
@@ -351,7 +351,7 @@ impl QuorumState {
         if self.state.voted_key().is_some() {
             return Err(TransitionError::HasVoted { epoch });
         }
-        let timeout_ms = self.config.draw_election_timeout(random);
+        let timeout_ms = self.config.random_election_timeout(random);
         let election_timer = Timer::new(timeout_ms, now);
         let next = match &self.state {
             EpochState::Prospective(state) => EpochState::Prospective(Prospective {
@@ -397,7 +397,7 @@ impl QuorumState {
             voted_key: self.state.voted_key(),
             tally: VoteTally::with_own_vote(log.voters, local_key.id),
             high_watermark: self.state.high_watermark(),
-            election_timer: Timer::new(self.config.draw_election_timeout(random), now),
+            election_timer: Timer::new(self.config.random_election_timeout(random), now),
         };
         Ok(self.enter(EpochState::Prospective(next), None))
     }
@@ -422,7 +422,7 @@ impl QuorumState {
             local_key,
             tally: VoteTally::with_own_vote(log.voters, local_key.id),
             high_watermark: self.state.high_watermark(),
-            election_timer: Timer::new(self.config.draw_election_timeout(random), now),
+            election_timer: Timer::new(self.config.random_election_timeout(random), now),
         };
         Ok(self.enter(EpochState::Candidate(next), Some(log)))
     }
@@ -561,7 +561,7 @@ impl EpochState {
     }
 }
 
-fn first_state(
+fn initial_state(
     config: &QuorumConfig,
     stored: &ElectionState,
     last_fetched_epoch: i32,
@@ -570,7 +570,7 @@ fn first_state(
     now: Monotonic,
 ) -> EpochState {
     let unattached = |epoch, leader_id, voted_key, random| {
-        let election_timeout_ms = config.draw_election_timeout(random);
+        let election_timeout_ms = config.random_election_timeout(random);
         EpochState::Unattached(Unattached {
             epoch,
             leader_id,
@@ -604,7 +604,7 @@ fn first_state(
                     local_key,
                     tally: VoteTally::with_own_vote(log.voters, local_key.id),
                     high_watermark: None,
-                    election_timer: Timer::new(config.draw_election_timeout(random), now),
+                    election_timer: Timer::new(config.random_election_timeout(random), now),
                 })
             }
             _ => unattached(epoch, None, Some(voted), random),
@@ -656,6 +656,6 @@ fn resigned(
         voters: log.voters.ids().collect(),
         unacknowledged: log.voters.ids().filter(|voter| *voter != local_id).collect(),
         preferred_successors,
-        election_timer: Timer::new(config.draw_election_timeout(random), now),
+        election_timer: Timer::new(config.random_election_timeout(random), now),
     }
 }

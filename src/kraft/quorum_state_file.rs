@@ -104,8 +104,8 @@ impl ElectionState {
         let version = version.as_i64().ok_or(QuorumStateError::Field { field: "data_version" })?;
         let voters = match version {
             0 => {
-                fields.text("clusterId")?;
-                fields.number("appliedOffset")?;
+                fields.string("clusterId")?;
+                fields.integer("appliedOffset")?;
                 fields.voters()?
             }
             1 if fields.0.contains_key("currentVoters") && !fields.voters()?.is_empty() => {
@@ -115,8 +115,8 @@ impl ElectionState {
             version => return Err(QuorumStateError::UnsupportedVersion { version }),
         };
         let directory_id = fields.directory(version)?;
-        let leader_id = fields.node("leaderId")?;
-        let voted_id = fields.node("votedId")?;
+        let leader_id = fields.node_id("leaderId")?;
+        let voted_id = fields.node_id("votedId")?;
         Ok(Self::new(
             fields.at_least("leaderEpoch", i32::MIN)?,
             leader_id,
@@ -134,20 +134,20 @@ impl Fields<'_> {
         self.0.get(field).ok_or(QuorumStateError::Field { field })
     }
 
-    fn text(&self, field: &'static str) -> Result<&str, QuorumStateError> {
+    fn string(&self, field: &'static str) -> Result<&str, QuorumStateError> {
         self.get(field)?.as_str().ok_or(QuorumStateError::Field { field })
     }
 
-    fn number(&self, field: &'static str) -> Result<i64, QuorumStateError> {
+    fn integer(&self, field: &'static str) -> Result<i64, QuorumStateError> {
         self.get(field)?.as_i64().ok_or(QuorumStateError::Field { field })
     }
 
-    fn at_least(&self, field: &'static str, least: i32) -> Result<i32, QuorumStateError> {
-        let number = i32::try_from(self.number(field)?).ok().filter(|number| *number >= least);
+    fn at_least(&self, field: &'static str, min: i32) -> Result<i32, QuorumStateError> {
+        let number = i32::try_from(self.integer(field)?).ok().filter(|number| *number >= min);
         number.ok_or(QuorumStateError::Field { field })
     }
 
-    fn node(&self, field: &'static str) -> Result<Option<i32>, QuorumStateError> {
+    fn node_id(&self, field: &'static str) -> Result<Option<i32>, QuorumStateError> {
         Ok(Some(self.at_least(field, NO_NODE)?).filter(|id| *id != NO_NODE))
     }
 
@@ -164,7 +164,7 @@ impl Fields<'_> {
         if version == 0 && !self.0.contains_key(field) {
             return Ok(None);
         }
-        match self.text(field)?.parse() {
+        match self.string(field)?.parse() {
             Ok(id) => Ok(Some(id)),
             Err(ParseDirectoryIdError::Zero) => Ok(None),
             Err(error) => Err(QuorumStateError::Directory(error)),

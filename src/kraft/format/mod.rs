@@ -151,7 +151,7 @@ impl FormatRequest<'_> {
     pub fn plan(&self, random: &mut (impl Random + ?Sized)) -> Result<FormatPlan, FormatError> {
         let roles = self.node.roles.ok_or(FormatError::NoRoles)?;
         let has_controller = roles.has_controller();
-        let controllers = self.first_voters(has_controller, random)?;
+        let controllers = self.initial_voters(has_controller, random)?;
         let listener = self.check_node()?;
         let kraft_version = self.level()?;
         let directories = self.new_directories(controllers.as_ref(), random)?;
@@ -159,7 +159,7 @@ impl FormatRequest<'_> {
         Ok(FormatPlan { kraft_version, directories, voters, has_controller })
     }
 
-    fn first_voters(
+    fn initial_voters(
         &self,
         has_controller: bool,
         random: &mut (impl Random + ?Sized),
@@ -207,8 +207,8 @@ impl FormatRequest<'_> {
         let name = self.node.controller_listener_names.first().map(String::as_str);
         let listener = name.and_then(|name| ListenerName::normalised(name).ok());
         let listener = listener.ok_or(FormatError::NoControllerListenerName)?;
-        let is_one = |path: &str| self.directories.iter().any(|directory| directory.path == path);
-        if let Some(path) = self.metadata_directory.filter(|path| !is_one(path)) {
+        let is_listed = |path: &str| self.directories.iter().any(|directory| directory.path == path);
+        if let Some(path) = self.metadata_directory.filter(|path| !is_listed(path)) {
             return Err(FormatError::MetadataDirectory { path: path.into() });
         }
         Ok(listener)

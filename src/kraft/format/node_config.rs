@@ -128,11 +128,11 @@ impl NodeConfig {
         let has_broker = !matches!(self.roles, Some(ProcessRoles::Controller));
         let explicit = !self.advertised_listeners.is_empty();
         let listeners = if explicit { &self.advertised_listeners } else { &self.listeners };
-        listeners.iter().filter(move |endpoint| has_broker && !self.is_of_controller(endpoint))
+        listeners.iter().filter(move |endpoint| has_broker && !self.is_controller_listener(endpoint))
     }
 
     fn check_broker(&self) -> Result<(), NodeConfigError> {
-        if let Some(listener) = self.listeners.iter().find(|it| self.is_of_controller(it)) {
+        if let Some(listener) = self.listeners.iter().find(|it| self.is_controller_listener(it)) {
             let listener = listener.listener.clone();
             return Err(NodeConfigError::BrokerListensAsController { listener });
         }
@@ -150,7 +150,7 @@ impl NodeConfig {
     }
 
     fn check_only_controller(&self) -> Result<(), NodeConfigError> {
-        if let Some(other) = self.listeners.iter().find(|it| !self.is_of_controller(it)) {
+        if let Some(other) = self.listeners.iter().find(|it| !self.is_controller_listener(it)) {
             let listener = other.listener.clone();
             return Err(NodeConfigError::ControllerListensAsBroker { listener });
         }
@@ -162,7 +162,7 @@ impl NodeConfig {
         })
     }
 
-    fn is_of_controller(&self, endpoint: &Endpoint) -> bool {
+    fn is_controller_listener(&self, endpoint: &Endpoint) -> bool {
         self.controller_listener_names.iter().any(|name| has_name(endpoint, name))
     }
 }

@@ -39,10 +39,10 @@ impl FromStr for Address {
         }
         let port = port.parse().map_err(|_| AddressError::Port { text: text.into() })?;
         let before = before.strip_suffix(']').unwrap_or(before);
-        let is_of_host = |letter: char| letter.is_ascii_alphanumeric() || "-%._:".contains(letter);
+        let is_host_char = |letter: char| letter.is_ascii_alphanumeric() || "-%._:".contains(letter);
         // Everything up to the last character that is invalid in a host is a scheme, or the opening
         // bracket.
-        let (_, host) = before.rsplit_once(|letter| !is_of_host(letter)).unwrap_or(("", before));
+        let (_, host) = before.rsplit_once(|letter| !is_host_char(letter)).unwrap_or(("", before));
         Ok(Self { host: host.into(), port })
     }
 }
@@ -237,7 +237,7 @@ impl DynamicVoter {
     /// and 1 of `kraft.version`. Its host is formatted as in Java: an IPv6 address is written in
     /// full.
     pub fn to_voter_node(&self, listener: &ListenerName) -> VoterNode {
-        let endpoint = Endpoint::new(listener.clone(), as_java_writes(&self.host), self.port);
+        let endpoint = Endpoint::new(listener.clone(), format_like_java(&self.host), self.port);
         VoterNode {
             key: ReplicaKey::new(self.node_id, self.directory_id),
             endpoints: Endpoints::new([endpoint]),
@@ -353,7 +353,7 @@ impl FromStr for DynamicVoters {
 
 /// Formats a host as Java does: an IPv6 address with all eight groups, an IPv4-mapped address as
 /// IPv4, an empty host as `localhost`, and any other host unchanged.
-fn as_java_writes(host: &Host) -> Host {
+fn format_like_java(host: &Host) -> Host {
     if host.is_empty() {
         return "localhost".into();
     }

@@ -82,7 +82,7 @@ impl Leader {
             leader_epoch: self.epoch(),
             high_watermark: self.high_watermark().unwrap_or(-1),
             voters: self.voter_states().map(describe).collect(),
-            observers: self.replicas.observers.current(now).map(describe).collect(),
+            observers: self.replicas.observers.active(now).map(describe).collect(),
             nodes: if version < DescribeVersion::V2 { Vec::new() } else { self.nodes() },
         }
     }

@@ -113,12 +113,12 @@ pub enum Upgrade {
 
 /// A periodic timer.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-struct Period {
+struct PeriodicTimer {
     timer: Timer,
     period_ms: i64,
 }
 
-impl Period {
+impl PeriodicTimer {
     fn restart(&mut self, now: Monotonic) {
         self.timer.reset(self.period_ms, now);
     }
@@ -183,8 +183,8 @@ pub struct Leader {
     flushed: Option<i64>,
     high_watermark: HighWatermark,
     /// The interval in which a majority must fetch.
-    check_quorum: Period,
-    begin_quorum: Period,
+    check_quorum: PeriodicTimer,
+    begin_quorum: PeriodicTimer,
     is_resign_requested: bool,
     upgrade: Upgrade,
 }
@@ -220,9 +220,9 @@ impl Leader {
             appended: epoch_start_offset,
             flushed: None,
             high_watermark: HighWatermark::new(epoch_start_offset),
-            check_quorum: Period { timer: Timer::new(check_ms, now), period_ms: check_ms },
+            check_quorum: PeriodicTimer { timer: Timer::new(check_ms, now), period_ms: check_ms },
             // Due at once, and then every half fetch timeout, at least 1 ms apart.
-            begin_quorum: Period {
+            begin_quorum: PeriodicTimer {
                 timer: Timer::new(0, now),
                 period_ms: (fetch_timeout_ms / 2).max(1),
             },
@@ -278,7 +278,7 @@ impl Leader {
         }
         self.appended = end_offset;
         self.flushed = self.flushed.map(|flushed| flushed.min(end_offset));
-        self.replicas.known_or_new(self.local.key).end_offset = Some(end_offset);
+        self.replicas.get_or_insert(self.local.key).end_offset = Some(end_offset);
         if self.replicas.set_voters(voters) {
             return Ok(self.advance_high_watermark());
         }
@@ -331,9 +331,9 @@ impl Leader {
         if offset < 0 {
             return Err(LeaderError::NegativeOffset { offset });
         }
-        let leader_end = self.replicas.known_or_new(self.local.key).end_offset;
-        let Some(voter) = self.replicas.voter_of(&replica) else {
-            if let Some(observer) = self.replicas.observers.fetching(replica, now) {
+        let leader_end = self.replicas.get_or_insert(self.local.key).end_offset;
+        let Some(voter) = self.replicas.matching_voter_mut(&replica) else {
+            if let Some(observer) = self.replicas.observers.try_get_or_insert(replica, now) {
                 observer.fetched(offset, leader_end, now);
             }
             self.restart_check_quorum(now);
@@ -432,7 +432,7 @@ impl Leader {
     /// `Deviation:` Kafka treats times up to 0 of its clock as "never".
     pub fn is_caught_up(&self, replica: &ReplicaKey, now: Monotonic) -> bool {
         let Some(state) = self.replicas.observers.get(replica) else { return false };
-        state.last_caught_up.is_some() && !state.is_silent_for(CAUGHT_UP_WITHIN_MS, now)
+        state.last_caught_up.is_some() && !state.has_not_fetched_for(CAUGHT_UP_WITHIN_MS, now)
     }
 
     /// When check-quorum or `BeginQuorumEpoch` is due next; `None` if the leader is the only voter.
@@ -455,8 +455,8 @@ impl Leader {
     fn restart_check_quorum(&mut self, now: Monotonic) {
         let leader = self.local.key.id;
         let voters = &mut self.replicas.voters;
-        let is_there = |voter: &&Voter| voter.has_fetched || voter.state.key.id == leader;
-        if voters.iter().filter(is_there).count() > voters.len() / 2 {
+        let counts_for_quorum = |voter: &&Voter| voter.has_fetched || voter.state.key.id == leader;
+        if voters.iter().filter(counts_for_quorum).count() > voters.len() / 2 {
             for voter in voters {
                 voter.has_fetched = false;
             }
@@ -484,7 +484,7 @@ impl Leader {
     pub fn begin_quorum_targets(&self, now: Monotonic) -> impl Iterator<Item = &ReplicaState> {
         let period_ms = self.begin_quorum.period_ms;
         self.voter_states()
-            .filter(move |state| state.key.id != self.id() && state.is_silent_for(period_ms, now))
+            .filter(move |state| state.key.id != self.id() && state.has_not_fetched_for(period_ms, now))
     }
 
     /// Restarts the `BeginQuorumEpoch` timer after sending: it is due again in half a fetch

@@ -90,7 +90,7 @@ impl ReplicaState {
     }
 
     /// Whether the replica's last fetch was at least `ms` milliseconds ago, or it never fetched.
-    pub(super) fn is_silent_for(&self, ms: i64, now: Monotonic) -> bool {
+    pub(super) fn has_not_fetched_for(&self, ms: i64, now: Monotonic) -> bool {
         self.last_fetch.is_none_or(|last| now.millis_since(last) >= ms)
     }
 }
@@ -140,15 +140,15 @@ impl Replicas {
     }
 
     /// The voter that matches `key`.
-    pub(super) fn voter_of(&mut self, key: &ReplicaKey) -> Option<&mut Voter> {
+    pub(super) fn matching_voter_mut(&mut self, key: &ReplicaKey) -> Option<&mut Voter> {
         self.voters.iter_mut().find(|voter| voter.state.key.matches(key))
     }
 
     /// Returns the state of this replica. An unknown replica is added as an observer.
-    pub(super) fn known_or_new(&mut self, key: ReplicaKey) -> &mut ReplicaState {
+    pub(super) fn get_or_insert(&mut self, key: ReplicaKey) -> &mut ReplicaState {
         match self.voters.iter_mut().find(|voter| voter.state.key.matches(&key)) {
             Some(voter) => &mut voter.state,
-            None => self.observers.known_or_new(key),
+            None => self.observers.get_or_insert(key),
         }
     }
 
@@ -234,31 +234,31 @@ impl Observers {
     }
 
     /// The observer with this key, which is added if it is new.
-    pub(super) fn known_or_new(&mut self, key: ReplicaKey) -> &mut ReplicaState {
+    pub(super) fn get_or_insert(&mut self, key: ReplicaKey) -> &mut ReplicaState {
         self.states.entry(key).or_insert_with(|| ReplicaState::new(key, Endpoints::empty()))
     }
 
-    /// As [`known_or_new`](Self::known_or_new), but `None` for a new observer if the limit is
+    /// As [`get_or_insert`](Self::get_or_insert), but `None` for a new observer if the limit is
     /// reached.
-    pub(super) fn fetching(
+    pub(super) fn try_get_or_insert(
         &mut self,
         key: ReplicaKey,
         now: Monotonic,
     ) -> Option<&mut ReplicaState> {
         let has_room = self.states.contains_key(&key) || self.has_room(now);
-        has_room.then(|| self.known_or_new(key))
+        has_room.then(|| self.get_or_insert(key))
     }
 
     /// Removes the observers whose session has expired.
     pub(super) fn expire(&mut self, now: Monotonic) {
         let leader = self.leader;
-        self.states.retain(|_, state| is_current(state, leader, now));
+        self.states.retain(|_, state| is_active(state, leader, now));
         self.last_expiry = now;
     }
 
     /// The observers whose session has not expired, by key.
-    pub(super) fn current(&self, now: Monotonic) -> impl Iterator<Item = &ReplicaState> {
-        self.iter().filter(move |state| is_current(state, self.leader, now))
+    pub(super) fn active(&self, now: Monotonic) -> impl Iterator<Item = &ReplicaState> {
+        self.iter().filter(move |state| is_active(state, self.leader, now))
     }
 
     fn has_room(&mut self, now: Monotonic) -> bool {
@@ -270,8 +270,8 @@ impl Observers {
 }
 
 /// Whether an observer's session has not expired. The leader's own session never expires.
-fn is_current(state: &ReplicaState, leader: ReplicaKey, now: Monotonic) -> bool {
-    state.key == leader || !state.is_silent_for(OBSERVER_SESSION_MS, now)
+fn is_active(state: &ReplicaState, leader: ReplicaKey, now: Monotonic) -> bool {
+    state.key == leader || !state.has_not_fetched_for(OBSERVER_SESSION_MS, now)
 }
 
 #[cfg(test)]
@@ -288,7 +288,7 @@ mod tests {
 
     fn fetch(observers: &mut Observers, id: i32, now: i64) {
         let key = ReplicaKey::without_directory(id);
-        if let Some(state) = observers.fetching(key, at(now)) {
+        if let Some(state) = observers.try_get_or_insert(key, at(now)) {
             state.fetched(7, None, at(now));
         }
     }
@@ -332,14 +332,14 @@ mod tests {
     #[test]
     fn expired_observers_are_scanned_for_at_most_once_a_minute() {
         let mut observers = Observers::new(LEADER, at(0));
-        let mut looks = 0;
+        let mut scans = 0;
         for id in 1..100_000 {
             let before = observers.last_expiry;
             fetch(&mut observers, id, i64::from(id) * 10);
-            looks += i32::from(observers.last_expiry != before);
+            scans += i32::from(observers.last_expiry != before);
             assert!(observers.iter().len() <= OBSERVERS_MAX);
         }
         // 1,000 seconds.
-        assert!((3..=16).contains(&looks), "{looks}");
+        assert!((3..=16).contains(&scans), "{scans}");
     }
 }

@@ -49,18 +49,18 @@ pub fn end_quorum_backoff_ms(
     if count == 0 {
         return 0;
     }
-    let most = u64::from(backoff_max_ms);
+    let max_ms = u64::from(backoff_max_ms);
     let mut candidates = candidates;
     let wait = match candidates.position(|candidate| candidate.matches(&local)) {
-        None => most,
+        None => max_ms,
         Some(0) => 0,
         Some(index) => {
             // A shift of 31 is enough for a backoff of 0 ms. Java's shift wraps around at 32.
-            let halved = |times: usize| most >> times.min(31);
+            let halved = |times: usize| max_ms >> times.min(31);
             let base = halved(count.saturating_sub(1));
             let doublings = u32::try_from(index.saturating_sub(1)).unwrap_or(u32::MAX);
             let factor = 1_u64.checked_shl(doublings).unwrap_or(u64::MAX);
-            base.saturating_mul(factor).min(most)
+            base.saturating_mul(factor).min(max_ms)
         }
     };
     i64::try_from(wait).unwrap_or(i64::MAX)

@@ -129,8 +129,8 @@ fn parse_record(mut reader: Reader<'_>) -> Result<ControlMessage<'_>, BatchError
         return Err(BatchError::TimestampDelta { delta });
     }
     reader.varint("offset delta")?;
-    let key = sized(&mut reader, "key")?;
-    let value = sized(&mut reader, "value")?;
+    let key = read_key_or_value(&mut reader, "key")?;
+    let value = read_key_or_value(&mut reader, "value")?;
     let headers = reader.varint("header count")?;
     if headers != 0 {
         return Err(BatchError::Headers { headers });
@@ -139,7 +139,7 @@ fn parse_record(mut reader: Reader<'_>) -> Result<ControlMessage<'_>, BatchError
 }
 
 /// Reads a length-prefixed key or value, which must be neither null nor empty.
-fn sized<'a>(reader: &mut Reader<'a>, field: &'static str) -> Result<&'a [u8], BatchError> {
+fn read_key_or_value<'a>(reader: &mut Reader<'a>, field: &'static str) -> Result<&'a [u8], BatchError> {
     let size = reader.varint(field)?;
     match usize::try_from(size) {
         Ok(length @ 1..) => Ok(reader.take(length, field)?),
@@ -182,8 +182,8 @@ impl<'o> Encoder<'o> {
     pub(super) fn push(&mut self, key: Option<&[u8]>, value: &[u8]) -> Result<(), EncodeError> {
         let BatchHeader { base_offset, count: offset_delta, .. } = self.header;
         let count = usize::try_from(offset_delta).unwrap_or_default() + 1;
-        let past = EncodeError::Offsets { base_offset, count };
-        base_offset.checked_add(offset_delta.into()).ok_or(past)?;
+        let overflow = EncodeError::Offsets { base_offset, count };
+        base_offset.checked_add(offset_delta.into()).ok_or(overflow)?;
         let written = put_record(offset_delta, key, Some(value), self.out);
         written.ok_or(EncodeError::TooLarge { length: value.len() })?;
         self.header.count = offset_delta.saturating_add(1);
@@ -201,8 +201,8 @@ impl<'o> Encoder<'o> {
         let length = batch.len();
         header.last_offset_delta = header.count - 1;
         match batch.first_chunk_mut() {
-            Some(index) if header.count > 0 && i32::try_from(length).is_ok() => {
-                *index = header.to_bytes();
+            Some(header_bytes) if header.count > 0 && i32::try_from(length).is_ok() => {
+                *header_bytes = header.to_bytes();
             }
             _ => return Err(EncodeError::TooLarge { length }),
         }

@@ -143,16 +143,16 @@ impl From<Malformed> for RecordError {
     }
 }
 
-/// Reads the length of a compact array whose elements take at least `least` bytes each.
+/// Reads the length of a compact array whose elements take at least `min_size` bytes each.
 #[inline]
 pub(super) fn read_count(
     reader: &mut Reader<'_>,
     field: &'static str,
-    least: usize,
+    min_size: usize,
 ) -> Result<usize, RecordError> {
     let count = reader.uvarint(field)?.checked_sub(1).ok_or(RecordError::Null { field })?;
     let remaining = reader.rest().len();
-    if count as usize > remaining / least {
+    if count as usize > remaining / min_size {
         return Err(RecordError::Count { field, count, remaining });
     }
     Ok(count as usize)

@@ -164,8 +164,8 @@ fn read_endpoint<'a, N, F: From<RecordError> + From<Malformed>>(
 fn read_voter_set(reader: &mut Reader<'_>, count: usize) -> Result<VoterSet, InvalidVoter> {
     let mut voters: Vec<VoterNode> = Vec::with_capacity(count);
     for _ in 0..count {
-        let like = voters.last().map(|voter| &voter.endpoints);
-        let voter = read_voter(reader, |reader, count| read_endpoints(reader, count, like))?;
+        let previous = voters.last().map(|voter| &voter.endpoints);
+        let voter = read_voter(reader, |reader, count| read_endpoints(reader, count, previous))?;
         let (min, max) = (voter.min_supported_version, voter.max_supported_version);
         voters.push(VoterNode {
             key: voter.key,
@@ -176,15 +176,15 @@ fn read_voter_set(reader: &mut Reader<'_>, count: usize) -> Result<VoterSet, Inv
     Ok(VoterSet::new(voters))
 }
 
-/// Reads the endpoints of a voter. Names are shared with those at the same indexes of `like`, since
-/// voters mostly have the same listeners.
+/// Reads the endpoints of a voter. Names are shared with those at the same indexes of `previous`,
+/// since voters mostly have the same listeners.
 fn read_endpoints(
     reader: &mut Reader<'_>,
     count: usize,
-    like: Option<&Endpoints>,
+    previous: Option<&Endpoints>,
 ) -> Result<Endpoints, InvalidVoter> {
     Endpoints::try_new(count, |index| {
-        let known = like.and_then(|like| like.iter().nth(index)).map(|known| &known.listener);
+        let known = previous.and_then(|previous| previous.iter().nth(index)).map(|known| &known.listener);
         let (listener, host, port) = read_endpoint(reader, |name| match known {
             Some(known) if known.as_str().as_bytes() == name => Ok(known.clone()),
             _ => Ok::<_, InvalidVoter>(ListenerName::normalised(utf8("name", name)?)?),

@@ -80,7 +80,7 @@ impl Replica {
             let (random, now) = (&mut context.random, context.now);
             let entered =
                 self.quorum.vote_for(self.quorum.epoch(), candidate, latest, random, now)?;
-            self.entered(entered, context);
+            self.on_transition(entered, context);
         }
         Ok(Ok(granted))
     }
@@ -96,7 +96,7 @@ impl Replica {
     }
 
     /// Runs the steps that follow every transition. The election state is persisted first.
-    pub(super) fn entered(&mut self, entered: Entered, context: &Context<'_>) {
+    pub(super) fn on_transition(&mut self, entered: Entered, context: &Context<'_>) {
         if let Some(persist) = entered.persist {
             self.persist(persist);
         }
@@ -121,7 +121,7 @@ impl Replica {
         let latest = LogVoters::from(&self.control);
         let (random, now) = (&mut context.random, context.now);
         let entered = self.quorum.become_unattached(epoch, leader_id, latest, random, now)?;
-        self.entered(entered, context);
+        self.on_transition(entered, context);
         self.fail_delayed_fetches(ErrorCode::NotLeaderOrFollower);
         self.notify_leader_change();
         self.connections.reset_all();
@@ -132,7 +132,7 @@ impl Replica {
     pub(super) fn become_prospective(&mut self, context: &mut Context<'_>) -> Result<(), Fatal> {
         let latest = LogVoters::from(&self.control);
         let entered = self.quorum.become_prospective(latest, &mut context.random, context.now)?;
-        self.entered(entered, context);
+        self.on_transition(entered, context);
         self.connections.reset_all();
         self.count_votes(context)
     }
@@ -141,7 +141,7 @@ impl Replica {
     pub(super) fn become_candidate(&mut self, context: &mut Context<'_>) -> Result<(), Fatal> {
         let latest = LogVoters::from(&self.control);
         let entered = self.quorum.become_candidate(latest, &mut context.random, context.now)?;
-        self.entered(entered, context);
+        self.on_transition(entered, context);
         self.notify_leader_change();
         self.connections.reset_all();
         self.count_votes(context)

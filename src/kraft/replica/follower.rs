@@ -100,7 +100,7 @@ impl Replica {
         if is_itself || self.is_contradicted_by(Some(leader_id), epoch) {
             return Ok(Some(ErrorCode::InvalidRequest));
         }
-        let endpoints = self.endpoints_of(leader_id, endpoints);
+        let endpoints = self.resolve_leader_endpoints(leader_id, endpoints);
         self.maybe_transition(Some(leader_id), epoch, endpoints, context)?;
         Ok(None)
     }
@@ -112,7 +112,7 @@ impl Replica {
     }
 
     /// Returns the leader's endpoints: those in the message, or else those in the latest voter set.
-    pub(super) fn endpoints_of(&self, leader_id: i32, named: &Endpoints) -> Endpoints {
+    pub(super) fn resolve_leader_endpoints(&self, leader_id: i32, named: &Endpoints) -> Endpoints {
         if named.is_empty() { self.control.voters().endpoints(leader_id) } else { named.clone() }
     }
 
@@ -157,7 +157,7 @@ impl Replica {
         }
         let latest = LogVoters::from(&self.control);
         let entered = self.quorum.note_leader(leader_id, latest, context.now)?;
-        self.entered(entered, context);
+        self.on_transition(entered, context);
         self.notify_leader_change();
         self.connections.reset_all();
         Ok(())
@@ -174,7 +174,7 @@ impl Replica {
         let now = context.now;
         let entered = self.quorum.become_follower(epoch, leader_id, endpoints, latest, now)?;
         self.drop_download();
-        self.entered(entered, context);
+        self.on_transition(entered, context);
         self.notify_leader_change();
         self.connections.reset_all();
         self.fail_delayed_fetches(ErrorCode::NotLeaderOrFollower);
@@ -204,7 +204,7 @@ impl Replica {
         let wait_ms = if follower.update_voter_due(now) {
             self.update_voter(context)
         } else {
-            self.fetch_from_best(context)
+            self.fetch_from_best_node(context)
         };
         Ok(wait_ms.min(remaining))
     }
@@ -222,7 +222,7 @@ impl Replica {
             if let Some(follower) = self.follower_mut() {
                 follower.restart_update_voter(context.now);
             }
-            return self.fetch_from_best(context);
+            return self.fetch_from_best_node(context);
         };
         let request = Request::UpdateVoter(UpdateVoterRequest {
             leader_epoch: self.quorum.epoch(),
@@ -241,7 +241,7 @@ impl Replica {
             && self.control.kraft_version().is_reconfiguration_supported()
             && follower.update_voter_due(context.now);
         let Some(local) = self.config.quorum.local_node().filter(|_| may_join) else {
-            return self.fetch_from_best(context);
+            return self.fetch_from_best_node(context);
         };
         // Another directory of this node may still be a voter. It has to be removed first.
         let request = match self.control.voters().get(local.key.id) {
@@ -273,8 +273,8 @@ impl Replica {
 
     /// Fetches from the leader, or from a bootstrap server while the leader does not respond.
     /// Returns the milliseconds until the next fetch may be sent.
-    fn fetch_from_best(&mut self, context: &mut Context<'_>) -> i64 {
-        if !self.is_log_settled() {
+    fn fetch_from_best_node(&mut self, context: &mut Context<'_>) -> i64 {
+        if !self.may_report_log_end() {
             return i64::MAX;
         }
         let Some(leader) = self.leader_node() else { return self.fetch_from_bootstrap(context) };
@@ -290,7 +290,7 @@ impl Replica {
         }
         let request = match &self.download {
             Some(download) => Request::FetchSnapshot(FetchSnapshotRequest {
-                replica: self.fetcher(),
+                replica: self.fetcher_key(),
                 leader_epoch: self.quorum.epoch(),
                 snapshot: download.snapshot,
                 position: download.position,
@@ -304,7 +304,7 @@ impl Replica {
     /// Fetches from a bootstrap server, if no request is in flight. Returns the milliseconds until
     /// the next fetch may be sent.
     pub(super) fn fetch_from_bootstrap(&mut self, context: &mut Context<'_>) -> i64 {
-        if !self.is_log_settled() {
+        if !self.may_report_log_end() {
             return i64::MAX;
         }
         match self.connections.ready_bootstrap(context.now, context.random) {
@@ -319,7 +319,7 @@ impl Replica {
     fn fetch_request(&self) -> Request {
         let known = self.quorum.state().high_watermark();
         Request::Fetch(FetchRecordsRequest {
-            replica: self.fetcher(),
+            replica: self.fetcher_key(),
             leader_epoch: self.quorum.epoch(),
             log_end: self.log.end(),
             max_wait_ms: i32::try_from(self.config.fetch_max_wait_ms).unwrap_or(i32::MAX),
@@ -329,14 +329,14 @@ impl Replica {
     }
 
     /// The replica key for this replica's `Fetch` and `FetchSnapshot` requests.
-    fn fetcher(&self) -> ReplicaKey {
+    fn fetcher_key(&self) -> ReplicaKey {
         let quorum = &self.config.quorum;
         ReplicaKey::new(quorum.local_id.unwrap_or(-1), quorum.local_directory_id)
     }
 
     /// Whether the next fetch may report the log end offset: a replica that may vote acknowledges
     /// only durable records.
-    fn is_log_settled(&self) -> bool {
+    fn may_report_log_end(&self) -> bool {
         self.log_change.is_none()
             && (!self.flushes_what_it_fetches() || self.flushed >= self.log.end_offset())
     }
@@ -362,9 +362,9 @@ impl Replica {
             }
             self.truncate(self.log.truncation_offset(diverging))?;
         } else if let Some(snapshot) = fetched.snapshot {
-            let is_sound = snapshot.epoch >= 0 && snapshot.offset >= 0;
+            let is_valid = snapshot.epoch >= 0 && snapshot.offset >= 0;
             let is_new = !self.log.snapshots().contains(&snapshot);
-            if !is_sound || is_new && !self.log.is_behind(snapshot) {
+            if !is_valid || is_new && !self.log.is_behind(snapshot) {
                 return Ok(Connection::BackOff);
             }
             self.open_download(snapshot);

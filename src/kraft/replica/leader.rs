@@ -21,7 +21,7 @@ use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 
 /// The body of a `Fetch` response; the host reads the records.
-type Served = FetchedRecords<Option<ReadRecords>>;
+type FetchResponseBody = FetchedRecords<Option<ReadRecords>>;
 
 /// A run of fetches from replicas in later epochs, which the leader has rejected.
 #[derive(Clone, Copy, Debug)]
@@ -64,10 +64,10 @@ impl DelayedFetches {
     /// so that peers which would wait for days cannot displace the fetches of replicas, which wait
     /// for half a second.
     fn delay(&mut self, fetch: DelayedFetch) -> Option<DelayedFetch> {
-        let number = self.next;
-        self.next = number.wrapping_add(1);
-        self.deadlines.insert((fetch.deadline, number));
-        self.fetches.insert(number, fetch);
+        let sequence = self.next;
+        self.next = sequence.wrapping_add(1);
+        self.deadlines.insert((fetch.deadline, sequence));
+        self.fetches.insert(sequence, fetch);
         if self.fetches.len() <= Self::MAX {
             return None;
         }
@@ -81,10 +81,10 @@ impl DelayedFetches {
     }
 
     /// Removes an expired fetch.
-    fn take_due(&mut self, now: Monotonic) -> Option<DelayedFetch> {
+    fn pop_expired(&mut self, now: Monotonic) -> Option<DelayedFetch> {
         self.deadlines.first().filter(|(deadline, _)| *deadline <= now)?;
-        let (_, number) = self.deadlines.pop_first()?;
-        self.fetches.remove(&number)
+        let (_, sequence) = self.deadlines.pop_first()?;
+        self.fetches.remove(&sequence)
     }
 }
 
@@ -126,7 +126,7 @@ impl Replica {
             if error.is_none() && may_wait(request, &body) {
                 let deadline = now.saturating_add(request.max_wait_ms.into());
                 let (version, listener) = (header.version, header.listener.clone());
-                let surplus = replica.delayed.delay(DelayedFetch {
+                let evicted = replica.delayed.delay(DelayedFetch {
                     id,
                     header: RequestHeader {
                         cluster_id: None,
@@ -138,8 +138,8 @@ impl Replica {
                     deadline,
                 });
                 replica.wake = replica.wake.map_or(Some(deadline), |wake| Some(wake.min(deadline)));
-                if let Some(surplus) = surplus {
-                    replica.complete_fetch(&surplus, context);
+                if let Some(evicted) = evicted {
+                    replica.complete_fetch(&evicted, context);
                 }
                 return Ok(());
             }
@@ -159,9 +159,9 @@ impl Replica {
         request: &FetchRecordsRequest,
         batch_base: Option<i64>,
         context: &mut Context<'_>,
-    ) -> (ErrorCode, Served) {
+    ) -> (ErrorCode, FetchResponseBody) {
         let mut body = self.no_records();
-        if let Some(error) = self.check_leads(request.leader_epoch) {
+        if let Some(error) = self.check_is_leader(request.leader_epoch) {
             return (error, body);
         }
         let OffsetAndEpoch { offset, epoch } = request.log_end;
@@ -207,7 +207,7 @@ impl Replica {
         Ok(())
     }
 
-    fn no_records(&self) -> Served {
+    fn no_records(&self) -> FetchResponseBody {
         FetchedRecords {
             high_watermark: None,
             log_start_offset: self.log.start_offset(),
@@ -236,8 +236,8 @@ impl Replica {
         context: &mut Context<'_>,
     ) -> Result<(), Fatal> {
         let EpochState::Leader(leader) = self.quorum.state() else { return Ok(()) };
-        let is_settled = leader.high_watermark().is_some() && !self.is_observer();
-        if !is_settled || self.shutdown.is_some() || request.log_end > self.log.end() {
+        let may_change_epoch = leader.high_watermark().is_some() && !self.is_observer();
+        if !may_change_epoch || self.shutdown.is_some() || request.log_end > self.log.end() {
             return Ok(());
         }
         let timeout_ms = i64::from(self.config.quorum.fetch_timeout_ms);
@@ -263,7 +263,7 @@ impl Replica {
 
     /// Completes the delayed fetches that have expired.
     pub(super) fn expire_delayed_fetches(&mut self, context: &mut Context<'_>) {
-        while let Some(delayed) = self.delayed.take_due(context.now) {
+        while let Some(delayed) = self.delayed.pop_expired(context.now) {
             self.complete_fetch(&delayed, context);
         }
     }
@@ -295,7 +295,7 @@ impl Replica {
         let epoch = leader.epoch();
         let granting = leader.granting_voters().iter().copied();
         let records = self.control.epoch_start(leader.local(), granting)?;
-        self.entered(entered, context);
+        self.on_transition(entered, context);
 
         self.log.start_epoch(epoch);
         self.effect(ReplicaEffect::StartEpoch { epoch });
@@ -384,7 +384,7 @@ impl Replica {
         let latest = LogVoters::from(&self.control);
         let (random, now) = (&mut context.random, context.now);
         let entered = self.quorum.become_resigned(successors, latest, random, now)?;
-        self.entered(entered, context);
+        self.on_transition(entered, context);
         self.connections.reset_all();
         Ok(())
     }
@@ -452,7 +452,7 @@ impl Replica {
 }
 
 /// Whether the fetch may be delayed, since the response would contain nothing new (KIP-1166).
-fn may_wait(request: &FetchRecordsRequest, body: &Served) -> bool {
+fn may_wait(request: &FetchRecordsRequest, body: &FetchResponseBody) -> bool {
     let is_new = match (request.high_watermark, body.high_watermark) {
         (KnownHighWatermark::Unsupported, _) | (_, None) => false,
         (KnownHighWatermark::Unknown, Some(_)) => true,

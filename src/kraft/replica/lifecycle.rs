@@ -280,10 +280,10 @@ impl Replica {
     fn complete_shutdown(&mut self, context: &Context<'_>) -> bool {
         let Some(Shutdown { deadline, is_completed }) = self.shutdown else { return false };
         let has_time = deadline.millis_since(context.now) > 0;
-        let is_free = self.is_observer()
+        let needs_no_handover = self.is_observer()
             || self.quorum.is_only_voter(self.latest_voters())
             || self.quorum.has_remote_leader();
-        let is_over = is_completed || !has_time || is_free;
+        let is_over = is_completed || !has_time || needs_no_handover;
         if is_over && !is_completed {
             self.shutdown = Some(Shutdown { deadline, is_completed: true });
             // The only voter does not resign first.

@@ -330,7 +330,7 @@ impl Replica {
         // terminates on such a response until another leader is elected.
         let leader_id = leader_id.filter(|leader| Some(*leader) != self.config.quorum.local_id);
         let endpoints = match leader_id {
-            Some(leader_id) => self.endpoints_of(leader_id, &endpoints),
+            Some(leader_id) => self.resolve_leader_endpoints(leader_id, &endpoints),
             None => endpoints,
         };
         let local = self.quorum.epoch();
@@ -411,7 +411,7 @@ impl Replica {
     }
 
     /// The error of a request to the leader of an epoch, if this replica is not that leader.
-    pub(super) fn check_leads(&self, epoch: i32) -> Option<ErrorCode> {
+    pub(super) fn check_is_leader(&self, epoch: i32) -> Option<ErrorCode> {
         let current = self.quorum.epoch();
         if epoch < current {
             return Some(ErrorCode::FencedLeaderEpoch);

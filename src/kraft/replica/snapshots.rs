@@ -62,7 +62,7 @@ impl Replica {
         size: Option<u64>,
         now: Monotonic,
     ) -> Result<ReadSnapshot, ErrorCode> {
-        if let Some(error) = self.check_leads(request.leader_epoch) {
+        if let Some(error) = self.check_is_leader(request.leader_epoch) {
             return Err(error);
         }
         let snapshot = request.snapshot;
@@ -75,8 +75,8 @@ impl Replica {
             .checked_sub(position)
             .filter(|rest| *rest > 0)
             .ok_or(ErrorCode::PositionOutOfRange)?;
-        let most = u64::try_from(request.max_bytes).unwrap_or(0);
-        let length = usize::try_from(rest.min(most)).unwrap_or(usize::MAX);
+        let max_length = u64::try_from(request.max_bytes).unwrap_or(0);
+        let length = usize::try_from(rest.min(max_length)).unwrap_or(usize::MAX);
         if let Some(leader) = self.leader_mut() {
             leader.heard_from(request.replica, now).map_err(|_| ErrorCode::InvalidRequest)?;
         }
@@ -190,12 +190,12 @@ impl Replica {
     /// accepted, which it is if [`may_make_snapshot`](Self::may_make_snapshot) allows it. The
     /// history of control records before the snapshot is dropped.
     pub fn snapshot_made(&mut self, snapshot: OffsetAndEpoch) -> bool {
-        let may = self.may_make_snapshot(snapshot);
-        if may {
+        let is_allowed = self.may_make_snapshot(snapshot);
+        if is_allowed {
             self.log.add_snapshot(snapshot);
             self.control.on_snapshot(snapshot.offset);
         }
-        may
+        is_allowed
     }
 
     /// Returns whether the host may delete the records and the older snapshots before this

@@ -98,7 +98,7 @@ impl Replica {
                         changes.add(id, request, endpoint, view, sink);
                     });
                 }
-                Err(error) => replica.refuse_change(id, error, None),
+                Err(error) => replica.reject_change(id, error, None),
             }
             Ok(())
         });
@@ -118,7 +118,7 @@ impl Replica {
                 Ok(()) => replica.start_change(now, |changes, view, sink| {
                     changes.remove(id, &request.voter, view, sink);
                 }),
-                Err(error) => replica.refuse_change(id, error, None),
+                Err(error) => replica.reject_change(id, error, None),
             }
             Ok(())
         });
@@ -147,7 +147,7 @@ impl Replica {
                     let endpoints = state.leader_endpoints();
                     let leader =
                         CurrentLeader::new(id_of_leader, epoch, endpoints, &request.listener);
-                    replica.refuse_change(id, error, Some(leader));
+                    replica.reject_change(id, error, Some(leader));
                 }
             }
             Ok(())
@@ -168,7 +168,7 @@ impl Replica {
         }
     }
 
-    fn refuse_change(&mut self, id: RequestId, error: ChangeError, leader: Option<CurrentLeader>) {
+    fn reject_change(&mut self, id: RequestId, error: ChangeError, leader: Option<CurrentLeader>) {
         self.reply(id, Reply::VoterChange { result: Err(error), leader });
     }
 

@@ -61,7 +61,7 @@ const RECORD_FIXED: usize = 4;
 
 /// The batch that is being filled.
 #[derive(Clone, Debug)]
-struct Open {
+struct OpenBatch {
     base_offset: i64,
     records: Vec<Bytes>,
     bytes: usize,
@@ -78,7 +78,7 @@ pub(super) struct Accumulator {
     max_batch_bytes: usize,
     max_batches: usize,
     next_offset: i64,
-    open: Option<Open>,
+    open: Option<OpenBatch>,
     completed: VecDeque<LogBatch>,
     linger: Option<Timer>,
     /// The first offset that is prepared and not scheduled: nothing is written from there on.
@@ -129,9 +129,9 @@ impl Accumulator {
             .open
             .as_ref()
             .is_none_or(|open| open.bytes.saturating_add(bytes) <= self.max_batch_bytes);
-        let alone = BATCH_HEADER.saturating_add(encoded_size(0, &records));
-        if alone > self.max_batch_bytes && (!fits || self.open.is_none()) {
-            return Err(ReplicaAppendError::TooLarge { bytes: alone, limit: self.max_batch_bytes });
+        let new_batch_bytes = BATCH_HEADER.saturating_add(encoded_size(0, &records));
+        if new_batch_bytes > self.max_batch_bytes && (!fits || self.open.is_none()) {
+            return Err(ReplicaAppendError::TooLarge { bytes: new_batch_bytes, limit: self.max_batch_bytes });
         }
         if !fits {
             self.complete();
@@ -143,7 +143,7 @@ impl Accumulator {
                 open.records.extend(records);
                 open.bytes = open.bytes.saturating_add(bytes);
             }
-            None => self.open = Some(Open { base_offset: self.next_offset, records, bytes: alone }),
+            None => self.open = Some(OpenBatch { base_offset: self.next_offset, records, bytes: new_batch_bytes }),
         }
         self.linger.get_or_insert_with(|| Timer::new(self.linger_ms, now));
         self.next_offset = next_offset;
@@ -186,7 +186,7 @@ impl Accumulator {
     /// Closes the open batch and queues it for writing.
     fn complete(&mut self) {
         self.linger = None;
-        if let Some(Open { base_offset, records, .. }) = self.open.take() {
+        if let Some(OpenBatch { base_offset, records, .. }) = self.open.take() {
             self.completed.push_back(LogBatch {
                 base_offset,
                 last_offset: self.next_offset.saturating_sub(1),

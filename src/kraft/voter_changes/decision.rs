@@ -50,7 +50,7 @@ pub fn admit_add<'a>(
     receiver: &Receiver<'_>,
 ) -> Result<&'a Endpoint, ChangeError> {
     check_cluster(request.cluster_id, receiver)?;
-    check_leads(receiver)?;
+    check_is_leader(receiver)?;
     check_key(request.voter)?;
     let listener = receiver.default_listener;
     let endpoint = request.endpoints.get(listener);
@@ -63,7 +63,7 @@ pub fn admit_add<'a>(
 /// Those of [`admit_add`], except for [`ChangeError::NoDefaultListener`].
 pub fn admit_remove(request: &RemoveVoter<'_>, receiver: &Receiver<'_>) -> Result<(), ChangeError> {
     check_cluster(request.cluster_id, receiver)?;
-    check_leads(receiver)?;
+    check_is_leader(receiver)?;
     check_key(request.voter)
 }
 
@@ -83,7 +83,7 @@ pub fn admit_update(
 ) -> Result<SupportedVersions, ChangeError> {
     check_cluster(request.cluster_id, receiver)?;
     check_epoch(request.leader_epoch, receiver.epoch)?;
-    check_leads(receiver)?;
+    check_is_leader(receiver)?;
     check_key(request.voter)?;
     let (min, max) = (request.min_version, request.max_version);
     SupportedVersions::new(min, max).map_err(|_| ChangeError::InvalidVersions { min, max })
@@ -109,7 +109,7 @@ const fn check_epoch(received: i32, epoch: i32) -> Result<(), ChangeError> {
     Ok(())
 }
 
-const fn check_leads(receiver: &Receiver<'_>) -> Result<(), ChangeError> {
+const fn check_is_leader(receiver: &Receiver<'_>) -> Result<(), ChangeError> {
     match receiver.role {
         ReceiverRole::Leader => Ok(()),
         ReceiverRole::LeaderShuttingDown => Err(ChangeError::ShuttingDown),
@@ -150,7 +150,7 @@ pub enum PendingChange {
 
 impl Situation<'_> {
     /// The high watermark, if no change is in progress.
-    fn idle(&self) -> Result<i64, ChangeError> {
+    fn check_idle(&self) -> Result<i64, ChangeError> {
         if self.pending == PendingChange::Yes {
             return Err(ChangeError::ChangePending);
         }
@@ -158,8 +158,8 @@ impl Situation<'_> {
     }
 
     /// Checks whether voters may be added or removed now.
-    fn changeable(&self) -> Result<(), ChangeError> {
-        let high_watermark = self.idle()?;
+    fn check_changeable(&self) -> Result<(), ChangeError> {
+        let high_watermark = self.check_idle()?;
         let level = self.log.kraft_version;
         if !level.is_reconfiguration_supported() {
             return Err(ChangeError::UnsupportedVersion { level });
@@ -190,7 +190,7 @@ impl<'a> LogVoters<'a> {
 /// - [`ChangeError::VotersNotInLog`], [`ChangeError::UncommittedVoters`].
 /// - [`ChangeError::Voters`]: a voter already has this id, with any directory id.
 pub fn check_add(situation: &Situation<'_>, voter: ReplicaKey) -> Result<(), ChangeError> {
-    situation.changeable()?;
+    situation.check_changeable()?;
     if let Some(known) = situation.log.voters.get(voter.id) {
         return Err(VoterChangeError::Duplicate { key: voter, voter: known.key }.into());
     }
@@ -238,7 +238,7 @@ pub fn decide_remove(
     situation: &Situation<'_>,
     voter: &ReplicaKey,
 ) -> Result<VoterSet, ChangeError> {
-    situation.changeable()?;
+    situation.check_changeable()?;
     Ok(situation.log.voters.remove_voter(voter)?)
 }
 
@@ -255,7 +255,7 @@ pub fn check_update<'a>(
     endpoints: &'a Endpoints,
     default_listener: &ListenerName,
 ) -> Result<&'a Endpoint, ChangeError> {
-    situation.idle()?;
+    situation.check_idle()?;
     let endpoint = endpoints.get(default_listener);
     endpoint.ok_or_else(|| ChangeError::NoDefaultListener { listener: default_listener.clone() })
 }

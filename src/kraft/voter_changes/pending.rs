@@ -56,7 +56,7 @@ pub(in crate::kraft) struct Changes {
     /// When a change in progress first blocked an addition or a removal. Cleared when an addition
     /// or a removal is accepted.
     first_blocked: Option<Monotonic>,
-    written: Written,
+    written: LastVotersRecord,
 }
 
 /// A change that was accepted.
@@ -93,7 +93,7 @@ enum Probed {
 /// `Deviation:` Kafka does not track this record, and may follow it with a voter set that differs
 /// in two voters.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-enum Written {
+enum LastVotersRecord {
     Nothing,
     /// It is queued, and its offset is not known yet.
     Queued,
@@ -122,7 +122,7 @@ impl Changes {
     /// Creates the state for a new epoch, with no change in progress. `lag_max` is the maximum lag
     /// of a new voter, in records.
     pub(in crate::kraft) const fn new(timeout_ms: u32, lag_max: u64) -> Self {
-        let written = Written::Nothing;
+        let written = LastVotersRecord::Nothing;
         Self { timeout_ms, lag_max, pending: None, first_blocked: None, written }
     }
 
@@ -230,7 +230,7 @@ impl Changes {
         now: Monotonic,
         sink: &mut impl EffectSink,
     ) -> Connection {
-        let Some(probed) = self.awaited(leader, now, sink) else { return Connection::Free };
+        let Some(probed) = self.pending_probe(leader, now, sink) else { return Connection::Free };
         let id = probed.voter_id();
         let (resumed, connection) = match outcome {
             ProbeOutcome::Supports(supported) => {
@@ -255,13 +255,13 @@ impl Changes {
         now: Monotonic,
         sink: &mut impl EffectSink,
     ) {
-        if let Some(probed) = self.awaited(leader, now, sink) {
+        if let Some(probed) = self.pending_probe(leader, now, sink) {
             self.finish(Err(ChangeError::IsBroker { id: probed.voter_id() }), leader, sink);
         }
     }
 
     /// The change that waits for a voter's response, if there is one.
-    fn awaited(
+    fn pending_probe(
         &mut self,
         leader: &Leader,
         now: Monotonic,
@@ -362,7 +362,7 @@ impl Changes {
         leader: &Leader,
         sink: &mut impl EffectSink,
     ) {
-        self.written = Written::At(offset);
+        self.written = LastVotersRecord::At(offset);
         let stage = self.pending.as_ref().map(|pending| &pending.stage);
         if stage == Some(&Stage::Writing(Acknowledge::Appended)) {
             self.respond_pending(Ok(()), leader, sink);
@@ -380,8 +380,8 @@ impl Changes {
         sink: &mut impl EffectSink,
     ) {
         let Some(high_watermark) = leader.high_watermark() else { return };
-        if matches!(self.written, Written::At(offset) if offset < high_watermark) {
-            self.written = Written::Nothing;
+        if matches!(self.written, LastVotersRecord::At(offset) if offset < high_watermark) {
+            self.written = LastVotersRecord::Nothing;
             let is_writing = |pending: &Pending| matches!(pending.stage, Stage::Writing(_));
             if self.pending.as_ref().is_some_and(is_writing) {
                 self.finish(Ok(()), leader, sink);
@@ -433,9 +433,9 @@ impl Changes {
     fn situation<'a>(&self, pending: PendingChange, view: View<'a>) -> Situation<'a> {
         let View { leader, log, .. } = view;
         let (pending, offset) = match self.written {
-            Written::Nothing => (pending, log.offset),
-            Written::Queued => (PendingChange::Yes, log.offset),
-            Written::At(offset) => (pending, log.offset.max(Some(offset))),
+            LastVotersRecord::Nothing => (pending, log.offset),
+            LastVotersRecord::Queued => (PendingChange::Yes, log.offset),
+            LastVotersRecord::At(offset) => (pending, log.offset.max(Some(offset))),
         };
         let high_watermark = leader.high_watermark();
         Situation { pending, high_watermark, log: LogVoters { offset, ..log } }
@@ -492,7 +492,7 @@ impl Changes {
     ) {
         let has_voters = voters.is_some();
         if has_voters {
-            self.written = Written::Queued;
+            self.written = LastVotersRecord::Queued;
         }
         let level = level.map(ControlRecord::KRaftVersion);
         let records = level.into_iter().chain(voters.map(ControlRecord::Voters)).collect();

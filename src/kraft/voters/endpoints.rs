@@ -270,13 +270,13 @@ impl Host {
                 return letter.to_ascii_lowercase();
             }
             // Java maps one character at a time, so one that expands to several is unchanged.
-            let upper = only(letter.to_uppercase()).unwrap_or(letter);
-            only(upper.to_lowercase()).unwrap_or(upper)
+            let upper = single_char(letter.to_uppercase()).unwrap_or(letter);
+            single_char(upper.to_lowercase()).unwrap_or(upper)
         })
     }
 }
 
-fn only(mut letters: impl ExactSizeIterator<Item = char>) -> Option<char> {
+fn single_char(mut letters: impl ExactSizeIterator<Item = char>) -> Option<char> {
     if letters.len() == 1 { letters.next() } else { None }
 }
 
