@@ -184,8 +184,8 @@ impl ClassicGroup {
             heap::array::<TopicName>(topics.capacity()) + names.sum::<usize>()
         });
         let assignments = self.members.iter().map(|(_, _, member)| {
-            let is_own = |synced: &&Bytes| synced.as_ptr() != member.assignment.as_ptr();
-            let synced = member.synced_assignment.as_ref().filter(is_own).map_or(0, Bytes::len);
+            let is_separate = |synced: &&Bytes| synced.as_ptr() != member.assignment.as_ptr();
+            let synced = member.synced_assignment.as_ref().filter(is_separate).map_or(0, Bytes::len);
             let lengths = [member.assignment.len(), member.next_assignment.len(), synced];
             lengths.into_iter().map(heap::bytes).sum::<usize>()
         });
@@ -211,7 +211,7 @@ impl ClassicGroup {
             }
             // The pending member id is counted among the members already.
             Some(None) => Usage::bytes(join.member_bytes()),
-            None if join.member_id.is_empty() => join.new_member(),
+            None if join.member_id.is_empty() => join.new_member_usage(),
             None => Usage::NONE,
         }
     }
@@ -273,7 +273,7 @@ pub(in crate::group) struct ClassicGroupMut<'c> {
 
 impl ClassicGroupMut<'_> {
     /// Transitions to `state`.
-    pub(super) fn enter(&mut self, state: ClassicGroupState) {
+    pub(super) fn transition_to(&mut self, state: ClassicGroupState) {
         self.group.state = state;
         self.group.changed = Some(self.time);
         if state == ClassicGroupState::Empty {
@@ -397,7 +397,7 @@ impl JoinGroup<'_> {
     }
 
     /// The quota usage that the sender adds as a new member.
-    pub(in crate::group) fn new_member(&self) -> Usage {
+    pub(in crate::group) fn new_member_usage(&self) -> Usage {
         let id = self.instance_id.unwrap_or(self.client_id).len() + Hyphenated::LENGTH;
         let slot = size_of::<MemberSlot>() + heap::allocation(id);
         Usage::member(self.member_bytes() + slot + self.protocol_type.len())

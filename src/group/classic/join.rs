@@ -26,7 +26,7 @@ pub(in crate::group) const MEMBER_ID_REQUIRED: i16 = 4;
 pub(in crate::group) const SKIP_ASSIGNMENT: i16 = 9;
 
 /// The timeout of a new member's first `JoinGroup`, regardless of its session timeout.
-const NEW_MEMBER_MS: i32 = 300_000;
+const NEW_MEMBER_JOIN_TIMEOUT_MS: i32 = 300_000;
 
 /// A static member that has rejoined under a new member id, with the state to roll back to.
 #[derive(Clone, Debug)]
@@ -79,7 +79,7 @@ pub(in crate::group) const fn check_first_protocols(
 
 /// Generates a member id from the instance id or client id and a random UUID, so that no client can
 /// guess another member's id.
-fn draw_id(join: &JoinGroup<'_>, random: &mut dyn Random) -> Arc<str> {
+fn generate_member_id(join: &JoinGroup<'_>, random: &mut dyn Random) -> Arc<str> {
     format!("{}-{}", join.instance_id.unwrap_or(join.client_id), draw_uuid(random)).into()
 }
 
@@ -94,17 +94,17 @@ impl ClassicGroupMut<'_> {
         let named = Some(join.member_id).filter(|id| !id.is_empty());
         let key = named.and_then(|id| self.group.members.find(id));
         if self.group.members.len() >= self.config.group_max_size {
-            self.make_room(key, join)?;
+            self.enforce_max_size(key, join)?;
         }
         if self.group.state == ClassicGroupState::Empty {
             check_first_protocols(join)?;
         } else if !self.group.has_protocol_type(join.protocol_type)
-            || !join.protocols.iter().any(|it| self.group.members.is_shared(it.name))
+            || !join.protocols.iter().any(|it| self.group.members.all_support(it.name))
         {
             return Err(ClassicGroupError::Protocols);
         }
         if join.member_id.is_empty() {
-            let id = draw_id(join, random);
+            let id = generate_member_id(join, random);
             // Only a random source that repeats itself generates a duplicate id.
             return match self.group.members.find(&id) {
                 None => Ok(self.join_without_id(id, request, join)),
@@ -122,13 +122,13 @@ impl ClassicGroupMut<'_> {
             return Ok(Some(self.add(&id, request, join)));
         }
         let key = self.group.members.check(join.member_id, join.instance_id)?;
-        Ok(self.join_again(key, request, join))
+        Ok(self.rejoin_member(key, request, join))
     }
 
     /// Enforces `group.max.size`: rejects a client that does not fit, and removes it from the
     /// group.
     #[cold]
-    fn make_room(
+    fn enforce_max_size(
         &mut self,
         named: Option<MemberKey>,
         join: &JoinGroup<'_>,
@@ -151,7 +151,7 @@ impl ClassicGroupMut<'_> {
         }
         // Deviation: in Kafka the other members wait for the rejected member until the rebalance
         // timeout expires.
-        self.try_complete();
+        self.try_complete_join_phase();
         Err(ClassicGroupError::Full { max })
     }
 
@@ -193,28 +193,28 @@ impl ClassicGroupMut<'_> {
         let key = self.group.members.add(id, join);
         self.group.leader.get_or_insert(key);
         self.group.members.set_join(key, Some(Awaiting::new(request)));
-        self.set_session(key, NEW_MEMBER_MS);
+        self.set_session(key, NEW_MEMBER_JOIN_TIMEOUT_MS);
         self.rebalance_or_complete("a new member has joined");
         ClassicEvent::Awaiting { key, request }
     }
 
     pub(super) fn rebalance_or_complete(&mut self, reason: &'static str) {
         if self.group.state == ClassicGroupState::PreparingRebalance {
-            self.try_complete();
+            self.try_complete_join_phase();
         } else {
             self.rebalance(reason);
         }
     }
 
     /// Handles the `JoinGroup` of an existing member.
-    fn join_again(
+    fn rejoin_member(
         &mut self,
         key: MemberKey,
         request: RequestId,
         join: &JoinGroup<'_>,
     ) -> Option<ClassicEvent> {
         let is_leader = self.group.is_leader(key);
-        let is_same = || self.group.members.member(key).is_some_and(|it| it.lists(join.protocols));
+        let is_same = || self.group.members.member(key).is_some_and(|it| it.has_same_protocols(join.protocols));
         let is_unchanged = match self.group.state {
             ClassicGroupState::CompletingRebalance => is_same(),
             // The leader rejoins to trigger a rebalance, such as after a topic metadata change.
@@ -222,7 +222,7 @@ impl ClassicGroupMut<'_> {
             ClassicGroupState::Empty | ClassicGroupState::PreparingRebalance => false,
         };
         if is_unchanged {
-            let response = self.group.joined(key, is_leader);
+            let response = self.group.join_response(key, is_leader);
             self.respond_to_join(Awaiting::new(request), response);
             return None;
         }
@@ -250,7 +250,7 @@ impl ClassicGroupMut<'_> {
     ///
     /// Deviation: a pending `SyncGroup` carries over to the new id. Kafka waits for the old id to
     /// sync, and then rebalances.
-    fn rename(&mut self, key: MemberKey, id: &Arc<str>) -> Option<MemberKey> {
+    fn replace_static_member(&mut self, key: MemberKey, id: &Arc<str>) -> Option<MemberKey> {
         let slot = self.group.members.slot(key)?;
         let (former_id, session_ms) = (slot.id.clone(), slot.session_timeout_ms);
         let fenced = ClassicGroupError::FencedInstance;
@@ -287,7 +287,7 @@ impl ClassicGroupMut<'_> {
         let former_protocols = member.map(|member| member.protocols.clone()).unwrap_or_default();
         let (group, instance) = (self.id, join.instance_id);
         info!(group, instance, member = &*id, fenced = &*former_id, "a static member has rejoined");
-        let key = self.rename(key, &id).unwrap_or(key);
+        let key = self.replace_static_member(key, &id).unwrap_or(key);
         if let Some(member) = self.group.members.member_mut(key) {
             member.is_new = false;
         }
@@ -297,7 +297,7 @@ impl ClassicGroupMut<'_> {
         }
         if self.group.state != ClassicGroupState::Stable
             || self.group.elect_protocol() != self.group.protocol
-            || self.group.outdates_assignment(key, &former_protocols)
+            || self.group.rejoin_needs_rebalance(key, &former_protocols)
         {
             self.rebalance_or_complete("a static member has rejoined, and needs a new assignment");
             return ClassicEvent::Awaiting { key, request };
@@ -329,7 +329,7 @@ impl ClassicGroupMut<'_> {
         match (awaiting, result) {
             (Some(awaiting), Ok(())) => self.respond_to_rejoin(awaiting, &it),
             (Some(awaiting), Err(code)) => {
-                let mut response = self.group.joined(it.key, false);
+                let mut response = self.group.join_response(it.key, false);
                 response.result = Err(ClassicGroupError::Coordinator { code });
                 response.member_id = None;
                 response.leader = it.former_leader;
@@ -338,7 +338,7 @@ impl ClassicGroupMut<'_> {
                 self.group.members.restore_protocols(it.key, it.former_protocols);
                 self.group.members.set_timeouts(it.key, it.former_timeouts);
                 if self.group.members.find(&it.former_id).is_none() {
-                    self.rename(it.key, &it.former_id);
+                    self.replace_static_member(it.key, &it.former_id);
                 }
             }
             // Rebalance, so that the next generation's record persists the new member id.
@@ -356,10 +356,10 @@ impl ClassicGroupMut<'_> {
                 // The leader takes part in the rebalance that has begun meanwhile.
                 return;
             }
-            self.group.joined(it.key, is_leader)
+            self.group.join_response(it.key, is_leader)
         } else {
             // Without `SkipAssignment`, the leader must not learn that it is the leader.
-            JoinAnswer { leader: it.former_leader.clone(), ..self.group.joined(it.key, false) }
+            JoinAnswer { leader: it.former_leader.clone(), ..self.group.join_response(it.key, false) }
         };
         response.skip_assignment = it.can_skip_assignment && is_leader;
         self.group.members.set_join(it.key, None);

@@ -99,7 +99,7 @@ impl Member {
 
     /// Whether `protocols` equals the member's list: the same names and metadata, in the same
     /// order.
-    pub(in crate::group) fn lists(&self, protocols: &[GroupProtocol<'_>]) -> bool {
+    pub(in crate::group) fn has_same_protocols(&self, protocols: &[GroupProtocol<'_>]) -> bool {
         let known = self.protocols.iter().map(|it| (&*it.name, &it.metadata));
         known.eq(protocols.iter().map(|it| (it.name, it.metadata)))
     }
@@ -328,8 +328,8 @@ impl Members {
     }
 
     /// Whether all members support `protocol`. O(1).
-    pub(in crate::group) fn is_shared(&self, protocol: &str) -> bool {
-        self.protocols.is_listed_by(protocol, self.len())
+    pub(in crate::group) fn all_support(&self, protocol: &str) -> bool {
+        self.protocols.is_supported_by(protocol, self.len())
     }
 
     /// Adds a member id, which is pending until a client joins with it.
@@ -428,7 +428,7 @@ impl Members {
         self.set_timeouts(key, (join.session_timeout_ms, join.rebalance_timeout()));
         let member = self.slots.get_mut(key.0)?.member.as_deref_mut()?;
         member.synced_assignment = None;
-        if !member.lists(join.protocols) {
+        if !member.has_same_protocols(join.protocols) {
             self.bytes -= member.metadata_bytes();
             self.protocols.replace(&mut member.protocols, join.protocols);
             self.bytes += member.metadata_bytes();
@@ -445,7 +445,7 @@ impl Members {
         let member = self.slots.get_mut(key.0).and_then(|slot| slot.member.as_deref_mut());
         if let Some(member) = member {
             self.protocols.remove(&member.protocols);
-            if former.iter().any(|protocol| self.protocols.is_listed_by(&protocol.name, others)) {
+            if former.iter().any(|protocol| self.protocols.is_supported_by(&protocol.name, others)) {
                 self.bytes -= member.metadata_bytes();
                 member.protocols = former;
                 self.bytes += member.metadata_bytes();

@@ -76,7 +76,7 @@ impl ProtocolCounts {
     }
 
     /// Whether exactly `members` members support the protocol. O(1).
-    pub(in crate::group) fn is_listed_by(&self, name: &str, members: usize) -> bool {
+    pub(in crate::group) fn is_supported_by(&self, name: &str, members: usize) -> bool {
         self.counts.get(name).map_or(0, |count| count.members) == members
     }
 
@@ -113,7 +113,7 @@ impl ProtocolCounts {
         }
         // A second pass, because a name may repeat in the list.
         for Protocol { name, .. } in known {
-            if self.is_listed_by(name, 0) {
+            if self.is_supported_by(name, 0) {
                 self.counts.remove(name);
             }
         }
@@ -205,7 +205,7 @@ impl ClassicGroup {
     }
 
     /// Recomputes the subscribed topics for a new generation. O(bytes).
-    pub(in crate::group) fn read_topics(&mut self) {
+    pub(in crate::group) fn update_subscribed_topics(&mut self) {
         let name = |topic: &Text<'_>| TopicName::from(&*topic.to_str_lossy());
         self.topics = self.subscribed().map(|topics| topics.iter().map(name).collect());
         self.recount();
@@ -217,7 +217,7 @@ impl ClassicGroup {
     /// Deviation: Kafka keeps the assignment if the member subscribes to other topics
     /// (KAFKA-12759), and if it was restarted between the two rounds of a cooperative rebalance.
     /// Either leaves partitions without a consumer.
-    pub(super) fn outdates_assignment(&self, key: MemberKey, former: &[Protocol]) -> bool {
+    pub(super) fn rejoin_needs_rebalance(&self, key: MemberKey, former: &[Protocol]) -> bool {
         let outdates = || {
             let (member, protocol) = (self.members.member(key)?, self.protocol.as_deref()?);
             let former = &former.iter().find(|it| *it.name == *protocol)?.metadata;
@@ -326,10 +326,10 @@ mod tests {
         counts.add(&one);
         let other = counts.to_protocols(&list(&["a"], &metadata));
         counts.add(&other);
-        assert!(counts.is_listed_by("a", 2) && counts.is_listed_by("b", 1));
+        assert!(counts.is_supported_by("a", 2) && counts.is_supported_by("b", 1));
         assert!(Arc::ptr_eq(&one[0].name, &other[0].name));
         counts.replace(&mut one, &list(&["c", "c"], &metadata));
-        assert!(counts.is_listed_by("a", 1) && counts.is_listed_by("b", 0));
+        assert!(counts.is_supported_by("a", 1) && counts.is_supported_by("b", 0));
         counts.remove(&one);
         counts.remove(&other);
         assert_eq!(counts.counts.len(), 0);

@@ -23,14 +23,14 @@ impl ClassicGroup {
             .members
             .iter()
             .map(|(_, _, member)| member.protocols.iter().map(|protocol| &*protocol.name));
-        let name = elect(names, |name| self.members.is_shared(name))?;
+        let name = elect(names, |name| self.members.all_support(name))?;
         let (_, _, first) = self.members.iter().next()?;
         first.protocols.iter().find(|protocol| *protocol.name == *name).map(|it| it.name.clone())
     }
 
     /// The `JoinGroup` response for a member of the current generation. Set `with_members` only for
     /// the leader.
-    pub(in crate::group) fn joined(&self, key: MemberKey, with_members: bool) -> JoinAnswer {
+    pub(in crate::group) fn join_response(&self, key: MemberKey, with_members: bool) -> JoinAnswer {
         let protocol = self.protocol.as_deref().unwrap_or_default();
         let mut members = Vec::new();
         if with_members {
@@ -101,7 +101,7 @@ impl ClassicGroupMut<'_> {
             self.each_member(|handle, key| handle.group.members.set_sync_pending(key, false));
         }
         let is_initial = self.group.state == ClassicGroupState::Empty;
-        self.enter(ClassicGroupState::PreparingRebalance);
+        self.transition_to(ClassicGroupState::PreparingRebalance);
         let timeout_ms = self.group.members.rebalance_timeout_ms();
         if is_initial {
             let delay_ms = self.config.initial_rebalance_delay_ms;
@@ -110,7 +110,7 @@ impl ClassicGroupMut<'_> {
             self.group.initial = Some(InitialDelay { delay_ms, remaining_ms, is_extended: false });
             self.set_phase(delay_ms);
         } else if self.group.members.have_all_joined() {
-            self.complete();
+            self.complete_join_phase();
         } else {
             self.set_phase(timeout_ms);
         }
@@ -142,22 +142,22 @@ impl ClassicGroupMut<'_> {
 
     /// Ends the join phase if all members have joined. The initial rebalance delay is never cut
     /// short.
-    pub(super) fn try_complete(&mut self) {
+    pub(super) fn try_complete_join_phase(&mut self) {
         if self.group.state == ClassicGroupState::PreparingRebalance
             && self.group.initial.is_none()
             && self.group.members.have_all_joined()
             && !self.awaits_downgrade()
         {
-            self.complete();
+            self.complete_join_phase();
         }
     }
 
     /// Handles the deadline of the join phase: extends the initial delay, or ends the phase.
     fn join_timed_out(&mut self) {
         let max_ms = self.config.initial_rebalance_delay_ms;
-        let Some(initial) = &mut self.group.initial else { return self.complete() };
+        let Some(initial) = &mut self.group.initial else { return self.complete_join_phase() };
         if !initial.is_extended || initial.remaining_ms == 0 {
-            return self.complete();
+            return self.complete_join_phase();
         }
         let delay_ms = max_ms.min(initial.remaining_ms);
         *initial = InitialDelay {
@@ -170,7 +170,7 @@ impl ClassicGroupMut<'_> {
 
     /// Ends the join phase: dynamic members that have not rejoined are removed, and the others
     /// begin the next generation. O(protocols of all members).
-    fn complete(&mut self) {
+    fn complete_join_phase(&mut self) {
         if self.awaits_downgrade() {
             return self.set_phase(self.group.members.rebalance_timeout_ms().max(1));
         }
@@ -200,14 +200,14 @@ impl ClassicGroupMut<'_> {
         if self.group.members.is_empty() {
             self.cancel_phase();
             self.group.protocol = None;
-            self.group.read_topics();
-            self.enter(ClassicGroupState::Empty);
+            self.group.update_subscribed_topics();
+            self.transition_to(ClassicGroupState::Empty);
             self.write_group();
             return;
         }
         self.group.protocol = self.group.elect_protocol();
-        self.group.read_topics();
-        self.enter(ClassicGroupState::CompletingRebalance);
+        self.group.update_subscribed_topics();
+        self.transition_to(ClassicGroupState::CompletingRebalance);
         self.each_member(|handle, key| {
             let members = &mut handle.group.members;
             if let Some(member) = members.member_mut(key) {
@@ -215,7 +215,7 @@ impl ClassicGroupMut<'_> {
             }
             members.set_sync_pending(key, true);
             if let Some(awaiting) = members.set_join(key, None) {
-                let response = handle.group.joined(key, handle.group.is_leader(key));
+                let response = handle.group.join_response(key, handle.group.is_leader(key));
                 handle.respond_to_join(awaiting, response);
             }
             handle.renew_session(key);
@@ -331,7 +331,7 @@ impl ClassicGroupMut<'_> {
             None => {
                 self.evict(key, "its session has timed out");
                 // Deviation: in Kafka this also ends the initial rebalance delay.
-                self.try_complete();
+                self.try_complete_join_phase();
             }
             // The member awaits a response, which will restart its session.
             Some(member)

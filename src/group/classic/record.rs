@@ -117,8 +117,8 @@ pub(in crate::group) fn load_classic_group(
     for member in record.members.iter().filter(|_| protocol.is_some()) {
         let id = string(member.member_id);
         let instance_id = member.instance_id.map(string);
-        let twin = instance_id.as_ref().and_then(|id| members.find_instance(id));
-        for key in members.find(&id).into_iter().chain(twin) {
+        let same_instance = instance_id.as_ref().and_then(|id| members.find_instance(id));
+        for key in members.find(&id).into_iter().chain(same_instance) {
             members.remove(key);
         }
         let protocols = { protocol.iter().cloned() }
@@ -148,7 +148,7 @@ pub(in crate::group) fn load_classic_group(
         members,
         ..ClassicGroup::new(seed, Timestamp::default())
     };
-    group.read_topics();
+    group.update_subscribed_topics();
     group
 }
 

@@ -26,7 +26,7 @@ impl ClassicGroupMut<'_> {
             ClassicGroupState::Empty => Err(ClassicGroupError::UnknownMember),
             ClassicGroupState::PreparingRebalance => Err(ClassicGroupError::Rebalancing),
             ClassicGroupState::Stable => {
-                self.has_synced(key);
+                self.mark_synced(key);
                 self.send_assignment(key, Awaiting::new(request));
                 Ok(None)
             }
@@ -36,7 +36,7 @@ impl ClassicGroupMut<'_> {
                 if let Some(former) = former {
                     self.respond_to_sync(former, ClassicGroupError::Superseded);
                 }
-                self.has_synced(key);
+                self.mark_synced(key);
                 // Deviation: Kafka writes a leader's second assignment while its first is in
                 // flight, and hands out the first.
                 if self.group.is_leader(key) {
@@ -92,7 +92,7 @@ impl ClassicGroupMut<'_> {
         }
     }
 
-    fn has_synced(&mut self, key: MemberKey) {
+    fn mark_synced(&mut self, key: MemberKey) {
         self.group.members.set_sync_pending(key, false);
         if self.group.members.have_all_synced() {
             self.cancel_phase();
@@ -136,7 +136,7 @@ impl ClassicGroupMut<'_> {
 
     /// Completes the write of a generation's assignments. If a later rebalance has begun, it
     /// already failed the awaiting requests. Returns whether the group became stable.
-    pub(super) fn assigned(&mut self, generation: i32, result: Result<(), WriteFailure>) -> bool {
+    pub(super) fn complete_assignment(&mut self, generation: i32, result: Result<(), WriteFailure>) -> bool {
         let is_current = self.group.state == ClassicGroupState::CompletingRebalance
             && self.group.generation == generation;
         if !is_current {
@@ -161,7 +161,7 @@ impl ClassicGroupMut<'_> {
             handle.renew_session(key);
         });
         self.group.recount();
-        self.enter(ClassicGroupState::Stable);
+        self.transition_to(ClassicGroupState::Stable);
         true
     }
 
@@ -173,13 +173,13 @@ impl ClassicGroupMut<'_> {
     ) -> bool {
         match (event, result.map_err(WriteFailure::code)) {
             (ClassicEvent::Awaiting { .. }, Ok(())) if self.group.downgrade.is_none() => {}
-            (ClassicEvent::Awaiting { .. }, Ok(())) => self.try_complete(),
+            (ClassicEvent::Awaiting { .. }, Ok(())) => self.try_complete_join_phase(),
             (ClassicEvent::Awaiting { key, request }, Err(code)) => {
                 self.fail_awaiting(key, request, code);
             }
             (ClassicEvent::Rejoined(it), result) => self.complete_rejoin(*it, result),
             (ClassicEvent::Assigned { generation }, _) => {
-                return self.assigned(generation, result);
+                return self.complete_assignment(generation, result);
             }
         }
         false
@@ -190,12 +190,12 @@ impl ClassicGroupMut<'_> {
     fn fail_awaiting(&mut self, key: MemberKey, request: RequestId, code: ErrorCode) {
         let Some(member) = self.group.members.member(key) else { return };
         let error = ClassicGroupError::Coordinator { code };
-        let is_it = |awaiting: &Awaiting| awaiting.request == request && !awaiting.has_response;
-        let response = if let Some(mut awaiting) = member.join().filter(is_it) {
+        let is_unanswered = |awaiting: &Awaiting| awaiting.request == request && !awaiting.has_response;
+        let response = if let Some(mut awaiting) = member.join().filter(is_unanswered) {
             awaiting.has_response = true;
             self.group.members.set_join(key, Some(awaiting));
             ClassicResponse::Join(JoinAnswer::refused(error, None))
-        } else if let Some(mut awaiting) = member.sync.filter(is_it) {
+        } else if let Some(mut awaiting) = member.sync.filter(is_unanswered) {
             awaiting.has_response = true;
             self.group.members.set_sync(key, Some(awaiting));
             ClassicResponse::Sync(Err(error))

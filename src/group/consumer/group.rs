@@ -418,9 +418,9 @@ impl ConsumerGroup {
     }
 
     /// Whether every member of the classic protocol supports a protocol of this name. O(1).
-    pub(in crate::group) fn is_shared(&self, protocol: &str) -> bool {
+    pub(in crate::group) fn all_support(&self, protocol: &str) -> bool {
         let members = self.classic_members();
-        members == 0 || self.own.protocols.is_listed_by(protocol, members)
+        members == 0 || self.own.protocols.is_supported_by(protocol, members)
     }
 
     /// Whether the group has a member of the consumer protocol that has not left temporarily. O(1).
@@ -449,7 +449,7 @@ impl ConsumerGroup {
     }
 
     /// Whether a member subscribes to `topic`, by name or through its resolved regex.
-    pub(in crate::group) fn reads(&self, member: &MemberMetadata, topic: &str) -> bool {
+    pub(in crate::group) fn member_subscribes_to(&self, member: &MemberMetadata, topic: &str) -> bool {
         let is_in = |topics: &[TopicName]| {
             let order = |name: &TopicName| compare_names(name, topic);
             topics.binary_search_by(order).is_ok()

@@ -10,7 +10,7 @@ use super::group::{
     ConsumerGroup, ConsumerGroupMut, ConsumerMember, ConsumerRecord, MemberMetadata,
     PARTITION_BYTES,
 };
-use super::reconcile::{MemberTarget, OwnedReport, may_hold, reconcile};
+use super::reconcile::{MemberTarget, OwnedReport, may_still_own, reconcile};
 use super::records::sorted_topics;
 use super::request::{ConsumerGroupError, ConsumerHeartbeat, ConsumerHeartbeatAnswer};
 use crate::codec::SHORT_STRING_MAX;
@@ -59,7 +59,7 @@ impl ConsumerGroupMut<'_> {
         let (group, max_size) = (&*self.group, self.context.config.modern.max_size);
         let sender = group.sender(heartbeat.member_id, heartbeat.instance_id, joins, max_size)?;
         if let Sender::Member(member) = sender {
-            group.check_epoch(member, heartbeat.member_epoch, |it| heartbeat.fits(it))?;
+            group.check_epoch(member, heartbeat.member_epoch, |it| heartbeat.owns_only_assigned(it))?;
         }
         if heartbeat.invalid_regex().is_some_and(|regex| group.regex_entry(regex).is_none()) {
             return Err(ConsumerGroupError::Expression);
@@ -210,7 +210,7 @@ impl ConsumerGroupMut<'_> {
         };
         let reads = |topic| {
             let topic = self.image.topic_by_id(topic).map(TopicView::name);
-            topic.is_some_and(|name| group.reads(member.metadata(), name))
+            topic.is_some_and(|name| group.member_subscribes_to(member.metadata(), name))
         };
         let before = member.assignment();
         let next = reconcile(before, &target, reads, |partition| group.is_free(partition));
@@ -222,7 +222,7 @@ impl ConsumerGroupMut<'_> {
         // timeout. In Kafka the member can keep partitions forever that way.
         let is_same_revocation = before.state == MemberState::Unrevoked
             && has_new_subscription
-            && may_hold(owned, &before.pending);
+            && may_still_own(owned, &before.pending);
         let id = Box::<str>::from(member.id());
         debug!(group = self.id, member = &*id, next.epoch, state = ?next.state, "member reconciled");
         self.write(Change::Assignment(&id, Some(next)));
@@ -336,7 +336,7 @@ impl ConsumerGroup {
             let topics = member.target().chunk_by(|one, next| one.topic_id == next.topic_id);
             let mut topics = topics.filter_map(|topic| image.topic_by_id(topic.first()?.topic_id));
             (has_failed || self.matches(member.metadata()).is_some())
-                && topics.any(|topic| !self.reads(member.metadata(), topic.name()))
+                && topics.any(|topic| !self.member_subscribes_to(member.metadata(), topic.name()))
         };
         self.own.subscribed_regexes > 0
             && !self.needs_target()
@@ -361,7 +361,7 @@ impl MemberMetadata {
         let ConsumerHeartbeat { instance_id, rack_id, assignor, rebalance_timeout_ms, .. } =
             *heartbeat;
         let expression = heartbeat.expression.map(|expression| expression.text);
-        let topics = heartbeat.topics.filter(|topics| are_others(&self.topics, topics));
+        let topics = heartbeat.topics.filter(|topics| topics_differ(&self.topics, topics));
         let is_same = topics.is_none()
             && *self.client_id == *heartbeat.client_id
             && *self.client_host == *heartbeat.client_host
@@ -406,7 +406,7 @@ fn differs(known: Option<&str>, sent: Option<&str>) -> bool {
 
 /// Whether the topics in `sent` differ from the sorted topics in `known`. `sent` may be unsorted
 /// and have duplicates. Allocates only for more than 16,384 topics that are out of order.
-fn are_others(known: &[TopicName], sent: &[&str]) -> bool {
+fn topics_differ(known: &[TopicName], sent: &[&str]) -> bool {
     if known.iter().map(TopicName::as_str).eq(sent.iter().copied()) {
         return false;
     }

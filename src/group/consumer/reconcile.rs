@@ -70,7 +70,7 @@ pub fn reconcile(
 ) -> Result<Option<CurrentAssignment>, UnknownMemberState> {
     let stays = match member.state {
         MemberState::Stable => member.epoch == target.epoch,
-        MemberState::Unrevoked => may_hold(target.owned, &member.pending),
+        MemberState::Unrevoked => may_still_own(target.owned, &member.pending),
         MemberState::Unknown if target.owned.is_none_or(|owned| !owned.is_empty()) => {
             return Err(UnknownMemberState);
         }
@@ -78,7 +78,7 @@ pub fn reconcile(
     };
     let next = match (stays, target.has_new_subscription) {
         (true, false) => None,
-        (true, true) => trim(member, target, reads),
+        (true, true) => revoke_unsubscribed(member, target, reads),
         (false, _) => Some(advance(member, target, reads, is_free)),
     };
     Ok(next.filter(|next| next != member))
@@ -104,25 +104,25 @@ fn advance(
     let is_free = |wanted: TopicIdPartition| {
         is_free(wanted) || find(&member.pending, wanted.topic_id, wanted.partition).is_some()
     };
-    let those = |kinds: &'static [Transition]| {
+    let partitions_with = |kinds: &'static [Transition]| {
         let all = transitions(member, target, &reads, &is_free);
         all.filter_map(|(owned, transition)| kinds.contains(&transition).then_some(owned))
     };
-    let revoked: Vec<OwnedPartition> = those(&[Transition::Revoked]).collect();
-    if !revoked.is_empty() && may_hold(target.owned, &revoked) {
+    let revoked: Vec<OwnedPartition> = partitions_with(&[Transition::Revoked]).collect();
+    if !revoked.is_empty() && may_still_own(target.owned, &revoked) {
         return CurrentAssignment {
             state: MemberState::Unrevoked,
             epoch: member.epoch,
             former_epoch: member.epoch,
-            assigned: those(&[Transition::Kept]).collect(),
+            assigned: partitions_with(&[Transition::Kept]).collect(),
             pending: revoked.into(),
         };
     }
-    let waits = those(&[Transition::Unreleased]).next().is_some();
-    let assigned = if revoked.is_empty() && those(&[Transition::Gained]).next().is_none() {
+    let waits = partitions_with(&[Transition::Unreleased]).next().is_some();
+    let assigned = if revoked.is_empty() && partitions_with(&[Transition::Gained]).next().is_none() {
         member.assigned.clone()
     } else {
-        those(&[Transition::Kept, Transition::Gained]).collect()
+        partitions_with(&[Transition::Kept, Transition::Gained]).collect()
     };
     CurrentAssignment {
         state: if waits { MemberState::Unreleased } else { MemberState::Stable },
@@ -162,7 +162,7 @@ fn transitions<'a>(
 
 /// Revokes the partitions of topics that the member no longer subscribes to, without waiting for a
 /// new target assignment.
-fn trim(
+fn revoke_unsubscribed(
     member: &CurrentAssignment,
     target: &MemberTarget<'_>,
     reads: impl Fn(TopicId) -> bool,
@@ -180,7 +180,7 @@ fn trim(
     }
     pending.extend(&member.pending);
     pending.sort_unstable();
-    let must_revoke = !pending.is_empty() && may_hold(target.owned, &pending);
+    let must_revoke = !pending.is_empty() && may_still_own(target.owned, &pending);
     let (state, pending) = if must_revoke {
         (MemberState::Unrevoked, pending.into())
     } else {
@@ -285,7 +285,7 @@ pub(super) fn find(
 }
 
 /// Whether the client may still own one of `owned`: `report` contains one, or is null.
-pub(super) fn may_hold(report: Option<OwnedReport<'_>>, owned: &[OwnedPartition]) -> bool {
+pub(super) fn may_still_own(report: Option<OwnedReport<'_>>, owned: &[OwnedPartition]) -> bool {
     let holds = |&(topic, partitions): &(TopicId, &[i32])| {
         partitions.iter().any(|&partition| find(owned, topic, partition).is_some())
     };

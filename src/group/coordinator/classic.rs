@@ -66,7 +66,7 @@ impl GroupCoordinator {
             }
             Ok(GroupLookup::Classic(key)) => self.check_join_limits(Some(key), join).map(|()| key),
             Ok(GroupLookup::Other(found)) => {
-                self.check_join_limits(found, join).and_then(|()| self.join_first(found, join, env))
+                self.check_join_limits(found, join).and_then(|()| self.create_classic_group(found, join, env))
             }
             Err(error) => Err(error),
         };
@@ -104,15 +104,15 @@ impl GroupCoordinator {
                 .check_record_size(join, max)
                 .and_then(|()| self.quota().check(group.join_growth(join))),
             _ if !join.member_id.is_empty() => Ok(()),
-            Some(_) => self.quota().check(join.new_member()),
-            None => self.quota().check(join.new_member() + Group::new_usage(join.group_id)),
+            Some(_) => self.quota().check(join.new_member_usage()),
+            None => self.quota().check(join.new_member_usage() + Group::new_usage(join.group_id)),
         };
         Ok(checked.inspect_err(|limit| debug!(group = join.group_id, %limit, "refused a join"))?)
     }
 
     /// Creates a classic group for its first member. It replaces an empty group of another type,
     /// except a share group.
-    fn join_first(
+    fn create_classic_group(
         &mut self,
         found: Option<GroupKey>,
         join: &JoinGroup<'_>,
@@ -525,7 +525,7 @@ impl GroupCoordinator {
         let mut handle = self.finish_downgrade(key, classic, env)?;
         let leader = handle.group.leader?;
         if !needs_rebalance && join.version >= SKIP_ASSIGNMENT {
-            let mut response = handle.group.joined(leader, true);
+            let mut response = handle.group.join_response(leader, true);
             response.skip_assignment = true;
             return Some(DeferredEvent::Respond(request, GroupResponse::JoinGroup(response)));
         }

@@ -65,7 +65,7 @@ impl InspectGroups<'_> {
     /// # Errors
     /// [`GroupRecordError`].
     pub fn replay(&mut self, key: &[u8], value: Option<&[u8]>) -> Result<(), GroupRecordError> {
-        self.0.take_record(key, value)
+        self.0.replay_record(key, value)
     }
 
     /// Re-arms each timer, so that timers with equal deadlines fire in the order of Kafka's timer

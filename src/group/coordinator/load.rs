@@ -48,7 +48,7 @@ impl GroupCoordinator {
             return Ok(());
         }
         self.loading.offset = offset;
-        self.take_record(key, value).inspect_err(|&error| self.skip_record(Some(offset), error))
+        self.replay_record(key, value).inspect_err(|&error| self.skip_record(Some(offset), error))
     }
 
     pub(super) fn skip_record(&mut self, offset: Option<i64>, error: GroupRecordError) {
@@ -56,7 +56,7 @@ impl GroupCoordinator {
         self.stats.skipped_records += 1;
     }
 
-    pub(super) fn take_record(
+    pub(super) fn replay_record(
         &mut self,
         key: &[u8],
         value: Option<&[u8]>,
@@ -84,7 +84,7 @@ impl GroupCoordinator {
             GroupRecord::GroupMetadata { value, .. } => {
                 self.replay_classic(id, value.as_ref());
                 let has_members = value.as_ref().is_some_and(|group| !group.members.is_empty());
-                self.loading.classic_record(id, has_members);
+                self.loading.on_classic_record(id, has_members);
             }
             GroupRecord::ShareGroupMetadata { is_present, .. } => {
                 self.replay_unsupported(id, UnsupportedType::Share, *is_present);
@@ -96,7 +96,7 @@ impl GroupCoordinator {
                 self.replay_unsupported(id, UnsupportedType::Streams, *is_present);
             }
             GroupRecord::ConsumerGroupMetadata { value, .. } => {
-                self.loading.consumer_record(id, value.is_none());
+                self.loading.on_consumer_record(id, value.is_none());
             }
             _ => {}
         }
@@ -143,7 +143,7 @@ impl GroupCoordinator {
         if !self.runtime.end_load() {
             return;
         }
-        self.offsets_are_loaded(env);
+        self.finish_offsets_load(env);
         self.each_classic_group(env, |mut handle| handle.start_after_load());
         self.defer_operation(None, env);
         self.per_type.resolutions.new_topics.on_image(env.image.offset(), 0);
@@ -151,7 +151,7 @@ impl GroupCoordinator {
         _ = self.subscriptions.refresh_all(env.image);
         self.start_after_load::<Consumer>(env);
         self.start_after_load::<Streams>(env);
-        self.per_type.streams.note_groups(self.groups.iter().map(|(_, group)| group));
+        self.per_type.streams.queue_changed(self.groups.iter().map(|(_, group)| group));
         for id in core::mem::take(&mut self.loading).downgraded {
             let key = self.groups.key(&id);
             if let Some(mut handle) = key.and_then(|key| self.classic(key, env).ok()) {
@@ -241,7 +241,7 @@ pub(super) struct Loading {
 }
 
 impl Loading {
-    fn consumer_record(&mut self, id: &str, is_tombstone: bool) {
+    fn on_consumer_record(&mut self, id: &str, is_tombstone: bool) {
         self.downgraded.remove(id);
         if is_tombstone {
             self.ended = Some((id.into(), self.offset.wrapping_add(1)));
@@ -251,7 +251,7 @@ impl Loading {
     /// A downgrade is one write, in which the classic group's record directly follows the consumer
     /// group's last tombstone. After an offset gap the record belongs to a later generation, and
     /// compaction has removed the earlier ones.
-    fn classic_record(&mut self, id: &str, has_members: bool) {
+    fn on_classic_record(&mut self, id: &str, has_members: bool) {
         let follows = |(ended, offset): &(Box<str>, i64)| **ended == *id && *offset == self.offset;
         if has_members && self.ended.as_ref().is_some_and(follows) {
             self.downgraded.insert(id.into());

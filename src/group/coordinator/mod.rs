@@ -304,7 +304,7 @@ impl GroupCoordinator {
     fn defer_operation(&mut self, event: Option<DeferredEvent>, env: &GroupEnv<'_>) {
         self.watch_emptied(env);
         let changes = self.runtime.journal.draft().map(|it| &*it);
-        self.per_type.streams.note_changes(changes, &self.groups);
+        self.per_type.streams.queue_epoch_changes(changes, &self.groups);
         self.runtime.finish(GroupWriteKind::Plain, event, env.now, env.time);
     }
 
@@ -323,7 +323,7 @@ impl GroupCoordinator {
                     self.complete_classic_member(*event, result, env);
                 }
                 DeferredEvent::DescriptionEpochsWritten(tag) => {
-                    self.per_type.streams.note_written(tag, result.map_err(WriteFailure::code));
+                    self.per_type.streams.queue_written(tag, result.map_err(WriteFailure::code));
                 }
                 DeferredEvent::TimerFired(fired) if is_refused => self.retry_timer(&fired, env),
                 DeferredEvent::JoinRequested { group, member } if is_refused => {

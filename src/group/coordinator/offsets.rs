@@ -244,7 +244,7 @@ impl GroupCoordinator {
 
     /// Finishes the load of offsets: creates simple groups for offsets without a group, and starts
     /// the retention period of empty groups.
-    pub(super) fn offsets_are_loaded(&mut self, env: &GroupEnv<'_>) {
+    pub(super) fn finish_offsets_load(&mut self, env: &GroupEnv<'_>) {
         self.runtime.journal.store.loaded();
         let simple: Vec<Box<str>> = { self.runtime.journal.store.known() }
             .filter_map(Text::as_str)
@@ -326,14 +326,14 @@ impl GroupCoordinator {
     fn expire(&mut self, id: Text<'_>, env: &GroupEnv<'_>) {
         let key = id.as_str().and_then(|id| self.groups.key(id));
         let group = key.and_then(|key| self.groups.get(key)).map(|it| &it.kind);
-        let may_go = match group {
+        let may_delete_group = match group {
             Some(Kind::Streams(group)) => !self.per_type.streams.may_hold_description(group),
             // Only a coordinator that supports this group type may delete the group.
             Some(Kind::Unsupported(_)) => false,
             Some(Kind::Classic(_) | Kind::Consumer(_)) | None => true,
         };
         let journal = &mut self.runtime.journal;
-        if with_view(group, "", None, |view| journal.expire_offsets(id, view, may_go, env.time)) {
+        if with_view(group, "", None, |view| journal.expire_offsets(id, view, may_delete_group, env.time)) {
             info!(group = %id, "deleted a group that is empty and has no offsets");
             if let Some(key) = key {
                 self.delete_group(key);

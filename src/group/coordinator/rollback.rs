@@ -19,7 +19,7 @@ use crate::sort::sort_by_key;
 use crate::time::Monotonic;
 
 /// A group backs off after the rollback of an assignment with at least this many records.
-const MANY_RECORDS: usize = 100;
+const BACKOFF_MIN_RECORDS: usize = 100;
 
 /// The undo entry of one change.
 #[derive(Clone, Debug)]
@@ -71,7 +71,7 @@ impl HeapSize for Undo {
 struct RefusedWork {
     records: usize,
     /// The write created, replaced or removed the whole group.
-    is_whole: bool,
+    is_whole_group: bool,
     is_assignment: bool,
     is_resolution: bool,
     members: Vec<MemberKey>,
@@ -100,7 +100,7 @@ impl GroupCoordinator {
         refusal: Refusal<Undo>,
         env: &GroupEnv<'_>,
     ) {
-        self.per_type.streams.note_changes(refusal.undo.iter(), &self.groups);
+        self.per_type.streams.queue_epoch_changes(refusal.undo.iter(), &self.groups);
         let mut works = self.refused_work(&refusal.undo);
         for dropped in self.roll_back_all(refusal.undo).into_iter().rev() {
             let Some((key, group)) = self.groups.find_mut(&dropped.group) else { continue };
@@ -140,7 +140,7 @@ impl GroupCoordinator {
             let work = groups.entry(undo.group()).or_default();
             work.records += 1;
             match undo {
-                Undo::Group { .. } => work.is_whole = true,
+                Undo::Group { .. } => work.is_whole_group = true,
                 Undo::Streams(undo) => work.add(undo),
                 Undo::Consumer(undo) => {
                     work.add(undo);
@@ -165,7 +165,7 @@ impl GroupCoordinator {
             warn!(group, "the log has refused the topics of regular expressions");
             backoff.resolution_failed(now);
         }
-        if (work.is_whole || work.is_assignment) && (is_oversized || work.records >= MANY_RECORDS) {
+        if (work.is_whole_group || work.is_assignment) && (is_oversized || work.records >= BACKOFF_MIN_RECORDS) {
             warn!(group, is_oversized, "the log has refused an assignment or migration");
             backoff.rebalance_failed(now, is_oversized);
         }
@@ -185,7 +185,7 @@ impl GroupCoordinator {
                 // The metadata change was matched against the rolled-back subscription.
                 handle.group.metadata.request_refresh();
             }
-            handle.restore_timers((!work.is_whole).then_some(work.members));
+            handle.restore_timers((!work.is_whole_group).then_some(work.members));
         }
         let is_empty = |group: &&Group| K::of(&group.kind).is_some_and(ModernGroup::is_empty);
         if let Some(group) = self.groups.get(key).filter(is_empty) {

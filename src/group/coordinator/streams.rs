@@ -62,7 +62,7 @@ impl StreamsState {
 
     /// Queues a `Changed` event for each group whose topology epochs these changes alter. The
     /// changes must still be applied.
-    pub(super) fn note_changes<'u>(
+    pub(super) fn queue_epoch_changes<'u>(
         &mut self,
         changes: impl Iterator<Item = &'u Undo>,
         groups: &GroupTable,
@@ -74,12 +74,12 @@ impl StreamsState {
             let now = groups.get(change.group());
             match change {
                 Undo::Group { before, .. } => {
-                    self.note_groups(now.into_iter().chain(before.as_deref()));
+                    self.queue_changed(now.into_iter().chain(before.as_deref()));
                 }
                 Undo::Streams(ModernUndo { state, .. }) => {
                     let with_new_epochs =
                         now.filter(|it| epochs_of(&it.kind) != Some(state.epochs));
-                    self.note_groups(with_new_epochs);
+                    self.queue_changed(with_new_epochs);
                 }
                 Undo::Consumer(_) => {}
             }
@@ -87,7 +87,7 @@ impl StreamsState {
     }
 
     /// Queues a `Changed` event for each streams group in `groups`.
-    pub(super) fn note_groups<'g>(&mut self, groups: impl IntoIterator<Item = &'g Group>) {
+    pub(super) fn queue_changed<'g>(&mut self, groups: impl IntoIterator<Item = &'g Group>) {
         for group in groups {
             if self.has_plugin && matches!(group.kind, Kind::Streams(_)) {
                 self.changed.insert((*group.id).into());
@@ -95,7 +95,7 @@ impl StreamsState {
         }
     }
 
-    pub(super) fn note_written(&mut self, tag: u64, result: Result<(), ErrorCode>) {
+    pub(super) fn queue_written(&mut self, tag: u64, result: Result<(), ErrorCode>) {
         self.written.push_back(DescriptionEvent::Written { tag, result });
     }
 }
@@ -255,7 +255,7 @@ impl GroupCoordinator {
         env: &mut GroupEnv<'_>,
     ) {
         if let Err(code) = self.runtime.serve() {
-            return self.per_type.streams.note_written(tag, Err(code));
+            return self.per_type.streams.queue_written(tag, Err(code));
         }
         for &(group_id, epochs) in epochs {
             if let Some(mut handle) = self.find_modern::<Streams>(group_id, env) {

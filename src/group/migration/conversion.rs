@@ -91,11 +91,11 @@ impl Upgrade {
             let code = ErrorCode::CoordinatorLoadInProgress;
             return Err(ConsumerGroupError::Unavailable { code });
         }
-        let (members, is_moving) = convert(classic, env.image).ok_or(refused)?;
+        let (members, has_unrevoked) = convert(classic, env.image).ok_or(refused)?;
         // Members never have epoch 0, which is reserved for join requests.
         let epoch = classic.generation.max(i32::from(!members.is_empty()));
         let was_reconciled = classic.state == ClassicGroupState::Stable
-            && !is_moving
+            && !has_unrevoked
             && classic.members.have_all_synced()
             && classic.members.iter().all(|(_, _, member)| member.synced_assignment.is_some());
         Ok(Self { members, epoch, was_reconciled })
@@ -156,7 +156,7 @@ fn is_covered(group: &ConsumerGroup, image: &dyn MetadataImage) -> bool {
         member.target().iter().filter(|it| {
             image.topic_by_id(it.topic_id).is_some_and(|topic| {
                 (0..topic.partition_count()).contains(&it.partition)
-                    && group.reads(member.metadata(), topic.name())
+                    && group.member_subscribes_to(member.metadata(), topic.name())
             })
         })
     });
@@ -192,17 +192,17 @@ fn convert(group: &ClassicGroup, image: &dyn MetadataImage) -> Option<(Vec<Conve
     });
     let mut members: Vec<Converted> = members.collect::<Option<_>>()?;
     sort(&mut claimed);
-    let mut is_moving = false;
-    for rivals in claimed.chunk_by(|(one, ..), (next, ..)| one == next) {
+    let mut has_unrevoked = false;
+    for claimants in claimed.chunk_by(|(one, ..), (next, ..)| one == next) {
         // If all claimants were assigned the partition, the first owns it. Otherwise the strongest
         // claim wins.
-        let is_held = rivals.iter().any(|&(.., claim)| claim.is_leaving());
+        let is_held = claimants.iter().any(|&(.., claim)| claim.is_leaving());
         let &(partition, index, claim) =
-            rivals.iter().min_by_key(|&&(.., claim)| is_held.then_some(claim))?;
-        is_moving |= claim.is_leaving();
+            claimants.iter().min_by_key(|&&(.., claim)| is_held.then_some(claim))?;
+        has_unrevoked |= claim.is_leaving();
         members.get_mut(index)?.owned.push(partition);
     }
-    Some((members, is_moving))
+    Some((members, has_unrevoked))
 }
 
 /// A member's claims: the partitions that it was assigned, or may still consume.
@@ -368,7 +368,7 @@ impl ConsumerGroupMut<'_> {
             Cause::Leavers(_) => classic.members.first(),
             Cause::Joiner(joiner) => classic.members.find(joiner),
         };
-        classic.read_topics();
+        classic.update_subscribed_topics();
         classic
     }
 }

@@ -32,7 +32,7 @@ pub(in crate::group) enum Joined {
 }
 
 /// The error of a `JoinGroup`, and the member id for its response.
-type JoinRefusal = (ClassicGroupError, Option<Arc<str>>);
+type JoinError = (ClassicGroupError, Option<Arc<str>>);
 
 impl ConsumerGroupMut<'_> {
     pub(in crate::group) fn join(
@@ -40,7 +40,7 @@ impl ConsumerGroupMut<'_> {
         request: RequestId,
         join: &JoinGroup<'_>,
         random: &mut dyn Random,
-    ) -> Result<Joined, JoinRefusal> {
+    ) -> Result<Joined, JoinError> {
         let refused = |error| (error, None);
         let group = &*self.group;
         let bytes = join.member_id.len();
@@ -57,12 +57,12 @@ impl ConsumerGroupMut<'_> {
             .check_size(by_id, by_instance, max)
             .map_err(|_| refused(ClassicGroupError::Full { max }))?;
         let fits = join.protocol_type == CONSUMER
-            && join.protocols.iter().any(|protocol| group.is_shared(protocol.name));
+            && join.protocols.iter().any(|protocol| group.all_support(protocol.name));
         if !fits {
             return Err(refused(ClassicGroupError::Protocols));
         }
-        let drawn = join.member_id.is_empty().then(|| draw_member_id(random));
-        if let Some(id) = &drawn
+        let generated_id = join.member_id.is_empty().then(|| draw_member_id(random));
+        if let Some(id) = &generated_id
             && join.instance_id.is_none()
             && join.version >= MEMBER_ID_REQUIRED
         {
@@ -70,13 +70,13 @@ impl ConsumerGroupMut<'_> {
         }
         let sender = match (join.instance_id, by_instance) {
             (None, _) => by_id.map_or(Sender::New, Sender::Member),
-            (Some(_), None) if drawn.is_some() => Sender::New,
+            (Some(_), None) if generated_id.is_some() => Sender::New,
             (Some(_), None) => return Err(refused(ClassicGroupError::UnknownMember)),
-            (Some(_), Some(owner)) if drawn.is_some() => Sender::Replaces(owner),
+            (Some(_), Some(owner)) if generated_id.is_some() => Sender::Replaces(owner),
             (Some(_), Some(owner)) if by_id == Some(owner) => Sender::Member(owner),
             (Some(_), Some(_)) => return Err(refused(ClassicGroupError::FencedInstance)),
         };
-        let member_id = drawn.as_deref().unwrap_or(join.member_id);
+        let member_id = generated_id.as_deref().unwrap_or(join.member_id);
         self.update_classic_member(request, sender, member_id, join).map_err(refused)
     }
 
