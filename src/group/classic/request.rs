@@ -15,7 +15,7 @@ use crate::group::runtime::GroupLimit;
 pub struct GroupProtocol<'a> {
     /// The protocol's name.
     pub name: &'a str,
-    /// The metadata. It is shared, not copied: a slice keeps all of its buffer in memory.
+    /// The metadata. The coordinator copies it, so it may be a slice of the request buffer.
     pub metadata: &'a Bytes,
 }
 
@@ -69,7 +69,7 @@ pub(in crate::group) const fn rebalance_timeout(rebalance_ms: i32, session_ms: i
 pub struct MemberAssignment<'a> {
     /// The member.
     pub member_id: &'a str,
-    /// Its assignment. It is shared, not copied: a slice keeps all of its buffer in memory.
+    /// The assignment. The coordinator copies it, so it may be a slice of the request buffer.
     pub assignment: &'a Bytes,
 }
 
