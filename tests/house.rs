@@ -1,5 +1,5 @@
-//! The project's rules: the source does no I/O, imports run one way, and the examples in the docs
-//! compile as a reader sees them.
+//! The project's rules: the source does no I/O, imports follow the layering, and the examples in
+//! the docs compile without relying on hidden lines.
 #![allow(
     clippy::cast_precision_loss,
     clippy::indexing_slicing,
@@ -59,7 +59,7 @@ use std::path::{Path, PathBuf};
 const MACHINES: [&str; 8] =
     ["fetch", "lifecycle", "partition", "producer", "kraft", "group", "topology", "transaction"];
 
-/// The Rust files below a directory, each as its path from there and its text.
+/// Returns the relative path and the contents of each Rust file under a directory.
 fn files(root: &Path) -> Vec<(PathBuf, String)> {
     let mut found = Vec::new();
     let mut directories = vec![root.to_path_buf()];
@@ -84,8 +84,8 @@ fn source() -> Vec<(PathBuf, String)> {
     files(&Path::new(env!("CARGO_MANIFEST_DIR")).join("src"))
 }
 
-/// The lines that are compiled into the library, numbered from 1: no comments, and nothing from
-/// `#[cfg(test)]` before a module on, which stands at the end of a file.
+/// The lines that are compiled into the library, numbered from 1. Excludes comments, and everything
+/// from the first `#[cfg(test)]` module on, which is at the end of a file.
 fn library_lines(text: &str) -> impl Iterator<Item = (usize, &str)> {
     let tests = text.find("#[cfg(test)]\nmod ").unwrap_or(text.len());
     let library = text.get(..tests).unwrap_or_default();
@@ -93,15 +93,14 @@ fn library_lines(text: &str) -> impl Iterator<Item = (usize, &str)> {
     lines.filter(|(_, line)| !line.starts_with("//"))
 }
 
-/// Whether `line` has `word` not as a part of a longer one.
+/// Whether `line` contains `word` as a whole word.
 fn has_word(line: &str, word: &str) -> bool {
     let part = |c: char| c.is_alphanumeric() || c == '_';
     line.match_indices(word)
         .any(|(at, _)| !line[..at].ends_with(part) && !line[at + word.len()..].starts_with(part))
 }
 
-/// The lines that name the standard library without an attribute above them that asks for the
-/// feature `std`.
+/// The lines that use the standard library without a preceding `#[cfg]` for the feature `std`.
 fn ungated_std(text: &str) -> Vec<usize> {
     let mut gated = false;
     let mut found = Vec::new();
@@ -155,9 +154,9 @@ const HIDDEN: [&str; 7] = [
     "# #[cfg(not(feature = \"std\"))]",
 ];
 
-/// The lines that code blocks should not have: too wide ones, hidden ones without which an example
-/// does not compile, and fences that keep it from the compiler. `markdown` is the text with the
-/// numbers of its lines, `hidden` what its examples may hide.
+/// Finds bad lines in code blocks: lines that are too wide, hidden lines that an example needs in
+/// order to compile, and `ignore` fences. `markdown` yields numbered lines, and `hidden` lists the
+/// lines that an example may hide.
 fn faulty_code<'a>(
     markdown: impl Iterator<Item = (usize, &'a str)>,
     hidden: &[&str],
@@ -195,7 +194,7 @@ fn docs(text: &str) -> impl Iterator<Item = (usize, &str)> {
     numbered(text).filter_map(|(number, line)| {
         let line = line.trim_start();
         if line.contains("doc = \"```") {
-            // A fence that depends on a feature comes twice.
+            // A fence that depends on a feature appears twice.
             return (!line.contains("not(")).then_some((number, "```"));
         }
         let doc = line.strip_prefix("//!").or_else(|| line.strip_prefix("///"))?;
@@ -206,7 +205,7 @@ fn docs(text: &str) -> impl Iterator<Item = (usize, &str)> {
 #[test]
 fn the_standard_library_is_named_only_behind_its_feature() {
     for (path, text) in source() {
-        // `wire` as a whole is behind a feature that brings `std`.
+        // All of `wire` is gated by a feature that enables `std`.
         if !path.starts_with("wire") {
             assert_eq!(ungated_std(&text), Vec::<usize>::new(), "lines of src/{}", path.display());
         }
@@ -232,7 +231,7 @@ fn examples_show_all_that_they_need() {
         let found = faulty_code(docs(&text), &HIDDEN);
         assert_eq!(found, Vec::<usize>::new(), "lines of src/{}", path.display());
     }
-    // Its pages show hidden lines.
+    // A rendered README shows hidden lines, so none is allowed.
     let readme = fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("README.md"));
     assert_eq!(faulty_code(numbered(&readme.unwrap()), &[]), Vec::<usize>::new(), "README.md");
 }

@@ -136,7 +136,7 @@ fn run(
             } else {
                 error_code(step.string("error")?)?
             };
-            // The one that does not match the request in flight is ignored.
+            // The response that does not match the request in flight is ignored.
             lifecycle.handle_registration_response(request, Err(error), now);
             lifecycle.handle_heartbeat_response(request, Err(error), now);
         }

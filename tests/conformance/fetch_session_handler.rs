@@ -112,7 +112,7 @@ fn respond(
     Ok(session.handle_response(head, topics).is_processable())
 }
 
-/// The same session with other metadata for its next request.
+/// Returns a copy of the session that uses `next` as the `FetchMetadata` of its next request.
 fn with_next(session: &FetcherSession, next: FetchMetadata) -> Result<FetcherSession, String> {
     let restored =
         FetcherSession::restore(HASH_SEED, next, session.partitions(), session.topic_names());

@@ -17,7 +17,7 @@ use std::collections::BTreeMap;
 pub(crate) const SUBJECT: Subject =
     Subject { folder: "fetch_sessions", documentation: &[], replay };
 
-/// How many seeds are tried until session ids come in the order that a scenario wants.
+/// The maximum number of seeds to try until the session ids are in the scenario's `id_order`.
 const SEEDS: u64 = 10_000;
 
 fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
@@ -163,7 +163,8 @@ impl<'a> Replay<'a> {
             Ok((self.topic_ids.by_alias(alias)?, TopicName::from(name)))
         });
         let names = names.collect::<Result<BTreeMap<_, _>, String>>()?;
-        // One topic element per partition: the vectors do not record how a request groups them.
+        // One topic element per partition: the vectors do not record how a request groups
+        // partitions.
         let topics: Vec<_> = requested
             .iter()
             .map(|(id, name, partition)| RequestTopic {
@@ -211,7 +212,7 @@ impl<'a> Replay<'a> {
             Ok((self.identity(&tuple[..3])?, params(tuple)?))
         });
         let expected: Vec<(Identity, FetchParams)> = expected.collect::<Result<_, String>>()?;
-        // No change is marked, so that every partition has to be visited each time.
+        // The vectors do not mark changed partitions, so mark all of them for every request.
         self.cache.mark_all();
         let visited = self.cache.visit(&context).map(|it| {
             let topic = it.topic.map(|name| name.as_str().to_owned());
@@ -298,7 +299,7 @@ impl<'a> Replay<'a> {
         same("sessions", &self.live, &details)
     }
 
-    /// The state of another cache after it has imported the state of this one.
+    /// Imports `state` into a new cache and exports it again.
     fn rebuilt(&self, state: &CacheState) -> Result<CacheState, String> {
         let config = CacheConfig::default()
             .with_shards((i32::MAX / self.session_id_range).cast_unsigned())

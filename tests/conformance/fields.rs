@@ -117,7 +117,7 @@ pub(crate) fn each_step(
     })
 }
 
-/// Like [`each_step`], where some steps have no expected result.
+/// Like [`each_step`], but the field `expect` of a step is optional.
 pub(crate) fn each_step_with_result(
     scenario: &Fields<'_>,
     mut replay: impl FnMut(&str, &Fields<'_>, &Fields<'_>) -> Result<(), String>,

@@ -1,4 +1,4 @@
-//! The assignors that run on the broker: Kafka's `UniformAssignor` and `RangeAssignor`.
+//! The server-side assignors: Kafka's `UniformAssignor` and `RangeAssignor`.
 
 use crate::fields::{Fields, integer, same};
 use crate::runner::{Outcome, Subject};

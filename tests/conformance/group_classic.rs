@@ -1,5 +1,5 @@
-//! Replays `group_classic`: `JoinGroup`, `SyncGroup`, `Heartbeat` and `LeaveGroup`, with timers, a
-//! log that may refuse or wait, and loads.
+//! Replays `group_classic`: `JoinGroup`, `SyncGroup`, `Heartbeat` and `LeaveGroup`, with timers,
+//! failed or uncommitted writes, and coordinator loads.
 
 use crate::fields::{Fields, same};
 use crate::group_driver::{Driver, Nulls, response_value};
@@ -27,7 +27,7 @@ impl Replay {
         let timeout_ms: i32 = configs.integer("offsets.commit.timeout.ms")?;
         let config = GroupConfig::default()
             .with_hash_seed(7)
-            // Offset expiration is a step of its own.
+            // The vectors trigger offset expiration with an explicit step.
             .with_retention_check_interval_ms(i64::MAX)
             .with_initial_rebalance_delay_ms(configs.integer("group.initial.rebalance.delay.ms")?)
             .with_group_max_size(configs.integer("group.max.size")?)
@@ -117,7 +117,7 @@ impl Replay {
         });
         let (timers, groups, ids) = self.state();
         outputs.push(("groups", self.groups.clone().into(), groups.into()));
-        // Timers of ids that the group does not know any more do nothing.
+        // The heartbeat timers of removed members have no effect, so they are not compared.
         let is_known = |name: &String| !name.starts_with("heartbeat-") || ids.contains(name);
         let expected = self.timers.iter().filter(|(name, _)| is_known(name));
         let expected = expected.map(|(name, at)| (name.clone(), at.clone())).collect();
@@ -125,7 +125,8 @@ impl Replay {
         expect.all_read().map(|()| outputs)
     }
 
-    /// Timers, groups, and the names of all timers that may be.
+    /// Returns the timers, the groups, and the heartbeat timer names of all members and pending
+    /// members.
     fn state(&mut self) -> (Map<String, Value>, Map<String, Value>, BTreeSet<String>) {
         let (mut timers, mut groups, mut names) = (Map::new(), Map::new(), BTreeSet::new());
         if !self.driver.is_here {

@@ -29,7 +29,7 @@ use config::{AssignorCalls, config_of};
 use one_member::step_of_one_member;
 pub(crate) use values::{by_topic, group_value, partitions_of};
 
-/// Vectors of one shard of consumer groups, and of the steps of one member.
+/// Vectors of one shard of consumer groups, and of the reconciliation of one member.
 pub(crate) const SUBJECT: Subject =
     Subject { folder: "group_consumer", documentation: &[], replay };
 
@@ -40,14 +40,15 @@ fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
     Replay::run(scenario)
 }
 
-/// A coordinator's log, and the state that the scenario expects.
+/// A coordinator with its log, and the state that the scenario expects.
 struct Replay {
     config: GroupConfig,
     assignor_calls: AssignorCalls,
     coordinator: GroupCoordinator,
     image: ClusterImage,
     log: Vec<Record>,
-    /// The records that are not appended yet, and how many of the buffered records were compared.
+    /// The write in flight. `compared` counts the records of the next batch that were already
+    /// compared.
     held: Option<GroupWrite>,
     compared: usize,
     now: i64,
@@ -56,15 +57,15 @@ struct Replay {
     groups: BTreeMap<String, Value>,
     deadlines: BTreeMap<String, i64>,
     overrides: BTreeMap<String, GroupSettings>,
-    /// The response of the current step, unless it is a heartbeat.
+    /// The expected error codes of the current `DeleteGroups` or `LeaveGroup` step.
     expected_codes: Option<Vec<i16>>,
     /// The member ids that the coordinator has generated, each with its counterpart in the
     /// scenario.
     drawn: BTreeMap<String, String>,
 }
 
-/// The bits that base64 writes as `drawn-me`. Ids that begin with them sort among the others as
-/// those of the scenarios do.
+/// The UUID bits that encode to `drawn-me` in base64. Member ids with this prefix sort like the
+/// generated ids in the scenarios.
 const DRAWN: u128 = 0x76b6_b09f_e99e << 80;
 
 /// The outputs of a step.
@@ -179,7 +180,7 @@ impl Replay {
         Ok(outputs)
     }
 
-    /// The records and effects that are new.
+    /// Returns the records and effects since the last call.
     fn new_outputs(&mut self) -> (Vec<Value>, StepOutputs) {
         let gathered = self.coordinator.inspect().gathered_records();
         let records = gathered.iter().skip(self.compared);
@@ -374,8 +375,8 @@ impl Replay {
         request.all_read()?;
         let id = RequestId(self.requests);
         self.with(|coordinator, env| {
-            // Kafka retries a failed resolution immediately. Without the backoff the rest is
-            // comparable.
+            // Kafka retries a failed regex resolution immediately. Skip the crate's backoff, so
+            // that the remaining steps can be compared.
             if coordinator.inspect().end_resolution_backoff(heartbeat.group_id, env) {
                 pins::deviate("resolution_backoff");
             }
@@ -425,8 +426,8 @@ impl Replay {
         same("error", &expect.integer("error")?, &code)
     }
 
-    /// Replaces the generated ids with the scenario's, in strings and in records. Both have the
-    /// same length.
+    /// Replaces the generated member ids with the scenario's, in strings and in records. Both ids
+    /// have the same length.
     fn renamed(&self, value: &Value) -> Value {
         let string = self.drawn.iter().fold(value.to_string(), |string, (drawn, name)| {
             string.replace(drawn, name).replace(&hex(drawn.as_bytes()), &hex(name.as_bytes()))
@@ -481,7 +482,8 @@ fn codes_of(response: &GroupAnswer) -> Vec<i16> {
 /// A key and a value; a tombstone has no value.
 pub(crate) type Record = (Vec<u8>, Option<Vec<u8>>);
 
-/// Drops the records that a `reload` of this kind does not read.
+/// Compacts the log for a `reload` step. `full` keeps all records, `compacted` keeps the last
+/// record of each key, and any other mode also drops tombstones.
 pub(crate) fn compact_log(log: &mut Vec<Record>, kept: &str) {
     if kept != "full" {
         let mut last = BTreeMap::new();
@@ -496,7 +498,7 @@ pub(crate) fn compact_log(log: &mut Vec<Record>, kept: &str) {
     }
 }
 
-/// The changes of an `image` step.
+/// Builds the metadata delta of an `image` step.
 pub(crate) fn image_delta(step: &Fields<'_>, image: &ClusterImage) -> Result<ImageDelta, String> {
     let mut delta = ImageDelta::new(step.integer("version")?);
     let mut partitions = BTreeMap::new();

@@ -1,5 +1,5 @@
-//! Drives a coordinator of groups with its log and clock, for `group_classic` and `group_moves`:
-//! the requests that both folders have.
+//! Drives a group coordinator with its log and clock. Handles the requests that the vectors of
+//! `group_classic` and `group_moves` share.
 
 use crate::fields::Fields;
 use crate::transaction_records::{bytes_of, hex};
@@ -21,7 +21,7 @@ use std::num::NonZeroU32;
 
 type Record = (Vec<u8>, Option<Vec<u8>>);
 
-/// What the log does with what is written in a step.
+/// How the log handles the writes of a step.
 #[derive(Clone, Copy, PartialEq)]
 enum Log {
     Commits,
@@ -40,29 +40,29 @@ impl Random for Uuid {
     }
 }
 
-/// Whether the vectors write fields that are null.
+/// Whether the vectors include null fields or omit them.
 #[derive(Clone, Copy, PartialEq)]
 pub(crate) enum Nulls {
     Written,
     LeftOut,
 }
 
-/// A group with its regexes.
+/// A pending regex resolution: the group id and its regexes.
 pub(crate) type Resolution = (Box<str>, Vec<Box<str>>);
 
 pub(crate) struct Driver {
     config: GroupConfig,
     pub(crate) coordinator: GroupCoordinator,
-    /// Whether this broker has the shard.
+    /// Whether this broker owns the shard.
     pub(crate) is_here: bool,
-    /// What compaction has removed is `None`.
+    /// The records by offset. A record that compaction has removed is `None`.
     pub(crate) log: Vec<Option<Record>>,
     pub(crate) image: ClusterImage,
     random: Uuid,
     pub(crate) now: i64,
     mode: Log,
     nulls: Nulls,
-    /// A response as the vectors have it.
+    /// Converts a response to the JSON of the vectors.
     answer: fn(RequestId, GroupAnswer) -> Value,
     pub(crate) responses: Vec<Value>,
     pub(crate) records: Vec<Value>,
@@ -71,7 +71,7 @@ pub(crate) struct Driver {
 }
 
 impl Driver {
-    /// A shard that is loaded and empty.
+    /// Creates a driver with an empty, loaded shard.
     pub(crate) fn new(
         config: GroupConfig,
         nulls: Nulls,
@@ -126,13 +126,13 @@ impl Driver {
         self.coordinator.next_deadline().filter(|_| self.is_here).map(Monotonic::as_millis)
     }
 
-    /// Another shard takes over, which has yet to read the log.
+    /// Replaces the coordinator with a new one that has not loaded the log yet.
     pub(crate) fn begin_load(&mut self) {
         self.coordinator = GroupCoordinator::new(self.config.clone());
     }
 
-    /// Another shard takes over and loads the log. Returns the errors of the records that it has
-    /// skipped.
+    /// Replaces the coordinator with a new one and loads the log. Returns the errors of the skipped
+    /// records.
     pub(crate) fn load(&mut self) -> Vec<GroupRecordError> {
         self.begin_load();
         let records = (0..).zip(&self.log).filter_map(|(offset, it)| Some((offset, it.as_ref()?)));
@@ -186,7 +186,7 @@ impl Driver {
         }
     }
 
-    /// A string that may be null.
+    /// Reads a nullable string.
     fn string<'a>(&self, fields: &Fields<'a>, key: &str) -> Result<Option<&'a str>, String> {
         match self.nulls {
             Nulls::Written => optional_string(fields.value(key)?),
@@ -194,7 +194,7 @@ impl Driver {
         }
     }
 
-    /// Runs a step of a kind that both folders have. Otherwise returns its request.
+    /// Runs a step that both sets of vectors share. For any other step, returns its request id.
     pub(crate) fn operate(
         &mut self,
         op: &str,
@@ -350,7 +350,7 @@ impl Driver {
         let filter = GroupFilter { states: &states, types: &types };
         let (error, mut groups) = match self.coordinator.list(&filter) {
             Ok(groups) => (ErrorCode::None, groups.collect()),
-            // What is coordinated elsewhere is left out.
+            // `ListGroups` skips the shards that this broker does not own.
             Err(ErrorCode::NotCoordinator) => (ErrorCode::None, Vec::new()),
             Err(error) => (error, Vec::new()),
         };
@@ -390,7 +390,7 @@ fn code_of<T>(result: &Result<T, ClassicGroupError>) -> &'static str {
     result.as_ref().err().map_or(ErrorCode::None, ClassicGroupError::code).name()
 }
 
-/// The response to a request for the offset of one partition.
+/// Converts the `OffsetCommit` or `OffsetFetch` response for one partition to JSON.
 fn offsets_value(request: &str, response: &OffsetsAnswer) -> Value {
     match response {
         OffsetsAnswer::Commit(result) => {

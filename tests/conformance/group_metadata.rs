@@ -1,4 +1,4 @@
-//! When a change of the cluster rebalances groups.
+//! Which changes of the cluster metadata bump the group epoch and so trigger a rebalance.
 
 use crate::fields::{Fields, each_step, integer, same};
 use crate::group_shard::{Group, Kind, Member, Shard};
@@ -43,10 +43,11 @@ fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
 struct Replay<'a> {
     shard: Shard,
     windows: BTreeSet<&'a str>,
-    /// Whether a streams group computed an equal hash, which Kafka does not remember: deadlines of
-    /// streams groups differ.
+    /// Whether a refresh of a streams group computed an unchanged hash. Kafka does not record such
+    /// a refresh, so the refresh deadlines of streams groups differ from then on.
     has_equal_hash: bool,
-    /// The last expected state of each group, of the hashes and of the index.
+    /// The last expected state of each group, of the topic hash cache and of the groups-by-topic
+    /// index.
     rendered: BTreeMap<String, Value>,
     hashes_value: Value,
     index_value: Value,
@@ -167,7 +168,8 @@ impl Replay<'_> {
         self.step_result(id, update, records, expect)
     }
 
-    /// What a heartbeat found, and whether it passed the checks of members, which are the host's.
+    /// Compares `had_expired`, and returns whether the heartbeat passed member validation, which is
+    /// the host's job.
     fn is_taken(&self, id: &str, expect: &Fields<'_>) -> Result<bool, String> {
         let is_streams = self.shard.groups.get(id).is_some_and(|group| group.kind == Kind::Streams);
         if !(is_streams && self.has_equal_hash) {
@@ -207,8 +209,8 @@ impl Replay<'_> {
         if !self.is_taken(id, expect)? {
             return Ok(());
         }
-        // The causes of a bump that are not metadata are inputs: the member, the topology that was
-        // found valid and the configuration of the assignment.
+        // The causes of an epoch bump other than metadata are inputs, taken from the vector: a
+        // changed member, the validated topology epoch and the assignment configs.
         let record = expect.list("records")?.first().map(Fields::of).transpose()?;
         let value = record.map(|record| record.object("value")).transpose()?;
         let mut change = expect.boolean("member_record_written")?;
@@ -240,7 +242,8 @@ impl Replay<'_> {
         self.step_result(id, update, records, expect)
     }
 
-    /// Records that a leave triggers a defect of Kafka's.
+    /// Marks the scenario as diverged if this leave triggers the Kafka defect
+    /// `LEAVE_AFTER_FAILED_BUMP`.
     fn note_leave(&mut self, id: &str, member: &str) -> Result<(), String> {
         if !pins::has_diverged() && self.shard.hides_a_lost_refresh(id, member) {
             self.require_defect(LEAVE_AFTER_FAILED_BUMP)?;
@@ -299,7 +302,7 @@ impl Replay<'_> {
     }
 
     fn records(expect: &Fields<'_>, records: Vec<Value>) -> Result<(), String> {
-        // Which of several groups comes first follows a hash map.
+        // Kafka orders the records of different groups by a hash map.
         let by_group = |mut records: Vec<Value>| {
             records.sort_by_key(|record| record["group_id"].to_string());
             records
@@ -435,7 +438,7 @@ fn apply(
     Ok(())
 }
 
-/// The names of topics by their ids as the vectors write them.
+/// Maps topic ids, in the hexadecimal format of the vectors, to topic names.
 fn ids(image: &Image) -> BTreeMap<String, String> {
     let topics = image.topics.iter();
     topics.map(|(name, topic)| (format!("{:032x}", topic.id.as_u128()), name.clone())).collect()

@@ -1,5 +1,5 @@
-//! Groups that migrate between the classic and the consumer protocol, groups with members of both,
-//! and what all group types share.
+//! Groups that migrate between the classic and the consumer protocol, groups with members of both
+//! protocols, and the behaviour that all group types share.
 
 mod defects;
 mod kafka;
@@ -32,8 +32,8 @@ use values::{
     classic_value, consumer_member_value, drop_repeats, in_order, mixed_response, without_defaults,
 };
 
-/// Vectors of a shard with all kinds of groups, of the bytes that consumers exchange, and of the
-/// partitions of groups.
+/// Vectors of a shard with all group types, of the embedded consumer protocol, and of the mapping
+/// from group ids to partitions.
 pub(crate) const SUBJECT: Subject = Subject { folder: "group_moves", documentation: &[], replay };
 
 /// The default of `offsets.commit.timeout.ms`.
@@ -53,7 +53,7 @@ fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
 
 struct Replay {
     driver: Driver,
-    /// Whether it serves requests.
+    /// Whether the shard is loaded and serves requests.
     is_ready: bool,
 }
 
@@ -72,7 +72,7 @@ impl Replay {
         let interval = configs.integer("group.consumer.assignment.interval.ms")?;
         let config = GroupConfig::default()
             .with_hash_seed(7)
-            // Offset expiration is a step of its own.
+            // The vectors trigger offset expiration with an explicit step.
             .with_retention_check_interval_ms(i64::MAX)
             .with_initial_rebalance_delay_ms(configs.integer("group.initial.rebalance.delay.ms")?)
             .with_group_max_size(size(config_value("group.max.size")?))
@@ -120,8 +120,9 @@ impl Replay {
         let goal: i64 = step.integer("now_ms")?;
         if op == "advance" {
             step.integer::<i64>("ms")?;
-            // The harness of these vectors fires equal deadlines by name; Kafka and the crate fire
-            // them as they were set, which the other folders check. Pins have the crate's order.
+            // The harness of these vectors fires timers with equal deadlines in name order. Kafka
+            // and the crate fire them in scheduling order, which the other vectors check. Pins use
+            // the crate's order.
             self.driver.advance(goal, |groups| {
                 if !pins::has_diverged() {
                     groups.inspect().order_timers_by_name();
@@ -176,7 +177,7 @@ impl Replay {
                 };
                 self.driver.with(|it, env| it.fetch_offsets(request, &fetch, env));
                 if !self.is_ready {
-                    // The vectors do not have the response of a shard that is not ready.
+                    // The vectors omit the response of a shard that is not loaded.
                     self.driver.responses.pop();
                 }
             }
@@ -200,7 +201,7 @@ impl Replay {
                 });
             }
         }
-        // A host logs what cannot be read, and continues.
+        // A host logs malformed records and continues.
         self.driver.load();
         self.is_ready = true;
         Ok(())

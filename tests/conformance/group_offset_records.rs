@@ -62,7 +62,7 @@ fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
 fn has_short_topic_id(value_bytes: &Value, read: &Value) -> bool {
     let strings = value_bytes.as_str().zip(read["value"]["topic_id"].as_str());
     let before = strings.and_then(|(bytes, id)| bytes_of(bytes.strip_suffix(id)?).ok());
-    // One tagged field: its tag, and its size.
+    // The bytes before the id: the tagged field count, the tag and the size.
     read["value"]["version"] == 4
         && matches!(before.as_deref(), Some([.., 1, 0, 0..16]))
         && read["value"]["topic_id"] != "0".repeat(32)
@@ -71,7 +71,7 @@ fn has_short_topic_id(value_bytes: &Value, read: &Value) -> bool {
 /// A key and a value.
 type Record = (Vec<u8>, Option<Vec<u8>>);
 
-/// The record of these fields, if it can be written.
+/// Encodes a record from its fields. Returns `None` if it cannot be encoded.
 fn encode(fields: &Value) -> Result<Option<Record>, String> {
     let fields = Fields::of(fields)?;
     let key = fields.object("key")?;
@@ -115,7 +115,7 @@ fn encode(fields: &Value) -> Result<Option<Record>, String> {
     Ok(written.is_ok().then_some((key_bytes, Some(value_bytes))))
 }
 
-/// A record as the vectors write it; the version is in its bytes.
+/// Converts a record to the JSON of the vectors. The version is copied from `expected`.
 fn rendered(
     key_type: &str,
     key: &OffsetCommitKey<'_>,

@@ -22,8 +22,8 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 pub(crate) const SUBJECT: Subject =
     Subject { folder: "group_offsets", documentation: &[], replay: Replay::run };
 
-/// The error of writes that are rolled back. A request that was alone in its write gets another
-/// code.
+/// The error of writes that are rolled back. A request that is the only one in its write gets a
+/// different error code.
 const REFUSED: ErrorCode = ErrorCode::MessageTooLarge;
 
 /// A record or marker in the log of the vectors.
@@ -73,7 +73,7 @@ struct Replay<'a> {
     end: i64,
     pending_requests: BTreeMap<u64, PendingRequest<'a>>,
     requests: u64,
-    /// The members that have committed, by request.
+    /// The member id of each offset commit, by request id.
     members: BTreeMap<u64, &'a str>,
     renewed: Option<String>,
     /// Committed offsets by group, topic and partition. Pending transactional offsets are prefixed
@@ -187,7 +187,7 @@ impl<'a> Replay<'a> {
             "group" => {
                 let group_id = fields.string("group")?;
                 let view = input("view");
-                // The offsets are those of Kafka's log, which may be shorter or longer by now.
+                // The record offsets refer to Kafka's log, which may be shorter or longer by now.
                 let shift = input("log_end").as_i64().ok_or("no end of the log")?
                     - fields.integer::<i64>("log_end")?;
                 for record in fields.list("records")? {
@@ -234,7 +234,7 @@ impl<'a> Replay<'a> {
             let expected: BTreeSet<String> = strings(&expected["groups_deleted"]);
             same("groups that are gone", &expected, deleted)?;
         }
-        // The state machine knows groups of the host, too, once they had offsets.
+        // The state machine also knows the host's groups that have had offsets.
         let kafkas = self.groups.iter().filter(|(_, group)| !group.is_ours).map(|(id, _)| *id);
         let kafkas: BTreeSet<String> = kafkas.map(str::to_owned).collect();
         let unknown_groups =
@@ -492,7 +492,7 @@ impl<'a> Replay<'a> {
         Ok(())
     }
 
-    /// Finds a polled record among those of its step. Returns it with its offset.
+    /// Removes a polled record from the expected records of its step. Returns it with its offset.
     fn left(&mut self, entry: &Entry) -> Result<(i64, Entry), String> {
         while self.to_write.front().is_some_and(BTreeMap::is_empty) {
             self.to_write.pop_front();
@@ -507,12 +507,12 @@ impl<'a> Replay<'a> {
     }
 }
 
-/// The host's view of a group; of a simple one it has none.
+/// Returns the host's view of a group, or `None` for a simple group, which the state machine owns.
 fn view_of<'a>(groups: &BTreeMap<&str, Group<'a>>, group_id: &str) -> Option<&'a Value> {
     groups.get(group_id).filter(|group| group.is_ours).map(|group| group.view)
 }
 
-/// The keys of the records that the host has of a group.
+/// Returns the keys of the host's own records for a group.
 fn own_keys(group: Option<&Group<'_>>) -> Option<Vec<Vec<u8>>> {
     let group = group.filter(|group| group.is_ours)?;
     let id = group.id.as_bytes();

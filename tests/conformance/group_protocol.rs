@@ -9,7 +9,7 @@ use kafka_coordination::group::protocol::{
 use kafka_coordination::group_record::{List, Text};
 use serde_json::{Value, json};
 
-/// Replays a line that has bytes and their decoded value, or null if they are malformed.
+/// Replays a vector of bytes and their decoded value, which is null if they are malformed.
 pub(crate) fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
     let bytes = bytes_of(scenario.string("bytes")?)?;
     let mut written = Vec::new();
@@ -43,7 +43,8 @@ pub(crate) fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
     };
     same("read", scenario.value("expect")?, &actual)?;
     encoded.map_err(|error| error.to_string())?;
-    // Null has more than one length, and bytes may follow.
+    // Compare decoded values, not bytes: more than one length encodes null, and the input may have
+    // trailing bytes.
     if !written.is_empty() && version <= HIGHEST_VERSION {
         let again = match scenario.string("kind")? {
             "subscription" => Subscription::decode(&written) == Subscription::decode(&bytes),

@@ -1,12 +1,13 @@
-//! All records in the vectors of groups: each record of Kafka's is decoded and encoded again, byte
-//! for byte.
+//! Checks that every record that Kafka wrote in the group vectors decodes and re-encodes to the
+//! same bytes.
 
 use crate::fields::same;
 use crate::transaction_records::{bytes_of, hex};
 use kafka_coordination::group_record::{GroupRecord, GroupRecordError};
 use serde_json::Value;
 
-/// Looks for records in a part of a scenario. Those that Kafka has written are expected.
+/// Checks all records in a part of a scenario. `is_expected` is true inside expected outputs, which
+/// hold the records that Kafka wrote.
 pub(crate) fn check(part: &Value, is_expected: bool) -> Result<(), String> {
     match part {
         Value::Object(fields) => {
@@ -37,7 +38,7 @@ fn check_record(key: &str, value: &Value, is_expected: bool) -> Result<(), Strin
     let value_bytes = value.as_str().map(bytes_of).transpose()?;
     let record = match GroupRecord::decode(&key_bytes, value_bytes.as_deref()) {
         Ok(record) => record,
-        // Of groups that the crate does not coordinate, or made to be refused.
+        // Skip records of unsupported group types, and inputs that are malformed on purpose.
         Err(GroupRecordError::KeyType { .. }) => return Ok(()),
         Err(_) if !is_expected => return Ok(()),
         Err(error) => return Err(format!("{key} {value}: {error}")),

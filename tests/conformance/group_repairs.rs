@@ -1,5 +1,6 @@
-//! Recognises repairs of classic groups that the vectors of `group_classic` and `group_moves` do
-//! not label. A rule reads the vector, and the state before the step, which is still Kafka's.
+//! Recognises the steps of `group_classic` and `group_moves` in which the crate fixes an unlabelled
+//! defect of Kafka's classic groups. A rule reads the vector and the state before the step, which
+//! still equals Kafka's.
 
 use crate::group_driver::Driver;
 use crate::pins;
@@ -13,7 +14,8 @@ use serde_json::Value;
 use std::collections::BTreeSet;
 
 impl Driver {
-    /// The repair that may show in the last of `steps`. To be called before that step is run.
+    /// Returns the name of the deviation that may affect the last of `steps`. Call it before
+    /// running that step.
     pub(crate) fn repair_in(&mut self, steps: &[Value], timeout_ms: i64) -> Option<&'static str> {
         let step = steps.last()?;
         if rolls_back_received_id(steps, self.now, timeout_ms) {
@@ -44,7 +46,7 @@ impl Driver {
     }
 }
 
-/// Whether a member has joined with a partition that its assignment lacks.
+/// Whether a member has joined with an owned partition that is not in its assignment.
 fn is_revoking(member: &InspectedClassicMember<'_>) -> bool {
     let partitions = |topics: List<'_, TopicPartitions<'_>>| {
         let mut all = BTreeSet::new();
@@ -62,14 +64,14 @@ pub(crate) fn is_static_rejoin(step: &Value) -> bool {
     step["op"] == "join" && step["member_id"] == "" && step["group_instance_id"].is_string()
 }
 
-/// The steps since the log has last committed all that it held.
+/// Returns the steps since the last `commit` or `unload`.
 pub(crate) fn uncommitted(steps: &[Value]) -> &[Value] {
     let ends = |step: &Value| step["op"] == "commit" || step["op"] == "unload";
     steps.rsplit(ends).next().unwrap_or_default()
 }
 
 /// Whether the write of a static member's rejoin times out in the last step, which begins at
-/// `start_ms`, although the member has had another response to that request.
+/// `start_ms`, although the member has already received a different response to that request.
 fn rolls_back_received_id(steps: &[Value], start_ms: i64, timeout_ms: i64) -> bool {
     let end_ms = steps.last().and_then(|step| step["now_ms"].as_i64()).unwrap_or(start_ms);
     let held = uncommitted(steps);
@@ -83,7 +85,8 @@ fn rolls_back_received_id(steps: &[Value], start_ms: i64, timeout_ms: i64) -> bo
     })
 }
 
-/// Clears the assignments that Kafka 4.4.0 describes for a classic group that is not stable.
+/// Clears the assignments that Kafka 4.4.0 returns in `DescribeGroups` for a rebalancing classic
+/// group.
 pub(crate) fn clear_stale_assignments(response: &mut Value) {
     let groups = response.get_mut("groups").and_then(Value::as_array_mut).into_iter().flatten();
     let is_rebalancing =
@@ -99,7 +102,7 @@ pub(crate) fn clear_stale_assignments(response: &mut Value) {
     }
 }
 
-/// What a step expects of an implementation with the labelled repairs.
+/// Returns the expected outputs of a step once the labelled defects are fixed.
 fn expected(step: &Value) -> &Value {
     step.get("expect_fixed").unwrap_or_else(|| &step["expect"])
 }
@@ -108,11 +111,11 @@ pub(crate) fn items(list: &Value) -> impl Iterator<Item = &Value> {
     list.as_array().into_iter().flatten()
 }
 
-/// One output of a step: its name, what the vector expects, and what the crate has.
+/// One output of a step: its name, the expected value and the actual value.
 pub(crate) type Output = (&'static str, Value, Value);
 
-/// Compares the outputs of a step. If they differ and a `repair` explains that, the scenario
-/// diverges, and the crate's outputs are pinned from this step on.
+/// Compares the outputs of a step. If they differ and `repair` names a deviation that explains it,
+/// the scenario diverges, and the crate's outputs are pinned from this step on.
 pub(crate) fn compare_or_pin<'a>(
     outputs: &[Output],
     repair: impl FnOnce() -> Option<&'a str>,

@@ -1,5 +1,5 @@
-//! A shard of a group coordinator that embeds the crate: members and their subscriptions, as far as
-//! the vectors need them.
+//! A minimal group coordinator shard that embeds the crate. It models members and their
+//! subscriptions only as far as the vectors need.
 
 use crate::image::Image;
 use kafka_coordination::group::{
@@ -15,7 +15,7 @@ use std::collections::{BTreeMap, BTreeSet};
 /// The session timeout of every member.
 const SESSION_MS: i64 = 2_147_483_647;
 
-/// What kind of group it is.
+/// The group type.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Kind {
     Consumer,
@@ -38,7 +38,7 @@ pub(crate) struct Resolution {
     began: i64,
 }
 
-/// What the log holds of a group.
+/// The persisted state of a group.
 #[derive(Clone)]
 pub(crate) struct Group {
     pub(crate) kind: Kind,
@@ -69,7 +69,7 @@ impl Group {
         }
     }
 
-    /// How many members have each regular expression.
+    /// Counts the members that subscribe to each regular expression.
     fn regexes(&self) -> BTreeMap<&str, u32> {
         let mut counts = BTreeMap::new();
         for regex in self.members.values().filter_map(|member| member.regex.as_deref()) {
@@ -98,7 +98,7 @@ impl Group {
         }
     }
 
-    /// Drops the resolutions of regular expressions that no member has.
+    /// Drops the resolved regular expressions that no member subscribes to.
     fn drop_unused(&mut self) {
         let used: BTreeSet<String> = self.regexes().into_keys().map(str::to_owned).collect();
         self.resolved.retain(|regex, _| used.contains(regex));
@@ -116,7 +116,7 @@ pub(crate) struct Shard {
     committed: BTreeMap<String, Group>,
     /// The regular expressions that are being resolved.
     resolving: BTreeMap<String, BTreeSet<String>>,
-    /// When members' sessions end, and after how many heartbeats that was set.
+    /// The session deadline of each member, with a sequence number that orders equal deadlines.
     sessions: BTreeMap<(String, String), (i64, u64)>,
     heartbeats: u64,
     new_topics: NewTopics,
@@ -152,7 +152,7 @@ impl Shard {
         assert_eq!(none.len(), 0, "nothing changed");
     }
 
-    /// Installs the image. Returns the groups that must refresh.
+    /// Installs the image. Returns the groups that must refresh their metadata.
     pub(crate) fn update(
         &mut self,
         image: Image,
@@ -220,7 +220,7 @@ impl Shard {
         self.sessions.insert((id.to_owned(), member.to_owned()), end);
     }
 
-    /// The members whose sessions are over, in the order in which they end.
+    /// Removes the expired sessions. Returns their group and member ids, in order of expiration.
     pub(crate) fn overdue(&mut self) -> Vec<(String, String)> {
         let mut overdue: Vec<_> =
             self.sessions.iter().filter(|(_, (end, _))| *end <= self.now).collect();
@@ -242,8 +242,8 @@ impl Shard {
         Ok(hash)
     }
 
-    /// A heartbeat of a member of a consumer or share group; returns the update that it made, if it
-    /// refreshed.
+    /// Handles a heartbeat of a consumer or share group member. Returns the update, if the group
+    /// refreshed its metadata.
     pub(crate) fn heartbeat(
         &mut self,
         kind: Kind,
@@ -286,7 +286,7 @@ impl Shard {
         Ok(update)
     }
 
-    /// A heartbeat of a member of a streams group, after it has joined.
+    /// Handles a heartbeat of a streams group member, after it has joined.
     pub(crate) fn streams_heartbeat(
         &mut self,
         id: &str,
@@ -317,7 +317,7 @@ impl Shard {
             self.metadata.get(id).copied().unwrap_or(GroupMetadata::new(1, MetadataHash::NONE));
         let has_expired = metadata.has_expired(now);
         let update = if change == GroupChange::Changed || has_expired {
-            // A streams group computes only what has expired.
+            // A streams group recomputes its hash only if its metadata has expired.
             let is_stored_good = self.groups[id].kind == Kind::Streams && !has_expired;
             let hash = if is_stored_good { metadata.metadata_hash() } else { self.hash(id)? };
             Some(metadata.decide_refresh(hash, change, now).map_err(|error| error.to_string())?)
@@ -329,7 +329,7 @@ impl Shard {
             self.write(id, update);
         }
         if is_new {
-            // Kafka sets the deadline of a new group on an object that it throws away.
+            // Kafka sets the refresh deadline of a new group on an object that it then discards.
             metadata = GroupMetadata::new(metadata.epoch(), metadata.metadata_hash());
         }
         self.metadata.insert(id.to_owned(), metadata);
@@ -343,8 +343,8 @@ impl Shard {
         }
     }
 
-    /// Whether a leave, which keeps a streams group's hash, reaches the epoch of a refresh that was
-    /// rolled back.
+    /// Whether a leave, which keeps a streams group's hash, would bump the group to the epoch of a
+    /// refresh that was rolled back.
     pub(crate) fn hides_a_lost_refresh(&self, id: &str, member: &str) -> bool {
         let group = self.groups.get(id).filter(|group| group.kind == Kind::Streams);
         let is_member = group.is_some_and(|group| group.members.contains_key(member));
@@ -354,7 +354,8 @@ impl Shard {
         deadline.is_some_and(|deadline| epoch + 1 == deadline.epoch)
     }
 
-    /// A member leaves, or its session is over; returns the update, if there is such a member.
+    /// Removes a member that has left or whose session has expired. Returns the update, if the
+    /// member exists.
     pub(crate) fn leave(&mut self, id: &str, member: &str) -> Result<Option<GroupUpdate>, String> {
         self.sessions.remove(&(id.to_owned(), member.to_owned()));
         let Some(group) = self.groups.get_mut(id) else { return Ok(None) };
@@ -372,7 +373,7 @@ impl Shard {
         Ok(Some(update))
     }
 
-    /// Completes every resolution on the current image; returns the updates by group.
+    /// Completes every regex resolution on the current image. Returns the updates by group.
     pub(crate) fn resolve(&mut self) -> Result<Vec<(String, GroupUpdate)>, String> {
         let mut updates = Vec::new();
         for (id, regexes) in std::mem::take(&mut self.resolving) {
@@ -402,7 +403,7 @@ impl Shard {
         Ok(updates)
     }
 
-    /// A group as the vectors show it.
+    /// Converts a group to the JSON of the vectors.
     pub(crate) fn rendered(&self, id: &str) -> Value {
         let (Some(group), Some(metadata)) = (self.groups.get(id), self.metadata.get(id)) else {
             return json!({"group_id": id, "exists": false});
@@ -457,7 +458,7 @@ impl Shard {
         })
     }
 
-    /// The groups of each topic, as the vectors show them.
+    /// Converts the groups-by-topic index to the JSON of the vectors.
     pub(crate) fn index_value(&self) -> Value {
         let mut index: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
         for id in self.groups.keys() {
@@ -471,7 +472,7 @@ impl Shard {
         json!(index)
     }
 
-    /// The topic hashes that are known, as the vectors show them.
+    /// Converts the topic hash cache to the JSON of the vectors.
     pub(crate) fn hashes_value(&self) -> Value {
         let hashes = self.subscriptions.topic_hashes();
         let hashes =
@@ -479,8 +480,8 @@ impl Shard {
         Value::Object(hashes.collect())
     }
 
-    /// Whether some topic that is in both images has a replica on one of these brokers, other than
-    /// these topics.
+    /// Whether a topic that is in both images, and not in `but`, has a replica on one of the
+    /// brokers in `racks`.
     pub(crate) fn has_topic_on(&self, next: &Image, racks: &[i32], but: &BTreeSet<String>) -> bool {
         let mut names = next.topics.keys().filter(|name| !but.contains(*name));
         names.any(|name| {
@@ -491,8 +492,8 @@ impl Shard {
     }
 }
 
-/// Whether a regular expression of the vectors matches a whole name: alternatives of letters and
-/// dots, each of which may be followed by a star, a plus or a question mark.
+/// Whether a regular expression of the vectors matches a whole name. Supports only literals, `.`,
+/// `|`, and the quantifiers `*`, `+` and `?`.
 fn matches(regex: &str, name: &str) -> bool {
     regex.split('|').any(|alternative| matches_whole(alternative, name))
 }

@@ -26,7 +26,7 @@ use values::{group_value, text};
 
 pub(crate) use kernels::configure_topology;
 
-/// Vectors of one shard of streams groups, and of the steps of one member.
+/// Vectors of one shard of streams groups, and of the reconciliation of one member.
 pub(crate) const SUBJECT: Subject = Subject { folder: "group_streams", documentation: &[], replay };
 
 fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
@@ -36,7 +36,7 @@ fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
     Replay::new(scenario)?.run(scenario)
 }
 
-/// A coordinator with its log, and what the scenario expects of them.
+/// A coordinator with its log, and the state that the scenario expects.
 #[derive(Clone)]
 struct Replay {
     config: GroupConfig,
@@ -46,12 +46,13 @@ struct Replay {
     coordinator: GroupCoordinator,
     image: ClusterImage,
     log: Vec<Record>,
-    /// The write that the log has not taken yet, and how many records behind it were compared.
+    /// The write in flight. `compared` counts the records of the next batch that were already
+    /// compared.
     held: Option<GroupWrite>,
     compared: usize,
     now: i64,
     request: RequestId,
-    /// The states of groups and the deadlines of timers, as the scenario has given them so far.
+    /// The expected group states and timer deadlines, accumulated over the steps so far.
     groups: Map<String, Value>,
     deadlines: Map<String, Value>,
 }
@@ -98,7 +99,8 @@ impl Replay {
         Ok(Outcome::AsKafka)
     }
 
-    /// Whether Kafka refuses the join of a static member because of that very member.
+    /// Whether Kafka rejects a static member's join with `UNRELEASED_INSTANCE_ID` although that
+    /// same member owns the instance id.
     fn is_refused_for_itself(&mut self, step: &Value) -> bool {
         let request = &step["request"];
         let expect = step.get("expect_fixed").unwrap_or_else(|| &step["expect"]);
@@ -111,8 +113,8 @@ impl Replay {
             })
     }
 
-    /// Pins what a copy makes of such a join. The refusal has changed nothing in Kafka, so the
-    /// comparison continues with the coordinator that never got the request.
+    /// Runs such a join on a copy and pins its outputs. The rejected join changed nothing in Kafka,
+    /// so the comparison continues with the original coordinator.
     fn pin_own_rejoin(mut self, step: &Value) -> Result<(), String> {
         pins::deviate("static_member_refused_for_itself");
         for (what, expected, actual) in self.step(step)? {
@@ -132,7 +134,7 @@ impl Replay {
         call(&mut self.coordinator, &mut env)
     }
 
-    /// Runs a step. Returns what it expects beside what has happened.
+    /// Runs a step. Returns its expected and actual outputs.
     fn step(&mut self, step: &Value) -> Result<Vec<Output>, String> {
         let step = Fields::of(step)?;
         let kafkas = step.find("expect");
@@ -169,7 +171,8 @@ impl Replay {
         expect.all_read().map(|()| outputs)
     }
 
-    /// The records that are new, and the response to the present request, committed or not.
+    /// Returns the records since the last call, and the response to the current request, even if it
+    /// still waits for a commit.
     fn take_outputs(&mut self) -> (Vec<Record>, Option<GroupResponse>) {
         let inspect = self.coordinator.inspect();
         let mut records = inspect.gathered_records();
@@ -233,7 +236,8 @@ impl Replay {
                     self.with(|coordinator, env| coordinator.appended(write.id(), refusal, env));
                 }
                 self.compared = 0;
-                // Kafka repeats a large assignment at once. Without the wait all else compares.
+                // Kafka recomputes a large assignment immediately. Skip the crate's backoff, so
+                // that the remaining steps can be compared.
                 let inspect = self.coordinator.inspect();
                 let ids: Vec<_> = inspect.streams_groups().map(|(id, _)| id.to_owned()).collect();
                 for id in &ids {
@@ -262,7 +266,7 @@ impl Replay {
             Err(error) => json!({"error": error.code().code()}),
         };
         if expected.get("topology").is_none() {
-            // Kafka's depends on when it has last taken a snapshot.
+            // The topology that Kafka describes depends on when it last took a snapshot.
             actual.as_object_mut().ok_or("no group")?.remove("topology");
         }
         Ok(vec![("group", expected.clone(), actual)])
@@ -313,7 +317,7 @@ fn record_of(record: &Value) -> Result<Record, String> {
     Ok((bytes_of(text(&record["key"])?)?, record["value"].as_str().map(bytes_of).transpose()?))
 }
 
-/// What Kafka has written is read and written again, byte for byte.
+/// Checks that a record that Kafka wrote decodes and re-encodes to the same bytes.
 fn check_round_trip(record: &Record) -> Result<(), String> {
     let read = match StreamsGroupRecord::decode(&record.0, record.1.as_deref()) {
         Err(GroupRecordError::KeyType { .. }) => return Ok(()),

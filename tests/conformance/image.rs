@@ -1,4 +1,4 @@
-//! An image with the contents of a vector, whether a cluster could have them or not.
+//! A metadata image with the contents of a vector, even if no real cluster could have them.
 
 use crate::fields::{Fields, integer};
 use crate::value::optional_string;
@@ -63,7 +63,7 @@ impl Image {
     }
 }
 
-/// A topic id as its 32 hexadecimal digits, with hyphens or without.
+/// Parses a topic id from 32 hexadecimal digits, with or without hyphens.
 pub(crate) fn topic_id(string: &str) -> Result<TopicId, String> {
     let digits = string.replace('-', "");
     let bits = u128::from_str_radix(&digits, 16).ok().filter(|_| digits.len() == 32);

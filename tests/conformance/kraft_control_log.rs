@@ -1,4 +1,5 @@
-//! `kraft_control_log`: what is read of a log and its snapshots, as they change.
+//! `kraft_control_log`: the voter set and `kraft.version` that are read from a changing log and its
+//! snapshots.
 
 use crate::fields::{Fields, same};
 use crate::pins;
@@ -49,7 +50,7 @@ struct Replay {
     gauges: Gauges,
 }
 
-/// Kafka's metrics, which the loading of a snapshot without voters does not touch.
+/// Kafka's metrics. Loading a snapshot without voters does not update them.
 struct Gauges {
     ignores_static_voters: bool,
     voters: usize,
@@ -147,7 +148,7 @@ impl Replay {
     /// Runs a step. Returns whether the scenario continues.
     fn step(&mut self, step: &Fields<'_>) -> Result<bool, String> {
         let op = step.string("op")?;
-        // The two values of Kafka when it does not rewind.
+        // Kafka's result and error. `rewound` has the values if truncation lowers `next_offset`.
         let (kafka_result, kafka_error) = (step.value("result")?, step.value("error")?);
         let rewound = step.find("rewound").map(Fields::of).transpose()?;
         let (result, error) = match &rewound {

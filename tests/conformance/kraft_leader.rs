@@ -1,4 +1,4 @@
-//! The folder `kraft_leader`: what a leader tracks.
+//! `kraft_leader`: the state of a quorum leader, Kafka's `LeaderState`.
 
 use crate::fields::{Fields, integer, same};
 use crate::pins;
@@ -69,7 +69,8 @@ fn control_log(init: &Fields<'_>) -> Result<ControlLog, String> {
         log.on_control_batch(0, &[level]).map_err(refused)?;
         return Ok(log);
     };
-    // As from a snapshot that ends behind the voters: at -1 the bootstrap checkpoint.
+    // Load the voters from a snapshot that ends right after them. Offset -1 means the bootstrap
+    // checkpoint.
     let mut log = ControlLog::new(VoterSet::empty());
     log.load_snapshot(offset + 1, [level, ControlRecord::Voters(voters)]).map_err(refused)?;
     Ok(log)
@@ -87,7 +88,7 @@ struct Replay {
     leader: Leader,
     /// The log at the election.
     log: ControlLog,
-    /// Where the next record would be written.
+    /// The offset of the next record.
     next_offset: i64,
 }
 
@@ -122,15 +123,14 @@ impl Replay {
         };
         match (deviation, fixed) {
             (None, _) => alternatives.push(recorded(None)?),
-            // Observers expire when the quorum is described, as in Kafka, or when a new one
-            // fetches.
+            // Observers expire on `DescribeQuorum`, as in Kafka, or when a new observer fetches.
             (Some("item 13"), fixed) if fixed.is_some() || expired.is_some() => {
                 alternatives.push(recorded(None)?);
                 alternatives.extend(fixed.map(|fixed| recorded(Some(fixed))).transpose()?);
             }
             (Some(_), Some(fixed)) => alternatives.push(recorded(Some(fixed))?),
-            // The crate repairs all errors in this folder, and the vectors do not give the repaired
-            // result.
+            // The crate fixes every labelled defect in these vectors, but this step does not give
+            // the fixed result.
             (Some(_), None) => {
                 recorded(None)?;
             }
@@ -382,7 +382,8 @@ fn description(leader: &mut Leader, now: Monotonic, timestamp: Timestamp) -> Val
     })
 }
 
-/// The value without positions, which this crate does not keep, and with large numbers as numbers.
+/// Drops the offset metadata (file positions), which this crate does not keep, and converts numeric
+/// strings to numbers.
 fn comparable(value: &Value) -> Value {
     match value {
         Value::Object(members) => {
@@ -397,7 +398,7 @@ fn comparable(value: &Value) -> Value {
     }
 }
 
-/// The expected state without those expired observers that the actual one does not have either.
+/// Removes from the expected state the expired observers that the actual state also lacks.
 fn without(expected: &Value, expired: Option<&Value>, actual: &Value) -> Value {
     let mut expected = expected.clone();
     let has = |keys: &Value, key: &Value| keys.as_array().is_some_and(|keys| keys.contains(key));

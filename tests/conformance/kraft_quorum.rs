@@ -57,11 +57,11 @@ impl Random for Script {
     }
 }
 
-/// A replica with the file and the log that its host keeps for it.
+/// A replica with its `quorum-state` file and its log.
 struct Replica {
-    /// The configuration that is in force; a replica may restart on another disk.
+    /// The current config. A replica may restart with another directory id.
     config: QuorumConfig,
-    /// The directory that the scenario's configuration names.
+    /// The directory id in the scenario's config.
     configured_directory: DirectoryId,
     voters: VoterSet,
     voters_offset: Option<i64>,
@@ -114,7 +114,7 @@ impl Replica {
         Ok(replica)
     }
 
-    /// A control batch in the log.
+    /// Applies a control batch of the log.
     fn log(&mut self, entry: &Fields<'_>) -> Result<(), String> {
         if let Some(level) = optional_integer(entry.value("kraft_version")?)? {
             self.version = KRaftVersion::from_level(level).map_err(|error| error.to_string())?;
@@ -202,7 +202,7 @@ impl Replica {
         let Some(mut quorum) = self.quorum.take() else { return Ok(Err("ILLEGAL_STATE")) };
         let mut next = quorum.clone();
         let outcome = match self.transition(&mut next, op, step, random)? {
-            // A transition whose state cannot be written is not made.
+            // A transition is discarded if its state cannot be persisted.
             Some(Ok(Entered { persist, .. })) => {
                 persist.map_or(Ok(()), |persist| self.write(&persist)).map(|()| {
                     quorum = next;
@@ -249,7 +249,7 @@ impl Replica {
         Ok(())
     }
 
-    /// Makes the transition that the step asks for, if it asks for one.
+    /// Performs the step's transition. Returns `None` if the step is not a transition.
     fn transition(
         &self,
         quorum: &mut QuorumState,
@@ -293,7 +293,7 @@ impl Replica {
         }))
     }
 
-    /// Updates and queries of a state that cause no transition.
+    /// Runs an update or a query that causes no transition.
     fn update_or_query(
         &self,
         quorum: &mut QuorumState,
@@ -390,7 +390,7 @@ fn tally_json(tally: &VoteTally) -> Value {
     })
 }
 
-/// A state as the vectors write it.
+/// Converts a state to the JSON of the vectors.
 pub(crate) fn state_value(quorum: &QuorumState, latest: LogVoters<'_>, now: Monotonic) -> Value {
     let state = quorum.state();
     let mut value = json!({
@@ -448,7 +448,7 @@ pub(crate) fn state_value(quorum: &QuorumState, latest: LogVoters<'_>, now: Mono
     normalised(&value)
 }
 
-/// The same with large integers as numbers and sets in order.
+/// Converts large integers from strings to numbers, and sorts the lists that are sets.
 pub(crate) fn normalised(value: &Value) -> Value {
     const SETS: [&str; 7] = [
         "current_voters",
@@ -479,7 +479,7 @@ pub(crate) fn normalised(value: &Value) -> Value {
     }
 }
 
-/// The file's members under the names of the vectors.
+/// Parses a `quorum-state` file into JSON with the field names of the vectors.
 fn file_members(string: &str) -> Result<Value, String> {
     let file = file_as_json(string)?;
     let mut members = json!({

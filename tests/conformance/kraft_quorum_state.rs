@@ -48,7 +48,7 @@ fn version(fields: &Fields<'_>, name: &str) -> Result<KRaftVersion, String> {
     KRaftVersion::from_level(fields.integer(name)?).map_err(|error| error.to_string())
 }
 
-/// A file parsed as JSON, its voters sorted: they are a set.
+/// Parses a `quorum-state` file as JSON and sorts its voters, which are a set.
 pub(crate) fn file_as_json(string: &str) -> Result<Value, String> {
     let mut file: Value = serde_json::from_str(string).map_err(|error| error.to_string())?;
     if let Some(voters) = file.get_mut("currentVoters").and_then(Value::as_array_mut) {
@@ -154,8 +154,8 @@ fn factory(scenario: &Fields<'_>) -> Result<Outcome, String> {
     Ok(Outcome::AsKafka)
 }
 
-/// The store itself is the host's; what it holds is the crate's. The replay is a host that keeps
-/// files in a map.
+/// Replays operations on the store. The host does the file I/O and the crate encodes the contents,
+/// so this replay keeps the files in a map.
 fn sequence(scenario: &Fields<'_>) -> Result<Outcome, String> {
     const FILE: &str = "quorum-state";
     const TEMPORARY: &str = "quorum-state.tmp";

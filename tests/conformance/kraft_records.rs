@@ -110,7 +110,7 @@ fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
     Ok(Outcome::AsKafka)
 }
 
-/// The bytes that are expected, or `None` if an error is.
+/// Returns the expected bytes, or `None` if an error is expected.
 fn expected_bytes(scenario: &Fields<'_>) -> Result<Option<Vec<u8>>, String> {
     if scenario.value("error")?.is_null() {
         return bytes_of(scenario.string("bytes")?).map(Some);
@@ -119,7 +119,7 @@ fn expected_bytes(scenario: &Fields<'_>) -> Result<Option<Vec<u8>>, String> {
     Ok(None)
 }
 
-/// Compares a result; of an error, that there is one.
+/// Compares a result with the expected one. Any error matches an expected error.
 fn same_result<E: ToString>(scenario: &Fields<'_>, actual: Result<Value, E>) -> Result<(), String> {
     let (result, error) = (scenario.value("result")?, scenario.value("error")?);
     match actual {
@@ -155,7 +155,7 @@ fn decode(scenario: &Fields<'_>) -> Result<Outcome, String> {
     let (reencoded, error) = (scenario.value("reencoded")?, scenario.value("error")?);
     let decoded = decode_value(message, version, rest);
     if decoded == Err(RecordError::NotUtf8 { field: "host" }) {
-        // It may be refused.
+        // The vectors allow rejecting such a host name.
         pins::deviate("host is not UTF-8");
         return Ok(Outcome::AsKafka);
     }
@@ -170,7 +170,7 @@ fn decode(scenario: &Fields<'_>) -> Result<Outcome, String> {
     let again = value_bytes(message, version, &Fields::of(&value)?)?.ok_or("cannot be written")?;
     if let Some(reencoded) = reencoded.as_str() {
         let reencoded = bytes_of(reencoded)?;
-        // Tagged fields that are not known are dropped.
+        // Unknown tagged fields are dropped.
         if reencoded.len() == again.len() || again.len() == read {
             same("reencoded", &reencoded, &again)?;
         }
@@ -178,7 +178,7 @@ fn decode(scenario: &Fields<'_>) -> Result<Outcome, String> {
     Ok(Outcome::AsKafka)
 }
 
-/// The message's bytes, or `None` if it cannot be written.
+/// Encodes a message. Returns `None` if it cannot be encoded.
 fn value_bytes(
     message: &str,
     api_version: i16,
@@ -269,7 +269,7 @@ fn snapshot_header(record: SnapshotHeaderRecord) -> Value {
     json!({"version": record.version, "last_contained_log_timestamp": timestamp})
 }
 
-/// An integer as the vectors write it: as a string beyond 2^53.
+/// Converts an integer to the JSON of the vectors, which use a string beyond 2^53.
 fn large(number: i64) -> Value {
     if number.unsigned_abs() > 1 << 53 { json!(number.to_string()) } else { json!(number) }
 }
@@ -335,7 +335,8 @@ fn snapshot_encode(scenario: &Fields<'_>) -> Result<(), String> {
     same("bytes", &expected, &Some(bytes))
 }
 
-/// What a host writes between header and footer: a batch of records without keys.
+/// Encodes a batch of records without keys, as a host writes between a snapshot's header and
+/// footer.
 fn data_batch(base_offset: i64, epoch: i32, now: i64, strings: &[&str]) -> Vec<u8> {
     let small = |number: usize| u8::try_from(number).expect("a small number");
     let zigzag = |number: usize| small(number * 2);

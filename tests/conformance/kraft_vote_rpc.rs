@@ -237,7 +237,7 @@ impl Last {
         same("responses", &responses, &outputs.responses)?;
         same("leader_changes", &list("leader_changes"), &outputs.leader_changes)?;
         same("draws left", &0, &random.0.len())?;
-        // Kafka writes each state, and the replica the last one of those that follow each other.
+        // Kafka persists every state. The replica persists only the last of consecutive states.
         let writes = of("writes").map_or(Ok(0), integer::<usize>)?;
         same("writes", &writes.min(1), &outputs.persisted.len().min(1))?;
         same("writes no more often", &true, &(outputs.persisted.len() <= writes))?;

@@ -1,4 +1,5 @@
-//! `kraft_voter_history`: voter sets, and plain values, along a log.
+//! `kraft_voter_history`: voter sets and plain values by log offset, Kafka's `VoterSetHistory` and
+//! `LogHistory`.
 
 use crate::fields::Fields;
 use crate::quorum::{Answer, each_operation, voters};

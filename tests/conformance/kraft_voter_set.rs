@@ -41,7 +41,8 @@ fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
     Ok(Outcome::AsKafka)
 }
 
-/// What an operation that changes the set makes of it: a set, a refusal or an error.
+/// The result of a voter set change: the new set, `Ok(None)` if it is rejected, or the name of an
+/// exception. `None` if the operation is not a change.
 type Changed = Option<Result<Option<VoterSet>, &'static str>>;
 
 fn change(op: &str, step: &Fields<'_>, current: &VoterSet) -> Result<Changed, String> {

@@ -7,8 +7,8 @@
 //!
 //! Where the crate deviates from Kafka, its own output is pinned: see [`pins`].
 //!
-//! To teach the replayer a folder, write a module of its name with a `SUBJECT` and add it to
-//! [`one_test_a_folder`].
+//! To replay a new folder, write a module of the same name with a `SUBJECT` and add it to
+//! [`one_test_per_folder`].
 
 #![allow(
     clippy::cast_possible_truncation,
@@ -92,8 +92,8 @@ mod transaction_records;
 mod transactions;
 mod value;
 
-/// Makes a test of each folder, and the list of their names.
-macro_rules! one_test_a_folder {
+/// Defines one test per folder, and the list of folder names.
+macro_rules! one_test_per_folder {
     ($($(#[$condition:meta])* $folder:ident,)*) => {
         $(
             $(#[$condition])*
@@ -103,12 +103,12 @@ macro_rules! one_test_a_folder {
             }
         )*
 
-        /// All of them, also those that this build, without the feature `std`, leaves out.
+        /// All folders, including those that the features of this build exclude.
         const FOLDERS: &[&str] = &[$(stringify!($folder)),*];
     };
 }
 
-one_test_a_folder! {
+one_test_per_folder! {
     #[cfg(all(feature = "cluster", feature = "wire"))]
     broker_lifecycle,
     fetch_session_handler,

@@ -1,4 +1,4 @@
-//! Images loaded from the metadata log, their snapshots, and the responses made from them.
+//! Images loaded from the metadata log, their snapshots, and the responses built from them.
 
 use crate::fields::{Fields, each_step_with_result, same};
 use crate::metadata_log::{batch, control_batch, snapshot};
@@ -91,7 +91,7 @@ fn names<'a>(replicas: impl Iterator<Item = &'a LocalReplica<'a>>) -> Vec<String
     names
 }
 
-/// Drops the members that the vectors leave out: null, false and empty lists.
+/// Drops the fields that the vectors omit: null, false and empty lists.
 pub(crate) fn without_defaults(mut object: Value) -> Value {
     let defaults = [Value::Null, json!(false), json!([])];
     object.as_object_mut().expect("an object").retain(|_, value| !defaults.contains(value));
@@ -213,7 +213,8 @@ fn query(image: &ClusterImage, step: &Fields<'_>) -> Result<(), String> {
     same("creates", step.find("creates").unwrap_or(&json!([])), &creates)
 }
 
-/// Compares the encoded response with Kafka's, without messages. Returns the topics to create.
+/// Compares the encoded response with Kafka's, ignoring error messages. Returns the topics to
+/// create.
 fn compare<Q: Decodable, R: Decodable + Encodable + PartialEq + Debug>(
     step: &Fields<'_>,
     respond: impl Fn(&Q) -> (R, Vec<TopicName>),

@@ -49,7 +49,7 @@ fn error_name(error: MetadataRecordError) -> &'static str {
     }
 }
 
-/// A value as the vectors write it.
+/// Conversion to the JSON of the vectors.
 pub(crate) trait ToJson {
     fn to_json(&self) -> Value;
 }

@@ -18,7 +18,7 @@ pub(crate) const SUBJECT: Subject =
 #[derive(Default)]
 pub(crate) struct InFlight {
     fetches: BTreeMap<i32, PendingFetch>,
-    /// For each leader, the partitions as a host knows them that applies only the differences.
+    /// The partitions of each leader's fetch session, built only from the incremental changes.
     sessions: BTreeMap<i32, BTreeMap<i32, Value>>,
     pub(crate) list_offsets: Option<PendingListOffsets>,
 }
@@ -58,7 +58,8 @@ impl Replay<'_> {
         Ok(session.values().cloned().collect())
     }
 
-    /// Handles one partition of a response. Returns the offsets that the follower has requested.
+    /// Handles one partition of a fetch response. Returns the targets of the `ListOffsets` requests
+    /// that the follower sent.
     fn fetched(
         &mut self,
         fetch: &PendingFetch,

@@ -26,13 +26,14 @@ pub(crate) struct Replay<'a> {
     pub(crate) now: Monotonic,
     pub(crate) in_flight: InFlight,
     logs: Fields<'a>,
-    /// The partitions whose stored log has been opened. One that is reassigned here again is empty.
+    /// The partitions whose stored log has been opened. A partition that is reassigned back to this
+    /// broker starts with an empty log.
     opened: Vec<i32>,
     min_isr: u32,
     alter_request: Option<RequestId>,
     /// The state of each partition after the previous step.
     states: BTreeMap<i32, Value>,
-    /// What the current step has produced.
+    /// The outputs of the current step.
     responses: Vec<Value>,
     alter: Option<Value>,
     changes: BTreeMap<PartitionKey, Vec<Changes>>,
@@ -368,7 +369,8 @@ impl<'a> Replay<'a> {
         self.responses.push(timed(response, at));
     }
 
-    /// The fields that this step has changed. Fails if no `Effect::Changed` has reported one.
+    /// Returns the fields that this step has changed. Fails if a change was not reported by an
+    /// `Effect::Changed`.
     fn state_patch(&mut self) -> Result<Map<String, Value>, String> {
         let mut previous = std::mem::take(&mut self.states);
         let mut patch = Map::new();

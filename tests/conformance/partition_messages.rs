@@ -1,5 +1,5 @@
-//! The messages among the vectors of `partition_epochs`, in the direction in which a broker uses
-//! them.
+//! The `AlterPartition` and `OffsetForLeaderEpoch` vectors of `partition_epochs`. Each message is
+//! encoded if a broker sends it, and decoded if a broker receives it.
 
 use crate::fields::{Fields, same};
 use crate::partition_leader::string;

@@ -1,11 +1,13 @@
 //! Pins what the crate does where it deviates from Kafka.
 //!
-//! A replayer recognises a deviation by a rule, so that any vector replays. A rule alone would also
-//! accept a lost repair, or a wrong result after it. So for the vectors in `tests/golden`,
-//! `pins/FOLDER.txt` records which scenarios each rule touches, and the crate's own output wherever
-//! it is not compared with the vector: the first output in clear, and a checksum of all.
+//! A replayer recognises a deviation by a rule, so that any vector can be replayed. A rule alone
+//! would still pass if the crate lost its fix, or gave a wrong result afterwards. So for the
+//! vectors in `tests/golden`, `pins/FOLDER.txt` records which scenarios each rule applies to, and
+//! the crate's own output wherever it is not compared with the vector: the first output as plain
+//! text, and a checksum of all outputs.
 //!
-//! A pin belongs to the exact contents of a file of vectors. Other files are judged by rule alone.
+//! A pin applies only to the exact contents of a vector file. Other files are checked by the rules
+//! alone.
 //!
 //! | `CONFORMANCE_PINS` | effect |
 //! | --- | --- |
@@ -33,11 +35,11 @@ pub(crate) struct Recording {
 }
 
 thread_local! {
-    /// That of the scenario which this thread is replaying.
+    /// The recording of the scenario that this thread is replaying.
     static CURRENT: RefCell<Recording> = RefCell::default();
 }
 
-/// Reports that `rule` applies to the current scenario. The comparison with the vector goes on.
+/// Reports that `rule` applies to the current scenario. The comparison with the vector continues.
 pub(crate) fn deviate(rule: &str) {
     CURRENT.with_borrow_mut(|current| current.rules.insert(rule.to_owned()));
 }
@@ -89,7 +91,7 @@ pub(crate) fn step_error(error: String) -> Result<(), String> {
 }
 
 impl Recording {
-    /// Takes what was reported on this thread since the last call.
+    /// Takes the recording of this thread, and resets it.
     pub(crate) fn take() -> Self {
         CURRENT.take()
     }
@@ -106,14 +108,14 @@ impl Recording {
     }
 }
 
-/// How many characters of a scenario's first output stand in the pin.
+/// The number of characters of a scenario's first output that the pin includes.
 const EXCERPT: usize = 120;
 
 /// The recordings of one file of vectors.
 pub(crate) struct FilePin {
     /// The name of the file and the checksum of its contents.
     heading: String,
-    /// With the line number and name of each scenario.
+    /// The line number, name and recording of each scenario.
     scenarios: Vec<(usize, String, Recording)>,
 }
 
@@ -127,7 +129,7 @@ impl FilePin {
         self.scenarios.push((line, name, recording));
     }
 
-    /// Its section of the pin file.
+    /// Returns this file's section of the pin file.
     fn lines(&self) -> Vec<String> {
         let mut touched = BTreeMap::<&str, Vec<String>>::new();
         let mut outputs = Vec::new();

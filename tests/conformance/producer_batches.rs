@@ -1,4 +1,4 @@
-//! Batches of producers, and the transactions that they end, as the vectors write them.
+//! Producer batches and completed transactions, in the JSON format of the vectors.
 
 use crate::fields::{Fields, integer, same};
 use kafka_coordination::Timestamp;
@@ -11,7 +11,7 @@ use serde_json::Value;
 pub(crate) struct Batches(pub(crate) Vec<ProducerBatch>);
 
 impl Batches {
-    /// Reads the batches of an append or replay, or the one that a marker is.
+    /// Reads the batches of an `append` or `replay` step, or the control batch of a `marker` step.
     pub(crate) fn of(op: &str, step: &Fields<'_>) -> Result<Self, String> {
         if op == "marker" {
             let offset = step.integer("offset")?;
@@ -69,7 +69,7 @@ fn batch(fields: &Fields<'_>, segment_base_offset: Option<i64>) -> Result<Produc
     })
 }
 
-/// The marker of an object with its members; `None` if its record was removed.
+/// Reads a transaction marker. Returns `None` if its record was removed from the batch.
 fn marker(fields: &Fields<'_>) -> Result<Option<EndMarker>, String> {
     let kind = match fields.value("type")?.as_str() {
         Some("COMMIT") => MarkerKind::Commit,
@@ -85,8 +85,8 @@ fn timestamp(fields: &Fields<'_>, key: &str) -> Result<Timestamp, String> {
     fields.integer(key).map(Timestamp::from_millis)
 }
 
-/// Compares the transactions that an append ended, with the last stable offset of each, with those
-/// that `expect` lists; returns whether one of the offsets is not what Kafka stores.
+/// Compares the transactions that an append completed, and the last stable offset of each, with
+/// `expect`. Returns whether one of these offsets differs from the one that Kafka stores.
 pub(crate) fn completed(
     expect: &Fields<'_>,
     ended: &[(CompletedTransaction, i64)],

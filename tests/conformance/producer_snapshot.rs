@@ -44,12 +44,12 @@ fn write(scenario: &Fields<'_>) -> Result<(), String> {
     loaded(entries)
 }
 
-/// A state that loads these producers writes them by ascending id.
+/// Checks that loading these producers and writing a new snapshot sorts them by producer id.
 fn loaded(mut entries: Vec<SnapshotEntry>) -> Result<(), String> {
     let mut states = ProducerStates::new(ProducerConfig::default());
     let now = kafka_coordination::Timestamp::from_millis(i64::MIN);
     if states.load_snapshot(i64::MAX, entries.iter().copied(), now).is_err() {
-        // No log has such producers: for example, their transactions start at the same offset.
+        // No real log has such producers: for example, their transactions start at the same offset.
         return Ok(());
     }
     let mut bytes = Vec::new();
@@ -125,7 +125,7 @@ fn large(scenario: &Fields<'_>) -> Result<(), String> {
         &bytes_of(scenario.string("last_46_bytes")?)?,
         &bytes[bytes.len() - 46..].to_vec(),
     )?;
-    // The checksum and the length stand in for the longer hash.
+    // The CRC and the length are compared instead of the SHA-256.
     scenario.find("sha256");
     same("entries", &entries, &decoded(&bytes)?)?;
     loaded(entries)

@@ -56,11 +56,11 @@ fn has_files(scenario: &Fields<'_>) -> Result<bool, String> {
 struct Replay {
     config: ProducerConfig,
     states: ProducerStates,
-    /// The directory of the log.
+    /// The files in the log directory, by name.
     files: BTreeMap<String, Vec<u8>>,
-    /// The guards that the scenario has seen, by its numbers for them.
+    /// The verification guards seen so far, by their ids in the scenario.
     guards: BTreeMap<u64, Guard>,
-    /// What the state must be, as the vectors write it.
+    /// The expected state, in the JSON format of the vectors.
     expected: Value,
     outcome: Outcome,
 }
@@ -137,7 +137,7 @@ impl Replay {
         self.compare(step)
     }
 
-    /// What the log does: truncation, snapshots, files.
+    /// Runs a step that the log initiates: truncation, snapshots and file operations.
     fn step_of_log(
         &mut self,
         op: &str,
@@ -316,14 +316,15 @@ impl Replay {
         }
     }
 
-    /// The guard of that number; a number that no guard had is that of a foreign one.
+    /// Returns the verification guard with this id in the scenario. An unknown id gives a guard
+    /// that matches no other.
     fn guard(&self, number: u64) -> Option<Guard> {
         let number = NonZeroU64::new(number)?;
         let known = self.guards.get(&number.get()).copied();
         known.or_else(|| Some(Guard::new(number.saturating_add(1 << 40))))
     }
 
-    /// Fails if `guard` is not that of the number; learns of new ones.
+    /// Fails unless `guard` has this id in the scenario. A new guard gets the next id.
     fn same_guard(&mut self, number: u64, guard: Option<Guard>) -> Result<(), String> {
         let Some(guard) = guard else {
             return same("guard", &number, &0);
@@ -419,7 +420,7 @@ impl Replay {
     }
 }
 
-/// A state as the vectors write it, without what only the scenario knows.
+/// Converts a state to the JSON of the vectors, without the verifications and the files.
 fn written(states: &ProducerStates) -> Value {
     let producers = states.producers().map(|(id, entry)| (id.to_string(), producer(entry)));
     let ongoing = states.ongoing_transactions().map(|it| {
@@ -440,7 +441,7 @@ fn written(states: &ProducerStates) -> Value {
     })
 }
 
-/// A producer as the vectors write it.
+/// Converts a producer entry to the JSON of the vectors.
 pub(crate) fn producer(entry: &ProducerEntry) -> Value {
     let batches = entry.window().iter().map(|it| {
         json!([
@@ -460,8 +461,8 @@ pub(crate) fn producer(entry: &ProducerEntry) -> Value {
     })
 }
 
-/// Puts a patch into the expected state: of producers and verifications entry by entry, of the rest
-/// member by member.
+/// Patches the expected state. Producers and verifications are patched per producer id, and other
+/// fields are replaced.
 fn apply(expected: &mut Value, patch: &Value) -> Result<(), String> {
     let patch = patch.as_object().ok_or("state is no object")?;
     for (member, value) in patch {
@@ -514,7 +515,7 @@ fn optional_string<'a>(fields: &Fields<'a>, key: &str) -> Result<Option<&'a str>
     fields.find(key).map_or(Ok(None), crate::value::optional_string)
 }
 
-/// Bytes from their hexadecimal digits.
+/// Decodes a hexadecimal string.
 pub(crate) fn bytes_of(hex: &str) -> Result<Vec<u8>, String> {
     let pair = |at| u8::from_str_radix(hex.get(at..at + 2).unwrap_or("?"), 16);
     let bytes = (0..hex.len()).step_by(2).map(pair);

@@ -1,5 +1,5 @@
-//! Values that the folders on the quorum share: replica keys, endpoints, voter sets, and steps with
-//! a result or an error.
+//! Values that the `kraft_*` vectors share: replica keys, endpoints, voter sets, and steps with a
+//! result or an error.
 
 use crate::fields::{Fields, same};
 use crate::pins;
@@ -8,12 +8,10 @@ use kafka_coordination::kraft::voters::{
 };
 use serde_json::{Value, json};
 
-/// What a step of Kafka's ended with: a result, or the name of an error.
+/// The outcome of a step: a result, or the name of an error.
 pub(crate) type Answer = Result<Value, &'static str>;
 
 /// Runs `replay` on each operation of a scenario and compares its result.
-///
-/// `refused` is Kafka's exception for operations that the crate refuses with a plain result.
 pub(crate) fn each_operation(
     scenario: &Fields<'_>,
     mut replay: impl FnMut(&str, &Fields<'_>) -> Result<Answer, String>,
@@ -54,7 +52,7 @@ fn as_string(response: &Answer) -> String {
     response.as_ref().map_or_else(|error| (*error).to_owned(), Value::to_string)
 }
 
-/// 32 hexadecimal digits.
+/// Parses a UUID from 32 hexadecimal digits.
 pub(crate) fn uuid(value: &Value) -> Result<u128, String> {
     let bits = value.as_str().and_then(|digits| u128::from_str_radix(digits, 16).ok());
     bits.ok_or_else(|| format!("not a uuid: {value}"))
@@ -64,7 +62,7 @@ pub(crate) fn uuid_string(bits: u128) -> Value {
     json!(format!("{bits:032x}"))
 }
 
-/// A directory id: `null` for none.
+/// Parses a directory id. `null` becomes 0.
 fn directory_id(value: &Value) -> Result<u128, String> {
     if value.is_null() { Ok(0) } else { uuid(value) }
 }
@@ -86,7 +84,7 @@ pub(crate) fn key_value(key: &ReplicaKey) -> Value {
     json!({"id": key.id, "directory_id": directory_id})
 }
 
-/// Name, host and port.
+/// Reads the listener name, host and port of an endpoint.
 pub(crate) fn endpoint(value: &Value) -> Result<(&str, &str, u16), String> {
     let fields = Fields::of(value)?;
     let endpoint = (fields.string("name")?, fields.string("host")?, fields.integer("port")?);

@@ -1,4 +1,4 @@
-//! Finds the vectors of a folder, hands each scenario to its replay and counts.
+//! Finds the vectors of a folder, replays each scenario and counts the outcomes.
 
 use crate::fields::Fields;
 use crate::pins::{self, FilePin, Recording};
@@ -19,18 +19,18 @@ pub(crate) struct Subject {
     pub(crate) replay: fn(&Fields<'_>) -> Result<Outcome, String>,
 }
 
-/// How a replay that found no difference went.
+/// The outcome of a replay that found no unexpected difference.
 #[derive(Clone, Copy)]
 pub(crate) enum Outcome {
     /// Everything was as in Kafka, apart from the rules that were reported to [`pins`].
     AsKafka,
     /// Everything was as expected, and the vector itself marks some of it as a deviation.
     Deviated,
-    /// It is about what this build, without the feature `std`, does not have.
+    /// The scenario needs a Cargo feature that this build lacks.
     LeftOut,
 }
 
-/// How many scenarios of a folder were found and what became of them.
+/// The number of scenarios in a folder, in total and by outcome.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Tally {
     found: usize,
@@ -63,13 +63,13 @@ impl fmt::Display for Tally {
     }
 }
 
-/// The environment variable that names a second place of such folders.
+/// The environment variable that names a second root directory of vectors.
 const MORE_VECTORS: &str = "CONFORMANCE_VECTORS";
 
 /// The repository's own vectors.
 const GOLDEN: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/golden");
 
-/// How many failures are written out.
+/// The maximum number of failures that are printed.
 const MAX_REPORTED: usize = 20;
 
 /// The directories that contain folders of vectors.
@@ -83,8 +83,8 @@ pub(crate) fn folders_with_vectors() -> impl Iterator<Item = PathBuf> {
     folders.filter(|folder| !vectors_below(folder).is_empty())
 }
 
-/// Replays every `*.jsonl` file of the subject's folder, under all roots. Panics if a scenario ends
-/// otherwise than it should, or if there is none.
+/// Replays every `*.jsonl` file of the subject's folder, under all roots. Panics if a scenario
+/// fails, or if there is none.
 pub(crate) fn replay_folder(subject: &Subject) {
     let is_documentation = |file: &PathBuf| {
         let name = file.file_name().and_then(|name| name.to_str());
@@ -97,12 +97,12 @@ pub(crate) fn replay_folder(subject: &Subject) {
         let folder = position.join(subject.folder);
         for file in vectors_below(&folder).into_iter().filter(|file| !is_documentation(file)) {
             let pin = replay_file(&folder, &file, subject, &mut tally, &mut failures);
-            // Only the first place has pins.
+            // Only the vectors in `tests/golden` have pins.
             pinned.extend((index == 0).then_some(pin));
         }
     }
 
-    // Written past the test harness, which would keep the output of a passing test to itself.
+    // Bypass the test harness, which captures the output of a passing test.
     writeln!(std::io::stderr(), "conformance: {}: {tally}", subject.folder)
         .expect("stderr is open");
     let rendered: Vec<_> = failures.iter().take(MAX_REPORTED).map(String::as_str).collect();
@@ -114,7 +114,7 @@ pub(crate) fn replay_folder(subject: &Subject) {
     );
     assert!(tally.replayed > 0, "no vectors of {}", subject.folder);
     assert_eq!(tally.skipped(), 0);
-    // The pins are those of a build that replays every scenario.
+    // Pins apply only to a build that replays every scenario.
     if tally.left_out == 0 {
         pins::check(subject.folder, &pinned).unwrap_or_else(|difference| panic!("{difference}"));
     }
@@ -163,12 +163,12 @@ fn replay_line(line: &str, subject: &Subject) -> (String, Result<Outcome, String
         Ok(value) => value,
         Err(error) => return (String::from("?"), Err(error.to_string())),
     };
-    // A scenario that is about a name has its own in `case`.
+    // If `name` is an input of the scenario, the scenario's own name is in `case`.
     let key = if value.get("case").is_some() { "case" } else { "name" };
     let name = value[key].as_str().unwrap_or("?").to_owned();
     let replay = AssertUnwindSafe(|| {
         let scenario = Fields::of(&value)?;
-        // Lines of one step have none.
+        // Single-step scenarios have no name.
         scenario.find(key);
         let outcome = (subject.replay)(&scenario)?;
         if !matches!(outcome, Outcome::LeftOut) {

@@ -1,10 +1,10 @@
-//! The bytes of a snapshot file, which take the feature `std`. Without it, scenarios that have some
-//! are left out.
+//! Encodes and loads producer snapshot files, which needs the feature `std`. Without it, scenarios
+//! with snapshot files are skipped.
 
 use kafka_coordination::Timestamp;
 use kafka_coordination::producer::ProducerStates;
 
-/// What a scenario writes into files.
+/// Encodes a snapshot of the producer states.
 #[cfg(feature = "std")]
 pub(crate) fn write(states: &ProducerStates) -> Vec<u8> {
     let mut bytes = Vec::new();
@@ -12,7 +12,7 @@ pub(crate) fn write(states: &ProducerStates) -> Vec<u8> {
     bytes
 }
 
-/// Loads a file's bytes; returns whether they are a snapshot that can be loaded.
+/// Loads a snapshot file. Returns whether it was valid.
 #[cfg(feature = "std")]
 pub(crate) fn load(states: &mut ProducerStates, offset: i64, bytes: &[u8], now: Timestamp) -> bool {
     let snapshot = kafka_coordination::producer::Snapshot::parse(bytes);

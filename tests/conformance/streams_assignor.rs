@@ -21,7 +21,7 @@ fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
     }
 }
 
-/// A member that owns its lists.
+/// The owned data of a member.
 struct Member<'a> {
     id: &'a str,
     process_id: &'a str,
@@ -37,7 +37,7 @@ fn sticky(scenario: &Fields<'_>) -> Result<Outcome, String> {
         subtopologies.push(SubtopologySpec::new(id, tasks, is_stateful));
         subtopology.all_read()?;
     }
-    // A subtopology that the topology lacks gets the index behind the last.
+    // A subtopology that is not in the topology gets the index one past the last.
     let task = |id: &str, partition: &Value| -> Result<TaskId, String> {
         let subtopology = subtopologies.iter().take_while(|it| it.id != id).count() as u32;
         Ok(TaskId { subtopology, partition: integer(partition)? })

@@ -1,4 +1,4 @@
-//! The hashes of topics and of groups, over images.
+//! Topic hashes and group metadata hashes, computed from metadata images.
 
 use crate::fields::{Fields, integer, same};
 use crate::image::{Image, Topic, replicas, topic_id};
@@ -57,7 +57,7 @@ fn image(scenario: &Fields<'_>) -> Result<Image, String> {
     Ok(image)
 }
 
-/// Compares a topic; returns whether the crate deviates, as it may where Kafka fails.
+/// Compares a topic hash. Returns whether the crate deviates, which it may where Kafka fails.
 fn topic(image: &Image, hasher: &mut TopicHasher, expect: &Fields<'_>) -> Result<bool, String> {
     let name = expect.string("name")?;
     let topic = image.topic_by_name(name);
@@ -93,7 +93,7 @@ fn group(image: &Image, hasher: &mut TopicHasher, expect: &Fields<'_>) -> Result
     let before = cache(&expect.object("topic_hash_cache_before")?)?;
     let after = cache(&expect.object("topic_hash_cache_after")?)?;
 
-    // A cache of the host's.
+    // First with a topic hash cache that the host keeps.
     let mut known = before.clone();
     let mut existing = Vec::new();
     for &name in &names {
@@ -105,7 +105,7 @@ fn group(image: &Image, hasher: &mut TopicHasher, expect: &Fields<'_>) -> Result
     same("hash", &expected, &MetadataHash::of(existing).as_i64())?;
     same("cache", &after, &known)?;
 
-    // The crate's, which holds none but hashes of existing topics, that it computed.
+    // Then with the crate's cache, which only holds hashes that it computed for existing topics.
     if before.is_empty() {
         let mut subscriptions = Subscriptions::new(1);
         subscriptions.subscribe("group", &names);

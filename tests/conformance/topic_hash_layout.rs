@@ -1,4 +1,4 @@
-//! What is fed into the hash.
+//! The byte layout of the input to the topic hash and the group metadata hash.
 
 use crate::fields::{Fields, integer, same};
 use crate::image::{Image, Topic, topic_id};

@@ -20,7 +20,7 @@ impl Random for NoJitter {
     }
 }
 
-/// The windows of the vectors.
+/// The backoff config of the vectors.
 pub(crate) fn without_jitter() -> BackoffConfig {
     BackoffConfig::default().with_jitter_percent(0).expect("a legal share")
 }
@@ -66,7 +66,8 @@ fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
             && let (Some(expected), Some(actual)) = (expected, &mut actual)
             && expected.ends.saturating_add(1) == actual.ends
         {
-            // Kafka's floating point ends a millisecond short of a maximum that no power leads to.
+            // If the maximum delay is not the initial delay times a power of the multiplier,
+            // Kafka's floating-point result can be one millisecond short of it.
             actual.ends = expected.ends;
             pins::deviate("maximum delay reached exactly");
         }
@@ -75,7 +76,7 @@ fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
     Ok(Outcome::AsKafka)
 }
 
-/// A window, or none.
+/// Reads a backoff window, or `None` for `null`.
 pub(crate) fn window(entry: &Value) -> Result<Option<BackoffWindow>, String> {
     if entry.is_null() {
         return Ok(None);

@@ -1,4 +1,4 @@
-//! `topology_service`: whole flows of a broker, with every write and plugin call in order.
+//! `topology_service`: end-to-end flows of a broker, with every write and plugin call in order.
 //!
 //! Scenarios without `known_windows` end as in Kafka, except that the crate keeps fewer backoff
 //! windows: none for a deleted group or an unloaded shard (Kafka keeps those forever), none started
@@ -7,15 +7,15 @@
 //! There the crate diverges from the first difference on, and is checked for the two guarantees
 //! that Kafka breaks: nothing is lost, and nothing is leaked.
 //!
-//! | label | what is done otherwise |
+//! | label | what the crate does differently |
 //! | --- | --- |
-//! | none, but a plugin call outlives its shard, which is loaded again | what it did is not written: another coordinator may have called the plugin since |
-//! | none, but barriers of two operations wait for one commit | as for the next |
-//! | `overlapping_plugin_operations`, `stored_epoch_written_during_plugin_operation` | a second operation of a group is refused, or left out, until the first is through |
-//! | `tombstone_during_plugin_operation`, `tombstone_while_stored_is_not_none` | the group stays until the plugin is known to hold nothing; a conversion first writes that, then converts |
-//! | `push_of_the_stored_epoch` | it completes without calling the plugin |
-//! | `push_with_uncommitted_records` | it is validated by the latest members, in one step with the barrier |
-//! | `conversion_and_push_share_the_backoff_slot` | each has its own |
+//! | none, but a plugin call outlives its shard, which is loaded again | the call's result is not written: another coordinator may have called the plugin since |
+//! | none, but barriers of two operations wait for one commit | as in the next row |
+//! | `overlapping_plugin_operations`, `stored_epoch_written_during_plugin_operation` | a second operation on a group is rejected or skipped until the first completes |
+//! | `tombstone_during_plugin_operation`, `tombstone_while_stored_is_not_none` | the group stays until the plugin is known to store nothing; a conversion first persists that, then converts |
+//! | `push_of_the_stored_epoch` | the push completes without calling the plugin |
+//! | `push_with_uncommitted_records` | the push is validated against the latest members, atomically with the barrier |
+//! | `conversion_and_push_share_the_backoff_slot` | conversions and pushes have separate backoff windows |
 //! | `join_of_a_streams_group_with_a_member_id` | the join is refused without calling the plugin |
 
 use crate::fields::{Fields, each_step, same};
@@ -40,7 +40,7 @@ struct Replay {
     commits_at_once: bool,
     /// Group ids that were mentioned so far.
     ids: BTreeSet<String>,
-    /// Kafka's windows, one a group.
+    /// Kafka's backoff windows, one per group.
     windows: BTreeMap<String, BackoffWindow>,
     /// Groups whose window differs from Kafka's on purpose.
     differing: BTreeSet<String>,
@@ -52,8 +52,8 @@ struct Replay {
     outlived: BTreeSet<CallNumber>,
     /// The group whose call the step completes.
     completed_group: Option<String>,
-    /// From a load of records that are not committed to the next commit, the vectors leave streams
-    /// groups out.
+    /// Whether the vectors omit streams groups, which they do from a load of uncommitted records
+    /// until the next commit.
     leaves_out: bool,
 }
 
@@ -273,19 +273,20 @@ impl Replay {
         Ok(())
     }
 
-    /// Notes Kafka's windows, and for which groups there may be others here.
+    /// Tracks Kafka's backoff windows, and the groups whose window may differ in the crate.
     fn follow_windows(&mut self, expect: &Fields<'_>) -> Result<(), String> {
         let responded = self.completed_group.take();
         for change in expect.list("changed_backoff")? {
             let group_id = string(change, "group_id")?;
             self.windows.remove(group_id);
             self.windows.extend(window(&change["entry"])?.map(|it| (group_id.to_owned(), it)));
-            // The last response of a batch ends the windows of all its groups.
+            // Kafka clears the windows of all groups in a batch when its last plugin call
+            // completes.
             if responded.as_deref().is_some_and(|it| it != group_id) {
                 self.differing.insert(group_id.to_owned());
             }
         }
-        // Nothing is kept here of a group that is not there.
+        // The crate keeps no window for a deleted group or an unloaded shard.
         let Broker { manager, log, .. } = &self.broker;
         let is_there = |id: &str| self.broker.is_loaded() && log.latest.streams(id).is_some();
         let gone = self.windows.keys().filter(|id| !is_there(id));
@@ -311,7 +312,7 @@ impl Replay {
         }
     }
 
-    /// When nothing is outstanding any more, nothing is lost and nothing is leaked.
+    /// Completes all outstanding operations, then checks that no description is lost or leaked.
     fn check_promises(&mut self) -> Result<(), String> {
         let broker = &mut self.broker;
         broker.log.errors.clear();
@@ -433,7 +434,7 @@ fn without_number(event: &Event) -> Event {
     event
 }
 
-/// Calls without their numbers, and deletes of one batch by group.
+/// Clears the call ids, and sorts the deletes of one batch by group id.
 fn without_numbers(events: &[Event]) -> Vec<Event> {
     let mut events: Vec<_> = events.iter().map(without_number).collect();
     let is_delete = |event: &Event| matches!(event, Event::Delete { .. });

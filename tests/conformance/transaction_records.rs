@@ -1,4 +1,5 @@
-//! The records of `__transaction_state`, and entries as the vectors write them.
+//! The records of `__transaction_state`, and transaction metadata in the JSON format of the
+//! vectors.
 
 use crate::fields::{Fields, integer, same};
 use crate::runner::Outcome;
@@ -42,7 +43,7 @@ pub(crate) fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
         encode_transaction_key(id, &mut written);
         same("key", &hex(&key), &hex(&written))?;
         if let (Some(entry), Some(value)) = (entry, value) {
-            // Version 0 is written below level 1 of the feature.
+            // Value version 0 is written while `transaction.version` is below 1.
             let version = TransactionVersion::new(scenario.integer("value_version")?);
             let partitions = PartitionChange::Keep;
             let change = EntryChange { values: entry.values, partitions };
@@ -54,7 +55,7 @@ pub(crate) fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
     Ok(Outcome::AsKafka)
 }
 
-/// An entry with all members that it can have.
+/// Converts a transaction's metadata to JSON, with all fields.
 pub(crate) fn entry_of(
     entry: &TransactionEntry,
     pending: Option<TransactionState>,
@@ -79,7 +80,7 @@ pub(crate) fn entry_of(
     })
 }
 
-/// An entry of the vectors with the members that they leave out, and numbers as numbers.
+/// Fills in the fields that the vectors omit, and converts numeric strings to numbers.
 pub(crate) fn full(entry: &Value) -> Value {
     let mut full = json!({
         "pending": null, "last_producer_epoch": -1, "previous_producer_id": -1,

@@ -41,7 +41,7 @@ fn defined_name(line: &str) -> Option<&str> {
     rest.get(..end).filter(|name| !name.is_empty())
 }
 
-/// The module that a file is.
+/// The name of the module that a file defines.
 fn module(path: &Path) -> String {
     let stem = path.file_stem().unwrap_or_default();
     let folder = path.parent().and_then(Path::file_name).filter(|_| stem == "mod");

@@ -2,13 +2,13 @@
 
 use std::fmt::Write;
 
-/// A transition: the state before, the state after, and why.
+/// A transition: the source state, the target state and the label.
 pub(crate) type Transition<'a> = (&'a str, &'a str, &'a str);
 
 const BOX: (f64, f64) = (92.0, 30.0);
-/// From the middle of a state to that of the next one.
+/// The distance between the centres of adjacent states.
 const STEP: f64 = 148.0;
-/// Between two lines, and between a line and a state.
+/// The distance between two lanes, and between a lane and a state.
 const LANE: f64 = 21.0;
 const LETTER: f64 = 5.9;
 
@@ -26,8 +26,8 @@ impl Arrow<'_> {
     }
 }
 
-/// Draws the states in a row, in their order. Transitions to the right are above them, those to the
-/// left below. The note is for what is so in every state.
+/// Draws the states in a row, in the given order. Transitions to the right are above the row, and
+/// transitions to the left below it. `note` is a caption for what applies to every state.
 pub(crate) fn draw(
     title: &str,
     states: &[&str],
@@ -107,9 +107,10 @@ pub(crate) fn draw(
     svg
 }
 
-/// Gives each transition its ends and a lane of its own, short ones next to the states.
+/// Assigns each transition its endpoints and a lane. Shorter transitions are closer to the states.
 fn lay_out<'a>(transitions: &[(usize, usize, &'a str)]) -> Vec<Arrow<'a>> {
-    // Where a state has several ends, those of short transitions lie inside of those of long ones.
+    // If several arrows touch a state, the endpoints of shorter ones are nested inside those of
+    // longer ones.
     let end = |state: usize, other: usize| {
         let mut others: Vec<usize> = Vec::new();
         for &(from, to, _) in transitions {

@@ -1,13 +1,13 @@
-//! The parts of `group` import each other without a cycle, and the shared ones know no group type.
+//! The submodules of `group` have no import cycle, and the shared submodules import no group type.
 
 use super::{library_lines, source};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-/// The parts that each part imports. A part is a file or a directory in `src/group`.
+/// The submodules that each submodule imports. A submodule is a file or a directory in `src/group`.
 type Imports = BTreeMap<String, BTreeSet<String>>;
 
-/// What a file, with its path from `src/group`, names directly below `group`.
+/// Returns the direct children of `group` that a file refers to. `path` is relative to `src/group`.
 fn imported(path: &Path, text: &str) -> BTreeSet<String> {
     let module = path.with_extension("");
     let depth = module.components().count() - usize::from(module.ends_with("mod"));
@@ -36,7 +36,7 @@ fn imports_of_group() -> Imports {
     imports
 }
 
-/// All that a part imports, directly or not.
+/// Returns the transitive imports of a submodule.
 fn reached<'a>(imports: &'a Imports, part: &'a str) -> BTreeSet<&'a str> {
     let (mut reached, mut next) = (BTreeSet::new(), vec![part]);
     while let Some(part) = next.pop() {
@@ -50,7 +50,7 @@ fn reached<'a>(imports: &'a Imports, part: &'a str) -> BTreeSet<&'a str> {
 fn the_parts_of_group_have_no_import_cycle() {
     let imports = imports_of_group();
     for (part, names) in &imports {
-        // A name that `group` re-exports would hide the part that it is from.
+        // Importing a re-export of `group` would hide which submodule the name comes from.
         let hidden = names.iter().find(|name| !imports.contains_key(*name));
         assert_eq!(hidden, None, "group::{part} must import this from its part");
         assert!(!reached(&imports, part).contains(part.as_str()), "group::{part} imports itself");

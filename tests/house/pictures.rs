@@ -22,7 +22,7 @@ fn hold(name: &str, picture: &str) {
     assert!(is_current, "{name} is another picture now: DRAW=1 cargo test --test house pictures");
 }
 
-/// The text of the only file below a directory that has this line.
+/// Returns the contents of the only file under `directory` that contains `line`.
 fn file_with(directory: &str, line: &str) -> String {
     let files = super::files(&Path::new(env!("CARGO_MANIFEST_DIR")).join(directory));
     let mut texts = files.into_iter().map(|(_, text)| text).filter(|text| text.contains(line));
@@ -110,7 +110,7 @@ fn epoch_states() {
     hold("epoch_states.svg", &draw("States within an epoch", &STATES, &REASONS, NOTE));
 }
 
-/// The states of a partition in a fetch session, by the table above them.
+/// The states of a partition in a fetch session, from the table in the docs of their enum.
 #[test]
 fn tracked_partitions() {
     const STATES: [&str; 4] = ["Quiet", "Settled", "Due", "Marked"];

@@ -1,5 +1,5 @@
-//! `CONTRIBUTING.md` names the files through which some requests go, in the order in which they are
-//! read. They exist, and calls go along them.
+//! `CONTRIBUTING.md` has code walks: the files that a request passes through, in reading order.
+//! These tests check that the files and functions exist, and that they call each other.
 
 use super::{has_word, library_lines};
 use std::fs;
@@ -7,7 +7,7 @@ use std::path::Path;
 
 const JOINING_HEARTBEAT: &str = "A consumer that joins";
 
-/// The walks, and how many files each may take.
+/// The title of each walk, and its maximum number of files.
 const WALKS: [(&str, usize); 6] = [
     ("A vote received", 5),
     ("`AddRaftVoter`", 10),
@@ -20,12 +20,13 @@ const WALKS: [(&str, usize); 6] = [
 /// A file on a walk.
 struct Stop<'a> {
     file: &'a str,
-    /// The functions of the file that the request passes, and whether the host calls them.
+    /// The functions of the file that the request passes through, each with whether the host calls
+    /// it.
     functions: Vec<(&'a str, bool)>,
 }
 
-/// The walks on a page, each under a heading: a numbered list of files, each with its functions
-/// behind a colon. What the host calls is bold.
+/// Parses the walks on a page. Each is a heading and a numbered list of files, with each file's
+/// functions after a colon. Functions that the host calls are bold.
 fn walks(page: &str) -> Vec<(&str, Vec<Stop<'_>>)> {
     let mut walks: Vec<(&str, Vec<Stop<'_>>)> = Vec::new();
     for line in page.lines() {
@@ -68,16 +69,16 @@ fn function(text: &str, name: &str) -> Option<String> {
     Some(body)
 }
 
-/// Whether one of these functions calls that of the name.
+/// Whether one of these functions calls the function `name`.
 fn calls(functions: &[String], name: &str) -> bool {
-    // The first line is the head.
+    // The first line is the signature.
     let mut lines = functions.iter().flat_map(|function| function.lines().skip(1));
     let calls = [format!("{name}("), format!("{name}::<")];
     lines.any(|line| has_word(line, name) && calls.iter().any(|call| line.contains(call)))
 }
 
-/// What is wrong with a walk: a file or a function that is not there, a function that no other one
-/// calls, or a file that is not reached from those before it.
+/// Returns the errors of a walk: a missing file or function, a function that no other function
+/// calls, or a file that is not reached from the earlier files.
 fn faults(stops: &[Stop<'_>], read: impl Fn(&str) -> Option<String>) -> Vec<String> {
     let mut found = Vec::new();
     let mut bodies: Vec<Vec<String>> = Vec::new();
@@ -106,7 +107,7 @@ fn faults(stops: &[Stop<'_>], read: impl Fn(&str) -> Option<String>) -> Vec<Stri
     found
 }
 
-/// The tables show where the parts of the project are.
+/// Every source path that `CONTRIBUTING.md` mentions exists.
 #[test]
 fn what_the_page_names_is_there() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));

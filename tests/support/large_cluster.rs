@@ -5,13 +5,13 @@ use kafka_coordination::metadata::record::{
 };
 use kafka_coordination::{LogDirectoryId, TopicId};
 
-/// A record's value in its highest version.
+/// Encodes a record in its highest version.
 pub(crate) fn value<'a>(record: impl Into<MetadataRecord<'a>>) -> Vec<u8> {
     let record = record.into();
     record.to_bytes(record.record_type().highest_version()).expect("the record is valid")
 }
 
-/// Ids that are spread like random ones.
+/// Returns a deterministic topic id that is distributed like a random one.
 pub(crate) const fn topic_id(topic: u32) -> TopicId {
     TopicId::from_u128((topic as u128 + 1).wrapping_mul(0x9e37_79b9_7f4a_7c15_f39c_c060_5ced_c835))
 }
@@ -40,7 +40,7 @@ pub(crate) fn records(topics: u32, partitions: i32) -> Vec<Vec<u8>> {
     values
 }
 
-/// The election of broker 1 in a partition.
+/// Encodes a `PartitionChangeRecord` that makes broker 1 the leader.
 pub(crate) fn election(topic: u32, partition_id: i32) -> Vec<u8> {
     let topic_id = topic_id(topic);
     value(PartitionChangeRecord { partition_id, topic_id, leader: 1, ..Default::default() })

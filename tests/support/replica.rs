@@ -44,7 +44,7 @@ pub(crate) fn header() -> RequestHeader<'static> {
     }
 }
 
-/// A leader's response to a fetch that has nothing new.
+/// A leader's fetch response without records.
 pub(crate) const fn nothing_fetched(high_watermark: Option<i64>) -> FetchedRecords<Vec<LogBatch>> {
     FetchedRecords {
         high_watermark,
@@ -60,12 +60,12 @@ pub(crate) struct Host {
     pub(crate) now: Monotonic,
     /// The effects that the test has not inspected yet.
     pub(crate) effects: Vec<ReplicaEffect>,
-    /// Whether the state machine is slow: it acknowledges no delivery by itself.
+    /// Whether the state machine is slow: deliveries are only acknowledged by `catch_up`.
     pub(crate) is_slow: bool,
     next_request: u64,
 }
 
-/// Replica 1 of the voters 1, 2 and 3, with this log and this election state.
+/// The config of replica 1, with replicas 1, 2 and 3 as bootstrap servers.
 pub(crate) fn config() -> ReplicaConfig {
     let quorum = QuorumConfig {
         local_id: Some(1),
@@ -95,7 +95,7 @@ pub(crate) fn storage(voters: &[i32], batches: &[(i64, i32)], election: Election
     Storage { election: Some(election), log, control }
 }
 
-/// The same disk at level 0: the voters are those of the configuration.
+/// Like `storage`, but at `kraft.version` 0, with static voters.
 pub(crate) fn static_storage(
     voters: &[i32],
     batches: &[(i64, i32)],
@@ -122,19 +122,20 @@ impl Host {
         host
     }
 
-    /// The slow state machine acknowledges its delivery, and needs `next_offset` next.
+    /// Acknowledges a delivery to the slow state machine, which has applied all records before
+    /// `next_offset`.
     pub(crate) fn catch_up(&mut self, next_offset: i64) {
         self.applied(next_offset);
         self.execute_effects();
     }
 
-    /// In epoch 5, with ten records of epoch 4, knowing nothing of the leader.
+    /// An unattached voter in epoch 5, with ten records of epoch 4.
     pub(crate) fn unattached() -> Self {
         let election = ElectionState::with_unknown_leader(5, []);
         Self::start(config(), storage(&[1, 2, 3], &[(9, 4)], election))
     }
 
-    /// The same, following replica 2.
+    /// Like `unattached`, but a follower of replica 2.
     pub(crate) fn follower() -> Self {
         let election = ElectionState::with_elected_leader(5, 2, None, []).expect("an id");
         Self::start(config(), storage(&[1, 2, 3], &[(9, 4)], election))
@@ -205,7 +206,7 @@ impl Host {
         request_id
     }
 
-    /// The requests that were sent since the last time.
+    /// Drains the recorded effects, and returns the requests that were sent.
     pub(crate) fn sent(&mut self) -> Vec<(Correlation, Node, Request)> {
         let effects = std::mem::take(&mut self.effects);
         let sent = effects.into_iter().filter_map(|effect| match effect {
@@ -215,7 +216,7 @@ impl Host {
         sent.collect()
     }
 
-    /// The responses that were given since the last time.
+    /// Drains the recorded effects, and returns the responses.
     pub(crate) fn replies(&mut self) -> Vec<Reply> {
         let effects = std::mem::take(&mut self.effects);
         let replies = effects.into_iter().filter_map(|effect| match effect {
@@ -225,7 +226,7 @@ impl Host {
         replies.collect()
     }
 
-    /// The only request that was sent since the last time.
+    /// Like `sent`, but asserts that there is exactly one request.
     pub(crate) fn only_sent(&mut self) -> (Correlation, Node, Request) {
         let mut sent = self.sent();
         assert_eq!(sent.len(), 1, "{sent:?}");

@@ -26,7 +26,7 @@ pub(crate) struct Broker {
     pub(crate) logs: Vec<PartitionLog>,
     loader: MetadataLoader,
     cache: FetchCache,
-    /// The next request of follower 2.
+    /// The session id and epoch of follower 2's next fetch request.
     session: FetchMetadata,
     reads: Vec<PartitionRead>,
 }
@@ -111,7 +111,7 @@ impl Broker {
         others
     }
 
-    /// Marks the changes, and returns the other effects.
+    /// Marks changed partitions in the fetch session cache, and returns the other effects.
     pub(crate) fn effects(&mut self) -> impl Iterator<Item = ReplicationEffect> {
         let Self { replication, cache, .. } = self;
         core::iter::from_fn(|| replication.poll_effect()).filter(|effect| {
@@ -149,7 +149,7 @@ impl Broker {
         self.reads.len()
     }
 
-    /// Has follower 2 open a session, and both followers fetch each empty partition.
+    /// Opens a fetch session for follower 2, and fetches each empty partition for both followers.
     pub(crate) fn start_followers(&mut self) {
         let indexes = (0..).take(self.logs.len());
         let all = indexes.map(|partition| PartitionRequest { partition, params: position(0) });

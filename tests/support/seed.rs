@@ -1,5 +1,5 @@
 //! The seeds and the number of cases of a run. `PROPTEST_RNG_SEED` and `PROPTEST_CASES` set them
-//! for properties, and for the tests that draw their own inputs.
+//! for property tests, and for tests that generate their own random inputs.
 
 #![allow(dead_code, reason = "each test program uses a part of it")]
 

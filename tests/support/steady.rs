@@ -1,5 +1,5 @@
-//! Steady workloads, each once on the state machines and once through the `broker` layer. Each
-//! function returns a step, which returns the log end offset.
+//! Steady-state workloads, each implemented directly on the state machines and through the `broker`
+//! layer. Each function returns a closure that runs one iteration and returns the log end offset.
 
 use core::hint::black_box;
 use kafka_coordination::broker::{GroupShard, LogValidator, PartitionLog, Shard as _};
@@ -16,10 +16,11 @@ use kafka_coordination::{Monotonic, RequestId, SeededRandom, Timestamp, TopicId,
 
 pub(crate) const NOW: Timestamp = Timestamp::from_millis(1_700_000_000_000);
 
-/// The batches of a producer. After the last one, a workload starts again on an empty log.
+/// The number of batches that a producer sends. After the last batch, a workload restarts on an
+/// empty log.
 const BATCHES: i32 = 1_000;
 
-/// Idempotent batches of so many records, each with a value of 100 bytes.
+/// Encodes idempotent batches of `records` records, each with a value of 100 bytes.
 fn batches(records: i32) -> Vec<Vec<u8>> {
     let batch = |index: i32| {
         let mut header = BatchHeader::new(NOW);
@@ -35,7 +36,7 @@ fn leader_log(topic: &str) -> PartitionLog {
     log
 }
 
-/// The least that a host does with a batch: it checks the checksum, the records and the producer.
+/// The minimal produce path of a host: validates the checksum, the records and the producer state.
 pub(crate) fn produce_on_machines(records: i32) -> impl FnMut() -> i64 {
     let batches = batches(records);
     let (mut states, mut next, mut end_offset) = (ProducerStates::default(), 0, 0);
@@ -105,7 +106,8 @@ fn assert_committed(output: Option<&GroupOutput>) {
     assert!(matches!(response, GroupResponse::Offsets(OffsetsAnswer::Commit(Ok(_)))));
 }
 
-/// `store` gets each write, which is not encoded yet.
+/// Commits offsets directly on the coordinator. `store` receives each write before it is encoded as
+/// a batch.
 pub(crate) fn commit_on_machines(mut store: impl FnMut(&GroupWrite)) -> impl FnMut() -> i64 {
     let (image, mut groups) = (ClusterImage::new(), GroupCoordinator::new(GroupConfig::default()));
     with_commit(&image, 0, |_, env| groups.loaded(env));

@@ -1,12 +1,12 @@
-//! States as the feature `serde` stores them.
+//! Checks the format in which the feature `serde` serializes states.
 
 use core::fmt::Debug;
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-/// Checks that a state is stored as this string, and read back from it. What a release wrote, all
-/// later ones read: the string stays as it is.
+/// Checks that a state serializes to `string` and deserializes from it. Every release must read
+/// what earlier releases wrote, so never change the string.
 pub(crate) fn stays_readable<T: Serialize + DeserializeOwned + PartialEq + Debug>(
     state: &T,
     string: &str,

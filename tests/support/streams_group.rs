@@ -1,4 +1,4 @@
-//! A coordinator of streams groups with its log, and threads of an application.
+//! A coordinator of streams groups with its log, and the stream threads of an application.
 
 use kafka_coordination::group::streams::{
     StreamsConfig, StreamsGroupError, StreamsHeartbeat, StreamsHeartbeatResponse, Task, TaskRole,
@@ -18,7 +18,7 @@ pub(crate) type Record = (Vec<u8>, Option<Vec<u8>>);
 
 pub(crate) type Response = Result<StreamsHeartbeatResponse, StreamsGroupError>;
 
-/// Streams groups that assign their tasks at once.
+/// A config without initial rebalance delay or assignment interval.
 pub(crate) fn immediate() -> StreamsConfig {
     StreamsConfig::default()
         .with_initial_rebalance_delay_ms(0)
@@ -72,7 +72,7 @@ pub(crate) struct Host {
     /// The batches of the log.
     pub(crate) log: Vec<Vec<Record>>,
     pub(crate) now: i64,
-    /// Whether the log keeps a write waiting until it is [released](Self::release).
+    /// Whether writes stay in flight until they are [released](Self::release).
     pub(crate) is_holding: bool,
     held: Option<GroupWrite>,
 }
@@ -130,7 +130,7 @@ impl Host {
         }
     }
 
-    /// Lets the log take the write that waits, or refuse it.
+    /// Completes the write in flight with `result`.
     pub(crate) fn release(&mut self, result: Result<(), ErrorCode>) -> Option<GroupResponse> {
         self.is_holding = false;
         let refused = result.err().and_then(|code| Some((self.held.take()?.id(), code)));
@@ -207,7 +207,7 @@ impl Host {
     }
 }
 
-/// A member that runs what it is assigned.
+/// A stream thread: a member that owns exactly the tasks that it is assigned.
 #[derive(Clone, Debug)]
 pub(crate) struct Thread {
     pub(crate) id: String,
@@ -222,7 +222,7 @@ impl Thread {
         Self { id: request.member_id.into(), epoch: response.member_epoch, tasks }
     }
 
-    /// Passes on a heartbeat that reports its tasks.
+    /// Calls `send` with a heartbeat that reports the thread's owned tasks.
     pub(crate) fn report<T>(&self, send: impl FnOnce(&StreamsHeartbeat<'_>) -> T) -> T {
         let lists = TaskRole::ALL.map(|role| {
             let partitions =
@@ -241,7 +241,7 @@ impl Thread {
         })
     }
 
-    /// Reports its tasks, and takes those of the response.
+    /// Sends a heartbeat with the owned tasks, and adopts the assignment in the response.
     pub(crate) fn heartbeat(&mut self, host: &mut Host) -> StreamsHeartbeatResponse {
         let response = self.report(|request| host.heartbeat(request)).expect("it is a member");
         self.epoch = response.member_epoch;

@@ -1,4 +1,4 @@
-//! The config of a scenario, and the assignors that the vectors were made with.
+//! The config of a scenario, and the assignors that the vectors were recorded with.
 
 use crate::fields::{Fields, integer};
 use kafka_coordination::group::GroupConfig;
@@ -18,7 +18,7 @@ pub(crate) struct StubAssignor {
 pub(super) type AssignorCalls = Arc<Mutex<Vec<Value>>>;
 
 impl StubAssignor {
-    /// The default assignor, whose results are not compared.
+    /// The default assignor. Its calls are not compared.
     pub(crate) fn block() -> Arc<dyn Assignor + Send + Sync> {
         Arc::new(Self { name: "block", assignor_calls: AssignorCalls::default() })
     }
@@ -82,7 +82,7 @@ pub(super) fn config_of(
     };
     Ok(GroupConfig::default()
         .with_hash_seed(3)
-        // Offset expiration is a step of its own.
+        // The vectors trigger offset expiration with an explicit step.
         .with_retention_check_interval_ms(i64::MAX)
         .with_batch_max_bytes(usize::MAX)
         .with_commit_timeout_ms(i32::MAX)

@@ -1,4 +1,4 @@
-//! Recognises repairs that the vectors do not label, from the vector alone.
+//! Recognises, from the vector alone, unlabelled steps in which the crate fixes a Kafka defect.
 
 use super::Replay;
 use crate::fields::{Fields, same};
@@ -9,7 +9,8 @@ use serde_json::Value;
 const UNRELEASED_INSTANCE_ID: i16 = 111;
 
 impl Replay {
-    /// Whether Kafka refuses the join of a static member because of that very member.
+    /// Whether Kafka rejects a static member's join with `UNRELEASED_INSTANCE_ID` although that
+    /// same member owns the instance id.
     pub(super) fn is_refused_for_itself(&self, step: &Value) -> bool {
         let request = &step["request"];
         let expect = step.get("expect_fixed").unwrap_or_else(|| &step["expect"]);
@@ -21,8 +22,8 @@ impl Replay {
             && sender().is_some_and(|member| member["instance_id"] == request["instance_id"])
     }
 
-    /// Pins what a copy of the coordinator makes of such a join. The refusal has changed nothing
-    /// in Kafka, so the comparison continues with the coordinator that never got the request.
+    /// Runs such a join, pins its outputs and restores the coordinator. The rejected join changed
+    /// nothing in Kafka, so the comparison continues from the state before the request.
     pub(super) fn step_on_copy(
         &mut self,
         op: &str,
@@ -41,7 +42,8 @@ impl Replay {
         Ok(())
     }
 
-    /// The repair that may make a step diverge. To be called before that step is run.
+    /// Returns the name of the deviation that may make a step diverge. Call it before running the
+    /// step.
     pub(super) fn repair_in(&self, step: &Value) -> Option<&'static str> {
         let group = self.groups.get(step["group_id"].as_str()?)?;
         let members = group["members"].as_object()?;

@@ -1,4 +1,4 @@
-//! Groups and timers, as the scenario has described them so far and as the crate has them.
+//! Compares the groups and timers that the scenario expects with the coordinator's.
 
 use super::{Replay, group_value};
 use crate::fields::{Fields, integer};
@@ -7,7 +7,7 @@ use serde_json::{Map, Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 
 impl Replay {
-    /// The member timeouts that can have an effect.
+    /// Returns the deadlines of the members' session and rebalance timeouts, by timer name.
     pub(super) fn actual_deadlines(&mut self) -> BTreeMap<String, i64> {
         let mut deadlines = BTreeMap::new();
         for group in self.groups.keys() {

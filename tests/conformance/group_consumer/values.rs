@@ -1,4 +1,4 @@
-//! Partitions and groups as the vectors write them.
+//! Partitions and groups in the JSON format of the vectors.
 
 use crate::fields::integer;
 use crate::image::topic_id;
@@ -17,7 +17,7 @@ pub(crate) fn partitions_of(value: &Value) -> Result<Vec<(TopicId, Vec<i32>)>, S
     topics.collect()
 }
 
-/// Partitions as the vectors write them; topics without a name are left out.
+/// Converts partitions to JSON, grouped by topic. Topics without a name are omitted.
 pub(crate) fn by_topic(
     partitions: impl Iterator<Item = TopicIdPartition>,
     name: impl Fn(TopicId) -> Option<String>,

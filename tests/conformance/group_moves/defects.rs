@@ -1,8 +1,8 @@
-//! Recognises the steps in which the crate repairs a defect of Kafka's.
+//! Recognises the steps in which the crate fixes a Kafka defect.
 //!
-//! The vectors have only Kafka's outputs, so the crate's own are pinned from such a step on. A step
-//! may differ if it triggers a defect and its scenario has the defect's label, if one exists. Both
-//! follow from the vector alone.
+//! The vectors have only Kafka's outputs, so the crate's outputs are pinned from such a step on. A
+//! step may differ if it triggers a defect and its scenario has the defect's label, if one exists.
+//! Both conditions depend only on the vector.
 
 use super::kafka::Shard;
 use crate::group_repairs::{is_static_rejoin, items, uncommitted};
@@ -24,7 +24,8 @@ impl<'a> Step<'a> {
         labels.find(|label| self.shows(label)).or_else(|| self.unlabelled_defect())
     }
 
-    /// A repair that changes nothing but the error of the only response: its name, and that error.
+    /// If a fix changes only the error code of the step's single response, returns the name of the
+    /// fix and the new error.
     pub(super) fn repaired_error(&self) -> Option<(&'static str, &'static str)> {
         let (step, group) = (self.step(), self.group());
         let earlier = || self.steps.iter().map(|it| &it["expect"]["groups"][self.group_id()]);
@@ -75,7 +76,8 @@ impl<'a> Step<'a> {
         rules.into_iter().find_map(|(rule, applies)| applies.then_some(rule))
     }
 
-    /// Whether Kafka leaves a topic in the target of a member that does not subscribe to it.
+    /// Whether Kafka leaves a topic in the target assignment of a member that does not subscribe to
+    /// it.
     fn keeps_unmatched_target(&self) -> bool {
         let is_stale = |member: &Value| {
             let Some(regex) = member["regex"].as_str() else { return false };
@@ -90,7 +92,7 @@ impl<'a> Step<'a> {
         groups.filter(|it| it["epoch"] == it["assignment_epoch"]).flat_map(members).any(is_stale)
     }
 
-    /// Whether a static member has rejoined since a downgrade that the log still holds.
+    /// Whether a static member has rejoined since a downgrade whose write is still uncommitted.
     fn follows_uncommitted_downgrade(&self) -> bool {
         let downgrades = |step: &&Value| {
             let mut groups = step["expect"]["groups"].as_object().into_iter().flatten();
@@ -215,7 +217,7 @@ impl<'a> Step<'a> {
             | "rebalance_timeout_lost_with_failed_write" => {
                 is_refused(step) && self.has_member(|_| true)
             }
-            // The vectors do not list that timer unless its member has partitions to revoke.
+            // The vectors list the rebalance timer only if its member has partitions to revoke.
             "rebalance_timeout_of_failed_write" => {
                 self.is("advance") && self.steps.iter().any(is_refused) && self.has_member(|_| true)
             }
@@ -231,9 +233,9 @@ impl<'a> Step<'a> {
         }
     }
 
-    /// A case of `time_out_of_former_protocol` that the vectors do not label: the `join` timer of a
-    /// former classic group hits an empty one. Kafka raises its generation and then fails, so that
-    /// it writes nothing.
+    /// An unlabelled case of `time_out_of_former_protocol`: the `join` timer of a previous classic
+    /// group fires on an empty group. Kafka bumps the generation and then fails, so it writes no
+    /// record.
     fn is_hit_by_former_join_timer(&self) -> bool {
         let is_hit = |(id, before): (&String, &Value)| {
             let after = self.after.group(id);
@@ -268,12 +270,13 @@ impl<'a> Step<'a> {
         self.before.group(self.group_id())
     }
 
-    /// Whether a member of that group has yet to send its `SyncGroup`.
+    /// Whether a member of the request's group has yet to send its `SyncGroup`.
     fn awaits_sync(&self) -> bool {
         self.before.timers.contains_key(&format!("sync/{}", self.group_id()))
     }
 
-    /// Whether the request is that of a dynamic member, or of one with a new instance id.
+    /// Whether the request is from a dynamic member, or from a static member with a new instance
+    /// id.
     fn adds_member(&self) -> bool {
         let members = members(self.after.group(self.group_id())).count();
         self.step()["instance_id"].is_null() || members > items(&self.group()["order"]).count()
@@ -285,7 +288,7 @@ impl<'a> Step<'a> {
         self.before.timers.iter().any(|(name, at)| name.starts_with(kind) && at.as_i64() <= now)
     }
 
-    /// Whether a consumer group had such a member before the step.
+    /// Whether a consumer group had a member that matches the predicate before the step.
     fn has_member(&self, is_it: impl Fn(&Value) -> bool) -> bool {
         self.before.groups.values().flat_map(members).any(is_it)
     }
@@ -302,14 +305,14 @@ impl<'a> Step<'a> {
     }
 }
 
-/// The key prefix of a classic group.
+/// The key prefix of a classic group's `GroupMetadata` record.
 const CLASSIC_GROUP: &str = "0002";
 
 fn string(value: &Value) -> &str {
     value.as_str().unwrap_or_default()
 }
 
-/// Those of a consumer group.
+/// The members of a consumer group.
 fn members(group: &Value) -> impl Iterator<Item = &Value> {
     group["members"].as_object().into_iter().flat_map(serde_json::Map::values)
 }
@@ -319,7 +322,7 @@ fn has_some(value: &Value) -> bool {
     items(value).next().is_some() || value.as_object().is_some_and(|map| !map.is_empty())
 }
 
-/// Whether the log has refused what a step writes.
+/// Whether a write of the step failed.
 fn is_refused(step: &Value) -> bool {
     has_some(&step["expect"]["refused_records"])
 }

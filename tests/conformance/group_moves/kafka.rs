@@ -9,7 +9,7 @@ use serde_json::{Map, Value};
 pub(super) struct Shard {
     pub(super) timers: Map<String, Value>,
     pub(super) groups: Map<String, Value>,
-    /// The timers that groups had when they changed their type. Kafka lets them run.
+    /// The timers that groups had when they changed their type. Kafka does not cancel them.
     pub(super) left_over: Map<String, Value>,
 }
 
@@ -35,13 +35,13 @@ impl Shard {
         next
     }
 
-    /// `Null` if there is none.
+    /// Returns the group, or `Null` if it does not exist.
     pub(super) fn group(&self, id: &str) -> &Value {
         self.groups.get(id).unwrap_or(&Value::Null)
     }
 
-    /// Whether the crate must have this timer of Kafka's. It has no timers of the group's previous
-    /// type, and only the session timer for a static member that has left temporarily.
+    /// Whether the crate must have this timer of Kafka's. The crate keeps no timers of the group's
+    /// previous type, and only the session timer of a static member that has left temporarily.
     pub(super) fn is_needed(&self, timer: &str) -> bool {
         let (kind, group, member) = parts_of(timer);
         let is_away = self.group(group)["members"][member]["epoch"] == -2;
@@ -50,7 +50,7 @@ impl Shard {
     }
 }
 
-/// The kind, the group and the member in the name of a timer. The last may be empty.
+/// Splits a timer name into its kind, group id and member id. The member id may be empty.
 fn parts_of(timer: &str) -> (&str, &str, &str) {
     let mut parts = timer.splitn(3, '/');
     let mut next = || parts.next().unwrap_or_default();

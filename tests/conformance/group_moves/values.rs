@@ -1,4 +1,4 @@
-//! Responses, records and groups as the vectors write them.
+//! Responses, records and groups in the JSON format of the vectors.
 
 use crate::group_classic::patch;
 use crate::group_consumer::by_topic;
@@ -31,8 +31,8 @@ pub(super) fn digits(id: TopicId) -> String {
     format!("{:032x}", id.as_u128())
 }
 
-/// Drops fields with default values, which the vectors omit. A member of the consumer protocol
-/// knows its id.
+/// Drops fields with default values, which the vectors omit. Also drops the member id of a
+/// `ConsumerGroupHeartbeat` response, which the member already knows.
 pub(super) fn without_defaults(value: &Value) -> Value {
     match value {
         Value::Object(fields) => {
@@ -67,7 +67,8 @@ pub(super) fn without_defaults(value: &Value) -> Value {
     }
 }
 
-/// An assignment as a string, if the bytes are one.
+/// Decodes an assignment to JSON with sorted topics. Bytes that are not an assignment stay a
+/// hexadecimal string.
 fn assignment_value(bytes: &str) -> Value {
     let raw = bytes_of(bytes).unwrap_or_default();
     let Ok(assignment) = Assignment::decode(&raw) else { return bytes.into() };
@@ -92,9 +93,8 @@ pub(super) fn drop_repeats(response: &mut Value) -> bool {
     *response != before
 }
 
-/// Neighbouring records that concern several members, in the order of their keys: those of one
-/// type, and the tombstones of members that are removed together. Kafka has them in the order of a
-/// hash table.
+/// Sorts runs of adjacent per-member records by key: records of the same type, and the tombstones
+/// of members that are removed together. Kafka writes them in hash table order.
 pub(super) fn in_order(mut records: Vec<Value>) -> Vec<Value> {
     let key = |record: &Value| record["key"].as_str().unwrap_or_default().to_owned();
     let kind = |record: &Value| key(record)[..4].to_owned();

@@ -76,7 +76,7 @@ impl Replay<'_> {
     }
 }
 
-/// The topics of a request with other partitions.
+/// Copies the topics of a request, and maps each partition index with `partition`.
 fn with_partitions(topics: &Value, mut partition: impl FnMut(&Value) -> Value) -> Value {
     let mut topics = topics.clone();
     for topic in topics.as_array_mut().into_iter().flatten() {

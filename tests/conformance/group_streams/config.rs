@@ -1,4 +1,4 @@
-//! The configs of a scenario, and the assignors that the vectors were made with.
+//! The configs of a scenario, and the assignors that the vectors were recorded with.
 
 use super::values::text;
 use crate::fields::{Fields, integer};
@@ -11,7 +11,7 @@ use kafka_coordination::group::streams::{StreamsConfig, StreamsSettings};
 use serde_json::Value;
 use std::sync::{Arc, Mutex};
 
-/// The names of the assignors that have made a target.
+/// The names of the assignors that have computed a target assignment.
 pub(super) type Called = Arc<Mutex<Vec<&'static str>>>;
 
 struct RecordingAssignor {
@@ -35,7 +35,8 @@ impl TaskAssignor for RecordingAssignor {
     }
 }
 
-/// Each task goes to the next member, and its standbys to the next ones of other processes.
+/// Assigns active tasks round-robin, and each task's standbys to the following members in other
+/// processes.
 fn round_robin(group: &TaskGroupSpec<'_>) -> TaskAssignment {
     let members = group.members.len();
     let mut targets = vec![(Vec::new(), Vec::new()); members];
@@ -90,11 +91,11 @@ pub(super) fn config_of(configs: &Fields<'_>, called: &Called) -> Result<GroupCo
         .with_max_size(number("max.size", i32::MAX)? as usize)
         .with_description_plugin(find("topology.description.plugin.class").is_some())
         .with_assignors(["sticky", "rota", "failing"].map(assignor).into());
-    // It has no effect.
+    // This config has no effect.
     find("num.warmup.replicas");
     configs.all_read()?;
     Ok(GroupConfig::default()
-        // Sweeps are steps of their own.
+        // The vectors trigger offset expiration with an explicit step.
         .with_retention_check_interval_ms(i64::MAX)
         .with_batch_max_bytes(usize::MAX)
         .with_commit_timeout_ms(i32::MAX)
@@ -114,7 +115,7 @@ pub(super) fn overrides_of(configs: &Fields<'_>) -> Result<StreamsSettings, Stri
     overrides.acceptable_recovery_lag = find("acceptable.recovery.lag").map(integer).transpose()?;
     overrides.rack_aware_tags = find("rack.aware.assignment.tags").map(tags).transpose()?;
     overrides.assignor = find("assignor.name").and_then(Value::as_str).map(String::from);
-    // It has no effect.
+    // This config has no effect.
     find("num.warmup.replicas");
     configs.all_read().map(|()| overrides)
 }

@@ -1,4 +1,4 @@
-//! The step of one member, and the configuration of a topology, without a coordinator.
+//! Task reconciliation of one member, and topology configuration, without a coordinator.
 
 use super::values::{ROLES, borrowed, compact, task_list, tasks_of, topics_value, topology_of};
 use crate::fields::{Fields, integer, same};

@@ -88,8 +88,8 @@ impl Replay {
         Ok(())
     }
 
-    /// Commits, fetches or deletes an offset. The scenario only asks whether that is permitted, so
-    /// this is called on a copy.
+    /// Commits, fetches or deletes an offset. The scenario only checks whether the request is
+    /// permitted, so call this on a copy.
     pub(super) fn probe_offsets(
         mut self,
         op: &str,
@@ -138,7 +138,7 @@ impl Replay {
     }
 }
 
-/// A response beside what a step expects.
+/// Pairs a response with the step's expected response.
 pub(super) fn compare(
     response: &GroupResponse,
     expect: &Fields<'_>,

@@ -1,4 +1,4 @@
-//! Groups and timers, as the scenario has described them so far and as the crate has them.
+//! Compares the groups and timers that the scenario expects with the coordinator's.
 
 use super::Replay;
 use crate::fields::{Fields, same};
@@ -27,7 +27,7 @@ impl Replay {
         timers
     }
 
-    /// Fires a timer if it is due. Then it is the first.
+    /// Fires a timer if it is due. It must be the earliest timer.
     pub(super) fn fire(&mut self, timer: &str) -> Result<(), String> {
         let deadline = |replay: &mut Self| replay.timers().get(timer).and_then(|(at, _)| *at);
         let before = deadline(self);
@@ -60,7 +60,8 @@ impl Replay {
     }
 }
 
-/// GS-1 and GS-3: a task has one active holder at most, and one role in a member's assignment.
+/// Checks the invariants GS-1 and GS-3: an active task has at most one owner, and a task has one
+/// role in a member's assignment.
 fn check_holders(group: &InspectedStreamsGroup) -> Result<(), String> {
     let mut active = BTreeSet::new();
     for tasks in group.members.iter().map(|member| &member.tasks) {

@@ -11,14 +11,14 @@ use serde_json::{Value, json};
 pub(super) const ROLES: [(TaskRole, &str); 3] =
     [(TaskRole::Active, "active"), (TaskRole::Standby, "standby"), (TaskRole::Warmup, "warmup")];
 
-/// An object without its nulls, empty lists and empty objects, which the vectors leave out.
+/// Removes an object's nulls, empty lists and empty objects, which the vectors omit.
 pub(super) fn compact(mut object: Value) -> Value {
     let fields = object.as_object_mut().expect("an object");
     fields.retain(|_, value| !value.is_null() && *value != json!([]) && *value != json!({}));
     object
 }
 
-/// A list that is empty if it is left out.
+/// Reads a list, which is empty if the field is absent.
 fn list<T>(
     fields: &Fields<'_>,
     key: &str,
@@ -35,7 +35,7 @@ fn string(value: &Value) -> Result<String, String> {
     text(value).map(str::to_owned)
 }
 
-/// The tasks of one role, as a request has them. Null is no tasks.
+/// Reads the tasks of one role in the form of a request. Null means no tasks.
 pub(super) fn task_list(value: &Value) -> Result<Vec<(&str, Vec<i32>)>, String> {
     let entries = value.as_object().into_iter().flatten();
     entries.map(|(id, it)| Ok((&**id, items(it).map(integer).collect::<Result<_, _>>()?))).collect()

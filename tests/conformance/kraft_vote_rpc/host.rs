@@ -34,7 +34,7 @@ pub(super) struct Host {
     sending: Vec<(i32, Correlation, Value)>,
     /// The requests that were sent, in order.
     sent: Vec<Correlation>,
-    /// The requests that came, in order: API and version.
+    /// The API and version of each received request, in order.
     pub(super) received: Vec<(String, i16)>,
 }
 
@@ -79,20 +79,21 @@ impl Host {
         Ok(last_offset)
     }
 
-    /// The first part of a step. Returns the milliseconds until the replica's next deadline.
+    /// Runs the timers, as the first part of a step. Returns the milliseconds until the replica's
+    /// next deadline.
     pub(super) fn poll(&mut self, random: &mut Script) -> Option<i64> {
         self.replica.handle_timeout(random, self.now);
         self.carry_out(random);
         self.replica.next_deadline().map(|deadline| deadline.millis_since(self.now))
     }
 
-    /// The batch that holds an offset.
+    /// Returns the base offset of the batch that contains `offset`.
     pub(super) fn batch_base(&self, offset: i64) -> i64 {
         let batch = self.log.iter().find(|batch| batch.last_offset >= offset);
         batch.map_or(offset, |batch| batch.base_offset.min(offset))
     }
 
-    /// The batches from the one on that holds an offset.
+    /// Returns the batches starting with the batch that contains `from`.
     pub(super) fn read(&self, from: i64) -> Value {
         let batches = self.log.iter().filter(|batch| batch.last_offset >= from).map(|batch| {
             json!({

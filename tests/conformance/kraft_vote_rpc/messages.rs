@@ -1,4 +1,4 @@
-//! Requests and responses, between the vectors and the crate.
+//! Converts requests and responses between the JSON of the vectors and the crate's types.
 
 use super::Script;
 use super::host::Host;
@@ -16,7 +16,8 @@ use kafka_coordination::kraft::voters::{ListenerName, ReplicaKey, SupportedVersi
 use kafka_coordination::kraft::{ChangeError, Reply};
 use serde_json::{Map, Value, json};
 
-/// A message without its optional fields, and with strings reduced to the part that is compared.
+/// Normalises a message: drops optional fields that have their default, masks error messages and
+/// sorts endpoints.
 pub(super) fn plain(value: &Value) -> Value {
     const SETS: [&str; 2] = ["listeners", "leader_endpoints"];
     match value {
@@ -55,7 +56,7 @@ fn key(fields: &Fields<'_>, id: &str, directory: &str) -> Result<Option<ReplicaK
     Ok(Some(ReplicaKey::from_wire(integer(id)?, bits)))
 }
 
-/// The only partition of a request or response, if it has one and it is the right one.
+/// Returns the only partition of a request or response, if it is the metadata partition.
 fn partition<'a>(data: &Fields<'a>, list: &str) -> Result<Option<Fields<'a>>, String> {
     let [topic] = data.list(list)? else { return Ok(None) };
     let topic = Fields::of(topic)?;
@@ -68,7 +69,7 @@ fn partition<'a>(data: &Fields<'a>, list: &str) -> Result<Option<Fields<'a>>, St
     Ok(Some(partition).filter(|_| !is_named && !is_numbered))
 }
 
-/// The second part of a step: a request comes.
+/// Delivers a request to the replica, as the second part of a step.
 pub(super) fn request(
     step: &Fields<'_>,
     host: &mut Host,
@@ -170,7 +171,7 @@ pub(super) fn request(
     Ok(())
 }
 
-/// Handles a request to change voters, if it is one.
+/// Handles `AddRaftVoter`, `RemoveRaftVoter` or `UpdateRaftVoter`. Returns false for any other API.
 fn voter_change(
     api: &str,
     data: &Fields<'_>,
@@ -258,7 +259,7 @@ fn response_of<T>(
     Ok(Answer { error, partition, nodes: nodes(data)? })
 }
 
-/// The second part of a step: a response comes.
+/// Delivers a response to the replica, as the second part of a step.
 pub(super) fn response(
     step: &Fields<'_>,
     host: &mut Host,
@@ -333,7 +334,7 @@ fn directory(key: ReplicaKey) -> Value {
     uuid_string(key.directory_bits())
 }
 
-/// A request that the replica sends: its API and its fields.
+/// Returns the API name and the JSON fields of a request that the replica sends.
 pub(super) fn sent(request: &Request) -> (&'static str, Value) {
     let topics = |partition: Value| json!([{"partitions": [partition]}]);
     match request {
@@ -435,7 +436,7 @@ fn response_value<T>(
     data
 }
 
-/// A response of the replica.
+/// Converts a response of the replica to JSON.
 pub(super) fn reply(host: &Host, request: RequestId, reply: &Reply) -> Value {
     let quorum = |partition: &PartitionAnswer<()>| {
         json!({

@@ -1,4 +1,4 @@
-//! `topology_epoch`: decisions on the stored epoch, one by one.
+//! `topology_epoch`: individual decisions that depend on the stored topology epoch.
 
 mod shard;
 mod tables;
@@ -26,12 +26,12 @@ fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
     }
 }
 
-/// Kafka's error of that name.
+/// Parses the name of a Kafka error.
 pub(crate) fn error(name: &str) -> Result<ErrorCode, String> {
     name.parse().map_err(|error| format!("{error}: {name}"))
 }
 
-/// An epoch of a topology, or none for -1 or `null`.
+/// Reads a topology epoch, or `None` for -1 or `null`.
 pub(crate) fn current(value: &serde_json::Value) -> Result<Option<TopologyEpoch>, String> {
     let number = crate::value::optional_integer(value)?.unwrap_or(-1);
     match TopologyEpoch::new(number) {
@@ -47,7 +47,7 @@ pub(crate) fn belief(fields: &Fields<'_>) -> Result<Belief, String> {
     Belief::from_record(stored, failed).map_err(|error| error.to_string())
 }
 
-/// What is stored, if it is known.
+/// Reads a stored topology epoch, or `None` for `null`.
 fn stored(value: &serde_json::Value) -> Result<Option<StoredEpoch>, String> {
     let number = crate::value::optional_integer(value)?;
     number.map(StoredEpoch::from_record).transpose().map_err(|error| error.to_string())

@@ -1,4 +1,4 @@
-//! Operations of one coordinator shard. What belongs to a whole group coordinator (members,
+//! Operations of one coordinator shard. The rest of the group coordinator's state (members,
 //! offsets, other records) is taken from the vectors.
 
 use super::{current, error};
@@ -19,7 +19,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 const NOW: Monotonic = Monotonic::from_millis(0);
 
-/// A group of any type. The value counts for streams groups alone.
+/// A group of any type. `value` is only meaningful for streams groups.
 #[derive(Clone, PartialEq)]
 struct Group {
     kind: String,
@@ -244,8 +244,8 @@ impl Replay {
             (Some(pushed), "set_stored") => after_set(group.belief, pushed),
             (Some(pushed), _) => after_refusal(group.belief, pushed),
             (None, _) => {
-                // Kafka takes -1 for an epoch, and by the greater of the two records that nothing
-                // is stored. Here such a push cannot be expressed, see `validate`.
+                // Kafka treats -1 as an epoch, takes the maximum of the two epochs, and so records
+                // that nothing is stored. The crate cannot express such a push, see `validate`.
                 pins::deviate("push of epoch -1 recorded");
                 Belief::from_record(pushed, -1).map_err(|error| error.to_string())?
             }
@@ -260,7 +260,7 @@ impl Replay {
             topology_epoch: step.integer("topology_epoch")?,
             description: Description::WellFormed,
         };
-        // As in Kafka: the group's epoch is the latest, its members are the committed ones.
+        // As in Kafka, use the latest topology epoch but the committed members.
         let latest = streams(&self.latest, request.group_id);
         let group = streams(&self.committed, request.group_id)
             .map(|it| StreamsGroup { current: latest.and_then(|it| it.current), ..it });
@@ -269,7 +269,7 @@ impl Replay {
         Ok(match request.validate(group.as_ref(), has_member) {
             Ok(_) => Answer::default(),
             Err(PushError::WrongEpoch { pushed: -1, current: None }) => {
-                // Kafka lets a push of no epoch pass for a group without topology.
+                // Kafka accepts a push with epoch -1 for a group without a topology.
                 pins::deviate("push of epoch -1 refused");
                 Answer::default()
             }
@@ -335,7 +335,7 @@ impl Replay {
             same("group", &group_id, &fields.string("group_id")?)?;
             let mut given = group_value(&fields.object("value")?, "epoch")?;
             if known.is_none() {
-                // It is new, or replaces an empty group of another type.
+                // The group is new, or replaces an empty group of another type.
                 let group = Group {
                     kind: String::from("streams"),
                     members: BTreeSet::new(),
@@ -360,7 +360,7 @@ impl Replay {
                 group.current = group.current.or(topology);
                 group.members.insert(member_id.to_owned());
             }
-            // None of these members is static, so that all leave for good.
+            // None of these members is static, so every leave is permanent.
             ..0 => drop(group.members.remove(member_id)),
             _ => {}
         }
@@ -375,7 +375,7 @@ impl Replay {
         result.all_read()
     }
 
-    /// Removals and conversions of any group are the host's.
+    /// Applies the expected deletions and conversions of groups, which are the host's job.
     fn others(&mut self, expect: &Fields<'_>) -> Result<(), String> {
         expect.string("error")?;
         for key in ["result", "records", "atomic"] {
@@ -402,8 +402,8 @@ impl Replay {
         Ok(())
     }
 
-    /// Streams groups expire if they have neither members nor offsets, and their description allows
-    /// it.
+    /// Checks that streams groups expire if they have neither members nor offsets, and their stored
+    /// topology epoch allows it.
     fn check_expiration(&self, expect: &Fields<'_>) -> Result<(), String> {
         let expired = self.latest.iter().filter(|(_, group)| {
             let is_streams = group.kind == "streams";
@@ -416,7 +416,7 @@ impl Replay {
         same("expired", &tombstones, &expired)
     }
 
-    /// A join has to wait if and only if the manager requires it.
+    /// Checks that the manager defers a classic join exactly when Kafka does.
     fn check_join(&self, step: &Fields<'_>, expect: &Fields<'_>) -> Result<(), String> {
         let is_handled = step.boolean("topology_cleanup_handled")?;
         step.string("member_id")?;
@@ -446,7 +446,7 @@ fn initial_group(fields: &Fields<'_>) -> Result<Group, String> {
     })
 }
 
-/// The value of a streams group's record, whose epoch goes by this name.
+/// Reads a `StreamsGroupMetadataValue`. `epoch` is the name of the field with the group epoch.
 fn group_value(fields: &Fields<'_>, epoch: &str) -> Result<StreamsGroupMetadataValue, String> {
     let config = |config: &Value| {
         let config = Fields::of(config)?;
@@ -461,7 +461,7 @@ fn group_value(fields: &Fields<'_>, epoch: &str) -> Result<StreamsGroupMetadataV
         epoch: fields.integer(epoch)?,
         metadata_hash: fields.integer("metadata_hash")?,
         validated_topology_epoch: fields.integer("validated_topology_epoch")?,
-        // Kafka writes no list for an empty one.
+        // Kafka writes null for an empty list.
         last_assignment_configs: Some(configs).filter(|it| !it.is_empty()),
         stored_description_topology_epoch: fields.integer("stored_description_topology_epoch")?,
         failed_description_topology_epoch: fields.integer("failed_description_topology_epoch")?,
@@ -479,7 +479,7 @@ fn no_value() -> StreamsGroupMetadataValue {
     }
 }
 
-/// The groups whose state is another one than before.
+/// Returns the new state of each group that changed.
 fn changes(before: &Shard, after: &Shard, state: impl Fn(&str, Option<&Group>) -> Value) -> Value {
     let ids: BTreeSet<_> = before.keys().chain(after.keys()).collect();
     let changes = ids.into_iter().filter_map(|id| {

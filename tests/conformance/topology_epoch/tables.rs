@@ -1,4 +1,5 @@
-//! Decisions without steps: the gate, back-off after a push, plugin calls, descriptions.
+//! Single decisions: whether a heartbeat requests a topology description (the gate), the backoff
+//! after a push, plugin call results, and describe statuses.
 
 use super::{belief, current, error, stored};
 use crate::fields::{Fields, integer, same};
@@ -15,7 +16,7 @@ use kafka_coordination::{ErrorCode, Monotonic};
 /// The group of scenarios that name none.
 const GROUP: &str = "g";
 
-/// The group of a gate scenario, which is there.
+/// A shard in which the group of a gate scenario always exists.
 struct Present(StreamsGroup);
 
 impl Groups for Present {
@@ -36,7 +37,7 @@ impl Groups for Present {
     }
 }
 
-/// A manager as of these vectors, with a loaded shard.
+/// Creates a manager with the config of these vectors and a loaded shard.
 fn manager(has_plugin: bool) -> TopologyManager {
     let plugin = if has_plugin { Plugin::Present(Fencing::Tokens) } else { Plugin::Absent };
     let config = TopologyConfig::default().with_plugin(plugin).with_backoff(without_jitter());
@@ -45,7 +46,8 @@ fn manager(has_plugin: bool) -> TopologyManager {
     manager
 }
 
-/// The gate as a manager has it, and as its kernels make it.
+/// Checks whether a heartbeat requests a description, first with the pure functions and then with a
+/// manager.
 pub(super) fn gate(scenario: &Fields<'_>) -> Result<Outcome, String> {
     let now = Monotonic::from_millis(scenario.integer("now_ms")?);
     let statuses = match scenario.value("status")?.as_array() {
@@ -111,7 +113,7 @@ pub(super) fn settle(scenario: &Fields<'_>) -> Result<Outcome, String> {
     Ok(Outcome::AsKafka)
 }
 
-/// How a call with this behaviour ends, as a host reports it.
+/// Returns the result that a host reports for a plugin call with this behaviour.
 fn ending(behaviour: &str) -> Result<Ending, String> {
     let failed = |message: &str| Ending::Failed(Some(message.into()));
     Ok(match behaviour {
@@ -130,7 +132,7 @@ fn ending(behaviour: &str) -> Result<Ending, String> {
 
 pub(super) fn plugin_outcome(scenario: &Fields<'_>) -> Result<Outcome, String> {
     let behaviour = optional_string(scenario.value("plugin_behaviour")?)?;
-    // Without plugin no set is made, and a delete has nothing to do.
+    // Without a plugin, set is never called and delete succeeds trivially.
     let (set, delete) = match behaviour {
         None => (Ending::NotCalled, Ending::Done),
         Some(behaviour) => (ending(behaviour)?, ending(behaviour)?),

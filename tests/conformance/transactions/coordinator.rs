@@ -1,4 +1,4 @@
-//! A scenario, step by step: coordinators behind a router, their log, and the time.
+//! Replays a scenario step by step on a router with its coordinators, their log and a clock.
 
 use super::markers::{Leader, Sent, joined};
 use super::repairs::{STALE_EPOCH, SUCCESSOR, UNWRITTEN_ID, is_unwritten};
@@ -37,22 +37,23 @@ pub(super) struct Replay {
     pub(super) version: TransactionVersion,
     pub(super) now: i64,
     pub(super) leaders: BTreeMap<TopicPartition, Leader>,
-    /// Writes and requests with markers are counted through the scenario.
+    /// Writes and `WriteTxnMarkers` requests get sequential ids within a scenario.
     pub(super) written: u64,
     pub(super) writes: BTreeMap<u64, Owner<WriteId>>,
     pub(super) sent: u64,
     pub(super) sends: BTreeMap<u64, Vec<Sent>>,
     /// Markers that wait for the end of the step, or for a leader.
     pub(super) waiting: Vec<Sent>,
-    /// The log gives its result before the append returns.
+    /// Whether appends complete synchronously.
     pub(super) writes_at_once: bool,
     pub(super) slot: Option<Result<i64, ErrorCode>>,
     /// The outputs of the current step.
     pub(super) responses: Vec<Value>,
     pub(super) appended: Vec<(Owner<WriteId>, Value)>,
-    /// The entries that Kafka shows, patch by patch.
+    /// Kafka's transaction metadata by transactional id, accumulated from the steps' patches.
     pub(super) entries: BTreeMap<String, Value>,
-    /// Ids that Kafka has kept since a refused first write, and the crate has created again.
+    /// Transactional ids that Kafka kept after a failed first write, and that the crate has created
+    /// again.
     pub(super) recreated: BTreeSet<String>,
 }
 
@@ -296,7 +297,7 @@ impl Replay {
         }
     }
 
-    /// The coordinator of an id, or the router's error.
+    /// Returns the partition and coordinator epoch for a transactional id, or the router's error.
     pub(super) fn find(&mut self, id: &str) -> Result<(u32, i32), ErrorCode> {
         self.coordinators.find(id).map_err(|error| error.code())?;
         let partition = partition_of(id, self.partitions);
@@ -324,7 +325,7 @@ impl Replay {
         for record in records {
             let key = bytes_of(record[0].as_str().unwrap_or_default())?;
             let value = record[1].as_str().map(bytes_of).transpose()?;
-            // What cannot be read is left out.
+            // Malformed records are skipped.
             self.with(partition, epoch, |coordinator, _| {
                 coordinator.replay(&key, value.as_deref()).ok();
             });
@@ -377,7 +378,8 @@ impl Replay {
             pins::deviate(UNWRITTEN_ID);
             expected.retain(|_, entry| !is_unwritten(entry));
         }
-        // Until their record is written, Kafka shows the values of the first attempt.
+        // Until the record of a recreated id is written, Kafka shows the values of the first
+        // attempt.
         for id in &self.recreated {
             if let (Some(expected), Some(actual)) = (expected.get_mut(id), actual.get(id))
                 && expected["producer_epoch"] == -1
@@ -391,7 +393,7 @@ impl Replay {
     }
 }
 
-/// A partition of the log and its coordinator epoch.
+/// Reads a step's `__transaction_state` partition and coordinator epoch.
 fn log_partition(step: &Fields<'_>) -> Result<(u32, i32), String> {
     Ok((step.integer("partition")?, step.integer("coordinator_epoch")?))
 }

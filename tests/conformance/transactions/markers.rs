@@ -1,4 +1,4 @@
-//! Transaction markers, on their way to the leaders of partitions.
+//! Sends transaction markers to partition leaders.
 
 use super::coordinator::{Owner, Replay};
 use super::listing::names;
@@ -68,8 +68,8 @@ impl Replay {
         Ok(())
     }
 
-    /// Sends the markers whose leader is known, one request a broker; those of deleted partitions
-    /// are done.
+    /// Sends the markers whose leader is known, in one request per broker. Markers for deleted
+    /// partitions complete immediately.
     pub(super) fn send(&mut self) -> Vec<Value> {
         let mut brokers: BTreeMap<i64, Vec<Sent>> = BTreeMap::new();
         let mut still_waiting = Vec::new();
@@ -109,7 +109,7 @@ impl Replay {
     }
 }
 
-/// Requests with markers, in which those that differ in their partitions alone are one.
+/// Merges the markers of each request that differ only in their partitions.
 pub(super) fn joined(mut sends: Value) -> Value {
     for send in sends.as_array_mut().into_iter().flatten() {
         let mut joined: BTreeMap<String, (Value, Vec<String>)> = BTreeMap::new();

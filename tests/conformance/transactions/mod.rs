@@ -1,8 +1,8 @@
-//! The transaction coordinator: Kafka's `TransactionCoordinator`, and what is behind it.
+//! The transaction coordinator: Kafka's `TransactionCoordinator` and the classes that it uses.
 //!
-//! - [`coordinator`]: a scenario, step by step, through a router and the coordinators behind it.
+//! - [`coordinator`]: replays a scenario step by step on a router and its coordinators.
 //! - [`requests`]: requests of clients and brokers.
-//! - [`markers`]: transaction markers, on their way to the leaders of partitions.
+//! - [`markers`]: sends transaction markers to partition leaders.
 //! - [`repairs`]: where the crate differs from the vectors on purpose.
 //! - [`listing`]: `DescribeTransactions` and `ListTransactions`.
 
@@ -21,7 +21,8 @@ use kafka_coordination::producer::{ProducerIdBlock, ProducerIds};
 use kafka_coordination::{Monotonic, TopicPartition, partition_of};
 use serde_json::Value;
 
-/// Vectors of the coordinator, its records, the partitions of ids and the blocks of producer ids.
+/// Vectors of the coordinator, its records, the mapping from transactional ids to partitions, and
+/// producer id blocks.
 pub(crate) const SUBJECT: Subject = Subject { folder: "transactions", documentation: &[], replay };
 
 fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
@@ -79,7 +80,7 @@ fn producer_ids(scenario: &Fields<'_>) -> Result<Outcome, String> {
     Ok(Outcome::AsKafka)
 }
 
-/// A partition as the vectors write it: `topic-number`.
+/// Parses a partition in the format of the vectors: `topic-index`.
 fn topic_partition(value: &Value) -> Result<TopicPartition, String> {
     let parts = value.as_str().and_then(|string| string.rsplit_once('-'));
     let (topic, number) = parts.ok_or_else(|| format!("not a partition: {value}"))?;

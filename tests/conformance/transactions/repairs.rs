@@ -1,29 +1,32 @@
-//! The rules that recognize steps in which the crate repairs what the vectors record of Kafka.
+//! The rules that recognise steps in which the crate fixes a Kafka defect that the vectors record.
 
 use super::coordinator::Replay;
 use crate::fields::{Fields, integer};
 use kafka_coordination::transaction::{ProducerKey, TransactionState, TransactionValues};
 use serde_json::Value;
 
-/// Kafka keeps a new id whose first write is refused. The comparison continues without that id.
+/// Kafka keeps a new transactional id whose first write fails. The comparison continues without
+/// that id.
 pub(super) const UNWRITTEN_ID: &str = "a refused first write leaves no id";
 
-/// The vectors reload a partition by an election or a resignation that is stale.
+/// The vectors reload a partition through an election or resignation with a stale coordinator
+/// epoch.
 pub(super) const STALE_EPOCH: &str = "a stale election or resignation is ignored";
 
-/// The format of transaction version 0 lacks that field, so there only the entry differs, once the
-/// record is written.
+/// The record format of transaction version 0 has no previous producer id, so at that version only
+/// the in-memory entry differs, once the record is written.
 pub(super) const SUCCESSOR: &str = "a successor does not record the previous producer id";
 
 const FINAL_EPOCH: i16 = i16::MAX - 1;
 
-/// Whether an entry of Kafka's is that of an id whose first write was refused.
+/// Whether an entry of Kafka's belongs to a transactional id whose first write failed.
 pub(super) fn is_unwritten(entry: &Value) -> bool {
     entry["producer_epoch"] == -1 && entry["pending"].is_null()
 }
 
 impl Replay {
-    /// The repair that allows this step to differ, judged by the state before it.
+    /// Returns the name of the deviation that allows this step to differ, based on the state before
+    /// the step.
     pub(super) fn repair(&mut self, step: &Fields<'_>) -> Result<Option<&'static str>, String> {
         let id = step.find("transactional_id").and_then(Value::as_str).unwrap_or_default();
         let sees_unwritten_id = match step.string("op")? {
@@ -43,8 +46,8 @@ impl Replay {
         Ok(sees_unwritten_id.then_some(UNWRITTEN_ID))
     }
 
-    /// The producer id that Kafka has kept for the id of this `InitProducerId`, and the crate has
-    /// to allocate again.
+    /// Returns the producer id that Kafka has kept for the transactional id of this
+    /// `InitProducerId`, and that the crate has to allocate again.
     pub(super) fn kept_producer_id(&mut self, step: &Fields<'_>) -> Result<Option<i64>, String> {
         let id = step.find("transactional_id").and_then(Value::as_str).unwrap_or_default();
         match self.entries.get(id) {

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Group {
-    /// Kafka's name of its type.
+    /// Kafka's name of the group type.
     pub(crate) kind: String,
     pub(crate) members: BTreeSet<String>,
     pub(crate) epoch: i32,
@@ -31,7 +31,7 @@ impl Group {
         self.kind == "streams"
     }
 
-    /// What a manager sees of it.
+    /// Returns the `TopologyManager`'s view of the group, if it is a streams group.
     pub(crate) fn streams(&self) -> Option<StreamsGroup> {
         let life = if self.members.is_empty() { Life::Empty } else { Life::Live };
         let streams = StreamsGroup { current: self.current, belief: self.belief, life };
@@ -57,7 +57,7 @@ impl Shard {
     }
 }
 
-/// Both states of a shard, as a manager asks for them.
+/// The latest and the committed state of a shard, which a `TopologyManager` queries.
 pub(crate) struct Both {
     pub(super) latest: Shard,
     pub(super) committed: Shard,

@@ -5,7 +5,7 @@ use super::{Deferred, RequestNumber, Written};
 use kafka_coordination::{ErrorCode, Monotonic};
 use std::collections::{BTreeMap, VecDeque};
 
-/// For how long a write may wait for its commit.
+/// The commit timeout of a write.
 const TIMEOUT_MS: i64 = 5_000;
 
 type Changes = Vec<(String, Option<Group>)>;
@@ -13,7 +13,7 @@ type Changes = Vec<(String, Option<Group>)>;
 #[derive(Clone, Debug)]
 struct Waiting {
     deferred: Deferred,
-    /// How many batches must be committed before it continues.
+    /// The number of batches that must be committed before the deferred event completes.
     batches: usize,
     since: Monotonic,
 }
@@ -26,13 +26,13 @@ pub(crate) struct Log {
     pending: VecDeque<Changes>,
     committed_batches: usize,
     waiting: Vec<Waiting>,
-    /// Whether what is appended is committed at once.
+    /// Whether appends are committed immediately.
     pub(crate) commits_at_once: bool,
     /// The errors of the next appends.
     pub(crate) errors: VecDeque<ErrorCode>,
-    /// Whether a write that may be split is, so that it may fail with a part of it written.
+    /// Whether non-atomic writes are split into two batches, so that they can fail partway.
     pub(crate) splits: bool,
-    /// The groups that requests want deleted.
+    /// The group ids of each `DeleteGroups` request.
     pub(crate) requested: BTreeMap<RequestNumber, Vec<String>>,
 }
 
@@ -74,7 +74,7 @@ impl Log {
         records.collect()
     }
 
-    /// Appends a batch. Returns the waiters that continue at once.
+    /// Appends a batch. Returns the deferred events that complete immediately.
     pub(crate) fn append(
         &mut self,
         changes: Changes,
@@ -88,7 +88,7 @@ impl Log {
         if self.commits_at_once { self.commit() } else { Vec::new() }
     }
 
-    /// Appends a batch without a waiter.
+    /// Appends a batch without a deferred event.
     pub(crate) fn append_part(&mut self, changes: Changes) {
         self.latest.apply(changes.clone());
         self.pending.push_back(changes);
@@ -97,7 +97,7 @@ impl Log {
         }
     }
 
-    /// Waits for all that was appended. Returns the waiters that continue at once.
+    /// Defers an event until all appended batches are committed. Returns it if they already are.
     pub(crate) fn await_commit(&mut self, deferred: Deferred, now: Monotonic) -> Option<Deferred> {
         if self.pending.is_empty() {
             return Some(deferred);
@@ -107,7 +107,7 @@ impl Log {
         None
     }
 
-    /// Commits everything. Returns the waiters that continue.
+    /// Commits all batches. Returns the deferred events that complete.
     pub(crate) fn commit(&mut self) -> Vec<Deferred> {
         while !self.pending.is_empty() {
             self.commit_one();
@@ -123,30 +123,30 @@ impl Log {
         }
     }
 
-    /// The waiters whose records are committed.
+    /// Takes the deferred events whose batches are committed.
     pub(crate) fn take_ready(&mut self) -> Vec<Deferred> {
         let committed = self.committed_batches;
         self.waiting.extract_if(.., |it| it.batches <= committed).map(|it| it.deferred).collect()
     }
 
-    /// The waiters that have timed out.
+    /// Takes the deferred events that have timed out.
     pub(crate) fn overdue(&mut self, now: Monotonic) -> Vec<Deferred> {
         let is_overdue = |it: &mut Waiting| now.millis_since(it.since) > TIMEOUT_MS;
         self.waiting.extract_if(.., is_overdue).map(|it| it.deferred).collect()
     }
 
-    /// All waiters.
+    /// Takes all deferred events.
     pub(crate) fn take_waiting(&mut self) -> Vec<Deferred> {
         std::mem::take(&mut self.waiting).into_iter().map(|it| it.deferred).collect()
     }
 
-    /// What is not committed is lost.
+    /// Discards the uncommitted batches.
     pub(crate) fn cut(&mut self) {
         self.pending.clear();
         self.latest = self.committed.clone();
     }
 
-    /// The state after loading: all of the log, which is committed by then.
+    /// Commits the whole log, as it is by the time a shard has loaded it.
     pub(crate) fn reload(&mut self) {
         while !self.pending.is_empty() {
             self.commit_one();

@@ -1,6 +1,6 @@
-//! A broker that coordinates one shard of streams groups: a log that commits on command, a plugin
-//! that returns on command, and no more of a group coordinator than the stored topology epoch
-//! needs.
+//! A broker that coordinates one shard of streams groups. The test controls when the log commits
+//! and when plugin calls complete. The group coordinator is modelled only as far as the stored
+//! topology epoch needs.
 
 mod group;
 mod log;
@@ -27,7 +27,7 @@ pub(crate) type RequestNumber = u32;
 /// The response to a request, by its kind.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Response {
-    /// With the message of a plugin that did not take it.
+    /// `message` is the error message of a failed plugin call.
     Push {
         error: ErrorCode,
         message: Option<String>,
@@ -40,17 +40,18 @@ pub(crate) enum Response {
     DeleteGroups {
         results: BTreeMap<String, ErrorCode>,
     },
-    /// Of all others, the error is the response.
+    /// The response to any other request, which is only an error code.
     Other {
         error: ErrorCode,
     },
     CleanupSkipped,
 }
 
-/// Epoch, stored and failed epoch of a written record; `None` for a tombstone.
+/// The group epoch and the stored and failed topology epochs of a written record. `None` for a
+/// tombstone.
 pub(crate) type Written = Option<(i32, i32, i32)>;
 
-/// What happens to log and plugin.
+/// An append to the log, or a plugin call.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Event {
     /// A batch was handed to the log, with these records of streams groups.
@@ -71,7 +72,7 @@ pub(crate) enum Event {
     },
 }
 
-/// What continues when a write is committed, or failed.
+/// A deferred event, which completes when its write is committed or fails.
 #[derive(Clone, Debug)]
 pub(crate) enum Deferred {
     Operation(OperationId),
@@ -92,7 +93,7 @@ pub(crate) enum Deferred {
     Sweep {
         request: RequestNumber,
     },
-    /// The plugin is called first.
+    /// A join that must wait for the plugin to delete the group's description.
     ClassicJoin {
         request: RequestNumber,
         group_id: String,
@@ -107,7 +108,7 @@ pub(crate) struct Gate {
     pub(crate) belief: Belief,
 }
 
-/// The inputs of the gate from a heartbeat.
+/// The fields of a heartbeat that decide whether a topology description is requested.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct HeartbeatInput {
     pub(crate) version: i16,
@@ -132,7 +133,7 @@ pub(crate) struct Broker {
     pub(crate) manager: TopologyManager,
     leader_epoch: i32,
     is_loaded: bool,
-    /// Why nothing can be read or written while the shard is not loaded.
+    /// The error of reads and writes while the shard is not loaded.
     pub(crate) unloaded_error: ErrorCode,
     pub(crate) log: Log,
     pub(crate) plugin: ScriptedPlugin,
@@ -183,7 +184,7 @@ impl Broker {
         }
     }
 
-    /// The shard is unloaded, and all waiters of the log fail.
+    /// Unloads the shard, and fails all deferred events.
     pub(crate) fn unload(&mut self) {
         self.is_loaded = false;
         self.manager.unloaded();
@@ -193,7 +194,7 @@ impl Broker {
         self.run();
     }
 
-    /// The process dies, and another one loads what the log kept.
+    /// Simulates a crash, after which a new process loads the surviving log.
     pub(crate) fn restart(&mut self, keeps_uncommitted: bool) {
         self.log.take_waiting();
         if !keeps_uncommitted {
@@ -206,13 +207,13 @@ impl Broker {
         self.load();
     }
 
-    /// Everything that was appended is committed now.
+    /// Commits all appended batches.
     pub(crate) fn commit(&mut self) {
         self.ready.extend(self.log.commit().into_iter().map(|deferred| (deferred, Ok(()))));
         self.run();
     }
 
-    /// Time goes by; writes that wait for longer than that fail, but stay in the log.
+    /// Advances the clock. Writes that exceed the commit timeout fail, but stay in the log.
     pub(crate) fn advance(&mut self, ms: i64) {
         self.now = self.now.saturating_add(ms);
         for deferred in self.log.overdue(self.now) {
@@ -227,13 +228,13 @@ impl Broker {
         self.run();
     }
 
-    /// The plugin reports that it holds nothing of this epoch, truly or not.
+    /// Reports that the plugin found no description for this epoch, whether or not it has one.
     pub(crate) fn miss(&mut self, group_id: &str, epoch: TopologyEpoch) {
         self.manager.described(group_id, epoch, GetEnding::Missing, &self.log.groups());
         self.run();
     }
 
-    /// A pending call of the plugin ends; without a call of that number nothing does.
+    /// Completes a pending plugin call. Does nothing if no call with this id is pending.
     pub(crate) fn end_call(&mut self, call: CallNumber, behaviour: Behaviour) {
         if let Some(call) = self.plugin.end(call, behaviour) {
             self.report(call, behaviour);
@@ -241,7 +242,7 @@ impl Broker {
         self.run();
     }
 
-    /// Appends these states of groups, or waits for what was appended before.
+    /// Appends these group changes. Without changes, waits until the earlier appends are committed.
     fn write(&mut self, changes: Vec<(String, Option<Group>)>, deferred: Deferred) {
         if !self.is_loaded {
             return self.ready.push_back((deferred, Err(self.unloaded_error)));
@@ -277,7 +278,7 @@ impl Broker {
         self.log.append_part(vec![(write.group_id.to_string(), Some(group))]);
     }
 
-    /// Runs until nothing can continue.
+    /// Executes effects and completes deferred events until none is ready.
     fn run(&mut self) {
         loop {
             while let Some(effect) = self.manager.poll_effect() {
@@ -323,7 +324,7 @@ impl Broker {
                 self.respond(request, Response::DeleteGroups { results });
             }
             (Deferred::Tombstones { request, mut results }, Err(error)) => {
-                // Groups that were refused before the write keep their own response.
+                // Groups whose deletion failed before the write keep their own error.
                 let kept = ErrorCode::GroupDeletionFailed;
                 let failed = results.values_mut().filter(|it| **it != kept);
                 failed.for_each(|it| *it = answered(error));
@@ -430,8 +431,8 @@ impl Broker {
         }
     }
 
-    /// TB-5: when the plugin is called, uncertainty is committed, and nothing else was written
-    /// since.
+    /// Checks the invariant TB-5: when the plugin is called, the stored epoch `Uncertain` is
+    /// committed and has not been overwritten.
     fn check_barrier(&self, group_id: &str) {
         for shard in [&self.log.latest, &self.log.committed] {
             let stored = shard.streams(group_id).map(|group| group.belief.stored);

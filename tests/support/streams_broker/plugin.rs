@@ -1,13 +1,13 @@
-//! A plugin whose calls are executed on command.
+//! A topology description plugin whose calls complete when the test decides.
 
 use super::group::Group;
 use kafka_coordination::topology::{DeleteCall, Ending, SetCall, StoredEpoch, Token};
 use std::collections::BTreeMap;
 
-/// How a call ends.
+/// The result of a plugin call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Behaviour {
-    /// Later.
+    /// The call completes later.
     Pending,
     Success,
     PermanentFailure,
@@ -26,7 +26,7 @@ impl Behaviour {
     }
 }
 
-/// Calls are counted from 0.
+/// The id of a plugin call, counted from 0.
 pub(crate) type CallNumber = u32;
 
 #[derive(Clone, Debug)]
@@ -65,17 +65,17 @@ impl ScriptedPlugin {
         }
     }
 
-    /// The epoch that it holds of a group.
+    /// Returns the topology epoch of the description that is stored for a group.
     pub(crate) fn held(&self, group_id: &str) -> Option<i32> {
         self.held.get(group_id).copied()
     }
 
-    /// The groups of which it holds something.
+    /// Returns the groups that have a stored description.
     pub(crate) fn groups(&self) -> impl Iterator<Item = &str> {
         self.held.keys().map(String::as_str)
     }
 
-    /// The calls that wait.
+    /// Returns the ids of the pending calls.
     pub(crate) fn pending(&self) -> Vec<CallNumber> {
         self.pending.keys().copied().collect()
     }
@@ -99,7 +99,8 @@ impl ScriptedPlugin {
         (number, behaviour, ended)
     }
 
-    /// Ends a call, which takes effect if it succeeds and nothing later came before it.
+    /// Completes a call. It takes effect if it succeeds and no call with a higher fencing token
+    /// has.
     pub(super) fn end(&mut self, number: CallNumber, behaviour: Behaviour) -> Option<Call> {
         let call = self.pending.remove(&number)?;
         if behaviour == Behaviour::Success {
@@ -123,12 +124,12 @@ impl ScriptedPlugin {
         }
     }
 
-    /// The calls of a process that died are no longer awaited.
+    /// Turns all pending calls into zombies, as after a crash.
     pub(super) fn lose_calls(&mut self) {
         self.zombies.extend(std::mem::take(&mut self.pending).into_values());
     }
 
-    /// A call of a process that died takes effect after all.
+    /// Applies a zombie call late, unless it is fenced.
     pub(crate) fn land_zombie(&mut self, at: usize) {
         if at < self.zombies.len() {
             let call = self.zombies.remove(at);

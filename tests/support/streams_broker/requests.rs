@@ -29,7 +29,8 @@ impl Broker {
         self.run();
     }
 
-    /// A member joins (member epoch 0), stays, or leaves (below 0); with a topology if it joins.
+    /// Handles a heartbeat. Member epoch 0 is a join, which has a topology, and a negative epoch is
+    /// a leave.
     pub(crate) fn heartbeat(
         &mut self,
         request: RequestNumber,
@@ -45,7 +46,7 @@ impl Broker {
         let (error, after) = match (known, member_epoch) {
             _ if !self.is_loaded() => (self.unloaded_error, None),
             (None, 0) => {
-                // Two steps of the epoch: the group begins at 1, and the member is one more.
+                // The group epoch starts at 1, and the first member bumps it to 2.
                 let mut group = Group { epoch: 2, current: topology, ..Group::new("streams") };
                 group.members.insert(member_id.to_owned());
                 (ErrorCode::None, Some(group))
@@ -95,7 +96,7 @@ impl Broker {
         }
         let streams = self.log.latest.streams(group_id);
         if is_empty_streams && !self.manager.may_remove(group_id, streams.as_ref()) {
-            // The state that it depends on may not be committed yet.
+            // The state that the join depends on may not be committed yet.
             let deferred = Deferred::ClassicJoin { request, group_id: group_id.to_owned() };
             self.write(Vec::new(), deferred);
         } else {
@@ -104,12 +105,13 @@ impl Broker {
         self.run();
     }
 
-    /// Has the plugin delete what it holds of the group, before the join.
+    /// Asks the plugin to delete the group's description before a classic join converts the group.
     pub(super) fn convert(&mut self, request: RequestNumber, group_id: &str) {
         self.note_overlap(group_id);
         match self.manager.classic_join(group_id, &self.log.groups(), self.now) {
             ClassicJoin::Pending(operation) => drop(self.requests.insert(operation, request)),
-            // Admitted: the group got a member or was cleaned up meanwhile. The client joins again.
+            // `Admitted` means that the group got a member or was cleaned up meanwhile. The client
+            // rejoins.
             ClassicJoin::Refused | ClassicJoin::Admitted => {
                 let error = ErrorCode::RebalanceInProgress;
                 self.respond(request, Response::Other { error });
@@ -117,8 +119,8 @@ impl Broker {
         }
     }
 
-    /// The join itself, in one write with the conversion. Its response is sent before its records
-    /// are committed.
+    /// Handles the classic join, in the same write as the conversion. The response is sent before
+    /// the records are committed.
     pub(super) fn join(&mut self, request: RequestNumber, group_id: &str) {
         let latest = self.log.latest.0.get(group_id).cloned();
         let streams = latest.as_ref().and_then(Group::streams);
@@ -146,7 +148,7 @@ impl Broker {
         self.run();
     }
 
-    /// The last step of `DeleteGroups`.
+    /// Writes the tombstones, as the last step of `DeleteGroups`.
     pub(super) fn tombstone(
         &mut self,
         request: RequestNumber,
@@ -195,7 +197,7 @@ impl Broker {
         self.run();
     }
 
-    /// Groups of any type expire if they have neither members nor offsets.
+    /// Expires the groups of any type that have neither members nor offsets.
     pub(crate) fn sweep(&mut self, request: RequestNumber) {
         let expired = self.log.latest.0.iter().filter(|(group_id, group)| {
             group.members.is_empty()
