@@ -3,7 +3,7 @@
 use crate::allocations;
 use crate::steady::{commit_on_layer, commit_on_machines, produce_on_layer, produce_on_machines};
 
-/// The allocations of 100 steps after the first ten, and the log end offset after them.
+/// Returns the allocation count of 100 steps after 10 warm-up steps, and the final log end offset.
 fn steady(mut step: impl FnMut() -> i64) -> (u64, i64) {
     let mut steps = |count| (0..count).fold(0, |_, _| step());
     let mut end_offset = steps(10);
@@ -18,7 +18,7 @@ fn a_steady_produce_allocates_nothing() {
 
 #[test]
 fn a_steady_commit_allocates_no_more_through_the_layer() {
-    // The layer encodes each batch, and this host of the state machine does not even do that.
+    // The layer encodes each batch. The baseline host of the state machine encodes none.
     let (machines, layer) = (steady(commit_on_machines(|_| {})), steady(commit_on_layer()));
     assert_eq!(layer.1, machines.1);
     assert!(layer.0 <= machines.0, "{} allocations against {}", layer.0, machines.0);

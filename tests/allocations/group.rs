@@ -14,8 +14,8 @@ fn name(topic: u32) -> String {
     format!("topic {topic:03}")
 }
 
-/// Topics of 20 partitions on brokers in three racks; the first has so many that they are hashed in
-/// parts.
+/// Topics of 20 partitions on brokers in three racks. The first topic has 5,000 partitions, so that
+/// it is hashed in chunks.
 fn cluster() -> ClusterImage {
     let mut delta = ImageDelta::new(1);
     for (broker, rack) in (0..BROKERS).zip(["a", "b", "c"].into_iter().cycle()) {
@@ -43,7 +43,7 @@ fn a_group_that_refreshes_allocates_nothing() {
     let mut rounds = |rounds: core::ops::Range<i64>| {
         for round in rounds {
             let now = Monotonic::from_millis(round);
-            // The same subscription, in order and not.
+            // The same subscription, sorted and unsorted.
             subscriptions.subscribe("group", &names);
             subscriptions.subscribe("group", names.iter().rev());
             let refreshed =

@@ -1,4 +1,4 @@
-//! A leader whose replicas are known.
+//! A KRaft leader that already tracks all replicas that fetch from it.
 
 use crate::allocations;
 use kafka_coordination::Monotonic;
@@ -41,7 +41,7 @@ fn leader(count: i32) -> (Leader, VoterSet) {
     (leader, voters)
 }
 
-/// A record is written and flushed, and all voters and ten observers fetch it.
+/// Appends and flushes a record, which all voters and ten observers then fetch.
 fn round(leader: &mut Leader, voters: &VoterSet, end: i64) {
     leader.appended(end, voters).unwrap();
     leader.flushed(end).unwrap();
@@ -67,8 +67,8 @@ fn a_commit_allocates_nothing() {
     }
 }
 
-/// More observers than a leader tracks fetch in turn. None evicts another, which would then have to
-/// be inserted again.
+/// More observers than a leader tracks fetch in turn. No observer evicts another, which would then
+/// have to be re-inserted.
 #[test]
 fn observers_that_fetch_again_and_again_allocate_nothing() {
     let (mut leader, _) = leader(3);

@@ -1,6 +1,6 @@
 //! In a steady state nothing is allocated.
 //!
-//! The counter counts what the measuring thread allocates, so that tests may run side by side.
+//! Only the allocations of the measuring thread are counted, so tests may run in parallel.
 
 #![allow(clippy::unwrap_used, reason = "a test program, which fails by panicking")]
 
@@ -32,7 +32,7 @@ mod streams_host;
 mod topology;
 mod transaction;
 
-/// How many allocations `work` makes.
+/// Returns the number of allocations that `work` makes.
 fn allocations(work: impl FnOnce()) -> u64 {
     allocation_counter::measure(work).count_total
 }

@@ -1,4 +1,4 @@
-//! Committed offsets of a group that is known.
+//! Offset commits of an existing group.
 
 use crate::allocations;
 use kafka_coordination::group::offsets::{
@@ -9,7 +9,7 @@ use kafka_coordination::{ErrorCode, Monotonic, RequestId, Timestamp, TopicId};
 const NOW: Monotonic = Monotonic::from_millis(0);
 const TIME: Timestamp = Timestamp::from_millis(1_000);
 
-/// Commits 20 partitions to a log that returns this result.
+/// Commits the offsets of 20 partitions. The append to the log ends with `result`.
 fn commit(offsets: &mut Offsets, version: i16, metadata: &str, result: Result<i64, ErrorCode>) {
     let part = |partition| OffsetToCommit {
         topic: "orders",
@@ -20,7 +20,7 @@ fn commit(offsets: &mut Offsets, version: i16, metadata: &str, result: Result<i6
         metadata,
     };
     let parts: [_; 20] = core::array::from_fn(|partition| part(i32::try_from(partition).unwrap()));
-    // A generation makes it the commit of a member, which the group does not have.
+    // With a generation id this is a member's commit, which fails: the group has no members.
     let epoch = if version == 8 { 3 } else { -1 };
     let caller = Caller { version, member_id: "", instance_id: None, epoch };
     let (group_id, retention_ms) = ("billing", None);
@@ -57,7 +57,7 @@ fn calls_that_write_nothing_allocate_nothing() {
     let mut offsets = warm();
     let count = allocations(|| {
         for _ in 0..100 {
-            // Refused.
+            // This commit is rejected.
             commit(&mut offsets, 8, "", Ok(0));
             assert_eq!(offsets.due_groups(TIME).count(), 0);
             offsets.delete_topics(&[("refunds", TopicId::from_u128(2))], NOW, TIME);

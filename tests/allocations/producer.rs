@@ -1,4 +1,4 @@
-//! Producers that are known.
+//! Appends and expiration in the producer state of a partition, and its memory.
 
 use crate::allocations;
 use kafka_coordination::Timestamp;
@@ -10,7 +10,7 @@ use kafka_coordination::producer::{
 const NOW: Timestamp = Timestamp::from_millis(1_000);
 const SIZES: [i64; 3] = [1, 1_000, 100_000];
 
-/// A state of producers that have a batch each, at sequence 0.
+/// Returns a state in which each producer has written one batch, at sequence 0.
 fn known(producers: i64) -> ProducerStates {
     let config = ProducerConfig::default().with_verification(Verify::Off);
     let mut states = ProducerStates::new(config);
@@ -42,8 +42,8 @@ fn commit_marker(producer_id: i64, offset: i64) -> ProducerBatch {
     ProducerBatch { content, ..data(producer_id, 0, offset, true) }
 }
 
-/// Appends batches in one append: from a client if it is a single data batch, otherwise from
-/// replication.
+/// Appends batches in one append. A single data batch comes from a client, a single marker from the
+/// coordinator, and several batches from replication.
 fn write(states: &mut ProducerStates, batches: &[ProducerBatch]) {
     let origin = match batches {
         [batch] if !batch.is_marker() => Origin::Client,
@@ -137,7 +137,7 @@ fn an_expiry_that_removes_no_producer_allocates_nothing() {
 
 #[test]
 fn a_producer_takes_no_more_than_200_bytes() {
-    // The last number is the first for which the hash table doubles: its worst case.
+    // At the last count the hash table has just doubled, which is its worst case.
     for producers in [10_000, 100_000, 114_689] {
         let memory = allocation_counter::measure(|| {
             let states = known(producers);

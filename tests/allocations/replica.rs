@@ -1,4 +1,4 @@
-//! A leader under many requests: the cost of each does not depend on the others.
+//! A KRaft leader under many requests: the cost of a request does not depend on the other requests.
 
 use crate::host::{Host, header, key};
 use crate::random::Least;
@@ -10,7 +10,7 @@ use kafka_coordination::kraft::message::{FetchRecordsRequest, KnownHighWatermark
 /// The memory allowed for a response, including its slot in the effect queue.
 const BYTES_PER_RESPONSE: u64 = 2_000;
 
-/// A replica fetches and waits.
+/// Sends a fetch of replica `id` from the log end offset, which the leader delays.
 fn wait(host: &mut Host, id: i32, max_wait_ms: i32) {
     let log_end = host.replica.log().end();
     let request = FetchRecordsRequest {

@@ -13,7 +13,7 @@ fn a_heartbeat_that_changes_nothing_allocates_nothing() {
         for thread in &threads {
             assert_eq!((thread.tasks.active.len(), thread.tasks.standby.len()), (4, 4));
             thread.report(|report| {
-                // The third asks for the endpoints, which are built once.
+                // The third request asks for the endpoints, which are built only once.
                 let without_endpoints = StreamsHeartbeat { endpoint_epoch: -1, ..*report };
                 host.heartbeat(&without_endpoints).unwrap();
                 for request in [idle(&thread.id, thread.epoch), *report, without_endpoints] {
@@ -29,8 +29,8 @@ fn a_heartbeat_that_changes_nothing_allocates_nothing() {
     }
 }
 
-/// What could grow with the group is its topics, its hash, its target and its records. An idle
-/// heartbeat touches none of them.
+/// The topics, the metadata hash, the target assignment and the records can grow with the group. An
+/// idle heartbeat touches none of them.
 #[test]
 fn a_heartbeat_that_changes_nothing_does_no_work_that_grows_with_its_group() {
     for members in [4, 60] {
@@ -51,10 +51,10 @@ fn a_heartbeat_that_changes_nothing_does_no_work_that_grows_with_its_group() {
     }
 }
 
-/// Compares the estimate with the heap that the coordinator frees when it is dropped, as it is and
-/// after a load.
+/// Compares the memory estimate with the heap that dropping the coordinator frees, both for the
+/// live coordinator and for one that is reloaded from the log.
 fn assert_estimate(what: &str, host: Host) {
-    /// What an allocator adds to each allocation.
+    /// The allocator's overhead per allocation, in bytes.
     const HEADER: u64 = 16;
     let mut reloaded = host.clone();
     reloaded.reload();

@@ -1,4 +1,4 @@
-//! Groups without an operation in progress.
+//! The `TopologyManager`, mostly for groups without a plugin operation in progress.
 
 use crate::allocations;
 use core::num::NonZeroU32;
@@ -99,7 +99,7 @@ fn groups_with_a_stored_description_take_no_memory() {
 
 #[test]
 fn a_window_takes_no_more_than_100_bytes() {
-    // The last number is the first for which the hash table doubles: its worst case.
+    // At the last count the hash table has just doubled, which is its worst case.
     for groups in [10_000, 100_000, 114_689] {
         let ids = ids(groups);
         let memory = allocation_counter::measure(|| {
@@ -151,7 +151,7 @@ fn a_completed_deletion_leaks_no_memory() {
             }
         }
     };
-    // The tables have reached their final size by then.
+    // Warm-up: the tables reach their final capacity.
     (0..10).for_each(&mut delete);
     let memory = allocation_counter::measure(|| (10..60).for_each(&mut delete));
     assert_eq!(memory.bytes_current, 0);

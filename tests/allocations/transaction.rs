@@ -1,4 +1,4 @@
-//! Transactions of ids and topics that are known.
+//! Transactions of known transactional ids on known topics.
 
 use crate::allocations;
 use kafka_coordination::transaction::{
@@ -17,8 +17,8 @@ fn call(
     call_at(coordinator, Monotonic::from_millis(5), call)
 }
 
-/// Calls a coordinator whose writes and markers succeed immediately. Returns the producer in the
-/// response.
+/// Calls a coordinator whose writes and markers succeed immediately. Returns the producer id and
+/// epoch in the response.
 fn call_at(
     coordinator: &mut TransactionCoordinator,
     now: Monotonic,

@@ -1,6 +1,7 @@
-//! What the session cache allocates: nothing in a steady state, and never more the longer it runs.
+//! Allocations of the session cache: none in a steady state, and bounded memory however long it
+//! runs.
 //!
-//! Counts, not times: they are the same on every machine.
+//! The tests count allocations and measure no time, so the results are the same on every machine.
 
 use core::num::NonZeroU32;
 use kafka_coordination::fetch::{
@@ -51,7 +52,7 @@ fn topic(number: usize, partitions: &[PartitionRequest]) -> RequestTopic<'_> {
     RequestTopic { id: TopicId::from_u128(number as u128 + 1), name: "", partitions }
 }
 
-/// A cache and its host, which reuses what it needs for a fetch.
+/// A cache and its host, which reuses its buffers across fetches.
 struct Host {
     cache: FetchCache,
     random: Ascending,
@@ -94,13 +95,13 @@ impl Host {
         self.serve(request, |it| PartitionRead::new(it.slot, 100, 0))
     }
 
-    /// Accepts a request whose response never comes.
+    /// Begins a request and drops its context without a response.
     fn quiet_unread(&mut self, request: &FetchRequest<'_>) {
         let name = &self.name;
         drop(self.cache.begin(request, &|_| Some(name.clone()), self.now));
     }
 
-    /// A session of that many partitions, ten a topic.
+    /// Opens a session with `partitions` partitions, ten per topic. Returns the session id.
     fn open(&mut self, partitions: usize) -> i32 {
         let ten = ten_partitions();
         let topics: Vec<_> = (0..partitions / 10).map(|number| topic(number, &ten)).collect();
@@ -114,12 +115,12 @@ pub(crate) fn allocations(work: impl FnOnce()) -> u64 {
     allocation_counter::measure(work).count_total
 }
 
-/// Bytes that are still allocated after the work and were not before.
+/// Returns the net growth of the heap during `work`, in bytes.
 fn growth(work: impl FnOnce()) -> i64 {
     allocation_counter::measure(work).bytes_current
 }
 
-/// The allocations of some rounds after a warm-up.
+/// Returns the allocation count of `COUNTED` rounds after `warm_up` rounds.
 fn allocations_after(warm_up: i32, mut round: impl FnMut(i32)) -> u64 {
     (1..=warm_up).for_each(&mut round);
     allocations(|| (warm_up + 1..=warm_up + COUNTED).for_each(&mut round))
@@ -154,12 +155,13 @@ fn a_fetch_of_which_a_hundredth_changed_allocates_nothing() {
     for tracking in MODES {
         let mut host = Host::tracking(tracking);
         let id = host.open(10_000);
-        // One partition each of every tenth topic, two that take turns.
+        // One partition of every tenth topic changes: partitions 3 and 4 alternate.
         let (one, other) = ([partition(3, 200)], [partition(4, 200)]);
         let tenth = (0..1000).step_by(10);
         let ones: Vec<_> = tenth.clone().map(|number| topic(number, &one)).collect();
         let others: Vec<_> = tenth.map(|number| topic(number, &other)).collect();
-        // Those that are served leave holes in the order, which are closed every hundred rounds.
+        // Partitions that return records move to the end of the session. The gaps that they leave
+        // are compacted every hundred rounds.
         let count = allocations_after(150, |epoch| {
             let (turn, topics) = if epoch % 2 == 0 { (3, &ones) } else { (4, &others) };
             for topic in topics {
@@ -257,7 +259,7 @@ fn a_fetch_among_ten_thousand_sessions_allocates_nothing() {
     round(1, 10);
     round(2, 20);
     assert_eq!(allocations(|| round(3, 30)), 0);
-    // They pass the age at which they may be displaced, once.
+    // The sessions become old enough to be evicted, which happens only once.
     round(4, 120_011);
     assert_eq!(allocations(|| round(5, 120_012)), 0);
 }
@@ -297,8 +299,8 @@ fn an_idle_fetch_visits_nothing_however_big_its_session_is() {
     }
 }
 
-/// Opens a session by name with two topics that no other session has, and leaves one of its fetches
-/// pending.
+/// Opens a session without topic ids, with two topics that no other session has. One of its fetches
+/// gets no response.
 fn abandon_session(host: &mut Host, number: u32) {
     let names = [format!("topic-{number}"), format!("other-{number}")];
     let ten = ten_partitions();
@@ -336,7 +338,7 @@ fn a_flood_of_throw_away_sessions_costs_bounded_memory() {
         assert!(stats.partitions <= 20 * u64::from(slots));
         assert_eq!(stats.created + stats.refused, u64::from(sessions));
         assert!(stats.evictions() > 0);
-        // What comes and goes differs by less than a tenth of what is held.
+        // After the cache is full, its memory grows by less than a tenth.
         assert!(flood < filling / 10, "{slots}: {flood} after {filling}");
     }
 }
@@ -409,7 +411,7 @@ fn contexts_that_are_dropped_leave_no_memory_behind() {
     assert_eq!(grown, 0);
 }
 
-/// Bytes that the work allocates, freed or not.
+/// Returns the total bytes that `work` allocates, freed or not.
 fn allocated_bytes(work: impl FnOnce()) -> u64 {
     allocation_counter::measure(work).bytes_total
 }
@@ -435,7 +437,7 @@ fn a_request_costs_what_it_lists_in_a_session_of_any_size() {
         };
         pass(1);
         let bytes = allocated_bytes(|| (2..20).for_each(&mut pass));
-        // The session's partitions take some 8,000,000.
+        // The session's partitions take about 8,000,000 bytes.
         assert!(bytes < 1_000_000, "{tracking:?}: {bytes}");
     }
 }
@@ -460,7 +462,8 @@ fn sessions_that_are_closed_leave_no_names_behind() {
     assert!(grown < 10_000, "{grown}");
 }
 
-/// How a request names a topic and a partition, in bytes: by id from version 13 on, by name below.
+/// Returns the bytes that a topic and a partition take in a request. Version 13 and later have
+/// topic ids, and earlier versions have topic names.
 const fn wire_bytes(version: i16, name_len: usize) -> (usize, usize) {
     match version {
         13.. => (16 + 1 + 1, 33),
@@ -478,10 +481,10 @@ fn a_session_takes_a_fixed_multiple_of_what_its_requests_bring_and_counts_it() {
             .flat_map(|(version, a_topic)| [false, true].map(|it| (version, a_topic, it)))
         {
             let mut host = Host::tracking(tracking);
-            // One more than a power of two: lists that grew are half empty.
+            // One more than a power of two, so that vectors that have grown are half empty.
             let names: Vec<String> =
                 (0..=(1 << 14) / a_topic).map(|it| format!("{it:x}")).collect();
-            // Steps that grow, so that they make no run.
+            // Squares, so that the partition indexes are not one consecutive range.
             let partitions: Vec<_> = (0..a_topic).map(|it| partition(it * it, 100)).collect();
             let topics = names.iter().enumerate().map(|(number, name)| RequestTopic {
                 id: TopicId::from_u128(number as u128 + 1),
@@ -503,7 +506,7 @@ fn a_session_takes_a_fixed_multiple_of_what_its_requests_bring_and_counts_it() {
                 let full = if is_grown { &topics[..1] } else { &topics };
                 let full = FetchRequest { version, ..request(0, 0, full) };
                 let id = host.quiet(&full).session_id;
-                // A topic with each request.
+                // Each request adds one topic.
                 for (topic, epoch) in topics.chunks(1).skip(1).zip(1..).filter(|_| is_grown) {
                     host.quiet_unread(&FetchRequest { version, ..request(id, epoch, topic) });
                 }
@@ -540,7 +543,7 @@ fn errors_for_unknown_partitions_are_in_proportion_to_the_requests() {
         let topics = [RequestTopic { id: TopicId::from_u128(1), name: "", partitions: &wanted }];
         let topics = if wanted.is_empty() { &[] } else { &topics[..] };
         let FetchMetadata { session_id, epoch } = plan.metadata();
-        // Partition 0 is there, and has records each time.
+        // Partition 0 exists, and has records for each fetch.
         let response = host.serve(&request(session_id, epoch, topics), |it| match it.partition {
             0 => PartitionRead::new(it.slot, 100, 0).with_records(7),
             _ => PartitionRead::failed(it.slot, ErrorCode::UnknownTopicOrPartition),

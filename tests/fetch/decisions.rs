@@ -1,4 +1,5 @@
-//! The decisions on one partition.
+//! Per-partition decisions: whether a response includes a partition, and whether the next fetch
+//! visits it.
 
 use crate::host::{Broker, FOO, Row, at, failed, fetch};
 use kafka_coordination::ErrorCode;
@@ -6,8 +7,8 @@ use kafka_coordination::fetch::{PartitionRead, Reported, Retention, Slot, inclus
 
 const REPORTED: Reported = Reported { high_watermark: 10, log_start_offset: 0 };
 
-/// A read, whether an incremental response carries it, and what it reports. A high watermark of 10
-/// and a log start offset of 0 were reported before.
+/// A read result, whether an incremental response includes it, and the high watermark and log start
+/// offset that are cached afterwards. The previously reported offsets are 10 and 0.
 const INCLUSION: [(Row, bool, (i64, i64)); 10] = [
     (at(10), false, (10, 0)),
     (at(10).aborted(Some(3)).leader(), false, (10, 0)),

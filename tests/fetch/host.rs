@@ -1,4 +1,4 @@
-//! A broker in a few lines, so that a test reads like a transcript of requests and responses.
+//! A minimal broker, so that a test reads like a transcript of requests and responses.
 
 use core::num::NonZeroU32;
 use kafka_coordination::fetch::{
@@ -9,7 +9,7 @@ use kafka_coordination::fetch::{
 use kafka_coordination::{ErrorCode, Monotonic, Random, TopicId, TopicName};
 use std::collections::{BTreeMap, VecDeque};
 
-/// A topic as a fetcher names it: by id from version 13 on, by name below.
+/// A topic. Requests identify it by id from version 13 on, and by name in earlier versions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Topic {
     pub(crate) id: u128,
@@ -20,7 +20,7 @@ pub(crate) const FOO: Topic = Topic { id: 1, name: "foo" };
 pub(crate) const BAR: Topic = Topic { id: 2, name: "bar" };
 pub(crate) const ZAR: Topic = Topic { id: 3, name: "zar" };
 
-/// The newest version, and the last that names topics by name.
+/// The newest `Fetch` version, and the last version with topic names.
 pub(crate) const BY_ID: i16 = 18;
 pub(crate) const BY_NAME: i16 = 12;
 
@@ -80,7 +80,7 @@ impl Request {
         self.with_partition_params(topic, partition, PARAMS)
     }
 
-    /// Partitions 0 to `count` of a topic.
+    /// Adds the partitions `0..count` of a topic.
     pub(crate) fn with_first_partitions(self, topic: Topic, count: i32) -> Self {
         (0..count).fold(self, |it, partition| it.with_partition(topic, partition))
     }
@@ -130,7 +130,7 @@ impl Request {
     }
 }
 
-/// What a read of one partition found.
+/// The result of reading one partition.
 #[derive(Clone, Copy, Debug)]
 #[allow(clippy::struct_excessive_bools, reason = "a response has as many")]
 pub(crate) struct Row {
@@ -227,7 +227,7 @@ impl Row {
     }
 }
 
-/// What the fetcher gets. Partitions are written `topic-partition`, with `?` for an unknown topic.
+/// A fetch response. Partitions are written `topic-partition`, with `?` for an unknown topic.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Response {
     pub(crate) error: ErrorCode,
@@ -237,7 +237,7 @@ pub(crate) struct Response {
     pub(crate) evicted: Option<i32>,
 }
 
-/// A response without error that carries these partitions.
+/// A successful response with these partitions.
 pub(crate) fn response_with(session_id: i32, partitions: &[&str]) -> Response {
     Response {
         error: ErrorCode::None,
@@ -253,12 +253,12 @@ pub(crate) fn refused(error: ErrorCode) -> Response {
     stale(error, 0)
 }
 
-/// A top-level error of a request that its session had accepted.
+/// A response with a top-level error, to a request that its session had already accepted.
 pub(crate) fn stale(error: ErrorCode, session_id: i32) -> Response {
     Response { error, ..response_with(session_id, &[]) }
 }
 
-/// A response that only asks the fetcher to wait.
+/// An empty response with a throttle time.
 pub(crate) fn throttled(session_id: i32, throttle_ms: i32) -> Response {
     Response { throttle_ms, ..response_with(session_id, &[]) }
 }
@@ -279,7 +279,7 @@ impl Random for Draws {
     }
 }
 
-/// A cache with what its host holds: a clock, metadata, and randomness.
+/// A cache and the state of its host: a clock, topic names, and a random number generator.
 pub(crate) struct Broker {
     pub(crate) cache: FetchCache,
     pub(crate) names: BTreeMap<u128, &'static str>,
@@ -327,7 +327,8 @@ impl Broker {
         self.cache.visit(context).map(|it| label(it.topic, it.partition)).collect()
     }
 
-    /// Reads what the context visits: partitions of unknown topics fail, and come last.
+    /// Reads the partitions that the context visits. Partitions of unknown topics fail, and come
+    /// last.
     pub(crate) fn read(
         &mut self,
         context: &FetchContext,
@@ -382,13 +383,13 @@ impl Broker {
         }
     }
 
-    /// A whole fetch.
+    /// Handles a fetch from request to response.
     pub(crate) fn serve(&mut self, request: &Request, row: impl Fn(&str) -> Row) -> Response {
         let context = self.begin(request);
         self.respond(context, row)
     }
 
-    /// A new session of these partitions; all of them at high watermark 10.
+    /// Opens a session with the request's partitions, all at high watermark 10. Returns its id.
     pub(crate) fn open(&mut self, request: &Request) -> i32 {
         let response = self.serve(request, |_| at(10));
         assert_ne!(response.session_id, 0, "there is room");
@@ -412,7 +413,8 @@ impl Broker {
         partitions.iter().map(state_label).collect()
     }
 
-    /// High watermark and log start offset that the session last reported of a partition.
+    /// Returns the high watermark and log start offset that the session last reported for a
+    /// partition.
     pub(crate) fn reported(&self, id: i32, partition: &str) -> (i64, i64) {
         let partitions = self.session(id).partitions;
         let found = partitions.iter().find(|it| state_label(it) == partition);
@@ -437,15 +439,15 @@ fn label(topic: Option<&TopicName>, partition: i32) -> String {
     format!("{}-{partition}", topic.map_or("?", TopicName::as_str))
 }
 
-/// Both ways to find what a fetch visits.
+/// Change tracking off and on.
 pub(crate) const MODES: [ChangeTracking; 2] = [ChangeTracking::Off, ChangeTracking::On];
 
-/// One shard whose host marks changes, or not.
+/// A broker with one shard and the given change tracking.
 pub(crate) fn broker(slots: u32, tracking: ChangeTracking) -> Broker {
     Broker::new(one_shard(slots, 1000).with_change_tracking(tracking))
 }
 
-/// Marks a partition. Returns the sessions that the change concerns.
+/// Marks a partition as changed. Returns the ids of the affected sessions.
 pub(crate) fn mark(broker: &mut Broker, topic: Topic, partition: i32, change: Change) -> Vec<i32> {
     let mut marked = Vec::new();
     let id = TopicId::from_u128(topic.id);
@@ -453,7 +455,7 @@ pub(crate) fn mark(broker: &mut Broker, topic: Topic, partition: i32, change: Ch
     marked
 }
 
-/// The response to a fetch that a later one of its session has overtaken.
+/// The response to a fetch that was superseded by a later fetch of its session.
 pub(crate) fn late(id: i32) -> Response {
     stale(ErrorCode::InvalidFetchSessionEpoch, id)
 }

@@ -1,5 +1,5 @@
-//! Limits that Kafka does not have: partitions of a session, partitions and bytes of all sessions,
-//! what a session repeats, sessions of a principal.
+//! Limits that Kafka does not have: partitions per session, partitions and bytes of all sessions,
+//! partitions that each response repeats, and sessions per principal.
 
 use crate::host::{
     BAR, Broker, FOO, MODES, Row, ZAR, at, failed, fetch, not_found, one_shard, response_with,
@@ -47,7 +47,7 @@ fn it_gets_its_response_whatever_the_limit_on_detached_sessions() {
         assert_eq!((context.session_id(), context.partition_count()), (id, 4));
         let reads = broker.read(&context, |label| if label == "foo-1" { at(20) } else { at(10) });
         let plain: Vec<_> = reads.iter().map(|(_, read)| *read).collect();
-        // Two of four partitions: a topic each.
+        // The response has two of the four partitions, in two topics.
         assert_eq!(broker.cache.response_size(&context, &plain), 4 + 12 + 2 * (18 + 37));
         let foo = TopicId::from_u128(FOO.id);
         assert_eq!(broker.cache.slots(&context).find(foo, "", 1), Some(plain[1].slot()));
@@ -119,11 +119,12 @@ fn the_sessions_of_a_principal_are_limited() {
     let third = broker.serve(&of(7), |_| at(10));
     assert_eq!(third, response_with(0, &["foo-0"]));
     broker.open(&of(8));
-    // Asking for another in exchange for one that it has is fine.
+    // A principal at its limit may replace one of its sessions.
     let exchanged = broker.serve(&fetch(first, 0).principal(7).with_partition(FOO, 0), |_| at(10));
     assert_ne!(exchanged.session_id, 0);
     assert_eq!(broker.cache.stats().sessions, 3);
-    // A session counts for the principal that created it, whichever one uses or closes it.
+    // A session counts against the principal that created it, whichever principal uses or closes
+    // it.
     let close = fetch(exchanged.session_id, -1).principal(8);
     let _ = broker.serve(&close, |_| at(10));
     broker.open(&of(7));
@@ -181,7 +182,7 @@ fn a_response_that_repeats_too_much_is_the_last_of_its_session() {
                 broker.cache.mark_all();
                 broker.serve(&fetch(id, epoch), row)
             };
-            // What is new does not count, even if it is an error.
+            // A newly reported state does not count as repeated, even if it is an error.
             let all = response_with(id, &["foo-0", "foo-1", "foo-2", "foo-3"]);
             assert_eq!(serve(1, &|_| failed(ErrorCode::NotLeaderOrFollower)), all);
             assert_eq!(serve(2, &|_| at(10)), all);

@@ -3,20 +3,20 @@
 //! | module | subject |
 //! | --- | --- |
 //! | `requests` | how a host passes in a request, and gets the topics of the response |
-//! | `decisions` | the decisions on one partition, as functions of plain values |
-//! | `waiting` | fetches that are dropped, late, overtaken, or whose session goes away |
-//! | `marks` | what is visited if the host marks changes |
+//! | `decisions` | per-partition decisions, as pure functions |
+//! | `waiting` | delayed fetches that are dropped, late or superseded, or lose their session |
+//! | `marks` | change tracking: which partitions a fetch visits |
 //! | `shards` | evictions, and a cache for each shard |
 //! | `limits` | limits that Kafka does not have |
 //! | `state` | export and import |
-//! | `allocations` | what sessions allocate: nothing in a steady state, and within bounds always |
+//! | `allocations` | no allocations in a steady state, and always bounded memory |
 //! | `fetcher` | the fetcher's side |
 //! | `properties` | the invariants, over random operations |
-//! | `model` | what the properties compare the cache with |
+//! | `model` | the reference model that the properties compare the cache with |
 //!
-//! What Kafka's own tests check is in the vectors of the target `conformance`.
+//! The cases of Kafka's own tests are in the vectors of the `conformance` test target.
 //!
-//! `PROPTEST_CASES` sets how many cases each property is tried with.
+//! `PROPTEST_CASES` sets the number of cases per property.
 
 #![allow(
     clippy::expect_used,

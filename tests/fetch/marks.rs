@@ -198,13 +198,14 @@ fn a_session_is_marked_once_though_it_has_the_topic_twice() {
     let mut broker = broker(10, ChangeTracking::On);
     let id = broker.open(&fetch(0, 0).with_partition(FOO, 0));
     broker.names.clear();
-    // Partition 64 is unresolved, and shares its slot in the index of changes with partition 0.
+    // Partition 64 is unresolved, and shares its slot in the change index with partition 0.
     let _ = broker.serve(&fetch(id, 1).with_partition(FOO, 64), |_| at(10));
     assert_eq!(mark(&mut broker, FOO, 0, Change::HighWatermark), [id]);
     assert_eq!(mark(&mut broker, FOO, 64, Change::HighWatermark), [id]);
 }
 
-/// A session by id whose topic foo is known by name in one partition and not in the other.
+/// Opens a session with topic ids in which foo's name is resolved for one partition and unresolved
+/// for the other.
 fn half_resolved(broker: &mut Broker) -> i32 {
     broker.learn(FOO);
     let id = broker.open(&fetch(0, 0).with_partition(FOO, 0));
@@ -220,7 +221,7 @@ fn a_removed_session_that_knew_a_topic_twice_leaves_the_index_of_changes_whole()
     let other = broker.open(&fetch(0, 0).with_partition(FOO, 0));
     let first = half_resolved(&mut broker);
     let _ = broker.serve(&fetch(first, -1), |_| at(10));
-    // This one replaces the first, and has other topics under the same numbers.
+    // This session replaces the first, and has other topics at the same indexes.
     let id = broker.open(&fetch(0, 0).with_partition(BAR, 0).with_partition(ZAR, 0));
     let _ = broker.serve(&fetch(other, -1), |_| at(10));
     drain_marks(&mut broker, id);
@@ -239,7 +240,7 @@ fn a_removed_session_that_knew_a_topic_twice_leaves_the_index_of_changes_whole()
 
 #[test]
 fn sessions_come_and_go_and_each_mark_finds_those_that_live() {
-    // Many sessions over the same few topics, some of which they know twice.
+    // Many sessions share a few topics. Some hold a topic both resolved and unresolved.
     let mut broker = broker(1000, ChangeTracking::On);
     let mut live: Vec<(i32, Request)> = Vec::new();
     for round in 0..300_i32 {
@@ -334,7 +335,7 @@ fn what_was_read_without_a_visit_is_kept_as_what_was_visited() {
     assert!(broker.listed(&context).is_empty());
     let foo = TopicId::from_u128(FOO.id);
     let slot = broker.cache.slots(&context).find(foo, "", 1).expect("the session has it");
-    // Read twice, even: the leader changed in between.
+    // The partition is even read twice, with a leader change in between.
     let reads = [at(10), failed(ErrorCode::NotLeaderOrFollower)];
     let reads = reads.map(|row| (String::from("foo-1"), row.of(slot)));
     assert_eq!(broker.finish(context, reads.into()), response_with(id, &["foo-1"]));

@@ -61,7 +61,7 @@ fn the_topics_of_a_response_hold_what_it_carries_in_order() {
     let list = [(id(1), "a", 0), (id(1), "a", 1), (id(2), "a", 0), (id(1), "a", 2)];
     for (version, topics) in [(12, vec!["a"]), (13, vec!["a", "a", "a"])] {
         let mut cache = FetchCache::default();
-        // By name the second topic is the first, and its partition 0 is there already.
+        // Below version 13 both ids are the same topic "a", so its partition 0 is a duplicate.
         let partitions = list.map(|(id, name, partition)| (id, name, wanted(partition)));
         let names = |_: TopicId| Some(TopicName::from("a"));
         let request = FetchRequest::new(version, FetchMetadata::LEGACY);
@@ -71,7 +71,7 @@ fn the_topics_of_a_response_hold_what_it_carries_in_order() {
             reads.push(PartitionRead::new(it.slot, 1, 0));
             found.push((it.topic_id, it.topic.cloned(), (it.topic_id, it.partition)));
         }
-        // What is not carried is left out.
+        // A read that is not marked as included is omitted.
         let stray = reads[0];
         cache.finish(context, &mut reads, &mut Draws::default(), NOW);
         reads.push(stray);

@@ -1,10 +1,11 @@
-//! Which sessions are evicted, and caches of one shard each.
+//! Session eviction, and single-shard caches.
 
 use crate::host::{BAR, Broker, FOO, at, fetch, response_with};
 use kafka_coordination::fetch::{CacheConfig, EvictionReason, FetchCache, ShardRouter, StateError};
 use kafka_coordination::{ErrorCode, Monotonic};
 
-/// sarama 1644: a client that opened a session on every poll churned those of all others.
+/// sarama issue 1644: a client that opened a session on every poll churned the sessions of all
+/// other clients.
 #[test]
 fn a_client_that_opens_a_session_on_every_poll_does_no_harm() {
     let mut broker = Broker::of_one_shard(2, 120_000);
@@ -35,8 +36,8 @@ fn a_client_that_opens_a_session_on_every_poll_does_no_harm() {
     touch(&mut broker, 121_002);
 }
 
-/// A cache that was full keeps its sessions in order until it is half empty, and orders them again
-/// when it is full again.
+/// A cache that was full maintains its eviction order until it is half empty, and rebuilds the
+/// order when it is full again.
 #[test]
 fn a_cache_that_fills_up_again_evicts_the_stalest_session() {
     let mut broker = Broker::of_one_shard(6, 100);
@@ -70,7 +71,7 @@ fn a_cache_a_shard_with_a_router_is_as_good_as_one_of_all_shards() {
     assert!(FetchCache::of_shard(config, 8).is_none());
     let mut ids = Vec::new();
     for round in 0..30 {
-        // A new session, which may name an old one; all draw the same.
+        // A new session, whose request may close an old one. All brokers get the same random value.
         let old = ids.get(round / 2).copied().unwrap_or(0);
         for broker in shards.iter_mut().chain([&mut whole]) {
             broker.draws.scripted = [7 + u32::try_from(round).unwrap()].into();
@@ -83,7 +84,7 @@ fn a_cache_a_shard_with_a_router_is_as_good_as_one_of_all_shards() {
         let next = router.next_shard();
         assert_eq!(shards[next].serve(&request, |_| at(10)), due, "{round}");
         ids.push(due.session_id);
-        // And a request of some session.
+        // Then an incremental request for one of the sessions.
         let id = ids[round * 5 % ids.len()];
         let request = fetch(id, 1).with_partition(BAR, 0);
         let due = whole.serve(&request, |_| at(10));

@@ -15,7 +15,7 @@ use rand_core::Rng;
 use rand_pcg::Pcg32;
 use std::collections::BTreeMap;
 
-/// A state with a session by id (1) and one by name (2), of two partitions each.
+/// A state with session 1 (topic ids) and session 2 (topic names), of two partitions each.
 fn valid_state() -> (CacheConfig, CacheState) {
     let config = one_shard(2, 1000);
     let mut broker = Broker::new(config.clone());
@@ -24,7 +24,7 @@ fn valid_state() -> (CacheConfig, CacheState) {
     (config, broker.cache.export())
 }
 
-/// The error for the valid state after this change.
+/// Applies `break_it` to the valid state, and returns the error of the import.
 fn refused(break_it: impl FnOnce(CacheConfig, &mut CacheState) -> CacheConfig) -> StateError {
     let (config, mut state) = valid_state();
     assert!(FetchCache::import(config.clone(), &state).is_ok());
@@ -91,7 +91,7 @@ fn a_partition_that_is_there_twice_is_refused() {
         let session_id = session as i32 + 1;
         assert_eq!(error, StateError::DuplicatePartition { session_id, partition: 0 });
     }
-    // By id a name makes no difference.
+    // With topic ids, a different name does not make it a different partition.
     let error = refused(|config, state| {
         let partitions = &mut state.sessions[0].partitions;
         partitions[1].partition = 0;
@@ -150,7 +150,7 @@ fn leave_and_enter(broker: &mut Broker, config: &CacheConfig) {
     assert_eq!(broker.cache.export(), state);
 }
 
-/// A request of one of a few sessions, right or wrong.
+/// A random request, valid or invalid, for one of a few sessions.
 fn any_request(random: &mut Pcg32, broker: &Broker) -> Request {
     let mut below = |bound: u32| random.next_u32() % bound;
     let id = below(5) as i32;
@@ -239,7 +239,7 @@ fn a_state_moves_between_caches_with_and_without_change_tracking() {
     let id = broker.open(&fetch(0, 0).with_first_partitions(FOO, 2));
     let tracking = one_shard(2, 1000).with_change_tracking(ChangeTracking::On);
     leave_and_enter(&mut broker, &tracking);
-    // It knows of no changes before its time, and visits all.
+    // The cache does not know of changes before the import, so it visits all partitions.
     let response = broker.serve(&fetch(id, 1), |_| at(20));
     assert_eq!(response, response_with(id, &["foo-0", "foo-1"]));
     let context = broker.begin(&fetch(id, 2));

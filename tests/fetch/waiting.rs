@@ -1,4 +1,4 @@
-//! Fetches that wait while others continue: dropped, late, overtaken, or without their session.
+//! Delayed fetches that are dropped, late or superseded, or whose session is removed.
 
 use crate::host::{
     BAR, BY_NAME, Broker, FOO, MODES, ZAR, at, broker, drain_marks, fetch, late, mark, not_found,
@@ -56,10 +56,10 @@ fn a_late_response_is_as_good_as_a_prompt_one() {
     assert_eq!(broker.session(id).last_used, Monotonic::from_millis(0), "as of its acceptance");
 }
 
-/// A way in which a session goes away.
+/// Removes the session with the given id.
 type Removal = fn(&mut Broker, i32);
 
-/// How a session may go away while its fetch waits.
+/// The ways in which a session can be removed while its fetch is delayed.
 fn removals() -> Vec<(&'static str, Removal)> {
     vec![
         ("evicted", |broker, _| {
@@ -175,7 +175,7 @@ fn beyond_the_limit_the_oldest_detached_sessions_are_dropped() {
     }
 }
 
-/// A fetch of a session of that many partitions, which was closed meanwhile.
+/// Begins a fetch in a new session with `partitions` partitions, and then closes the session.
 fn detach(broker: &mut Broker, partitions: i32) -> FetchContext {
     let id = broker.open(&fetch(0, 0).with_first_partitions(FOO, partitions));
     let context = broker.begin(&fetch(id, 1));

@@ -1,4 +1,4 @@
-//! Which batches are accepted, what an append will change, and appends that come too late.
+//! Which batches are accepted, what an append stages, and appends that are superseded.
 
 use crate::log::{AppendOutcome, Log, OUT_OF_ORDER, data, marker, transactional};
 use kafka_coordination::producer::{
@@ -20,8 +20,8 @@ fn a_client_without_epoch_is_refused() {
     );
 }
 
-/// KAFKA-15591: of two requests in flight to a new partition the first is refused, as metadata is
-/// late.
+/// KAFKA-15591: two requests to a new partition are in flight, and the first fails because the
+/// broker's metadata is late.
 #[test]
 fn the_first_write_to_a_log_that_never_held_a_record() {
     let strict = ProducerConfig::default().with_first_sequence(FirstSequence::ZeroInNewLog);
@@ -111,7 +111,7 @@ fn staged(log: &Log, append: &Append) -> Vec<(i64, ProducerEntry)> {
     log.states.staged(append).collect()
 }
 
-/// What a host stores with the batches is what the state knows afterwards.
+/// The staged entries, which a host stores with the batches, equal the state after the commit.
 #[test]
 fn staged_producers_have_their_state_after_the_commit() {
     let mut log = Log::unverified();

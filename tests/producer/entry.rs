@@ -1,4 +1,4 @@
-//! One producer's entry, for hosts that store it elsewhere: its validation and its bytes.
+//! A single `ProducerEntry`, for hosts with their own storage: its validation and its encoding.
 
 use crate::log::{data, marker, transactional};
 use kafka_coordination::Timestamp;
@@ -18,7 +18,7 @@ fn a_row_is_read_validated_and_written_back() {
     assert_eq!(judge(&row, &first, &CLIENT), Ok(ProducerVerdict::New));
     assert_eq!(row.apply(&first), TransactionChange::Unchanged);
 
-    // As it comes out of five columns of a table.
+    // Rebuild the entry as if from five columns of a table.
     let mut row = ProducerEntry::new(
         row.epoch(),
         row.coordinator_epoch(),
@@ -70,7 +70,7 @@ fn full() -> ProducerEntry {
     ProducerEntry::new(7, 3, timestamp, Some(5_000_000_010), batches.into_iter().collect())
 }
 
-/// What a release wrote, all later ones read: these bytes stay as they are.
+/// These bytes must not change: every later release has to read what a release wrote.
 #[test]
 fn the_bytes_of_an_entry_stay_readable() {
     const FULL: &str = "010e06c8a1abfef96294c8afa0250a1280c8afa025ecffffff0fc701120000f40300e00d00ab02fe\

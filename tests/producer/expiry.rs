@@ -80,7 +80,7 @@ fn a_limit_of_zero_is_refused() {
     assert!(ProducerConfig::default().with_transaction_timeout_max_ms(-1).is_err());
 }
 
-/// Clients leave timestamps out, or write old ones, or those of the future.
+/// Clients may omit timestamps, or set them far in the past or in the future.
 #[test]
 fn age_by_record_or_by_append() {
     for (timestamp, is_kept) in

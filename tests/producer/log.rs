@@ -12,7 +12,7 @@ use kafka_coordination::{ErrorCode, Timestamp};
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum AppendOutcome {
     Accepted,
-    /// With the first and last offset that are known.
+    /// With the first and last offset of the original batch.
     Duplicate(i64, i64),
     Refused(ErrorCode),
 }
@@ -32,12 +32,12 @@ impl Log {
         Self { states: ProducerStates::new(config), now: 0 }
     }
 
-    /// One where transactions need no verification.
+    /// A log with transaction verification off.
     pub(crate) fn unverified() -> Self {
         Self::new(ProducerConfig::default().with_verification(Verify::Off))
     }
 
-    /// The same with a limit on producers.
+    /// Like `unverified`, with a limit on the number of producers.
     pub(crate) fn bounded(producers: u32) -> Self {
         let config = ProducerConfig::default().with_verification(Verify::Off);
         Self::new(config.with_producers_max(producers).unwrap())
@@ -86,7 +86,7 @@ impl Log {
         self.append(Origin::Replication, None, batch)
     }
 
-    /// A marker of a coordinator.
+    /// Appends a transaction marker from the coordinator.
     pub(crate) fn marker(
         &mut self,
         version: TransactionVersion,
@@ -107,7 +107,7 @@ impl Log {
         started.unwrap().unwrap()
     }
 
-    /// Confirms what ended.
+    /// Confirms the completed transactions. Returns each with its last stable offset.
     pub(crate) fn confirm(&mut self) -> Vec<(CompletedTransaction, i64)> {
         let mut ended = Vec::new();
         while let Some(completed) = self.states.next_completed() {
@@ -126,7 +126,7 @@ impl Log {
         self.states.expire(Timestamp::from_millis(now))
     }
 
-    /// First and last offset of the batches that are known of a producer.
+    /// Returns the first and last offset of each cached batch of a producer.
     pub(crate) fn offsets(&self, producer: i64) -> Vec<(i64, i64)> {
         let window = self.states.producer(producer).map_or(BatchWindow::EMPTY, |it| *it.window());
         window.iter().map(|batch| (batch.first_offset(), batch.last_offset)).collect()
@@ -149,7 +149,7 @@ pub(crate) fn data(producer: i64, epoch: i16, first: i32, last: i32, offset: i64
     }
 }
 
-/// The same within a transaction.
+/// Makes a data batch transactional.
 pub(crate) fn transactional(batch: ProducerBatch) -> ProducerBatch {
     let Content::Data { base_sequence, max_timestamp, .. } = batch.content else {
         panic!("no data: {batch:?}");
@@ -158,7 +158,7 @@ pub(crate) fn transactional(batch: ProducerBatch) -> ProducerBatch {
     ProducerBatch { content, ..batch }
 }
 
-/// The same with a timestamp.
+/// Sets the max timestamp of a data batch.
 pub(crate) fn timed(batch: ProducerBatch, timestamp: i64) -> ProducerBatch {
     let Content::Data { base_sequence, is_transactional, .. } = batch.content else {
         panic!("no data: {batch:?}");
@@ -188,14 +188,15 @@ pub(crate) fn marker(
     }
 }
 
-/// The header of a marker whose record was removed.
+/// A control batch whose marker record was removed by compaction.
 pub(crate) fn emptied(producer: i64, epoch: i16, offset: i64) -> ProducerBatch {
     let max_timestamp = Timestamp::from_millis(-1);
     let content = Content::EmptiedMarker { max_timestamp };
     ProducerBatch { content, ..data(producer, epoch, 0, 0, offset) }
 }
 
-/// What a snapshot holds of these producers. With the feature `std`, after it was bytes.
+/// Returns the snapshot entries of all producers. With the feature `std`, also checks that they
+/// round-trip through the snapshot encoding.
 pub(crate) fn saved(states: &ProducerStates) -> Vec<SnapshotEntry> {
     let entries: Vec<_> =
         states.producers().map(|(id, entry)| SnapshotEntry::new(id, entry)).collect();

@@ -1,5 +1,5 @@
-//! `producer` as its users see it, by subject. The results of Kafka's own classes are in the
-//! vectors of `conformance`; here is what they do not have.
+//! The public API of `producer`, by subject. The results of Kafka's own classes are in the vectors
+//! of `conformance`; these tests cover the rest.
 //!
 //! `model` compares a state with a plain model, over random operations.
 

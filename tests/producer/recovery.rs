@@ -1,5 +1,5 @@
-//! Snapshots that are loaded, and rebuilds: which snapshot, what is read after it, and what is
-//! written.
+//! Loading snapshots and rebuilding the state: which snapshot is loaded, which offsets are
+//! replayed, and which snapshots are written.
 
 use crate::log::{AppendOutcome, Log, data, marker, saved};
 use kafka_coordination::Timestamp;
@@ -10,7 +10,8 @@ use kafka_coordination::producer::{
 
 const ACCEPTED: AppendOutcome = AppendOutcome::Accepted;
 
-/// The steps of a rebuild in which the snapshots of `good` can be loaded and others are damaged.
+/// Returns the steps of a rebuild in which the snapshots at the offsets `good` load, and all others
+/// are corrupt.
 fn steps(
     states: &mut ProducerStates,
     segments: &[i64],
@@ -122,7 +123,7 @@ fn a_log_that_never_saw_a_producer_is_not_read_again() {
     assert_eq!(steps, [RebuildStep::Write(25)]);
 }
 
-/// What was written when the log was closed is good for the same log, whatever is known of it.
+/// The snapshot written at shutdown stays valid for the same log, whatever the in-memory state is.
 #[test]
 fn a_log_that_never_saw_a_producer_keeps_the_snapshot_of_its_end() {
     let mut states = listed(&[10, 25, 30]);
@@ -188,7 +189,7 @@ fn names_that_kafka_does_not_write_are_of_no_snapshot() {
     }
 }
 
-/// Found by fuzzing: what a log holds, a snapshot must be able to hold.
+/// A snapshot must be able to store any value that a log can contain.
 #[test]
 fn a_marker_with_any_coordinator_epoch_can_be_saved_and_loaded() {
     let mut log = Log::bounded(2);
@@ -222,8 +223,8 @@ fn what_a_snapshot_may_hold_an_exact_state_may_too() {
     assert_eq!(entered.export(), exported);
 }
 
-/// A leader that restarts knows one batch of a producer, unless it reads the log from further back:
-/// the client's retry of an older batch is then known too.
+/// After a restart a leader has only the last batch of each producer, unless it replays the log
+/// from an older snapshot. Then it also detects retries of older batches.
 #[test]
 fn a_longer_replay_knows_more_retries() {
     let mut log = Log::new(ProducerConfig::default());

@@ -1,5 +1,6 @@
-//! Recorded random runs of the coordinators of one partition: requests of clients with any
-//! producer, results of writes and markers of every kind and in any order, time, and failovers.
+//! Recorded random runs of the coordinators of one `__transaction_state` partition: client requests
+//! with any producer id and epoch, all kinds of write and marker results in any order, timeouts,
+//! and failovers.
 
 use kafka_coordination::transaction::{
     AddPartitions, EndTransaction, EntryChange, InitProducerId, MarkId, MarkOutcome,
@@ -27,14 +28,14 @@ const LOG: u32 = 0;
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) enum ClientRequest {
     Init(Option<ProducerKey>),
-    /// A partition.
+    /// `AddPartitionsToTxn` for one partition.
     Add(ProducerKey, i32),
-    /// To commit, or to abort.
+    /// `EndTxn`: `true` commits, and `false` aborts.
     End(ProducerKey, bool),
 }
 
 impl ClientRequest {
-    /// The producer that the client presents.
+    /// The producer id and epoch in the request.
     pub(crate) const fn producer(self) -> Option<ProducerKey> {
         match self {
             Self::Init(expected) => expected,
@@ -61,10 +62,10 @@ pub(crate) enum Event {
         partition: i32,
         outcome: MarkOutcome,
     },
-    /// A result for a coordinator that is gone.
+    /// A write or marker result for a coordinator that has resigned.
     Late,
     Time,
-    /// Another broker coordinates the partition.
+    /// A failover: another broker becomes the coordinator.
     Moved,
 }
 
@@ -75,7 +76,7 @@ pub(crate) struct Record {
     pub(crate) entry: Option<TransactionEntry>,
 }
 
-/// What a coordinator holds of an id.
+/// A coordinator's state of one transactional id.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Known {
     pub(crate) entry: TransactionEntry,
@@ -83,7 +84,7 @@ pub(crate) struct Known {
     pub(crate) has_failed_fence: bool,
 }
 
-/// One call, what came out of it, and what the ids are afterwards.
+/// One call, its effects, and the state of all transactional ids afterwards.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Step {
     pub(crate) event: Event,
@@ -115,13 +116,13 @@ struct Run {
     epoch: i32,
     log: Vec<Record>,
     tasks: Vec<Task>,
-    /// The producers that were returned for each id, and one that it never had.
+    /// For each transactional id: a producer that it never had, then all that responses returned.
     producers: BTreeMap<Id, Vec<ProducerKey>>,
     /// The transactional id of each request.
     requests: Vec<Id>,
     slot: ProducerIdSlot,
     next_producer_id: i64,
-    /// Nothing fails any more.
+    /// Whether fault injection has stopped.
     is_healthy: bool,
     steps: Vec<Step>,
 }
@@ -150,7 +151,7 @@ impl History {
             steps: Vec::new(),
         };
         if seed % 2 == 1 {
-            // An id with few epochs left.
+            // A transactional id whose producer epoch is almost exhausted.
             let mut entry = TransactionEntry::new(500, 60_000, run.clock.timestamp());
             entry.values.producer_epoch = i16::MAX - 4;
             run.log.push(Record { id: IDS[0], entry: Some(entry) });
@@ -359,7 +360,7 @@ impl Run {
         }
     }
 
-    /// Another coordinator takes over: it knows what is in the log.
+    /// Fails over to a new coordinator, which loads the log.
     fn move_coordinator(&mut self) {
         for task in 0..self.tasks.len() {
             // A write in flight may or may not reach the log.
@@ -399,7 +400,7 @@ impl Run {
         self.steps.last_mut().unwrap().sent_responses.extend(responses);
     }
 
-    /// Nothing fails any more, and clients stop.
+    /// Stops fault injection and client requests, and lets pending work complete.
     fn heal(&mut self) {
         self.is_healthy = true;
         for _ in 0..30 {

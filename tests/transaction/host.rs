@@ -14,19 +14,19 @@ pub(crate) const TOPIC: &str = "orders";
 pub(crate) const TIMEOUT_MS: i32 = 60_000;
 pub(crate) const DONE: MarkOutcome = MarkOutcome::Answered(ErrorCode::None);
 
-/// A response without its type: the producer that it contains, or its error. `None` while the
-/// request waits.
+/// The result of any API: the producer id and epoch in the response, or its error code. `None`
+/// while the request is pending.
 pub(crate) type Response = Option<Result<Option<ProducerKey>, ErrorCode>>;
 
 pub(crate) struct Host {
     pub(crate) coordinator: TransactionCoordinator,
     pub(crate) config: TransactionConfig,
     pub(crate) log: Vec<(Vec<u8>, Option<Vec<u8>>)>,
-    /// While set, the log refuses each write with this code.
+    /// While set, each append to the log fails with this error code.
     pub(crate) refusal: Option<ErrorCode>,
     /// While set, the high watermark does not move.
     pub(crate) is_stalled: bool,
-    /// Markers whose result is not reported, each with its partition.
+    /// The markers whose result is not reported yet, each with its partition.
     pub(crate) markers: Vec<(MarkId, TransactionMarker, i32)>,
     pub(crate) version: TransactionVersion,
     clock: ManualClock,
@@ -52,7 +52,7 @@ impl Host {
         host
     }
 
-    /// A host whose log has an idle id with this producer.
+    /// A host whose log has this transactional id and producer, without an open transaction.
     pub(crate) fn with_producer(id: &str, producer: ProducerKey) -> Self {
         let mut host = Self::new(TransactionConfig::default());
         let mut entry = TransactionEntry::new(producer.id, TIMEOUT_MS, host.clock.timestamp());
@@ -123,7 +123,7 @@ impl Host {
         self.call(|coordinator, env| coordinator.loaded_at(end, high_watermark, env));
     }
 
-    /// Ends a stall.
+    /// Resumes replication: advances the high watermark to the log end offset.
     pub(crate) fn replicate(&mut self) -> Response {
         let end = self.log.len() as i64;
         (self.is_stalled, self.high_watermark) = (false, end);

@@ -1,4 +1,5 @@
-//! The invariants of the module's page, each held in every step of many random runs.
+//! The invariants in the docs of the `transaction` module, checked at every step of many random
+//! runs.
 //!
 //! | | test |
 //! | --- | --- |
@@ -23,7 +24,7 @@
 //! | TX-19 | [`records_are_read_as_they_were_written`] |
 //! | TX-20 | [`equal_inputs_give_equal_outputs`] |
 //!
-//! What a reader of the partitions sees is in [`exactly_once`](crate::exactly_once).
+//! The checks from a consumer's point of view are in [`exactly_once`](crate::exactly_once).
 
 use crate::history::{ClientRequest, Event, History, Id, Known, Record, Step};
 use kafka_coordination::transaction::{
@@ -50,7 +51,7 @@ fn hold(check: impl Fn(&History) + RefUnwindSafe) {
 }
 
 impl History {
-    /// Each step with the ids as they were before it.
+    /// Each step, with the state of the transactional ids before it.
     fn changes(&self) -> impl Iterator<Item = (&BTreeMap<Id, Known>, &Step)> {
         self.steps.windows(2).map(|steps| (&steps[0].ids, &steps[1]))
     }
@@ -85,7 +86,8 @@ const fn is_error(response: &TransactionAnswer) -> bool {
     )
 }
 
-/// Whether `next` is the producer that follows `one` directly.
+/// Whether `next` directly follows `one`: by an epoch bump, or by a new producer id after the epoch
+/// is exhausted.
 const fn follows(next: ProducerKey, one: ProducerKey) -> bool {
     (next.id == one.id && next.epoch == one.epoch + 1)
         || (next.epoch == 0 && one.epoch == i16::MAX - 1)
@@ -262,8 +264,8 @@ fn no_client_gets_the_epoch_that_is_kept_for_fencing() {
     });
 }
 
-/// The decisions that are in the log, in their order: the id, its entry, and the steps from the
-/// decision to the completion.
+/// Returns the `PrepareCommit` and `PrepareAbort` records in log order: the transactional id, its
+/// entry, and the steps until the transaction completes.
 fn decisions(history: &History) -> Vec<(Id, &TransactionEntry, &[Step])> {
     let is_prepared =
         |record: &Record| record.entry.as_ref().is_some_and(|it| it.values.state.is_prepared());
@@ -365,7 +367,7 @@ fn an_acknowledged_commit_stays() {
                 if is_error(response) {
                     continue;
                 }
-                // Until the next transaction begins, or the id does.
+                // Until the next transaction begins, or the transactional id is re-initialized.
                 for later in &history.steps[number..] {
                     match later.ids.get(id).map(|known| known.entry.values.state) {
                         Some(
@@ -399,7 +401,7 @@ fn markers_of_two_transactions_have_different_epochs() {
     });
 }
 
-/// TX-11. A client whose id has expired starts over, whatever producer it names.
+/// TX-11. A client whose transactional id has expired starts over, whatever producer it sends.
 #[test]
 fn a_fenced_producer_stays_fenced() {
     hold(|history| {
@@ -431,7 +433,7 @@ fn a_fenced_producer_stays_fenced() {
     });
 }
 
-/// TX-12. Below version 2 a producer stays fenced.
+/// TX-12. Below transaction version 2 a producer stays fenced.
 #[test]
 fn a_refused_request_changes_nothing() {
     hold(|history| {
@@ -526,7 +528,7 @@ fn open_transactions_time_out_and_do_not_expire() {
             for Record { id, entry } in step.writes.iter().flatten() {
                 assert!(entry.is_some() || step.ids[id].entry.values.state.may_expire());
             }
-            // The last deadline of this time was handled.
+            // Check only after the last deadline that was due at this time has been handled.
             if step.event != Event::Time || next.event == Event::Time {
                 continue;
             }
@@ -543,7 +545,7 @@ fn open_transactions_time_out_and_do_not_expire() {
 }
 
 impl History {
-    /// Whether an abort of this id was refused in the ten seconds before a step.
+    /// Whether writing an abort for this transactional id failed in the ten seconds before `step`.
     fn has_failed_abort(&self, step: &Step, id: Id) -> bool {
         let recent =
             self.steps.iter().filter(|it| (step.time - 10_000..=step.time).contains(&it.time));
@@ -626,7 +628,7 @@ proptest! {
     #[test]
     fn records_are_read_as_they_were_written(entry in entries(), split in any::<u64>()) {
         for version in [TransactionVersion::V0, TransactionVersion::V1] {
-            // Some partitions were there, and the change adds the others.
+            // The entry already has some of the partitions, and the change adds the others.
             let (mut kept, mut added) = (entry.clone(), Vec::new());
             let mut bits = split;
             kept.partitions.retain(|it| {

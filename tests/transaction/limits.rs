@@ -1,4 +1,4 @@
-//! Limits on what clients create, and counted costs.
+//! Limits on the state that clients create, and bounds on work and memory.
 
 use crate::host::{DONE, Host, Response, TOPIC};
 use kafka_coordination::ErrorCode;
@@ -57,7 +57,7 @@ fn a_stalled_log_refuses_new_work_but_not_the_end_of_a_transaction() {
 
 #[test]
 fn a_transaction_stays_small_enough_to_end() {
-    /// The batch header, and the most framing of one record.
+    /// The size of the batch header, plus the maximum overhead of one record.
     const FRAMING: usize = 61 + 15;
     let mut host = Host::new(TransactionConfig::default().with_batch_max_bytes(1_000));
     let producer = host.start("a");
@@ -83,7 +83,7 @@ fn bytes_are_close_to_the_heap() {
 }
 
 impl Host {
-    /// Reloads without freeing the present coordinator, so that only allocations count.
+    /// Reloads without freeing the current coordinator, so that only allocations are measured.
     fn reload_beside(&mut self) {
         let empty = TransactionCoordinator::new(self.config.clone(), 0);
         std::mem::forget(std::mem::replace(&mut self.coordinator, empty));
@@ -91,7 +91,7 @@ impl Host {
     }
 }
 
-/// Each change of the list's length moves at most all its partitions.
+/// Assumes that each change of the partition list's length moves at most all its elements.
 #[test]
 fn markers_reported_one_by_one_take_linear_work() {
     for (count, stride) in [(2_000, 1), (20_000, 1), (20_000, 7_919)] {

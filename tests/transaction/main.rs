@@ -1,9 +1,8 @@
 //! The transaction coordinator.
 //!
-//! - [`invariants`]: what holds after each step of a coordinator, one test per invariant, by its
-//!   number.
+//! - [`invariants`]: the checks after each step of a coordinator, one test per invariant.
 //! - [`fencing`], [`replication`], [`limits`]: single scenarios, on the [`host`].
-//! - `rows`: entries as the feature `serde` stores them.
+//! - `rows`: the `serde` format of entries.
 //! - [`exactly_once`]: producers, coordinator and partitions together, with failures everywhere.
 
 #![allow(

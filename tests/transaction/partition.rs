@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 /// An entry of the log.
 #[derive(Clone, Copy, Debug)]
 enum Entry {
-    /// A record of this transaction, by the tests' own number.
+    /// A data record. `transaction` is the index of the transaction in the simulation.
     Data {
         producer_id: i64,
         transaction: usize,
@@ -27,7 +27,7 @@ pub(crate) struct Partition {
     log: Vec<Entry>,
     /// Without a leader nothing can be written.
     pub(crate) has_leader: bool,
-    /// A fault: markers of ended transactions are taken too.
+    /// An injected fault: late markers of completed transactions are accepted too.
     pub(crate) takes_any_marker: bool,
 }
 
@@ -41,7 +41,8 @@ impl Partition {
         }
     }
 
-    /// What a batch must present: nothing, if the transaction is known here.
+    /// Starts a verification and returns its guard, or `None` if the transaction is already open on
+    /// this partition.
     pub(crate) fn guard(
         &mut self,
         producer: ProducerKey,
@@ -52,7 +53,7 @@ impl Partition {
         self.states.start_verification(producer.id, sequence, producer.epoch, bump, now)
     }
 
-    /// Writes one record. Returns whether it was taken.
+    /// Appends one record. Returns whether it was accepted.
     pub(crate) fn append(
         &mut self,
         producer: ProducerKey,

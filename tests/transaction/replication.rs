@@ -1,4 +1,4 @@
-//! Nothing depends on a record that is appended but not committed; elections in any order.
+//! No response or marker depends on an uncommitted record, and elections may arrive in any order.
 
 use crate::host::{DONE, Host};
 use kafka_coordination::transaction::{ProducerKey, TransactionState};

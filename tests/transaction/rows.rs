@@ -1,4 +1,4 @@
-//! Entries as hosts with rows of their own store them.
+//! The `serde` format of `TransactionEntry`, for hosts that store entries in their own database.
 
 use crate::stored::stays_readable;
 use kafka_coordination::transaction::{TransactionEntry, TransactionState};
@@ -26,7 +26,7 @@ fn a_stored_entry_stays_readable() {
     }
 }
 
-/// Partitions are looked up by their order.
+/// Lookups rely on the partitions being sorted.
 #[test]
 fn partitions_are_in_order_once_they_are_read() {
     let (orders, users) =

@@ -1,5 +1,5 @@
-//! Producers, the coordinator of their transactions, its log and the partitions that they write to;
-//! and whatever can fail between them.
+//! A simulation of producers, their transaction coordinator, its log and the data partitions, with
+//! failures between all of them.
 
 use crate::partition::Partition;
 use kafka_coordination::Clock as _;
@@ -16,13 +16,13 @@ use kafka_coordination::{
 use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroU32;
 
-/// A fault that the checks have to find.
+/// An injected bug that the checks have to detect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Fault {
     None,
     /// The host treats a partition without a leader as deleted (KAFKA-20734).
     LeaderlessIsDeleted,
-    /// Partitions take a late marker, which then ends the producer's next transaction.
+    /// Partitions accept a late marker, which then ends the producer's next transaction.
     LateMarkers,
     /// The host loses the result of a transaction's last record.
     LostCompletion,
@@ -35,17 +35,17 @@ type LogRecord = (Vec<u8>, Option<Vec<u8>>);
 const PARTITIONS: usize = 3;
 const IDS: [&str; 2] = ["a", "b"];
 
-/// A producer with a transactional id. Several may have the same one; the last that starts fences
-/// the others.
+/// A transactional producer. Several may share a transactional id; the last that starts fences the
+/// others.
 struct Client {
     id: &'static str,
     producer: Option<ProducerKey>,
-    /// Its open transaction, as it sees it.
+    /// The index of the transaction that the client considers open.
     transaction: Option<usize>,
     /// The partitions that it has added, below transaction version 2.
     added: BTreeSet<usize>,
     sequences: BTreeMap<(ProducerKey, usize), i32>,
-    /// It is ending the transaction, and retries until it gets a response.
+    /// Whether to commit or abort, while the client retries `EndTxn` until it succeeds.
     ending: Option<bool>,
     is_waiting: bool,
 }
@@ -53,7 +53,7 @@ struct Client {
 /// A transaction as its client sees it.
 #[derive(Debug, Default)]
 pub(crate) struct Attempt {
-    /// How many records were taken, by partition.
+    /// The number of accepted records, by partition.
     records: BTreeMap<usize, usize>,
     /// The outcome that the client has received.
     promised: Option<bool>,
@@ -95,7 +95,7 @@ pub(crate) struct World {
     client_request: BTreeMap<u64, (usize, ClientRequest)>,
     requests: u64,
     pub(crate) attempts: Vec<Attempt>,
-    /// The producers that `InitProducerId` has returned, by id.
+    /// The producers that `InitProducerId` has returned, by transactional id.
     initialised: BTreeMap<&'static str, Vec<ProducerKey>>,
     is_healthy: bool,
 }
@@ -228,7 +228,7 @@ impl World {
         }
     }
 
-    /// Another coordinator takes over: it knows what is in the log.
+    /// Fails over to a new coordinator, which loads the log.
     fn move_coordinator(&mut self) {
         self.coordinator.close();
         self.collect();
@@ -240,7 +240,7 @@ impl World {
         self.call(TransactionCoordinator::loaded);
     }
 
-    /// A client does what comes next.
+    /// Runs the next action of a client.
     fn act(&mut self, client: usize) {
         let Client { id, producer, transaction, ending, is_waiting, .. } = self.clients[client];
         if is_waiting {
@@ -395,8 +395,8 @@ impl World {
         }
     }
 
-    /// TX-4 to TX-6: a client that starts gets a producer that no other had, and that fences all
-    /// before it.
+    /// TX-4 to TX-6: a new client gets a producer id and epoch that no other client had, which
+    /// fence all earlier clients.
     fn initialised(&mut self, client_index: usize, producer: ProducerKey) {
         assert!(producer.epoch < i16::MAX, "{producer:?} can never end a transaction");
         let id = self.clients[client_index].id;
@@ -423,12 +423,12 @@ impl World {
                 } else if self.fault == Fault::LeaderlessIsDeleted {
                     MarkOutcome::Deleted
                 } else {
-                    // It waits until there is one.
+                    // The marker waits until the partition has a leader.
                     self.tasks.push(Task::Mark { epoch, mark, marker, partition });
                     return;
                 };
-                // The response, or the network, may repeat it. Below version 2 nothing
-                // distinguishes a late marker from the next one.
+                // A retry or the network may duplicate the marker. Only from transaction version 2
+                // on can a late marker be told from the next transaction's marker.
                 if self.version.raises_epoch() && self.one_in(8) {
                     self.tasks.push(Task::Mark { epoch, mark, marker, partition });
                 }
@@ -441,7 +441,7 @@ impl World {
         }
     }
 
-    /// A write ends: in the log or not, and the result may not show which.
+    /// Completes a write. After an error, the records may or may not be in the log.
     fn append(&mut self, epoch: i32, write: WriteId, records: Vec<LogRecord>) {
         if epoch != self.epoch {
             return;
@@ -452,7 +452,7 @@ impl World {
             2 if !self.is_healthy => (false, Err(ErrorCode::MessageTooLarge)),
             _ => (true, Ok(())),
         };
-        // Byte 16 of a value is its state: 4 and 5 are complete.
+        // Byte 16 of a value is its state: 4 is `CompleteCommit` and 5 is `CompleteAbort`.
         let is_completion = records
             .iter()
             .any(|(_, value)| value.as_ref().is_some_and(|value| matches!(value[16], 4 | 5)));
@@ -465,7 +465,8 @@ impl World {
         self.call(|coordinator, env| coordinator.appended(write, result, env));
     }
 
-    /// Nothing fails any more, and clients stop: every transaction comes to its end (TX-15).
+    /// Stops fault injection and client requests, and checks that every transaction completes
+    /// (TX-15).
     pub(crate) fn heal(&mut self) {
         self.is_healthy = true;
         for partition in &mut self.partitions {

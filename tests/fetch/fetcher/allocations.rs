@@ -1,4 +1,4 @@
-//! What a fetcher allocates: nothing in a steady state.
+//! Allocations of a fetcher: none in a steady state.
 
 use crate::allocations::allocations;
 use kafka_coordination::fetch::{
@@ -22,7 +22,7 @@ fn request(partition: i32, fetch_offset: i64) -> PartitionRequest {
     }
 }
 
-/// Reads all contents of a plan.
+/// Iterates over all contents of a plan. Returns the number of items.
 fn read(plan: FetchPlan<'_>) -> usize {
     let topics = plan.topics(VERSION).map(|topic| topic.partitions.len());
     let forgotten = plan.forgotten(VERSION).map(|topic| topic.partitions.count());
@@ -32,7 +32,8 @@ fn read(plan: FetchPlan<'_>) -> usize {
         + plan.topic_names().count()
 }
 
-/// One round: the partition list, the plan, and a response with the given partitions.
+/// Runs one round: builds a request, reads its plan, and handles a response with the given
+/// partitions.
 fn round(
     session: &mut FetcherSession,
     requested_partitions: impl Iterator<Item = (&'static str, PartitionRequest)>,
@@ -109,8 +110,8 @@ fn partitions_that_come_and_go_in_any_order_allocate_nothing() {
     let (mut session, _) = opened();
     let mut rounds = |shifts: core::ops::Range<i64>| {
         for shift in shifts {
-            // A window of two thirds that moves, so that a third comes, a third goes and the order
-            // differs.
+            // A sliding window over two thirds of the partitions: each round adds a third, removes
+            // a third and changes the order.
             let shift = usize::try_from(shift * 10).unwrap_or_default() % 30;
             let requested_partitions = all().chain(all()).skip(shift).take(20);
             let requested_partitions =

@@ -6,7 +6,7 @@ use kafka_coordination::fetch::{
 };
 use kafka_coordination::{ErrorCode, TopicId};
 
-/// Two ids and none.
+/// Two topic ids, and the zero id for a topic without an id.
 pub(crate) const X: TopicId = TopicId::from_u128(0x1111);
 pub(crate) const Y: TopicId = TopicId::from_u128(0x2222);
 pub(crate) const NO_ID: TopicId = TopicId::ZERO;
@@ -14,7 +14,7 @@ pub(crate) const NO_ID: TopicId = TopicId::ZERO;
 /// A partition: topic id, topic name, index.
 pub(crate) type Key = (TopicId, String, i32);
 
-/// The fetch parameters of a partition.
+/// A requested partition: topic id, topic name, index, fetch parameters.
 pub(crate) type RequestedSession<'a> = (TopicId, &'a str, i32, FetchParams);
 
 pub(crate) fn key(id: TopicId, topic: &str, partition: i32) -> Key {
@@ -45,7 +45,7 @@ pub(crate) fn metadata(session_id: i32, epoch: i32) -> FetchMetadata {
     FetchMetadata { session_id, epoch }
 }
 
-/// Handles a response without error that names these partitions.
+/// Handles a successful response that contains these partitions.
 pub(crate) fn handle(
     session: &mut FetcherSession,
     version: i16,
@@ -56,7 +56,7 @@ pub(crate) fn handle(
     handle_head(session, head, partitions)
 }
 
-/// Handles a response; below version 13 it carries names, from there on ids.
+/// Handles a response. It has topic names below version 13, and topic ids from version 13 on.
 pub(crate) fn handle_head(
     session: &mut FetcherSession,
     head: ResponseHead,

@@ -1,15 +1,15 @@
-//! The rules of the fetcher's side, written down plainly: lists and maps, nothing remembered that
-//! can be computed.
+//! A reference model of the fetcher's side (Kafka's `FetchSessionHandler`): plain lists and maps,
+//! without derived state.
 
 use crate::fetcher::fixture::{Key, NO_ID, metadata};
 use kafka_coordination::fetch::{FetchMetadata, FetchParams, LeakedSession};
 use kafka_coordination::{ErrorCode, TopicId};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// A partition as the fetcher's map is keyed.
+/// The key of a session partition: topic name and partition index.
 type NameKey = (String, i32);
 
-/// The fetch parameters of a partition.
+/// The topic id and the fetch parameters of a partition.
 type PartitionData = (TopicId, FetchParams);
 
 /// The fetcher's side of a session.
@@ -21,7 +21,7 @@ pub(crate) struct Model {
     pub(crate) leaked_session: LeakedSession,
 }
 
-/// What a build gives.
+/// The result of `build`: Kafka's `FetchRequestData`.
 #[derive(Debug, Default, PartialEq)]
 pub(crate) struct Plan {
     pub(crate) send: Vec<(Key, FetchParams)>,

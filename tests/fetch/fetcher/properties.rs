@@ -13,19 +13,19 @@ use std::collections::BTreeMap;
 
 #[derive(Clone, Debug)]
 enum Operation {
-    /// A partition list, added one by one, built.
+    /// Builds a request, adding one partition at a time.
     Build(Vec<(Key, FetchParams)>),
-    /// A partition list, added a topic at a time, built.
+    /// Builds a request, adding one topic at a time.
     BuildByTopic(Vec<(TopicId, String, Vec<i32>)>),
-    /// The partition list before, once more, in another order or with a small change.
+    /// Builds the previous request again, in another order or with a small change.
     Repeat {
         rotation: usize,
         altered: usize,
         dropped: usize,
     },
-    /// A partition list that is dropped.
+    /// Fills a request builder and drops it.
     Abandon(Vec<(Key, FetchParams)>),
-    /// A response that lists just these.
+    /// A response with exactly these topics.
     Respond {
         version: i16,
         error: ErrorCode,
@@ -205,7 +205,7 @@ impl Pair {
         assert_eq!(verdict.is_processable(), expected, "{verdict:?}");
     }
 
-    /// Everything that a session shows.
+    /// Compares all observable state of the session with the model.
     fn compare(&self) {
         let (session, model) = (&self.session, &self.model);
         assert_eq!(session.next_metadata(), model.next);
@@ -236,7 +236,7 @@ impl Pair {
     }
 }
 
-/// The contents of a plan, also through its topic lists.
+/// Returns the contents of a plan, and checks that its per-topic lists agree with them.
 fn read(plan: FetchPlan<'_>) -> Plan {
     let send: Vec<_> = plan
         .to_send()

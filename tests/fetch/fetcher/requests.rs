@@ -4,7 +4,7 @@ use crate::fetcher::fixture::{Key, NO_ID, X, Y, at, handle, key, plan};
 use kafka_coordination::TopicId;
 use kafka_coordination::fetch::{FetchParams, FetchPlan, FetcherSession, ResponseVerdict};
 
-/// A topic element: id, name, partitions.
+/// An element of a request's topic array: topic id, name, partitions.
 type Element = (TopicId, String, Vec<i32>);
 
 fn element(id: TopicId, name: &str, partitions: &[i32]) -> Element {
@@ -43,7 +43,8 @@ fn to_replace_with_different_versions() {
     let plan = plan(&mut session, &[(Y, "foo", 0, at(0))]);
     for version in 7..=18 {
         assert_eq!(topics(plan, version), [element(Y, "foo", &[0])], "version {version}");
-        // Below version 13 what is replaced has the key of what is sent.
+        // Below version 13 a replaced partition is not forgotten: it has the same name as its
+        // replacement.
         let partitions: &[i32] = if version < 13 { &[1] } else { &[1, 0] };
         assert_eq!(forgotten(plan, version), [element(X, "foo", partitions)], "version {version}");
     }

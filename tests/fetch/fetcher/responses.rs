@@ -1,4 +1,4 @@
-//! What a response means for the session: the table in the docs of the fetcher's side.
+//! The effect of each response on the session, as in the table in the fetcher's docs.
 
 use crate::fetcher::fixture::{Key, X, Y, at, handle_head, key, metadata, plan};
 use kafka_coordination::ErrorCode;
@@ -10,7 +10,7 @@ use kafka_coordination::fetch::{
 const HEAD: ResponseHead =
     ResponseHead { version: 13, error: ErrorCode::None, session_id: 5, throttle_time_ms: 0 };
 
-/// A fetcher that has asked for foo-0 and foo-1: in a session, or with a full request.
+/// A fetcher with a request for foo-0 and foo-1 in flight, incremental or full.
 fn in_flight(is_incremental: bool) -> (FetcherSession, [Key; 2]) {
     let all = [key(X, "foo", 0), key(X, "foo", 1)];
     let requested_partitions = [(X, "foo", 0, at(0)), (X, "foo", 1, at(0))];
@@ -29,8 +29,8 @@ fn each_response_has_its_verdict_and_its_next_request() {
     let (gone, stale) = (ErrorCode::FetchSessionIdNotFound, ErrorCode::InvalidFetchSessionEpoch);
     let without_session = ResponseHead { session_id: 0, ..HEAD };
     let throttled = ResponseHead { throttle_time_ms: 9, ..without_session };
-    // Whether the request was incremental, the response, how many partitions it carries, the
-    // verdict, what follows.
+    // Whether the request was incremental, the response, its partition count, the verdict, and the
+    // metadata of the next request.
     for (is_incremental, head, carried, verdict, next) in [
         (false, failed(gone), 0, ResponseVerdict::Failed(gone), FetchMetadata::INITIAL),
         (true, failed(gone), 0, ResponseVerdict::Failed(gone), FetchMetadata::INITIAL),
@@ -97,7 +97,7 @@ fn stats_count_each_kind_of_response() {
     let without_session = ResponseHead { session_id: 0, ..HEAD };
     let throttled = ResponseHead { throttle_time_ms: 9, ..without_session };
     let evicted = ResponseHead { error: ErrorCode::FetchSessionIdNotFound, ..without_session };
-    // Each row is a response, how many partitions it carries, and how often it is received.
+    // Each row is a response, its partition count, and how often it is received.
     let responses =
         [(HEAD, 1, 2), (evicted, 0, 3), (throttled, 0, 4), (without_session, 2, 5), (HEAD, 1, 6)];
     for (head, carried, times) in responses {

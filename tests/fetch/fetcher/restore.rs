@@ -59,10 +59,10 @@ fn valid_states_are_imported() {
     for next in
         [metadata(0, 0), metadata(0, -1), metadata(-7, 0), metadata(5, -1), metadata(5, i32::MAX)]
     {
-        // Without the use of ids no id is known, whether partitions have them or not.
+        // A session that does not use topic ids has no id-to-name map, even if partitions have ids.
         let partitions = [(X, "foo", 0), (NO_ID, "foo", 1)];
         assert_eq!(restore(next, &partitions, &[]).map(|it| it.next_metadata()), Ok(next));
-        // Two names may share an id, of which the first counts.
+        // Two topic names may share an id. The map holds only one of them.
         let partitions = [(X, "foo", 0), (X, "bar", 0)];
         assert_eq!(
             restore(next, &partitions, &[(X, "bar")]).map(|it| it.next_metadata()),

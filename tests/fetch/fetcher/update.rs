@@ -1,4 +1,4 @@
-//! The incremental round, compared with a builder that gets every partition.
+//! `FetcherSession::update`, compared with a request builder that gets every partition.
 
 use kafka_coordination::fetch::{
     AnsweredTopic, FetchParams, FetchPlan, FetcherSession, PartitionRequest, ResponseHead,
@@ -9,7 +9,7 @@ use proptest::collection::vec;
 use proptest::prelude::*;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// What a plan contains, regardless of order.
+/// Returns the contents of a plan, regardless of order.
 fn contents(plan: FetchPlan<'_>) -> impl PartialEq + core::fmt::Debug + use<> {
     fn set<T: core::fmt::Debug>(items: impl Iterator<Item = T>) -> (usize, BTreeSet<String>) {
         let items: Vec<_> = items.map(|item| format!("{item:?}")).collect();
@@ -38,7 +38,7 @@ proptest! {
         for (edits, outcome) in rounds {
             let (mut removed, mut changed) = (Vec::new(), Vec::new());
             for (topic, partition, variant, offset) in edits {
-                // Mostly the topic's first id; sometimes none, or that of a recreated topic.
+                // Mostly the topic's original id; sometimes no id, or the id of a recreated topic.
                 let id = [0, 10 + topic].get(usize::from(variant)).copied().unwrap_or(1 + topic);
                 let (id, topic) = (TopicId::from_u128(id as u128), &names[topic]);
                 if offset == 0 {

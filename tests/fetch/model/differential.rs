@@ -1,4 +1,4 @@
-//! A model that does what a cache did, and is compared with it.
+//! Differential testing: replays each step of a cache on the reference model, and compares them.
 
 use crate::model::driver::{Finished, Step, StepOutcome, View, Visited, run};
 use crate::model::operation::TimedOperation;
@@ -12,7 +12,7 @@ use proptest::prelude::*;
 use proptest::test_runner::TestCaseResult;
 use std::collections::BTreeMap;
 
-/// A model beside a cache.
+/// The reference model, and its open contexts by context id.
 pub(crate) struct Differential {
     pub(crate) model: Model,
     contexts: BTreeMap<usize, Context>,
@@ -23,7 +23,7 @@ impl Differential {
         Self { model: Model::new(setup), contexts: BTreeMap::new() }
     }
 
-    /// Does what the cache did, and compares.
+    /// Replays a step of the cache on the model, and compares the results.
     pub(crate) fn follow(&mut self, step: &Step) -> TestCaseResult {
         let now = step.now.as_millis();
         match &step.did {
@@ -103,7 +103,7 @@ pub(crate) fn follow(setup: &Setup, operations: &[TimedOperation]) -> TestCaseRe
     run(setup, ChangeTracking::Off, operations, |_, step| differential.follow(step))
 }
 
-/// An exported cache less what only change tracking uses.
+/// Returns the exported sessions, with the change tracking fields reset.
 fn plain(view: &View) -> Vec<SessionState> {
     let mut sessions = view.state.sessions.clone();
     for session in &mut sessions {

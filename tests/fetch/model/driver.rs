@@ -15,10 +15,10 @@ use kafka_coordination::{ErrorCode, Monotonic};
 use proptest::test_runner::TestCaseResult;
 use rand_pcg::Pcg64Mcg;
 
-/// How many contexts may be open at a time.
+/// The maximum number of open contexts.
 const CONTEXTS: usize = 5;
 
-/// A partition as a visit shows it.
+/// A partition as `FetchCache::visit` yields it.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Visited {
     pub(crate) key: Key,
@@ -26,7 +26,7 @@ pub(crate) struct Visited {
     pub(crate) params: FetchParams,
 }
 
-/// What a cache remembers and counts.
+/// A snapshot of a cache: its exported state and its stats.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct View {
     pub(crate) state: CacheState,
@@ -46,7 +46,7 @@ impl View {
 /// A request that was accepted or refused.
 #[derive(Clone, Debug)]
 pub(crate) struct Begun {
-    /// The context's number, which no other one has.
+    /// The unique id of the context.
     pub(crate) context: usize,
     pub(crate) request: Request,
     pub(crate) kind: ContextKind,
@@ -68,7 +68,7 @@ pub(crate) struct Finished {
     /// The results of two calls of `response_size`, and whether they changed anything.
     pub(crate) sizes: [u64; 2],
     pub(crate) sizing_changed: bool,
-    /// Whether the reads came back as they were, but for the mark on those that are included.
+    /// Whether `finish` left the reads unchanged, except for their `is_included` flag.
     pub(crate) reads_kept: bool,
     pub(crate) answer: FetchAnswer,
 }
@@ -85,7 +85,7 @@ pub(crate) enum StepOutcome {
     Marked,
 }
 
-/// One step, with what the cache was before and after it.
+/// One step, with snapshots of the cache before and after it.
 #[derive(Clone, Debug)]
 pub(crate) struct Step {
     pub(crate) now: Monotonic,
@@ -109,11 +109,11 @@ pub(crate) struct Driver {
     open: Vec<Open>,
     contexts: usize,
     ever: Vec<i32>,
-    /// What the cache was after the last step.
+    /// The snapshot after the last step.
     last: View,
 }
 
-/// The configuration that a setup stands for.
+/// Returns the cache config for a setup.
 pub(crate) fn config(setup: &Setup, tracking: ChangeTracking) -> CacheConfig {
     CacheConfig::default()
         .with_shards(setup.shards)
@@ -127,7 +127,7 @@ pub(crate) fn config(setup: &Setup, tracking: ChangeTracking) -> CacheConfig {
         .with_change_tracking(tracking)
 }
 
-/// Runs the operations; each step is shown to `look` when it is done.
+/// Runs the operations, and calls `check` after each step.
 pub(crate) fn run(
     setup: &Setup,
     tracking: ChangeTracking,
@@ -304,7 +304,7 @@ impl Driver {
         if plan.is_repeated && !readings.is_empty() {
             readings.push(readings[0].clone());
         }
-        // A partition that is no longer there has no slot and cannot be passed in.
+        // A partition that has left the session has no slot and cannot be passed in.
         let slot = |key: &Key| self.cache.slots(&context).find(key.id, &key.name, key.partition);
         let slots: Vec<_> = readings.iter().map(|(key, _)| slot(key)).collect();
         let (readings, mut reads): (Vec<_>, Vec<PartitionRead>) = readings
@@ -351,7 +351,8 @@ impl Driver {
         StepOutcome::Dropped(self.open.remove(at).number)
     }
 
-    /// Not while contexts are open: their epochs would come back.
+    /// Sets a session's epoch to `i32::MAX - off`. Skipped while contexts are open, because their
+    /// epochs could become current again.
     fn set_epoch(&mut self, at: u8, off: i32) -> Option<StepOutcome> {
         if !self.open.is_empty() {
             return None;
@@ -363,7 +364,7 @@ impl Driver {
     }
 }
 
-/// What a context has to read.
+/// Returns the partitions that a context has to read.
 pub(crate) fn visit(cache: &mut FetchCache, context: &FetchContext) -> Vec<Visited> {
     let visited = cache.visit(context).map(|it| Visited {
         key: Key {
@@ -378,7 +379,7 @@ pub(crate) fn visit(cache: &mut FetchCache, context: &FetchContext) -> Vec<Visit
 }
 
 impl ReadsPlan {
-    /// What is read of each of the partitions.
+    /// Returns the read results for the visited partitions.
     pub(crate) fn readings_of(&self, visited: &[Visited]) -> Vec<(Key, Reading)> {
         let mut readings: Vec<_> = visited
             .iter()

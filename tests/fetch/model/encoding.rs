@@ -1,9 +1,9 @@
-//! A plain encoder of fetch responses, to hold sizes against.
+//! A reference encoder of fetch responses, to check `response_size` against.
 
 use crate::model::reading::Reading;
 use kafka_coordination::TopicId;
 
-/// A partition of a response: its topic's id and name, its index and what was read.
+/// A partition of a response: topic id, topic name, partition index and read result.
 pub(crate) type Carried<'a> = (TopicId, Option<&'a str>, i32, &'a Reading);
 
 /// The body of a response without node endpoints.
@@ -69,7 +69,7 @@ impl Body {
         self.put(string.as_bytes());
     }
 
-    /// Tagged fields, of which every struct has a list from the flexible versions on.
+    /// Writes the tagged fields, which end every struct in flexible versions.
     fn tags(&mut self, fields: &[(usize, Vec<u8>)]) {
         if self.is_flexible {
             self.varint(fields.len());
@@ -100,7 +100,7 @@ impl Body {
         self.count(reading.records as usize);
         self.bytes.extend((0..reading.records).map(|_| 0));
         let mut fields = Vec::new();
-        // Each of them is a struct of its own, with an empty list of tags at its end.
+        // Each tagged field is a struct, which ends with its own empty list of tagged fields.
         if reading.has_diverging_epoch {
             fields.push((0, vec![0; 4 + 8 + 1]));
         }

@@ -1,9 +1,9 @@
-//! What the properties compare a cache with.
+//! The models that the properties compare a cache with.
 //!
 //! - [`reference`]: a plain model of a cache. [`differential`] runs the same operations on it and
 //!   compares.
-//! - [`tracking`]: a cache with change tracking beside one that visits everything, on one simulated
-//!   broker.
+//! - [`tracking`]: a cache with change tracking and a cache that visits all partitions, on one
+//!   simulated broker.
 //!
 //! [`driver`] makes random [operations](operation) concrete and runs them.
 

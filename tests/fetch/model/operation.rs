@@ -1,4 +1,5 @@
-//! What fetchers and hosts do, as plans that are made concrete when their turn comes.
+//! Random operations of fetchers and hosts, as plans that the driver resolves against the current
+//! state.
 
 use crate::model::reading::Reading;
 use crate::model::reference::{Limits, Setup};
@@ -10,23 +11,23 @@ use proptest::option;
 use proptest::prelude::*;
 use proptest::sample::select;
 
-/// Which session a request names.
+/// The session id of a request.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum SessionPlan {
-    /// None.
+    /// No session.
     Zero,
-    /// One of those that live.
+    /// The id of a session in the cache.
     Live(u8),
-    /// One of those that have lived.
+    /// The id of any session created so far, even a removed one.
     Ever(u8),
-    /// An id that a hostile client made up.
+    /// An arbitrary id from a hostile client.
     MadeUp(i32),
 }
 
-/// Which epoch a request carries.
+/// The session epoch of a request.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum EpochPlan {
-    /// The one that the session expects.
+    /// The epoch that the session expects.
     Expected,
     Final,
     Initial,
@@ -35,15 +36,16 @@ pub(crate) enum EpochPlan {
     MadeUp(i32),
 }
 
-/// Which version a request has.
+/// The API version of a request.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum VersionPlan {
-    /// One of those that name topics as the session does.
+    /// A version that uses topic ids if and only if the session does.
     Fitting(u8),
     Any(i16),
 }
 
-/// A topic and a partition, by their numbers; by id the second number counts, by name the first.
+/// The index of a topic name, the index of a topic id, and a partition. The request version decides
+/// whether the name or the id is used.
 pub(crate) type KeyPlan = (u8, u8, i32);
 
 /// A request.
@@ -64,14 +66,14 @@ pub(crate) struct RequestPlan {
 /// How the reads of a visit are reported.
 #[derive(Clone, Debug)]
 pub(crate) struct ReadsPlan {
-    /// The readings, dealt out to the partitions in turn.
+    /// The read results, assigned to the partitions round-robin.
     pub(crate) readings: Vec<Reading>,
     /// A bit for each partition that is left out.
     pub(crate) omitted: u16,
-    /// Partitions in error come last, as Kafka has them.
+    /// Partitions with errors come last, as in Kafka.
     pub(crate) errors_last: bool,
     pub(crate) is_reversed: bool,
-    /// The first is passed in a second time.
+    /// The first read is passed in twice.
     pub(crate) is_repeated: bool,
 }
 
@@ -79,7 +81,7 @@ pub(crate) struct ReadsPlan {
 #[derive(Clone, Debug)]
 pub(crate) enum Operation {
     Begin(RequestPlan),
-    /// A context that is open is visited again.
+    /// Visits an open context again.
     Visit(u8),
     Finish(u8, ReadsPlan),
     Throttle(u8, i32),
@@ -92,7 +94,7 @@ pub(crate) enum Operation {
     MarkAll,
 }
 
-/// What happens, and by how many milliseconds the clock moves before.
+/// An operation, and the milliseconds by which the clock moves before it.
 pub(crate) type TimedOperation = (i64, Operation);
 
 pub(crate) fn operations(length: usize) -> impl Strategy<Value = Vec<TimedOperation>> {
@@ -107,7 +109,7 @@ fn clock() -> impl Strategy<Value = i64> {
     prop_oneof![
         80 => Just(0),
         80 => 1..60_i64,
-        // So that sums come to the eviction threshold, and to one more.
+        // Values whose sums hit the eviction threshold exactly, or exceed it by one.
         60 => select(&[1, 25, 50, 100, 101]),
         20 => 60..250_i64,
         20 => -120..0_i64,
@@ -193,12 +195,12 @@ fn request() -> impl Strategy<Value = RequestPlan> {
     )
 }
 
-/// One of few.
+/// A key of one of a few topics, so that keys collide.
 fn key() -> impl Strategy<Value = KeyPlan> {
     (0..3_u8, 0..4_u8, partition())
 }
 
-/// One of all that there are, for lists that fill a session and empty it.
+/// A key of any topic, for lists that fill or empty a session.
 fn any_key() -> impl Strategy<Value = KeyPlan> {
     (0..12_u8, 0..13_u8, partition())
 }
@@ -275,7 +277,7 @@ fn reading() -> impl Strategy<Value = Reading> {
     })
 }
 
-/// A cache that is small enough to be full.
+/// A cache config that is small enough for the cache to fill up.
 pub(crate) fn setup() -> impl Strategy<Value = Setup> {
     let shards = prop_oneof![4 => Just(1_u32), 2 => Just(2), 1 => Just(8)];
     let first_shard = prop_oneof![3 => Just(0), 1 => Just(i32::MAX), 1 => Just(i32::MIN + 1)];
@@ -286,7 +288,7 @@ pub(crate) fn setup() -> impl Strategy<Value = Setup> {
     (shards, prop_oneof![1 => Just(0_u32), 9 => 1..4_u32, 1 => Just(8)], first_shard, limits)
         .prop_map(|(shards, slots, first_shard, limits)| Setup {
             shards,
-            // Not all of them a multiple of the shards.
+            // The slot count is not always a multiple of the shard count.
             slots: slots * shards + slots % shards,
             eviction_ms: 100,
             first_shard,

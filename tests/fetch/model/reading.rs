@@ -1,4 +1,4 @@
-//! What a read of a partition found.
+//! The result of reading a partition.
 
 use kafka_coordination::ErrorCode;
 use kafka_coordination::fetch::{PartitionRead, Slot};
@@ -18,7 +18,7 @@ pub(crate) struct Reading {
 }
 
 impl Reading {
-    /// Nothing but two offsets.
+    /// A successful read without records.
     pub(crate) const fn of(high_watermark: i64, log_start: i64) -> Self {
         Self {
             error: ErrorCode::None,
@@ -38,7 +38,7 @@ impl Reading {
         Self { error, ..Self::of(-1, -1) }
     }
 
-    /// Whether each response repeats it, whatever was reported before.
+    /// Whether every response includes this result, whatever was reported before.
     pub(crate) fn is_repeated(&self) -> bool {
         self.records > 0
             || self.error != ErrorCode::None
@@ -46,7 +46,7 @@ impl Reading {
             || self.has_diverging_epoch
     }
 
-    /// As a host hands it in.
+    /// Converts to the `PartitionRead` that a host passes in for `slot`.
     pub(crate) fn at(&self, slot: Slot) -> PartitionRead {
         let mut read = PartitionRead::new(slot, self.high_watermark, self.log_start)
             .with_error(self.error)

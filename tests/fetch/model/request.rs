@@ -1,4 +1,4 @@
-//! A fetch request that owns what it lists.
+//! An owned fetch request.
 
 use crate::model::universe::{NameMap, look_up};
 use kafka_coordination::fetch::{
@@ -8,7 +8,7 @@ use kafka_coordination::fetch::{
 use kafka_coordination::metadata::TopicNames;
 use kafka_coordination::{Monotonic, TopicId};
 
-/// A partition as requests name it: by id or by name, whichever the version uses.
+/// A partition in a request. The version decides whether the topic id or the name identifies it.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Key {
     pub(crate) id: TopicId,
@@ -17,7 +17,7 @@ pub(crate) struct Key {
 }
 
 impl Key {
-    /// Whether both name one partition of a session by id, or by name.
+    /// Whether both keys identify the same partition, by topic id or by topic name.
     pub(crate) fn is_same(&self, other: &Self, uses_topic_ids: bool) -> bool {
         let is_same_topic =
             if uses_topic_ids { self.id == other.id } else { self.name == other.name };
@@ -25,7 +25,7 @@ impl Key {
     }
 }
 
-/// A fetch request, and what the metadata knew of topic ids when it came.
+/// A fetch request, and the topic names that the metadata had when it arrived.
 #[derive(Clone, Debug)]
 pub(crate) struct Request {
     pub(crate) version: i16,
@@ -43,12 +43,12 @@ impl Request {
         self.version >= 13
     }
 
-    /// Gives it to a cache. Adjacent partitions of a topic share an element, as on the wire.
+    /// Passes the request to a cache. Adjacent partitions of a topic are grouped, as on the wire.
     pub(crate) fn begin(&self, cache: &mut FetchCache, now: Monotonic) -> FetchContext {
         self.begin_with(cache, &|id| look_up(self.names, id), now)
     }
 
-    /// The same, with names from elsewhere.
+    /// Like `begin`, but resolves topic ids with `names`.
     pub(crate) fn begin_with(
         &self,
         cache: &mut FetchCache,

@@ -20,7 +20,7 @@ fn is_stale(session: &SessionState, now: Monotonic) -> bool {
     now.millis_since(session.last_used) > EVICTION_MS
 }
 
-/// A request that names a session and nothing else.
+/// An incremental request for a session, without partitions.
 fn bare(session: &SessionState, epoch: i32) -> Request {
     Request {
         version: if session.uses_topic_ids { 13 } else { 12 },
@@ -37,8 +37,8 @@ fn bare(session: &SessionState, epoch: i32) -> Request {
 proptest! {
     #![proptest_config(cases(40))]
 
-    /// The sorted maps themselves are the model's: it evicts as the cache does, and these are the
-    /// maps by which it does.
+    /// The sorted maps that are checked here are the model's. The differential comparison shows
+    /// that the cache evicts the same sessions.
     #[test]
     fn fs_01_sessions_are_in_the_maps_that_they_belong_to(
         setup in setup(),
@@ -112,7 +112,7 @@ fn fs_04_every_live_id_is_found_and_no_two_are_equal() {
             let mut ids = BTreeSet::new();
             for session in &step.after.state.sessions {
                 prop_assert!(session.id > 0 && ids.insert(session.id));
-                // An epoch that it does not expect, so that looking changes nothing.
+                // An unexpected epoch, so that the lookup changes nothing.
                 let request = bare(session, session.epoch.wrapping_add(1).max(2));
                 let request = if request.metadata.epoch == session.epoch {
                     bare(session, i32::MIN)

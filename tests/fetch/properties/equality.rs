@@ -1,4 +1,4 @@
-//! The cache and its model do the same, step by step.
+//! The cache and its reference model agree after each step.
 
 use crate::model::differential::{counts_of, follow};
 use crate::model::driver::run;
@@ -18,7 +18,7 @@ proptest! {
     }
 }
 
-/// Without this, equality could be that of two caches in which nothing ever happens.
+/// Without this, the cache and the model could agree only because nothing happens in either.
 #[test]
 fn the_operations_reach_every_outcome() {
     const LISTS: usize = 1000;

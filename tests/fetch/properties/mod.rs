@@ -1,37 +1,39 @@
 //! The invariants of fetch sessions, over random operations. A test has the number of its
 //! invariant. They check what the cache returns and exports, not what the model does.
 //!
-//! - **FS-1** A shard has at most as many sessions as slots; while it keeps the eviction orders,
-//!   each session is in the order by last use and in the orders by priority that it belongs to;
-//!   cached partitions add up.
-//! - **FS-2** What the orders hold of a session is what the session holds.
+//! - **FS-1** A shard has at most as many sessions as slots. While it maintains the eviction
+//!   orders, each session is in the order by last use and in the priority orders that apply to it.
+//!   The cached partition count is the sum of the session sizes.
+//! - **FS-2** The eviction keys of a session match the session's current state.
 //! - **FS-3** A session's cached size is the number of its partitions when it was last used.
 //! - **FS-4** Every live id is in its shard's range, is found, and is unique and positive.
-//! - **FS-5** A consumer's session never displaces a follower's that is not stale.
-//! - **FS-6** A creation removes at most one session; a refused one none.
-//! - **FS-7** Evictions count the creations that removed a session; closing is none.
-//! - **FS-8** No session is empty once a request of it was accepted; epochs are 1 to 2147483647.
-//! - **FS-9** An accepted request, replayed, gets error 71 and changes nothing.
-//! - **FS-10** A request that gets 70, 71 or 106 changes nothing.
-//! - **FS-11** A request leaves its session with what it had and what was listed, without what was
-//!   forgotten; what was there keeps its order, what is new follows in the order of the request.
-//! - **FS-12** A name is learnt once and never changes.
-//! - **FS-13** In a session by name every id is zero and every partition has a name.
-//! - **FS-14** The size is that of the encoded response; querying it changes nothing.
-//! - **FS-15** With the same reads again, the response includes what has records, an error, a
-//!   preferred replica or a diverging epoch.
-//! - **FS-16** What an incremental response includes is in the order of the reads.
-//! - **FS-17** What is left out has no records, no error, and nothing that was not reported.
-//! - **FS-18** The first response of a partition after an error is carried.
-//! - **FS-19** What returned records moves to the end in the order of the reads, nothing else
-//!   moves.
-//! - **FS-20** A throttled response reports nothing and moves nothing; the epoch has moved on.
+//! - **FS-5** A consumer's session never evicts a follower's session that is not stale.
+//! - **FS-6** Creating a session removes at most one other; a refused creation removes none.
+//! - **FS-7** The eviction count is the number of creations that removed a session. Closing a
+//!   session is not an eviction.
+//! - **FS-8** No session is empty after it has accepted a request; epochs are 1 to 2147483647.
+//! - **FS-9** Replaying an accepted request gets `INVALID_FETCH_SESSION_EPOCH` and changes nothing.
+//! - **FS-10** A request that gets `FETCH_SESSION_ID_NOT_FOUND`, `INVALID_FETCH_SESSION_EPOCH` or
+//!   `FETCH_SESSION_TOPIC_ID_ERROR` changes nothing.
+//! - **FS-11** After a request, a session has its previous and the listed partitions, minus the
+//!   forgotten ones. Previous partitions keep their order, and new ones follow in request order.
+//! - **FS-12** A topic name is resolved once and never changes.
+//! - **FS-13** In a session without topic ids, every id is zero and every partition has a name.
+//! - **FS-14** `response_size` matches the encoded response, and calling it changes nothing.
+//! - **FS-15** If the reads are unchanged, the next response includes the partitions with records,
+//!   an error, a preferred replica or a diverging epoch.
+//! - **FS-16** The partitions of an incremental response are in the order of the reads.
+//! - **FS-17** An omitted partition has no records, no error, and no unreported offsets.
+//! - **FS-18** The first read of a partition after an error is included in the response.
+//! - **FS-19** Partitions that returned records move to the end of the session, in the order of the
+//!   reads. No other partition moves.
+//! - **FS-20** A throttled response reports and moves no partition, but the epoch has advanced.
 //! - **FS-21** When a request is accepted, both sides hold the same partitions.
-//! - **FS-22** Folding all responses gives what a fetcher without a session sees.
-//! - **FS-23** Two round trips without loss lead from any state back into a session.
-//! - **FS-24** 1 follows 2147483647.
-//! - **FS-25** Visiting what was marked gives the same responses and sessions as visiting
-//!   everything.
+//! - **FS-22** Applying all responses in order gives the state that a sessionless fetcher sees.
+//! - **FS-23** From any state, two round trips without loss re-establish a session.
+//! - **FS-24** The session epoch wraps from 2147483647 to 1.
+//! - **FS-25** Visiting only the marked partitions gives the same responses and sessions as
+//!   visiting all partitions.
 
 mod cache;
 mod end_to_end;
@@ -45,10 +47,10 @@ use crate::seed::cases;
 use kafka_coordination::fetch::ChangeTracking;
 use proptest::test_runner::{TestCaseResult, TestRunner};
 
-/// How many lists of operations an invariant is tried with.
+/// The number of random runs per invariant.
 const CASES: u32 = 40;
 
-/// Shows each step of random runs to the check that `check` makes for a run.
+/// Checks each step of several random runs. `check` creates a fresh checker for each run.
 fn after_each_step<C>(check: impl Fn() -> C)
 where
     C: FnMut(&mut Driver, &Step) -> TestCaseResult,

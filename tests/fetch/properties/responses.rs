@@ -1,4 +1,4 @@
-//! Invariants 14 to 20: what a response carries and what it leaves behind.
+//! Invariants 14 to 20: the contents of a response, and its effect on the session.
 
 use super::{after_each_step, created};
 use crate::model::differential::keys;
@@ -14,7 +14,8 @@ use proptest::prelude::*;
 use proptest::test_runner::TestCaseResult;
 use std::collections::BTreeMap;
 
-/// A step that generated a response of a session that lives on.
+/// Returns the finished fetch and its session, if the step generated a successful response for a
+/// session that is still cached.
 fn generated(step: &Step) -> Option<(&Finished, &SessionState)> {
     let StepOutcome::Finished(finished) = &step.did else { return None };
     let session = step.after.session(finished.answer.session_id)?;
@@ -31,7 +32,7 @@ fn reported(session: &SessionState, key: &Key) -> Option<Reported> {
     Some(session.partitions[at].reported)
 }
 
-/// The readings without those of a partition that was passed in twice.
+/// Whether no partition was passed in twice.
 fn is_simple(finished: &Finished) -> bool {
     let by_id = finished.uses_topic_ids;
     finished.readings.iter().enumerate().all(|(at, (key, _))| {
@@ -67,9 +68,9 @@ fn fs_14_the_size_is_that_of_the_encoded_response_and_querying_changes_nothing()
     });
 }
 
-/// Reads the partitions of a response once more, in a cache of its own that takes the session over:
-/// whether the next response carries each, and whether it should. `again` returns what the second
-/// read finds after the first, and whether that has to be carried.
+/// Imports the state into a new cache, reads the partitions of a response again, and checks which
+/// of them the next response includes. `again` maps the first read result to the second, and to
+/// whether the second must be included.
 fn read_again(
     driver: &mut Driver,
     step: &Step,
@@ -157,8 +158,8 @@ fn fs_17_an_omitted_partition_has_nothing_unreported() {
     });
 }
 
-/// Also if nothing else changed. But the response that created the session left the high watermark
-/// behind that its error carried, if it carried one.
+/// This holds even if nothing else changed. The exception is an error with a high watermark in the
+/// response that created the session: that high watermark is cached as reported.
 #[test]
 fn fs_18_the_first_read_after_an_error_is_included() {
     after_each_step(|| {

@@ -1,4 +1,4 @@
-//! Invariants 8 to 13 and 24: a session and what requests make of it.
+//! Invariants 8 to 13 and 24: the effect of requests on a session.
 
 use super::after_each_step;
 use crate::model::differential::keys;
@@ -21,7 +21,7 @@ fn fs_08_no_session_is_empty_after_a_request_and_epochs_are_positive() {
                 prop_assert!(session.epoch >= 1);
             }
             if let StepOutcome::Begun(begun) = &step.did {
-                // Also if the request emptied it, for then it is closed.
+                // A request that empties a session closes it.
                 let is_full = begun.request.metadata.is_full();
                 let session = step.after.session(begun.request.metadata.session_id);
                 if let (false, ErrorCode::None, Some(session)) = (is_full, begun.error, session) {
@@ -100,7 +100,7 @@ fn fs_12_a_name_is_learnt_once_and_kept() {
         |_, step| {
             for after in &step.after.state.sessions {
                 let Some(before) = step.before.session(after.id) else { continue };
-                // Forgotten and added again in one request is not possible: it ends forgotten.
+                // One request cannot forget and re-add a partition: forgetting is applied last.
                 for (now, key) in after.partitions.iter().zip(keys(after)) {
                     let earlier = keys(before);
                     let at = earlier.iter().position(|it| it.is_same(&key, after.uses_topic_ids));

@@ -1,4 +1,4 @@
-//! Does operations on a state and on the model beside it, and shows each step.
+//! Runs operations on a `ProducerStates` and on its model, and passes each step to a check.
 
 use super::operation::{
     AppendOutcome, DataChoice, GuardChoice, MarkerChoice, Operation, SequenceChoice,
@@ -19,9 +19,9 @@ pub(crate) struct Driver {
     pub(crate) states: ProducerStates,
     pub(crate) oracle: Oracle,
     pub(crate) now: i64,
-    /// All that was written, in order.
+    /// All written batches, in order.
     pub(crate) log: Vec<ProducerBatch>,
-    /// What the transaction index holds: each ended transaction with its last stable offset.
+    /// The transaction index: each completed transaction with its last stable offset.
     pub(crate) index: Vec<(CompletedTransaction, i64)>,
 }
 
@@ -36,7 +36,7 @@ pub(crate) struct Push {
     pub(crate) was_open: bool,
 }
 
-/// What was done.
+/// The outcome of a step.
 #[derive(Debug)]
 pub(crate) enum StepOutcome {
     Appended {
@@ -55,7 +55,7 @@ pub(crate) enum StepOutcome {
     Else,
 }
 
-/// A step with the states around it.
+/// A step, with the exported states before and after it.
 pub(crate) struct Step {
     pub(crate) before: ExportedProducers,
     pub(crate) did: StepOutcome,
@@ -67,7 +67,7 @@ pub(crate) fn config(verify: Verify) -> ProducerConfig {
     config.with_expiration_ms(EXPIRATION_MS).unwrap()
 }
 
-/// Runs the operations and shows each step.
+/// Runs the operations, and calls `check` after each step.
 pub(crate) fn run(
     verify: Verify,
     operations: &[Operation],
@@ -192,7 +192,7 @@ impl Driver {
             self.states.confirm_completed();
             self.oracle.confirmed += 1;
         }
-        // What the high watermark has passed already is released by its next change.
+        // Confirmed transactions below the high watermark are only released by its next update.
         self.states.on_high_watermark(self.oracle.high_watermark);
     }
 
@@ -209,7 +209,7 @@ impl Driver {
     }
 }
 
-/// So far above the known epoch. One producer starts near the highest there is.
+/// Returns the producer's current epoch plus `above`. Producer 2 starts near the maximum epoch.
 fn epoch_of(oracle: &Oracle, producer: i64, above: i16) -> i16 {
     let first = if producer == 2 { i16::MAX - 1 } else { 0 };
     oracle.known(producer).map_or(first, |it| it.epoch).saturating_add(above).max(0)
@@ -219,7 +219,7 @@ pub(crate) fn guard_of(number: u64) -> Guard {
     Guard::new(number.try_into().unwrap())
 }
 
-/// A sequence, and how many records the batch has if it is one that was there.
+/// Returns the base sequence and, if the batch duplicates an earlier one, its record count.
 fn sequence_of(oracle: &Oracle, producer: i64, choice: SequenceChoice) -> (i32, Option<i64>) {
     let known = oracle.known(producer);
     let batches = known.map(|it| it.batches).unwrap_or_default();

@@ -89,7 +89,7 @@ fn outcome_of(verdict: Result<ProducerVerdict, ProducerAppendError>) -> Outcome 
     }
 }
 
-/// Without this, equality could be that of two sides that refuse everything.
+/// Without this, the state and the model could agree only because both reject everything.
 #[test]
 fn the_operations_reach_every_outcome() {
     const LISTS: usize = 2_000;

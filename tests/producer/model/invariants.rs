@@ -1,5 +1,5 @@
-//! What holds after each step, whatever producers, coordinators and hosts do: one test per
-//! invariant. They check what the state returns and exports, not what the model does.
+//! The invariants that hold after each step, whatever producers, coordinators and hosts do: one
+//! test per invariant. They check what the state returns and exports, not what the model does.
 
 use super::driver::{Driver, EXPIRATION_MS, Push, Step, StepOutcome, config, run};
 use super::operation::{AppendOutcome, operations, verify};
@@ -13,10 +13,10 @@ use proptest::prelude::*;
 use proptest::test_runner::{TestCaseResult, TestRunner};
 use std::collections::BTreeSet;
 
-/// How many lists of operations an invariant is tried with.
+/// The number of random runs per invariant.
 const CASES: u32 = 60;
 
-/// Shows each step of random runs to the check that `check` makes for a run.
+/// Checks each step of several random runs. `check` creates a fresh checker for each run.
 fn after_each_step<C>(check: impl Fn() -> C)
 where
     C: FnMut(&mut Driver, &Step) -> TestCaseResult,
@@ -163,7 +163,7 @@ fn ps_6_any_of_the_last_five_batches_sent_again_is_a_duplicate() {
                 let batches: Vec<_> = producer.entry.window().iter().collect();
                 let mut spans = BTreeSet::new();
                 for known in batches.iter().filter(|it| it.last_sequence >= 0) {
-                    // A coordinator may have used the same sequences before: then the first is
+                    // A coordinator's batch may have the same sequences. Then the older batch is
                     // returned.
                     if !spans.insert((known.first_sequence(), known.last_sequence)) {
                         continue;

@@ -1,5 +1,5 @@
-//! Random operations, relative to the current state: the next sequence, the third batch from the
-//! end.
+//! Random operations. Their values are relative to the current state, such as "the next sequence"
+//! or "the third batch from the end".
 
 use kafka_coordination::producer::{EpochBump, MarkerKind, Origin, Verify};
 use proptest::prelude::*;
@@ -46,21 +46,21 @@ pub(crate) enum AppendOutcome {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum GuardChoice {
     None,
-    /// That of the producer's pending verification.
+    /// The guard of the producer's pending verification.
     Pending,
-    /// One that is or was another's.
+    /// An arbitrary guard, which may be stale or belong to another producer.
     Number(u64),
 }
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct DataChoice {
     pub(crate) producer: i64,
-    /// Above the known one.
+    /// Relative to the producer's current epoch.
     pub(crate) epoch: i16,
     pub(crate) sequence: SequenceChoice,
     pub(crate) records: i64,
     pub(crate) is_transactional: bool,
-    /// After now.
+    /// Relative to the current time, in milliseconds.
     pub(crate) timestamp: i64,
 }
 
@@ -72,7 +72,7 @@ pub(crate) enum SequenceChoice {
     Again(usize),
     /// At this distance from the next sequence.
     Off(i64),
-    /// Two before the wrap.
+    /// `MAX_SEQUENCE - 1`, shortly before sequences wrap around.
     Wrap,
     Without,
 }

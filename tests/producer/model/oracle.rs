@@ -1,4 +1,4 @@
-//! The model: all that was ever written, and what follows from it, computed again at each query.
+//! The reference model. It keeps every batch ever written, and recomputes the state for each query.
 
 use kafka_coordination::ErrorCode;
 use kafka_coordination::producer::{
@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 const MAX: i64 = 1 << 31;
 
-/// What happened to the log, in order.
+/// An event in the history of the log.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Event {
     Written(ProducerBatch),
@@ -24,14 +24,14 @@ pub(crate) enum Outcome {
     Refused(ErrorCode),
 }
 
-/// What is known of a producer.
+/// The state of a producer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Known {
     pub(crate) epoch: i16,
     pub(crate) coordinator_epoch: i32,
     pub(crate) timestamp: i64,
     pub(crate) open: Option<i64>,
-    /// All batches of the epoch: first and last sequence, and what is remembered.
+    /// All batches of the epoch: first sequence, last sequence and cached metadata.
     pub(crate) batches: Vec<(i64, i64, CachedBatch)>,
 }
 
@@ -155,7 +155,7 @@ impl Oracle {
         all
     }
 
-    /// The ended transactions by marker.
+    /// The completed transactions, by marker offset.
     pub(crate) fn ended(&self) -> Vec<Transaction> {
         let mut ended: Vec<_> =
             { self.transactions() }.into_iter().filter(|it| it.marker.is_some()).collect();
@@ -182,8 +182,8 @@ impl Oracle {
         found
     }
 
-    /// The last stable offset that the index has of the ended transaction of that number: as if all
-    /// after its marker had not been written yet.
+    /// Returns the completed transaction at position `number` and its last stable offset in the
+    /// transaction index, which ignores everything written after its marker.
     pub(crate) fn indexed(&self, number: usize) -> (Transaction, i64) {
         let it = self.ended()[number];
         let marker = it.marker.unwrap();

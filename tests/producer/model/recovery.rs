@@ -1,4 +1,4 @@
-//! Followers, snapshots and replays end in the state that was never lost (PS-8, PS-12).
+//! Followers, snapshots and replays reproduce the leader's state (PS-8, PS-12).
 
 use super::driver::{Driver, config, run};
 use super::operation::{Operation, operations, verify};
@@ -11,7 +11,7 @@ use kafka_coordination::producer::{
 use proptest::prelude::*;
 use std::collections::BTreeMap;
 
-/// Appends batches to a follower as one append. Returns what ended.
+/// Appends batches to a follower as one append. Returns the completed transactions.
 fn replicate(
     states: &mut ProducerStates,
     batches: &[ProducerBatch],
@@ -29,7 +29,8 @@ fn replicate(
     ended
 }
 
-/// Runs operations without expiry, which followers do not replicate, and confirms all.
+/// Runs the operations except for expiration, high watermark updates and snapshots, which followers
+/// do not replicate. Then confirms all completed transactions.
 fn leader(verify: Verify, operations: &[Operation]) -> Driver {
     let kept: Vec<_> = { operations.iter() }
         .filter(|it| {
@@ -62,7 +63,7 @@ proptest! {
             index.extend(replicate(&mut follower, batches));
             rest = behind;
         }
-        // Verifications are the leader's own.
+        // Only the leader has verifications.
         let next_guard = follower.export().next_guard;
         let verifications = Vec::new();
         let expected = ExportedProducers { verifications, next_guard, ..leader.states.export() };
@@ -85,7 +86,7 @@ proptest! {
 
         let offset = before.map_end_offset();
         let mut after = ProducerStates::new(config(verify));
-        // Before all records: no producer is due.
+        // A time before all records, so that no producer expires.
         let now = Timestamp::from_millis(0);
         after.load_snapshot(offset, Snapshot::parse(&bytes).unwrap().iter(), now).unwrap();
         prop_assert_eq!(after.map_end_offset(), offset);
@@ -113,7 +114,7 @@ proptest! {
             let (batches, behind) = rest.split_at((*cut).min(rest.len()));
             replicate(&mut states, batches);
             rest = behind;
-            // The segment is rolled, and its snapshot written, or damaged.
+            // Roll the segment and write its snapshot, which may be corrupt.
             segments.push(states.map_end_offset());
             let offset = states.snapshot_due().unwrap();
             let mut bytes = Vec::new();
@@ -134,8 +135,8 @@ proptest! {
         let loaded = rebuild(&mut states, &segments, log_end, from, &mut files, &leader.log);
         check(&states.export(), &leader.states.export(), loaded)?;
         prop_assert_eq!(states.map_end_offset(), log_end);
-        // Those of the last two segments and the end are there again, if there was anything to
-        // write.
+        // The snapshots of the last two segments and of the log end offset exist again, unless the
+        // log is empty.
         let known: Vec<_> = states.snapshots().iter().collect();
         prop_assert_eq!(&known, &files.keys().copied().collect::<Vec<_>>());
         if log_end > 0 {
@@ -187,7 +188,7 @@ fn rebuild(
     loaded
 }
 
-/// Compares what was rebuilt from a snapshot of that offset with what was never lost.
+/// Compares a state that was rebuilt from the snapshot at `offset` with the original state.
 fn check(
     rebuilt: &ExportedProducers,
     kept: &ExportedProducers,

@@ -1,4 +1,4 @@
-//! The batches of another encoder.
+//! Batches written by the encoder of the `kafka-protocol` crate.
 
 use super::{read, seal};
 use bytes::{Bytes, BytesMut};
@@ -11,7 +11,7 @@ use kafka_protocol::records::{
 };
 use proptest::prelude::*;
 
-/// Records for one batch, as another encoder wants them.
+/// Records for one batch, in the types of `kafka-protocol`.
 fn records() -> impl Strategy<Value = Vec<Record>> {
     let content = || prop::option::of(prop::collection::vec(any::<u8>(), 0..200));
     let record = (content(), content(), -1_i64..i64::MAX / 2);
@@ -50,7 +50,8 @@ proptest! {
     #[test]
     fn batches_of_another_encoder_are_read(records in records()) {
         let first = &records[0];
-        // The encoder joins records whose sequences go up with their offsets only.
+        // The encoder puts records in one batch only if their sequences increase with their
+        // offsets.
         prop_assume!(first.producer_id >= 0 || records.len() == 1);
         let mut bytes = BytesMut::new();
         let options = RecordEncodeOptions { version: 2, compression: Algorithm::None };

@@ -1,4 +1,4 @@
-//! Batches with false lengths and counts.
+//! Batches with wrong lengths and counts.
 
 use super::{altered, bytes, kafka, marker_record, read, seal, with_record};
 use kafka_coordination::producer::{RecordBatch, RecordBatchError as Error};
@@ -13,7 +13,7 @@ fn a_batch_cut_short_anywhere_is_refused() {
                 matches!(result, Err(Error::Incomplete { available, .. }) if available == length),
                 "{hex} at {length}: {result:?}"
             );
-            // With the length field made to fit, the records end too early.
+            // With a corrected length field and checksum, the records are truncated.
             if (61..bytes.len()).contains(&length) {
                 let result = read(&seal(bytes[..length].to_vec()));
                 let is_compressed = hex == kafka::TRANSACTIONAL && length > 61;
@@ -67,7 +67,7 @@ fn damage_under_a_right_checksum_neither_panics_nor_allocates() {
     assert!(refused > 1000 && taken > 1000, "{refused} refused, {taken} taken");
 }
 
-/// What a header claims, at which position, and the expected error.
+/// Each case is a byte position in the header, an invalid value for it, and the expected error.
 #[test]
 fn claims_of_the_header_are_checked() {
     let offsets =
@@ -93,7 +93,7 @@ fn claims_of_the_header_are_checked() {
     assert_eq!(read(&short), Err(Error::BatchLength { length: 48 }));
     short[8..12].copy_from_slice(&u32::MAX.to_be_bytes());
     assert_eq!(read(&short), Err(Error::BatchLength { length: -1 }));
-    // As many records as there are offsets, but not bytes.
+    // The record count matches the last offset delta, but the batch is too short for it.
     let many = altered(kafka::PLAIN, 23, &(i32::MAX - 1).to_be_bytes());
     let many = seal([&many[..57], &i32::MAX.to_be_bytes(), &many[61..]].concat());
     assert!(matches!(read(&many), Err(Error::Count { count: i32::MAX, bytes: 12, .. })));

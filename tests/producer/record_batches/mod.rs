@@ -16,7 +16,7 @@ fn bytes(hex: &str) -> Vec<u8> {
     (0..hex.len()).step_by(2).map(byte).collect()
 }
 
-/// Reads a batch as far as its producer concerns, and checks on the way that nothing is allocated.
+/// Reads and validates a batch and returns its producer fields. Asserts that nothing is allocated.
 fn read(bytes: &[u8]) -> Result<ProducerBatch, Error> {
     let mut result = None;
     let memory = allocation_counter::measure(|| {
@@ -33,14 +33,14 @@ fn read(bytes: &[u8]) -> Result<ProducerBatch, Error> {
     result.unwrap()
 }
 
-/// The batch with other bytes at a position, and a corrected checksum.
+/// Returns the batch with `other` written at position `at`, and a corrected checksum.
 fn altered(hex: &str, at: usize, other: &[u8]) -> Vec<u8> {
     let mut bytes = bytes(hex);
     bytes[at..at + other.len()].copy_from_slice(other);
     seal(bytes)
 }
 
-/// Makes length and checksum right.
+/// Recomputes the length and the checksum of a batch.
 fn seal(mut bytes: Vec<u8>) -> Vec<u8> {
     let length = u32::try_from(bytes.len() - 12).unwrap();
     bytes[8..12].copy_from_slice(&length.to_be_bytes());
@@ -49,7 +49,7 @@ fn seal(mut bytes: Vec<u8>) -> Vec<u8> {
     bytes
 }
 
-/// A commit of producer 4001 whose record is this.
+/// Returns the commit marker of producer 4001, with its record replaced by `record`.
 fn with_record(record: &[u8]) -> Vec<u8> {
     seal([&bytes(kafka::COMMIT)[..61], record].concat())
 }

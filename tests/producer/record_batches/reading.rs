@@ -191,7 +191,7 @@ fn codes_are_kafkas() {
     assert_eq!(read(&two).unwrap_err().code(), ErrorCode::InvalidRecord);
     let cut = seal(bytes(kafka::COMMIT)[..77].to_vec());
     assert_eq!(read(&cut).unwrap_err().code(), ErrorCode::InvalidRecord);
-    // Of an old format, whose batches may be shorter than a header.
+    // Magic 1, an old message format whose entries may be shorter than a batch header.
     let mut old = bytes(kafka::COMMIT)[..40].to_vec();
     old[16] = 1;
     assert_eq!(read(&old), Err(Error::Magic { magic: 1 }));

@@ -1,5 +1,5 @@
-//! The broker's side of fetch sessions, written down as the rules read: lists that are searched,
-//! a name with every entry, sorted maps that are kept exact. Slow, and obviously right.
+//! A reference model of the broker's side of fetch sessions: linear searches, a topic name in every
+//! entry, and sorted maps that are always up to date. It is slow, but easy to verify.
 
 mod session;
 mod shard;
@@ -16,7 +16,7 @@ use shard::{Shard, SharedSession};
 use std::cell::RefCell;
 use std::rc::Rc;
 
-/// How a cache is set up.
+/// The config of a cache.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Setup {
     pub(crate) shards: u32,
@@ -34,7 +34,7 @@ pub(crate) struct Limits {
     pub(crate) principal_sessions: u32,
 }
 
-/// What happened, according to the cache's counters.
+/// The event counters of `CacheStats`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Counts {
     pub(crate) created: u64,
@@ -107,7 +107,7 @@ pub(crate) struct Answer {
     pub(crate) session_id: i32,
     pub(crate) throttle_time_ms: i32,
     pub(crate) evicted: Option<(i32, EvictionReason)>,
-    /// Which of the readings it carries.
+    /// For each read result, whether the response includes it.
     pub(crate) included: Vec<bool>,
 }
 
@@ -124,7 +124,7 @@ impl Model {
         }
     }
 
-    /// The ids that a shard issues, from the first up to but not including the second.
+    /// Returns the half-open range of session ids that a shard issues.
     pub(crate) fn ids(&self, shard: usize) -> (i32, i32) {
         let shard = shard as i32;
         ((shard * self.range).max(1), (shard + 1) * self.range)
@@ -234,7 +234,7 @@ impl Model {
         }
     }
 
-    /// Which of the readings a response would carry now.
+    /// Returns for each read result whether a response would include it now.
     fn included(context: &Context, readings: &[(Key, Reading)], commits: bool) -> Vec<bool> {
         let uses_topic_ids = context.version >= 13;
         let listed = |entries: &[Entry], key: &Key| {
@@ -261,7 +261,7 @@ impl Model {
         }
     }
 
-    /// 4 and the length of the response's body.
+    /// Returns the length of the response body plus 4.
     pub(crate) fn response_size(context: &Context, readings: &[(Key, Reading)]) -> u64 {
         let included = Self::included(context, readings, false);
         let carried: Vec<Carried<'_>> = readings
@@ -273,8 +273,7 @@ impl Model {
         4 + encode(context.version, 0, 0, &carried).len() as u64
     }
 
-    /// Finishes the fetch; a session that is created gets the id that is offered, which must be
-    /// free.
+    /// Finishes the fetch. A new session gets `offered_id`, which must be unused.
     pub(crate) fn finish(
         &mut self,
         context: &Context,
@@ -312,7 +311,7 @@ impl Model {
         now: i64,
         response: &mut Answer,
     ) {
-        // A partition that is read twice is one partition.
+        // A partition that is read twice gets one entry.
         let mut entries: Vec<Entry> = Vec::new();
         for (key, reading) in readings {
             let is_it = |entry: &&Entry| entry.key.is_same(key, builder.uses_topic_ids);

@@ -1,4 +1,4 @@
-//! One session, as a list that is searched from its beginning.
+//! One session, as a list with linear search.
 
 use crate::model::reading::Reading;
 use crate::model::request::{Key, Request};
@@ -9,7 +9,7 @@ use kafka_coordination::fetch::{FetchParams, FetcherKind, Profile};
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Entry {
     pub(crate) key: Key,
-    /// By id: whether the key's name is known. By name it always is.
+    /// Whether the topic name is resolved. Always true in a session without topic ids.
     pub(crate) is_named: bool,
     pub(crate) params: FetchParams,
     pub(crate) high_watermark: i64,
@@ -17,7 +17,7 @@ pub(crate) struct Entry {
 }
 
 impl Entry {
-    /// What a request lists, nothing of it reported yet.
+    /// The entry for a requested partition, with no offsets reported yet.
     pub(crate) fn new(key: &Key, params: FetchParams, request: &Request) -> Self {
         let mut entry = Self {
             key: key.clone(),
@@ -36,7 +36,7 @@ impl Entry {
         entry
     }
 
-    /// A name is learnt once and kept.
+    /// Resolves the topic name. A resolved name never changes.
     pub(crate) fn resolve(&mut self, names: NameMap) {
         if self.is_named {
             return;
@@ -82,7 +82,7 @@ impl Entry {
     }
 }
 
-/// Epochs below zero stand for none.
+/// Normalizes negative epochs to `None`.
 fn stored(params: FetchParams) -> FetchParams {
     FetchParams {
         leader_epoch: params.leader_epoch.filter(|&epoch| epoch >= 0),
@@ -91,8 +91,8 @@ fn stored(params: FetchParams) -> FetchParams {
     }
 }
 
-/// Puts a request's list into a list of entries: a repeated key keeps its first place and takes
-/// its last parameters.
+/// Adds a request's partitions to `entries`. A duplicate key keeps its first position and takes its
+/// last parameters. Returns the number of new entries.
 pub(crate) fn put_all(entries: &mut Vec<Entry>, request: &Request) -> usize {
     let before = entries.len();
     for (key, params) in &request.wanted {
@@ -151,7 +151,7 @@ impl Session {
     }
 }
 
-/// The epoch after one.
+/// Returns the session epoch that follows `epoch`.
 pub(crate) const fn next_epoch(epoch: i32) -> i32 {
     match epoch {
         i32::MIN..=-1 => -1,

@@ -9,10 +9,10 @@ use std::rc::Rc;
 /// A session that a context may hold on to after it has left the cache.
 pub(crate) type SharedSession = Rc<RefCell<Session>>;
 
-/// Privilege, size, id.
+/// Whether the session is privileged, its size, and its id.
 pub(crate) type EvictionKey = (bool, i64, i32);
 
-/// The sorted maps, whose values are of no interest.
+/// Kafka's three sorted maps for eviction, reduced to their keys.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct Orders {
     pub(crate) last_used: BTreeSet<(i64, i32)>,
@@ -30,7 +30,7 @@ pub(crate) struct Shard {
     pub(crate) partitions: i64,
 }
 
-/// Whether more than the threshold lies between two times, however far they are apart.
+/// Whether `now - since` exceeds `threshold`, computed without overflow.
 fn exceeds(threshold: i64, since: i64, now: i64) -> bool {
     i128::from(now) - i128::from(since) > i128::from(threshold)
 }
@@ -78,7 +78,7 @@ impl Shard {
         self.partitions += session.cached_size;
     }
 
-    /// Takes a session out, if it is there.
+    /// Removes a session. Returns whether it existed.
     pub(crate) fn remove(&mut self, id: i32) -> bool {
         let is_it = |session: &SharedSession| session.borrow().id == id;
         let Some(at) = self.sessions.iter().position(is_it) else { return false };

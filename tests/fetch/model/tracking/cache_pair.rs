@@ -1,5 +1,6 @@
-//! Two caches on one simulated broker: one is shown every partition of a session each time, the
-//! other those that may have changed. Whatever can be seen of them must be equal.
+//! Two caches on one simulated broker. The `full` cache visits every partition of a session in each
+//! fetch, and the `tracked` cache only those that may have changed. Their observable behaviour must
+//! be equal.
 
 use super::fetcher::{
     End, FETCHERS, FetchPlan, Fetcher, Operation, TimedOperation, key, offset, params,
@@ -22,10 +23,10 @@ use rand_pcg::Pcg64Mcg;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
 
-/// The result of a run: an error, with the difference, if the two differ.
+/// The result of a comparison. The error describes how the two caches differ.
 pub(crate) type Difference = Result<(), String>;
 
-/// One of the two caches, and what its broker knows of followers.
+/// One of the two caches, and the follower progress that its broker has recorded.
 struct Side {
     cache: FetchCache,
     random: Pcg64Mcg,
@@ -34,7 +35,7 @@ struct Side {
     visits: usize,
 }
 
-/// A fetch that waits for data.
+/// A delayed fetch.
 struct Waiting {
     identity: FetchOrigin,
     fetcher: usize,
@@ -46,7 +47,7 @@ struct Waiting {
     max_bytes: i64,
 }
 
-/// The two caches and all around them.
+/// The two caches, the simulated broker and its fetchers.
 pub(crate) struct CachePair {
     world: World,
     full: Side,
@@ -54,11 +55,11 @@ pub(crate) struct CachePair {
     fetchers: Vec<Fetcher>,
     waiting: Vec<Waiting>,
     now: i64,
-    /// The rule that the tracked one's host or cache does not follow.
+    /// The rule that is disabled for the tracked cache or its host.
     omitted: Option<Row>,
-    /// The follower that each session is of.
+    /// The broker id of the follower that owns each session, by session id.
     owners: BTreeMap<i32, i32>,
-    /// Whether a session was used by another one than its owner.
+    /// Whether a session was used by a fetcher other than its owner.
     is_mixed: bool,
 }
 
@@ -116,7 +117,7 @@ impl CachePair {
         }
     }
 
-    /// How many partitions were visited, of all and of changes.
+    /// Returns how many partitions the full and the tracked cache have visited.
     pub(crate) const fn visits(&self) -> (usize, usize) {
         (self.full.visits, self.tracked.visits)
     }
@@ -154,7 +155,7 @@ impl CachePair {
         self.conclude(waiting, &passes, end)
     }
 
-    /// Whether the tracked side may be taken out and put back, which open contexts do not survive.
+    /// Whether the tracked cache may be exported and re-imported, which invalidates open contexts.
     fn is_reimported(&self) -> bool {
         self.omitted.is_some_and(Row::is_of_the_cache)
     }
@@ -295,7 +296,7 @@ impl CachePair {
         }
     }
 
-    /// The same for all partitions that a request makes active again.
+    /// Records the quiet times of all partitions that a request lists, forgets or closes.
     fn put_down_all(&mut self, request: &Request) {
         let session_id = request.metadata.session_id;
         if request.metadata.is_full() {
@@ -324,7 +325,7 @@ impl CachePair {
         (full, tracked)
     }
 
-    /// What the leader records at the first read of a follower's fetch.
+    /// Records a follower's progress, as the leader does at the first read of its fetch.
     fn record(&mut self, identity: FetchOrigin, passes: &(Pass, Pass)) -> Difference {
         let FetchOrigin::Follower { broker, .. } = identity else {
             return Ok(());
@@ -360,7 +361,7 @@ impl CachePair {
         Ok(full)
     }
 
-    /// Ends a fetch, and compares what its fetcher and host see of that.
+    /// Completes a fetch on both caches, and compares the responses and their sizes.
     fn conclude(&mut self, waiting: Waiting, passes: &(Pass, Pass), end: End) -> Difference {
         let now = self.now();
         let Waiting { full, tracked, .. } = waiting;
@@ -405,8 +406,8 @@ impl CachePair {
         Ok(())
     }
 
-    /// An evicted session loses its quiet times, so its follower starts again. Only a follower's
-    /// larger session or a long idle time evicts it.
+    /// An evicted session loses its quiet times, so the follower's progress is copied from the full
+    /// side. Only a follower's larger session or a long idle time evicts a follower's session.
     fn follow_eviction(&mut self, response: &FetchAnswer) {
         let evicted = response.evicted.and_then(|it| self.owners.get(&it.session_id));
         if let Some(&evicted) = evicted {
@@ -416,7 +417,7 @@ impl CachePair {
         }
     }
 
-    /// The reads of a pass, as its host hands them in.
+    /// Returns the reads of a pass, as the host passes them to the cache.
     fn reads<'a>(
         side: &Side,
         omitted: Option<Row>,
@@ -480,7 +481,7 @@ impl CachePair {
         Ok(())
     }
 
-    /// The waiting fetches whose response may be another after a change.
+    /// Returns the indexes of the delayed fetches whose response a change may affect.
     fn concerned(&self, key: &Key, change: Change) -> Vec<usize> {
         let state = self.full.cache.export();
         let is_concerned = |waiting: &Waiting| {
@@ -506,7 +507,8 @@ impl CachePair {
         waiting.filter(|(_, it)| is_concerned(it)).map(|(at, _)| at).collect()
     }
 
-    /// Marks a partition in the tracked cache. Returns the fetchers that this wakes.
+    /// Marks a partition in the tracked cache. Returns the indexes of the delayed fetches that this
+    /// wakes.
     fn mark(&mut self, key: &Key, change: Change) -> Result<Vec<usize>, String> {
         let mut marked = Vec::new();
         let Side { cache, progress, .. } = &mut self.tracked;
@@ -533,7 +535,7 @@ impl CachePair {
         Ok(waiting.filter(|(_, it)| is_woken(it)).map(|(at, _)| at).collect())
     }
 
-    /// A new log, or a new leader, knows nothing of its followers yet.
+    /// Resets the follower progress of each partition that has a new log or a new leader epoch.
     fn restart_progress(&mut self, before: &BTreeMap<(String, i32), Log>) {
         let id = |log: Option<&Log>| log.map(|log| (log.topic_id, log.leader_epoch));
         let keys: BTreeSet<_> = before.keys().chain(self.world.logs.keys()).collect();
@@ -603,7 +605,7 @@ impl CachePair {
         self.forget_changes(session_id, is_kept_by_it);
     }
 
-    /// Removes from the tracked session what a request without a response has listed.
+    /// Clears the marks that a request without a response has set by listing partitions.
     fn unlist(&mut self, request: &Request, before: &CacheState) {
         let session_id = request.metadata.session_id;
         let Some(old) = before.sessions.iter().find(|it| it.id == session_id) else { return };
@@ -635,7 +637,7 @@ impl CachePair {
     }
 }
 
-/// What a response carries: partition, what was read, and where the fetcher continues.
+/// The partitions of a response: key, read result, and the next fetch offset.
 type Carried = Vec<(Key, Reading, Option<i64>)>;
 
 impl Side {
@@ -676,7 +678,7 @@ fn find<'a>(session: &'a SessionState, key: &Key) -> Option<&'a CachedPartition>
     session.partitions.iter().find(|it| is_it(session, it, key))
 }
 
-/// An exported state less what only change tracking uses.
+/// Returns the exported state, with the change tracking fields reset.
 fn plain(state: &CacheState, without_profiles: bool) -> CacheState {
     let mut state = state.clone();
     for session in &mut state.sessions {

@@ -18,14 +18,14 @@ proptest! {
 proptest! {
     #![proptest_config(cases(60))]
 
-    /// Sessions that are big enough for an index, and shrink by enough to be compacted.
+    /// Sessions that grow big enough to get an index, and shrink enough to be compacted.
     #[test]
     fn fs_25_in_sessions_that_grow_and_shrink(operations in operations(TOPICS.len(), 100)) {
         CachePair::new(None).run(&operations).map_err(TestCaseError::fail)?;
     }
 }
 
-/// Equal responses prove little if all partitions are visited for them.
+/// Equal responses prove little if the tracked cache visits all partitions too.
 #[test]
 fn quiet_partitions_are_left_out() {
     let mut runner = TestRunner::deterministic();

@@ -9,13 +9,13 @@ use kafka_coordination::fetch::{FetchMetadata, FetchParams, FetcherKind, Profile
 use proptest::collection::vec;
 use proptest::prelude::*;
 
-/// How many fetchers there are: both followers and two consumers.
+/// The number of fetchers: two followers and two consumers.
 pub(crate) const FETCHERS: usize = 4;
 
-/// Where a fetcher wants to read from.
+/// The fetch offset of a partition.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum OffsetPlan {
-    /// Where it was.
+    /// The previous fetch offset.
     Same,
     End,
     HighWatermark,
@@ -23,15 +23,15 @@ pub(crate) enum OffsetPlan {
     Back,
 }
 
-/// A partition that a request lists. Topics beyond those of the world are one that never exists
-/// and the one that is created next.
+/// A partition that a request lists. The two indexes after `TOPICS` stand for a topic that never
+/// exists and for the topic that is created next.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct PartitionPlan {
     pub(crate) topic: usize,
     pub(crate) partition: i32,
     pub(crate) offset: OffsetPlan,
     pub(crate) names_leader_epoch: bool,
-    /// How far behind the epoch of the last record is.
+    /// How far the last fetched epoch lags behind the leader epoch.
     pub(crate) last_epoch_behind: Option<i32>,
 }
 
@@ -54,16 +54,17 @@ pub(crate) struct FetchPlan {
     pub(crate) by_id: bool,
     pub(crate) wanted: Vec<PartitionPlan>,
     pub(crate) forgotten: Vec<(usize, i32)>,
-    /// Whether it continues from the records that it received.
+    /// Whether the fetcher advances its offsets past the records that it has received.
     pub(crate) advances: bool,
-    /// A follower learns its new epoch; a consumer reads another way.
+    /// A follower learns its new broker epoch; a consumer changes its isolation level, rack and
+    /// principal.
     pub(crate) renews: Option<u8>,
     pub(crate) min_bytes: i64,
     pub(crate) max_bytes: i64,
     pub(crate) waits: bool,
-    /// It does not wait for the response to the one before.
+    /// The fetcher does not wait for the response to its previous request.
     pub(crate) overtakes: bool,
-    /// What happens between the read and the response.
+    /// An event between the read and the response.
     pub(crate) during: Option<Event>,
     pub(crate) end: End,
 }
@@ -73,18 +74,18 @@ pub(crate) struct FetchPlan {
 pub(crate) enum Operation {
     Fetch(FetchPlan),
     Event(Event),
-    /// The time of a waiting fetch is up.
+    /// A delayed fetch times out.
     Expire(u8, End),
 }
 
-/// A fetcher, as far as it remembers.
+/// The state of a fetcher.
 #[derive(Clone, Debug)]
 pub(crate) struct Fetcher {
     pub(crate) identity: FetchOrigin,
     pub(crate) metadata: FetchMetadata,
     pub(crate) by_id: bool,
     pub(crate) offsets: Vec<(Key, i64)>,
-    /// Where it continues, after the records that it received.
+    /// The next fetch offsets, after the records that it has received.
     pub(crate) next: Vec<(Key, i64)>,
 }
 
@@ -104,7 +105,8 @@ impl Fetcher {
         }
     }
 
-    /// Reads another way from now on.
+    /// Updates a follower's broker epoch, or sets a consumer's isolation level, rack and principal
+    /// from the bits of `how`.
     pub(crate) fn renew(&mut self, world: &World, how: u8) {
         self.identity = match self.identity {
             FetchOrigin::Follower { broker, .. } => {
@@ -137,7 +139,7 @@ impl Fetcher {
         self.next.retain(|(it, _)| !it.is_same(key, by_id));
     }
 
-    /// Continues without a session.
+    /// Makes the next request a full fetch, and clears the fetch offsets.
     pub(crate) fn restart(&mut self) {
         self.metadata.epoch = FetchMetadata::INITIAL_EPOCH;
         self.offsets.clear();
@@ -153,7 +155,7 @@ impl FetchOrigin {
         }
     }
 
-    /// All of it, folded into what the cache compares.
+    /// Packs all fields into the `Profile` that the cache compares.
     pub(crate) fn profile(self) -> Profile {
         match self {
             Self::Follower { broker, broker_epoch } => Profile {
@@ -172,7 +174,7 @@ impl FetchOrigin {
 /// next.
 const NEVER: usize = TOPICS.len();
 
-/// A partition as this world's fetchers name it now.
+/// Returns the key of a partition, with the topic's current id.
 pub(crate) fn key(world: &World, topic: usize, partition: i32) -> Key {
     let (id, name) = match topic {
         _ if topic < TOPICS.len() => {
@@ -198,7 +200,7 @@ pub(crate) fn params(world: &World, key: &Key, offset: i64, plan: &PartitionPlan
     }
 }
 
-/// The offset that a plan means.
+/// Resolves an `OffsetPlan` to a fetch offset.
 pub(crate) fn offset(world: &World, fetcher: &Fetcher, key: &Key, plan: OffsetPlan) -> i64 {
     let known = fetcher.offset_of(key).unwrap_or(0);
     let Some(log) = world.logs.get(&(key.name.clone(), key.partition)) else { return known };
@@ -211,7 +213,7 @@ pub(crate) fn offset(world: &World, fetcher: &Fetcher, key: &Key, plan: OffsetPl
     }
 }
 
-/// What happens, and by how many milliseconds the clock moves before.
+/// An operation, and the milliseconds by which the clock advances before it.
 pub(crate) type TimedOperation = (i64, Operation);
 
 pub(crate) fn operations(

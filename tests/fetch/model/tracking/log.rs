@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 /// The broker ids of the two followers.
 pub(crate) const FOLLOWERS: [i32; 2] = [1, 2];
 
-/// The fetcher that gets no data at the moment.
+/// Which followers are throttled, and so get no data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Throttled {
     NoFollower,
@@ -27,21 +27,21 @@ pub(crate) struct Log {
     pub(crate) last_stable: i64,
     pub(crate) is_leader: bool,
     pub(crate) leader_epoch: i32,
-    /// Where the present leader epoch starts; what lies before is of earlier ones.
+    /// The start offset of the current leader epoch.
     pub(crate) epoch_start: i64,
     pub(crate) is_offline: bool,
     pub(crate) replicas: BTreeSet<i32>,
     pub(crate) in_sync: BTreeSet<i32>,
-    /// The rack whose consumers are sent to a closer replica.
+    /// The rack whose consumers get a preferred read replica.
     pub(crate) closer_in: Option<u8>,
     pub(crate) throttled: Throttled,
-    /// What lies before this offset is in the remote tier.
+    /// Records below this offset are in the remote tier.
     pub(crate) remote_end: i64,
     /// Whether the remote tier responds at once.
     pub(crate) is_remote_ready: bool,
 }
 
-/// What the leader knows of its followers, by broker id, topic and partition.
+/// The leader's record of follower progress, by broker id, topic and partition.
 pub(crate) type FollowerProgress = BTreeMap<(i32, String, i32), Progress>;
 
 impl Log {
@@ -65,13 +65,13 @@ impl Log {
         }
     }
 
-    /// The size in bytes of the batch at an offset: one record each.
+    /// The size in bytes of the batch at an offset. Each batch has one record.
     const fn batch_size(offset: i64) -> i64 {
         10 + offset.rem_euclid(3) * 10
     }
 
-    /// The batches from an offset up to an end that fit a limit; one of any size if `min_one`.
-    /// Their bytes, and how many they are.
+    /// Returns the total bytes and the count of the batches in `from..end` that fit `limit`. With
+    /// `min_one`, the first batch is returned whatever its size.
     pub(crate) fn batches(from: i64, end: i64, limit: i64, min_one: bool) -> (i64, i64) {
         let (mut bytes, mut count) = (0, 0);
         while from + count < end {

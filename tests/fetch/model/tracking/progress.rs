@@ -3,11 +3,11 @@
 /// One follower of one partition.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Progress {
-    /// When it last fetched.
+    /// The last fetch time.
     pub(crate) fetched_at: i64,
-    /// When it last had all that the leader had.
+    /// The last caught-up time.
     pub(crate) caught_up_at: i64,
-    /// The leader's log end at the last fetch.
+    /// The leader's log end offset at the last fetch.
     pub(crate) end: i64,
 }
 
@@ -30,7 +30,7 @@ impl Progress {
         self.end = self.end.max(end);
     }
 
-    /// Of a replica that starts to follow: one in sync counts as caught up.
+    /// The initial progress under a new leader. A follower in the ISR counts as caught up.
     pub(crate) const fn reset(is_in_sync: bool, now: i64) -> Self {
         Self { fetched_at: 0, caught_up_at: if is_in_sync { now } else { 0 }, end: -1 }
     }

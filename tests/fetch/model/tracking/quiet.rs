@@ -1,5 +1,5 @@
-//! The caught-up time of a follower for partitions that its fetches do not visit: the cases in
-//! which it was lost or reported too early.
+//! A follower's caught-up time for quiet partitions, which are unchanged and so not visited. These
+//! are the cases in which that time is easily lost or reported too early.
 
 use crate::model::reading::Reading;
 use crate::model::request::{Key, Request};
@@ -10,8 +10,8 @@ use kafka_coordination::fetch::{
 use kafka_coordination::{Monotonic, TopicId};
 use rand_pcg::Pcg64Mcg;
 
-/// A follower's session by name with partitions 0 and 1 of a topic, and a clock that counts its
-/// requests.
+/// A follower's session without topic ids, with partitions 0 and 1 of a topic. The clock advances
+/// by 1 ms per request.
 struct Session {
     cache: FetchCache,
     metadata: FetchMetadata,

@@ -1,5 +1,5 @@
-//! What a broker does with the partitions that a context shows it: tests before the read, the
-//! read, and the budget over all of them.
+//! How a broker reads the partitions that a context visits: the checks before the read, the read,
+//! and the byte limit of the whole response.
 
 use super::log::{Log, Throttled};
 use super::world::{PARTITIONS, World};
@@ -7,14 +7,14 @@ use crate::model::driver::Visited;
 use crate::model::reading::Reading;
 use kafka_coordination::ErrorCode;
 
-/// What a fetch depends on, beside its partitions.
+/// The properties of the fetcher that the result of a read depends on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum FetchOrigin {
     Follower { broker: i32, broker_epoch: u64 },
     Consumer { read_committed: bool, rack: Option<u8>, principal: u8 },
 }
 
-/// Why a partition has to be visited again though nothing changes: the host's part of it.
+/// The host's reasons to visit an unchanged partition again.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Revisit {
     /// Data was withheld because of a limit or the remote tier.
@@ -25,7 +25,7 @@ pub(crate) struct Revisit {
     pub(crate) is_out_of_sync: bool,
 }
 
-/// One partition, read or refused before.
+/// The result for one partition, which was read or rejected before the read.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Outcome {
     pub(crate) visited: Visited,
@@ -33,7 +33,7 @@ pub(crate) struct Outcome {
     pub(crate) revisit: Revisit,
     /// How many records it returns.
     pub(crate) records: i64,
-    /// The log's end if a follower read it: its progress is to be recorded.
+    /// The log end offset if a follower read the partition, for recording its progress.
     pub(crate) followed_to: Option<i64>,
 }
 
@@ -42,7 +42,7 @@ pub(crate) struct Outcome {
 pub(crate) struct Pass {
     /// In the order of the response.
     pub(crate) outcomes: Vec<Outcome>,
-    /// How many were refused before the read.
+    /// The number of partitions that were rejected before the read.
     pub(crate) refused: usize,
     bytes: i64,
     is_urgent: bool,
@@ -50,7 +50,7 @@ pub(crate) struct Pass {
 }
 
 impl Pass {
-    /// Reads what a visit shows, in its order and within the budget.
+    /// Reads the visited partitions in order, up to `max_bytes` in total.
     pub(crate) fn new(
         world: &World,
         identity: FetchOrigin,
@@ -164,7 +164,7 @@ impl Pass {
         if params.fetch_offset < log.remote_end && !log.is_remote_ready {
             self.is_remote_pending = true;
             outcome.revisit.is_withheld = true;
-            // A read from the remote tier counts as what it may become.
+            // A pending remote read counts with its maximum size.
             budget.spend(limit.max(0));
             return;
         }
@@ -207,7 +207,7 @@ impl Budget {
     }
 }
 
-/// Why a partition is not even read.
+/// Returns the error of a partition that fails authorization or is not in the metadata.
 fn refusal(world: &World, identity: FetchOrigin, visited: &Visited) -> Option<ErrorCode> {
     let name = &visited.key.name;
     match identity {
@@ -227,7 +227,7 @@ fn refusal(world: &World, identity: FetchOrigin, visited: &Visited) -> Option<Er
     (!is_known).then_some(ErrorCode::UnknownTopicOrPartition)
 }
 
-/// The log that serves the read, or why none does.
+/// Returns the leader's log for the read, or the error.
 fn leader<'a>(
     world: &'a World,
     identity: FetchOrigin,

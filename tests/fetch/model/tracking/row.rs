@@ -1,6 +1,6 @@
 //! The rules by which a partition is visited.
 
-/// What marks a partition (E), and what keeps it marked after a response (R).
+/// An event that marks a partition (E), or a reason that retains the mark after a response (R).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Row {
     /// Records are appended.
@@ -15,9 +15,9 @@ pub(crate) enum Row {
     E5,
     /// Leader, leader epoch, replicas or directory change.
     E6,
-    /// A topic is created, deleted or created again.
+    /// A topic is created, deleted or recreated.
     E7,
-    /// Access rules change.
+    /// ACLs change.
     E8,
     /// A request lists the partition.
     E9,
@@ -29,25 +29,25 @@ pub(crate) enum Row {
     E12,
     /// A throttle is lifted.
     E13,
-    /// Data was returned, and the fetcher has not moved on.
+    /// Records were returned, and the fetcher has not advanced its fetch offset.
     R1Returned,
     /// Data was withheld.
     R1Withheld,
     /// The response was an error.
     R2,
-    /// The response sent the fetcher elsewhere or back.
+    /// The response had a preferred read replica or a diverging epoch.
     R3,
     /// The partition was marked between visit and response.
     R5,
     /// The follower is not in sync.
     R6,
-    /// Nothing; but the cache is exported and imported as for a rule of its own.
+    /// No rule is disabled, but the cache is exported and re-imported as for a rule of the cache.
     Nothing,
 }
 
 impl Row {
-    /// Whether it is the cache that follows the rule, and not its host. Then what the rule keeps
-    /// is taken out of the exported state, and the rest imported.
+    /// Whether the cache implements the rule, and not its host. To disable such a rule, its marks
+    /// are removed from the exported state, which is then re-imported.
     pub(crate) const fn is_of_the_cache(self) -> bool {
         matches!(self, Self::E9 | Self::R1Returned | Self::R2 | Self::R3 | Self::R5 | Self::Nothing)
     }

@@ -1,5 +1,5 @@
-//! The rules by which a partition is visited, each left out once: it must be noticed, or the
-//! comparison of the two caches would prove nothing about it.
+//! Disables each rule by which a partition is visited, one at a time. The comparison of the two
+//! caches must detect that, or it would prove nothing about the rule.
 
 use super::row::Row;
 use super::{CachePair, FEW, operations};
@@ -11,7 +11,7 @@ use kafka_coordination::fetch::{
 use proptest::strategy::{Strategy, ValueTree};
 use proptest::test_runner::TestRunner;
 
-/// In how many lists of operations a rule's absence must be noticed.
+/// The number of random runs within which a disabled rule must be detected.
 const LISTS: usize = 400;
 
 /// The first difference without the rule, if there is one.
@@ -57,16 +57,16 @@ noticed! {
     row_r6_off_is_detected: R6;
 }
 
-/// What the tests above see is the rule's absence, and not the way in which it is left out.
+/// The tests above detect the disabled rule, and not a side effect of the export and re-import.
 #[test]
 fn leaving_nothing_out_is_not_detected() {
     assert_eq!(difference_without(Row::Nothing, 100), None);
 }
 
-/// R4 retains a partition whose reported offsets differ from those that were read. After a response
-/// that is only true of an error, which R2 retains already, since a response reports whatever
-/// differs. So no run shows its absence, and this test checks the rule itself, for hosts that apply
-/// it to responses of their own.
+/// R4 retains a partition whose reported offsets differ from those that were read. A response
+/// reports every difference, so afterwards the offsets differ only for an error, which R2 retains
+/// already. No run can detect that R4 is disabled, so this test checks the rule directly, for hosts
+/// that apply it to their own responses.
 #[test]
 fn row_r4_off_is_detected() {
     let slot = any_slot();

@@ -1,4 +1,4 @@
-//! A simulated broker: what it knows of the cluster, what its logs hold, and how both change.
+//! A simulated broker: its metadata, its logs, and the events that change them.
 
 use super::log::{FOLLOWERS, Log, Throttled};
 use super::row::Row;
@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// The topics; each has two partitions while it exists.
 pub(crate) const TOPICS: [&str; 12] = ["a", "b", "c", "d", "e", "f", "g", "h", "i", "j", "k", "l"];
-/// So few that operations collide.
+/// A topic count that is small enough for operations to collide.
 pub(crate) const FEW: usize = 2;
 pub(crate) const PARTITIONS: i32 = 2;
 
@@ -59,17 +59,17 @@ pub(crate) enum Event {
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum LeaderEvent {
     Resign,
-    /// With the next epoch, which starts at the log's end.
+    /// Becomes leader with the next epoch, which starts at the log end offset.
     Lead,
     Directory(bool),
     Replica(usize, bool),
 }
 
-/// A change that the host has to mark, and the row of the table that requires it.
+/// A change that the host has to mark, and the rule that requires it.
 #[derive(Clone, Debug)]
 pub(crate) struct Mark {
     pub(crate) row: Row,
-    /// `None`: of all partitions.
+    /// `None` for all partitions.
     pub(crate) partition: Option<(TopicId, String, i32)>,
     pub(crate) change: Change,
 }
@@ -118,8 +118,8 @@ impl World {
         self.logs.retain(|(name, _), _| name != topic);
     }
 
-    /// The marks that an event requires, by the table of events. They are made before it happens,
-    /// so that the quiet times that they return are recorded against the previous log.
+    /// Returns the marks that an event requires. They are made before the event is applied, so that
+    /// the quiet times that they return are recorded against the previous log.
     pub(crate) fn marks(&self, event: Event) -> Vec<Mark> {
         let of_log = |topic: usize, partition: i32, row: Row, change: Change| {
             let log = self.log(topic, partition)?;
@@ -132,7 +132,7 @@ impl World {
                 of_log(topic, partition, Row::E1, Change::Appended).into_iter().collect()
             }
             Event::HighWatermark(topic, partition, _, _) => {
-                // The last stable offset cannot stay above it.
+                // The last stable offset cannot stay above the high watermark.
                 let marks = [
                     of_log(topic, partition, Row::E2, Change::HighWatermark),
                     of_log(topic, partition, Row::E3, Change::LastStableOffset),
@@ -152,7 +152,7 @@ impl World {
                 of_log(topic, partition, Row::E6, Change::Leadership).into_iter().collect()
             }
             Event::Create(topic, _) | Event::Delete(topic) | Event::Recreate(topic, _) => {
-                // The topic that was there, and the one that will be.
+                // The ids of the old topic and of the new one.
                 let old = self.topics.get(TOPICS[topic]).copied();
                 let ids = [old, Some(self.next_topic_id())];
                 let marks = ids.into_iter().flatten().flat_map(|id| {
@@ -180,12 +180,12 @@ impl World {
             Event::CloserReplica(topic, partition, _) => {
                 of_log(topic, partition, Row::E12, Change::ReplicaSelection).into_iter().collect()
             }
-            // What these may release is visited again because it was withheld.
+            // No mark is needed: a partition whose data was withheld is visited again anyway.
             Event::Throttle(..) | Event::RemoteReady(..) => Vec::new(),
         }
     }
 
-    /// Lets an event happen.
+    /// Applies an event.
     pub(crate) fn apply(&mut self, event: Event) {
         match event {
             Event::Create(topic, is_hosted) => {
@@ -270,7 +270,7 @@ fn set<T: Ord>(set: &mut BTreeSet<T>, it: T, is_in: bool) {
     }
 }
 
-/// Events on the first `topics` topics. Those that make fetches fail are undone soon.
+/// Events on the first `topics` topics. Events that make fetches fail are usually undone soon.
 pub(crate) fn event(topics: usize) -> impl Strategy<Value = Event> {
     let at = move || (0..topics, 0..PARTITIONS);
     let throttled = select(&[Throttled::NoFollower, Throttled::OutOfSync, Throttled::Followers]);

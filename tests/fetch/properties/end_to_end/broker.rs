@@ -11,14 +11,14 @@ use kafka_coordination::fetch::{
 };
 use rand_pcg::Pcg64Mcg;
 
-/// A response as it travels.
+/// A response as the fetcher receives it.
 #[derive(Clone, Debug)]
 pub(crate) struct Response {
     pub(crate) head: ResponseHead,
     pub(crate) partitions: Vec<(Key, Reading)>,
 }
 
-/// A session cache, and what its host needs besides.
+/// A session cache, a clock and a random number generator.
 pub(crate) struct Broker {
     cache: FetchCache,
     slots: u32,

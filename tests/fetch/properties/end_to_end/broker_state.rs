@@ -16,12 +16,12 @@ pub(crate) struct BrokerState {
     next_id: u128,
 }
 
-/// A change of that state.
+/// A change of the `BrokerState`.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Change {
     /// High watermark and log start offset.
     Offsets(usize, i32, i64, i64),
-    /// Deleted, or if it is not there created under a new id.
+    /// Deletes the topic, or creates it with a new id if it does not exist.
     Topic(usize),
 }
 
@@ -57,7 +57,7 @@ impl BrokerState {
         topics.find(|(_, it)| **it == id).map(|(name, _)| TopicName::from(name.as_str()))
     }
 
-    /// What a read finds of a partition; the id is zero if the request is by name.
+    /// Reads a partition. `id` is zero if the request has topic names.
     pub(crate) fn read(&self, id: TopicId, name: Option<&str>, partition: i32) -> Reading {
         let Some(name) = name else { return Reading::failed(ErrorCode::UnknownTopicId) };
         let Some(own_id) = self.id_of(name) else {

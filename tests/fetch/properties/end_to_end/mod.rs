@@ -1,5 +1,5 @@
-//! Invariants 21 to 23: a fetcher and a broker over a channel that loses requests and responses
-//! and delivers requests again, late, while sessions are evicted.
+//! Invariants 21 to 23: a fetcher and a broker over a channel that loses requests and responses and
+//! delivers late duplicates of requests, while sessions are evicted.
 
 mod broker;
 mod broker_state;
@@ -42,7 +42,7 @@ enum Operation {
     Learn(usize),
     Unlearn(usize),
     Change(Change),
-    /// A request that was sent before arrives once more.
+    /// A duplicate of an earlier request arrives.
     Again(u8),
     /// Another session is created.
     OtherSession,
@@ -139,7 +139,8 @@ impl Run {
         Ok(())
     }
 
-    /// The next request, and the partitions that it lists or implies.
+    /// Returns the next request, and all partitions of the session, including the unchanged ones
+    /// that the request omits.
     fn plan(&mut self) -> (Request, BTreeSet<Key>) {
         let mut builder = self.session.wish();
         for ((name, partition), offset) in &self.wanted {
@@ -265,15 +266,15 @@ impl Run {
             let now = self.broker_state.read(id, name.as_deref(), it.partition);
             prop_assert!(reported.is_some(), "{:?} was never reported", index);
             let reported = reported.unwrap();
-            // Which error it is depends on what the broker knew of the id when it first saw it.
+            // The error code depends on whether the topic id resolved when the broker first saw it.
             let state = |it: &Reading| (it.high_watermark, it.log_start, it.error.code() != 0);
             prop_assert_eq!(state(reported), state(&now), "{:?}", index);
         }
         Ok(())
     }
 
-    /// A session that continues by name may be refused in the round trip after, when all partitions
-    /// have ids; so what counts is that one of the two gets the right response.
+    /// Checks that the fetcher recovers within two round trips. Either may be the successful one: a
+    /// session with topic names can fail in the second, once all partitions have topic ids.
     fn heal(&mut self) -> TestCaseResult {
         self.wanted.insert((TOPICS[0].to_owned(), 0), 0);
         let mut verdicts = Vec::new();
