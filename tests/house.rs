@@ -122,7 +122,7 @@ fn ungated_std(text: &str) -> Vec<usize> {
 }
 
 /// The lines of a file in `src` that import a module of the same or a higher level.
-fn wrong_arrows(path: &Path, text: &str) -> Vec<usize> {
+fn layering_violations(path: &Path, text: &str) -> Vec<usize> {
     let top =
         path.components().next().unwrap().as_os_str().to_str().unwrap().trim_end_matches(".rs");
     if top == "lib" || top == "wire" {
@@ -157,7 +157,7 @@ const HIDDEN: [&str; 7] = [
 /// Finds bad lines in code blocks: lines that are too wide, hidden lines that an example needs in
 /// order to compile, and `ignore` fences. `markdown` yields numbered lines, and `hidden` lists the
 /// lines that an example may hide.
-fn faulty_code<'a>(
+fn bad_code_lines<'a>(
     markdown: impl Iterator<Item = (usize, &'a str)>,
     hidden: &[&str],
 ) -> Vec<usize> {
@@ -203,7 +203,7 @@ fn docs(text: &str) -> impl Iterator<Item = (usize, &str)> {
 }
 
 #[test]
-fn the_standard_library_is_named_only_behind_its_feature() {
+fn std_is_only_used_with_the_std_feature() {
     for (path, text) in source() {
         // All of `wire` is gated by a feature that enables `std`.
         if !path.starts_with("wire") {
@@ -213,10 +213,10 @@ fn the_standard_library_is_named_only_behind_its_feature() {
 }
 
 #[test]
-fn no_state_machine_imports_another_or_the_wire() {
+fn no_state_machine_imports_another_or_the_wire_module() {
     for (path, text) in source() {
         assert_eq!(
-            wrong_arrows(&path, &text),
+            layering_violations(&path, &text),
             Vec::<usize>::new(),
             "lines of src/{}",
             path.display()
@@ -226,18 +226,18 @@ fn no_state_machine_imports_another_or_the_wire() {
 
 /// The compiler checks the examples with their hidden lines, as doc tests.
 #[test]
-fn examples_show_all_that_they_need() {
+fn doc_examples_hide_no_required_lines() {
     for (path, text) in source() {
-        let found = faulty_code(docs(&text), &HIDDEN);
+        let found = bad_code_lines(docs(&text), &HIDDEN);
         assert_eq!(found, Vec::<usize>::new(), "lines of src/{}", path.display());
     }
     // A rendered README shows hidden lines, so none is allowed.
     let readme = fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("README.md"));
-    assert_eq!(faulty_code(numbered(&readme.unwrap()), &[]), Vec::<usize>::new(), "README.md");
+    assert_eq!(bad_code_lines(numbered(&readme.unwrap()), &[]), Vec::<usize>::new(), "README.md");
 }
 
 #[test]
-fn the_search_for_the_standard_library_finds_it() {
+fn ungated_std_is_detected() {
     assert_eq!(ungated_std("use core::fmt;\nuse std::fs;\n"), [2]);
     assert_eq!(ungated_std("extern crate std;\n"), [1]);
     assert_eq!(ungated_std("#[cfg(not(feature = \"std\"))]\nuse std::fs;\n"), [2]);
@@ -258,8 +258,8 @@ fn the_search_for_the_standard_library_finds_it() {
 }
 
 #[test]
-fn the_search_for_wrong_imports_finds_them() {
-    let found = |path: &str, text| wrong_arrows(Path::new(path), text);
+fn layering_violations_are_detected() {
+    let found = |path: &str, text| layering_violations(Path::new(path), text);
     assert_eq!(found("fetch/cache.rs", "use crate::topic::X;\nuse crate::producer::Y;\n"), [2]);
     assert_eq!(found("fetch/cache.rs", "use crate::wire::X;\n"), [1]);
     assert_eq!(found("metadata/image.rs", "use crate::fetch::X;\n"), [1]);
@@ -272,8 +272,8 @@ fn the_search_for_wrong_imports_finds_them() {
 }
 
 #[test]
-fn the_search_for_faulty_code_finds_it() {
-    let found = |text: &str| faulty_code(docs(text), &HIDDEN);
+fn bad_code_lines_are_detected() {
+    let found = |text: &str| bad_code_lines(docs(text), &HIDDEN);
     let wide = "x".repeat(CODE_WIDTH + 1);
     assert_eq!(found("/// ```\n/// # use a::B;\n/// let b = B;\n/// ```\n"), [2]);
     assert_eq!(found("//! # Title\n//! ```\n//! #\n//! # Ok::<(), E>(())\n//! ```\n"), [3]);
@@ -283,92 +283,92 @@ fn the_search_for_faulty_code_finds_it() {
     let other = "#[cfg_attr(not(feature = \"std\"), doc = \"```text\")]";
     assert_eq!(found(&format!("{fence}\n{other}\n/// # use a::B;\n/// ```\n/// # Title\n")), [3]);
     assert_eq!(found(&format!("/// ```\n/// {}\n/// ```\n", &wide[1..])), Vec::<usize>::new());
-    assert_eq!(faulty_code(numbered("```rust\n# Ok::<(), E>(())\n```\n# Title"), &[]), [2]);
+    assert_eq!(bad_code_lines(numbered("```rust\n# Ok::<(), E>(())\n```\n# Title"), &[]), [2]);
 }
 
 /// Compiles only for types that may be sent to and shared with other threads.
-const fn threads<T: Send + Sync>() {}
+const fn assert_send_sync<T: Send + Sync>() {}
 
 const _: () = {
-    threads::<ErrorCode>();
-    threads::<UnknownErrorName>();
-    threads::<Monotonic>();
-    threads::<Timestamp>();
-    threads::<ManualClock>();
-    threads::<SeededRandom>();
-    threads::<TopicId>();
-    threads::<ParseTopicIdError>();
-    threads::<TopicName>();
-    threads::<TopicPartition>();
-    threads::<TopicIdPartition>();
-    threads::<ClusterImage>();
-    threads::<ImageDelta>();
-    threads::<ImageChanges>();
-    threads::<ChangedTopic>();
-    threads::<ImageError>();
-    threads::<TopicView<'_>>();
-    threads::<FetchCache>();
-    threads::<CacheConfig>();
-    threads::<CacheStats>();
-    threads::<FetchContext>();
-    threads::<FetchRequest<'_>>();
-    threads::<FetchPartition<'_>>();
-    threads::<PartitionRead>();
-    threads::<FetchAnswer>();
-    threads::<Slot>();
-    threads::<TopicHash>();
-    threads::<MetadataHash>();
-    threads::<TopicHasher>();
-    threads::<ImageHasher<'_, ClusterImage>>();
-    threads::<Subscriptions>();
-    threads::<GroupSubscription>();
-    threads::<GroupMetadata>();
-    threads::<GroupUpdate>();
-    threads::<NewTopics>();
-    threads::<GroupRecordKey<'_>>();
-    threads::<ConsumerGroupMetadataValue>();
-    threads::<ShareGroupMetadataValue>();
-    threads::<StreamsGroupMetadataValue>();
-    threads::<Append>();
-    threads::<ProducerBatch>();
-    threads::<ExportedProducers>();
-    threads::<ProducerConfig>();
-    threads::<ProducerEntry>();
-    threads::<ProducerStates>();
-    threads::<Rebuild>();
-    threads::<Snapshots>();
-    threads::<Verification>();
-    threads::<Backoff>();
-    threads::<DeleteCall>();
-    threads::<TopologyEffect>();
-    threads::<InMemoryPlugin<()>>();
-    threads::<SetCall>();
-    threads::<TopologyConfig>();
-    threads::<TopologyManager>();
-    threads::<TopologyState>();
-    threads::<VoterSet>();
-    threads::<VoterHistory>();
-    threads::<ControlLog>();
-    threads::<ControlRecord>();
-    threads::<VotersRecord<'_>>();
-    threads::<DynamicVoters>();
-    threads::<NodeConfig>();
-    threads::<FormatRequest<'_>>();
-    threads::<FormatPlan>();
-    threads::<Leader>();
-    threads::<VoterChanges>();
-    threads::<ChangeEffect>();
-    threads::<LeaderError>();
-    threads::<QuorumDescription>();
-    threads::<ChangeError>();
-    threads::<UpgradeError>();
+    assert_send_sync::<ErrorCode>();
+    assert_send_sync::<UnknownErrorName>();
+    assert_send_sync::<Monotonic>();
+    assert_send_sync::<Timestamp>();
+    assert_send_sync::<ManualClock>();
+    assert_send_sync::<SeededRandom>();
+    assert_send_sync::<TopicId>();
+    assert_send_sync::<ParseTopicIdError>();
+    assert_send_sync::<TopicName>();
+    assert_send_sync::<TopicPartition>();
+    assert_send_sync::<TopicIdPartition>();
+    assert_send_sync::<ClusterImage>();
+    assert_send_sync::<ImageDelta>();
+    assert_send_sync::<ImageChanges>();
+    assert_send_sync::<ChangedTopic>();
+    assert_send_sync::<ImageError>();
+    assert_send_sync::<TopicView<'_>>();
+    assert_send_sync::<FetchCache>();
+    assert_send_sync::<CacheConfig>();
+    assert_send_sync::<CacheStats>();
+    assert_send_sync::<FetchContext>();
+    assert_send_sync::<FetchRequest<'_>>();
+    assert_send_sync::<FetchPartition<'_>>();
+    assert_send_sync::<PartitionRead>();
+    assert_send_sync::<FetchAnswer>();
+    assert_send_sync::<Slot>();
+    assert_send_sync::<TopicHash>();
+    assert_send_sync::<MetadataHash>();
+    assert_send_sync::<TopicHasher>();
+    assert_send_sync::<ImageHasher<'_, ClusterImage>>();
+    assert_send_sync::<Subscriptions>();
+    assert_send_sync::<GroupSubscription>();
+    assert_send_sync::<GroupMetadata>();
+    assert_send_sync::<GroupUpdate>();
+    assert_send_sync::<NewTopics>();
+    assert_send_sync::<GroupRecordKey<'_>>();
+    assert_send_sync::<ConsumerGroupMetadataValue>();
+    assert_send_sync::<ShareGroupMetadataValue>();
+    assert_send_sync::<StreamsGroupMetadataValue>();
+    assert_send_sync::<Append>();
+    assert_send_sync::<ProducerBatch>();
+    assert_send_sync::<ExportedProducers>();
+    assert_send_sync::<ProducerConfig>();
+    assert_send_sync::<ProducerEntry>();
+    assert_send_sync::<ProducerStates>();
+    assert_send_sync::<Rebuild>();
+    assert_send_sync::<Snapshots>();
+    assert_send_sync::<Verification>();
+    assert_send_sync::<Backoff>();
+    assert_send_sync::<DeleteCall>();
+    assert_send_sync::<TopologyEffect>();
+    assert_send_sync::<InMemoryPlugin<()>>();
+    assert_send_sync::<SetCall>();
+    assert_send_sync::<TopologyConfig>();
+    assert_send_sync::<TopologyManager>();
+    assert_send_sync::<TopologyState>();
+    assert_send_sync::<VoterSet>();
+    assert_send_sync::<VoterHistory>();
+    assert_send_sync::<ControlLog>();
+    assert_send_sync::<ControlRecord>();
+    assert_send_sync::<VotersRecord<'_>>();
+    assert_send_sync::<DynamicVoters>();
+    assert_send_sync::<NodeConfig>();
+    assert_send_sync::<FormatRequest<'_>>();
+    assert_send_sync::<FormatPlan>();
+    assert_send_sync::<Leader>();
+    assert_send_sync::<VoterChanges>();
+    assert_send_sync::<ChangeEffect>();
+    assert_send_sync::<LeaderError>();
+    assert_send_sync::<QuorumDescription>();
+    assert_send_sync::<ChangeError>();
+    assert_send_sync::<UpgradeError>();
 };
 
 #[cfg(feature = "std")]
-const _: () = threads::<kafka_coordination::SystemClock>();
+const _: () = assert_send_sync::<kafka_coordination::SystemClock>();
 
 #[cfg(feature = "cluster")]
 const _: () = {
     use kafka_coordination::partition::{Effect, PendingAppend, PendingFetch, ReplicaManager};
-    threads::<(ReplicaManager, Effect, PendingAppend, PendingFetch)>();
+    assert_send_sync::<(ReplicaManager, Effect, PendingAppend, PendingFetch)>();
 };

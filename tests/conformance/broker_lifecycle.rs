@@ -86,7 +86,7 @@ fn scenario(scenario: &Fields<'_>) -> Result<(), String> {
                 }
                 LifecycleEffect::Heartbeat { request: id, heartbeat } => {
                     request = id;
-                    ("sent", sent(&heartbeat))
+                    ("sent", heartbeat_value(&heartbeat))
                 }
                 LifecycleEffect::Entered(state) => ("state", json!(state_name(state))),
                 LifecycleEffect::Halt { .. } => ("halt", json!(true)),
@@ -154,7 +154,7 @@ fn run(
     Ok(())
 }
 
-fn sent(it: &Heartbeat) -> Value {
+fn heartbeat_value(it: &Heartbeat) -> Value {
     let mut sent = without_defaults(json!({
         "request": "heartbeat", "epoch": it.broker_epoch, "offset": it.metadata_offset,
         "want_fence": it.want_fence, "want_shut_down": it.want_shut_down,
@@ -199,7 +199,7 @@ fn message(vector: &Fields<'_>) -> Result<(), String> {
     let data = |key| bytes_of(it.string(key)?).map(Bytes::from);
     match vector.string("message")? {
         "BrokerRegistrationRequest" => {
-            same("bytes", &bytes, &body(connection.register(&registered(&it)?))?)
+            same("bytes", &bytes, &body(connection.register(&registration_of(&it)?))?)
         }
         "BrokerHeartbeatRequest" => {
             let mut heartbeat = Heartbeat::default();
@@ -249,7 +249,7 @@ fn message(vector: &Fields<'_>) -> Result<(), String> {
     }
 }
 
-fn registered(it: &Fields<'_>) -> Result<Registration, String> {
+fn registration_of(it: &Fields<'_>) -> Result<Registration, String> {
     let mut registration = Registration::new(
         it.integer("broker_id")?,
         it.string("cluster_id")?,

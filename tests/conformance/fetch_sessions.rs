@@ -277,11 +277,11 @@ impl<'a> Replay<'a> {
 
     fn compare_state(&mut self, state: &Value) -> Result<(), String> {
         let actual = self.cache.export();
-        let rebuilt = self.rebuilt(&actual)?;
+        let rebuilt = self.reimport(&actual)?;
         same("state after leaving and entering", &actual, &rebuilt)?;
         if !state.is_null() {
             let state = Fields::of(state)?;
-            self.follow_state(&state, &actual)?;
+            self.update_expected_state(&state, &actual)?;
             state.all_read()?;
         }
         let counted = self.cache.stats();
@@ -293,14 +293,14 @@ impl<'a> Replay<'a> {
             .iter()
             .map(|session| {
                 let label = label_of(session.id).cloned().unwrap_or_default();
-                (label, details(session))
+                (label, session_details(session))
             })
             .collect();
         same("sessions", &self.live, &details)
     }
 
     /// Imports `state` into a new cache and exports it again.
-    fn rebuilt(&self, state: &CacheState) -> Result<CacheState, String> {
+    fn reimport(&self, state: &CacheState) -> Result<CacheState, String> {
         let config = CacheConfig::default()
             .with_shards((i32::MAX / self.session_id_range).cast_unsigned())
             .and_then(|it| it.with_slots(1 << 20))
@@ -310,7 +310,7 @@ impl<'a> Replay<'a> {
         Ok(cache.export())
     }
 
-    fn follow_state(&mut self, state: &Fields<'_>, actual: &CacheState) -> Result<(), String> {
+    fn update_expected_state(&mut self, state: &Fields<'_>, actual: &CacheState) -> Result<(), String> {
         self.totals =
             (state.integer("sessions")?, state.integer("partitions")?, state.integer("evictions")?);
         let live: Vec<&str> = state.list("live")?.iter().filter_map(Value::as_str).collect();
@@ -348,7 +348,7 @@ impl<'a> Replay<'a> {
     }
 }
 
-fn details(session: &SessionState) -> ExpectedSession {
+fn session_details(session: &SessionState) -> ExpectedSession {
     let partitions = session.partitions.iter().map(|it| {
         let topic = it.topic.as_ref().map(|name| name.as_str().to_owned());
         let identity = (it.topic_id, topic, it.partition);

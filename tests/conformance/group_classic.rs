@@ -153,8 +153,8 @@ impl Replay {
                 timers.insert(format!("{phase}-{id}"), at.as_millis().into());
             }
             let members =
-                |is_one: fn(&&kafka_coordination::group::InspectedClassicMember<'_>) -> bool| {
-                    let members = group.members.iter().filter(is_one);
+                |predicate: fn(&&kafka_coordination::group::InspectedClassicMember<'_>) -> bool| {
+                    let members = group.members.iter().filter(predicate);
                     members.map(|member| member.member_id).collect::<Vec<_>>()
                 };
             let mut pending: Vec<_> = group.pending.iter().map(|(id, _)| *id).collect();

@@ -26,7 +26,7 @@ use std::collections::BTreeMap;
 
 pub(crate) use config::StubAssignor;
 use config::{AssignorCalls, config_of};
-use one_member::step_of_one_member;
+use one_member::reconcile_one_member;
 pub(crate) use values::{by_topic, group_value, partitions_of};
 
 /// Vectors of one shard of consumer groups, and of the reconciliation of one member.
@@ -35,7 +35,7 @@ pub(crate) const SUBJECT: Subject =
 
 fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
     if scenario.find("member").is_some() {
-        return step_of_one_member(scenario);
+        return reconcile_one_member(scenario);
     }
     Replay::run(scenario)
 }
@@ -66,7 +66,7 @@ struct Replay {
 
 /// The UUID bits that encode to `drawn-me` in base64. Member ids with this prefix sort like the
 /// generated ids in the scenarios.
-const DRAWN: u128 = 0x76b6_b09f_e99e << 80;
+const GENERATED_ID_PREFIX: u128 = 0x76b6_b09f_e99e << 80;
 
 /// The outputs of a step.
 #[derive(Default)]
@@ -103,7 +103,7 @@ impl Replay {
         group_records::check(scenario.value("steps")?, false)?;
         for (number, step) in scenario.list("steps")?.iter().enumerate() {
             let repair = replay.repair_in(step);
-            let is_own_instance = replay.is_refused_for_itself(step);
+            let is_own_instance = replay.is_own_instance_id_unreleased(step);
             let step = Fields::of(step)?;
             let nothing = Value::Object(Map::new());
             let kafkas = step.find("expect");
@@ -129,7 +129,7 @@ impl Replay {
             now: Monotonic::from_millis(self.now),
             time: Timestamp::from_millis(self.now),
             image: &self.image,
-            random: &mut Uuid(DRAWN | u128::from(self.requests) << 16),
+            random: &mut Uuid(GENERATED_ID_PREFIX | u128::from(self.requests) << 16),
         };
         call(&mut self.coordinator, &mut env)
     }
@@ -162,13 +162,13 @@ impl Replay {
             if let Some(message) = expected.get_mut("error_message") {
                 *message = Value::from(!message.is_null());
             }
-            outputs.push(("response", expected, self.renamed(&response)));
+            outputs.push(("response", expected, self.with_scenario_ids(&response)));
         }
         let expected = expect.find("records").and_then(Value::as_array);
         let expected = expected.into_iter().flatten();
         let expected: Vec<Value> =
             expected.map(|record| json!([record["key"], record["value"]])).collect();
-        outputs.push(("records", expected.into(), self.renamed(&records.into())));
+        outputs.push(("records", expected.into(), self.with_scenario_ids(&records.into())));
         let requested =
             std::mem::take(&mut *self.assignor_calls.lock().expect("the lock is not poisoned"));
         let assignor = expect.find("assignor").cloned().into_iter().collect();
@@ -428,7 +428,7 @@ impl Replay {
 
     /// Replaces the generated member ids with the scenario's, in strings and in records. Both ids
     /// have the same length.
-    fn renamed(&self, value: &Value) -> Value {
+    fn with_scenario_ids(&self, value: &Value) -> Value {
         let string = self.drawn.iter().fold(value.to_string(), |string, (drawn, name)| {
             string.replace(drawn, name).replace(&hex(drawn.as_bytes()), &hex(name.as_bytes()))
         });

@@ -151,7 +151,7 @@ impl Replay<'_> {
                 Some(regex) => member.regex = Some(regex.to_owned()),
             }
         }
-        if !self.is_taken(id, expect)? {
+        if !self.is_accepted(id, expect)? {
             return Ok(());
         }
         let update = self.shard.heartbeat(kind, id, member_id, member)?;
@@ -170,21 +170,21 @@ impl Replay<'_> {
 
     /// Compares `had_expired`, and returns whether the heartbeat passed member validation, which is
     /// the host's job.
-    fn is_taken(&self, id: &str, expect: &Fields<'_>) -> Result<bool, String> {
+    fn is_accepted(&self, id: &str, expect: &Fields<'_>) -> Result<bool, String> {
         let is_streams = self.shard.groups.get(id).is_some_and(|group| group.kind == Kind::Streams);
         if !(is_streams && self.has_equal_hash) {
             let had_expired = expect.value("had_expired")?;
             pins::same("had expired", had_expired, &json!(self.shard.has_expired(id)))?;
         }
-        let is_taken = expect.string("error")? == "NONE";
-        if !is_taken {
+        let is_accepted = expect.string("error")? == "NONE";
+        if !is_accepted {
             expect.value("had_expired")?;
             expect.find("member_record_written");
             pins::same("member epoch", expect.value("member_epoch")?, &Value::Null)?;
             pins::same("bumped", &expect.boolean("group_epoch_bumped")?, &false)?;
             Self::records(expect, Vec::new())?;
         }
-        Ok(is_taken)
+        Ok(is_accepted)
     }
 
     fn step_result(
@@ -206,7 +206,7 @@ impl Replay<'_> {
         let (id, member_id) = (step.string("group_id")?, step.string("member_id")?);
         step.integer::<i32>("member_epoch")?;
         let topology = topology(step.value("topology")?)?;
-        if !self.is_taken(id, expect)? {
+        if !self.is_accepted(id, expect)? {
             return Ok(());
         }
         // The causes of an epoch bump other than metadata are inputs, taken from the vector: a
@@ -244,8 +244,8 @@ impl Replay<'_> {
 
     /// Marks the scenario as diverged if this leave triggers the Kafka defect
     /// `LEAVE_AFTER_FAILED_BUMP`.
-    fn note_leave(&mut self, id: &str, member: &str) -> Result<(), String> {
-        if !pins::has_diverged() && self.shard.hides_a_lost_refresh(id, member) {
+    fn detect_leave_defect(&mut self, id: &str, member: &str) -> Result<(), String> {
+        if !pins::has_diverged() && self.shard.leave_masks_rolled_back_refresh(id, member) {
             self.require_defect(LEAVE_AFTER_FAILED_BUMP)?;
             pins::diverge(LEAVE_AFTER_FAILED_BUMP);
         }
@@ -254,12 +254,12 @@ impl Replay<'_> {
 
     fn leave(&mut self, step: &Fields<'_>, expect: &Fields<'_>) -> Result<(), String> {
         let (id, member_id) = (step.string("group_id")?, step.string("member_id")?);
-        if !self.is_taken(id, expect)? {
+        if !self.is_accepted(id, expect)? {
             return Ok(());
         }
         expect.value("had_expired")?;
         expect.find("member_record_written");
-        self.note_leave(id, member_id)?;
+        self.detect_leave_defect(id, member_id)?;
         let update = self.shard.leave(id, member_id)?;
         pins::same("bumped", &expect.boolean("group_epoch_bumped")?, &update.is_some())?;
         pins::same("member epoch", expect.value("member_epoch")?, &json!(-1))?;
@@ -270,8 +270,8 @@ impl Replay<'_> {
     fn advance_time(&mut self, step: &Fields<'_>, expect: &Fields<'_>) -> Result<(), String> {
         step.integer::<i64>("ms")?;
         let mut records = Vec::new();
-        for (id, member) in self.shard.overdue() {
-            self.note_leave(&id, &member)?;
+        for (id, member) in self.shard.take_expired_sessions() {
+            self.detect_leave_defect(&id, &member)?;
             if let Some(update) = self.shard.leave(&id, &member)? {
                 records.push(self.record(&id, &update));
             }

@@ -29,7 +29,7 @@ use serde_json::{Map, Value, json};
 use std::collections::BTreeSet;
 use std::mem::take;
 use values::{
-    classic_value, consumer_member_value, drop_repeats, in_order, mixed_response, without_defaults,
+    classic_value, consumer_member_value, remove_duplicates, sort_member_records, mixed_response, without_defaults,
 };
 
 /// Vectors of a shard with all group types, of the embedded consumer protocol, and of the mapping
@@ -335,7 +335,7 @@ impl Replay {
         let mut responses = list("answers");
         for response in &mut responses {
             clear_stale_assignments(response);
-            if drop_repeats(response) {
+            if remove_duplicates(response) {
                 pins::deviate("twice_after_failed_write");
             }
         }
@@ -349,7 +349,7 @@ impl Replay {
                 timers.retain(|name, _| kafka.is_needed(name));
             }
         }
-        let records = |records| Value::from(in_order(records));
+        let records = |records| Value::from(sort_member_records(records));
         let driver = &mut self.driver;
         [
             ("answers", sorted(&responses), sorted(&take(&mut driver.responses))),

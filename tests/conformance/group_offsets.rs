@@ -24,7 +24,7 @@ pub(crate) const SUBJECT: Subject =
 
 /// The error of writes that are rolled back. A request that is the only one in its write gets a
 /// different error code.
-const REFUSED: ErrorCode = ErrorCode::MessageTooLarge;
+const WRITE_ERROR: ErrorCode = ErrorCode::MessageTooLarge;
 
 /// A record or marker in the log of the vectors.
 #[derive(Clone, Debug)]
@@ -205,7 +205,7 @@ impl<'a> Replay<'a> {
 
         self.compare_groups(op, expected, &deleted)?;
         self.compare_offsets(expected)?;
-        self.carry_out(is_pending)?;
+        self.execute_effects(is_pending)?;
         let renewed = expected.get("renews_session").and_then(Value::as_str).map(str::to_owned);
         same("session", &renewed, &self.renewed.take())?;
         if !is_pending {
@@ -370,7 +370,7 @@ impl<'a> Replay<'a> {
 
     fn revert(&mut self, groups: &'a Value) -> Result<(), String> {
         let (write, _) = self.out.take().ok_or("no write is out")?;
-        self.machine.appended(write, Err(REFUSED));
+        self.machine.appended(write, Err(WRITE_ERROR));
         self.to_write.clear();
         for requested in self.pending_requests.values_mut() {
             requested.expected = json!("an error");
@@ -385,7 +385,7 @@ impl<'a> Replay<'a> {
         input: impl Fn(&str) -> &'a Value,
     ) -> Result<(), String> {
         // The log has all records, committed or not.
-        self.carry_out(false)?;
+        self.execute_effects(false)?;
         for offset in input("dropped").as_array().into_iter().flatten() {
             self.log.remove(&offset.as_i64().ok_or("not an offset")?);
         }
@@ -444,7 +444,7 @@ impl<'a> Replay<'a> {
     }
 
     /// Executes the effects, and completes the write unless the step leaves it in flight.
-    fn carry_out(&mut self, is_pending: bool) -> Result<(), String> {
+    fn execute_effects(&mut self, is_pending: bool) -> Result<(), String> {
         loop {
             while let Some(effect) = self.machine.poll_effect() {
                 match effect {
@@ -454,13 +454,13 @@ impl<'a> Replay<'a> {
                             GroupWriteKind::Plain => None,
                             GroupWriteKind::Transactional { producer_id, .. } => Some(producer_id),
                             GroupWriteKind::Marker { producer_id, commit, .. } => {
-                                entries.push(self.left(&Entry::Marker { producer_id, commit })?);
+                                entries.push(self.take_expected_entry(&Entry::Marker { producer_id, commit })?);
                                 None
                             }
                         };
                         for (key, value) in write.records() {
                             let (key, value) = (hex(key), value.map(hex));
-                            entries.push(self.left(&Entry::Record { producer_id, key, value })?);
+                            entries.push(self.take_expected_entry(&Entry::Record { producer_id, key, value })?);
                         }
                         same("a write while one is out", &false, &self.out.is_some())?;
                         self.out = Some((write.id(), entries));
@@ -493,7 +493,7 @@ impl<'a> Replay<'a> {
     }
 
     /// Removes a polled record from the expected records of its step. Returns it with its offset.
-    fn left(&mut self, entry: &Entry) -> Result<(i64, Entry), String> {
+    fn take_expected_entry(&mut self, entry: &Entry) -> Result<(i64, Entry), String> {
         while self.to_write.front().is_some_and(BTreeMap::is_empty) {
             self.to_write.pop_front();
         }

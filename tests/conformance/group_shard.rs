@@ -221,7 +221,7 @@ impl Shard {
     }
 
     /// Removes the expired sessions. Returns their group and member ids, in order of expiration.
-    pub(crate) fn overdue(&mut self) -> Vec<(String, String)> {
+    pub(crate) fn take_expired_sessions(&mut self) -> Vec<(String, String)> {
         let mut overdue: Vec<_> =
             self.sessions.iter().filter(|(_, (end, _))| *end <= self.now).collect();
         overdue.sort_by_key(|(_, end)| **end);
@@ -318,8 +318,8 @@ impl Shard {
         let has_expired = metadata.has_expired(now);
         let update = if change == GroupChange::Changed || has_expired {
             // A streams group recomputes its hash only if its metadata has expired.
-            let is_stored_good = self.groups[id].kind == Kind::Streams && !has_expired;
-            let hash = if is_stored_good { metadata.metadata_hash() } else { self.hash(id)? };
+            let is_stored_hash_valid = self.groups[id].kind == Kind::Streams && !has_expired;
+            let hash = if is_stored_hash_valid { metadata.metadata_hash() } else { self.hash(id)? };
             Some(metadata.decide_refresh(hash, change, now).map_err(|error| error.to_string())?)
         } else {
             None
@@ -345,7 +345,7 @@ impl Shard {
 
     /// Whether a leave, which keeps a streams group's hash, would bump the group to the epoch of a
     /// refresh that was rolled back.
-    pub(crate) fn hides_a_lost_refresh(&self, id: &str, member: &str) -> bool {
+    pub(crate) fn leave_masks_rolled_back_refresh(&self, id: &str, member: &str) -> bool {
         let group = self.groups.get(id).filter(|group| group.kind == Kind::Streams);
         let is_member = group.is_some_and(|group| group.members.contains_key(member));
         let metadata = self.metadata.get(id).filter(|_| is_member);
@@ -502,13 +502,13 @@ fn matches_whole(regex: &str, name: &str) -> bool {
     let Some(atom) = regex.chars().next() else { return name.is_empty() };
     assert!(!"()[]{}\\^$".contains(atom), "the replay cannot match {regex}");
     let first = name.chars().next().filter(|&letter| atom == '.' || atom == letter);
-    let behind = first.map(|letter| &name[letter.len_utf8()..]);
+    let name_rest = first.map(|letter| &name[letter.len_utf8()..]);
     let rest = &regex[atom.len_utf8()..];
     let (repeat, after) = match rest.chars().next() {
         Some(repeat @ ('*' | '+' | '?')) => (Some(repeat), &rest[1..]),
         _ => (None, rest),
     };
-    let once = |regex: &str| behind.is_some_and(|behind| matches_whole(regex, behind));
+    let once = |regex: &str| name_rest.is_some_and(|name_rest| matches_whole(regex, name_rest));
     match repeat {
         None => once(after),
         Some('?') => matches_whole(after, name) || once(after),

@@ -31,7 +31,7 @@ pub(crate) const SUBJECT: Subject = Subject { folder: "group_streams", documenta
 
 fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
     if scenario.find("member").is_some() {
-        return kernels::step_of_one_member(scenario);
+        return kernels::reconcile_one_member(scenario);
     }
     Replay::new(scenario)?.run(scenario)
 }
@@ -88,7 +88,7 @@ impl Replay {
                 items(scenario.value("known_windows")?)
                     .try_for_each(|it| text(it).map(pins::deviate))?;
             }
-            let result = if self.is_refused_for_itself(step) {
+            let result = if self.is_own_instance_id_unreleased(step) {
                 self.clone().pin_own_rejoin(step)
             } else {
                 self.step(step).and_then(|outputs| compare_or_pin(&outputs, || None))
@@ -101,7 +101,7 @@ impl Replay {
 
     /// Whether Kafka rejects a static member's join with `UNRELEASED_INSTANCE_ID` although that
     /// same member owns the instance id.
-    fn is_refused_for_itself(&mut self, step: &Value) -> bool {
+    fn is_own_instance_id_unreleased(&mut self, step: &Value) -> bool {
         let request = &step["request"];
         let expect = step.get("expect_fixed").unwrap_or_else(|| &step["expect"]);
         let inspect = self.coordinator.inspect();

@@ -113,7 +113,7 @@ struct Log {
 }
 
 impl Log {
-    fn moved(&mut self, log: &Value) -> Result<(), String> {
+    fn update_offsets(&mut self, log: &Value) -> Result<(), String> {
         let log = Fields::of(log)?;
         self.start_offset = log.integer("start_offset")?;
         self.end_offset = log.integer("end_offset")?;
@@ -161,7 +161,7 @@ impl Replay {
         step.find("state_rewound_after_error").or(after_error);
         if let Some(log) = step.find("log") {
             self.change_log(op, step, result)?;
-            self.log.moved(log)?;
+            self.log.update_offsets(log)?;
             return Ok(true);
         }
         let response = self.query(op, step)?;

@@ -140,7 +140,7 @@ impl Replay {
         }
         let Some(first) = alternatives.first() else { return Ok(()) };
         let actual = comparable(&actual);
-        let fits = |expected: &Value| without(expected, expired, &actual) == actual;
+        let fits = |expected: &Value| without_expired_observers(expected, expired, &actual) == actual;
         if !alternatives.iter().map(comparable).any(|expected| fits(&expected)) {
             return same("answer", &comparable(first), &actual);
         }
@@ -399,7 +399,7 @@ fn comparable(value: &Value) -> Value {
 }
 
 /// Removes from the expected state the expired observers that the actual state also lacks.
-fn without(expected: &Value, expired: Option<&Value>, actual: &Value) -> Value {
+fn without_expired_observers(expected: &Value, expired: Option<&Value>, actual: &Value) -> Value {
     let mut expected = expected.clone();
     let has = |keys: &Value, key: &Value| keys.as_array().is_some_and(|keys| keys.contains(key));
     let known = |key: &Value| {

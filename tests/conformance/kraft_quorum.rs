@@ -162,9 +162,9 @@ impl Replica {
         same("writes", &integer(writes.ok_or("no writes")?)?, &self.writes)?;
         // Kafka may rewrite a file with its voters in another order, so files are compared by
         // content.
-        let sent = |file: &Option<String>| file.as_deref().map(file_members).transpose();
-        let expected = file.map_or_else(|| sent(&before), |file| Ok(Some(normalised(file))))?;
-        same("file", &expected, &sent(&self.file)?)?;
+        let parse_file = |file: &Option<String>| file.as_deref().map(file_members).transpose();
+        let expected = file.map_or_else(|| parse_file(&before), |file| Ok(Some(normalised(file))))?;
+        same("file", &expected, &parse_file(&self.file)?)?;
         let state = state.map(normalised).filter(|state| !state.is_null());
         same("state", &state, &actual_state)
     }

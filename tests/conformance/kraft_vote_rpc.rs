@@ -30,7 +30,7 @@ fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
     let mut host = start(scenario, &mut random)?;
     let end = scenario.find("deviation_from_step").map(integer::<usize>).transpose()?;
     let mut last = Last::default();
-    host.carry_out(&mut random);
+    host.execute_effects(&mut random);
     last.compare(&initial, None, &mut host, &random)
         .map_err(|error| format!("initial: {error}"))?;
     initial.all_read()?;
@@ -155,7 +155,7 @@ fn run_step(step: &Fields<'_>, host: &mut Host, last: &mut Last) -> Result<(), S
         "response" => messages::response(step, host, &mut random)?,
         op => return Err(format!("unknown op {op}")),
     }
-    host.carry_out(&mut random);
+    host.execute_effects(&mut random);
 
     if pins::has_diverged() || deviates && fixed.is_none() {
         for member in ["sent", "responses", "leader_changes", "writes", "persisted", "state"] {
@@ -230,9 +230,9 @@ impl Last {
         }
         let list = |member: &str| of(member).and_then(Value::as_array).cloned().unwrap_or_default();
         let outputs = host.take_outputs();
-        let sent: Vec<_> = list("sent").iter().map(messages::plain).collect();
+        let sent: Vec<_> = list("sent").iter().map(messages::normalised_message).collect();
         same("sent", &sent, &outputs.sent)?;
-        let mut responses: Vec<_> = list("responses").iter().map(messages::plain).collect();
+        let mut responses: Vec<_> = list("responses").iter().map(messages::normalised_message).collect();
         responses.sort_by_key(|response| response["to_request"].as_i64());
         same("responses", &responses, &outputs.responses)?;
         same("leader_changes", &list("leader_changes"), &outputs.leader_changes)?;

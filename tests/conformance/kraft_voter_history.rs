@@ -14,7 +14,7 @@ pub(crate) const SUBJECT: Subject =
 fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
     match scenario.string("kind")? {
         "voter_set_history" => voter_sets(scenario)?,
-        "log_history" => numbers(scenario)?,
+        "log_history" => log_history(scenario)?,
         kind => return Err(format!("unknown kind {kind}")),
     }
     Ok(Outcome::AsKafka)
@@ -61,7 +61,7 @@ fn voter_sets(scenario: &Fields<'_>) -> Result<(), String> {
     Ok(())
 }
 
-fn numbers(scenario: &Fields<'_>) -> Result<(), String> {
+fn log_history(scenario: &Fields<'_>) -> Result<(), String> {
     let mut history = LogHistory::new();
     each_operation(scenario, |op, step| {
         Ok(Ok(match op {

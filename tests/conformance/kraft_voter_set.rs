@@ -35,7 +35,7 @@ fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
         if let Some(response) = query(op, step, &current)? {
             return Ok(response);
         }
-        plain(op, step)
+        stateless_operation(op, step)
     })?;
     same("final voters", &voters(scenario.list("final_voters")?)?, &current)?;
     Ok(Outcome::AsKafka)
@@ -132,7 +132,7 @@ fn query(op: &str, step: &Fields<'_>, current: &VoterSet) -> Result<Option<Answe
     })))
 }
 
-fn plain(op: &str, step: &Fields<'_>) -> Result<Answer, String> {
+fn stateless_operation(op: &str, step: &Fields<'_>) -> Result<Answer, String> {
     Ok(Ok(match op {
         "replica_key_of" => {
             let bits = uuid(step.value("directory_id")?)?;

@@ -2,7 +2,7 @@
 
 use crate::fields::{Fields, same};
 use crate::pins;
-use crate::producer_state::{bytes_of, normal, producer};
+use crate::producer_state::{bytes_of, parse_large_integers, producer};
 use crate::runner::{Outcome, Subject};
 use kafka_coordination::producer::{
     ProducerConfig, ProducerEntry, ProducerStates, Snapshot, SnapshotEntry, encode_snapshot,
@@ -41,11 +41,11 @@ fn write(scenario: &Fields<'_>) -> Result<(), String> {
     let decoded = decoded(&bytes)?;
     same("entries", &entries, &decoded)?;
     same("producers", &sorted(scenario.list("producers")?), &sorted(&producers(&decoded)))?;
-    loaded(entries)
+    check_load_and_encode(entries)
 }
 
 /// Checks that loading these producers and writing a new snapshot sorts them by producer id.
-fn loaded(mut entries: Vec<SnapshotEntry>) -> Result<(), String> {
+fn check_load_and_encode(mut entries: Vec<SnapshotEntry>) -> Result<(), String> {
     let mut states = ProducerStates::new(ProducerConfig::default());
     let now = kafka_coordination::Timestamp::from_millis(i64::MIN);
     if states.load_snapshot(i64::MAX, entries.iter().copied(), now).is_err() {
@@ -66,7 +66,7 @@ fn read(scenario: &Fields<'_>) -> Result<Outcome, String> {
     expect.find("reason");
     match expect.string("error")? {
         "NONE" => {
-            let expected: Vec<_> = expect.list("producers")?.iter().map(normal).collect();
+            let expected: Vec<_> = expect.list("producers")?.iter().map(parse_large_integers).collect();
             expect.all_read()?;
             match Snapshot::parse(&bytes) {
                 Err(error) if may_refuse => {
@@ -128,7 +128,7 @@ fn large(scenario: &Fields<'_>) -> Result<(), String> {
     // The CRC and the length are compared instead of the SHA-256.
     scenario.find("sha256");
     same("entries", &entries, &decoded(&bytes)?)?;
-    loaded(entries)
+    check_load_and_encode(entries)
 }
 
 fn parse_file_name(scenario: &Fields<'_>) -> Result<Outcome, String> {
@@ -186,7 +186,7 @@ fn producers(entries: &[SnapshotEntry]) -> Vec<Value> {
 }
 
 fn sorted(producers: &[Value]) -> Vec<Value> {
-    let mut producers: Vec<_> = producers.iter().map(normal).collect();
+    let mut producers: Vec<_> = producers.iter().map(parse_large_integers).collect();
     producers.sort_by_key(|producer| producer["producer_id"].as_i64());
     producers
 }

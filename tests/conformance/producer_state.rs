@@ -132,13 +132,13 @@ impl Replay {
                 self.config = configured(self.config.clone(), step)?;
                 self.states.reconfigure(self.config.clone());
             }
-            _ => self.step_of_log(op, step, expect)?,
+            _ => self.log_step(op, step, expect)?,
         }
         self.compare(step)
     }
 
     /// Runs a step that the log initiates: truncation, snapshots and file operations.
-    fn step_of_log(
+    fn log_step(
         &mut self,
         op: &str,
         step: &Fields<'_>,
@@ -224,7 +224,7 @@ impl Replay {
 
         let mut verdicts = Vec::new();
         let mut duplicate = None;
-        let mut refusal = ErrorCode::None;
+        let mut actual_error = ErrorCode::None;
         let mut ends = false;
         for batch in &batches.0 {
             if ends {
@@ -241,7 +241,7 @@ impl Replay {
                 }
                 Err(error) => {
                     verdicts.push(error.code().name());
-                    refusal = error.code();
+                    actual_error = error.code();
                     ends = true;
                 }
             }
@@ -251,7 +251,7 @@ impl Replay {
             "ILLEGAL_ARGUMENT" => ErrorCode::UnknownServerError,
             name => error_code(name)?,
         };
-        same("error", &error, &refusal)?;
+        same("error", &error, &actual_error)?;
         let known = duplicate.map(|it| {
             json!({
                 "first_seq": it.first_sequence(), "last_seq": it.last_sequence,
@@ -259,7 +259,7 @@ impl Replay {
                 "timestamp": it.timestamp.as_millis(),
             })
         });
-        same("duplicate", &expect.find("duplicate").map(normal), &known)?;
+        same("duplicate", &expect.find("duplicate").map(parse_large_integers), &known)?;
         if let Some(expected) = expect.find("verdicts") {
             same("verdicts", expected, &json!(verdicts))?;
         }
@@ -308,8 +308,8 @@ impl Replay {
         expect.find("reason");
         let expected =
             expect.find("error").and_then(Value::as_str).map_or(Ok(ErrorCode::None), error_code)?;
-        let refusal = started.as_ref().map_or_else(VerificationError::code, |_| ErrorCode::None);
-        same("error", &expected, &refusal)?;
+        let actual_error = started.as_ref().map_or_else(VerificationError::code, |_| ErrorCode::None);
+        same("error", &expected, &actual_error)?;
         match started {
             Ok(guard) => self.same_guard(expect.integer("guard")?, guard),
             Err(_) => Ok(()),
@@ -407,21 +407,21 @@ impl Replay {
                 }),
             );
         }
-        let mut actual = written(&self.states);
+        let mut actual = state_value(&self.states);
         actual["verification"] = Value::Object(pending);
         actual["files"] = json!(self.files.keys().collect::<Vec<_>>());
         for (member, expected) in self.expected.as_object().into_iter().flatten() {
             same(member, expected, &actual[member])?;
         }
         let exported = self.states.export();
-        let entered = ProducerStates::import(self.config.clone(), &exported)
+        let imported = ProducerStates::import(self.config.clone(), &exported)
             .map_err(|error| format!("cannot enter the exported state: {error}"))?;
-        same("state that left and entered", &exported, &entered.export())
+        same("state that left and entered", &exported, &imported.export())
     }
 }
 
 /// Converts a state to the JSON of the vectors, without the verifications and the files.
-fn written(states: &ProducerStates) -> Value {
+fn state_value(states: &ProducerStates) -> Value {
     let producers = states.producers().map(|(id, entry)| (id.to_string(), producer(entry)));
     let ongoing = states.ongoing_transactions().map(|it| {
         let (segment, byte) = it.position.map_or((-1, -1), |at| (at.segment_base_offset, at.byte));
@@ -466,17 +466,17 @@ pub(crate) fn producer(entry: &ProducerEntry) -> Value {
 fn apply(expected: &mut Value, patch: &Value) -> Result<(), String> {
     let patch = patch.as_object().ok_or("state is no object")?;
     for (member, value) in patch {
-        let index = expected.get_mut(member).ok_or_else(|| format!("unknown member {member}"))?;
+        let field = expected.get_mut(member).ok_or_else(|| format!("unknown member {member}"))?;
         if member != "producers" && member != "verification" {
-            *index = normal(value);
+            *field = parse_large_integers(value);
             continue;
         }
-        let entries = index.as_object_mut().ok_or("not an object")?;
+        let entries = field.as_object_mut().ok_or("not an object")?;
         for (id, entry) in value.as_object().into_iter().flatten() {
             if entry.is_null() {
                 entries.remove(id);
             } else {
-                entries.insert(id.clone(), normal(entry));
+                entries.insert(id.clone(), parse_large_integers(entry));
             }
         }
     }
@@ -484,11 +484,11 @@ fn apply(expected: &mut Value, patch: &Value) -> Result<(), String> {
 }
 
 /// Converts large integers, which are strings in the vectors, to numbers.
-pub(crate) fn normal(value: &Value) -> Value {
+pub(crate) fn parse_large_integers(value: &Value) -> Value {
     match value {
         Value::String(string) => string.parse::<i64>().map_or_else(|_| value.clone(), Value::from),
-        Value::Array(list) => list.iter().map(normal).collect(),
-        Value::Object(map) => map.iter().map(|(key, value)| (key.clone(), normal(value))).collect(),
+        Value::Array(list) => list.iter().map(parse_large_integers).collect(),
+        Value::Object(map) => map.iter().map(|(key, value)| (key.clone(), parse_large_integers(value))).collect(),
         _ => value.clone(),
     }
 }

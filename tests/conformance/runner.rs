@@ -79,7 +79,7 @@ fn vector_roots() -> impl Iterator<Item = PathBuf> {
 
 /// The folders that have vectors, under all roots.
 pub(crate) fn folders_with_vectors() -> impl Iterator<Item = PathBuf> {
-    let folders = vector_roots().flat_map(|index| sorted_entries(&index));
+    let folders = vector_roots().flat_map(|root| sorted_entries(&root));
     folders.filter(|folder| !vectors_below(folder).is_empty())
 }
 
@@ -93,8 +93,8 @@ pub(crate) fn replay_folder(subject: &Subject) {
     let mut tally = Tally::default();
     let mut failures = Vec::new();
     let mut pinned = Vec::new();
-    for (index, position) in vector_roots().enumerate() {
-        let folder = position.join(subject.folder);
+    for (index, root) in vector_roots().enumerate() {
+        let folder = root.join(subject.folder);
         for file in vectors_below(&folder).into_iter().filter(|file| !is_documentation(file)) {
             let pin = replay_file(&folder, &file, subject, &mut tally, &mut failures);
             // Only the vectors in `tests/golden` have pins.

@@ -123,7 +123,7 @@ fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
         Ok(())
     })?;
     if has_plugin {
-        replay.check_promises()?;
+        replay.check_guarantees()?;
     }
     Ok(Outcome::AsKafka)
 }
@@ -236,7 +236,7 @@ impl Replay {
         self.pair_calls(&expected, &actual);
         same("log and plugin", &without_numbers(&expected), &without_numbers(&actual))?;
         let differed = !self.differing.is_empty();
-        self.follow_windows(expect)?;
+        self.track_backoff_windows(expect)?;
         let differs = differed || !self.differing.is_empty();
         for responses in [&mut responses, &mut expected_responses] {
             for response in responses.values_mut() {
@@ -274,7 +274,7 @@ impl Replay {
     }
 
     /// Tracks Kafka's backoff windows, and the groups whose window may differ in the crate.
-    fn follow_windows(&mut self, expect: &Fields<'_>) -> Result<(), String> {
+    fn track_backoff_windows(&mut self, expect: &Fields<'_>) -> Result<(), String> {
         let responded = self.completed_group.take();
         for change in expect.list("changed_backoff")? {
             let group_id = string(change, "group_id")?;
@@ -313,7 +313,7 @@ impl Replay {
     }
 
     /// Completes all outstanding operations, then checks that no description is lost or leaked.
-    fn check_promises(&mut self) -> Result<(), String> {
+    fn check_guarantees(&mut self) -> Result<(), String> {
         let broker = &mut self.broker;
         broker.log.errors.clear();
         broker.log.commits_at_once = true;

@@ -33,7 +33,7 @@ pub(crate) fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
     };
     let mut expected = expected.clone();
     if let Some(state) = expected.get_mut("state") {
-        *state = full(state);
+        *state = with_defaults(state);
     }
     same("read", &expected, &actual)?;
 
@@ -81,7 +81,7 @@ pub(crate) fn entry_of(
 }
 
 /// Fills in the fields that the vectors omit, and converts numeric strings to numbers.
-pub(crate) fn full(entry: &Value) -> Value {
+pub(crate) fn with_defaults(entry: &Value) -> Value {
     let mut full = json!({
         "pending": null, "last_producer_epoch": -1, "previous_producer_id": -1,
         "next_producer_id": -1, "partitions": [], "start_ms": -1, "failed_epoch_fence": false,

@@ -10,7 +10,7 @@ const BOX: (f64, f64) = (92.0, 30.0);
 const STEP: f64 = 148.0;
 /// The distance between two lanes, and between a lane and a state.
 const LANE: f64 = 21.0;
-const LETTER: f64 = 5.9;
+const CHAR_WIDTH: f64 = 5.9;
 
 /// The route of a transition: up from a state, along a lane, and down to the other state.
 struct Arrow<'a> {
@@ -152,6 +152,6 @@ fn free_position(arrow: &Arrow<'_>, arrows: &[Arrow<'_>]) -> f64 {
     stops.sort_by(f64::total_cmp);
     let stretches = stops.windows(2).map(|ends| (ends[1] - ends[0], ends[0].midpoint(ends[1])));
     let (width, middle) = stretches.max_by(|one, other| one.0.total_cmp(&other.0)).unwrap();
-    assert!(arrow.why.len() as f64 * LETTER < width, "no room for \"{}\"", arrow.why);
+    assert!(arrow.why.len() as f64 * CHAR_WIDTH < width, "no room for \"{}\"", arrow.why);
     middle
 }

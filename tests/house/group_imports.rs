@@ -37,7 +37,7 @@ fn imports_of_group() -> Imports {
 }
 
 /// Returns the transitive imports of a submodule.
-fn reached<'a>(imports: &'a Imports, part: &'a str) -> BTreeSet<&'a str> {
+fn transitive_imports<'a>(imports: &'a Imports, part: &'a str) -> BTreeSet<&'a str> {
     let (mut reached, mut next) = (BTreeSet::new(), vec![part]);
     while let Some(part) = next.pop() {
         let names = imports.get(part).into_iter().flatten().map(String::as_str);
@@ -47,30 +47,30 @@ fn reached<'a>(imports: &'a Imports, part: &'a str) -> BTreeSet<&'a str> {
 }
 
 #[test]
-fn the_parts_of_group_have_no_import_cycle() {
+fn group_submodules_have_no_import_cycle() {
     let imports = imports_of_group();
     for (part, names) in &imports {
         // Importing a re-export of `group` would hide which submodule the name comes from.
         let hidden = names.iter().find(|name| !imports.contains_key(*name));
         assert_eq!(hidden, None, "group::{part} must import this from its part");
-        assert!(!reached(&imports, part).contains(part.as_str()), "group::{part} imports itself");
+        assert!(!transitive_imports(&imports, part).contains(part.as_str()), "group::{part} imports itself");
     }
 }
 
 #[test]
-fn the_shared_parts_of_group_know_no_group_type() {
+fn shared_group_submodules_import_no_group_type() {
     let imports = imports_of_group();
-    assert!(reached(&imports, "consumer").is_superset(&["modern", "runtime"].into()));
-    assert!(reached(&imports, "offsets").contains("runtime"));
+    assert!(transitive_imports(&imports, "consumer").is_superset(&["modern", "runtime"].into()));
+    assert!(transitive_imports(&imports, "offsets").contains("runtime"));
     for part in ["runtime", "modern", "offsets", "assignor"] {
         for group_type in ["classic", "consumer", "streams"] {
-            assert!(!reached(&imports, part).contains(group_type), "{part} imports {group_type}");
+            assert!(!transitive_imports(&imports, part).contains(group_type), "{part} imports {group_type}");
         }
     }
 }
 
 #[test]
-fn the_search_for_import_cycles_finds_them() {
+fn import_cycles_are_detected() {
     let found = |path: &str, text| Vec::from_iter(imported(Path::new(path), text));
     assert_eq!(found("a/b.rs", "use super::c::X;\nuse crate::group::d::Y;\n"), ["d"]);
     assert_eq!(found("a/b.rs", "fn f() -> super::super::c::X;\n// crate::group::d\n"), ["c"]);
@@ -78,6 +78,6 @@ fn the_search_for_import_cycles_finds_them() {
     assert_eq!(found("a.rs", "use super::{c, d};\n"), [""]);
     let edges = [("a", "b"), ("b", "c"), ("c", "a"), ("d", "a")];
     let imports = edges.map(|(from, to)| (from.to_owned(), [to.to_owned()].into())).into();
-    assert!(reached(&imports, "a").contains("a"));
-    assert!(!reached(&imports, "d").contains("d"));
+    assert!(transitive_imports(&imports, "a").contains("a"));
+    assert!(!transitive_imports(&imports, "d").contains("d"));
 }

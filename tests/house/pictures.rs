@@ -13,7 +13,7 @@ use std::fs;
 use std::path::Path;
 
 /// Compares a picture in the docs with the drawing of a table.
-fn hold(name: &str, picture: &str) {
+fn assert_picture_is_current(name: &str, picture: &str) {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/pictures").join(name);
     if std::env::var_os("DRAW").is_some() {
         fs::write(&path, picture).unwrap();
@@ -64,7 +64,7 @@ fn stored_epochs() {
     }
     let picture =
         draw("Stored epoch of a group", &["None", "Uncertain", "Held"], &transitions, NOTE);
-    hold("stored_epoch.svg", &picture);
+    assert_picture_is_current("stored_epoch.svg", &picture);
 }
 
 /// The states of a replica, from the table of transitions that the simulation has to cover.
@@ -107,7 +107,7 @@ fn epoch_states() {
     let within: BTreeSet<_> =
         within.map(|[from, to, _]| (from.to_string(), to.to_string())).collect();
     assert_eq!(REASONS.iter().map(pair).collect::<BTreeSet<_>>(), within);
-    hold("epoch_states.svg", &draw("States within an epoch", &STATES, &REASONS, NOTE));
+    assert_picture_is_current("epoch_states.svg", &draw("States within an epoch", &STATES, &REASONS, NOTE));
 }
 
 /// The states of a partition in a fetch session, from the table in the docs of their enum.
@@ -131,5 +131,5 @@ fn tracked_partitions() {
     }
     assert!(transitions.len() > STATES.len());
     let picture = draw("Partition of a fetch session", &STATES, &transitions, NOTE);
-    hold("tracked_partitions.svg", &picture);
+    assert_picture_is_current("tracked_partitions.svg", &picture);
 }

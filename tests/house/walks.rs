@@ -79,7 +79,7 @@ fn calls(functions: &[String], name: &str) -> bool {
 
 /// Returns the errors of a walk: a missing file or function, a function that no other function
 /// calls, or a file that is not reached from the earlier files.
-fn faults(stops: &[Stop<'_>], read: impl Fn(&str) -> Option<String>) -> Vec<String> {
+fn walk_errors(stops: &[Stop<'_>], read: impl Fn(&str) -> Option<String>) -> Vec<String> {
     let mut found = Vec::new();
     let mut bodies: Vec<Vec<String>> = Vec::new();
     for Stop { file, functions } in stops {
@@ -109,7 +109,7 @@ fn faults(stops: &[Stop<'_>], read: impl Fn(&str) -> Option<String>) -> Vec<Stri
 
 /// Every source path that `CONTRIBUTING.md` mentions exists.
 #[test]
-fn what_the_page_names_is_there() {
+fn paths_in_contributing_md_exist() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
     let page = fs::read_to_string(root.join("CONTRIBUTING.md")).unwrap();
     let names = page.split('`').skip(1).step_by(2);
@@ -125,14 +125,14 @@ fn what_the_page_names_is_there() {
 }
 
 #[test]
-fn calls_go_along_the_walks() {
+fn code_walks_match_the_call_graph() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
     let page = fs::read_to_string(root.join("CONTRIBUTING.md")).unwrap();
     for (title, stops) in walks(&page) {
         let limit = WALKS.iter().find(|(walk, _)| *walk == title);
         let (_, limit) = limit.unwrap_or_else(|| panic!("{title}: no such walk"));
         assert!(stops.len() <= *limit, "{title}: {} files", stops.len());
-        let found = faults(&stops, |file| fs::read_to_string(root.join(file)).ok());
+        let found = walk_errors(&stops, |file| fs::read_to_string(root.join(file)).ok());
         assert!(found.is_empty(), "{title}: {}", found.join("; "));
     }
 }
@@ -155,7 +155,7 @@ fn a_joining_heartbeat_looks_its_group_up_once() {
 }
 
 #[test]
-fn the_search_for_broken_walks_finds_them() {
+fn broken_code_walks_are_detected() {
     let page = "## How\n1. Write it.\n### A walk\n1. `a.rs`: **`begin`**, `go`\n2. `b.rs`: `end`\n";
     let read = |file: &str| match file {
         "a.rs" => Some(
@@ -165,7 +165,7 @@ fn the_search_for_broken_walks_finds_them() {
         "b.rs" => Some("pub fn end<T>(x: T) {}\nfn other() {}\n".to_owned()),
         _ => None,
     };
-    let found = |page: &str| faults(&walks(page)[0].1, read);
+    let found = |page: &str| walk_errors(&walks(page)[0].1, read);
     assert_eq!(walks(page)[0].0, "A walk");
     assert_eq!(found(page), Vec::<String>::new());
     let other = found(&page.replace("`end`", "`other`"));

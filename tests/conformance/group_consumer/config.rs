@@ -41,16 +41,16 @@ impl Assignor for StubAssignor {
         for (index, topic) in (0..).zip(group.topics) {
             let subscribes =
                 |(_, member): &(usize, &MemberSpec<'_>)| member.topics.contains(&index);
-            let who = group.members.iter().enumerate().filter(subscribes);
-            let who: Vec<usize> = who.map(|(member, _)| member).collect();
+            let subscribers = group.members.iter().enumerate().filter(subscribes);
+            let subscribers: Vec<usize> = subscribers.map(|(member, _)| member).collect();
             let count = topic.partitions.unwrap_or_default() as usize;
             for partition in 0..count {
-                if who.is_empty() {
+                if subscribers.is_empty() {
                     continue;
                 }
                 let member = match self.name {
-                    "block" => who[partition * who.len() / count],
-                    _ => who[assigned % who.len()],
+                    "block" => subscribers[partition * subscribers.len() / count],
+                    _ => subscribers[assigned % subscribers.len()],
                 };
                 assigned += 1;
                 parts[member].push((index, i32::try_from(partition).expect("few partitions")));
@@ -65,10 +65,10 @@ pub(super) fn config_of(
     requested: &AssignorCalls,
 ) -> Result<GroupConfig, String> {
     let config_value = |name: &str| configs.find(&format!("group.consumer.{name}")).map(integer);
-    let bounded = |name: &str, value: i32, least: i32, most: i32| -> Result<_, String> {
-        let least = config_value(&format!("min.{name}")).transpose()?.unwrap_or(least);
-        let most = config_value(&format!("max.{name}")).transpose()?.unwrap_or(most);
-        Ok((config_value(name).transpose()?.unwrap_or(value), (least, most)))
+    let bounded = |name: &str, value: i32, min: i32, max: i32| -> Result<_, String> {
+        let min = config_value(&format!("min.{name}")).transpose()?.unwrap_or(min);
+        let max = config_value(&format!("max.{name}")).transpose()?.unwrap_or(max);
+        Ok((config_value(name).transpose()?.unwrap_or(value), (min, max)))
     };
     let (session, session_bounds) = bounded("session.timeout.ms", 45_000, 45_000, 60_000)?;
     let (interval, interval_bounds) = bounded("heartbeat.interval.ms", 5_000, 5_000, 15_000)?;

@@ -50,7 +50,7 @@ fn member_of(member: &Fields<'_>) -> Result<CurrentAssignment, String> {
     Ok(member)
 }
 
-pub(super) fn step_of_one_member(scenario: &Fields<'_>) -> Result<Outcome, String> {
+pub(super) fn reconcile_one_member(scenario: &Fields<'_>) -> Result<Outcome, String> {
     let member = member_of(&scenario.object("member")?)?;
     let subscribed: Vec<&str> =
         scenario.list("subscribed")?.iter().filter_map(Value::as_str).collect();

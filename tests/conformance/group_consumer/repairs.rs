@@ -11,7 +11,7 @@ const UNRELEASED_INSTANCE_ID: i16 = 111;
 impl Replay {
     /// Whether Kafka rejects a static member's join with `UNRELEASED_INSTANCE_ID` although that
     /// same member owns the instance id.
-    pub(super) fn is_refused_for_itself(&self, step: &Value) -> bool {
+    pub(super) fn is_own_instance_id_unreleased(&self, step: &Value) -> bool {
         let request = &step["request"];
         let expect = step.get("expect_fixed").unwrap_or_else(|| &step["expect"]);
         let sender = || {

@@ -81,7 +81,7 @@ impl Replay {
         for id in self.groups.keys() {
             let group = self.coordinator.inspect().consumer_group(id, &self.image);
             let group = group.map_or(Value::Null, |group| group_value(id, &group, &self.image));
-            actual.insert(id.clone(), self.renamed(&group));
+            actual.insert(id.clone(), self.with_scenario_ids(&group));
         }
         Ok(("groups", json!(self.groups), actual.into()))
     }

@@ -21,7 +21,7 @@ impl<'a> Step<'a> {
     /// The defect for which the crate may differ from Kafka.
     pub(super) fn defect(&self) -> Option<&'a str> {
         let mut labels = self.labels.iter().filter_map(Value::as_str);
-        labels.find(|label| self.shows(label)).or_else(|| self.unlabelled_defect())
+        labels.find(|label| self.triggers(label)).or_else(|| self.unlabelled_defect())
     }
 
     /// If a fix changes only the error code of the step's single response, returns the name of the
@@ -83,7 +83,7 @@ impl<'a> Step<'a> {
             let Some(regex) = member["regex"].as_str() else { return false };
             let regex = regex::Regex::new(&format!("^(?:{regex})$")).expect("Kafka accepted it");
             let created = self.steps.iter().filter(|step| step["op"] == "create_topic");
-            let assigned = created.filter(|it| has_some(&member["target"][string(&it["id"])]));
+            let assigned = created.filter(|it| is_non_empty(&member["target"][string(&it["id"])]));
             assigned.map(|it| string(&it["topic"])).any(|topic| {
                 !regex.is_match(topic) && items(&member["topics"]).all(|name| name != topic)
             })
@@ -102,24 +102,24 @@ impl<'a> Step<'a> {
         uncommitted(self.steps).iter().skip_while(|it| !downgrades(it)).any(is_static_rejoin)
     }
 
-    fn shows(&self, label: &str) -> bool {
-        self.shows_in_migration(label)
-            || self.shows_in_classic(label)
-            || self.shows_in_consumer(label)
+    fn triggers(&self, label: &str) -> bool {
+        self.triggers_migration_defect(label)
+            || self.triggers_classic_defect(label)
+            || self.triggers_consumer_defect(label)
     }
 
     /// Defects of migrations.
-    fn shows_in_migration(&self, label: &str) -> bool {
+    fn triggers_migration_defect(&self, label: &str) -> bool {
         let group = self.group();
         let upgrades = self.is("consumer_heartbeat")
             && self.step()["member_epoch"] == 0
-            && has_some(&group["order"]);
+            && is_non_empty(&group["order"]);
         let converts = upgrades && self.writes(CLASSIC_GROUP);
         match label {
             "downgrade_without_leader"
             | "downgrade_answers_generation_0"
             | "downgrade_keeps_stale_assignment" => {
-                self.is("join") && has_some(&group["members"]) && self.writes(CLASSIC_GROUP)
+                self.is("join") && is_non_empty(&group["members"]) && self.writes(CLASSIC_GROUP)
             }
             "upgrade_fails_in_first_rebalance"
             | "upgrade_fails_for_new_protocol"
@@ -151,7 +151,7 @@ impl<'a> Step<'a> {
                 self.is("join") && self.step()["member_id"] != "" && is_empty
             }
             "load_forgets_rebalance_of_downgrade" => {
-                self.is("load") && self.after.groups.values().any(|it| has_some(&it["order"]))
+                self.is("load") && self.after.groups.values().any(|it| is_non_empty(&it["order"]))
             }
             "one_record_fails_the_load" | "classic_tombstone_removes_any_group" => self.is("load"),
             _ => false,
@@ -159,7 +159,7 @@ impl<'a> Step<'a> {
     }
 
     /// Defects of classic groups.
-    fn shows_in_classic(&self, label: &str) -> bool {
+    fn triggers_classic_defect(&self, label: &str) -> bool {
         let joins = || self.steps.iter().filter(|step| step["op"] == "join");
         let mut groups = self.before.groups.values();
         match label {
@@ -181,12 +181,12 @@ impl<'a> Step<'a> {
                 let waits = |list: &str| items(&group[list]).any(|waiting| waiting == member);
                 self.is("join") && waits("awaiting_join")
                     || self.is("sync") && waits("awaiting_sync")
-                    || self.is("leave") && has_some(&group["awaiting_sync"])
+                    || self.is("leave") && is_non_empty(&group["awaiting_sync"])
             }
             "replaced_member_stays_pending_sync" => {
                 joins().any(|join| join["group_instance_id"].is_string())
                     && (self.is("sync") && self.awaits_sync()
-                        || self.is("advance") && self.ends("sync/"))
+                        || self.is("advance") && self.is_timer_due("sync/"))
             }
             "initial_delay_cut_short" | "joiner_flag_outlives_rebalance" => {
                 let is_initial =
@@ -195,11 +195,11 @@ impl<'a> Step<'a> {
             }
             "first_write_refused" => {
                 self.is("advance")
-                    && joins().any(is_refused)
+                    && joins().any(has_failed_write)
                     && groups.any(|it| it["type"] == "classic")
             }
             "deleted_group_forgets_pending_members" => {
-                self.is("sweep") && groups.any(|group| has_some(&group["pending_join"]))
+                self.is("sweep") && groups.any(|group| is_non_empty(&group["pending_join"]))
             }
             "member_without_session" => self.is("commit") && groups.any(has_waiting),
             _ => false,
@@ -207,7 +207,7 @@ impl<'a> Step<'a> {
     }
 
     /// Defects of consumer groups and of offsets.
-    fn shows_in_consumer(&self, label: &str) -> bool {
+    fn triggers_consumer_defect(&self, label: &str) -> bool {
         let step = self.step();
         let sender = &self.group()["members"][self.member_id()];
         let is_unrevoked = |member: &Value| member["state"] == "UNREVOKED_PARTITIONS";
@@ -215,11 +215,11 @@ impl<'a> Step<'a> {
             "former_epoch_forgotten" => self.has_error("FENCED_MEMBER_EPOCH"),
             "session_timeout_lost_with_failed_write"
             | "rebalance_timeout_lost_with_failed_write" => {
-                is_refused(step) && self.has_member(|_| true)
+                has_failed_write(step) && self.has_member(|_| true)
             }
             // The vectors list the rebalance timer only if its member has partitions to revoke.
             "rebalance_timeout_of_failed_write" => {
-                self.is("advance") && self.steps.iter().any(is_refused) && self.has_member(|_| true)
+                self.is("advance") && self.steps.iter().any(has_failed_write) && self.has_member(|_| true)
             }
             "rebalance_timeout_of_absent_static_member" => {
                 self.is("advance") && self.has_member(|it| is_unrevoked(it) && it["epoch"] == -2)
@@ -283,14 +283,14 @@ impl<'a> Step<'a> {
     }
 
     /// Whether a timer of this kind is due in the step.
-    fn ends(&self, kind: &str) -> bool {
+    fn is_timer_due(&self, kind: &str) -> bool {
         let now = self.step()["now_ms"].as_i64();
         self.before.timers.iter().any(|(name, at)| name.starts_with(kind) && at.as_i64() <= now)
     }
 
     /// Whether a consumer group had a member that matches the predicate before the step.
-    fn has_member(&self, is_it: impl Fn(&Value) -> bool) -> bool {
-        self.before.groups.values().flat_map(members).any(is_it)
+    fn has_member(&self, predicate: impl Fn(&Value) -> bool) -> bool {
+        self.before.groups.values().flat_map(members).any(predicate)
     }
 
     fn has_error(&self, error: &str) -> bool {
@@ -318,15 +318,15 @@ fn members(group: &Value) -> impl Iterator<Item = &Value> {
 }
 
 /// Whether a list or a map has entries.
-fn has_some(value: &Value) -> bool {
+fn is_non_empty(value: &Value) -> bool {
     items(value).next().is_some() || value.as_object().is_some_and(|map| !map.is_empty())
 }
 
 /// Whether a write of the step failed.
-fn is_refused(step: &Value) -> bool {
-    has_some(&step["expect"]["refused_records"])
+fn has_failed_write(step: &Value) -> bool {
+    is_non_empty(&step["expect"]["refused_records"])
 }
 
 fn has_waiting(group: &Value) -> bool {
-    has_some(&group["awaiting_join"]) || has_some(&group["awaiting_sync"])
+    is_non_empty(&group["awaiting_join"]) || is_non_empty(&group["awaiting_sync"])
 }

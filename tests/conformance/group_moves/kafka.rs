@@ -21,11 +21,11 @@ impl Shard {
             patch(&mut next.timers, &step[part]["timers"], |_, new| new.clone());
         }
         patch(&mut next.groups, &step["expect"]["groups"], patched_group);
-        let has_moved = |name: &String| {
+        let has_migrated = |name: &String| {
             let id = parts_of(name).1;
             next.group(id)["type"] != self.group(id)["type"]
         };
-        let moved = self.timers.iter().filter(|(name, _)| has_moved(name));
+        let moved = self.timers.iter().filter(|(name, _)| has_migrated(name));
         let moved: Vec<_> = moved.map(|(name, at)| (name.clone(), at.clone())).collect();
         next.left_over.extend(moved);
         next.left_over.retain(|name, at| {
@@ -44,9 +44,9 @@ impl Shard {
     /// previous type, and only the session timer of a static member that has left temporarily.
     pub(super) fn is_needed(&self, timer: &str) -> bool {
         let (kind, group, member) = parts_of(timer);
-        let is_away = self.group(group)["members"][member]["epoch"] == -2;
+        let has_left_temporarily = self.group(group)["members"][member]["epoch"] == -2;
         let is_left_over = self.left_over.contains_key(timer) && self.timers.contains_key(timer);
-        !(is_left_over || kind == "rebalance" && is_away)
+        !(is_left_over || kind == "rebalance" && has_left_temporarily)
     }
 }
 

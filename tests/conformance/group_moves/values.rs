@@ -83,7 +83,7 @@ fn assignment_value(bytes: &str) -> Value {
 /// Removes the duplicates that Kafka has in a list of groups, or of the members of a consumer
 /// group, after a failed write of a deletion (`twice_after_failed_write`). Returns whether there
 /// were any.
-pub(super) fn drop_repeats(response: &mut Value) -> bool {
+pub(super) fn remove_duplicates(response: &mut Value) -> bool {
     let before = response.clone();
     if let Some(Value::Array(groups)) = response.get_mut("groups") {
         groups.dedup_by(|one, other| one == other && one.get("type").is_some());
@@ -95,7 +95,7 @@ pub(super) fn drop_repeats(response: &mut Value) -> bool {
 
 /// Sorts runs of adjacent per-member records by key: records of the same type, and the tombstones
 /// of members that are removed together. Kafka writes them in hash table order.
-pub(super) fn in_order(mut records: Vec<Value>) -> Vec<Value> {
+pub(super) fn sort_member_records(mut records: Vec<Value>) -> Vec<Value> {
     let key = |record: &Value| record["key"].as_str().unwrap_or_default().to_owned();
     let kind = |record: &Value| key(record)[..4].to_owned();
     for run in records.chunk_by_mut(|one, next| kind(one) == kind(next)) {
@@ -132,8 +132,8 @@ pub(super) fn patched_group(old: &Value, new: &Value) -> Value {
 }
 
 pub(super) fn classic_value(group: &InspectedClassicGroup<'_>) -> Value {
-    let members = |is_one: fn(&&InspectedClassicMember<'_>) -> bool| {
-        let members = group.members.iter().filter(is_one).map(|member| member.member_id);
+    let members = |predicate: fn(&&InspectedClassicMember<'_>) -> bool| {
+        let members = group.members.iter().filter(predicate).map(|member| member.member_id);
         members.collect::<Vec<_>>()
     };
     let mut pending: Vec<_> = group.pending.iter().map(|(id, _)| *id).collect();

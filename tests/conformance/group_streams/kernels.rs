@@ -36,7 +36,7 @@ fn member_of(fields: &Fields<'_>) -> Result<CurrentTasks, String> {
     fields.all_read().map(|()| member)
 }
 
-pub(super) fn step_of_one_member(scenario: &Fields<'_>) -> Result<Outcome, String> {
+pub(super) fn reconcile_one_member(scenario: &Fields<'_>) -> Result<Outcome, String> {
     let field = |key| scenario.find(key).unwrap_or(&Value::Null);
     let member = member_of(&scenario.object("member")?)?;
     let lists = ROLES.iter().map(|(_, name)| task_list(&field("owned")[name]));

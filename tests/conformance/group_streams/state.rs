@@ -50,7 +50,7 @@ impl Replay {
         let actual = timers.into_iter().filter_map(|(name, (at, _))| Some((name, json!(at?))));
         let mut groups = Map::new();
         for (id, group) in self.coordinator.inspect().streams_groups() {
-            check_holders(&group)?;
+            check_task_owners(&group)?;
             groups.insert(id.into(), group.description.state.name().into());
         }
         Ok([
@@ -62,7 +62,7 @@ impl Replay {
 
 /// Checks the invariants GS-1 and GS-3: an active task has at most one owner, and a task has one
 /// role in a member's assignment.
-fn check_holders(group: &InspectedStreamsGroup) -> Result<(), String> {
+fn check_task_owners(group: &InspectedStreamsGroup) -> Result<(), String> {
     let mut active = BTreeSet::new();
     for tasks in group.members.iter().map(|member| &member.tasks) {
         let mut held = tasks.assigned.tasks.active.iter().chain(&tasks.pending.tasks.active);

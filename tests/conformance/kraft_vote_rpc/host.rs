@@ -83,7 +83,7 @@ impl Host {
     /// next deadline.
     pub(super) fn poll(&mut self, random: &mut Script) -> Option<i64> {
         self.replica.handle_timeout(random, self.now);
-        self.carry_out(random);
+        self.execute_effects(random);
         self.replica.next_deadline().map(|deadline| deadline.millis_since(self.now))
     }
 
@@ -110,7 +110,7 @@ impl Host {
         self.sent.get(number).copied().ok_or_else(|| format!("request {number} was not sent"))
     }
 
-    pub(super) fn carry_out(&mut self, random: &mut Script) {
+    pub(super) fn execute_effects(&mut self, random: &mut Script) {
         while let Some(effect) = self.replica.poll_effect() {
             match effect {
                 ReplicaEffect::Persist(persist) => self.outputs.persisted.push(persist),
@@ -160,10 +160,10 @@ impl Host {
         for (_, correlation, mut value) in self.sending.drain(..) {
             value["n"] = json!(self.sent.len());
             self.sent.push(correlation);
-            outputs.sent.push(messages::plain(&value));
+            outputs.sent.push(messages::normalised_message(&value));
         }
         outputs.responses.sort_by_key(|response| response["to_request"].as_i64());
-        outputs.responses = outputs.responses.iter().map(messages::plain).collect();
+        outputs.responses = outputs.responses.iter().map(messages::normalised_message).collect();
         outputs
     }
 }

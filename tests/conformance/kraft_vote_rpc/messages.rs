@@ -18,7 +18,7 @@ use serde_json::{Map, Value, json};
 
 /// Normalises a message: drops optional fields that have their default, masks error messages and
 /// sorts endpoints.
-pub(super) fn plain(value: &Value) -> Value {
+pub(super) fn normalised_message(value: &Value) -> Value {
     const SETS: [&str; 2] = ["listeners", "leader_endpoints"];
     match value {
         Value::Object(members) => {
@@ -36,7 +36,7 @@ pub(super) fn plain(value: &Value) -> Value {
                 }
                 let mut member = match (name.as_str(), member.as_str()) {
                     ("error_message", Some(string)) if !string.is_empty() => json!("text"),
-                    _ => plain(member),
+                    _ => normalised_message(member),
                 };
                 if let (true, Value::Array(set)) = (SETS.contains(&name.as_str()), &mut member) {
                     set.sort_by_key(Value::to_string);
@@ -45,7 +45,7 @@ pub(super) fn plain(value: &Value) -> Value {
             }
             Value::Object(kept)
         }
-        Value::Array(members) => members.iter().map(plain).collect(),
+        Value::Array(members) => members.iter().map(normalised_message).collect(),
         value => value.clone(),
     }
 }

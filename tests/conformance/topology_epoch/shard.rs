@@ -136,15 +136,15 @@ impl Replay {
             "delete_groups" => {
                 step.list("group_ids")?;
                 expect.list("result")?;
-                return self.others(expect);
+                return self.apply_host_changes(expect);
             }
             "expiration_sweep" => {
                 self.check_expiration(expect)?;
-                return self.others(expect);
+                return self.apply_host_changes(expect);
             }
             "classic_join" => {
                 self.check_join(step, expect)?;
-                return self.others(expect);
+                return self.apply_host_changes(expect);
             }
             _ => {}
         }
@@ -376,7 +376,7 @@ impl Replay {
     }
 
     /// Applies the expected deletions and conversions of groups, which are the host's job.
-    fn others(&mut self, expect: &Fields<'_>) -> Result<(), String> {
+    fn apply_host_changes(&mut self, expect: &Fields<'_>) -> Result<(), String> {
         expect.string("error")?;
         for key in ["result", "records", "atomic"] {
             expect.find(key);

@@ -1,6 +1,6 @@
 //! Replays a scenario step by step on a router with its coordinators, their log and a clock.
 
-use super::markers::{Leader, Sent, joined};
+use super::markers::{Leader, Sent, merge_markers};
 use super::repairs::{STALE_EPOCH, SUCCESSOR, UNWRITTEN_ID, is_unwritten};
 use super::requests::response_value;
 use crate::fields::{Fields, integer};
@@ -19,7 +19,7 @@ use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The producer id that is available in steps that allocate none.
-const UNUSED: i64 = 77_777;
+const SPARE_PRODUCER_ID: i64 = 77_777;
 
 /// The origin of a write or a marker: the partition of the log, the coordinator epoch, and the
 /// state machine's id for it.
@@ -115,7 +115,7 @@ impl Replay {
         let given = step.find("producer_ids").and_then(Value::as_array);
         let given = given.and_then(|ids| ids.first());
         let (repair, kept) = (self.repair(step)?, self.kept_producer_id(step)?);
-        let spare = kept.unwrap_or(UNUSED);
+        let spare = kept.unwrap_or(SPARE_PRODUCER_ID);
         self.slot = Some(match given {
             None => Ok(spare),
             Some(id) => match id.as_str().and_then(ErrorCode::from_name) {
@@ -149,7 +149,7 @@ impl Replay {
         let outputs = [
             ("answers", sorted(or_nothing(expected_responses)), sorted(Value::Array(responses))),
             ("writes", or_nothing(expected_writes), Value::Array(writes)),
-            ("markers", joined(or_nothing(expected_markers)), joined(Value::Array(sends))),
+            ("markers", merge_markers(or_nothing(expected_markers)), merge_markers(Value::Array(sends))),
             ("producer id left", json!(unused), json!(left)),
             ("entries", expected_entries, entries),
         ];
@@ -220,7 +220,7 @@ impl Replay {
                 self.close(partition, former);
                 Ok(())
             }
-            "leaders" => self.lead(step),
+            "leaders" => self.set_leaders(step),
             "transaction_version" => {
                 self.version = TransactionVersion::new(step.integer("version")?);
                 Ok(())
@@ -373,7 +373,7 @@ impl Replay {
         let is_ready = |id: &str| ready.contains(&partition_of(id, self.partitions));
         let expected = self.entries.iter().filter(|(id, _)| is_ready(id));
         let mut expected: BTreeMap<String, Value> =
-            expected.map(|(id, entry)| (id.clone(), transaction_records::full(entry))).collect();
+            expected.map(|(id, entry)| (id.clone(), transaction_records::with_defaults(entry))).collect();
         if expected.values().any(is_unwritten) {
             pins::deviate(UNWRITTEN_ID);
             expected.retain(|_, entry| !is_unwritten(entry));

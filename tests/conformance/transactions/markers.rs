@@ -26,7 +26,7 @@ pub(super) enum Leader {
 }
 
 impl Replay {
-    pub(super) fn lead(&mut self, step: &Fields<'_>) -> Result<(), String> {
+    pub(super) fn set_leaders(&mut self, step: &Fields<'_>) -> Result<(), String> {
         let is_offline = step.find("offline") == Some(&Value::Bool(true));
         let broker = step.find("broker").unwrap_or(&Value::Null);
         for partition in step.list("partitions")? {
@@ -110,7 +110,7 @@ impl Replay {
 }
 
 /// Merges the markers of each request that differ only in their partitions.
-pub(super) fn joined(mut sends: Value) -> Value {
+pub(super) fn merge_markers(mut sends: Value) -> Value {
     for send in sends.as_array_mut().into_iter().flatten() {
         let mut joined: BTreeMap<String, (Value, Vec<String>)> = BTreeMap::new();
         for marker in send["markers"].as_array().into_iter().flatten() {

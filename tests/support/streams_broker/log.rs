@@ -141,7 +141,7 @@ impl Log {
     }
 
     /// Discards the uncommitted batches.
-    pub(crate) fn cut(&mut self) {
+    pub(crate) fn discard_uncommitted(&mut self) {
         self.pending.clear();
         self.latest = self.committed.clone();
     }

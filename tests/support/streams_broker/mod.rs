@@ -198,10 +198,10 @@ impl Broker {
     pub(crate) fn restart(&mut self, keeps_uncommitted: bool) {
         self.log.take_waiting();
         if !keeps_uncommitted {
-            self.log.cut();
+            self.log.discard_uncommitted();
         }
         self.manager = TopologyManager::new(self.config.clone());
-        self.plugin.lose_calls();
+        self.plugin.orphan_pending_calls();
         self.requests.clear();
         self.ready.clear();
         self.load();

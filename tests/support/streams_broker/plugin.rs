@@ -104,12 +104,12 @@ impl ScriptedPlugin {
     pub(super) fn end(&mut self, number: CallNumber, behaviour: Behaviour) -> Option<Call> {
         let call = self.pending.remove(&number)?;
         if behaviour == Behaviour::Success {
-            self.land(&call);
+            self.apply_call(&call);
         }
         Some(call)
     }
 
-    fn land(&mut self, call: &Call) {
+    fn apply_call(&mut self, call: &Call) {
         let (group_id, token, held) = match call {
             Call::Set(call) => (call.group_id(), call.token(), Some(call.epoch().get())),
             Call::Delete(call) => (call.group_id(), call.token(), None),
@@ -125,7 +125,7 @@ impl ScriptedPlugin {
     }
 
     /// Turns all pending calls into zombies, as after a crash.
-    pub(super) fn lose_calls(&mut self) {
+    pub(super) fn orphan_pending_calls(&mut self) {
         self.zombies.extend(std::mem::take(&mut self.pending).into_values());
     }
 
@@ -133,7 +133,7 @@ impl ScriptedPlugin {
     pub(crate) fn land_zombie(&mut self, at: usize) {
         if at < self.zombies.len() {
             let call = self.zombies.remove(at);
-            self.land(&call);
+            self.apply_call(&call);
         }
     }
 
@@ -145,8 +145,8 @@ impl ScriptedPlugin {
                 Call::Set(call) => (call.group_id(), call.token(), Some(call.epoch().get())),
                 Call::Delete(call) => (call.group_id(), call.token(), None),
             };
-            let is_let_in = fence.is_none_or(|fence| *fence <= token);
-            (&**group == group_id && is_let_in).then_some(sets)
+            let is_unfenced = fence.is_none_or(|fence| *fence <= token);
+            (&**group == group_id && is_unfenced).then_some(sets)
         });
         calls.collect()
     }
