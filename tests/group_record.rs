@@ -1,4 +1,4 @@
-//! The metadata records of groups: Kafka's bytes, both ways, and bytes that are not Kafka's.
+//! Group records: encoding and decoding Kafka's bytes, and rejecting malformed input.
 
 #![allow(
     clippy::unwrap_used,
@@ -33,7 +33,7 @@ fn encoded(encode: impl FnOnce(&mut Vec<u8>)) -> Vec<u8> {
     out
 }
 
-/// A streams group at epoch 3 without anything else than the list of configurations.
+/// A streams group at epoch 3, with an empty list of assignment configs and defaults otherwise.
 fn streams() -> StreamsGroupMetadataValue {
     StreamsGroupMetadataValue {
         epoch: 3,
@@ -144,7 +144,7 @@ fn unknown_fields_are_skipped() {
     let share = bytes("0000 0000000b 0000000000000001 01 00 01 ff");
     let value = ShareGroupMetadataValue { epoch: 11, metadata_hash: 1 };
     assert_eq!(ShareGroupMetadataValue::decode(&share), Ok(value));
-    // In the group, and in a configuration of it.
+    // Unknown tags in the value itself, and in one of its assignment configs.
     let value = bytes("0000 00000003 0000000000000000 02 01 07 02 02 6b 01 01 00 00 04 01 00");
     let config = AssignmentConfig { key: "k".into(), value: String::new() };
     let expected =
@@ -178,8 +178,8 @@ fn damage_is_reported() {
         StreamsGroupMetadataValue::decode(&value).unwrap_err()
     };
     assert_eq!(streams("02 02 04 00000001 00 04 00000001"), E::TagOrder { tag: 0 });
-    // A list of more entries than there are bytes, one that does not fill its field, a key that is
-    // missing, and one that is not a string.
+    // A list with more entries than bytes, a list that does not fill its tagged field, a null key,
+    // and a key that is not UTF-8.
     assert_eq!(streams("01 01 05 ffffffff0f"), E::TagSize { tag: 1, size: 5 });
     assert_eq!(streams("01 01 02 01 00"), E::TagSize { tag: 1, size: 2 });
     assert_eq!(streams("01 01 04 02 00 01 00"), E::Length);
@@ -293,7 +293,7 @@ fn a_string_that_a_record_cannot_hold_is_refused_and_nothing_written() {
     let record = GroupRecord::GroupMetadata { group_id: "g".into(), value: Some(value) };
     assert_eq!(record.encode_value(&mut out).unwrap_err().bytes, 32_768);
     assert_eq!(out, [7]);
-    // Version 4 has room.
+    // Version 4 uses compact strings, which can be longer.
     assert_eq!(value.encode(4, &mut out), Ok(()));
     assert!(out.len() > long.len());
 }
@@ -316,12 +316,12 @@ fn arbitrary_string() -> impl Strategy<Value = Vec<u8>> {
     vec(any::<u8>(), 0..6)
 }
 
-/// Lists are of values when they are written, and of bytes when they are read.
+/// Asserts that a record round-trips. Its `List`s are backed by slices before, and by bytes after.
 fn is_read_as_written(record: &GroupRecord<'_>) -> Result<(), TestCaseError> {
     let key = encoded(|out| record.encode_key(out).unwrap());
     let value = encoded(|out| assert!(record.encode_value(out).unwrap()));
     prop_assert_eq!(&GroupRecord::decode(&key, Some(&value)), &Ok(*record));
-    // No part of it is enough.
+    // No proper prefix of the value decodes.
     for end in 0..value.len() {
         prop_assert!(GroupRecord::decode(&key, value.get(..end)).is_err());
     }

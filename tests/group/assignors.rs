@@ -1,5 +1,4 @@
-//! The assignors on random groups: their invariants GA-1 to GA-11, and their results beside those
-//! of a plain model.
+//! Checks the assignors on random groups, against invariants GA-1 to GA-11 and a reference model.
 
 mod model;
 
@@ -14,7 +13,7 @@ use std::collections::BTreeSet;
 
 const ASSIGNORS: [&dyn Assignor; 2] = [&UniformAssignor, &RangeAssignor];
 
-/// The topics and partitions of one member.
+/// The assignment of one member, as pairs of topic index and partition.
 type Part = Vec<(u32, i32)>;
 
 #[derive(Clone, Debug, Default)]
@@ -33,8 +32,8 @@ struct Group {
 }
 
 impl Group {
-    /// Members that subscribe to these topics and own nothing. `partitions` has the count for each
-    /// topic.
+    /// Creates one member for each subscription in `lists`, with no assignment. `partitions` is the
+    /// partition count of every topic.
     fn new(subscriptions: Subscriptions, partitions: u32, lists: Vec<Vec<u32>>) -> Self {
         let topics = (0..=*lists.iter().flatten().max().unwrap()).map(|topic| TopicSpec {
             id: TopicId::from_u128(topic.into()),
@@ -108,7 +107,7 @@ impl Group {
         }
     }
 
-    /// The assignment by ids, to compare groups in different orders.
+    /// Returns the assignment by member id and topic id, to compare groups that differ in order.
     fn by_id(&self, assignor: &dyn Assignor) -> BTreeSet<(String, TopicId, i32)> {
         let mut all = BTreeSet::new();
         for (member, part) in self.members.iter().zip(self.assign(assignor).unwrap()) {
@@ -162,7 +161,7 @@ impl Shuffler {
         format!("{}{index}", self.pick(&['a', 'b', '\u{ffff}', '\u{10000}']))
     }
 
-    /// A distinct id for each index. Either half may be negative in Java.
+    /// A distinct id for each index. Either 64-bit half may be negative as a Java `long`.
     fn topic_id(&mut self, index: usize) -> TopicId {
         let halves = [0, 1 << 32, 1 << 63];
         TopicId::from_u128(self.pick(&halves) << 64 | self.pick(&halves) | (index as u128 + 1))
@@ -179,7 +178,8 @@ impl Shuffler {
     fn group(&mut self, subscriptions: Subscriptions) -> Group {
         let most = self.pick(&[3, 8, 20, 200]);
         let (members, topics) = (1 + self.below(most), 1 + self.below(7));
-        // Topics often have equally many partitions, so that the later rules of their order decide.
+        // Topics often have equal partition counts, which exercises the tie-breakers of the topic
+        // order.
         let counts = [self.below(4), self.below(40), self.below(members + 10)];
         let specs = (0..topics).map(|index| TopicSpec {
             id: self.topic_id(index),
@@ -199,7 +199,7 @@ impl Shuffler {
                 owned: Vec::new(),
             });
         }
-        // In some groups the topics tie on partitions for each subscriber.
+        // In some groups all topics have the same ratio of partitions to subscribers.
         if subscriptions == Mixed && self.below(4) == 0 {
             for topic in group.subscribed() {
                 let subscribers = group.subscribers(topic).len() as u32;
@@ -214,7 +214,7 @@ impl Shuffler {
         group
     }
 
-    /// The group has an assignment. Then a member joins, and another may leave.
+    /// Gives the group an assignment. Then a member joins, and another may leave.
     fn assign_and_change(&mut self, group: &mut Group) {
         let new = group.members.pop().unwrap();
         group.own(model::uniform(group).parts);
@@ -224,8 +224,8 @@ impl Shuffler {
         group.members.insert(self.below(group.members.len() + 1), new);
     }
 
-    /// Members own partitions in any order: also twice, of topics that they do not read, and such
-    /// as do not exist.
+    /// Gives members random partitions, including duplicates, partitions of unsubscribed topics,
+    /// and partitions that do not exist.
     fn scatter(&mut self, group: &mut Group) {
         let mut all = group.all_partitions();
         for (topic, spec) in (0..).zip(&group.topics) {
@@ -412,7 +412,7 @@ proptest! {
 
     #[test]
     fn ga_11_memory_is_bounded_by_the_size_of_the_group(mut group in all_groups()) {
-        // A topic without subscribers costs nothing for its partitions.
+        // The partitions of a topic without subscribers use no memory.
         group.topics.push(TopicSpec { id: TopicId::ZERO, partitions: Some(1_000_000) });
         assert_memory_is_bounded(&group);
     }
@@ -430,8 +430,8 @@ fn assert_memory_is_bounded(group: &Group) {
     }
 }
 
-/// Each member shares a topic with the next. The first member also has a topic of its own, and owns
-/// all that it can.
+/// Each member shares a topic with the next. The first member is also the only subscriber of topic
+/// 0, and owns all partitions of both its topics.
 fn chain(members: u32, partitions: u32) -> Group {
     let lists = (0..members).map(|index| vec![index, index + 1]);
     let mut group = Group::new(Mixed, partitions, lists.collect());

@@ -38,7 +38,7 @@ impl Coordinator {
         coordinator
     }
 
-    /// The same with orders, on each two of the brokers.
+    /// Like `new`, with the topic "orders", whose three partitions have two replicas each.
     pub(crate) fn with_orders() -> Self {
         let mut coordinator = Self::new();
         coordinator.create(ORDERS, "orders", &[&[1, 2], &[2, 3], &[3, 1]]);
@@ -70,7 +70,7 @@ impl Coordinator {
         })
     }
 
-    /// A change notice for topics of which nothing that matters changed: leaders, ISRs.
+    /// Reports a metadata update that does not affect topic hashes, such as a leader or ISR change.
     pub(crate) fn notify_unchanged(&mut self, topics: &[&str]) -> Vec<String> {
         let topics = topics.iter().copied();
         let groups = self.subscriptions.on_metadata_update(topics, &[], &self.image);
@@ -86,7 +86,7 @@ impl Coordinator {
         Monotonic::from_millis(self.now)
     }
 
-    /// A group that is new, or read from the log.
+    /// Adds a group that is new, or loaded from the log.
     pub(crate) fn load(&mut self, group: &str, epoch: i32, hash: i64, topics: &[&str]) {
         let metadata = GroupMetadata::new(epoch, MetadataHash::from_i64(hash));
         self.groups.insert(group.into(), metadata);
@@ -101,13 +101,14 @@ impl Coordinator {
         self.refresh(group, GroupChange::Changed).epoch()
     }
 
-    /// A heartbeat that brings nothing new; the update, if the group refreshed.
+    /// Handles a heartbeat that changes no subscription. Returns the update if the group refreshed.
     pub(crate) fn heartbeat(&mut self, group: &str) -> Option<GroupUpdate> {
         let has_expired = self.groups[group].has_expired(self.now());
         has_expired.then(|| self.refresh(group, GroupChange::Unchanged))
     }
 
-    /// Heartbeats that bring nothing new: whether the first bumped, after which none does.
+    /// Sends four such heartbeats, and returns whether the first bumped the group epoch. Asserts
+    /// that the others do not refresh.
     pub(crate) fn bumps(&mut self, group: &str) -> bool {
         let is_bump = self.heartbeat(group).is_some_and(|update| update.is_bump());
         for _ in 0..3 {
@@ -128,7 +129,7 @@ impl Coordinator {
         update
     }
 
-    /// Members leave, these topics are left; the group's epoch from then on.
+    /// Members leave, and the group stays subscribed to `topics`. Returns the new group epoch.
     pub(crate) fn leave(&mut self, group: &str, topics: &[&str]) -> i32 {
         self.subscriptions.subscribe(group, topics);
         let hash = self.subscriptions.metadata_hash(group, &self.image);
@@ -160,7 +161,7 @@ impl Coordinator {
         TopicHash::of(&self.image, topic).unwrap().as_i64()
     }
 
-    /// Lets the deadline pass.
+    /// Advances the clock by the refresh interval.
     pub(crate) fn wait(&mut self) {
         self.now += REFRESH_INTERVAL_MS;
     }

@@ -1,4 +1,4 @@
-//! Where the crate differs from Kafka on purpose.
+//! Intentional deviations from Kafka.
 
 use crate::coordinator::{Coordinator, ORDERS};
 use kafka_coordination::Monotonic;
@@ -8,7 +8,7 @@ use kafka_coordination::metadata::{ClusterImage, ImageDelta, Partitions, TopicVi
 
 const NOW: Monotonic = Monotonic::from_millis(1_000);
 
-/// Kafka does not notice, and keeps the hash of the old racks, periodic refreshes included.
+/// Kafka misses the change and keeps the hash of the old racks, even across periodic refreshes.
 #[test]
 fn a_rack_change_alone_bumps_the_epoch() {
     let mut it = Coordinator::with_orders();
@@ -27,7 +27,7 @@ fn a_rack_change_alone_bumps_the_epoch() {
     assert_eq!(it.stored("g"), -6_423_155_369_827_150_768, "as at first");
 }
 
-/// With another topic's change in the same delta, Kafka notices only that one.
+/// If the same delta also changes another topic, Kafka notices only the change of that topic.
 #[test]
 fn racks_that_change_with_another_topic_bump_both() {
     let mut it = Coordinator::with_orders();
@@ -44,7 +44,7 @@ fn racks_that_change_with_another_topic_bump_both() {
     assert!(it.bumps("g") && it.bumps("h"));
 }
 
-/// Brokers are remembered as bits of a word: 2, 66 and 130 have the same one.
+/// Brokers are tracked in a 64-bit mask, in which ids 2, 66 and 130 share a bit.
 #[test]
 fn racks_of_brokers_with_the_same_bit_refresh_no_other_group() {
     let mut it = Coordinator::with_orders();
@@ -57,12 +57,12 @@ fn racks_of_brokers_with_the_same_bit_refresh_no_other_group() {
     assert_eq!(it.change(|delta| _ = delta.register_broker(66, Some("z"))), ["g"]);
 }
 
-/// Of a topic whose hash is not known at the moment the racks count too.
+/// A rack change also affects a topic whose hash is not cached.
 #[test]
 fn racks_of_topics_without_a_cached_hash_refresh_their_groups() {
     let mut it = Coordinator::with_orders();
     it.subscribe("g", &["orders"]);
-    // A member leaves, which drops the hash, and its record is lost.
+    // A member leaves, which evicts the hash, and that write is rolled back.
     let (epoch, hash) = (it.epoch("g"), it.stored("g"));
     it.leave("g", &[]);
     it.subscriptions.roll_back("g", ["orders"]);
@@ -72,7 +72,7 @@ fn racks_of_topics_without_a_cached_hash_refresh_their_groups() {
     assert!(it.bumps("g"));
 }
 
-/// Kafka computes the equal hash again with each heartbeat of a streams group.
+/// Kafka recomputes the unchanged hash with each heartbeat of a streams group.
 #[test]
 fn an_equal_hash_completes_a_refresh() {
     let mut it = Coordinator::with_orders();
@@ -83,7 +83,7 @@ fn an_equal_hash_completes_a_refresh() {
     assert_eq!(it.subscriptions.computed_hashes(), 2);
 }
 
-/// Kafka takes a streams group out before its topology, and keeps its topics forever.
+/// Kafka removes a streams group before its topology, and leaks its topic subscriptions.
 #[test]
 fn a_group_that_is_gone_leaves_no_topics() {
     let mut it = Coordinator::with_orders();
@@ -102,8 +102,8 @@ fn a_group_that_is_gone_leaves_no_topics() {
     }
 }
 
-/// The refresh of a streams group is lost, and a member leaves: its record reaches the epoch of the
-/// lost one with the old hash, and Kafka takes that for refreshed.
+/// The refresh of a streams group is rolled back, and a member leaves. The leave reaches the same
+/// epoch with the old hash, and Kafka treats the group as refreshed.
 #[test]
 fn a_leave_does_not_hide_a_lost_refresh() {
     let mut it = Coordinator::with_orders();
@@ -119,7 +119,7 @@ fn a_leave_does_not_hide_a_lost_refresh() {
     assert_ne!(it.stored("streams"), hash);
 }
 
-/// A consumer group's leave computes the hash, so it hides nothing, and the result is Kafka's.
+/// A leave from a consumer group recomputes the hash, so no refresh is missed, as in Kafka.
 #[test]
 fn a_leave_that_computes_the_hash_completes_a_lost_refresh() {
     let mut group = GroupMetadata::new(1, MetadataHash::NONE);

@@ -1,4 +1,4 @@
-//! The hashes, beside others that a reader of the KIP might compute.
+//! Topic and metadata hashes, compared with other plausible readings of KIP-1101.
 
 use kafka_coordination::TopicId;
 use kafka_coordination::group::{MetadataHash, TopicHash, TopicHasher};
@@ -6,7 +6,7 @@ use kafka_coordination::metadata::{ClusterImage, ImageDelta, MetadataImage, Topi
 
 const ID: TopicId = TopicId::from_u128(0x0102_0304_0506_0708_090a_0b0c_0d0e_0f10);
 
-/// Broker n is in rack n, but for broker 9, which has none.
+/// Broker n is in rack n, except for broker 9, which has no rack.
 fn cluster() -> ClusterImage {
     let mut delta = ImageDelta::new(1);
     for broker in 0..9 {
@@ -24,7 +24,7 @@ fn hash(id: TopicId, name: &str, replicas: &[&[i32]]) -> i64 {
     TopicHasher::new().topic_hash(&cluster(), topic).as_i64()
 }
 
-/// The same over bytes that are put together here.
+/// Hashes the concatenation of `bytes` with XXH3.
 fn hash_of_bytes(bytes: &[&[u8]]) -> i64 {
     twox_hash::XxHash3_64::oneshot(&bytes.concat()).cast_signed()
 }
@@ -103,7 +103,7 @@ fn a_topic_that_does_not_exist_has_no_hash() {
     assert_eq!(TopicHash::of(&cluster(), "unknown"), None);
 }
 
-/// The hasher feeds large topics in chunks, which must not show.
+/// The hasher processes large topics in chunks, which must not affect the hash.
 #[test]
 fn large_topics_hash_as_if_at_once() {
     let image = cluster();
@@ -131,7 +131,8 @@ fn large_topics_hash_as_if_at_once() {
     }
 }
 
-/// Up to four racks are cached by their indexes; with five, the last four are not enough.
+/// Combinations of up to four racks are cached by rack index. With five racks, the last four must
+/// not be used as the cache key.
 #[test]
 fn many_replicas_that_differ_in_the_first_hash_differently() {
     let image = cluster();
@@ -210,7 +211,7 @@ fn brokers_that_share_a_slot_are_distinguished() {
     assert_eq!(hash.as_i64(), expected);
 }
 
-/// A hasher that is used again must not remember the racks of another image.
+/// A reused hasher must not keep the racks of another image.
 #[test]
 fn a_hasher_forgets_racks() {
     let partitions = vec![vec![0, 1]];
@@ -227,8 +228,8 @@ fn a_hasher_forgets_racks() {
     assert_eq!(hasher.topic_hash(&cluster(), topic), here);
 }
 
-/// A defect that is kept, because hashes that Kafka has stored must compare equal: racks are not
-/// counted, so control characters in their names can pass for the next partition.
+/// A defect that is kept for compatibility with hashes that Kafka has stored: the rack count is not
+/// hashed, so control characters in a rack name can collide with the next partition's bytes.
 #[test]
 fn racks_with_control_characters_may_collide() {
     let mut delta = ImageDelta::new(1);
@@ -268,7 +269,7 @@ mod draft {
         DraftTopicHash::of(&cluster(), TopicView::new(ID, "foo", &partitions)).as_i64()
     }
 
-    /// By the formula, with the canonical hashes of the parts.
+    /// Computes the expected value by the formula, from the canonical hashes of its inputs.
     #[test]
     fn the_draft_is_the_documented_sum() {
         let foo = 1_549_004_116_575_605_779_i64;

@@ -77,6 +77,6 @@ fn topics_of_any_size_are_hashed() {
     let mut hasher = TopicHasher::new();
     let hash = hasher.topic_hash(&image, TopicView::new(id, "many", &many));
     assert_eq!(hash, hasher.topic_hash(&image, TopicView::new(id, "many", &many)));
-    // An image that makes no sense gives a hash that means nothing.
+    // A negative partition count gives a meaningless hash, but does not panic.
     let _ = hasher.topic_hash(&image, TopicView::new(id, "negative", &Negative));
 }

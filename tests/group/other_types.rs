@@ -1,4 +1,4 @@
-//! Groups of types that the crate does not coordinate: their ids are taken until they are deleted.
+//! Unsupported group types: their group ids stay reserved until the groups are deleted.
 
 use kafka_coordination::group::{
     GroupAnswer, GroupConfig, GroupCoordinator, GroupEffect, GroupEnv, GroupFilter,
@@ -6,7 +6,7 @@ use kafka_coordination::group::{
 use kafka_coordination::metadata::ClusterImage;
 use kafka_coordination::{Monotonic, RequestId, SeededRandom, Timestamp};
 
-/// The group "a" of Kafka Streams, without members.
+/// The key and value of the metadata record of an empty streams group "a".
 const STREAMS_GROUP: (&[u8], &[u8]) = (b"\0\x11\0\x01a", b"\0\0");
 
 fn listed(groups: &GroupCoordinator) -> Vec<String> {

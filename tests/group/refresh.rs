@@ -1,4 +1,4 @@
-//! When a group refreshes, and what comes of it.
+//! When a group refreshes its metadata hash, and when that bumps the group epoch.
 
 use crate::coordinator::{Coordinator, ORDERS, PAYMENTS};
 use kafka_coordination::TopicName;

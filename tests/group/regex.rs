@@ -1,4 +1,4 @@
-//! When regular expressions are resolved again.
+//! When the resolution of regular expressions is refreshed.
 
 use kafka_coordination::Timestamp;
 use kafka_coordination::group::{GroupRegexes, NewTopics, RegexRefresh, RegexRefreshError};

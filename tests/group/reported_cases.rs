@@ -1,4 +1,4 @@
-//! Public bug reports of brokers and clients, as transcripts.
+//! Regression tests from public bug reports of brokers and clients.
 
 use crate::coordinator::{Coordinator, ORDERS, PAYMENTS};
 use kafka_coordination::TopicId;
@@ -8,8 +8,8 @@ use kafka_coordination::metadata::{ClusterImage, ImageDelta};
 const ORDERS_HASH: i64 = 6_643_931_155_295_618_906;
 const ORDERS_GROUP: i64 = -6_423_155_369_827_150_768;
 
-/// KAFKA-17747, KAFKA-12257: a topic that does not exist must be left out of the hash, and one that
-/// was recreated is another.
+/// KAFKA-17747, KAFKA-12257: a missing topic must be left out of the hash, and a recreated topic
+/// must hash differently.
 #[test]
 fn topics_that_are_missing_deleted_or_recreated() {
     let mut it = Coordinator::with_orders();
@@ -45,7 +45,7 @@ fn topics_that_are_missing_deleted_or_recreated() {
     }
 }
 
-/// KAFKA-17747: a topic that is deleted and created within one change of the cluster.
+/// KAFKA-17747: a topic is deleted and recreated within one metadata delta.
 #[test]
 fn a_topic_recreated_in_one_delta_refreshes_its_groups_once() {
     let mut it = Coordinator::with_orders();
@@ -64,7 +64,7 @@ fn a_topic_recreated_in_one_delta_refreshes_its_groups_once() {
     assert_ne!(it.stored("g"), ORDERS_GROUP);
 }
 
-/// KAFKA-17747: hashes go by the order of names, which themselves do not count.
+/// KAFKA-17747: topic hashes are combined in topic name order, but the names are not hashed.
 #[test]
 fn a_groups_hash_sees_hashes_in_the_order_of_names() {
     let hash = |topics: [(&str, i64); 2]| {
@@ -96,7 +96,7 @@ fn racks(partitions: &[&[&str]]) -> i64 {
     TopicHash::of(&image, "t").unwrap().as_i64()
 }
 
-/// KAFKA-17747, review of PR 19523: racks that look alike when they are joined.
+/// KAFKA-17747, review of PR 19523: rack lists whose concatenations are equal.
 #[test]
 fn racks_that_look_alike_when_joined_differ() {
     assert_eq!(racks(&[&["a", "bc"]]), -6_033_148_284_094_079_832);
@@ -109,8 +109,8 @@ fn racks_that_look_alike_when_joined_differ() {
     assert_eq!(racks(&[&[], &["a"]]), -7_546_174_148_148_146_068);
 }
 
-/// KIP-1101's sample drops hashes by testing the wrong collection; KAFKA-17747 (PR 19761), aiokafka
-/// 108: what is shared is computed once, and dropped in time.
+/// KIP-1101's sample code evicts hashes by testing the wrong collection; KAFKA-17747 (PR 19761),
+/// aiokafka 108: a shared topic hash is computed once, and evicted when it is stale or unused.
 #[test]
 fn topic_hashes_are_shared_and_dropped() {
     let mut it = Coordinator::new();
@@ -166,7 +166,8 @@ fn a_rolling_restart_is_not_a_rebalance() {
     let mut it = Coordinator::with_orders();
     it.subscribe("g", &["orders"]);
     for _ in 0..2 {
-        // Fenced, and back: leaders and ISRs change, the registration stays or is replaced.
+        // The broker is fenced and unfenced: leaders and ISRs change, and its registration stays or
+        // is replaced.
         it.change(|delta| _ = delta.register_broker(2, Some("eu-1b")));
         assert_eq!(it.notify_unchanged(&["orders"]), ["g"]);
         assert!(!it.bumps("g"));
@@ -209,7 +210,7 @@ fn a_group_whose_hash_is_that_of_the_image_is_not_bumped() {
     assert!(!it.bumps("without topics"));
 }
 
-/// KAFKA-18687: the epoch that a target belongs to comes with the hash that made it due.
+/// KAFKA-18687: the group epoch is bumped in the same update as the hash that caused the bump.
 #[test]
 fn epoch_and_hash_change_in_one_update() {
     let mut it = Coordinator::with_orders();

@@ -1,4 +1,4 @@
-//! How many cases a property is tried with.
+//! The number of test cases per property.
 
 use proptest::test_runner::Config;
 

@@ -9,38 +9,39 @@ use kafka_coordination::metadata::ClusterImage;
 use proptest::test_runner::TestCaseResult;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// A coordinator, and beside it what its log holds.
+/// A coordinator, and the subscriptions that its log would have.
 #[derive(Clone)]
 pub(crate) struct Driver {
     pub(crate) image: ClusterImage,
     pub(crate) subscriptions: Subscriptions,
     pub(crate) groups: BTreeMap<&'static str, GroupMetadata>,
-    /// What each group is subscribed to.
+    /// The subscribed topic names of each group.
     pub(crate) names: BTreeMap<&'static str, BTreeSet<&'static str>>,
     pub(crate) now: i64,
-    /// Whether a write failed so far.
+    /// Whether the write of a subscription has failed so far.
     pub(crate) has_failed: bool,
 }
 
-/// What was done.
+/// The outcome of one operation.
 #[derive(Clone, Debug)]
 pub(crate) enum StepOutcome {
-    /// The cluster changed, and these groups were named.
+    /// The metadata image changed, and these groups were returned for a refresh.
     Changed {
         named: Vec<String>,
     },
-    /// A group refreshed; its write failed.
+    /// A group refreshed its metadata hash. `failed` is whether the write was rolled back.
     Refreshed {
         group: &'static str,
         update: GroupUpdate,
         failed: bool,
     },
-    /// A heartbeat found nothing to do.
+    /// A heartbeat needed no refresh.
     Idle,
     Else,
 }
 
-/// Runs the operations and shows what each did, with the coordinator before and after.
+/// Runs the operations, and calls `check` with the state before, the outcome, and the state after
+/// each.
 pub(crate) fn run(
     operations: &[Operation],
     mut show: impl FnMut(&Driver, &StepOutcome, &mut Driver) -> TestCaseResult,
@@ -66,7 +67,7 @@ impl Driver {
         Monotonic::from_millis(self.now)
     }
 
-    /// What a group is subscribed to.
+    /// Returns the subscribed topic names of a group.
     pub(crate) fn names(&self, group: &str) -> impl Iterator<Item = &'static str> {
         self.names.get(group).into_iter().flatten().copied()
     }

@@ -1,4 +1,4 @@
-//! What hashes depend on.
+//! Which inputs affect topic and metadata hashes.
 
 use crate::cases::cases;
 use crate::operation::{NAMES, change, delta};
@@ -63,7 +63,7 @@ proptest! {
     }
 }
 
-/// The same cluster, built topic by topic, with the replicas of each partition the other way round.
+/// Rebuilds the same cluster topic by topic, with each replica list reversed.
 fn rebuilt(image: &ClusterImage, reverses: bool) -> ClusterImage {
     let mut again = ClusterImage::new();
     let mut topics: Vec<TopicView<'_>> = image.topics().collect();
@@ -110,7 +110,7 @@ impl MetadataImage for FourRacks {
     }
 }
 
-/// A topic on the four brokers.
+/// A randomly mutated topic on the four brokers.
 struct Random {
     id: u128,
     name: usize,
@@ -127,8 +127,8 @@ impl Random {
         i32::try_from(self.below(4)).unwrap()
     }
 
-    /// Changes one input of the hash: the id, the name, the number of partitions, or the racks of
-    /// one.
+    /// Changes one input of the hash: the id, the name, the partition count, or a partition's
+    /// racks.
     fn change(&mut self) {
         let at = self.below(self.partitions.len().max(1));
         match self.below(6) {

@@ -1,26 +1,24 @@
-//! What holds of subscriptions and hashes, by number, over random operations.
+//! The invariants of subscriptions and hashes, checked over random operations.
 //!
-//! - GS-1: a topic hash depends on the topic's id and name, and for each partition on the racks of
-//!   its replicas, each as often as it occurs; not on the order of replicas, or on how the image
-//!   came about.
-//! - GS-2: another id, name, number of partitions or rack of a replica gives another topic hash;
-//!   only racks with control characters in their names can pass for other racks.
+//! - GS-1: a topic hash depends on the topic's id and name, and for each partition on the multiset
+//!   of its replicas' racks; not on the order of replicas, or on the deltas that built the image.
+//! - GS-2: another id, name, partition count or replica rack gives another topic hash; only rack
+//!   names with control characters can collide.
 //! - GS-3: a metadata hash depends on the topic hashes in the order of names, not on the order in
 //!   which they are given; two swapped hashes give another one.
-//! - GS-4: after any reported changes, each cached topic hash is that of the image.
+//! - GS-4: after any reported changes, each cached topic hash matches the image.
 //! - GS-5: unless a subscription was rolled back, hashes are cached only for topics that exist and
 //!   have a group.
-//! - GS-6: a topic's groups are those whose topics it is among.
+//! - GS-6: the index from topics to groups is the inverse of the index from groups to topics.
 //! - GS-7: a heartbeat after a change either bumps the epoch by one, with another hash, or leaves
 //!   epoch and hash alone.
 //! - GS-8: after a heartbeat that refreshed, the metadata has not expired, up to the deadline.
 //! - GS-9: after a bump was rolled back the metadata is expired, until the hash is recomputed.
-//! - GS-10: a group that is read from its record bumps with its first refresh only if the image
-//!   changed since the record.
+//! - GS-10: the first refresh of a loaded group bumps the epoch only if the image has changed since
+//!   its record was written.
 //! - GS-11: the metadata hash is 0 if and only if none of the group's topics exists.
-//! - GS-12: the metadata hash is the one that is computed from nothing but the image and the names.
-//! - GS-13: of the groups with a topic that differs between two images, each is named by the change
-//!   that lies between.
+//! - GS-12: the metadata hash depends only on the image and the subscribed topic names.
+//! - GS-13: a metadata update returns each group with a subscribed topic whose hash has changed.
 
 use crate::cases::cases;
 use crate::driver::{Driver, StepOutcome, run};
@@ -127,7 +125,7 @@ proptest! {
             for now in [i64::MIN, 0, driver.now] {
                 prop_assert!(metadata.has_expired(kafka_coordination::Monotonic::from_millis(now)));
             }
-            // Leaves that keep the hash do not hide it.
+            // A leave that keeps the old hash does not cancel the pending refresh.
             for _ in 0..2 {
                 metadata.commit(metadata.decide_leave(None).unwrap()).unwrap();
                 prop_assert!(metadata.has_expired(driver.now()));
@@ -173,7 +171,7 @@ proptest! {
             if let StepOutcome::Refreshed { group, update, failed: false } = did {
                 prop_assert_eq!(update.metadata_hash().as_i64(), reference(driver, group));
             }
-            // A group that finds nothing to do has it too.
+            // A group that needs no refresh also has the reference hash.
             for (group, metadata) in &driver.groups {
                 if !metadata.has_expired(driver.now()) {
                     prop_assert_eq!(metadata.metadata_hash().as_i64(), reference(driver, group), "{}", group);

@@ -1,4 +1,4 @@
-//! Operations, drawn from so few values that they often collide.
+//! Random operations, generated from so few values that they often collide.
 
 use kafka_coordination::TopicId;
 use kafka_coordination::metadata::{ClusterImage, ImageDelta, MetadataImage, TopicView};
@@ -9,17 +9,17 @@ use proptest::sample::select;
 pub(crate) const NAMES: [&str; 6] = ["a", "ab", "b", "\u{ffff}", "\u{1f600}", "internal"];
 pub(crate) const GROUPS: [&str; 4] = ["g", "h", "i", "j"];
 const RACKS: [&str; 6] = ["", "r", "s", "rs", "\u{fffd}", "\u{10000}"];
-/// Some share a bit in a word, some a slot in a table of 1024.
+/// Some ids share a bit of the 64-bit broker mask, and some a slot of the 1024-slot rack table.
 const BROKERS: [i32; 6] = [0, 1, 2, 64, 65, 1024];
 
 /// An operation.
 #[derive(Clone, Debug)]
 pub(crate) enum Operation {
-    /// The cluster changes, all at once.
+    /// A metadata delta is applied.
     Delta(Vec<Change>),
-    /// A notice for a topic of which nothing changed.
+    /// A metadata update that does not affect the topic's hash.
     Unchanged(&'static str),
-    /// Changes that were missed.
+    /// A delta is applied without being reported, and all groups are refreshed.
     Missed(Vec<Change>),
     /// Members join, leave or change their subscription; the write may fail.
     Subscribe {
@@ -27,7 +27,7 @@ pub(crate) enum Operation {
         names: Vec<&'static str>,
         fails: bool,
     },
-    /// A heartbeat that brings nothing new; the write may fail.
+    /// A heartbeat that changes no subscription; the write may fail.
     Heartbeat {
         group: &'static str,
         fails: bool,
@@ -36,12 +36,12 @@ pub(crate) enum Operation {
     Leave {
         group: &'static str,
     },
-    /// The coordinator moves.
+    /// The coordinator fails over.
     Reload,
     Wait(i64),
 }
 
-/// A change of the cluster, if it is legal.
+/// A metadata change. It is skipped if it is invalid for the image.
 #[derive(Clone, Debug)]
 pub(crate) enum Change {
     Create { id: u128, name: &'static str },
@@ -85,7 +85,7 @@ pub(crate) fn operations() -> impl Strategy<Value = Vec<Operation>> {
     vec(operation, 1..40)
 }
 
-/// A delta of those of the changes that are legal on the image.
+/// Builds a delta from the changes that are valid for the image.
 pub(crate) fn delta(image: &ClusterImage, changes: &[Change]) -> ImageDelta {
     let mut delta = ImageDelta::new(image.offset() + 1);
     for change in changes {

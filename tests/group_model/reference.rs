@@ -5,7 +5,7 @@ use kafka_coordination::TopicId;
 use kafka_coordination::metadata::MetadataImage;
 use uuid::Uuid;
 
-/// The code units of a string, and their count.
+/// Encodes a string as its UTF-16 code units, followed by their count.
 fn text(string: &str) -> Vec<u8> {
     let units: Vec<u16> = string.encode_utf16().collect();
     let mut bytes: Vec<u8> = units.iter().flat_map(|unit| unit.to_le_bytes()).collect();

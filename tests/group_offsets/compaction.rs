@@ -1,15 +1,15 @@
-//! What Kafka's log cleaner leaves of a log.
+//! A model of Kafka's log cleaner.
 
 use crate::model::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The log without some of the records that the cleaner may drop; `dropped` has a bit for each,
-/// over and over.
+/// Returns the log without some of the records that the cleaner may drop. The bits of `dropped`,
+/// repeated cyclically, select them.
 ///
 /// Below the first open transaction it may drop records of aborted transactions, older records of a
 /// key, tombstones of which no older record is left, and markers of transactions without records.
 pub(crate) fn compacted(log: &[(i64, Entry)], dropped: u64) -> Vec<(i64, Entry)> {
-    // The last outcome of each producer's records, by the index of the record.
+    // Whether each transactional record was committed, by log offset.
     let mut outcome: BTreeMap<i64, bool> = BTreeMap::new();
     let mut open: BTreeMap<i64, Vec<i64>> = BTreeMap::new();
     for (offset, entry) in log {

@@ -1,4 +1,4 @@
-//! Offsets within the group coordinator, which knows the members itself.
+//! Offsets inside `GroupCoordinator`, which tracks group membership itself.
 
 use crate::operation::{Operation, Part, cases, operations};
 use kafka_coordination::group::offsets::{
@@ -71,7 +71,7 @@ impl Shard {
         responses
     }
 
-    /// Lets time pass, with all that happens meanwhile.
+    /// Advances the clock, and fires each timer at its deadline.
     fn advance(&mut self, ms: i64) {
         let goal = self.ms + ms;
         while let Some(due) = self.coordinator.next_deadline().filter(|due| due.as_millis() <= goal)
@@ -141,7 +141,7 @@ impl Shard {
     }
 }
 
-/// Each heartbeat comes within the session, and none changes anything.
+/// Keeps the member alive for `ms`, with heartbeats that change nothing.
 fn stay(shard: &mut Shard, ms: i64) {
     for _ in 0..ms / 40_000 {
         shard.advance(40_000);

@@ -1,4 +1,5 @@
-//! Single cases: commit validation, the errors that a client receives, and deviations from Kafka.
+//! Individual cases: commit validation, the errors that a client receives, and deviations from
+//! Kafka.
 
 use kafka_coordination::group::offsets::{
     Caller, ClassicState, ClassicView, CommitOffsets, ConsumerView, ExpiryBase, FetchOffsets,
@@ -29,7 +30,7 @@ fn loaded(config: OffsetsConfig) -> Offsets {
     offsets
 }
 
-/// Commits as a client that is no member.
+/// Commits without a member id.
 fn commit(offsets: &mut Offsets, request: u64, parts: &[OffsetToCommit<'_>], time: Timestamp) {
     let (group_id, caller) = ("g", caller(9, "", -1));
     let commit = CommitOffsets { group_id, caller, retention_ms: None, offsets: parts };
@@ -136,7 +137,7 @@ fn commits_are_buffered_behind_a_write_in_flight_and_time_out() {
         panic!("the commit has no error");
     };
     assert_eq!((request, error.code()), (1, ErrorCode::CoordinatorNotAvailable));
-    // It may count all the same.
+    // The timed-out commit may still take effect.
     assert_eq!(offsets.inspect().committed.len(), 1);
 }
 
@@ -160,7 +161,7 @@ fn expiration_splits_its_tombstones_into_writes_that_fit_a_batch() {
         }
         lengths
     };
-    // What a client commits is one write, however long.
+    // A client's commit is always one write, whatever its size.
     assert_eq!(take_all(&mut offsets).len(), 1);
     let week = at(7 * 24 * 60 * 60 * 1000);
     assert_eq!(offsets.due_groups(at(week.as_millis() - 1)).count(), 0);
@@ -224,8 +225,8 @@ fn records_that_come_after_the_load_are_ignored() {
     assert_eq!(response_of(offsets.poll_effect()), (2, fetched(None)));
 }
 
-/// A member whose epoch has risen while its commit was under way keeps what it had been assigned
-/// (KIP-1251).
+/// A member whose epoch was bumped while its commit was in flight may still commit the partitions
+/// that it was assigned at the old epoch (KIP-1251).
 #[test]
 fn a_member_commits_at_a_previous_epoch_the_partitions_that_it_had_then() {
     let assignment_epoch =
@@ -255,7 +256,7 @@ fn a_group_that_does_not_exist_takes_offsets_from_clients_that_are_no_members() 
     assert_eq!([code(9, 0, false), code(6, 0, true)], [ErrorCode::GroupIdNotFound; 2]);
 }
 
-/// Kafka counts from the commits as soon as the last member of a consumer group is gone.
+/// Kafka counts from the commit timestamps as soon as a consumer group is empty.
 #[test]
 fn the_retention_of_an_empty_group_counts_from_when_it_became_empty() {
     let (committed, emptied, retention) = (at(0), at(1_000), 100);
@@ -282,7 +283,7 @@ fn the_retention_of_an_empty_group_counts_from_when_it_became_empty() {
     }
     assert_eq!([due(consumer(None), 99, None), due(consumer(None), 100, None)], [false, true]);
     assert_eq!(classic(ClassicState::PreparingRebalance), ExpiryBase::Never);
-    // Its own expire timestamp takes precedence.
+    // An offset's own expire timestamp takes precedence.
     assert_eq!(
         [due(ExpiryBase::Commit, 7, Some(at(7))), due(ExpiryBase::Commit, 200, Some(at(201)))],
         [true, false]

@@ -1,4 +1,4 @@
-//! Offset expiration, compared with the plain rule for each offset.
+//! Offset expiration, compared with a reference rule that is applied to each offset.
 
 use crate::host::{Fault, Host, RETENTION_MS, with_view};
 use crate::model::{key_of, times_of};

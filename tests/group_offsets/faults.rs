@@ -1,4 +1,4 @@
-//! Planted faults, modelled on those of other coordinators. The checks of the [host](crate::host)
+//! Injected faults, modelled on bugs of other coordinators. The checks of the [host](crate::host)
 //! must detect each.
 
 use crate::host::{Fault, Host};
@@ -6,7 +6,7 @@ use crate::operation::operations;
 use proptest::strategy::{Strategy, ValueTree};
 use proptest::test_runner::TestRunner;
 
-/// How many lists of operations are tried until one shows the fault.
+/// The maximum number of operation lists that are tried for each fault.
 const LISTS: usize = 2_000;
 
 fn is_found(fault: Fault) -> bool {

@@ -22,7 +22,7 @@ pub(crate) const RETENTION_MS: i64 = 100;
 
 const METADATA_MAX: usize = 4;
 
-/// The planted fault, if any.
+/// The injected fault, if any.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Fault {
     None,
@@ -33,7 +33,7 @@ pub(crate) enum Fault {
     OrdersByMarker,
     /// Offset expiration ignores open transactions.
     ExpiresOpenPartitions,
-    /// A refused write is not rolled back.
+    /// A failed write is not rolled back.
     KeepsRefused,
 }
 
@@ -52,7 +52,7 @@ pub(crate) struct Host {
     requests: u64,
     waiting: BTreeSet<u64>,
     responses: Vec<(u64, OffsetsAnswer)>,
-    /// All responses that there were.
+    /// The responses of all earlier steps.
     pub(crate) history: Vec<(u64, OffsetsAnswer)>,
     hash_seed: u64,
 }
@@ -306,7 +306,7 @@ impl Host {
         });
     }
 
-    /// What must hold of one operation, whatever came before.
+    /// Checks the postconditions of one operation.
     fn check_outcome(&self, operation: &Operation, before: &InspectOffsets) -> Result<(), String> {
         let after = self.machine.inspect();
         let is_request = matches!(
@@ -376,7 +376,7 @@ impl Host {
         Ok(())
     }
 
-    /// The offsets of all partitions for each group, as a plain and as a stable fetch returns them.
+    /// Fetches all partitions for each group, without and with `require_stable`.
     fn fetch_all(&self) -> Result<Vec<[Vec<FetchedOffset>; 2]>, String> {
         let (now, time) = self.now();
         let partitions: Vec<_> = each_partition()
@@ -461,7 +461,7 @@ fn with_records_at_markers(log: &[(i64, Entry)]) -> Vec<(i64, Entry)> {
     moved
 }
 
-/// Calls `with` with the host's group, if it has one.
+/// Calls `with` with a `GroupView` of the given kind, or with `None` if there is no group.
 pub(crate) fn with_view<R>(
     kind: Option<&Kind>,
     with: impl FnOnce(Option<&GroupView<'_>>) -> R,

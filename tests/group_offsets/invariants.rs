@@ -1,4 +1,4 @@
-//! The invariants of the [module's page](kafka_coordination::group::offsets), by their numbers.
+//! The numbered invariants of the [`offsets` module](kafka_coordination::group::offsets).
 //!
 //! GO-19 is in `group_record.rs`, and GO-20 in `group/scenarios/replicated.rs`.
 
@@ -14,7 +14,7 @@ use proptest::prelude::*;
 proptest! {
     #![proptest_config(cases(256))]
 
-    /// The [host](crate::host) checks them after each step.
+    /// The [host](crate::host) checks these invariants after each step.
     #[test]
     fn go_1_to_14_and_17_offsets_equal_the_replay_of_the_log(operations in operations()) {
         prop_assert_eq!(Host::new(Fault::None).run(&operations), Ok(()));
@@ -69,7 +69,7 @@ proptest! {
 proptest! {
     #![proptest_config(cases(48))]
 
-    /// The seed of hash tables orders groups and topics in memory.
+    /// The hash seed determines the iteration order of groups and topics.
     #[test]
     fn go_18_no_response_depends_on_the_order_in_memory(operations in operations()) {
         let run = |seed| {

@@ -1,4 +1,4 @@
-//! Limits, statistics and loads of the offsets alone.
+//! Limits, stats and loading of a standalone `Offsets`.
 
 use kafka_coordination::group::GroupLimit;
 use kafka_coordination::group::offsets::{

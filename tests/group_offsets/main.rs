@@ -1,9 +1,9 @@
-//! Committed offsets: [`Offsets`](kafka_coordination::group::offsets::Offsets) beside a model of a
-//! few maps, over random operations.
+//! Committed offsets: [`Offsets`](kafka_coordination::group::offsets::Offsets) compared with a
+//! reference model, over random operations.
 //!
-//! The [`host`] has a log that refuses writes, appends late and commits later still, groups that
-//! are created and deleted, and a clock that also goes back. [`invariants`] has the properties,
-//! [`faults`] shows that they can fail, and [`decisions`] has single cases.
+//! The [`host`] has a log that fails writes and delays appends and commits, groups that are created
+//! and deleted, and a clock that can go backwards. [`invariants`] has the properties, [`faults`]
+//! shows that they can fail, and [`decisions`] has individual cases.
 
 #![allow(
     clippy::unwrap_used,

@@ -15,7 +15,7 @@ pub(crate) enum Entry {
 /// Group, topic and partition.
 pub(crate) type PartitionKey = (String, String, i32);
 
-/// An offset as its record has it, and that record's offset in the log.
+/// The value of an offset commit record, and that record's offset in the log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Known {
     pub(crate) record: i64,
@@ -122,7 +122,7 @@ fn known_of(offset: &InspectedOffset, record: i64) -> Known {
     })
 }
 
-/// When an offset was committed, and when it expires by itself.
+/// Returns an offset's commit timestamp, and its expire timestamp if it has one.
 pub(crate) fn times_of(offset: &InspectedOffset) -> (Timestamp, Option<Timestamp>) {
     with_value(offset, |value| (value.commit_time, offset.expires))
 }

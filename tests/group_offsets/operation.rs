@@ -3,22 +3,22 @@
 use proptest::collection::vec;
 use proptest::prelude::*;
 
-/// A partition of topic `x` or `y`, and what is committed there. There are few, so that much
-/// happens to each.
+/// A partition of topic `x` or `y`, and the offset to commit. There are few partitions, so that
+/// operations often collide.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Part {
     pub(crate) topic: usize,
-    /// Which topic of this name it is: 0 for one whose id is not known.
+    /// The topic id; 0 if it is unknown.
     pub(crate) id: u128,
     pub(crate) partition: i32,
     pub(crate) offset: i64,
     pub(crate) has_long_metadata: bool,
 }
 
-/// What a group of the host is like.
+/// The type and state of a host's group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Kind {
-    /// The host has none of this name.
+    /// The host has no group with this id.
     None,
     /// A classic group with member `m` in generation 5, which consumes topic `x`.
     Classic,
@@ -62,7 +62,7 @@ pub(crate) enum Operation {
         group: usize,
         kind: Kind,
     },
-    /// The log appends the write in flight, or refuses it.
+    /// The write in flight succeeds or fails.
     Appended {
         is_taken: bool,
     },
@@ -70,7 +70,7 @@ pub(crate) enum Operation {
     Clock {
         ms: i64,
     },
-    /// The coordinator moves. The bits select which of the removable records compaction has
+    /// The coordinator fails over. The bits select which of the removable records compaction has
     /// removed.
     Reload {
         dropped: u64,

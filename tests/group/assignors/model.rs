@@ -8,11 +8,12 @@ use super::{Group, Part, numbers};
 
 pub(super) struct Answer {
     pub(super) parts: Vec<Part>,
-    /// False if the rounds of balancing ran out.
+    /// False if balancing stopped at the iteration limit.
     pub(super) is_finished: bool,
 }
 
-/// What each member owns, and the rest. A partition belongs to the first subscriber that lists it.
+/// Returns each member's owned partitions, and the unassigned partitions. A partition belongs to
+/// the first subscriber that lists it.
 pub(super) fn owned_and_free(group: &Group) -> (Vec<Part>, Part) {
     let mut free = BTreeSet::from_iter(group.all_partitions());
     let owned = group.members.iter().map(|member| {

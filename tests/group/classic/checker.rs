@@ -1,4 +1,4 @@
-//! What must hold of classic groups after every call, by the numbers of the module's invariants.
+//! Checks the invariants of classic groups (GC-n) after every call.
 
 use crate::classic::snapshot::{Call, Snapshot};
 use bytes::Bytes;
@@ -11,16 +11,16 @@ pub(crate) type Assigned = BTreeMap<String, Bytes>;
 #[derive(Default)]
 pub(crate) struct Checker {
     /// All assignments that leaders have sent for a generation of a group. A load may restore a
-    /// generation number that has been reused since.
+    /// generation id that has been reused since.
     sent: BTreeMap<(String, i32), Vec<Assigned>>,
     /// The candidates for the effective assignment, by coordinator, group and generation.
     received: BTreeMap<(u64, u64, i32), Vec<Assigned>>,
-    /// When a group's initial rebalance delay began, and its upper bound.
+    /// The latest allowed end of each group's initial rebalance delay, by group incarnation.
     initial: BTreeMap<u64, i64>,
 }
 
 impl Checker {
-    /// A leader has assigned.
+    /// Records the assignment in a leader's `SyncGroup` request.
     pub(crate) fn leader_syncs(&mut self, group: &str, generation: i32, assigned: Assigned) {
         self.sent.entry((group.into(), generation)).or_default().push(assigned);
     }
@@ -44,7 +44,7 @@ impl Checker {
         );
     }
 
-    /// What holds of a group at any time.
+    /// Checks the invariants that hold for a group at any time.
     pub(crate) fn state(group: &Snapshot, max_size: usize, has_writes: bool) {
         use ClassicGroupState::{CompletingRebalance, Empty, PreparingRebalance, Stable};
         let (state, members) = (group.state, &group.members);
@@ -90,7 +90,7 @@ impl Checker {
         assert!(joining <= max_size, "GC-25: {group:?}");
     }
 
-    /// What holds between a group before a call and the same group after it.
+    /// Checks the transition of a group during one call.
     pub(crate) fn step(&mut self, before: &Snapshot, after: &Snapshot, call: &Call) {
         let has_ended = after.generation != before.generation;
         if has_ended {
@@ -101,8 +101,8 @@ impl Checker {
             Self::phase_ended(before, after, call);
             Self::joined(after, call);
         }
-        // GC-21: each phase gives its members their whole time, whatever was left of an earlier
-        // one.
+        // GC-21: each phase lasts the full rebalance timeout, whatever was left of the previous
+        // phase.
         let phases =
             [ClassicGroupState::PreparingRebalance, ClassicGroupState::CompletingRebalance];
         if after.state != before.state && phases.contains(&after.state) && !after.is_initial {
@@ -154,8 +154,8 @@ impl Checker {
         assert!(after.pending.is_empty(), "GC-21: {:?} had time to join", after.pending);
     }
 
-    /// GC-10 and GC-11: all `JoinGroup` responses of a generation agree, and the leader's lists all
-    /// members.
+    /// GC-10 and GC-11: all `JoinGroup` responses of a generation agree, and the leader's response
+    /// lists all members.
     fn joined(group: &Snapshot, call: &Call) {
         let received = |response: &JoinAnswer| {
             let string =

@@ -7,7 +7,7 @@ use proptest::strategy::ValueTree as _;
 use proptest::test_runner::TestRunner;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-/// What happens most: clients do their work, time passes, the log keeps up.
+/// Generates an operation, weighted towards client requests, clock ticks and successful writes.
 fn operation() -> impl Strategy<Value = Op> {
     prop_oneof![
         30 => any::<u8>().prop_map(Op::Act),
@@ -62,7 +62,7 @@ proptest! {
         prop_assert_eq!(one.transcript, other.transcript);
     }
 
-    /// GC-23, with a log that keeps up: other groups of the coordinator make no difference.
+    /// GC-23, if every write is committed immediately: a group does not affect other groups.
     #[test]
     fn groups_do_not_affect_each_other(
         operations in proptest::collection::vec(operation(), 1..200),
@@ -88,7 +88,7 @@ proptest! {
     }
 }
 
-/// Tests of the tests: each of these faults breaks an invariant.
+/// Tests the checker: each injected fault violates an invariant.
 #[test]
 fn planted_faults_are_found() {
     let faults = [

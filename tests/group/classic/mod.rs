@@ -1,5 +1,5 @@
-//! Classic groups: their invariants under whatever clients, the log and the clock do, and single
-//! rules that no vector shows.
+//! Classic groups: their invariants under random client, log and clock behavior, and individual
+//! rules that no conformance vector covers.
 
 #![allow(
     clippy::cast_possible_truncation,

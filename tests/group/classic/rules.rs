@@ -1,4 +1,4 @@
-//! Single rules of classic groups that no vector shows.
+//! Individual rules of classic groups that no conformance vector covers.
 
 use bytes::Bytes;
 use kafka_coordination::group::{
@@ -99,7 +99,7 @@ impl Host {
     }
 }
 
-/// A consumer without a member id, that subscribes to the topic `t`.
+/// The `JoinGroup` request of a consumer that has no member id and subscribes to the topic `t`.
 fn consumer<'a>(client_id: &'a str, protocols: &'a [GroupProtocol<'a>]) -> JoinGroup<'a> {
     JoinGroup {
         version: 9,
@@ -135,7 +135,7 @@ fn the_oldest_pending_member_id_is_evicted() {
 fn a_string_that_no_record_can_hold_is_refused() {
     let protocols = [GroupProtocol { name: "range", metadata: &SUBSCRIPTION }];
     let mut host = Host::new(GroupConfig::default(), &[]);
-    // The member id has 37 more bytes.
+    // The generated member id is 37 bytes longer than the client id.
     let [longest, longer] = [32_730, 32_731].map(|length| "c".repeat(length));
     let refused = host.join(&consumer(&longer, &protocols));
     assert_eq!(host.code(refused), Some(ErrorCode::UnknownServerError));
@@ -176,7 +176,7 @@ fn waiting_members_get_an_error_when_the_write_of_their_group_fails() {
     });
     assert!(host.groups.describe("g").is_err(), "its record is not replicated");
     host.written(Err(ErrorCode::MessageTooLarge));
-    // Only the first of them has written.
+    // Only the first join caused the write.
     assert_eq!(host.code(one), Some(ErrorCode::UnknownServerError));
     assert_eq!(host.code(other), Some(ErrorCode::CoordinatorNotAvailable));
     assert_eq!(host.groups.list(&GroupFilter::default()).unwrap().count(), 0);
@@ -201,7 +201,7 @@ fn a_group_is_described_until_its_deletion_is_replicated() {
     assert_eq!(codes, [("g", true), ("h", false)]);
 }
 
-/// A member as the record of its group has it.
+/// A member entry of a `GroupMetadata` record.
 fn stored_member(
     id: &'static str,
     instance_id: Option<&'static str>,
@@ -219,7 +219,7 @@ fn stored_member(
     }
 }
 
-/// The record of a group that has agreed on `range`.
+/// The record of a group whose selected protocol is `range`.
 fn stored_group<'a>(
     leader: &'a str,
     members: &'a [GroupMetadataMember<'a>],
@@ -234,8 +234,8 @@ fn stored_group<'a>(
     }
 }
 
-/// Kafka never writes such a record. With it a load would fail, or no member could join the group
-/// any more.
+/// Kafka never writes such a record. Taken literally, it would fail the load or keep all members
+/// from joining the group.
 #[test]
 fn a_damaged_record_gives_a_group_that_works() {
     let members = [("a", Some("i")), ("b", None), ("b", None), ("d", Some("i"))]
@@ -287,7 +287,7 @@ fn a_leader_that_leaves_its_group_out_of_an_assignment_gives_it_nothing() {
 #[test]
 fn a_full_group_accepts_its_own_members() {
     use ClassicGroupState::{Empty, PreparingRebalance, Stable};
-    // The number of members that are awaiting a join, and the maximum size.
+    // `waiting` counts the members that await a `JoinGroup` response. The maximum size is 3.
     for (state, joiner, members, waiting, expected) in [
         (Empty, Joiner::Stranger, 0, 0, true),
         (Stable, Joiner::Stranger, 2, 0, true),
@@ -316,8 +316,8 @@ fn a_member_is_known_by_its_id_and_a_static_one_by_both() {
     }
 }
 
-/// A stable group whose static members "i" and "j" list `range`. The first rejoins with `sticky` as
-/// well, and that write is in flight. Also returns that request.
+/// Creates a stable group whose static members "i" and "j" support `range`. Member "i" rejoins with
+/// `sticky` as well, and that write is in flight. Also returns the id of its request.
 fn static_member_returns() -> (Host, u64) {
     let members = ["i", "j"].map(|id| stored_member(id, Some(id), 20_000));
     let value = Some(stored_group("i", &members));
@@ -337,7 +337,7 @@ fn join_as(host: &mut Host, (member_id, instance_id): (&str, &str), names: &[&st
 #[test]
 fn a_rolled_back_static_rejoin_leaves_the_members_a_common_protocol() {
     let (mut host, request) = static_member_returns();
-    // The pending id keeps the join phase from ending.
+    // The pending member keeps the join phase from completing.
     let protocols = [GroupProtocol { name: "range", metadata: &SUBSCRIPTION }];
     host.join(&consumer("pending", &protocols));
     join_as(&mut host, ("j", "j"), &["range", "sticky"]);

@@ -79,13 +79,13 @@ impl Snapshot {
 pub(crate) struct Call {
     pub(crate) now: i64,
     pub(crate) delay_ms: i64,
-    /// Time has passed, and timers may end.
+    /// The call handles a timeout, so timers may expire.
     pub(crate) is_timeout: bool,
     /// Timers have fired late in this run.
     pub(crate) is_late: bool,
     /// The call may restart sessions: a load, or a failed write of a static member's rejoin.
     pub(crate) renews: bool,
-    /// The coordinator is closed, and its groups count no more.
+    /// The call closes the coordinator, so its groups are not checked.
     pub(crate) is_last: bool,
     /// The call may remove members.
     pub(crate) removes: bool,
@@ -93,9 +93,9 @@ pub(crate) struct Call {
     pub(crate) member: Option<String>,
     pub(crate) instance: Option<String>,
     pub(crate) request: Option<u64>,
-    /// The requests that were completed, and whether the call's own was refused.
+    /// The requests that were completed, and whether the call's own request was rejected.
     pub(crate) completed: BTreeSet<u64>,
     pub(crate) is_refused: bool,
-    /// The joins that have succeeded, each with its group.
+    /// The successful `JoinGroup` responses, each with its group id.
     pub(crate) joined: Vec<(String, JoinAnswer)>,
 }

@@ -1,4 +1,4 @@
-//! What must hold of groups after every call.
+//! Checks the invariants of consumer groups (GN-n) and migrations (GM-n) after every call.
 
 use crate::classic;
 use crate::mixed::client::Partitions;
@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 /// The epoch of a static member that has left temporarily.
 const STATIC_LEAVE_EPOCH: i32 = -2;
 
-/// What holds of each group at any time.
+/// Checks the invariants that hold for each group at any time.
 pub(crate) fn state(coordinator: &mut GroupCoordinator, image: &ClusterImage, has_writes: bool) {
     let inspect = coordinator.inspect();
     for group in inspect.classic() {
@@ -62,17 +62,17 @@ fn member_of(member: &InspectedConsumerMember, assignment_epoch: i32, has_writes
 /// Whether a member has a session timeout, and a rebalance timeout if and only if it has partitions
 /// to revoke.
 pub(crate) fn has_its_timers(member: &InspectedConsumerMember, has_writes: bool) -> bool {
-    // The session of a classic member begins when its response goes out.
+    // The session of a classic member starts when its response is sent.
     let is_joining = member.classic.is_some() && has_writes;
     let is_unrevoked = member.assignment.state == MemberState::Unrevoked;
-    // Classic members have to join again within their time.
+    // A revoking classic member may have a join timeout instead of a rebalance timeout.
     let is_watched = is_unrevoked && (member.classic.is_none() || member.rebalance.is_some());
     (member.session.is_some() || is_joining)
         && (member.assignment.epoch == STATIC_LEAVE_EPOCH
             || is_watched == member.rebalance.is_some())
 }
 
-/// An administrator sees each id once, with the same type in the list and in its description.
+/// Checks that `ListGroups` has each group id once, with the same type as its description.
 pub(crate) fn listed(coordinator: &GroupCoordinator, image: &ClusterImage) {
     let filter = GroupFilter::default();
     let mut ids = BTreeSet::new();
@@ -83,8 +83,8 @@ pub(crate) fn listed(coordinator: &GroupCoordinator, image: &ClusterImage) {
     }
 }
 
-/// At no point does the log have live records of both types for an id, or targets or regexes for an
-/// empty group.
+/// Checks that no prefix of the log has live records of both group types for one id, or target
+/// assignments or regexes for an empty group.
 pub(crate) fn log(log: &[Record]) {
     use GroupRecord::{
         ConsumerGroupMemberMetadata as Member, ConsumerGroupRegularExpression as Expression,
@@ -111,7 +111,7 @@ pub(crate) fn log(log: &[Record]) {
     }
 }
 
-/// Each group has the type that its members call for.
+/// Checks that a consumer group with only classic members was downgraded, if the policy allows it.
 pub(crate) fn types(groups: &BTreeMap<String, Snapshot>, policy: MigrationPolicy) {
     let downgrades = matches!(policy, MigrationPolicy::Bidirectional | MigrationPolicy::Downgrade);
     for group in groups.values() {
@@ -145,7 +145,7 @@ fn moved(before: &Snapshot, after: &Snapshot) {
     }
 }
 
-/// What holds between the groups before a call and after it.
+/// Checks the transition of all groups during one call.
 pub(crate) fn step(before: &BTreeMap<String, Snapshot>, after: &BTreeMap<String, Snapshot>) {
     for (id, before) in before {
         let Some(after) = after.get(id) else { continue };

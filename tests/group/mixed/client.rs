@@ -1,4 +1,4 @@
-//! A consumer, which does what Java's clients do.
+//! A simulated consumer that behaves like the Java client.
 
 use bytes::Bytes;
 use kafka_coordination::group::protocol::{Assignment, Subscription, TopicPartitions};
@@ -26,11 +26,11 @@ pub(crate) enum RebalanceProtocol {
 /// The rebalance phase of a classic client.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) enum Phase {
-    /// It has to join.
+    /// The client must send `JoinGroup`.
     #[default]
     Out,
-    /// It has to sync. The leader has the subscriptions of all members, unless it must skip the
-    /// assignment.
+    /// The client must send `SyncGroup`. The leader has the subscriptions of all members, unless it
+    /// must skip the assignment.
     Joined(Option<Vec<(String, Bytes)>>),
     Synced,
 }
@@ -57,33 +57,34 @@ pub(crate) struct Client {
     pub(crate) rebalance_protocol: RebalanceProtocol,
     pub(crate) is_running: bool,
     pub(crate) member_id: String,
-    /// Its epoch or generation; 0 before it has joined.
+    /// The member epoch or generation; 0 before the client has joined.
     pub(crate) epoch: i32,
-    /// The epoch that the group has for it, and the one before that: it may continue from either.
+    /// The member's current and previous epoch on the coordinator. The client may resume from
+    /// either.
     pub(crate) group_epoch: i32,
     pub(crate) former_epoch: i32,
     pub(crate) subscription: usize,
     pub(crate) reads: Partitions,
-    /// Partitions that it has been assigned and has not started to consume.
+    /// The received assignment, until the client starts to consume it.
     pub(crate) goal: Option<Partitions>,
     /// What the other members of its consumer group owned when it sent its last `SyncGroup`.
     pub(crate) others_own: Partitions,
-    /// Its next heartbeat is a full one.
+    /// Whether the next heartbeat sets all fields.
     pub(crate) sends_full_heartbeat: bool,
     pub(crate) waits_for: Option<u64>,
     pub(crate) phase: Phase,
-    /// The state of the cluster for which it has assigned the others, if it leads.
+    /// For the leader: the metadata image offset at which the group's assignment was computed.
     pub(crate) leads: Option<i64>,
-    /// The same for its last `SyncGroup`, if that withholds no partition. It counts once the
-    /// response arrives.
+    /// The image offset of the assignment in the last `SyncGroup`, if it withholds no partition. It
+    /// takes effect when the response arrives.
     pub(crate) completes: Option<i64>,
     /// The protocol of its last `JoinGroup` response, which its `SyncGroup` repeats.
     pub(crate) protocol: Option<String>,
-    /// It has left for good.
+    /// The client has left permanently.
     pub(crate) is_retired: bool,
-    /// The topics that it has joined with.
+    /// The subscribed topics in the last `JoinGroup` request.
     pub(crate) sent: Vec<String>,
-    /// Its group has gone on without it, which it may not know yet.
+    /// The group has removed the client or rebalanced without it, which it may not know yet.
     pub(crate) is_zombie: bool,
 }
 
@@ -100,7 +101,7 @@ impl Client {
         topics
     }
 
-    /// It loses its partitions and rejoins.
+    /// Drops the client's partitions and epoch, so that it rejoins.
     pub(crate) fn forget(&mut self) {
         self.reads.clear();
         (self.goal, self.leads, self.phase) = (None, None, Phase::Out);
@@ -142,7 +143,7 @@ impl Client {
         }
     }
 
-    /// `made` is the cluster state for which the group was last assigned; `None` if a partition was
+    /// `assigned_at` is the image offset of the group's last assignment; `None` if a partition was
     /// withheld.
     pub(crate) fn on_join_response(
         &mut self,
@@ -156,8 +157,8 @@ impl Client {
                 self.epoch = response.generation;
                 self.member_id = response.member_id.as_deref().unwrap_or_default().to_owned();
                 let is_leader = response.leader == response.member_id;
-                // Unlike Java's, this client notices metadata changes from while it was down. The
-                // docs of `group` name that limit.
+                // Unlike the Java client, this one notices metadata changes from while it was down.
+                // The docs of `group` describe that limitation.
                 let now = image.offset();
                 let assigned = if response.skip_assignment { made.unwrap_or(-1) } else { now };
                 self.leads = is_leader.then_some(assigned);
@@ -260,8 +261,8 @@ fn with_ids<'a>(
     topics.flatten().collect::<Vec<_>>().into_iter()
 }
 
-/// A leader's assignment: members keep their partitions, and a partition that has to move is
-/// withheld until the next generation. Also returns whether none was withheld.
+/// Computes a leader's assignment: members keep their partitions, and a partition that has to move
+/// is withheld until the next generation. Also returns whether none was withheld.
 pub(crate) fn lead(
     members: &[(String, Bytes)],
     image: &ClusterImage,

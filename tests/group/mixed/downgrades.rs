@@ -1,11 +1,10 @@
-//! Reconciliation that is unfinished when a group is downgraded: no member would trigger the
-//! rebalance.
+//! Downgrades during an unfinished reconciliation, after which no member would trigger a rebalance.
 
 use crate::mixed::client::RebalanceProtocol;
 use crate::mixed::world::{Fault, GROUPS, Op, World};
 use kafka_coordination::group::MigrationPolicy;
 
-/// The second group has a static client and another one.
+/// The second group has one static and one dynamic client.
 const STATIC: usize = 5;
 const OTHER: usize = 6;
 
@@ -33,9 +32,9 @@ fn members_that_wait_for_partitions_receive_them() {
     world.change(STATIC, RebalanceProtocol::Consumer);
     world.change(OTHER, RebalanceProtocol::Cooperative);
     world.step_client(STATIC);
-    // The group may be assigned again.
+    // The assignment interval elapses.
     world.apply_op(Op::Pass(200));
-    // It gets an id, joins, and syncs, while all partitions have an owner.
+    // The classic client gets a member id, joins and syncs while all partitions have an owner.
     for _ in 0..3 {
         world.step_client(OTHER);
     }

@@ -9,8 +9,8 @@ use proptest::collection::vec;
 use proptest::option;
 use proptest::prelude::*;
 
-/// Reads the bytes as both messages, cut short at each place, and with each byte replaced. Reading
-/// allocates nothing.
+/// Decodes the bytes as a subscription and as an assignment, truncated at each index and with each
+/// byte replaced. Asserts that decoding does not allocate.
 fn read_damaged(bytes: &[u8], byte: u8) {
     let count = |topics: List<'_, TopicPartitions<'_>>| -> usize {
         topics.iter().map(|topic| 1 + topic.partitions.iter().count()).sum()

@@ -8,7 +8,7 @@ use proptest::test_runner::{Config, TestRunner};
 use std::ops::Range;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-/// What happens most: clients do their work, time passes, the log keeps up.
+/// Generates an operation, weighted towards client requests, clock ticks and successful writes.
 fn operation(clients: Range<usize>) -> impl Strategy<Value = Op> {
     let client = clients.start as u8..clients.end as u8;
     prop_oneof![
@@ -39,7 +39,7 @@ fn operation(clients: Range<usize>) -> impl Strategy<Value = Op> {
 /// Three clients of the first group, of which the first is static.
 const FEW: [u8; 3] = [1, 2, 3];
 
-/// Single steps of these clients, which change their protocol often, and a log that fails often.
+/// Generates single steps of those three clients, with frequent protocol changes and log failures.
 fn small_step() -> impl Strategy<Value = Op> {
     let client = || prop::sample::select(&FEW[..]);
     prop_oneof![
@@ -78,7 +78,7 @@ fn run_in(mut world: World, operations: &[Op]) -> World {
     world
 }
 
-/// A share of the usual cases, of which `PROPTEST_CASES` makes more.
+/// Runs `1 / share` of the default number of cases, which `PROPTEST_CASES` overrides.
 pub(crate) fn one_in(share: u32) -> Config {
     let usual = Config::default();
     Config { cases: usual.cases.div_ceil(share), ..usual }
@@ -95,7 +95,7 @@ proptest! {
         run(&operations, Fault::None, policy, 1);
     }
 
-    /// GN-18. A group at its last epoch refuses changes, so it need not converge.
+    /// GN-18. A group at the maximum epoch rejects changes, so it need not converge.
     #[test]
     fn invariants_hold_at_the_maximum_epoch_and_time(
         operations in proptest::collection::vec(operation(0..CLIENTS), 1..100),
@@ -152,7 +152,7 @@ proptest! {
         mut operations in proptest::collection::vec(small_step(), 1..60),
         rebalance_protocol in any::<[u8; 3]>(),
     ) {
-        // The first client has all partitions when the others come.
+        // The first client owns all partitions when the others join.
         let restarts = FEW.into_iter().zip(rebalance_protocol).map(|(client, to)| Op::Restart(client, to));
         let first = [Op::Step(1), Op::Pass(500), Op::Step(1), Op::Step(1)];
         operations.splice(..0, restarts.chain(first));
@@ -216,7 +216,7 @@ fn invariants_hold_in_rare_cases() {
     run(&operations, Fault::None, MigrationPolicy::Upgrade, 1);
 }
 
-/// Tests of the tests: each of these faults breaks an invariant.
+/// Tests the checker: each injected fault violates an invariant.
 #[test]
 fn planted_faults_are_found() {
     let faults = [

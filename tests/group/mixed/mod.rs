@@ -1,5 +1,5 @@
-//! Consumers of both protocols in groups that change between them, whatever the log, the clocks and
-//! the cluster do.
+//! Consumers of both protocols in groups that migrate between them, under random log, clock and
+//! metadata behavior.
 //!
 //! Consumer groups:
 //!
@@ -7,52 +7,50 @@
 //! - GN-2: if nothing changes any more and members follow their assignments, each converges to its
 //!   target assignment.
 //! - GN-3: a group equals the replay of its log, also after compaction.
-//! - GN-4: a refused write leaves nothing behind, not in groups and not in timeouts.
-//! - GN-5: a refused request writes nothing.
-//! - GN-6: a member's epoch is at most that of the target, and this is at most the group's; neither
-//!   of the last two goes back.
-//! - GN-7: a call raises the epoch of a group by one at most.
+//! - GN-4: a failed write is rolled back completely, in groups and in timeouts.
+//! - GN-5: a rejected request writes nothing.
+//! - GN-6: member epoch <= assignment epoch <= group epoch. The last two never decrease.
+//! - GN-7: a call bumps the group epoch by at most one.
 //! - GN-8: no member is assigned a partition before its previous owner has revoked it or has left.
 //! - GN-9: a member is in the state `Unrevoked` if and only if it has partitions to revoke.
 //! - GN-10: each member has a session timeout, and a rebalance timeout if it has partitions to
 //!   revoke.
 //! - GN-11: a heartbeat that changes nothing writes nothing.
-//! - GN-12: a member whose responses were lost continues, if its epoch has moved once at most and
-//!   none of them revoked a partition that it still owns.
-//! - GN-13: the topics of a group are those that its members name, and those that their regexes
+//! - GN-12: a member whose responses were lost is not fenced, if its epoch has advanced at most
+//!   once and no lost response revoked a partition that it still owns.
+//! - GN-13: a group is subscribed to exactly the topics that its members name or their regexes
 //!   match.
 //! - GN-14: a group without members has no target assignment and no regexes.
 //! - GN-15: a member has no partition from a later epoch than its own.
 //! - GN-16: an instance id belongs to one member.
 //! - GN-17: equal calls in equal order have equal effects.
-//! - GN-18: no number overflows. A consumer group never leaves the last epoch.
-//! - GN-19: a static member is never refused for its own instance id.
+//! - GN-18: no integer overflows. A consumer group at the maximum epoch stays there.
+//! - GN-19: a static member never gets `UNRELEASED_INSTANCE_ID` for its own instance id.
 //!
 //! Groups that migrate between the protocols:
 //!
-//! - GM-1: no partition is consumed by two members that the group knows, not even during a
-//!   migration.
+//! - GM-1: no partition is consumed by two current members, not even during a migration.
 //! - GM-2: after any migrations, a stable group consumes each partition of its topics once, if a
 //!   classic leader notices new partitions.
 //! - GM-3: an id has one group, of one type.
 //! - GM-4: a migration keeps the members, except for the one that causes it.
 //! - GM-5: a migration changes no committed or pending transactional offset.
-//! - GM-6: the generation of a classic group continues as the epoch of the consumer group, and
-//!   back. It never falls, except that generation 1 follows the last one.
+//! - GM-6: the generation of a classic group continues as the epoch of the consumer group, and vice
+//!   versa. It never decreases, except that generation 1 follows the maximum.
 //! - GM-7: a consumer group has only classic members if the policy forbids the downgrade, or if
 //!   none has left since the last one changed.
 //! - GM-8: a classic group has no member of the consumer protocol.
-//! - GM-9: a load brings back the group and its type.
-//! - GM-10: a refused request or write leaves group, members and timers as they were.
-//! - GM-11: each request gets exactly one response, whatever becomes of its group.
+//! - GM-9: a load restores the group and its type.
+//! - GM-10: a rejected request or failed write leaves group, members and timers unchanged.
+//! - GM-11: each request gets exactly one response, whatever happens to its group.
 //! - GM-12: no timer from before a migration has an effect after it.
-//! - GM-13: each member has a session; a classic one that has to join or to sync has a timeout for
-//!   that, and no other has.
+//! - GM-13: each member has a session timeout. Exactly the classic members that have to join or
+//!   sync have a join or sync timeout.
 //! - GM-14: a partition that a classic member is assigned has no other owner.
-//! - GM-15: what was written for a consumer is read as it was; no bytes panic.
+//! - GM-15: embedded subscriptions and assignments round-trip, and decoding never panics.
 //! - GM-16: no response depends on the order of a hash table.
-//! - GM-17: a `SyncGroup` that repeats the protocol of its `JoinGroup` response is never refused
-//!   for it.
+//! - GM-17: a `SyncGroup` that repeats the protocol of its `JoinGroup` response never gets
+//!   `INCONSISTENT_GROUP_PROTOCOL`.
 
 mod checker;
 mod client;

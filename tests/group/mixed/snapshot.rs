@@ -52,7 +52,7 @@ impl ClassicSnapshot {
         }
     }
 
-    /// What the log keeps of it, if it does not rebalance.
+    /// The state that the log persists for a group that is not rebalancing.
     fn stable_state(&self) -> impl PartialEq + std::fmt::Debug {
         let members = self.members.iter();
         let members = members.map(|(id, it)| (id, &it.instance, &it.assignment));
@@ -76,7 +76,7 @@ impl Snapshot {
         member.flat_map(|it| it.assignment.pending.iter()).any(|it| it.partition == *partition)
     }
 
-    /// Its epoch or generation, and how many members it has.
+    /// Returns the group epoch or generation, and the member count.
     pub(crate) fn progress(&self) -> (i32, usize) {
         match self {
             Self::Classic(group) => (group.generation, group.members.len()),
@@ -85,7 +85,7 @@ impl Snapshot {
     }
 
     /// Whether this group equals the replay of the log. The log has no record of a classic group's
-    /// rebalance, and may lag behind after a refused write.
+    /// rebalance, and may lag behind after a failed write.
     fn is_that_of_the_log(&self, logged: &Self, is_certain: bool) -> bool {
         match (self, logged) {
             (Self::Consumer(..), _) => self == logged,
@@ -99,7 +99,7 @@ impl Snapshot {
     }
 }
 
-/// All groups, but for their timers.
+/// Returns snapshots of all groups, without their timers.
 pub(crate) fn groups(
     coordinator: &mut GroupCoordinator,
     image: &ClusterImage,
@@ -120,7 +120,7 @@ pub(crate) fn groups(
     groups
 }
 
-/// When the timers of a group end.
+/// Returns the deadlines of all timers of a group.
 pub(crate) fn deadlines(coordinator: &mut GroupCoordinator, id: &str) -> Vec<i64> {
     let inspect = coordinator.inspect();
     let members = inspect.consumer_members(id).into_iter();
@@ -143,7 +143,7 @@ pub(crate) fn offsets(
     all.map(|it| ((it.group_id, it.topic, it.partition), it.value)).collect()
 }
 
-/// The groups that these records make.
+/// Replays `log` into a new coordinator.
 pub(crate) fn replayed<'a>(
     config: &GroupConfig,
     log: impl IntoIterator<Item = &'a Record>,
@@ -172,9 +172,9 @@ pub(crate) fn compare(
     }
 }
 
-/// A log from which compaction has removed the records that `choice` selects: each was followed by
-/// one with the same key or, if the log is old, was the tombstone of a deleted key. Kafka keeps
-/// tombstones for a day.
+/// Returns `log` without the records that `choice` selects for compaction. A record is removable if
+/// a later one has the same key or, with `is_old`, if it is the only remaining record of its key
+/// and a tombstone. Kafka keeps tombstones for a day.
 pub(crate) fn compacted(log: &[Record], mut choice: u64, is_old: bool) -> Vec<&Record> {
     let mut next = || {
         choice =

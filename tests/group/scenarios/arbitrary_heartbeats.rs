@@ -17,7 +17,7 @@ const TOPICS: [Option<&[&str]>; 5] =
 
 #[derive(Clone, Debug)]
 struct Step {
-    /// Its epoch is relative to the member's if it is positive: 2 stands for the same.
+    /// A positive `member_epoch` is relative to the member's current epoch: 2 means equal.
     heartbeat: ConsumerHeartbeat<'static>,
     /// Whether the client reports its last assignment as owned.
     reports: bool,

@@ -1,4 +1,4 @@
-//! Writes fit into the batches of the log. One that does not is refused each time that it is tried.
+//! Writes must fit the maximum batch size, because an oversized write fails on every retry.
 
 use super::host::{GROUP, Host, REQUEST, commit};
 use kafka_coordination::group::{GroupAnswer, GroupConfig};

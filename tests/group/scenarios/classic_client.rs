@@ -19,7 +19,7 @@ pub(super) struct Client {
 }
 
 impl Client {
-    /// A process that has just started.
+    /// Creates a client that has just started, without a member id.
     pub(super) fn new(instance_id: &'static str, topics: &[&str]) -> Self {
         Self {
             instance_id,
@@ -50,7 +50,7 @@ impl Client {
         groups.join(REQUEST, &join, env);
     }
 
-    /// Sends a `JoinGroup`, and takes its response if that comes at once. Returns all responses.
+    /// Sends a `JoinGroup`, and handles its response if that is immediate. Returns all responses.
     pub(super) fn join(&mut self, host: &mut Host) -> Vec<GroupAnswer> {
         let responses = host.call(|groups, env| self.send_join(groups, env));
         let is_alone = responses.len() == 1;
@@ -59,7 +59,7 @@ impl Client {
         responses
     }
 
-    /// Takes its own among the `JoinGroup` responses of a classic group.
+    /// Finds and handles this client's response among the `JoinGroup` responses of a classic group.
     pub(super) fn take(&mut self, responses: &[GroupAnswer]) {
         let (instance_id, member_id) = (self.instance_id, self.member_id.clone());
         self.receive(responses, |id| id == member_id || id.starts_with(&format!("{instance_id}-")));
@@ -116,7 +116,7 @@ impl Client {
     }
 }
 
-/// Makes a stable classic group of two members, the first of which leads.
+/// Forms a stable classic group of two members. The first is the leader.
 pub(super) fn form_stable_group(
     host: &mut Host,
     clients: [&mut Client; 2],
@@ -134,7 +134,7 @@ pub(super) fn form_stable_group(
     follower.sync(host, &[]).unwrap();
 }
 
-/// Makes a call that writes, and leaves the write without a result.
+/// Makes a call that writes, and leaves the write in flight.
 pub(super) fn stall(
     host: &mut Host,
     call: impl FnOnce(&mut GroupCoordinator, &mut GroupEnv<'_>),

@@ -1,5 +1,4 @@
-//! Consumer groups whose requests or writes are refused, and whose hosts or clients go beyond the
-//! usual.
+//! Consumer groups with rejected requests, failed writes, faulty assignors and unusual clients.
 
 use super::host::{Host, REQUEST, joining};
 use kafka_coordination::ErrorCode;
@@ -14,11 +13,10 @@ use std::sync::Arc;
 
 pub(super) const SESSION_MS: i32 = 45_000;
 
-/// Assignors of a host.
+/// Faulty custom assignors.
 enum Faulty {
     Failing,
-    /// It gives each member partitions 0 and 1 twice, and one of a topic that the group does not
-    /// have.
+    /// Assigns each member partitions 0 and 1 twice, and a partition of an unknown topic.
     FaultyAssignor,
 }
 
@@ -58,7 +56,7 @@ fn send_heartbeat(
     }
 }
 
-/// Calls the coordinator, and keeps its write from the log.
+/// Calls the coordinator, and leaves its write in flight.
 fn hold(
     host: &mut Host,
     call: impl FnOnce(&mut GroupCoordinator, &mut GroupEnv<'_>),
@@ -120,8 +118,8 @@ fn a_member_that_fails_to_take_over_an_instance_id_keeps_its_session() {
     assert_eq!(host.group().members, []);
 }
 
-/// A consumer "m", and a classic member that has a second to send its `SyncGroup`. Returns the id
-/// of that member.
+/// Adds a consumer "m", and a classic member that has one second to send its `SyncGroup`. Returns
+/// the classic member's id.
 fn mixed_group(host: &mut Host) -> Box<str> {
     host.consumer_heartbeat(&joining("m", &["b"]));
     host.rebalance_timeout_ms = 1_000;
@@ -162,7 +160,7 @@ fn a_topic_that_grows_during_a_rolled_back_leave_of_its_last_subscriber_is_assig
         let mut host = host();
         host.consumer_heartbeat(&joining("m", &["a"]));
         if has_classic_member {
-            // The group becomes a classic one for a while.
+            // The group is downgraded until the rollback.
             host.join("i", &["b"], &[]);
         }
         let leaves = ConsumerHeartbeat { member_epoch: -1, ..joining("m", &[]) };

@@ -1,4 +1,4 @@
-//! A request costs the sum of its size and of what it touches, not their product.
+//! The cost of a request is the sum of its size and the state that it touches, not their product.
 
 use super::host::{GROUP, Host, REQUEST, commit, joining};
 use super::requests::offset;
@@ -6,8 +6,7 @@ use kafka_coordination::group::{
     ConsumerHeartbeat, GroupConfig, GroupCoordinator, GroupFilter, LeaveGroup, LeavingMember,
 };
 
-/// Fails if four times the size takes more than six times the memory, counting all that is
-/// allocated on the way.
+/// Fails if four times the size allocates six times as many bytes in total, or more.
 fn assert_linear(bytes: impl Fn(usize) -> u64) {
     let (small, large) = (bytes(100), bytes(400));
     assert!(large < 6 * small, "{small} bytes, then {large}");
@@ -40,7 +39,7 @@ fn many_members_are_restored_at_once_when_the_log_refuses() {
     assert_linear(|members| bytes_to_remove(members, 0));
 }
 
-/// To compare each group with each name would take many minutes.
+/// Comparing each group with each filter entry would take many minutes.
 #[test]
 fn a_long_filter_is_not_read_again_for_each_group() {
     let mut host = Host::new(GroupConfig::default());
@@ -63,7 +62,7 @@ fn a_long_group_id_is_not_copied_for_more_partitions_than_a_batch_holds() {
     assert_eq!(host.listed(), 0);
 }
 
-/// The log refuses the change of one member.
+/// The write for one member's leave fails.
 #[test]
 fn a_refused_write_does_not_visit_the_other_members() {
     let bytes = |members: usize| {
@@ -73,7 +72,7 @@ fn a_refused_write_does_not_visit_the_other_members() {
         }
         host.max_bytes = 0;
         let leaves = ConsumerHeartbeat { member_epoch: -1, ..joining("0", &[]) };
-        // The first refusal sizes the queues.
+        // The first rollback allocates the queues.
         host.consumer_heartbeat(&leaves);
         allocation_counter::measure(|| _ = host.consumer_heartbeat(&leaves)).bytes_total
     };
@@ -81,12 +80,13 @@ fn a_refused_write_does_not_visit_the_other_members() {
     assert!(large < 2 * small, "{small} bytes, then {large}");
 }
 
-/// Fails if a call allocates more among 2,000 others than among 20. `fill` adds one of them.
+/// Fails if `call` allocates twice as much among 2,000 other groups as among 20. `fill` adds one
+/// group.
 fn assert_independent(fill: impl Fn(&mut Host, &str), call: impl Fn(&mut Host, &str) -> u64) {
     let bytes = |others: usize| {
         let mut host = Host::new(GroupConfig::default());
         (0..others).for_each(|other| fill(&mut host, &other.to_string()));
-        // A table may double in one of the calls.
+        // A hash table may grow in one of the calls.
         ["x", "y", "z"].map(|name| call(&mut host, name)).into_iter().min().unwrap()
     };
     let (small, large) = (bytes(20), bytes(2_000));

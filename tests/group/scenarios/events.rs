@@ -1,11 +1,11 @@
-//! What an operator learns from `tracing` events.
+//! The `tracing` events of the group coordinator.
 
 use super::host::{GROUP, Host, SESSION_MS, joining};
 use super::requests::offset;
 use crate::events::events;
 use kafka_coordination::group::{ConsumerHeartbeat, GroupConfig};
 
-/// Each expected event is there, in this order. `*` stands for any string.
+/// Asserts that the expected events occur in this order. `*` matches any string.
 fn assert_events(events: &[String], expected: &[&str]) {
     let mut rest = events.iter();
     for pattern in expected {

@@ -1,4 +1,4 @@
-//! A new coordinator whose log is not all committed, and topics that were deleted meanwhile.
+//! A new coordinator whose log is not fully committed, and topics that were deleted meanwhile.
 
 use super::host::{GROUP, Host, SESSION_MS};
 use super::requests::offset;

@@ -1,4 +1,4 @@
-//! A coordinator with a log that refuses batches beyond its limit, as Kafka's does.
+//! A coordinator with a log that rejects oversized batches, as Kafka's does.
 
 use bytes::Bytes;
 use kafka_coordination::group::offsets::{
@@ -32,12 +32,12 @@ pub(super) struct Host {
     /// The largest batch that the log accepts.
     pub(super) max_bytes: usize,
     pub(super) replicates: bool,
-    /// How many more writes the log accepts before it has too few replicas.
+    /// How many more writes succeed before writes fail with `NOT_ENOUGH_REPLICAS`.
     pub(super) writes_left: usize,
     /// How many writes and resolutions of regular expressions the coordinator has requested.
     pub(super) writes: usize,
     pub(super) resolutions: usize,
-    /// That of classic members.
+    /// The rebalance timeout that classic members send.
     pub(super) rebalance_timeout_ms: i32,
 }
 
@@ -106,7 +106,7 @@ impl Host {
         responses
     }
 
-    /// Lets time pass from deadline to deadline.
+    /// Advances the clock, and fires each timer at its deadline.
     pub(super) fn advance(&mut self, ms: i32) {
         let goal = self.now + i64::from(ms);
         while let Some(due) = self.groups.next_deadline().filter(|due| due.as_millis() <= goal) {
@@ -124,7 +124,7 @@ impl Host {
         self.call(|it, env| it.image_changed(&changes, env));
     }
 
-    /// Creates a topic, after it has deleted the one of that name.
+    /// Creates a topic, after deleting any existing topic of that name.
     pub(super) fn create_topic(&mut self, name: &str, partitions: i32) -> TopicId {
         self.delete_topic(name);
         let offset = self.image.offset() + 1;
@@ -155,7 +155,7 @@ impl Host {
         }
     }
 
-    /// A new coordinator reads the log. Returns how many records it has refused.
+    /// Loads the log into a new coordinator. Returns the number of rejected records.
     pub(super) fn reload(&mut self) -> usize {
         self.groups = GroupCoordinator::new(self.config.clone());
         let results = self.log.iter().map(|(key, value)| self.groups.replay(key, value.as_deref()));
@@ -168,7 +168,7 @@ impl Host {
         self.groups.list(&GroupFilter::default()).unwrap().count()
     }
 
-    /// The consumer group, replicated or not.
+    /// Describes the consumer group, including uncommitted state.
     pub(super) fn group(&mut self) -> ConsumerGroupDescription {
         self.groups.inspect().consumer_group(GROUP, &self.image).unwrap()
     }
@@ -180,8 +180,8 @@ impl Host {
         self.call(|it, env| it.consumer_heartbeat(REQUEST, heartbeat, env))
     }
 
-    /// Fetches all replicated offsets of a group, maybe as a member in an epoch. Returns their
-    /// partitions.
+    /// Fetches all replicated offsets of a group, optionally with a member id and epoch. Returns
+    /// their partitions.
     pub(super) fn fetch(
         &mut self,
         group_id: &str,
@@ -247,7 +247,7 @@ impl Host {
     }
 }
 
-/// What a member of the classic protocol sends in its `JoinGroup`.
+/// Encodes the `ConsumerProtocolSubscription` of a `JoinGroup` request.
 pub(super) fn subscription(topics: &[&str], owned: Partitions<'_>) -> Bytes {
     let topics: Vec<_> = topics.iter().map(|&topic| topic.into()).collect();
     let (owned, mut bytes) = (by_topic(owned), Vec::new());
@@ -263,7 +263,7 @@ pub(super) fn subscription(topics: &[&str], owned: Partitions<'_>) -> Bytes {
     bytes.into()
 }
 
-/// What a leader sends for a member in its `SyncGroup`.
+/// Encodes one member's `ConsumerProtocolAssignment` for the leader's `SyncGroup` request.
 pub(super) fn assignment(partitions: Partitions<'_>) -> Bytes {
     let (partitions, mut bytes) = (by_topic(partitions), Vec::new());
     let partitions = (&*partitions).into();
@@ -313,7 +313,7 @@ pub(super) const fn joining<'a>(
     }
 }
 
-/// A client that is no member commits offsets of the topic "a".
+/// Returns a call that commits offsets of the topic "a" without a member id.
 pub(super) fn commit(
     group_id: &str,
     partitions: impl IntoIterator<Item = i32>,

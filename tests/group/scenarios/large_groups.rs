@@ -1,4 +1,4 @@
-//! Groups whose changes exceed one batch of the log, and work that is not repeated at once.
+//! Groups whose records exceed the maximum batch size, and the backoff after such failures.
 
 use super::classic_client::Client;
 use super::host::{GROUP, Host, Partitions, REQUEST, SESSION_MS, joining};
@@ -19,7 +19,7 @@ fn host() -> Host {
     host
 }
 
-/// The partitions of all targets. None may be in two.
+/// Counts the partitions of all target assignments, and asserts that none is assigned twice.
 fn targets(host: &mut Host) -> usize {
     let members = host.group().members.into_iter();
     let all: Vec<TopicIdPartition> = members.flat_map(|member| member.target).collect();
@@ -27,7 +27,7 @@ fn targets(host: &mut Host) -> usize {
     all.len()
 }
 
-/// 20 members, whose targets have 2002 partitions and need several batches.
+/// 20 members, whose target assignments have 2002 partitions and need several batches.
 fn wide_group() -> Host {
     let mut host = host();
     for member in 0..20 {
@@ -179,7 +179,8 @@ fn a_regex_that_no_batch_holds_neither_blocks_nor_rebalances_the_others() {
     assert_eq!(epochs, [epochs[0]; 3]);
 }
 
-/// So many classic members, which have joined the first generation. The first one leads.
+/// Creates `members` classic members that have joined the first generation. The first is the
+/// leader.
 fn classic_group(host: &mut Host, members: usize) -> Vec<Client> {
     let names = names("i", members).into_iter();
     let mut clients: Vec<_> = names.map(|name| Client::new(name.leak(), &["a"])).collect();
@@ -202,7 +203,7 @@ fn rejoin(host: &mut Host, clients: &mut [Client]) {
     }
 }
 
-/// The leader assigns the same to all.
+/// Sends the leader's `SyncGroup`, with the same assignment for every member.
 fn assign(host: &mut Host, clients: &[Client], each: Partitions<'_>) -> Result<(), ErrorCode> {
     let assignments: Vec<_> = clients.iter().map(|client| (client, each)).collect();
     clients[0].sync(host, &assignments).map(drop).map_err(|error| error.code())

@@ -1,4 +1,4 @@
-//! What clients can create is limited, and what exists keeps working at the limit.
+//! Resource limits: new state is rejected at a limit, and existing groups keep working.
 
 use super::classic_client::Client;
 use super::host::{GROUP, Host, REQUEST, SESSION_MS, joining};
@@ -27,7 +27,7 @@ fn abort(host: &mut Host, id: i64) {
     host.call(|it, env| it.end_transaction(REQUEST, &end, env));
 }
 
-/// Commits for new groups until one is refused.
+/// Commits offsets for new groups until a commit is rejected.
 fn fill(host: &mut Host) {
     let mut codes =
         (0..100_000).map(|group| host.commit_to(&group.to_string(), None, &[offset("a", 0)]));
@@ -142,7 +142,7 @@ fn what_exists_cannot_grow_beyond_the_reserve() {
     let mut codes = (0..1_000).map(|id| host.commit_to("0", Some(id), &[offset("a", 0)]));
     assert_eq!(codes.find(|&code| code != OK), Some(POLICY));
     assert_eq!(host.commit_to("0", None, &long), OK, "metadata of the same length");
-    // Spare capacity counts in the statistics, and not for the limit. Small tables double.
+    // Spare capacity counts in the stats, but not towards the limit. Small tables grow by doubling.
     assert!(host.groups.stats().bytes < 2 * MAX, "{:?}", host.groups.stats());
 }
 

@@ -1,4 +1,4 @@
-//! Logs that are damaged, or compacted while they are read.
+//! Loading logs that are corrupt, or compacted during the load.
 
 use super::host::{GROUP, Host, REQUEST, commit, joining};
 use kafka_coordination::Timestamp;
@@ -6,7 +6,7 @@ use kafka_coordination::group::{
     ClassicGroupState, ConsumerHeartbeat, GroupAnswer, GroupConfig, GroupCoordinator,
 };
 
-/// The key prefix of a consumer group's epoch record.
+/// The key prefix of a `ConsumerGroupMetadata` record, which has the group epoch.
 const EPOCH: [u8; 2] = [0, 3];
 /// The key prefix of a member's current assignment.
 const OWNED: [u8; 2] = [0, 8];

@@ -1,4 +1,4 @@
-//! `GroupStats::bytes` is an upper estimate of the heap, whatever fills it.
+//! `GroupStats::bytes` is an upper estimate of heap usage, for every kind of state.
 
 use super::host::{GROUP, Host, REQUEST, SESSION_MS, joining};
 use super::requests::{borrowed, names, offset};
@@ -6,7 +6,7 @@ use bytes::Bytes;
 use kafka_coordination::group::offsets::OffsetToCommit;
 use kafka_coordination::group::{ConsumerHeartbeat, GroupConfig};
 
-/// What an allocator adds to each allocation.
+/// The allocator's overhead per allocation, in bytes.
 const HEADER: u64 = 16;
 
 /// The estimate, and the heap that the coordinator frees when it is dropped.

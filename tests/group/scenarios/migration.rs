@@ -1,4 +1,5 @@
-//! Requests that cross an upgrade or a downgrade, and partitions that are being revoked during one.
+//! Requests that race with an upgrade or downgrade, and partitions that are being revoked during
+//! one.
 
 use super::classic_client::{Client, form_stable_group};
 use super::host::{GROUP, Host, REQUEST, assignment, joining, subscription};
@@ -7,7 +8,7 @@ use kafka_coordination::group::{
     LeavingMember,
 };
 
-/// A client with the default strategies of Java, and one with only the second of them.
+/// A client with two assignors, like the Java client's default, and a client with only the second.
 fn clients() -> [Client; 2] {
     [("i", &["range", "sticky"][..]), ("j", &["sticky"])].map(|(instance_id, protocols)| {
         let mut client = Client::new(instance_id, &["a"]);

@@ -1,4 +1,4 @@
-//! What is read while replication lags.
+//! Reads return committed state while replication lags.
 
 use super::host::{GROUP, Host, commit, joining};
 use kafka_coordination::group::{ConsumerHeartbeat, GroupConfig, GroupFilter};
@@ -74,7 +74,7 @@ proptest! {
         }
     }
 
-    /// GO-20, for memory. The benchmark `group` has the time.
+    /// GO-20, for memory. The `group` benchmark measures the time.
     #[test]
     fn other_groups_add_nothing_to_a_commit_or_a_fetch(others in vec(0..20, 1..30), own in 1..20) {
         let bytes = |others: &[i32]| {

@@ -10,7 +10,7 @@ use kafka_coordination::group::{
 };
 use kafka_coordination::{ErrorCode, Timestamp, TopicId};
 
-/// The code of the only response; `NONE` also for a request that still waits.
+/// Returns the error code of the only response, or `NONE` if the request is still pending.
 pub(super) fn code(responses: &[GroupAnswer]) -> ErrorCode {
     match responses {
         [GroupAnswer::Join(joined)] => joined.result.err().map_or(ErrorCode::None, |it| it.code()),
@@ -34,7 +34,7 @@ pub(super) const fn offset(topic: &str, partition: i32) -> OffsetToCommit<'_> {
 }
 
 impl Host {
-    /// A client that is no member commits, maybe in the transaction of a producer.
+    /// Commits offsets without a member id, in a transaction if `producer_id` is set.
     pub(super) fn commit_to(
         &mut self,
         group_id: &str,
@@ -69,7 +69,8 @@ impl Host {
             protocols: &[GroupProtocol { name: "p", metadata }],
         };
         let code = code(&self.call(|it, env| it.join(REQUEST, &join, env)));
-        // That is the response to a static member's former request. This one waits.
+        // `FENCED_INSTANCE_ID` responds to the static member's previous request. This one is
+        // pending.
         if code == ErrorCode::FencedInstanceId { ErrorCode::None } else { code }
     }
 
@@ -77,7 +78,7 @@ impl Host {
         code(&self.consumer_heartbeat(&ConsumerHeartbeat { group_id, ..joining(id, topics) }))
     }
 
-    /// A consumer joins with a regular expression, or repeats that.
+    /// A consumer joins or rejoins with a regular expression.
     pub(super) fn join_with_regex(&mut self, group_id: &str, id: &str, string: &str) -> ErrorCode {
         let regex = Some(TopicExpression { text: string, compiles: true });
         code(&self.consumer_heartbeat(&ConsumerHeartbeat {
@@ -94,7 +95,7 @@ impl Host {
     }
 }
 
-/// So many names of topics.
+/// Returns `count` distinct names that start with `prefix`.
 pub(super) fn names(prefix: &str, count: usize) -> Vec<String> {
     (0..count).map(|index| format!("{prefix}-{index}")).collect()
 }

@@ -189,7 +189,7 @@ fn a_classic_group_is_described_with_assignments_only_while_it_is_stable() {
     assert_eq!(described(&host), (ClassicGroupState::CompletingRebalance, 0));
 }
 
-/// A limit that Kafka shares.
+/// Kafka has the same limitation.
 #[test]
 fn a_member_id_from_a_rebalance_is_lost_if_the_coordinator_moves_before_the_assignment() {
     let (mut host, mut leader, _) = classic_group();
@@ -201,7 +201,7 @@ fn a_member_id_from_a_rebalance_is_lost_if_the_coordinator_moves_before_the_assi
     assert_eq!(restarted.heartbeat(&mut host), Err(ClassicGroupError::FencedInstance));
 }
 
-/// A limit that Kafka shares.
+/// Kafka has the same limitation.
 #[test]
 fn a_removed_consumer_finds_no_group_after_a_downgrade_that_another_member_caused() {
     let mut host = Host::new(GroupConfig::default());

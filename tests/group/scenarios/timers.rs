@@ -1,4 +1,4 @@
-//! Each member has a whole session and no more, whatever the log does.
+//! Each member gets its full timeouts and no more, even if writes fail or are delayed.
 
 use super::host::{GROUP, Host, REQUEST, SESSION_MS, commit, joining};
 use kafka_coordination::ErrorCode;
@@ -7,8 +7,8 @@ use kafka_coordination::group::{
     GroupEnv, Heartbeat, SyncGroup,
 };
 
-/// A consumer group of the member "m", which the classic member "i" has joined. It has not synced
-/// yet.
+/// A consumer group with the member "m", and the classic member "i", which has joined but not
+/// synced.
 fn mixed_group(rebalance_timeout_ms: i32) -> Host {
     let mut host = Host::new(GroupConfig::default());
     host.rebalance_timeout_ms = rebalance_timeout_ms;
@@ -24,7 +24,7 @@ fn classic_member(host: &mut Host) -> (Box<str>, i32) {
     (member.member_id, member.assignment.epoch)
 }
 
-/// The `Heartbeat` of that member.
+/// Returns a call that sends the classic member's `Heartbeat`.
 fn heartbeat(host: &mut Host) -> impl Fn(&mut GroupCoordinator, &mut GroupEnv<'_>) + use<> {
     let (id, generation) = classic_member(host);
     move |groups, env| {
@@ -33,7 +33,8 @@ fn heartbeat(host: &mut Host) -> impl Fn(&mut GroupCoordinator, &mut GroupEnv<'_
     }
 }
 
-/// The log works again. For half a minute the classic member sends heartbeats, and none is refused.
+/// Lets writes succeed again, and asserts that the classic member's heartbeats succeed for 30
+/// seconds.
 fn assert_it_stays(host: &mut Host) {
     (host.max_bytes, host.replicates) = (usize::MAX, true);
     let heartbeat = heartbeat(host);
@@ -62,7 +63,8 @@ fn a_member_whose_join_was_ended_by_a_refused_upgrade_still_expires() {
     host.join("j", &["a"], &[]);
     host.advance(7_000);
     host.sync("i", &[]);
-    // The second member starts a rebalance. Its session ends while it waits for the first.
+    // The second member starts a rebalance. Its session timeout elapses while it waits for the
+    // first.
     host.join("j", &["b"], &[]);
     host.advance(SESSION_MS - 1);
     host.max_bytes = 0;

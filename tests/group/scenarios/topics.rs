@@ -1,4 +1,4 @@
-//! Which changes of topics concern a group.
+//! Which topic changes affect a group.
 
 use super::host::{GROUP, Host, REQUEST, joining};
 use super::requests::offset;

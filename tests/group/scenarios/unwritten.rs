@@ -1,4 +1,5 @@
-//! A heartbeat that writes nothing allocates nothing, and neither does a record that is refused.
+//! A heartbeat that writes no record does not allocate, and neither does replaying an invalid
+//! record.
 
 use super::host::{GROUP, Host, REQUEST, commit, joining};
 use kafka_coordination::group::{

@@ -25,7 +25,7 @@ fn owned(host: &mut Host, instance_id: &str) -> usize {
     members.find(|it| it.instance_id.as_deref() == Some(instance_id)).unwrap().assignment.len()
 }
 
-/// The only member of the consumer protocol leaves, and another one joins.
+/// The only member of the consumer protocol leaves (a downgrade), and another joins (an upgrade).
 fn upgrade_and_downgrade(host: &mut Host) {
     host.consumer_heartbeat(&ConsumerHeartbeat { member_epoch: -1, ..joining("m", BOTH) });
     host.consumer_heartbeat(&joining("n", BOTH));
@@ -51,7 +51,7 @@ fn a_member_that_revokes_parts_of_several_topics_keeps_the_rest() {
     host.consumer_heartbeat(&by_range("m"));
     host.join("i", BOTH, ALL);
     host.sync("i", &[]);
-    // With these members the target leaves it none of the partitions that it has.
+    // With these members, the target assignment of "i" has none of its current partitions.
     for other in ["a", "b"] {
         host.join(other, BOTH, &[]);
     }
@@ -184,7 +184,7 @@ fn a_partition_stays_with_its_owner_across_a_failover_between_two_migrations() {
     host.join("waits", BOTH, &[]);
     host.consumer_heartbeat(&ConsumerHeartbeat { member_epoch: -1, ..joining("m", BOTH) });
     host.reload();
-    // The consumer tries again until it is let in.
+    // The consumer retries until its join succeeds.
     host.consumer_heartbeat(&joining("n", BOTH));
     host.join("waits", BOTH, &[]);
     host.consumer_heartbeat(&joining("n", BOTH));

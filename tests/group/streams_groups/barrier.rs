@@ -1,4 +1,5 @@
-//! What the barrier of topology descriptions reads and writes, and what it holds back.
+//! The coordinator's side of the topology description barrier: epochs, events and blocked
+//! deletions.
 
 use super::config;
 use crate::streams_host::{GROUP, Host, idle, immediate, join, topology};
@@ -175,7 +176,7 @@ fn no_group_is_removed_while_the_plugin_may_hold_its_description() {
         assert_eq!(host.classic_join(), ErrorCode::RebalanceInProgress);
         assert!(host.groups.has_offsets(GROUP));
 
-        // Its offsets expire all the same.
+        // The group's offsets still expire.
         host.advance(8 * 86_400_000);
         assert!(!host.groups.has_offsets(GROUP) && host.groups.topology_epochs(GROUP).is_some());
         host.write_epochs(&[(GROUP, DescriptionEpochs::NONE)]);

@@ -1,4 +1,4 @@
-//! Turning streams groups on and off, their configs, and what operators see of them.
+//! Enabling and disabling streams groups, and their configs, stats and log events.
 
 use super::{config, host};
 use crate::events::events;
@@ -79,7 +79,7 @@ fn the_state_not_ready_is_listed_under_both_names() {
     assert_eq!(found, [1, 1, 0]);
 }
 
-/// Checks its input, and gives the only member more than it may have.
+/// Checks its input, and assigns nonexistent and duplicate tasks to the only member.
 struct Faulty;
 
 impl TaskAssignor for Faulty {

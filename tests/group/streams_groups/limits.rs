@@ -1,4 +1,4 @@
-//! What clients can create is bounded, and a large group still fits the log.
+//! Resource limits of streams groups, and splitting a large group's records into batches.
 
 use super::{config, host};
 use crate::streams_host::{Host, Thread, idle, immediate, join, topology};

@@ -1,4 +1,4 @@
-//! Repeated, lost and refused requests, and logs that lack records.
+//! Retried, lost and rejected requests, and logs with missing records.
 
 use super::{config, host};
 use crate::streams_host::{GROUP, Host, Thread, idle, immediate, join, topology};
@@ -32,7 +32,7 @@ fn a_static_member_may_repeat_its_join() {
         Err(StreamsGroupError::UnreleasedInstance)
     );
 
-    // So may its successor.
+    // The member that replaces it may also retry its join.
     host.heartbeat(&static_leave("a")).unwrap();
     for _ in 0..2 {
         assert_eq!(host.heartbeat(&static_join("b", &topology)), Ok(first.clone()));
@@ -56,7 +56,8 @@ fn every_response_of_a_rebalance_may_be_lost_twice() {
                     thread.epoch = response.member_epoch;
                     thread.tasks = response.tasks.unwrap_or_else(|| thread.tasks.clone());
                 }
-                // It still runs a standby that was promoted. The client joins again.
+                // The client still runs a standby task that was promoted, so it is fenced and
+                // rejoins.
                 Err(StreamsGroupError::FencedEpoch { .. }) => {
                     *thread = Thread::join(&mut host, &join(&thread.id, &topology));
                 }

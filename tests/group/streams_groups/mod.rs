@@ -1,4 +1,4 @@
-//! Streams groups, as far as Kafka's vectors do not show them.
+//! Behavior of streams groups that the conformance vectors do not cover.
 
 mod barrier;
 mod config;

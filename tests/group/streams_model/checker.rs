@@ -1,4 +1,4 @@
-//! The invariants of one state of the groups, and of one step.
+//! Checks the invariants of streams groups (GS-n), for one state and for one transition.
 
 use super::client::process_of;
 use kafka_coordination::Monotonic;
@@ -32,7 +32,7 @@ pub(super) fn remove_soft_state(group: &mut StreamsGroupDescription) {
     }
 }
 
-/// What the records of the groups hold.
+/// Clears the timers, which leaves the persisted state of the groups.
 pub(super) fn without_timers(mut groups: Groups) -> Groups {
     for group in groups.values_mut() {
         group.delay = None;
@@ -108,7 +108,8 @@ pub(super) fn check_step(before: &Groups, after: &Groups, writes_description_epo
     }
 }
 
-/// GS-10: whether the target is one for so many tasks of each subtopology, and standby replicas.
+/// GS-10: whether the target assignment is valid for `tasks` tasks per subtopology and `replicas`
+/// standby replicas.
 pub(super) fn is_target_for(group: &StreamsGroupDescription, tasks: i32, replicas: usize) -> bool {
     let processes: BTreeSet<_> = group.members.iter().map(|it| &it.process_id).collect();
     let (mut found, mut in_process) = (Vec::new(), BTreeSet::new());

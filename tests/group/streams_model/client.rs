@@ -1,4 +1,4 @@
-//! A thread of a Kafka Streams application, as far as the group protocol concerns it.
+//! A simulated stream thread of a Kafka Streams application: only its part in the group protocol.
 
 use kafka_coordination::group::streams::{
     StreamsHeartbeat, StreamsHeartbeatResponse, Task, TaskOffset, TaskRole, Tasks,
@@ -43,22 +43,23 @@ pub(super) struct Client {
     pub(super) instance_id: Option<&'static str>,
     pub(super) member_id: String,
     pub(super) process_id: String,
-    /// A static member that has taken its tasks along to another process.
+    /// Whether this static member has restarted in another process, keeping its tasks.
     pub(super) has_moved: bool,
     pub(super) is_stopped: bool,
     pub(super) epoch: i32,
     pub(super) endpoint_epoch: i32,
     /// The tasks of the last response that had any.
     pub(super) assigned: Tasks,
-    /// Those, and what it has not revoked yet.
+    /// The assigned tasks, and the tasks that the client has not revoked yet.
     pub(super) running: Tasks,
-    /// What it has last reported successfully. It reports only changes, and after each error.
+    /// The tasks of the last successful report. The client reports only changes, and after each
+    /// error.
     pub(super) reported: Option<Tasks>,
-    /// The request that it waits for, and the tasks in it.
+    /// The id of the request in flight, and the tasks that it reported.
     pub(super) in_flight: Option<(u64, Tasks)>,
-    /// What its member was assigned when it sent that request.
+    /// The member's assigned tasks on the coordinator when that request was sent.
     pub(super) tasks_before_request: Option<Tasks>,
-    /// A response since the last successful one was lost, or was an error of the log.
+    /// Whether a response since the last successful one was lost, or reported a failed write.
     pub(super) has_lost_response: bool,
 }
 
@@ -75,13 +76,13 @@ impl Client {
         self.endpoint_epoch = -1;
     }
 
-    /// Drops its tasks, and joins again with the same member id.
+    /// Drops all tasks, so that the client rejoins with the same member id.
     pub(super) fn rejoin(&mut self) {
         (self.epoch, self.assigned, self.running) = (0, Tasks::EMPTY, Tasks::EMPTY);
         self.reported = None;
     }
 
-    /// The request has failed, and may have changed the group all the same.
+    /// Handles a failed request, which may still have changed the group.
     pub(super) fn on_failure(&mut self) {
         (self.in_flight, self.reported, self.has_lost_response) = (None, None, true);
     }
@@ -100,7 +101,8 @@ impl Client {
         }
     }
 
-    /// Calls `send` with its next heartbeat, which reports `tasks` unless the group knows them.
+    /// Calls `send` with the next heartbeat, which includes `tasks` unless they were already
+    /// reported.
     pub(super) fn with_heartbeat(&self, tasks: &Tasks, send: impl FnOnce(StreamsHeartbeat<'_>)) {
         let partitions = TaskRole::ALL.map(|role| {
             let lists = Task::by_subtopology(tasks.of(role));

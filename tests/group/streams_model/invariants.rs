@@ -9,13 +9,13 @@ use proptest::test_runner::TestRunner;
 use std::ops::Range;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-/// A batch that holds all writes of these groups.
+/// A maximum batch size that fits every write of these groups.
 const LARGE_BATCH: usize = 1 << 20;
 
 /// The clients of the second group.
 const FEW: Range<u8> = 5..CLIENTS.len() as u8;
 
-/// What happens most: clients do their work, time passes, the log keeps up.
+/// Generates an operation, weighted towards client requests, clock ticks and successful writes.
 fn operation(clients: Range<u8>) -> impl Strategy<Value = Op> {
     let client = || clients.clone();
     prop_oneof![
@@ -46,14 +46,14 @@ fn operation(clients: Range<u8>) -> impl Strategy<Value = Op> {
     ]
 }
 
-/// Half of the lists begin with groups that run their tasks.
+/// Generates a list of operations. Half of the lists start by converging the groups.
 fn operations(length: Range<usize>) -> impl Strategy<Value = Vec<Op>> {
     (any::<bool>(), vec(operation(0..CLIENTS.len() as u8), length)).prop_map(
         |(is_running, list)| is_running.then_some(Op::Converge).into_iter().chain(list).collect(),
     )
 }
 
-/// A small batch splits target assignments, so that the log can refuse or lose a part of one.
+/// A small batch size splits target assignments, so that part of one can fail or be lost.
 fn batch_max_bytes() -> impl Strategy<Value = usize> {
     prop_oneof![Just(LARGE_BATCH), 150..400_usize]
 }
@@ -109,7 +109,7 @@ proptest! {
         prop_assert_eq!(one, other);
     }
 
-    /// GS-14. A group at its last epoch refuses changes, so it need not converge.
+    /// GS-14. A group at the maximum epoch rejects changes, so it need not converge.
     #[test]
     fn invariants_hold_at_the_maximum_epoch_and_time(operations in operations(1..100), epochs_left in 0..12) {
         let mut world = World::new(Fault::None, LARGE_BATCH, 1);
@@ -120,7 +120,7 @@ proptest! {
     }
 }
 
-/// Tests of the tests: each of these faults breaks an invariant.
+/// Tests the checker: each injected fault violates an invariant.
 #[test]
 fn planted_faults_are_found() {
     let faults = [

@@ -15,7 +15,7 @@ use proptest::collection::vec;
 use proptest::prelude::*;
 use proptest::sample::select;
 
-/// The topics that exist, with their partitions.
+/// The existing topics, with their partition counts.
 const TOPICS: [(&str, i32); 3] = [("a", 2), ("b", 2), ("c", 3)];
 
 fn name() -> impl Strategy<Value = String> {

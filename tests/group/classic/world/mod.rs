@@ -1,5 +1,5 @@
-//! Clients of classic groups, a coordinator, and a log that may wait, refuse, or move to another
-//! broker.
+//! Simulates clients of classic groups, a coordinator, and a log that may delay or reject writes,
+//! or fail over to another broker.
 
 mod requests;
 
@@ -15,26 +15,26 @@ use kafka_coordination::metadata::ClusterImage;
 use kafka_coordination::{ErrorCode, Monotonic, SeededRandom, Timestamp};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// A planted fault that the checker has to find.
+/// An injected fault that the checker must detect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Fault {
     None,
     /// Members are identified by their client ids.
     ByClientId,
-    /// A join completes before all have joined.
+    /// The join phase completes before all members have joined.
     EarlyJoin,
-    /// A follower's sync completes before its leader's.
+    /// A follower's `SyncGroup` completes before the leader has sent the assignment.
     EarlySync,
     /// The timer of an old join phase ends the next one.
     StaleTimer,
-    /// A static member stays though its session has ended.
+    /// A static member stays although its session has expired.
     StaticMemberNeverExpires,
 }
 
 /// An operation. Indexes are taken modulo the number of items.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Op {
-    /// A client does what it has to do next.
+    /// A client sends its next request: `JoinGroup`, `SyncGroup` or `Heartbeat`.
     Act(u8),
     /// A client retries before it has received the response.
     Repeat(u8),
@@ -49,11 +49,11 @@ pub(crate) enum Op {
     Pass(i16),
     /// Time passes, and the timers fire late.
     Late(u16),
-    /// The log appends a write, or refuses it.
+    /// The write in flight succeeds. With `Refused` it fails.
     Written,
     Refused(u8),
     Replicated,
-    /// Another broker takes over, with what is in the log.
+    /// Another broker becomes the coordinator and loads the log.
     Failover,
     Delete(u8),
     ExpireOffsets,
@@ -72,11 +72,11 @@ struct Client {
     member_id: String,
     generation: i32,
     protocols: usize,
-    /// It has joined, and has to sync; with all members if it leads.
+    /// Set between `JoinGroup` and `SyncGroup`. For the leader it has all member ids.
     joined: Option<Vec<String>>,
     has_synced: bool,
     waits_for: Option<u64>,
-    /// How often it has synced, and how often it has joined.
+    /// How many `SyncGroup` and `JoinGroup` requests the client has sent.
     words: u8,
     joins: u8,
 }
@@ -104,18 +104,18 @@ pub(crate) struct World {
     busy_since: Option<i64>,
     /// Groups whose last record may differ from their live state.
     uncertain: BTreeSet<String>,
-    /// How often another broker has taken over.
+    /// The number of failovers so far.
     moves: u64,
     clients: Vec<Client>,
     sent_requests: BTreeMap<u64, (usize, RequestType)>,
     requests: u64,
     draws: u64,
-    /// The member ids that were handed out.
+    /// The client that first received each member id.
     owners: BTreeMap<String, usize>,
-    /// When a join phase was to end.
+    /// The deadline of an earlier join phase, for `Fault::StaleTimer`.
     stale: Option<i64>,
     checker: Checker,
-    /// All that clients and the log have seen, by group.
+    /// All responses and appended records, by group.
     pub(crate) transcript: BTreeMap<&'static str, Vec<String>>,
 }
 
@@ -275,7 +275,7 @@ impl World {
         }
     }
 
-    /// Time passes from deadline to deadline.
+    /// Advances the clock, and fires each timer at its deadline.
     pub(crate) fn advance(&mut self, ms: i64) {
         let goal = self.now + ms;
         if self.fault == Fault::StaleTimer {

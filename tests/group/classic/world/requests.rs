@@ -72,7 +72,7 @@ impl World {
         let word = &mut self.clients[client].words;
         *word = word.wrapping_add(1);
         let word = *word;
-        // Some members get nothing.
+        // Some members get no assignment.
         let assigned: Vec<_> = { members.iter().enumerate() }
             .filter(|(at, _)| (usize::from(word) + at) % 5 > 0)
             .map(|(at, id)| (id, Bytes::from(vec![client as u8, word, at as u8])))
@@ -131,7 +131,7 @@ impl World {
         self.call(call, |it, env| it.heartbeat(request, &heartbeat, env));
     }
 
-    /// A client does what comes next.
+    /// Sends the client's next request.
     pub(super) fn act(&mut self, client: usize) {
         let Client { member_id, generation, joined, has_synced, .. } = self.clients[client].clone();
         let instance = instance_of(client);
@@ -164,7 +164,7 @@ impl World {
             1 => self.heartbeat(client, "stranger", own.generation),
             2 => self.join(client, "stranger", None),
             3 => self.join(client, &own_id, Some("unknown")),
-            // The next generation may have begun without it.
+            // `generation + 1` could be valid: that generation may have begun without this client.
             4 => self.sync(client, &own_id, own.generation + 1_000, &[]),
             _ => self.join(client, &other, instance_of(client).as_deref()),
         }

@@ -14,7 +14,7 @@ impl World {
         self.out.is_some() || self.replicated < self.log.len()
     }
 
-    /// What holds after every call.
+    /// Checks the invariants that hold after every call.
     pub(super) fn check(&mut self, after: &BTreeMap<String, Snapshot>) {
         let has_writes = self.has_writes();
         checker::state(&mut self.coordinator, &self.image, has_writes);
@@ -37,8 +37,8 @@ impl World {
         );
     }
 
-    /// After a refusal, consumer groups are what the log had before, and the timeouts of their
-    /// members run.
+    /// Checks that after a failed write, consumer groups equal the replay of the log and their
+    /// members have their timers.
     pub(super) fn check_refusal(&mut self, after: &BTreeMap<String, Snapshot>) {
         let logged = groups(&mut self.logged, &self.image);
         let is_consumer = |group: &&Snapshot| matches!(group, Snapshot::Consumer(..));
@@ -79,8 +79,8 @@ impl World {
         }
     }
 
-    /// Runs the earliest deadline. Unless a write is late, a group with members changes only by a
-    /// timer that it has now.
+    /// Handles the earliest deadline. Unless a write is pending, a non-empty group changes only if
+    /// one of its current timers is due.
     pub(super) fn time_out(&mut self) {
         let mut quiet = groups(&mut self.coordinator, &self.image);
         quiet.retain(|id, group| {
@@ -103,7 +103,7 @@ impl World {
         }
     }
 
-    /// What holds when a consumer group responds to a classic member.
+    /// Checks the response of a consumer group to a classic member.
     pub(super) fn check_response(
         &mut self,
         client_index: usize,
@@ -129,13 +129,14 @@ impl World {
                 let member = response.member_id.as_deref().and_then(member);
                 assert!(member.is_none_or(|it| it.sync.is_some()), "GM-13: {member:?}");
             }
-            // It has synced and is reconciled. Only its session timeout may remove it.
+            // The member has synced and is reconciled. Only its session timeout may remove it.
             GroupAnswer::Heartbeat(Ok(())) if !has_waited => {
                 let member = member(&client.member_id);
                 let is_timed = member.is_some_and(|it| it.join.is_some() || it.sync.is_some());
                 assert!(!is_timed, "GM-10, GM-13: {member:?}");
             }
-            // If the response had to wait, so may an earlier JoinGroup, which ends the timer.
+            // If this response was deferred, an earlier `JoinGroup` that cancels the timer may have
+            // been deferred too.
             GroupAnswer::Sync(Err(ClassicGroupError::Rebalancing))
             | GroupAnswer::Heartbeat(Err(ClassicGroupError::Rebalancing))
                 if !has_waited =>

@@ -11,7 +11,7 @@ use kafka_coordination::{
 };
 
 impl World {
-    /// All clients run, and nothing fails.
+    /// Runs all clients for `rounds` rounds without faults.
     pub(crate) fn stabilize(&mut self, rounds: usize) {
         for _ in 0..rounds {
             for client_index in 0..CLIENTS {
@@ -81,7 +81,7 @@ impl World {
         assert!(self.sent_requests.is_empty(), "GM-11: {:?} at the end", self.sent_requests);
     }
 
-    /// Whether a group refuses to delete offsets of a topic because it subscribes to that.
+    /// Whether `OffsetDelete` for the topic fails with `GROUP_SUBSCRIBED_TO_TOPIC`.
     fn is_subscribed(&self, id: &str, topic: &str) -> bool {
         let env = &mut GroupEnv {
             now: Monotonic::from_millis(self.now),

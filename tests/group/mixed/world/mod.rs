@@ -1,5 +1,5 @@
-//! Clients, a coordinator, and a log that may wait, refuse, be compacted, or move to another
-//! broker.
+//! Simulates clients, a coordinator, and a log that may delay or reject writes, be compacted, or
+//! fail over to another broker.
 
 mod checks;
 mod convergence;
@@ -19,14 +19,14 @@ use kafka_coordination::metadata::{ClusterImage, ImageDelta, MetadataImage};
 use kafka_coordination::{ErrorCode, Monotonic, SeededRandom, Timestamp, TopicId};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-/// A planted fault that the checker has to find.
+/// An injected fault that the checker must detect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Fault {
     None,
     /// A member acknowledges a revocation and keeps consuming, as if its partitions were reassigned
     /// too early.
     ReadsOn,
-    /// A write that the log has refused is reported as appended.
+    /// A failed write is reported as appended.
     KeepsRefused,
     /// A member is fenced although only responses were lost.
     FencesAfterLostResponse,
@@ -37,9 +37,9 @@ pub(crate) enum Fault {
 /// An operation. Indexes are taken modulo the number of items.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Op {
-    /// A client does what it has to do next.
+    /// A client sends its next request.
     Act(u8),
-    /// The same, and the log catches up.
+    /// Like `Act`, and then all pending writes are committed.
     Step(u8),
     /// A client sends a heartbeat, whatever its next step should be.
     Heartbeat(u8),
@@ -48,7 +48,7 @@ pub(crate) enum Op {
     /// A client crashes and restarts, maybe with another protocol.
     Restart(u8, u8),
     Leave(u8),
-    /// A rolling restart of a group's clients with another protocol. The number selects the faults
+    /// A rolling restart of a group's clients with another protocol. The `u64` selects the faults
     /// during it.
     Roll(u8, u8, u64),
     Subscribe(u8, u8),
@@ -59,17 +59,17 @@ pub(crate) enum Op {
     InvalidRequest(u8, u8),
     /// Time passes, and each timer fires when it is due.
     Pass(u16),
-    /// The clock of the broker is set.
+    /// The broker's wall clock jumps.
     SetClock(i16),
-    /// The log appends a write, or refuses it.
+    /// The write in flight succeeds. With `Refused` it fails.
     Written,
     Refused(u8),
     Replicated,
     /// The resolution of regexes succeeds or fails.
     Resolve(bool),
-    /// A topic is made, grows, or is deleted.
+    /// A topic is created, gets another partition, or is deleted.
     Topic(u8),
-    /// Another broker loads the log. The number selects the records that compaction has removed; 0
+    /// Another broker loads the log. The value selects the records that compaction has removed; 0
     /// removes none.
     Failover(u64),
     Delete(u8),
@@ -119,7 +119,7 @@ pub(crate) struct World {
     out: Option<GroupWrite>,
     /// Since when a write has been pending.
     busy_since: Option<i64>,
-    /// What was written is rolled back.
+    /// Whether the current call rolls back a failed write.
     takes_back: bool,
     /// Classic groups whose last record may differ from their live state.
     uncertain: BTreeSet<String>,
@@ -127,14 +127,14 @@ pub(crate) struct World {
     clients: Vec<Client>,
     /// The groups that have clients.
     served: &'static [&'static str],
-    /// The cluster state for which groups were last assigned, unless a partition was withheld.
+    /// The image offset of each group's last assignment, unless a partition was withheld.
     made: BTreeMap<&'static str, Option<i64>>,
     sent_requests: BTreeMap<u64, usize>,
     requests: u64,
     /// How many requests there had been when a group last changed its type.
     requests_at_migration: u64,
     lives: u32,
-    /// All that clients and the log have seen.
+    /// All responses and appended records.
     pub(crate) transcript: Vec<String>,
 }
 
@@ -313,8 +313,8 @@ impl World {
                 }
                 let is_fenced = matches!(response, Err(ConsumerGroupError::Epoch { .. }));
                 let is_known = [client.group_epoch, client.former_epoch].contains(&client.epoch);
-                // GN-12 covers the present epoch and the one before it, and only a client that owns
-                // nothing which a lost response has revoked. Kafka fences the others too.
+                // GN-12 covers the current and the previous epoch, and only a client that owns no
+                // partition that a lost response has revoked. Kafka fences all other clients too.
                 let group = groups.get(group_of(client_index));
                 let keeps = |it| group.is_some_and(|group| group.revokes(&client.member_id, it));
                 assert!(
@@ -430,9 +430,9 @@ impl World {
         }
     }
 
-    /// Time passes from deadline to deadline.
+    /// Advances the clock, and fires each timer at its deadline.
     fn advance(&mut self, ms: i64) {
-        // Deadlines beyond the last millisecond fall on it, so the clock stops just before.
+        // Deadlines saturate at `i64::MAX`, so the clock stops just before it.
         let goal = self.now.saturating_add(ms).min(i64::MAX - 1);
         while let Some(due) = self.coordinator.next_deadline().filter(|due| due.as_millis() <= goal)
         {
@@ -594,7 +594,7 @@ impl World {
         assert!(self.sent_requests.is_empty(), "GM-11: {:?} after the end", self.sent_requests);
     }
 
-    /// A client leaves for good.
+    /// A client leaves permanently.
     pub(crate) fn retire(&mut self, client_index: usize) {
         self.leave(client_index);
         self.clients[client_index].is_retired = true;
@@ -606,13 +606,13 @@ impl World {
         self.clients[client_index].rebalance_protocol = rebalance_protocol;
     }
 
-    /// Whether the client is a member of a consumer group, also by uncommitted records.
+    /// Whether the client is a member of a consumer group, including uncommitted state.
     pub(crate) fn has_member(&mut self, client_index: usize) -> bool {
         let members = self.coordinator.inspect().consumer_members(group_of(client_index));
         members.iter().any(|it| *it.member_id == *self.clients[client_index].member_id)
     }
 
-    /// Appends and commits all pending writes, and runs one step of the client.
+    /// Sends the client's next request, then appends and commits all pending writes.
     pub(crate) fn step_client(&mut self, client_index: usize) {
         self.act(client_index);
         self.catch_up();

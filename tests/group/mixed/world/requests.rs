@@ -155,7 +155,7 @@ impl World {
         }
     }
 
-    /// A client does what it has to do next. If it does not run, it starts.
+    /// Sends the client's next request. Starts the client first if it is not running.
     pub(super) fn act(&mut self, client_index: usize) {
         let client = &mut self.clients[client_index];
         let is_here = !client.is_retired && self.served.contains(&group_of(client_index));
@@ -234,7 +234,7 @@ impl World {
         }
     }
 
-    /// A request of which no client waits for the response.
+    /// Returns the id of a new request whose response no client waits for.
     pub(super) fn admin_request(&mut self) -> RequestId {
         self.requests += 1;
         self.sent_requests.insert(self.requests, 0);
@@ -264,7 +264,8 @@ impl World {
         self.clients[client_index].stop();
     }
 
-    /// Requests with wrong numbers or of the wrong kind. They are refused, and nothing happens.
+    /// Sends a request with an invalid epoch, member id or assignor, which must fail and change
+    /// nothing.
     pub(super) fn invalid_request(&mut self, client_index: usize, kind: u8) {
         let before = groups(&mut self.coordinator, &self.image);
         let client = self.clients[client_index].clone();

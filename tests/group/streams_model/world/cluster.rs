@@ -10,7 +10,8 @@ impl World {
         self.image.topic_by_name(topic).map(TopicView::partition_count)
     }
 
-    /// The tasks of each subtopology of a group, if all its topics exist and fit.
+    /// Returns the task count per subtopology, if all the group's topics exist with equal partition
+    /// counts.
     pub(super) fn ready_tasks(&self, group_id: &str) -> Option<i32> {
         let counts = internal_topics(group_id).map(|topic| self.partitions(&topic));
         self.partitions(SOURCE).filter(|&tasks| counts == [Some(tasks); 2])
@@ -65,7 +66,7 @@ impl World {
         }
     }
 
-    /// An administrator creates the source, and deletes the internal topics that do not fit it.
+    /// Creates the source topic, and deletes internal topics whose partition count differs from it.
     pub(super) fn repair_topics(&mut self) {
         self.topics_to_create.clear();
         self.create_topic(SOURCE, 2);

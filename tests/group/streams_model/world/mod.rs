@@ -1,5 +1,5 @@
-//! Clients, a coordinator, and a log that may wait, refuse, be compacted, or move to another
-//! broker.
+//! Simulates clients, a coordinator, and a log that may delay or reject writes, be compacted, or
+//! fail over to another broker.
 
 mod cluster;
 mod requests;
@@ -23,23 +23,23 @@ use kafka_coordination::{ErrorCode, Monotonic, RequestId, SeededRandom, Timestam
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// A planted fault that the checker has to find.
+/// An injected fault that the checker must detect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Fault {
     None,
     /// A member acknowledges a revocation and keeps running the tasks.
     RunsOn,
-    /// The coordinator takes each thread for a process of its own.
+    /// Each thread reports a process id of its own.
     IgnoresProcesses,
     /// As in Kafka, a response has the tasks only if its own request has changed them.
     SendsTasksOnce,
     /// Another broker serves the groups before it has read the log to its end.
     ShortLoad,
-    /// A write that the log has refused is reported as appended.
+    /// A failed write is reported as appended.
     KeepsRefused,
     /// The assignor leaves the standbys out.
     NoStandbys,
-    /// The coordinator does not know of the plugin.
+    /// The coordinator is configured without the topology description plugin.
     NoPlugin,
 }
 
@@ -48,7 +48,8 @@ pub(super) enum Fault {
 pub(super) enum Op {
     /// A client sends a heartbeat, unless it waits for a response.
     Heartbeat(u8),
-    /// A client revokes what it has to, sends a heartbeat, and the log catches up.
+    /// A client revokes its unassigned tasks and sends a heartbeat. All pending writes are
+    /// committed.
     Step(u8),
     /// Time passes, topics are created, and each client takes a step. The bits select the clients
     /// whose responses are lost.
@@ -62,26 +63,26 @@ pub(super) enum Op {
     /// All clients of a group leave.
     Stop(u8),
     Commit(u8),
-    /// A request that the coordinator has to refuse.
+    /// A request that the coordinator must reject.
     InvalidRequest(u8, u8),
     /// Time passes, and each timer fires when it is due.
     Pass(u16),
-    /// The clock of the broker is set.
+    /// The broker's wall clock jumps.
     SetClock(i16),
-    /// The log appends a write, or refuses it.
+    /// The write in flight succeeds. With `Refused` it fails.
     Written,
     Refused(u8),
     Replicated,
     /// The internal topics that responses have asked for are created.
     CreateTopics,
-    /// A topic is created, grows, or is deleted.
+    /// A topic is created, gets another partition, or is deleted.
     Topic(u8),
     /// A group's `streams.num.standby.replicas` is set.
     Standbys(u8, u8),
     /// The barrier writes a group's stored epoch: -2, -1 or 0.
     StoredEpoch(u8, u8),
-    /// Another broker loads the log. The number selects where the log ends, and the records that
-    /// compaction has removed.
+    /// Another broker loads the log. The value selects where the log is truncated, and the records
+    /// that compaction has removed.
     Failover(u64),
     Delete(u8),
     /// A classic member joins, which converts an empty group.
@@ -110,7 +111,7 @@ const STANDBYS_MAX: usize = 2;
 enum Call {
     Heartbeat,
     WriteDescriptionEpochs,
-    /// A refused write or a load, after which the groups may be as they were earlier.
+    /// A failed write or a load, after which the groups may be in an earlier state.
     Restore,
     Other,
 }
@@ -139,13 +140,13 @@ pub(super) struct World {
     standbys: [usize; GROUPS.len()],
     now: i64,
     skew: i64,
-    /// The groups may have reached the last epoch.
+    /// The groups may have reached the maximum epoch.
     is_near_last_epoch: bool,
     log: Vec<Record>,
     /// The end offsets of the writes that are not committed yet.
     ends: Vec<usize>,
     high_watermark: usize,
-    /// The replay of the whole log, and of its committed part, each with the groups that it gave.
+    /// Coordinators that replayed the whole log and its committed part, each with its groups.
     logged: (GroupCoordinator, Groups),
     committed: (GroupCoordinator, Groups),
     in_flight: Option<GroupWrite>,
@@ -154,7 +155,7 @@ pub(super) struct World {
     serial: u64,
     /// The requests without a response.
     open_requests: BTreeSet<u64>,
-    /// All that clients and the log have received, if it is recorded.
+    /// All outputs of the coordinator, if recording is enabled.
     pub(super) transcript: Option<Vec<String>>,
 }
 
@@ -313,7 +314,7 @@ impl World {
         responses
     }
 
-    /// The same, and checks the groups. Clients get their responses.
+    /// Like `execute`, but also checks the invariants and delivers the responses to the clients.
     fn call(
         &mut self,
         kind: Call,
@@ -337,8 +338,8 @@ impl World {
         responses
     }
 
-    /// GS-10. The end of the initial delay assigns as the last heartbeat has found topics and
-    /// configs, so any numbers may hold then.
+    /// GS-10. When the initial rebalance delay ends, the assignment uses the topics and configs
+    /// that the last heartbeat saw, so any task and standby counts are accepted then.
     fn check_new_targets(&self, before: &Groups, kind: Call) {
         for (id, standbys) in GROUPS.into_iter().zip(self.standbys) {
             let Some(group) = self.live.get(id).map(|it| &it.description) else { continue };
@@ -356,7 +357,7 @@ impl World {
         }
     }
 
-    /// GS-11: the barrier learns of each change.
+    /// GS-11: each change of the topology epochs emits an event.
     fn check_events(&mut self, before: &Groups) {
         let events = std::iter::from_fn(|| self.coordinator.poll_description_event());
         let events: Vec<_> = events.collect();
@@ -385,7 +386,7 @@ impl World {
         }
     }
 
-    /// GS-13: what a compaction of the whole log would leave of members belongs to members.
+    /// GS-13: after full compaction, only current members have assignment records.
     fn check_member_records(&self) {
         let latest: BTreeMap<_, _> = self.log.iter().map(|(key, value)| (key, value)).collect();
         for (key, value) in latest.into_iter().filter(|(_, value)| value.is_some()) {
@@ -399,7 +400,7 @@ impl World {
         }
     }
 
-    /// GS-1. A client that its group has removed cannot know that it has to stop.
+    /// GS-1. Removed members are skipped, because their clients cannot know that they have to stop.
     fn check_running_tasks(&self) {
         for client in &self.clients {
             if let Some(member) = self.member(client) {
@@ -433,7 +434,7 @@ impl World {
         self.call(kind, |it, env| it.appended(write.id(), result.map(|()| start as i64), env));
     }
 
-    /// The oldest write that is appended is committed.
+    /// Commits the oldest appended write.
     fn replicate(&mut self) {
         if !self.ends.is_empty() {
             let end = self.ends.remove(0);

@@ -1,4 +1,4 @@
-//! What clients send, and what they do with the responses.
+//! Client requests, and the handling of their responses.
 
 use super::{CLIENTS, Call, Fault, GROUPS, SESSION_MS, World};
 use crate::streams_model::checker::{Groups, is_target_for};
@@ -17,7 +17,7 @@ use kafka_coordination::{Monotonic, RequestId, TopicId};
 const ROUND_MS: i64 = 2_000;
 
 impl World {
-    /// The tasks of a client's member, if its group has it.
+    /// Returns the current assignment of the client's member, if it is in the group.
     pub(super) fn member(&self, client: &Client) -> Option<&CurrentTasks> {
         let group = self.live.get(client.group_id)?;
         let mut ids = group.description.members.iter().map(|member| &*member.member_id);
@@ -29,13 +29,13 @@ impl World {
         self.clients[client].restart(self.serial, process.map_or(CLIENTS[client].2, |it| it % 3));
     }
 
-    /// The groups, and the records that are not in the log yet.
+    /// Returns the groups, whether a write is in flight, and the number of buffered records.
     fn observable_state(&mut self) -> (Groups, bool, usize) {
         let gathered = self.coordinator.inspect().gathered_records().len();
         (self.live.clone(), self.in_flight.is_some(), gathered)
     }
 
-    /// GS-6. Returns the error if the request is refused at once.
+    /// GS-6. Returns the error if the request is rejected immediately.
     fn send(
         &mut self,
         request: RequestId,
@@ -124,7 +124,8 @@ impl World {
         });
     }
 
-    /// A member may commit for the active task that it runs, also in the epoch that it knows.
+    /// A member may commit offsets for an active task that it runs, even with an older member
+    /// epoch.
     pub(super) fn commit(&mut self, index: usize) {
         let client = self.clients[index].clone();
         let Some(task) = client.running.active.iter().find(|it| &*it.subtopology == "0") else {
@@ -152,7 +153,7 @@ impl World {
         assert_eq!(error.is_none(), self.member(&client).is_some(), "GS-1: {error:?} {client:?}");
     }
 
-    /// It gets a member id, and never joins with it.
+    /// Sends one `JoinGroup`. The client gets a member id, and never joins with it.
     pub(super) fn join_classic(&mut self, group_id: &str) {
         let join = JoinGroup {
             version: 9,
@@ -170,7 +171,7 @@ impl World {
         self.call(Call::Other, |it, env| it.join(request, &join, env));
     }
 
-    /// The client that still waits for a response receives it.
+    /// Delivers a response, if a client still waits for it.
     pub(super) fn deliver(&mut self, request: u64, response: &GroupResponse) {
         let waits = |client: &Client| client.in_flight.as_ref().is_some_and(|it| it.0 == request);
         let Some(index) = self.clients.iter().position(waits) else { return };
@@ -200,7 +201,7 @@ impl World {
                 client.rejoin();
             }
             // The thread dies, and the application replaces it. A report can have a task that the
-            // topology lacks, since the topics were created again with fewer partitions.
+            // topology lacks, because the topics were recreated with fewer partitions.
             Err(
                 StreamsGroupError::GroupNotFound
                 | StreamsGroupError::FencedInstance
@@ -240,8 +241,8 @@ impl World {
         assert_eq!(self.observable_state(), expected, "GS-12");
     }
 
-    /// Whether the members of a group are the clients that run, each with its part of a target that
-    /// fits the topics and the configs.
+    /// Whether the members of a group are exactly the running clients, and each runs its part of a
+    /// target assignment that matches the topics and the configs.
     fn is_at_rest(&self, (id, standbys): (&str, usize)) -> bool {
         let clients = self.clients.iter().filter(|it| it.group_id == id && !it.is_stopped);
         let mut running: Vec<_> = clients.map(|it| (&*it.member_id, &it.running)).collect();
