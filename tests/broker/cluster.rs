@@ -1,5 +1,5 @@
-//! Three partitions, each with a leader of its own: the output, `__consumer_offsets` and
-//! `__transaction_state`. Everything between them and their clients is a [`Message`].
+//! Three partitions, each with its own leader: the output topic, `__consumer_offsets` and
+//! `__transaction_state`. All traffic between them and their clients is a [`Message`].
 
 use crate::replica::{NOW, Replica, valid};
 use kafka_coordination::broker::{Admission, Admitted, GroupShard, LogError, TransactionShard};
@@ -44,7 +44,7 @@ pub(crate) enum Reply {
 
 pub(crate) type Response = Result<Reply, ErrorCode>;
 
-/// A marker with the epoch of its coordinator, which names the shard that gets the result.
+/// A transaction marker in flight. Its coordinator epoch identifies the shard that gets the result.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct SentMarker {
     id: MarkId,
@@ -62,7 +62,7 @@ pub(crate) enum Message {
     Marked(SentMarker, MarkOutcome),
 }
 
-/// What waits for a response.
+/// The recipient of a pending response.
 enum Waiter {
     Client,
     Admission(Request, Admission),
@@ -90,7 +90,7 @@ pub(crate) struct Cluster {
     groups: GroupShard,
     transactions: TransactionShard,
     waiters: HashMap<RequestId, Waiter>,
-    /// What waits for the output's high watermark to reach an offset.
+    /// Writes that wait for the output partition's high watermark to reach their end offset.
     purgatory: Vec<(i64, Waiter)>,
     /// The last request id, producer id or leader epoch.
     counter: u64,
@@ -306,7 +306,7 @@ impl Cluster {
         }
     }
 
-    /// Handles what is due, and sends what is ready.
+    /// Handles expired timeouts, and sends the responses and markers that are ready.
     pub(crate) fn poll(&mut self) {
         self.with_transactions(|shard, _, env| shard.coordinator().handle_timeout(env));
         self.with_groups(|shard, _, env| shard.coordinator().handle_timeout(env));
@@ -346,7 +346,7 @@ impl Cluster {
         self.network.extend(committed.map(|(_, waiter)| waiter.respond(Ok(Reply::Done))));
     }
 
-    /// A partition gets a new leader, whose log ends at this offset.
+    /// Elects a new leader for the partition. The new leader's log ends at `end_offset`.
     pub(crate) fn fail_over(&mut self, topic: &str, end_offset: i64) {
         self.counter += 1;
         let epoch = self.counter as i32;
@@ -376,7 +376,8 @@ impl Cluster {
     pub(crate) fn run_until_idle(&mut self) -> Option<Response> {
         let mut last = None;
         loop {
-            // A decision without partitions is followed by its completion.
+            // `STATE` twice: a transaction without partitions writes its complete record as soon as
+            // its prepare record is committed.
             for topic in [OUTPUT, OFFSETS, STATE, STATE] {
                 self.poll();
                 self.replica(topic).replicate();

@@ -1,11 +1,11 @@
-//! How often the internal topics of streams groups are attempted, and what applications learn.
+//! How often creating a streams group's internal topics is attempted, and how errors are reported.
 
 use kafka_coordination::Monotonic;
 use kafka_coordination::broker::InternalTopics;
 use kafka_coordination::group::streams::{Status, StatusCode, StreamsHeartbeatResponse};
 use kafka_coordination::group_record::InternalTopic;
 
-/// The topics to create, and the status, for a heartbeat with an interval of 5 seconds.
+/// Returns the topics to create and the status detail, for a heartbeat with a 5-second interval.
 fn heartbeat(topics: &mut InternalTopics, missing: &[&str], now_ms: i64) -> (Vec<String>, String) {
     let topic = |name: &&str| InternalTopic { name: (*name).into(), ..InternalTopic::default() };
     let mut response = StreamsHeartbeatResponse::default();

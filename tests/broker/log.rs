@@ -12,7 +12,7 @@ use kafka_coordination::{ErrorCode, Timestamp};
 
 const PRODUCER: ProducerKey = ProducerKey::new(7, 0);
 
-/// A batch with changed bytes, and their length and checksum.
+/// Returns a batch with `change` applied, and its length and checksum recomputed.
 fn altered(change: impl FnOnce(&mut Vec<u8>)) -> Vec<u8> {
     let mut bytes = batch(PRODUCER, 0, false, 0);
     change(&mut bytes);
@@ -22,7 +22,7 @@ fn altered(change: impl FnOnce(&mut Vec<u8>)) -> Vec<u8> {
     bytes
 }
 
-/// The low byte of the attributes, and the first byte of the records.
+/// The positions of the low byte of the attributes, and of the first byte of the records.
 const ATTRIBUTES: usize = 22;
 const RECORDS: usize = 61;
 
@@ -68,7 +68,8 @@ fn invalid_batches_get_kafka_s_errors() {
 #[test]
 fn a_stored_batch_has_its_offset_epoch_timestamp_and_a_valid_checksum() {
     let later = Timestamp::from_millis(NOW.as_millis() + 5);
-    // Its "compression" reverses the bytes, and it claims a wrong type and value of the timestamp.
+    // The fake compression reverses the bytes. The batch header has the wrong timestamp type and
+    // max timestamp.
     let with_flag = |flag: u8| {
         altered(|it| {
             (it[ATTRIBUTES], it[42]) = (flag | 3, it[42] ^ 1);
@@ -95,7 +96,8 @@ fn a_stored_batch_has_its_offset_epoch_timestamp_and_a_valid_checksum() {
         assert_eq!((header.base_offset, header.partition_leader_epoch), (40, 3));
         assert_eq!((header.timestamp_type, header.max_timestamp), (timestamp_type, timestamp));
         assert_eq!(stored.bytes()[RECORDS..], bytes[RECORDS..]);
-        // As in Kafka, the flag is refused where it would stay.
+        // As in Kafka, a batch with the `LogAppendTime` flag is rejected unless the broker clears
+        // it.
         let flagged = validator.validate(&with_flag(0x08), 12, later, &mut reverse).map(drop);
         assert_eq!(flagged.is_ok(), timestamp_type == TimestampType::CreateTime);
     }

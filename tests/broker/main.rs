@@ -1,10 +1,11 @@
 //! The `broker` layer.
 //!
 //! - [`log`]: one partition's log.
-//! - [`wiring`]: each mistake that would lose exactly-once is refused, or cannot be made.
-//! - [`topology`], [`internal_topics`]: what streams groups need beside their coordinator.
+//! - [`wiring`]: each host mistake that would break exactly-once is rejected, or is impossible.
+//! - [`topology`], [`internal_topics`]: topology descriptions and internal topics of streams
+//!   groups.
 //!
-//! `tests/cluster_simulation` runs the layer through faults.
+//! `tests/cluster_simulation` tests the layer under injected faults.
 
 #![allow(
     clippy::unwrap_used,

@@ -74,7 +74,7 @@ impl Replica {
         self.log.advance_high_watermark(self.log.end_offset());
     }
 
-    /// A new leader takes over, which has the batches that start below this offset.
+    /// Fails over to a new leader, which has only the batches that start below `end_offset`.
     pub(crate) fn fail_over(&mut self, end_offset: i64, leader_epoch: i32) {
         let kept = self.disk.read().filter(|it| it.header().base_offset < end_offset).count();
         self.disk.batches.truncate(kept);
@@ -87,7 +87,7 @@ impl Replica {
         self.log.set_leader_epoch(Some(leader_epoch));
     }
 
-    /// The values that a consumer gets which fetches one batch at a time.
+    /// Returns the values that a consumer receives if it fetches one batch at a time.
     pub(crate) fn consume(&self, isolation: IsolationLevel) -> Vec<i64> {
         let mut values = Vec::new();
         for (offset, batch) in self.disk.read().map(|it| (it.header().base_offset, it)) {

@@ -1,10 +1,10 @@
-//! The mistakes of a host that would lose exactly-once, or stall it.
+//! Host mistakes that would break exactly-once semantics or stall transactions.
 //!
-//! | mistake | the layer |
+//! | mistake | how the layer prevents it |
 //! | --- | --- |
 //! | a duplicate is written | decides whether `store` is called: `log::a_retry_is_stored_once` |
-//! | a refused verification counts as consent | [`a_late_write_is_not_admitted`] |
-//! | the guard is used without a coordinator | the `compile_fail` example of `Admission` |
+//! | a failed verification counts as a success | [`a_late_write_is_not_admitted`] |
+//! | the verification guard is used without a coordinator | the `compile_fail` example of `Admission` |
 //! | offsets or records are written unverified | [`a_write_without_admission_is_refused`] |
 //! | pending offsets are replayed as plain ones, or written so | has one `replay`, and encodes the batches: [`aborted_offsets_stay_aborted_after_a_load`] |
 //! | `TxnOffsetCommit` is served as a plain commit | the host never sees the request: `offsets_of_a_transaction_count_only_if_it_commits` in `tests/wire/dispatch` |

@@ -1,5 +1,5 @@
 //! The invariants of a cluster, and the committed log against which they are checked: each record
-//! that was ever below the high watermark of a broker while it led.
+//! that was ever below a leader's high watermark.
 
 use crate::broker::Broker;
 use crate::controller::{Controller, Partition};
@@ -18,18 +18,19 @@ pub(crate) enum Invariant {
     /// A write that is acknowledged with `acks=all` is in the committed log at its offsets.
     Pr13,
     /// Each member of the controller's ISR and ELR has the whole committed log. A broker that has
-    /// lost data is excused until it registers again.
+    /// lost data is exempt until it registers again.
     Pr14,
     /// Below its own high watermark, each replica equals the committed log.
     Pr15,
     /// Unless the leader is under min ISR, its maximal ISR includes the controller's ISR and ELR.
     Pr16,
-    /// A member of the ISR has the leader's records up to the end that the leader has recorded.
+    /// An ISR member has the leader's records up to the log end offset that the leader has recorded
+    /// for it.
     Pr17,
     /// After the faults, all replicas are in the ISR with equal records, each high watermark is the
     /// log end offset, and nothing is proposed, waiting or failed.
     Pr18,
-    /// A broker acts on no image that is older than its own registration.
+    /// A broker acts on no metadata image that is older than its own registration.
     Cm12,
     /// A coordinator exists exactly where the broker's image makes it the leader, in that epoch.
     Cm13,
@@ -59,7 +60,7 @@ pub(crate) struct Violation {
 
 #[derive(Default)]
 struct CommittedLog {
-    /// By offset.
+    /// The batch that contains each offset, indexed by offset.
     records: Vec<BatchId>,
     /// The highest log start offset of any leader.
     start_offset: i64,
@@ -91,7 +92,7 @@ impl Checker {
         }
     }
 
-    /// Ends the run, unless unclean elections excuse the violation.
+    /// Records a violation, which ends the run, unless unclean elections permit it.
     pub(crate) fn fail(&mut self, invariant: Invariant, detail: String) {
         if !self.has_unclean_elections || matches!(invariant, Invariant::Pr18 | Invariant::Progress)
         {
@@ -107,12 +108,13 @@ impl Checker {
         self.committed.get(&id)?.records.get(offset as usize).copied()
     }
 
-    /// The offset below which a leader has deleted the records. No invariant covers those.
+    /// Returns the highest log start offset of any leader. No invariant covers the records below
+    /// it.
     pub(crate) fn deleted_offset(&self, id: TopicIdPartition) -> i64 {
         self.committed.get(&id).map_or(0, |log| log.start_offset)
     }
 
-    /// Extends the committed log by a leader's high watermark, and checks PR-12 and PR-15.
+    /// Extends the committed log up to a leader's high watermark, and checks PR-12 and PR-15.
     pub(crate) fn observe(
         &mut self,
         broker: i32,
@@ -216,7 +218,7 @@ impl Checker {
     }
 
     /// Checks that a coordinator assigns no partition that another of its members still uses, and
-    /// that no two coordinators assign one differently in the same epoch.
+    /// that no two coordinators assign a partition differently in the same member epoch.
     pub(crate) fn check_assignment(
         &mut self,
         member: &Member,
@@ -229,7 +231,8 @@ impl Checker {
             let mut rival = Some(first.clone()).filter(|first| *first != member.id);
             if !self.owned.get(&member.id).is_none_or(|owned| owned.contains(id)) {
                 let mut others = self.owned.iter().filter(|(_, owned)| owned.contains(id));
-                // Its latest assignment is the earlier one, so this coordinator is not a stale one.
+                // The other member was last assigned the partition in an earlier epoch, so this
+                // coordinator is not stale.
                 let is_earlier = |other: &str| {
                     let mut later = self.assignments.range((*id, member.epoch)..=(*id, i32::MAX));
                     later.all(|(_, assignee)| assignee != other)
@@ -244,7 +247,7 @@ impl Checker {
     }
 }
 
-/// The offset up to which a replica equals the committed log, leaving out deleted records.
+/// Returns the offset up to which a replica equals the committed log, ignoring deleted records.
 fn verify(log: &CommittedLog, disk: &mut Storage) -> i64 {
     let mut offset = disk.verified_offset.max(log.start_offset);
     while let Some(committed) = log.records.get(offset as usize)
@@ -256,7 +259,7 @@ fn verify(log: &CommittedLog, disk: &mut Storage) -> i64 {
     offset
 }
 
-/// What keeps PR-18 from holding now, if anything.
+/// Returns the reason why PR-18 does not hold yet, if any.
 pub(crate) fn unconverged(
     controller: &Controller,
     brokers: &[Broker],
@@ -271,7 +274,7 @@ pub(crate) fn unconverged(
             return Some(format!("{id:?} is not open everywhere: {partition:?}"));
         };
         let start_offset = checker.deleted_offset(id);
-        // A follower's may be higher, if it has learnt that of an earlier leader.
+        // A follower's log start offset may be higher, if it came from an earlier leader.
         let leader = replicas.iter().find(|it| it.0.is_leader());
         let leader_start_offset = leader.map_or(0, |it| it.0.log().start_offset());
         let batches = |disk: &Storage| disk.from(start_offset).iter().map(|it| it.0).collect();

@@ -40,7 +40,7 @@ impl Partition {
 }
 
 struct Broker {
-    /// Also the offset of its registration.
+    /// The broker epoch, which is also the offset of its `RegisterBrokerRecord`.
     epoch: i64,
     registration: Registration,
     last_heartbeat: Monotonic,
@@ -313,7 +313,7 @@ impl Controller {
         if leader == Some(sender) { Ok(accepted) } else { Err(ErrorCode::NewLeaderElected) }
     }
 
-    /// The arguments are those of the record.
+    /// Writes a `BrokerRegistrationChangeRecord`. `fenced` and `shutting_down` use its encoding.
     fn change_broker(&mut self, id: i32, fenced: i8, shutting_down: i8, cx: &mut Context) {
         let broker = self.brokers.get_mut(&id).unwrap();
         broker.is_fenced = fenced == 1 || fenced == 0 && broker.is_fenced;
@@ -337,7 +337,8 @@ impl Controller {
         }
     }
 
-    /// Completes a change of the ISR or the replicas. `unclean` may have lost records.
+    /// Completes a change of the ISR or the replicas. `unclean` is a broker that may have lost
+    /// records in an unclean shutdown.
     fn change(
         &mut self,
         id: TopicIdPartition,

@@ -60,7 +60,7 @@ rare_states! {
     AbortedRecordSkipped,
 }
 
-/// In how many runs each state was reached.
+/// For each rare state, the count of runs that reached it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Coverage([u64; ALL.len()]);
 
@@ -69,7 +69,7 @@ impl Coverage {
         Self([0; ALL.len()])
     }
 
-    /// Notes a state in the coverage of one run.
+    /// Records that this run has reached `state`.
     pub(crate) const fn reach(&mut self, state: Rare) {
         self.0[state as usize] = 1;
     }

@@ -1,14 +1,14 @@
 //! Whole clusters on the `broker` layer, with a virtual clock, network and disks.
 //!
-//! Three to five brokers follow a model of Kafka's [`controller`], and serve [`clients`] through
-//! the faults of a [`plan`]. The [`checker`] has the invariants. A seed decides everything.
+//! Three to five brokers follow a model of Kafka's [`controller`], and serve [`clients`] under the
+//! faults of a [`plan`]. The [`checker`] has the invariants. A seed determines the whole run.
 //!
 //! | variable | effect |
 //! | --- | --- |
-//! | `CLUSTER_SEEDS=1000` | runs so many seeds |
-//! | `CLUSTER_SECONDS=3600` | runs seeds for so long |
+//! | `CLUSTER_SEEDS=1000` | runs that many seeds |
+//! | `CLUSTER_SECONDS=3600` | runs seeds for that long |
 //! | `CLUSTER_SEED=17` | runs that seed and prints its trace; with `CLUSTER_MESSAGES=1` every message too |
-//! | `PROPTEST_RNG_SEED` | decides the first seed |
+//! | `PROPTEST_RNG_SEED` | determines the first seed |
 
 #![allow(
     clippy::cast_possible_truncation,
@@ -43,11 +43,11 @@ use std::time::{Duration, Instant};
 use tracing::Level;
 use world::run;
 
-/// Seeds that a run has unless a variable is set.
+/// The default seed count, unless an environment variable overrides it.
 const SEEDS: u64 = 8;
-/// Seeds that reach every rare state; fewer may not.
+/// A seed count that reaches every rare state; fewer seeds may not.
 const SEEDS_TO_COVER: u64 = 2_000;
-/// Seeds among which a planted fault has to be found.
+/// The seed count within which each injected bug has to be found.
 const SEEDS_TO_FIND: u64 = 2_000;
 
 fn variable(name: &str) -> Option<u64> {

@@ -1,4 +1,4 @@
-//! The virtual clock and network, and what all nodes share.
+//! The virtual clock and network, and the context that all nodes share.
 
 use crate::broker::Bug;
 use crate::checker::Checker;
@@ -22,7 +22,7 @@ pub(crate) enum Node {
     Controller,
     Broker(i32),
     Client(usize),
-    /// It injects the faults, and ignores its responses.
+    /// Injects the faults, and ignores all requests and responses.
     Operator,
 }
 
@@ -31,7 +31,7 @@ pub(crate) enum Node {
 pub(crate) struct Call {
     pub(crate) from: Node,
     id: u64,
-    /// When the sender gives up.
+    /// When the request times out at the sender.
     pub(crate) deadline: Monotonic,
 }
 
@@ -113,7 +113,7 @@ pub(crate) struct Context {
     pub(crate) coverage: Coverage,
     /// The batches of the metadata log.
     pub(crate) metadata_log: Vec<Vec<u8>>,
-    /// Until when nothing passes between two nodes, the smaller one first.
+    /// When each network partition between two nodes ends. The key has the smaller node first.
     pub(crate) cuts: BTreeMap<(Node, Node), Monotonic>,
     /// Until when the messages from one node to another are held back.
     pub(crate) stalls: BTreeMap<(Node, Node), Monotonic>,
@@ -138,7 +138,7 @@ impl Context {
         }
     }
 
-    /// A number that no other call returns.
+    /// Returns an id that is unique within the run.
     pub(crate) const fn unique(&mut self) -> u64 {
         self.counter += 1;
         self.counter
@@ -156,7 +156,7 @@ impl Context {
         START.saturating_add(self.now.as_millis())
     }
 
-    /// A time within these bounds from now.
+    /// Returns a random time within these bounds from now.
     pub(crate) fn after(&mut self, least_ms: i64, most_ms: i64) -> Monotonic {
         self.now.saturating_add(self.rng.between(least_ms, most_ms))
     }
@@ -173,7 +173,7 @@ impl Context {
         (to, *event)
     }
 
-    /// Sends a request, and returns the id of its response. It may arrive after its timeout.
+    /// Sends a request, and returns its correlation id. The request may arrive after its timeout.
     pub(crate) fn call(&mut self, from: Node, to: Node, request: Request) -> u64 {
         let (id, deadline) = (self.unique(), self.now.saturating_add(REQUEST_TIMEOUT_MS));
         self.schedule(deadline, from, Event::Response(id, Err(ErrorCode::NetworkException)));

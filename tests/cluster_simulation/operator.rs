@@ -8,7 +8,7 @@ use crate::plan::{Fault, Workload};
 use kafka_coordination::{Monotonic, TopicIdPartition};
 use std::collections::BTreeMap;
 
-/// A fault with what it applies to, as far as it needs that.
+/// A fault and its targets. Each fault uses only the fields that it needs.
 #[derive(Clone, Copy, Debug)]
 struct Injection {
     fault: Fault,
@@ -40,7 +40,7 @@ impl Operator {
     ) {
         if self.next_fault_at <= cx.now {
             let steps = steps(draw(controller, cx), controller, cx);
-            // Other faults would often keep a sequence from reaching its end.
+            // Other faults would often disrupt a multi-step fault before its last step.
             let is_undisturbed = steps.len() > 1 && cx.rng.percent(50);
             let ends = steps.iter().map(|(delay_ms, step)| delay_ms + step.duration_ms);
             let quiet_ms = ends.max().filter(|_| is_undisturbed).unwrap_or(0);
@@ -70,7 +70,7 @@ fn draw(controller: &Controller, cx: &mut Context) -> Injection {
     Injection { fault: cx.rng.pick(&cx.plan.faults), partition, broker, peer, duration_ms }
 }
 
-/// The simple faults of which a fault consists, each with its delay.
+/// Expands a fault into its simple faults, each with its delay.
 fn steps(drawn: Injection, controller: &Controller, cx: &mut Context) -> Vec<(i64, Injection)> {
     let partition = &controller.partitions[&drawn.partition];
     let followers = partition.isr.iter().copied().filter(|id| Some(*id) != partition.leader);
@@ -177,7 +177,7 @@ fn inject(
         Fault::RecreateTopic => controller.recreate_events(cx),
         Fault::ProcessorCrash => clients.crash_a_processor(cx),
         Fault::ProcessorPause => clients.pause_a_processor(cx),
-        // The broker or the partition is not in a state for it.
+        // The state of the broker or the partition does not allow this fault.
         Fault::Stop
         | Fault::ControlledShutdown
         | Fault::Crash
@@ -187,8 +187,8 @@ fn inject(
     }
 }
 
-/// Replication tolerates the loss of data on min ISR - 1 brokers at a time, unless one of them has
-/// the last complete replica of a partition. One that a reassignment removes does not count.
+/// Replication tolerates data loss on min ISR - 1 brokers at a time, unless one of them has the
+/// last complete replica of a partition. A replica that a reassignment removes does not count.
 fn may_lose_data(id: i32, controller: &Controller, cx: &Context) -> bool {
     let has_other = |partition: &Partition| {
         let removing = partition.reassignment.map(|(_, removing)| removing);

@@ -1,4 +1,4 @@
-//! What a seed decides before a run: the size of the cluster, its workload and its mix of faults.
+//! The parameters that a seed determines before a run: cluster size, workload and mix of faults.
 
 use kafka_coordination::{
     Random as _, SeededRandom, TopicId, TopicIdPartition, TransactionVersion,
@@ -15,13 +15,13 @@ pub(crate) const TRANSACTIONS: TopicId = TopicId::from_u128(2);
 pub(crate) const TRANSACTION_PARTITIONS: u32 = 2;
 pub(crate) const INPUT: TopicId = TopicId::from_u128(3);
 pub(crate) const INPUT_PARTITIONS: i32 = 2;
-/// The records of each input partition.
+/// The record count of each input partition.
 pub(crate) const INPUTS: i64 = 10;
 pub(crate) const OUTPUT: TopicIdPartition = TopicIdPartition::new(TopicId::from_u128(4), 0);
 /// The topic whose records are deleted, and which is deleted and created again.
 pub(crate) const EVENTS: &str = "events";
 
-/// One generator for everything that a seed decides.
+/// The single random number generator of a run.
 pub(crate) struct Rng(pub(crate) SeededRandom);
 
 impl Rng {
@@ -44,17 +44,17 @@ impl Rng {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Fault {
-    /// A broker flushes its logs and stops, without handing over its partitions.
+    /// A broker flushes its logs and stops, without a controlled shutdown.
     Stop,
     ControlledShutdown,
-    /// A broker stops, and loses any tail of each log.
+    /// A broker stops, and loses a random tail of each log.
     Crash,
     /// A broker's process is suspended.
     Pause,
     MetadataStall,
     /// A broker's `AlterPartition` requests, or their responses, are lost.
     AlterPartitionOutage,
-    /// Nothing passes between two brokers, or a broker and the controller.
+    /// A network partition between two brokers, or between a broker and the controller.
     CutLink,
     /// The messages of one direction arrive late.
     StalledLink,
@@ -62,18 +62,19 @@ pub(crate) enum Fault {
     Fence,
     Election,
     Reassignment,
-    /// A broker's storage refuses appends and truncations.
+    /// A broker's storage fails appends and truncations.
     FullDisk,
     DeleteRecords,
     RecreateTopic,
     ProcessorCrash,
-    /// A processor is suspended for longer than its session lasts.
+    /// A processor is suspended for about its session timeout, or longer.
     ProcessorPause,
-    /// A follower that is behind leads for a moment, which the previous leader may not notice.
+    /// A lagging follower briefly becomes the leader, which the previous leader may not notice.
     LeadershipFlap,
     /// A follower crashes while its leader cannot deliver the proposal that adds it to the ISR.
     CrashWhileProposed,
-    /// A leader without followers and metadata takes writes, while its successor deletes records.
+    /// A leader that is cut off from followers and metadata accepts writes, while its successor
+    /// deletes records.
     IsolatedLeader,
 }
 
@@ -104,10 +105,10 @@ const FAULTS: [(Fault, usize); 19] = [
 pub(crate) enum Workload {
     /// Producers on [`EVENTS`].
     Producers,
-    /// The same, and the controller elects replicas that lack committed records. Only convergence
-    /// is checked.
+    /// Like `Producers`, but the controller may elect replicas that lack committed records. Only
+    /// convergence is checked.
     UncleanElections,
-    /// Also a consumer group that copies the input to the output in transactions.
+    /// Like `Producers`, plus a consumer group that copies the input to the output in transactions.
     ExactlyOnce,
 }
 
@@ -117,7 +118,7 @@ pub(crate) struct Plan {
     pub(crate) brokers: i32,
     pub(crate) event_partitions: i32,
     pub(crate) transaction_version: TransactionVersion,
-    /// Each as often as its weight.
+    /// The faults to pick from, each repeated according to its weight.
     pub(crate) faults: Vec<Fault>,
     /// The longest time between two faults.
     pub(crate) fault_interval_ms: i64,

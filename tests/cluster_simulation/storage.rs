@@ -1,4 +1,4 @@
-//! What a broker stores of one partition.
+//! A broker's on-disk state for one partition.
 
 use crate::plan::Rng;
 use kafka_coordination::broker::{Checkpoint, LogStorage, PartitionLog, ReadRecords};
@@ -33,7 +33,7 @@ pub(crate) struct Storage {
     pub(crate) high_watermark: i64,
     pub(crate) epochs: LeaderEpochs,
     pub(crate) is_full: bool,
-    /// Up to here the checker has found the log equal to the committed one.
+    /// The offset up to which the checker has found this log equal to the committed log.
     pub(crate) verified_offset: i64,
 }
 
@@ -52,7 +52,7 @@ impl Storage {
         Ok(())
     }
 
-    /// The batches from the one that contains this offset on.
+    /// Returns the batch that contains `offset`, and all later batches.
     pub(crate) fn from(&self, offset: i64) -> &[(BatchId, Vec<u8>)] {
         &self.batches[self.batches.partition_point(|it| it.0.end_offset <= offset)..]
     }
@@ -61,7 +61,7 @@ impl Storage {
         self.from(offset).first().map(|it| it.0).filter(|it| it.base_offset <= offset)
     }
 
-    /// Whole batches up to the limit, and then the start of the next one, as Kafka sends it.
+    /// Reads whole batches up to `max_bytes`, followed by a partial batch, as Kafka does.
     pub(crate) fn read(&self, offsets: Range<i64>, max_bytes: usize) -> ReadRecords<Vec<u8>> {
         let (mut records, mut end_offset) = (Vec::new(), offsets.start);
         let batches = self.from(offsets.start).iter();
@@ -77,7 +77,8 @@ impl Storage {
         ReadRecords { size_bytes: records.len() as u32, records, end_offset }
     }
 
-    /// Stores the log start offset, and deletes what a checkpoint below it makes unnecessary.
+    /// Stores the log start offset, and deletes the batches and checkpoints that precede the last
+    /// checkpoint at or below it.
     pub(crate) fn set_start_offset(&mut self, start_offset: i64) {
         self.start_offset = start_offset;
         if let Some(first) = self.checkpoints.iter().rposition(|it| it.offset <= start_offset) {
@@ -86,7 +87,7 @@ impl Storage {
         }
     }
 
-    /// Loses any number of batches at the end. The checkpoint files stay as they are.
+    /// Drops a random count of batches at the end. The checkpoint files stay as they are.
     pub(crate) fn lose_tail(&mut self, rng: &mut Rng) {
         let most = rng.pick(&[2, 5, usize::MAX]).min(self.batches.len());
         let kept = self.batches.len() - rng.below(most + 1);
@@ -99,7 +100,7 @@ impl Storage {
         }
     }
 
-    /// The file, and the epochs of batches that it lacks.
+    /// Returns the leader epoch checkpoint file's entries, plus the batches' epochs that it lacks.
     pub(crate) fn recovered_epochs(&self) -> LeaderEpochs {
         let mut epochs = self.epochs.clone();
         for (id, _) in &self.batches {
@@ -125,7 +126,7 @@ impl Storage {
 impl LogStorage for Storage {
     fn append(&mut self, batch: &RecordBatch<'_>, log: &PartitionLog) -> Result<(), ErrorCode> {
         self.push(batch.bytes().to_vec())?;
-        // As at the end of a segment.
+        // Simulates the checkpoint that is written when a segment rolls.
         if checksum(batch.bytes()).is_multiple_of(4) {
             self.checkpoints.push(log.checkpoint());
         }

@@ -1,4 +1,4 @@
-//! One run: the nodes, the faults, and the return to health after them.
+//! One run: the nodes, the faults, and the recovery after them.
 
 use crate::broker::{Broker, Bug, Disk};
 use crate::checker::{Invariant, Violation, unconverged};
@@ -11,10 +11,10 @@ use crate::plan::{LAG_MS, Plan, Rng, Workload};
 use kafka_coordination::SeededRandom;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-/// How long after the faults the replicas must have converged. A fault lasts up to 2.5 lag times,
-/// and a delayed message up to 3.
+/// The time after the faults within which the replicas must converge. A fault lasts up to 2.5 times
+/// `replica.lag.time.max.ms`, and a message is delayed by up to 3 times that.
 const CONVERGENCE_MS: i64 = 10 * LAG_MS;
-/// The same for the clients, which may have all their transactions still to do.
+/// The time within which the clients must finish. They may still have all their transactions to do.
 const PROGRESS_MS: i64 = 90_000;
 
 #[derive(Debug, PartialEq, Eq)]
@@ -33,7 +33,7 @@ struct World {
     events: u64,
 }
 
-/// Runs a seed with the workload that it draws, or with this one.
+/// Runs a seed with `workload`, or with the workload that the seed picks.
 pub(crate) fn run(seed: u64, workload: Option<Workload>, bug: Option<Bug>) -> Outcome {
     let mut rng = Rng(SeededRandom::new(seed));
     let plan = Plan::new(workload, &mut rng);
@@ -57,7 +57,7 @@ impl World {
     fn run(&mut self) {
         self.run_for(self.cx.plan.faults_end_ms);
         self.await_clients();
-        // Without writes, which would hide a replica that catches up only with the next one.
+        // No writes here: they would hide a replica that catches up only with the next write.
         self.await_convergence();
         self.clients.write_again(&mut self.cx);
         self.await_clients();

@@ -1,4 +1,4 @@
-//! Steps, allocations and memory.
+//! Work per operation, allocations and memory use.
 
 use crate::host::{ACKS_ALL, Host, ID, batch, fetch, registration, response};
 use allocation_counter::measure;
@@ -86,7 +86,7 @@ fn a_session_revisits_a_partition_only_outside_the_isr_or_until_its_records_are_
 fn a_replicated_write_allocates_nothing_on_the_leader() {
     let mut host = Host::new(2);
     host.register(1, (0, 0), &[1, 2, 3]);
-    // Its deadline stays the earliest, so the timers of the other writes pile up behind it.
+    // This request's deadline stays the earliest, so the timers of the writes queue up after it.
     host.manager.delete_records(RequestId(9), host.key, 0, 1, host.now).unwrap();
     let mut write = || {
         host.append(1, ACKS_ALL);

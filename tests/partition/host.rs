@@ -39,7 +39,7 @@ impl Host {
         self.manager.update_broker(id, Some(state), self.now);
     }
 
-    /// Applies a registration with a leader epoch and a partition epoch.
+    /// Applies a partition registration. `epochs` is the leader epoch and the partition epoch.
     pub(crate) fn register(&mut self, leader: i32, epochs: (i32, i32), isr: &[i32]) {
         let registration = registration(leader, epochs, isr);
         let _ = self.manager.apply_registration(self.key, &registration, self.now).unwrap();
@@ -56,7 +56,7 @@ impl Host {
         self.manager.follower_fetch(self.key, &fetch(replica_id, offset), self.now).unwrap()
     }
 
-    /// This broker fetches from its leader, and executes what follows from the response.
+    /// Runs one fetch of this broker from its leader, and executes the resulting log operation.
     pub(crate) fn follow(
         &mut self,
         response: FetchedPartition,

@@ -129,7 +129,8 @@ impl Follower {
         Self { broker: Broker::new("orders", 1, 2), storage, now: NOW, leader_start_offset: 0 }
     }
 
-    /// One fetch with this response. Returns whether the request was a full one, if there was one.
+    /// Runs one fetch with this response. Returns whether the request was a full fetch, or `None`
+    /// if no request was sent.
     fn fetch(
         &mut self,
         high_watermark: i64,
@@ -172,7 +173,8 @@ fn a_truncation_rolls_back_the_producers() {
     follower.fetch(5, Some(1), &[]);
     assert_eq!(follower.offsets(), (1, 1));
 
-    // As the leader it accepts the truncated sequence again, and no transaction holds it back.
+    // As the leader, the broker accepts the truncated sequence again, and no open transaction holds
+    // back the last stable offset.
     let mut broker = follower.broker;
     broker.apply(&[change(Some(1), &[1])]);
     let mut retry = batch(1, false);
@@ -232,7 +234,7 @@ fn a_follower_without_space_keeps_what_fits_and_backs_off() {
 fn a_follower_appends_nothing_of_damaged_records_and_all_before_a_partial_batch() {
     let records = [batch(0, false), batch(1, false)].concat();
     let second = records.len() / 2;
-    // The magic, the checksum and a record of the second batch.
+    // Corrupts the magic byte, the checksum and a record of the second batch in turn.
     for index in [second + 16, second + 18, records.len() - 1] {
         let (mut follower, mut damaged) = (Follower::new(9), records.clone());
         damaged[index] ^= 1;

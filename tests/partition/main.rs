@@ -1,11 +1,11 @@
-//! Replication of data partitions. What Kafka does the same way is in the target `conformance`.
+//! Replication of data partitions. The `conformance` target tests the behavior that matches Kafka.
 //!
 //! | module | subject |
 //! | --- | --- |
 //! | `repairs` | the defects of Kafka that the crate does not have |
 //! | `host_errors` | invalid input, late results and limits |
 //! | `layer` | what the `broker` layer adds, and its costs |
-//! | `costs` | steps, allocations and memory |
+//! | `costs` | work per operation, allocations and memory use |
 //! | `properties` | the invariants, over random operations |
 //! | `operations` | those operations and invariants, shared with the fuzz target |
 

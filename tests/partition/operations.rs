@@ -1,4 +1,4 @@
-//! Operations on broker 1, decoded from any bytes, and the invariants that hold after each.
+//! Operations on broker 1, decoded from arbitrary bytes, and the invariants that hold after each.
 //!
 //! | | invariant |
 //! | --- | --- |
@@ -69,7 +69,7 @@ impl Input<'_> {
         values[usize::from(self.below(u8::MAX)) % values.len()]
     }
 
-    /// Mostly `usual`, sometimes a neighbor, rarely an extreme.
+    /// Returns mostly `usual`, sometimes a nearby value, and rarely an extreme one.
     fn offset(&mut self, usual: i64) -> i64 {
         match self.below(64) {
             0..40 => usual,
@@ -90,11 +90,11 @@ struct World<'a> {
     model: Model,
 }
 
-/// What the host has in progress, and what the checks remember.
+/// The host's requests in progress, and the state that the checks keep.
 #[derive(Default)]
 struct Model {
     requests: u64,
-    /// The clock may go back from here.
+    /// The latest time so far. The clock may go back from it.
     latest_time: Monotonic,
     /// Whether the last `AlterPartition` is in flight or waits for its retry.
     is_alter_in_flight: bool,
@@ -103,7 +103,7 @@ struct Model {
     alter: Option<AlterPartitionRequest>,
     fetches: BTreeMap<i32, PendingFetch>,
     list_offsets: Vec<PendingListOffsets>,
-    /// When each follower last sent a fetch that was recorded, or its leader's epoch began.
+    /// When each follower last sent a fetch that was recorded, or else when the leader epoch began.
     last_fetch: BTreeMap<(PartitionKey, i32), Monotonic>,
     /// The partitions whose proposal the current step may end.
     resolved: Vec<TopicIdPartition>,
@@ -404,7 +404,7 @@ impl World<'_> {
         self.manager.partition(key).unwrap().log().clone()
     }
 
-    /// The partitions, with their private state, and the gauges.
+    /// Formats the partitions, including their private state, and the gauges, for comparison.
     fn state(&self) -> String {
         format!("{:?} {:?}", self.manager.partitions().collect::<Vec<_>>(), self.manager.stats())
     }

@@ -18,7 +18,7 @@ fn a_write_waits_for_a_proposed_follower_when_the_metadata_of_the_previous_chang
     // Now the metadata of the first change arrives.
     host.register(1, (0, 1), &[1, 2]);
 
-    // The controller may already have added 3, and may elect it. So 2 alone is not enough.
+    // The controller may already have added 3, and may elect it. So replication to 2 is not enough.
     host.fetch(2, 4);
     assert_eq!(host.responses(), []);
     host.fetch(3, 4);
@@ -107,7 +107,7 @@ fn a_follower_recovers_when_the_leaders_log_starts_inside_a_batch() {
     let diverging_epoch = Some(OffsetAndEpoch::new(7, 1));
     host.follow(FetchedPartition { diverging_epoch, ..response(7, 10) }, &[]);
 
-    // That batch starts below this log's end. The leader has deleted all that this log has.
+    // That batch starts below this log's end. The leader has deleted all records that this log has.
     let operation = host.follow(response(7, 10), &[batch(5, 9, 2)]);
     assert_eq!(operation, Some(LogOperation::TruncateFully { start_offset: 5, batches: 1 }));
     let log = host.partition().log();

@@ -1,9 +1,9 @@
-//! Which groups a cleanup looks at, and what it keeps of them.
+//! Which groups a cleanup cycle considers, and which it keeps as candidates.
 
 use crate::one::{Least, One, at, drain, manager};
 use kafka_coordination::topology::{Cleanup, Ending, Fencing, Groups, Life, StreamsGroup};
 
-/// A group `g` of which not all records are committed, or that has offsets.
+/// A group `g` that may have uncommitted records, or offsets.
 struct Between {
     latest: Option<StreamsGroup>,
     committed: Option<StreamsGroup>,

@@ -31,7 +31,7 @@ pub(crate) fn error(response: &Response) -> ErrorCode {
     }
 }
 
-/// Kafka calls the plugin again, and serves nothing meanwhile.
+/// Kafka calls the plugin again, and serves no description meanwhile.
 #[test]
 fn a_push_of_the_stored_epoch_succeeds_without_the_plugin() {
     let mut broker = broker_of(&[("g", group(3, &["m"]))]);
@@ -40,7 +40,7 @@ fn a_push_of_the_stored_epoch_succeeds_without_the_plugin() {
     assert_eq!((broker.events.len(), broker.plugin.pending().len(), stored(&broker)), (0, 0, 3));
 }
 
-/// Kafka takes -1 for the epoch of a group without topology, and then records that nothing is
+/// Kafka accepts -1 as the epoch of a group without a topology, and then records that nothing is
 /// stored.
 #[test]
 fn a_push_without_epoch_is_refused() {
@@ -54,7 +54,7 @@ fn a_push_without_epoch_is_refused() {
     assert_eq!((broker.events.len(), stored(&broker)), (0, -1));
 }
 
-/// Kafka lets them overlap, and loses or leaks what the plugin holds.
+/// Kafka lets the operations overlap, and loses or leaks the plugin's description.
 #[test]
 fn a_second_operation_is_refused_until_the_first_completes() {
     let mut broker = broker_of(&[("g", group(-1, &["m"]))]);
@@ -75,7 +75,7 @@ fn a_second_operation_is_refused_until_the_first_completes() {
     assert_eq!((error(&broker.responses[&0]), stored(&broker)), (ErrorCode::None, 3));
 }
 
-/// Kafka converts first, whatever is stored by then.
+/// Kafka converts the group first, regardless of what the plugin has stored by then.
 #[test]
 fn a_conversion_makes_known_that_nothing_is_stored_before_it_converts() {
     let mut broker = broker_of(&[("g", group(3, &[]))]);
@@ -90,7 +90,7 @@ fn a_conversion_makes_known_that_nothing_is_stored_before_it_converts() {
     assert_eq!(broker.log.latest.0["g"].kind, "classic");
 }
 
-/// Kafka deletes the group, and what the plugin may hold is left forever.
+/// Kafka deletes the group, and leaks any description that the plugin still holds.
 #[test]
 fn a_group_whose_delete_could_not_be_recorded_stays() {
     let mut broker = broker_of(&[("g", group(3, &[]))]);
@@ -130,8 +130,8 @@ fn a_plugin_that_lost_a_description_gets_it_again() {
     assert_eq!(broker.manager.operation_count(), 0);
 }
 
-/// Kafka keeps it until the id is used again, and meanwhile requests no description from the new
-/// group.
+/// Kafka keeps the backoff window until the group id is reused, and requests no description from
+/// the new group while the window lasts.
 #[test]
 fn a_window_is_removed_with_its_group_and_with_its_shard() {
     let mut broker = broker_of(&[("g", group(-1, &[]))]);
@@ -152,7 +152,7 @@ fn a_window_is_removed_with_its_group_and_with_its_shard() {
     assert!(requests_description(&mut broker), "of a shard that was away");
 }
 
-/// In Kafka the end of the batch takes the uncertainty away on which the push relies.
+/// In Kafka, completing the batch of deletes clears the uncertain epoch on which the push relies.
 #[test]
 fn a_deleted_group_of_a_batch_need_not_wait_for_the_others() {
     let mut broker = broker_of(&[("g", group(3, &[])), ("slow", group(3, &[]))]);
@@ -170,7 +170,7 @@ fn a_deleted_group_of_a_batch_need_not_wait_for_the_others() {
     assert_eq!((stored(&broker), broker.plugin.held("g")), (3, Some(3)));
 }
 
-/// In Kafka the end of the batch clears it.
+/// In Kafka, completing the batch of deletes clears the push's backoff window.
 #[test]
 fn a_batch_that_ends_leaves_the_window_of_a_later_push_alone() {
     let mut broker = broker_of(&[("g", group(3, &[])), ("slow", group(3, &[]))]);
@@ -207,7 +207,7 @@ fn a_conversion_whose_delete_could_not_be_recorded_is_not_tried_again_at_once() 
     assert!(matches!(manager.classic_join("g", &group, at(24_000)), ClassicJoin::Pending(_)));
 }
 
-/// When the response arrives, either another epoch is required or a pending push supersedes it.
+/// When the get's result arrives, either another epoch is stored or a pending push supersedes it.
 #[test]
 fn a_get_that_found_nothing_long_ago_changes_nothing() {
     let mut manager = manager(Fencing::Tokens, None);
@@ -225,7 +225,7 @@ fn a_get_that_found_nothing_long_ago_changes_nothing() {
     assert_eq!(group.0.unwrap().belief.stored, StoredEpoch::Held(current));
 }
 
-/// A heartbeat that was written before the description was stored may request it afterwards.
+/// A heartbeat that was handled before the description was stored may still request it afterwards.
 #[test]
 fn a_push_of_what_is_stored_ends_the_window_in_which_it_was_requested() {
     let mut manager = manager(Fencing::Tokens, None);

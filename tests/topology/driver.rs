@@ -1,4 +1,4 @@
-//! Random operations of clients, log, plugin and processes on a broker of three groups.
+//! Random client requests, log and plugin events, and restarts on a broker with three groups.
 
 use crate::streams_broker::{Behaviour, Broker, Group};
 use kafka_coordination::ErrorCode;
@@ -6,13 +6,13 @@ use kafka_coordination::topology::{Fencing, Plugin, TopologyConfig, TopologyEpoc
 use proptest::prelude::*;
 use std::collections::BTreeMap;
 
-/// The groups that clients know.
+/// The group ids that clients use.
 pub(crate) const GROUPS: [&str; 3] = ["a", "b", "c"];
 
-/// The first version of heartbeats whose response can request a description.
+/// The first `StreamsGroupHeartbeat` version whose response can request a description.
 const VERSION: i16 = 1;
 
-/// A group of [`GROUPS`], and a member of it.
+/// An index into [`GROUPS`], and whether the member is the second of two.
 type At = (usize, bool);
 
 #[derive(Clone, Debug)]
@@ -110,7 +110,7 @@ pub(crate) fn broker_of(groups: &[(&str, Group)]) -> Broker {
     Broker::new(TopologyConfig::default().with_plugin(Plugin::Present(Fencing::Tokens)), groups)
 }
 
-/// Takes a step; its requests have this number.
+/// Executes a step. Its requests use `step_index` as their id.
 pub(crate) fn act(broker: &mut Broker, step_index: u32, step: &Step) {
     let member = |is_second: bool| if is_second { "n" } else { "m" };
     match step {

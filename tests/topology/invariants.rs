@@ -1,27 +1,30 @@
-//! What holds of a manager, by number, over random operations.
+//! The numbered invariants of `TopologyManager`, checked over random operations.
 //!
-//! By the latest and by the committed state, if only the manager calls the plugin, and calls are
-//! fenced or keep to their lifetime:
+//! They hold in both the latest and the committed state, provided that only the manager calls the
+//! plugin, and that calls are fenced or do not outlive their lifetime:
 //!
-//! - TB-1: a call that may take effect is covered: the stored epoch is uncertain, or what the call
-//!   leaves.
-//! - TB-2: if an epoch is held, it is the one that the plugin holds, and no delete may take effect.
-//! - TB-3: if nothing is stored, the plugin holds nothing, and no set may take effect.
-//! - TB-4: of what is no streams group, the plugin holds nothing, and no call may take effect.
-//! - TB-5: when the plugin is called, "uncertain" is committed, and is the latest.
-//! - TB-6: a group that is reported as failed is uncertain or as it was, unless its write was
-//!   durable after all.
-//! - TB-7: no epoch is held but one that the plugin took.
-//! - TB-8: a held epoch becomes uncertain before anything else; the failed epoch does not go down.
+//! - TB-1: a call that may take effect is covered: the stored epoch is uncertain, or equals the
+//!   result of the call.
+//! - TB-2: if the group records a stored epoch, the plugin holds that epoch, and no delete may take
+//!   effect.
+//! - TB-3: if the group records no stored epoch, the plugin holds nothing, and no set may take
+//!   effect.
+//! - TB-4: for an id that is not a streams group, the plugin holds nothing, and no call may take
+//!   effect.
+//! - TB-5: when the plugin is called, the stored epoch is uncertain in both states (the barrier).
+//! - TB-6: after a request has failed, the stored epoch is uncertain or unchanged, unless the write
+//!   was durable after all.
+//! - TB-7: a group records only epochs that the plugin has accepted.
+//! - TB-8: a stored epoch changes only to uncertain; the failed epoch never decreases.
 //! - TB-9: in one backoff window, the description is requested from one member.
-//! - TB-10: windows of one epoch get longer until they are cleared, and only for their own epoch.
-//! - TB-11: a failed delete ends no window.
-//! - TB-12: no group is marked to be deleted from the plugin that is live then, or of which it
-//!   holds nothing.
-//! - TB-13: if the plugin works, a group with a member is stored in the end, and one without goes.
+//! - TB-10: the backoff windows of an epoch grow until they are cleared, and apply only to that
+//!   epoch.
+//! - TB-11: a failed delete clears no backoff window.
+//! - TB-12: no delete is started for a group that has members, or that has nothing stored.
+//! - TB-13: if the plugin works, the description of a group with a member is eventually stored, and
+//!   an empty group is eventually removed.
 //! - TB-14: a group has one operation at a time.
-//! - TB-15: nothing is kept of groups that left, nor of a shard that did, but for calls without
-//!   response.
+//! - TB-15: no state is kept for removed groups or an unloaded shard, except for pending calls.
 //! - TB-16: a manager that was exported and imported continues as before.
 //! - TB-17: each operation gets one response, when its write or call ends or times out, or its
 //!   shard is unloaded.
@@ -42,7 +45,7 @@ use proptest::prelude::*;
 use std::collections::BTreeMap;
 use std::num::NonZeroU32;
 
-/// What a broker looked like before a step, and after it.
+/// A broker's state before and after a step.
 struct Snapshot<'a> {
     step_index: u32,
     step: &'a Step,
@@ -66,8 +69,8 @@ fn run_checked(steps: &[Step], mut look: impl FnMut(&Snapshot<'_>)) -> Broker {
     after
 }
 
-/// What is stored of a group by the latest and by the committed state; nothing of a group that is
-/// no streams group.
+/// Returns the group's stored epoch in the latest and in the committed state; `None` where it is
+/// not a streams group.
 fn stored(broker: &Broker, group_id: &str) -> [Option<StoredEpoch>; 2] {
     [&broker.log.latest, &broker.log.committed]
         .map(|shard| shard.streams(group_id).map(|group| group.belief.stored))
@@ -132,7 +135,7 @@ proptest! {
         });
     }
 
-    /// The broker of these tests asserts it at each call.
+    /// The test broker asserts this at each plugin call.
     #[test]
     fn tb_5_calls_come_after_a_committed_barrier(steps in steps()) {
         run_checked(&steps, |_| {});
@@ -341,7 +344,7 @@ proptest! {
     fn tb_14_a_group_has_one_operation_at_a_time(steps in steps()) {
         run_checked(&steps, |seen| {
             let state = seen.after.manager.export().expect("effects are carried out");
-            // The import counts them.
+            // The import fails if a group has two operations.
             TopologyManager::import(seen.after.manager.config().clone(), &state).unwrap();
         });
     }
@@ -385,7 +388,7 @@ proptest! {
     }
 }
 
-/// Without jitter nothing is drawn.
+/// Panics when used: without jitter, no random number is generated.
 struct NoRandom;
 
 impl Random for NoRandom {

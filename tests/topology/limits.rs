@@ -1,4 +1,4 @@
-//! Plugins that never return or cannot fence, clocks that go back or end.
+//! Plugins that never return or cannot fence, and clocks that go back or reach their maximum.
 
 use crate::one::{Least, One, PUSH, UniformGroups, at, drain, heartbeat, manager};
 use kafka_coordination::ErrorCode;
@@ -144,7 +144,7 @@ fn the_maximum_of_the_clock_is_not_a_permanent_deadline() {
     assert_eq!((manager.next_deadline(), manager.operation_count()), (None, 0));
 }
 
-/// A clock that went back, or a state from another config.
+/// This happens if the clock went back, or if the state was exported with another config.
 #[test]
 fn the_first_call_to_time_out_need_not_be_the_first_that_was_made() {
     let mut manager = manager(Fencing::Tokens, Some(1_000));
@@ -217,7 +217,7 @@ fn nothing_is_kept_of_groups_that_are_not_there() {
     let mut group = One::new(-1, Life::Live);
     manager.push(&PUSH, &group, &mut Least, at(0));
     let call = drain(&mut manager, &mut group, at(0)).sets.remove(0);
-    // The host removed it without calling `may_remove`.
+    // The host removed the group without calling `may_remove`.
     group.0 = None;
     manager.observe("g", None);
     manager.set_ended(&call, Ending::Failed(None), &group, &mut Least, at(0));

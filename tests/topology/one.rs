@@ -1,4 +1,4 @@
-//! A manager of one group, or of a few alike, step by step.
+//! Fixtures to drive a manager step by step, with one group or with several identical groups.
 
 use kafka_coordination::topology::{
     Belief, DeleteCall, Description, Fencing, Groups, Heartbeat, Life, OperationId, Plugin,
@@ -15,7 +15,7 @@ pub(crate) const PUSH: PushRequest<'static> = PushRequest {
     description: Description::WellFormed,
 };
 
-/// Of a group at epoch 3 of which nothing is stored.
+/// A heartbeat of a group at topology epoch 3 that has no stored description.
 pub(crate) fn heartbeat() -> Heartbeat<'static> {
     Heartbeat {
         group_id: "g",
@@ -36,7 +36,7 @@ impl Random for Least {
     }
 }
 
-/// A group `g`, if it is there, whose records are committed at once.
+/// The group `g`, if it exists. Its records are committed immediately.
 #[derive(Clone, Copy)]
 pub(crate) struct One(pub(crate) Option<StreamsGroup>);
 
@@ -101,7 +101,7 @@ pub(crate) fn manager(fencing: Fencing, timeout_ms: Option<u32>) -> TopologyMana
     manager
 }
 
-/// Commits what is written, and gives the calls and the responses.
+/// Polls all effects, commits the writes, and returns the plugin calls and the responses.
 pub(crate) fn drain(manager: &mut TopologyManager, group: &mut One, now: Monotonic) -> Drained {
     let mut drained = Drained::default();
     while let Some(effect) = manager.poll_effect() {

@@ -1,4 +1,4 @@
-//! Operations on a manager drawn from arbitrary bytes, by a host that ignores the protocol: it
+//! Operations on a manager, decoded from arbitrary bytes, by a host that ignores the protocol: it
 //! polls at any time, reports any result, changes groups without notice, and imports arbitrary
 //! states. Even so nothing panics, no deadline stays in the past, no call is awaited that was never
 //! made, and each operation gets one response.
@@ -15,7 +15,7 @@ use std::num::NonZeroU32;
 const IDS: [&str; 3] = ["a", "b", "c"];
 const END: Monotonic = Monotonic::from_millis(i64::MAX);
 
-/// Numbers from the input bytes; 0 when they are exhausted.
+/// Decodes values from the input bytes; 0 when they are exhausted.
 struct Input<'a>(&'a [u8]);
 
 impl Input<'_> {
@@ -31,12 +31,12 @@ impl Input<'_> {
         self.byte() & 1 == 1
     }
 
-    /// Below `bound`, which is small; 0 if that is 0.
+    /// Returns a value below the small `bound`, or 0 if `bound` is 0.
     fn below(&mut self, bound: usize) -> usize {
         usize::from(self.byte()) % bound.max(1)
     }
 
-    /// Mostly small, sometimes any.
+    /// Returns mostly a small value, and sometimes an arbitrary one.
     fn number(&mut self) -> i64 {
         match self.byte() {
             255 => i64::from_be_bytes(std::array::from_fn(|_| self.byte())),
@@ -66,7 +66,7 @@ impl Random for Input<'_> {
     }
 }
 
-/// The groups, by the latest and by the committed state.
+/// The groups in the latest and in the committed state.
 #[derive(Clone, Default)]
 struct Both([BTreeMap<&'static str, StreamsGroup>; 2]);
 
@@ -100,13 +100,13 @@ struct Host<'a> {
     now: Monotonic,
     writes: Vec<OperationId>,
     calls: Vec<Call>,
-    /// The tokens of all calls that there were.
+    /// The tokens of all calls so far.
     issued: BTreeSet<Token>,
     /// Requests that wait for their response.
     waiting: BTreeSet<OperationId>,
 }
 
-/// Runs the operations that the bytes encode, and then lets all of them end.
+/// Runs the operations that the bytes encode, and then completes all of them.
 pub(crate) fn follow(bytes: &[u8]) {
     let mut input = Input(bytes);
     let plugin = match input.below(8) {
@@ -226,7 +226,7 @@ impl Host<'_> {
         }
     }
 
-    /// Whether the manager would let it or not.
+    /// Changes or removes a group, whether or not the manager would allow it.
     fn change_group(&mut self) {
         let group_id = self.input.id();
         if self.input.byte() < 32 {
@@ -267,7 +267,7 @@ impl Host<'_> {
                 self.issued.insert(call.token());
                 return self.calls.push(Call::Delete(call));
             }
-            // Cycles may have begun by a timer.
+            // A timer may have started the cleanup cycle, so it need not be in `waiting`.
             Some(TopologyEffect::CleanupEnded { operation }) => {
                 self.waiting.remove(&operation);
                 return;
@@ -289,7 +289,7 @@ impl Host<'_> {
             return;
         }
         let at = self.input.below(self.writes.len());
-        // Some are reported twice.
+        // Some writes are reported twice.
         let operation =
             if self.input.byte() == 0 { self.writes[at] } else { self.writes.remove(at) };
         let result = match self.input.below(4) {
@@ -336,14 +336,14 @@ impl Host<'_> {
         assert!(next.is_none_or(|next| next > self.now), "{next:?} at {:?}", self.now);
     }
 
-    /// The manager is exported and imported, perhaps with a changed state.
+    /// Exports and imports the manager, possibly with a mutated state.
     fn export_and_import(&mut self) {
         let Some(mut state) = self.manager.export() else { return };
         change(&mut state, &mut self.input);
         let config = self.manager.config().clone();
         if let Ok(manager) = TopologyManager::import(config, &state) {
             self.manager = manager;
-            // No operation waits for what was left out.
+            // An operation that the mutation has removed gets no response.
             let is_there = |id: &OperationId| state.operations.iter().any(|it| it.0 == *id);
             self.waiting.retain(is_there);
             self.issued.extend(state.calls.iter().map(|call| call.token));
@@ -362,7 +362,7 @@ impl Host<'_> {
         }
     }
 
-    /// Everything that was begun comes to its end.
+    /// Completes all operations in progress.
     fn complete_all(&mut self) {
         self.now = END;
         for _ in 0..100 {
@@ -387,7 +387,7 @@ impl Host<'_> {
     }
 }
 
-/// Changes a number of a state, if any.
+/// Mutates one field of the state, or none.
 fn change(state: &mut TopologyState, input: &mut Input<'_>) {
     let kind = input.below(16);
     let at = input.below(4);
@@ -431,7 +431,8 @@ fn change(state: &mut TopologyState, input: &mut Input<'_>) {
     }
 }
 
-/// A value that is refused, or is so far below the highest accepted one that no run reaches that.
+/// Returns a counter value that the import rejects, or that is so far below the limit that no run
+/// reaches the limit.
 #[allow(clippy::cast_sign_loss, reason = "negative numbers become high ones")]
 fn count(input: &mut Input<'_>) -> u64 {
     let number = input.number();

@@ -1,4 +1,4 @@
-//! Public bug reports of brokers, as transcripts named after their tickets.
+//! Scenarios from public Kafka bug reports, named after their tickets.
 
 use crate::driver::{broker_of, complete_all};
 use crate::streams_broker::{Behaviour, Broker, Event, Group, Response};
@@ -14,7 +14,7 @@ fn epoch(number: i32) -> TopologyEpoch {
     TopologyEpoch::new(number).unwrap()
 }
 
-/// A group of topology 3 of which that much is stored, with these members.
+/// A group at topology epoch 3, with this stored epoch and these members.
 fn group(stored: i32, members: &[&str]) -> Group {
     let mut group = Group { epoch: 7, current: Some(epoch(3)), ..Group::new("streams") };
     group.belief = Belief::from_record(stored, -1).unwrap();
@@ -58,7 +58,7 @@ fn kafka_20748_a_push_heals_wherever_it_is_interrupted() {
             broker.push(0, "g", "m", 3);
         }
         if steps >= 2 {
-            // The plugin is done; of what is appended then, the crash leaves nothing unless it is a
+            // The plugin call has succeeded. The crash loses the final record, unless it comes one
             // step later.
             broker.log.commits_at_once = steps >= 3;
             broker.end_call(0, Behaviour::Success);
@@ -81,7 +81,7 @@ fn kafka_20748_a_push_heals_wherever_it_is_interrupted() {
     }
 }
 
-/// KAFKA-20621 and KAFKA-20817, too: when a heartbeat response requests a push.
+/// When a heartbeat response requests a push. Also covers KAFKA-20621 and KAFKA-20817.
 #[test]
 fn kafka_20623_a_heartbeat_requests_the_description_if_all_conditions_hold() {
     let now = Monotonic::from_millis(0);
@@ -129,7 +129,7 @@ fn kafka_20623_a_heartbeat_requests_the_description_if_all_conditions_hold() {
         Heartbeat { belief: belief(2, -1), ..base },
         Heartbeat { belief: belief(4, -1), ..base },
         Heartbeat { belief: belief(-1, 2), ..base },
-        // It raises the topology itself.
+        // The heartbeat itself raises the topology epoch.
         Heartbeat { current: Some(epoch(4)), belief: belief(3, -1), ..base },
     ] {
         let mut manager = manager(present);
@@ -142,7 +142,7 @@ fn kafka_20623_a_heartbeat_requests_the_description_if_all_conditions_hold() {
     assert!(gate(&mut manager, &base), "the window is for another epoch");
 }
 
-/// Draws what makes the factor of the jitter 1.
+/// Returns the midpoint of the range, which makes the jitter factor 1.
 struct Middle;
 
 impl Random for Middle {
@@ -151,7 +151,7 @@ impl Random for Middle {
     }
 }
 
-/// Arithmetic of windows.
+/// The exponential backoff arithmetic.
 #[test]
 fn kafka_20623_windows_double_up_to_an_hour() {
     let at = Monotonic::from_millis;
@@ -217,7 +217,7 @@ fn kafka_20623_only_the_plugins_result_moves_a_window() {
     }
 }
 
-/// The windows of pushes and conversions are apart.
+/// Pushes and conversions have separate backoff windows.
 #[test]
 fn kafka_20748_a_failed_conversion_leaves_the_window_of_pushes_alone() {
     let mut broker = broker_of(&[("g", group(3, &["m"]))]);
@@ -286,7 +286,7 @@ fn kafka_20748_delete_groups_keeps_what_the_plugin_did_not_delete() {
         ("d", group(-1, &[])),
     ]);
     for group_id in ["a", "b"] {
-        // Windows of both, from members that came and left.
+        // Members join and leave, so that both groups have a backoff window.
         broker.log.latest.0.get_mut(group_id).unwrap().current = Some(epoch(4));
         broker.heartbeat(0, group_id, "x", 0, 1, None);
         broker.heartbeat(0, group_id, "x", -1, 1, None);
@@ -330,8 +330,7 @@ fn kafka_20748_without_a_barrier_the_plugin_is_not_called() {
     assert_eq!(broker.events, [tombstone], "no barrier without need");
 }
 
-/// The window that is documented with KAFKA-20748: a set lands after a delete, and reports a
-/// failure.
+/// The race that KAFKA-20748 documents: a set takes effect after a delete, and reports a failure.
 #[test]
 fn kafka_20748_a_set_that_overlaps_a_delete_waits_its_turn() {
     let mut broker = broker_of(&[("g", group(3, &[]))]);

@@ -130,7 +130,8 @@ fn a_stored_state_stays_readable() {
     crate::stored::stays_readable(&state, include_str!("exported.json"));
 }
 
-/// Operations cannot be made by hand, so the string alone shows how each of their steps is stored.
+/// An `Operation` has no public constructor, so only the JSON shows how each of its steps is
+/// stored.
 #[cfg(feature = "serde")]
 #[test]
 fn each_step_of_an_operation_stays_readable() {

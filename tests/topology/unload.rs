@@ -56,8 +56,8 @@ fn leader_epochs_do_not_go_back() {
     );
 }
 
-/// A manager of which one effect, the wait for a covered barrier, is executed; the calls wait to be
-/// polled.
+/// Returns a manager whose `AwaitCommit` effect for the barrier has completed, and whose plugin
+/// calls are not polled yet.
 fn called(
     begin: impl FnOnce(&mut TopologyManager, &UniformGroups),
 ) -> (TopologyManager, UniformGroups) {

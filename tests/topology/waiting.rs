@@ -5,7 +5,7 @@ use crate::driver::broker_of;
 use crate::streams_broker::{Behaviour, Broker};
 use kafka_coordination::ErrorCode;
 
-/// The record of the delete is in the log, and no call is open.
+/// The record of the delete is in the log, and no plugin call is pending.
 #[test]
 fn a_group_need_not_wait_for_the_commit_that_nothing_is_stored() {
     let in_the_end = |request: fn(&mut Broker)| {
@@ -24,7 +24,7 @@ fn a_group_need_not_wait_for_the_commit_that_nothing_is_stored() {
     assert_eq!(in_the_end(|broker| broker.classic_join(1, "g", "")).as_deref(), Some("classic"));
 }
 
-/// There is nothing to convert then.
+/// The group is no longer empty, so there is nothing to convert.
 #[test]
 fn a_classic_join_continues_at_once_if_the_group_got_a_member_during_the_plugin_call() {
     let mut broker = broker_of(&[("g", group(3, &[]))]);

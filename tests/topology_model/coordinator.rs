@@ -1,13 +1,13 @@
-//! What the world knows of a coordinator.
+//! The interface between the model and a coordinator.
 
 use kafka_coordination::topology::{Belief, Life, StreamsGroup, Token, TopologyEpoch};
 use std::fmt::Debug;
 use std::hash::Hasher;
 
-/// The one group.
+/// The id of the modeled group.
 pub(crate) const GROUP: &str = "g";
 
-/// Its state, as the log has it.
+/// The group's state in the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Group {
     Absent,
@@ -35,7 +35,7 @@ impl Group {
     }
 }
 
-/// Both states of the group.
+/// The latest and the committed state of the group.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct View {
     pub(crate) latest: Group,
@@ -58,7 +58,7 @@ pub(crate) enum End {
     Failed,
 }
 
-/// What a coordinator wants done.
+/// An effect that a coordinator asks the host to execute.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Intent {
     Write {
@@ -69,27 +69,27 @@ pub(crate) enum Intent {
         operation: u64,
     },
     Call(Call),
-    /// `DeleteGroups` has come to its last step.
+    /// `DeleteGroups` has reached its last step: write the tombstone.
     Tombstone,
-    /// A classic join has come to its last step.
+    /// A classic join has reached its last step: convert the group.
     Convert,
 }
 
 /// A coordinator of the group.
 pub(crate) trait Coordinator: Clone + Debug {
-    /// Whether the plugin fences its calls. If not, it calls nothing for a while after it began,
-    /// and by the end of that no call of an earlier one can land.
+    /// Whether the plugin fences calls by token. If not, a new coordinator makes no call until the
+    /// calls of earlier coordinators can no longer take effect.
     const FENCES: bool = true;
 
-    /// With the shard loaded.
+    /// Creates a coordinator whose shard is loaded.
     fn new(leader_epoch: i32, view: View) -> Self;
-    /// The shard is unloaded and loaded again in the same process.
+    /// Unloads and reloads the shard in the same process.
     fn moves(&mut self, leader_epoch: i32, view: View);
     fn push(&mut self, view: View);
     fn cleanup(&mut self, view: View);
     fn delete_groups(&mut self, view: View);
     fn classic_join(&mut self, view: View);
-    /// Operations whose next step waits for its turn on the shard.
+    /// Returns the operations whose next step is queued on the shard.
     fn scheduled(&self) -> Vec<u64>;
     fn step(&mut self, operation: u64, view: View);
     fn written(&mut self, operation: u64, is_committed: bool, view: View);
@@ -102,16 +102,16 @@ pub(crate) trait Coordinator: Clone + Debug {
     fn may_expire(&self, view: View) -> bool;
     /// How many operations are in progress.
     fn operations(&self) -> usize;
-    /// The plugin reports that it holds nothing, truly or not.
+    /// Reports that a get has found no description, whether or not the plugin holds one.
     fn miss(&mut self, _: View) {}
-    /// The waiting period for old calls ends.
+    /// Ends the waiting period for the calls of earlier coordinators.
     fn wait(&mut self) {}
-    /// Feeds all that decides what comes next to a hasher, with operations and tokens as their
-    /// ranks among its own and these of the world.
+    /// Hashes all state that determines future behavior. Operation ids and tokens are hashed as
+    /// their ranks among the coordinator's own and the given `operations` and `tokens`.
     fn identify(&self, operations: Vec<u64>, tokens: Vec<Token>, state: &mut impl Hasher) -> Ranks;
 }
 
-/// Operations and tokens are counted up forever; only their order matters.
+/// Maps operation ids and tokens to their ranks: they grow forever, and only their order matters.
 pub(crate) struct Ranks {
     operations: Vec<u64>,
     tokens: Vec<Token>,

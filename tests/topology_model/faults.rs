@@ -1,4 +1,4 @@
-//! Faults of a host or a plugin, planted around the manager: the exploration finds each.
+//! Host and plugin faults injected around the manager. The model checker must find each.
 
 use crate::coordinator::Coordinator;
 use crate::ours::{Ours, Unfenced};
@@ -6,7 +6,7 @@ use crate::proof::invariants;
 use crate::search::explore;
 use crate::world::{Action, Budget, Fault};
 
-/// A push of a group that may be left and created again.
+/// One push, in a group that may become empty and be recreated.
 const RECREATION: Budget = Budget { pushes: 1, joins: 2, leaves: 2, ..Budget::NONE };
 
 fn breaks(budget: Budget, fault: Fault) -> (Vec<&'static str>, Vec<Action>) {

@@ -1,4 +1,4 @@
-//! What must hold.
+//! The invariants that the model checker verifies.
 
 use crate::coordinator::{Coordinator, End, Group};
 use crate::world::{Action, World};
@@ -7,13 +7,13 @@ use kafka_coordination::topology::{Life, StoredEpoch};
 /// An invariant, and whether a state satisfies it.
 pub(crate) type Invariant<C> = (&'static str, fn(&World<C>) -> bool);
 
-/// What Kafka promises as well: once all is over, a stored epoch is what the plugin holds, and what
-/// it holds is known to the group.
+/// The invariants that Kafka promises too: once all operations have ended, the plugin holds the
+/// group's stored epoch, and holds no description that the group has no record of.
 pub(crate) fn safety<C: Coordinator>() -> [Invariant<C>; 2] {
     [("nothing is lost", nothing_is_lost), ("nothing is leaked", nothing_is_leaked)]
 }
 
-/// What holds in every state of the manager, by the latest and by the committed state.
+/// The invariants of every state of the manager, for both the latest and the committed group state.
 pub(crate) fn always<C: Coordinator>() -> [Invariant<C>; 6] {
     [
         ("TB-1: calls under way are covered", calls_are_covered),
@@ -25,7 +25,7 @@ pub(crate) fn always<C: Coordinator>() -> [Invariant<C>; 6] {
     ]
 }
 
-/// Whether whatever was begun has come to its end.
+/// Whether all operations and calls have ended.
 fn is_over<C: Coordinator>(world: &World<C>) -> bool {
     world.is_quiet() && world.zombies.is_empty() && world.coordinator.operations() == 0
 }
@@ -88,8 +88,8 @@ fn no_operation_is_stuck<C: Coordinator>(world: &World<C>) -> bool {
     !world.is_quiet() || world.coordinator.operations() == 0
 }
 
-/// From any state in which nothing is in progress, a push of a member that stays is stored, and a
-/// group that is left is cleaned up and expires; then the plugin holds nothing.
+/// From any idle state, the push of a member that stays is stored, and an empty group is cleaned up
+/// and expires; then the plugin holds nothing.
 fn it_heals<C: Coordinator>(world: &World<C>) -> bool {
     if !world.is_quiet() || !world.zombies.is_empty() {
         return true;
@@ -120,7 +120,7 @@ fn it_heals<C: Coordinator>(world: &World<C>) -> bool {
     world.held.is_none()
 }
 
-/// Takes a step, if it is possible, and lets everything go well until nothing is in progress.
+/// Executes `first` if it is enabled, and then runs without failures until nothing is in progress.
 fn run_until_idle<C: Coordinator>(world: &mut World<C>, first: Action) {
     let mut actions = Vec::new();
     world.actions(&mut actions);

@@ -1,5 +1,5 @@
-//! Kafka's rules: its decision tables, one step after the other, with nothing that keeps operations
-//! apart.
+//! Kafka's rules: its decision tables, applied step by step, with no mutual exclusion between
+//! operations.
 
 use crate::coordinator::{Call, Coordinator, End, Group, Intent, Ranks, View};
 use kafka_coordination::topology::{
@@ -16,19 +16,19 @@ enum Kind {
     Conversion,
 }
 
-/// Where an operation stands.
+/// The stage that an operation has reached.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 enum At {
-    /// Its barrier waits for its turn.
+    /// The barrier write is queued.
     ToMark,
     Marking,
     Calling,
-    /// Its final write waits for its turn.
+    /// The final write is queued.
     ToFinish(End),
     Finishing,
-    /// Tombstone or conversion wait for their turn.
+    /// The tombstone or the conversion is queued.
     ToRemove,
-    /// The finalize of a conversion comes after the join.
+    /// A conversion's final write, which comes after the join, is queued.
     ToFinalizeLast,
 }
 
@@ -52,7 +52,7 @@ impl Kafka {
         self.operations.insert(operation, (kind, at));
     }
 
-    /// The barrier, on the latest state.
+    /// Writes the barrier, based on the latest state.
     fn mark(&mut self, operation: u64, kind: Kind, view: View) {
         let caller = if matches!(kind, Kind::Push(_)) { Caller::Push } else { Caller::Delete };
         match (mark(view.latest.streams().as_ref(), caller), kind) {
@@ -69,7 +69,7 @@ impl Kafka {
         }
     }
 
-    /// The final write, on the latest state.
+    /// Writes the final record, based on the latest state.
     fn finish(&mut self, operation: u64, kind: Kind, end: End, view: View) {
         let group = view.latest.streams();
         let belief = match (group, kind, end) {
@@ -93,7 +93,8 @@ impl Coordinator for Kafka {
     }
 
     fn moves(&mut self, leader_epoch: i32, view: View) {
-        // What continues in the process continues, and its writes may be let in again.
+        // In Kafka, operations in progress continue, and their writes may be accepted again. The
+        // model drops them.
         *self = Self::new(leader_epoch, view);
     }
 
@@ -156,7 +157,7 @@ impl Coordinator for Kafka {
                 self.put(operation, kind, At::Calling);
                 self.intents.push_back(Intent::Call(Call { token, sets }));
             }
-            // Whether it was finalized or not.
+            // The group is removed whether or not the final write was committed.
             (At::Finishing, Kind::DeleteGroups, _) => self.put(operation, kind, At::ToRemove),
             _ => {}
         }

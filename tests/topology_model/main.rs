@@ -1,13 +1,14 @@
-//! The barrier, explored exhaustively: every order of steps of a few operations on one group, with
-//! crashes, refused and lost responses, failed writes, and calls of an old coordinator that land
-//! late.
+//! Exhaustive model checking of the barrier, the record that marks the stored topology epoch as
+//! uncertain before a plugin call. It covers every interleaving of a few operations on one group,
+//! with crashes, rejected calls, lost responses, failed writes, and calls of an old coordinator
+//! that take effect ("land") late.
 //!
 //! - [`world`]: a log, a plugin, and a coordinator between them; the coordinator is the crate's own
 //!   manager ([`ours`]), or Kafka's rules made of the crate's decision tables ([`kafka`]).
 //! - [`proof`]: with the manager nothing is lost or leaked, and the invariants hold in every state.
-//! - [`windows`]: with Kafka's rules the same exploration finds the windows that are known, so that
+//! - [`windows`]: with Kafka's rules the same search finds the known race windows, which shows that
 //!   the proof could fail.
-//! - [`faults`]: it also finds faults that are planted around the manager.
+//! - [`faults`]: the search also finds faults that are injected around the manager.
 
 #![allow(
     clippy::expect_used,

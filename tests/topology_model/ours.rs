@@ -1,6 +1,6 @@
-//! The crate's own manager, of the one group alone or with another one beside it, for which every
-//! cleanup and `DeleteGroups` has to wait: the plugin returns for that one when its turn comes, and
-//! never deletes it.
+//! The crate's `TopologyManager` as a coordinator, with one group or with two. Every cleanup and
+//! `DeleteGroups` has to wait for the second group, whose delete call returns in a scheduled step
+//! and always fails.
 
 use crate::coordinator::{Call, Coordinator, End, GROUP, Intent, Ranks, View};
 use kafka_coordination::topology::{
@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::hash::{Hash, Hasher};
 use std::num::NonZeroU32;
 
-/// How long a call lives, if the plugin does not fence.
+/// The maximum lifetime of a call, if the plugin does not fence.
 const LIFETIME_MS: u8 = 1;
 
 struct Least;
@@ -30,10 +30,10 @@ enum PluginCall {
     Delete(DeleteCall),
 }
 
-/// The group beside the one.
+/// The id of the second group.
 const OTHER: &str = "other";
 
-/// What a manager sees.
+/// The group states that the manager reads.
 struct Snapshot<const BESIDE: bool>(View);
 
 impl<const BESIDE: bool> Snapshot<BESIDE> {
@@ -64,24 +64,24 @@ impl<const BESIDE: bool> Groups for Snapshot<BESIDE> {
     }
 }
 
-/// The manager of the one group.
+/// The manager with one group.
 pub(crate) type Ours = Own<false, true>;
-/// The manager of two groups.
+/// The manager with two groups.
 pub(crate) type Beside = Own<true, true>;
-/// The manager of the one group, with a plugin that does not fence.
+/// The manager with one group, and a plugin that does not fence.
 pub(crate) type Unfenced = Own<false, false>;
 
 #[derive(Clone, Debug)]
 pub(crate) struct Own<const BESIDE: bool, const FENCES: bool> {
     manager: TopologyManager,
     now: Monotonic,
-    /// What the world calls by number and token.
+    /// The manager's operations and calls, keyed by the ids and tokens that the world uses.
     operations: BTreeMap<u64, OperationId>,
     calls: BTreeMap<Token, PluginCall>,
-    /// Calls about the other group, each as the turn that ends it.
+    /// Delete calls for the second group, keyed by the scheduled step that ends each.
     others: BTreeMap<u64, DeleteCall>,
     turns: u64,
-    /// Joins that were let in at once.
+    /// The effects of classic joins that were admitted immediately.
     intents: VecDeque<Intent>,
 }
 
@@ -89,7 +89,7 @@ impl<const BESIDE: bool, const FENCES: bool> Coordinator for Own<BESIDE, FENCES>
     const FENCES: bool = FENCES;
 
     fn new(leader_epoch: i32, view: View) -> Self {
-        // Without windows, of which a model has no need.
+        // The model needs no backoff windows.
         let backoff = BackoffConfig::default().with_initial_ms(0);
         let lifetime = Fencing::Lifetime { lifetime_ms: LIFETIME_MS.into() };
         let plugin = Plugin::Present(if FENCES { Fencing::Tokens } else { lifetime });

@@ -1,4 +1,4 @@
-//! The manager, in every order of steps.
+//! The manager keeps the invariants in every interleaving.
 
 use crate::coordinator::Coordinator;
 use crate::invariants::{Invariant, always, safety};
@@ -6,11 +6,11 @@ use crate::ours::{Beside, Ours, Unfenced};
 use crate::search::explore;
 use crate::world::Budget;
 
-/// A group that is created, left and revived; one of each failure.
+/// A group that is created, emptied and rejoined, with one failure of each kind.
 const RECREATION: Budget =
     Budget { joins: 2, leaves: 2, failed_calls: 1, failed_writes: 1, crashes: 1, ..Budget::NONE };
 
-/// All that is promised of the manager.
+/// Returns all invariants of the manager.
 pub(crate) fn invariants<C: Coordinator>() -> Vec<Invariant<C>> {
     safety().into_iter().chain(always()).collect()
 }
@@ -88,7 +88,7 @@ fn two_coordinators_after_the_first() {
     });
 }
 
-/// A batch waits for its slowest group; meanwhile the other is free.
+/// A batch of deletes waits for its slowest group; meanwhile the other group is unlocked.
 #[test]
 fn deletions_that_wait_for_another_group() {
     for deletion in [Budget { cleanups: 1, ..RECREATION }, Budget { deletes: 1, ..RECREATION }] {
@@ -97,8 +97,8 @@ fn deletions_that_wait_for_another_group() {
     }
 }
 
-/// A plugin that does not fence is safe from late calls if every coordinator waits until they are
-/// over.
+/// A plugin that does not fence is safe from late calls if every coordinator waits until their
+/// lifetime has expired.
 #[test]
 fn calls_of_an_old_coordinator_that_are_not_fenced() {
     for deletions in [

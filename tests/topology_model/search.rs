@@ -6,7 +6,7 @@ use crate::world::{Action, Budget, Fault, World};
 use stateright::{Checker, Model, Property};
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 
-/// The name under which `stateright` knows all invariants together.
+/// The name of the single `stateright` property that combines all invariants.
 const PROMISES: &str = "promises";
 
 struct Search<C> {

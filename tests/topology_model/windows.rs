@@ -13,13 +13,13 @@ use kafka_coordination::topology::{StoredEpoch, TopologyEpoch};
 
 const DONE: End = End::Done;
 
-/// Kafka's plugins know no tokens.
+/// Kafka's plugins have no fencing tokens.
 const NO_FENCING: Option<Fault> = Some(Fault::TokensIgnored);
 
-/// What is wrong in the end, with nothing outstanding.
+/// An inconsistency that remains when no call is outstanding.
 #[derive(Debug, PartialEq, Eq)]
 enum Violation {
-    /// The plugin holds what no group knows of.
+    /// The plugin holds a description of a streams group that no longer exists.
     HardLeak,
     /// The plugin holds a description of a group whose record has no stored epoch.
     SoftLeak,
@@ -38,13 +38,13 @@ fn violation(world: &World<Kafka>) -> Option<Violation> {
     }
 }
 
-/// Takes these steps, and returns the violated invariant.
+/// Executes these steps, and returns the violation, if any.
 fn run_steps(world: &mut World<Kafka>, steps: &[Action]) -> Option<Violation> {
     take(world, steps);
     violation(world)
 }
 
-/// Takes these steps, each of which must be possible.
+/// Executes these steps, each of which must be enabled.
 fn take(world: &mut World<Kafka>, steps: &[Action]) {
     for step in steps {
         let mut possible = Vec::new();
@@ -71,7 +71,7 @@ fn pushing() -> World<Kafka> {
     world
 }
 
-/// As before, and the push is through.
+/// Like `pushing`, but the push has completed.
 fn pushed() -> World<Kafka> {
     let mut world = pushing();
     assert_eq!(run_steps(&mut world, &[Land(0), Report(0, DONE), RunScheduled(0), Commit]), None);
@@ -193,7 +193,7 @@ fn w8_a_delete_that_took_effect_reports_a_failure() {
     assert_eq!(run_steps(&mut world, &[Land(0), Report(0, End::Failed)]), Some(Violation::Loss));
 }
 
-/// Without any failure, as with the manager nothing can break, Kafka's rules break both promises.
+/// Even without failures, Kafka's rules violate both safety invariants, which the manager keeps.
 #[test]
 fn the_search_finds_leaks_and_losses() {
     let life = Budget { joins: 1, leaves: 1, ..Budget::NONE };

@@ -1,11 +1,11 @@
-//! A log, a plugin and a coordinator between them: every step that can happen.
+//! The model: a log, a plugin, a coordinator between them, and all possible actions.
 
 use crate::coordinator::{Call, Coordinator, End, Group, Intent, View};
 use kafka_coordination::topology::{Belief, Life, StreamsGroup, Token, TopologyEpoch};
 use std::collections::VecDeque;
 use std::hash::{Hash, Hasher};
 
-/// What may happen how often, and what kind of plugin there is.
+/// How often each action may happen, and whether calls may take effect late.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Budget {
     pub(crate) pushes: u8,
@@ -15,16 +15,16 @@ pub(crate) struct Budget {
     pub(crate) joins: u8,
     pub(crate) leaves: u8,
     pub(crate) advances: u8,
-    /// Gets that find nothing, though there is something.
+    /// Gets that find no description, although the plugin may hold one.
     pub(crate) misses: u8,
     /// Calls that are reported failed.
     pub(crate) failed_calls: u8,
     /// Writes that fail or time out.
     pub(crate) failed_writes: u8,
-    /// Crashes, and moves of the shard.
+    /// Crashes, and reloads of the shard.
     pub(crate) crashes: u8,
-    /// Whether calls of a coordinator that is gone, and of which the response was lost, may land at
-    /// any time.
+    /// Whether the calls of a crashed coordinator, and calls whose response was lost, may take
+    /// effect at any time.
     pub(crate) has_zombies: bool,
 }
 
@@ -46,16 +46,16 @@ impl Budget {
     };
 }
 
-/// What is planted around the coordinator.
+/// A fault that is injected around the coordinator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Fault {
     /// The host removes groups without calling `may_remove`.
     GateIgnored,
     /// The host reports writes as committed when they are appended.
     CommitNotAwaited,
-    /// The plugin takes calls in any order.
+    /// The plugin accepts calls in any order.
     TokensIgnored,
-    /// Calls live on when a coordinator has waited for their end.
+    /// Calls outlive the lifetime for which a new coordinator has waited.
     CallsLiveLonger,
 }
 
@@ -64,7 +64,7 @@ pub(crate) enum Fault {
 pub(crate) enum Action {
     Join,
     Leave,
-    /// The members change to the next topology.
+    /// The members move to the next topology epoch.
     Advance,
     Miss,
     Push,
@@ -72,28 +72,28 @@ pub(crate) enum Action {
     DeleteGroups,
     ClassicJoin,
     Expire,
-    /// A scheduled operation has its turn.
+    /// The next step of a queued operation runs.
     RunScheduled(u64),
     /// The oldest batch of the log is committed.
     Commit,
-    /// The next append will be refused.
+    /// The next append will fail.
     RefuseNext,
     /// A write is reported failed, but stays in the log.
     TimeOut(u64),
     /// A call takes effect at the plugin.
     Land(usize),
-    /// The end of a call is reported.
+    /// The result of a call is reported.
     Report(usize, End),
-    /// A call is reported failed, and is still on its way.
+    /// A call is reported as failed, but may still take effect.
     Lose(usize),
     ZombieLands(usize),
     ZombieDies(usize),
-    /// The process dies; of the batches that are not committed, this many are kept.
+    /// The process crashes, and this many uncommitted batches survive.
     Crash(usize),
     /// The shard is unloaded and loaded again, with all of its log.
     Move,
-    /// So much time has gone by since the coordinator began that no call of an earlier one can
-    /// land.
+    /// Enough time has passed since the coordinator started that no call of an earlier coordinator
+    /// can take effect.
     Wait,
 }
 
@@ -118,12 +118,12 @@ pub(crate) struct World<C> {
     refuses_next: bool,
     pub(crate) held: Option<TopologyEpoch>,
     fence: Option<Token>,
-    /// Calls whose end was not reported.
+    /// Calls whose result is not reported yet.
     pub(crate) flights: Vec<Flight>,
     /// Calls that are no longer awaited, and may still take effect.
     pub(crate) zombies: Vec<Call>,
     leader_epoch: i32,
-    /// Whether a coordinator whose calls are not fenced has just begun.
+    /// Whether the plugin does not fence, and the coordinator still waits for old calls to expire.
     is_new: bool,
     left: Budget,
     fault: Option<Fault>,
@@ -179,7 +179,7 @@ impl<C: Coordinator> World<C> {
     pub(crate) fn actions(&self, actions: &mut Vec<Action>) {
         let left = &self.left;
         if !self.zombies.is_empty() && !left.has_zombies {
-            // Each takes effect before the next coordinator begins, or never.
+            // Each abandoned call takes effect before the next coordinator starts, or never.
             for at in 0..self.zombies.len() {
                 actions.extend([Action::ZombieLands(at), Action::ZombieDies(at)]);
             }
@@ -214,7 +214,8 @@ impl<C: Coordinator> World<C> {
             let may_fail = left.failed_calls > 0;
             allow(!flight.has_landed, Action::Land(at));
             allow(flight.has_landed, Action::Report(at, End::Done));
-            // A call that a new coordinator knows is an old one's, and may be abandoned.
+            // While `is_new`, every call in flight is from an earlier coordinator, and may be
+            // abandoned without using the budget.
             allow(may_fail || self.is_new, Action::Report(at, End::Failed));
             let is_set = flight.call.sets.is_some();
             allow(may_fail && is_set && !flight.has_landed, Action::Report(at, End::Refused));
@@ -403,7 +404,7 @@ impl<C: Coordinator> World<C> {
         }
     }
 
-    /// Loads what is committed, and this many of the batches that are not.
+    /// Loads the committed batches, and the first `kept` uncommitted ones.
     fn reload(&mut self, kept: usize) {
         self.pending.truncate(kept);
         self.committed = self.pending.back().map_or(self.committed, |batch| batch.group);
@@ -414,7 +415,7 @@ impl<C: Coordinator> World<C> {
         self.is_new = !C::FENCES;
     }
 
-    /// Gives the world what it needs for one more of everything.
+    /// Replaces the budget with one that allows further pushes, cleanups, joins and leaves.
     pub(crate) fn allow_all(&mut self) {
         self.left = Budget { pushes: 9, cleanups: 9, joins: 9, leaves: 9, ..Budget::NONE };
         self.refuses_next = false;

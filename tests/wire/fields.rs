@@ -1,5 +1,5 @@
-//! Fields that the types of `kafka-protocol` lack, or have no version for: where Kafka has them in
-//! the bytes.
+//! Fields that the `kafka-protocol` types lack, or lack at some version, are at the byte positions
+//! where Kafka has them.
 
 use crate::filled::ID;
 use bytes::{Bytes, BytesMut};
@@ -17,7 +17,7 @@ use kafka_protocol::messages::{
 };
 use kafka_protocol::protocol::StrBytes;
 
-/// The body of a request of this API and version, from no client.
+/// Decodes a request body of this API and version, with a null client id.
 fn body(api_key: u8, version: u8, body: &[&[u8]]) -> RequestKind {
     let header = [0, api_key, 0, version, 0, 0, 0, 7, 0xff, 0xff, 0];
     decode_request([&header, &body.concat()[..]].concat().into()).unwrap().1
@@ -31,7 +31,8 @@ fn topics_are_named_by_their_ids() {
     assert_eq!(commit.topics[0].topic_id, ID);
     assert!(commit.topics[0].unknown_tagged_fields.is_empty());
 
-    // One group "g" of no member, with one topic without partitions; then any offsets.
+    // One group "g" with a null member id, and one topic without partitions; `require_stable` is
+    // false.
     let bytes: [&[u8]; 3] = [b"\x02\x02g\0\xff\xff\xff\xff\x02", ID.as_bytes(), b"\x01\0\0\0\0"];
     let RequestKind::OffsetFetch(fetch) = body(9, 10, &bytes) else { panic!() };
     assert_eq!(fetch.groups[0].topics.as_ref().unwrap()[0].topic_id, ID);
@@ -49,7 +50,7 @@ fn topics_are_named_by_their_ids() {
 
 #[test]
 fn a_marker_has_the_version_of_its_transaction() {
-    // Producer 1 and epoch 2 commit in no topic; the coordinator's epoch is 3.
+    // A commit marker of producer 1, epoch 2, without topics; the coordinator epoch is 3.
     let marker = b"\x02\0\0\0\0\0\0\0\x01\0\x02\x01\x01\0\0\0\x03";
     let version_of = |version, rest: &[u8]| {
         let RequestKind::WriteTxnMarkers(request) = body(27, version, &[marker, rest]) else {
@@ -59,7 +60,8 @@ fn a_marker_has_the_version_of_its_transaction() {
     };
     assert_eq!(version_of(2, &[2, 0, 0]), 2);
     assert_eq!(version_of(1, &[0, 0]), 0);
-    // No client can send it at version 1: the tag under which it is stored is ignored in input.
+    // No client can send the field at version 1: the tag under which it is stored is ignored in
+    // input.
     assert_eq!(version_of(1, &[1, 0xf1, 0xff, 0xff, 0xff, 7, 1, 2, 0]), 0);
 }
 
@@ -83,7 +85,7 @@ fn add_voter_has_ack_when_committed() {
     }
 }
 
-/// The bytes of a response behind its header.
+/// Returns the bytes of a response after its header.
 fn response(api_key: u8, version: u8, body: &ResponseKind) -> Bytes {
     let request = Preamble::read(&[0, api_key, 0, version, 0, 0, 0, 7]).unwrap();
     let mut bytes = BytesMut::new();
@@ -121,7 +123,7 @@ fn responses_have_a_field_only_at_versions_that_define_it() {
         .with_is_cordoned(true);
     assert!(directory.is_cordoned());
     let result = DescribeLogDirsResponse::default().with_results(vec![directory]).into();
-    // After the directory's name: no topics, and twice 8 bytes for its size.
+    // After the directory's name: no topics, then 8 bytes each for the total and usable size.
     let (before, size) = (b"\0\0\0\0\0\0\x02\0\0\x02d\x01", [0xff; 16]);
     assert_eq!(response(35, 5, &result), [&before[..], &size, b"\x01\0\0"].concat());
     assert_eq!(response(35, 4, &result), [&before[..], &size, b"\0\0"].concat());

@@ -1,4 +1,4 @@
-//! Requests with false lengths: each API at each version, damaged at each byte.
+//! Requests with invalid lengths: each API at each version, corrupted at each byte.
 
 use crate::filled;
 use crate::seed::seed;
@@ -10,7 +10,7 @@ use kafka_protocol::protocol::Decodable;
 use rand_core::Rng;
 use rand_pcg::Pcg64Mcg;
 
-/// Decodes and checks that this does not take more memory than promised.
+/// Decodes a request, and checks that the peak memory stays within the documented bound.
 fn decode(bytes: &[u8]) -> Result<(), WireError> {
     let request = Bytes::copy_from_slice(bytes);
     let mut result = Ok(());
@@ -33,8 +33,7 @@ fn every_api_and_version_decodes_to_what_was_encoded() {
     assert_eq!(count, 234);
 }
 
-/// What most clients send is decoded from the bytes that came, not from others that are written
-/// first.
+/// An ordinary request is decoded directly from the received bytes, without a rewritten copy.
 #[test]
 fn an_ordinary_request_takes_no_memory_but_that_of_its_types() {
     for (key, version) in filled::apis() {
@@ -46,7 +45,7 @@ fn an_ordinary_request_takes_no_memory_but_that_of_its_types() {
             drop(RequestKind::decode(key, &mut kafkas, version));
         });
         let memory = allocation_counter::measure(|| drop(decode_request(bytes.clone()).unwrap()));
-        // The types of `kafka-protocol` lack the others.
+        // Skips the requests that the `kafka-protocol` types cannot decode completely.
         if kafkas.is_empty() {
             assert_eq!(memory.count_total, expected.count_total, "{key:?} v{version}");
         }

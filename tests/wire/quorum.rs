@@ -1,4 +1,4 @@
-//! Requests on voters and their responses, and control records beside those of `kafka-protocol`.
+//! Voter change requests and responses, and control records compared with `kafka-protocol`.
 
 use bytes::{Bytes, BytesMut};
 use kafka_coordination::kraft::ChangeError;
@@ -115,7 +115,7 @@ fn a_voter_that_adds_itself_sets_ack_when_committed() {
         let more = [bytes.as_ref(), &[0]].concat();
         assert_eq!(kraft::decode_add_voter(more.into()), Ok((header, request, expected)));
     }
-    // Version 0 is that of the crate, byte for byte.
+    // Version 0 equals the encoding of `kafka-protocol`, byte for byte.
     let mut kafkas = BytesMut::new();
     add().encode(&mut kafkas, 0).unwrap();
     assert!(add_bytes(Acknowledge::Committed, 0).ends_with(&kafkas));
@@ -125,7 +125,8 @@ fn a_voter_that_adds_itself_sets_ack_when_committed() {
 
 #[test]
 fn a_huge_count_of_listeners_takes_no_memory() {
-    // Api 80, version 1, no client; no cluster; timeout, id and directory; 2147483646 listeners.
+    // API key 80, version 1, null client and cluster ids; timeout, voter id and directory id;
+    // 2147483646 listeners.
     let mut bytes = vec![0, 80, 0, 1, 0, 0, 0, 7, 0xff, 0xff, 0, 0];
     bytes.extend([0; 4 + 4 + 16]);
     bytes.extend([0xff, 0xff, 0xff, 0xff, 7, 0, 0]);
@@ -165,7 +166,7 @@ fn an_update_voter_response_names_the_leader() {
     assert_eq!(kraft::updated_leader(&known, &listener), (3, 9, endpoints));
 }
 
-// KAFKA-16953: what a version does not carry made its response fail to encode.
+// KAFKA-16953: fields that a version lacks made the response fail to encode.
 #[test]
 fn a_replica_that_does_not_lead_returns_an_error_at_each_version() {
     let response = kraft::describe_quorum_response(&describe(), None);
@@ -196,7 +197,7 @@ fn other_partitions_than_that_of_the_metadata_are_unknown() {
     assert!(nothing.topics.is_empty());
 }
 
-// Two codecs that were written apart.
+// The two codecs are independent implementations.
 #[test]
 fn control_records_are_those_that_kafka_protocol_reads() {
     let voters = VoterSet::new([VoterNode {

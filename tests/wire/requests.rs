@@ -14,7 +14,7 @@ use kafka_protocol::protocol::Encodable;
 
 const ID: TopicId = TopicId::from_u128(0x0011_2233_4455_6677_8899_aabb_ccdd_eeff);
 
-/// A follower's request with every field in use, over the wire.
+/// A follower's request with every field in use, encoded and decoded.
 fn over_the_wire(version: i16) -> FetchRequest {
     let (header, body) = filled::request(ApiKey::Fetch, version);
     match decode_request(filled::encode(&header, &body)) {
@@ -90,7 +90,7 @@ fn the_replica_is_found_where_the_version_has_it() {
         assert_eq!(kind(has), FetcherKind::Follower);
         assert_eq!(kind(lacks), FetcherKind::Consumer);
     }
-    // The debugging consumer of Kafka's tools has -2, and broker 0 is a broker.
+    // Replica id -2 is the debugging consumer of Kafka's tools, and 0 is a valid broker id.
     let kind = |id: i32| {
         let message = FetchRequest::default().with_replica_id(id.into());
         with_request(&message, 12, FetchSender::default(), |request| request.fetcher)

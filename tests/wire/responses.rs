@@ -28,7 +28,7 @@ pub(crate) fn error_free(partition: i32, high_watermark: i64) -> PartitionData {
         .with_aborted_transactions(None)
 }
 
-/// A partition with everything that a response can carry.
+/// A partition with every response field set.
 pub(crate) fn full(partition: i32, records: &Bytes) -> PartitionData {
     error_free(partition, 20)
         .with_records(Some(records.clone()))
@@ -129,7 +129,7 @@ fn records_are_moved_and_null_is_sent_as_empty() {
     assert_eq!(moved.records.as_ref().unwrap().as_ptr(), records.as_ptr());
 }
 
-/// The size of a response by arithmetic, independent of any encoder.
+/// Computes the size of a response arithmetically, independent of any encoder.
 fn size(response: &FetchResponse, v: i16) -> usize {
     let flexible = v >= 12;
     let uv = |value: usize| 1 + [7, 14, 21, 28].iter().filter(|s| value >> **s > 0).count();

@@ -1,4 +1,4 @@
-//! A session over the wire: what the cache decides, encoded and decoded.
+//! Fetch sessions end to end, with each request and response encoded and decoded.
 
 use crate::responses::error_free;
 use bytes::{Bytes, BytesMut};

@@ -19,7 +19,7 @@ fn trailing_bytes_are_ignored() {
     }
 }
 
-/// As librdkafka from 2.15 on asks for them: a count of 0, and three bytes behind the end.
+/// librdkafka 2.15 and later request all topics with an array length of 0 and three trailing bytes.
 #[test]
 fn librdkafkas_request_for_all_topics_is_accepted() {
     let bytes = b"\0\x03\0\x0c\0\0\0\x07\0\x07rdkafka\0\0\0\0\0\0\0\0";
@@ -41,7 +41,7 @@ fn a_latin_1_string_has_a_replacement_for_each_bad_byte() {
     }
 }
 
-/// A client that has always had such an id produces as cheaply as any other.
+/// Producing costs no more for a client with such an id than for any other.
 #[test]
 fn records_are_shared_with_a_request_whose_client_id_is_not_utf_8() {
     let (header, body) = filled::request(ApiKey::Produce, 9);
@@ -73,8 +73,8 @@ fn any_negative_length_is_null() {
 
 #[test]
 fn tagged_fields_come_in_any_order_and_their_sizes_are_ignored() {
-    // Fetch version 15 of nothing. The replica's state (id 1, epoch 7) comes before the cluster's
-    // id and claims 9 bytes for 13; an unknown field stands between them.
+    // Fetch version 15 without topics. The replica state (id 1, epoch 7) comes before the cluster
+    // id, and declares 9 bytes but has 13; an unknown field is between them.
     let start = b"\0\x01\0\x0f\0\0\0\x07\xff\xff\0\0\0\x01\xf4\0\0\0\x01\0\x10\0\0\0\0\0\0\0\0\0\0\0\x01\x01\x01";
     let tags = b"\x03\x01\x09\0\0\0\x01\0\0\0\0\0\0\0\x07\0\x63\x02hi\0\x7f\x08cluster";
     let (_, RequestKind::Fetch(request)) = decode(&[&start[..], tags].concat()) else { panic!() };
@@ -96,7 +96,7 @@ fn forty_unknown_tagged_fields_are_accepted() {
 
 #[test]
 fn a_peer_of_the_quorum_is_read_as_tolerantly() {
-    // The response to Vote version 1: no topics; a node at "caf\xe9", and a byte behind the end.
+    // A Vote response of version 1: no topics, a node at "caf\xe9", and one trailing byte.
     let bytes = b"\0\0\0\x07\0\0\0\x01\x01\0\x01\x02\0\0\0\x04\x05caf\xe9\x23\x84\0\0";
     let (header, ResponseKind::Vote(response)) =
         decode_response(Bytes::from_static(bytes), ApiKey::Vote as i16, 1).unwrap()

@@ -1,4 +1,4 @@
-//! Messages that Apache Kafka 4.4.0 has written, a line each: its kind, the API key, the version,
+//! Messages that Apache Kafka 4.4.0 has encoded, one per line: the kind, the API key, the version,
 //! and the bytes from the header on.
 
 use bytes::{Bytes, BytesMut};
@@ -22,7 +22,7 @@ pub(super) fn request(file: &str, key: i16, version: i16) -> RequestKind {
     decode_request(found.2).unwrap().1
 }
 
-/// The bytes of a response to request 7.
+/// Encodes a response with correlation id 7.
 pub(super) fn encoded(key: i16, version: i16, response: &ResponseKind) -> Bytes {
     let request = [&key.to_be_bytes()[..], &version.to_be_bytes(), &[0, 0, 0, 7]].concat();
     let mut out = BytesMut::new();

@@ -35,11 +35,11 @@ pub(super) struct Host {
     pub(super) replica: Replica,
     pub(super) shard: GroupShard,
     pub(super) plugin: InMemoryPlugin<TopologyDescription>,
-    /// Calls of this shard that have not taken effect yet.
+    /// Plugin calls of this shard that have not taken effect yet.
     pub(super) calls: VecDeque<PluginCall>,
-    /// Those that have, and are not reported yet.
+    /// Plugin calls that have taken effect, and whose results are not reported yet.
     applied: VecDeque<(PluginCall, Ending)>,
-    /// Calls that no shard waits for any more. They may still take effect.
+    /// Abandoned plugin calls: no shard waits for them, but they may still take effect.
     pub(super) zombies: Vec<PluginCall>,
     /// Requests without a response.
     pub(super) pending: BTreeSet<RequestId>,
@@ -97,8 +97,8 @@ impl Host {
         self.check();
     }
 
-    /// The stored epoch that a new leader may find: in the committed log, and after each later
-    /// batch. `None` if the log has no such streams group.
+    /// Returns each stored topology epoch that a new leader may load: the one in the committed log,
+    /// and the one after each later batch. `None` if the log has no such streams group.
     pub(super) fn stored(&self) -> Vec<Option<i32>> {
         let (mut stored, mut epochs) = (None, vec![None]);
         for batch in self.replica.disk.read() {
@@ -118,7 +118,7 @@ impl Host {
         epochs
     }
 
-    /// No description is lost, and none is leaked, whichever log survives.
+    /// Asserts that no description is lost or leaked, whichever log prefix survives a failover.
     pub(super) fn check(&self) {
         let held = self.plugin.epoch(GROUP).map(TopologyEpoch::get);
         for stored in self.stored() {
@@ -159,7 +159,7 @@ impl Host {
         true
     }
 
-    /// Reports the next call that has taken effect, if there is one.
+    /// Reports the result of the next call that has taken effect, if there is one.
     pub(super) fn report(&mut self) -> bool {
         let Some((call, ending)) = self.applied.pop_front() else { return false };
         self.end(call, ending);
@@ -199,7 +199,7 @@ impl Host {
         }
     }
 
-    /// The next step of whatever is in progress; `false` if nothing is.
+    /// Runs the next commit, result report or plugin call. Returns `false` if there is none.
     pub(super) fn step(&mut self) -> bool {
         self.commit() || self.report() || self.apply()
     }
@@ -208,7 +208,7 @@ impl Host {
         while self.step() {}
     }
 
-    /// Lets time pass.
+    /// Advances the clock, and handles the timeouts that expire.
     pub(super) fn wait(&mut self, ms: i64) {
         self.now = self.now.saturating_add(ms);
         while self.shard.next_deadline().is_some_and(|deadline| deadline <= self.now) {
@@ -216,14 +216,15 @@ impl Host {
         }
     }
 
-    /// The shard loses its leadership, and responds to all requests.
+    /// Takes the leadership from the shard, which then responds to all pending requests.
     pub(super) fn resign(&mut self) {
         self.replica.log.set_leader_epoch(None);
         self.with_shard(|_, _| {});
         assert_eq!(self.pending, BTreeSet::new());
     }
 
-    /// The broker dies. The next leader has the committed batches, or all of them.
+    /// Crashes the broker. The next leader has the committed batches, or all batches if
+    /// `keeps_uncommitted`.
     pub(super) fn crash(&mut self, keeps_uncommitted: bool) {
         let log = &self.replica.log;
         let end = if keeps_uncommitted { log.end_offset() } else { log.high_watermark() };
@@ -256,7 +257,7 @@ impl Host {
         self.responses.remove(&request).unwrap()
     }
 
-    /// The member joins with epoch 0, and leaves with -1.
+    /// Sends a heartbeat. Member epoch 0 joins the group, and -1 leaves it.
     pub(super) fn heartbeat(&mut self, member_epoch: i32, version: i16) -> RequestId {
         let source_topics = vec!["lines".into()];
         let subtopology = Subtopology { id: "0".into(), source_topics, ..Subtopology::default() };
@@ -302,7 +303,7 @@ impl Host {
         self.request(|shard, id, env| shard.coordinator().delete_groups(id, group_ids, env))
     }
 
-    /// A classic member joins, in a version that needs no second request.
+    /// Sends a classic `JoinGroup` of version 3, which needs no `MEMBER_ID_REQUIRED` round trip.
     pub(super) fn classic_join(&mut self, member_id: &str) -> RequestId {
         let join = JoinGroup {
             version: 3,

@@ -1,7 +1,8 @@
-//! The barrier of topology descriptions on the real coordinator and log.
+//! Topology descriptions on the real coordinator and log. The barrier is the record that marks the
+//! stored topology epoch as uncertain before a plugin call.
 //!
 //! After every step the [`Host`] checks that no description is lost or leaked, in the committed log
-//! and in each longer one, and that the plugin is called only behind a committed barrier.
+//! and in each longer prefix, and that the plugin is called only after the barrier is committed.
 
 mod host;
 
@@ -15,10 +16,10 @@ use kafka_coordination::{ErrorCode, Random, RequestId, SeededRandom};
 use crate::seed::seeds;
 use host::{EPOCH, GROUP, Host, NONE, UNCERTAIN, description};
 
-/// Longer than the interval of cleanups, and than the timeout of plugin calls.
+/// Longer than both the cleanup interval and the plugin call timeout.
 const CLEANUP_MS: i64 = 600_001;
 
-/// A group with one member, which was asked for the description.
+/// Returns a group with one member, from which the description has been requested.
 fn joined() -> Host {
     let mut host = Host::new();
     assert!(host.heartbeat_response(0, 1).is_description_required);
@@ -62,8 +63,9 @@ fn available() -> (i8, Option<TopologyDescription>) {
     (DescriptionStatus::Available.code(), Some(description()))
 }
 
-/// Crashes after each step of what `start` begins, with each fate of the uncommitted batches and
-/// of the calls in flight, and then lets `recover` finish it. Returns the number of steps.
+/// Crashes after each step of the operation that `start` begins, and then calls `recover`. Each
+/// crash is run with the uncommitted batches kept and lost, and with the calls in flight taking
+/// effect before and after recovery. Returns the step count.
 fn crash_at_every_step(start: impl Fn() -> Host, recover: impl Fn(&mut Host)) -> usize {
     let mut host = start();
     let steps = core::iter::from_fn(|| host.step().then_some(())).count();
@@ -309,7 +311,7 @@ fn the_invariants_hold_whatever_overlaps_and_fails() {
                 }
             }
         }
-        // Left alone, the group expires, and with it the description.
+        // Without further requests the group expires, and its description is deleted.
         host.replica.disk.is_refusing = false;
         for _ in 0..4 {
             host.run_until_idle();

@@ -1,7 +1,7 @@
-//! Planted faults, which prove that the checks can fail.
+//! Deliberately injected bugs, which prove that the checks can fail.
 //!
-//! The crate has no switches for them. A broker with a bug changes what it passes to the layer, or
-//! what it takes from it, so that it behaves as if the crate had that bug.
+//! The crate has no switches for them. A broker with a bug alters the inputs or outputs of the
+//! `broker` layer, so that it behaves as if the crate had that bug.
 
 use super::{Broker, Sent};
 use crate::checker::Invariant::{self, *};
@@ -23,7 +23,7 @@ use std::collections::BTreeMap;
 pub(crate) enum Bug {
     /// Before KIP-101.
     FollowerTruncatesToHighWatermark,
-    /// Before KIP-497, like the next.
+    /// Before KIP-497, like the next variant.
     ProposedMemberIsNotWaitedFor,
     ShrinkCountsBeforeItIsConfirmed,
     /// KAFKA-7128.
@@ -47,7 +47,7 @@ pub(crate) enum Bug {
     TruncationKeepsEmptyEpoch,
     OlderRegistrationIsApplied,
     WriteIsAcknowledgedOneOffsetEarly,
-    /// Kafka 4.4.0, like the next two.
+    /// Kafka 4.4.0 has this bug and the next two.
     EqualRegistrationDropsProposal,
     PositionsOutliveSkippedEpoch,
     FollowerFailsInsideBatch,
@@ -66,7 +66,7 @@ pub(crate) enum Bug {
     RevokedPartitionIsUsed,
 }
 
-/// Each bug, a workload that shows it, and the invariants of which it breaks one first.
+/// Each bug, a workload that exposes it, and the invariants that it may violate first.
 pub(crate) const BUGS: [(Bug, Workload, &[Invariant]); 28] = [
     (Bug::FollowerTruncatesToHighWatermark, Producers, &[Pr14]),
     (Bug::ProposedMemberIsNotWaitedFor, Producers, &[Pr16]),
@@ -100,7 +100,7 @@ pub(crate) const BUGS: [(Bug, Workload, &[Invariant]); 28] = [
 
 type IsrResults = Vec<(TopicIdPartition, Result<AcceptedIsr, ErrorCode>)>;
 
-/// What the bugs of a broker remember.
+/// The state that the injected bugs keep on one broker.
 #[derive(Default)]
 pub(super) struct State {
     /// The last recorded fetch of each follower: its broker epoch and its parameters.
@@ -186,7 +186,7 @@ impl Broker {
         }
     }
 
-    /// Changes a stored log, and opens it again with its last registration.
+    /// Applies `change` to a stored log, and reopens the log with its last partition registration.
     fn reopen(
         &mut self,
         id: TopicIdPartition,
@@ -208,7 +208,7 @@ impl Broker {
         }
     }
 
-    /// Has the leader record a follower's position without comparing any epoch.
+    /// Makes the leader record a follower's fetch position without checking any epoch.
     fn record(
         &mut self,
         id: TopicIdPartition,
@@ -255,7 +255,8 @@ impl Broker {
                         == Ok(None)
                     && replica.isr().all(|member| member != follower.0) =>
             {
-                // The leader proposes it at the epoch's start, and then records its real offset.
+                // The leader proposes the follower for the ISR at the epoch's start offset, and
+                // then records its real offset.
                 self.record(
                     id,
                     follower,
@@ -340,7 +341,7 @@ impl Broker {
         }
     }
 
-    /// Before the controller has seen the proposals.
+    /// Completes ISR proposals before the controller has seen them.
     pub(super) fn resolve_proposals_early(
         &mut self,
         request: &AlterPartitionRequest,

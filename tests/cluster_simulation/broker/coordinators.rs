@@ -1,4 +1,5 @@
-//! The coordinator shards of a broker, and the admissions and markers that pass between brokers.
+//! The coordinator shards of a broker, and the `AddPartitionsToTxn` requests (admissions) and
+//! transaction markers that pass between brokers.
 
 use super::{Broker, Bug, Sent};
 use crate::checker::Invariant;
@@ -35,7 +36,7 @@ use std::slice;
 
 const GROUP: &str = "processors";
 
-/// A write that may need the consent of a transaction coordinator.
+/// A write whose partition the transaction coordinator may first have to verify or add (KIP-890).
 pub(super) enum Write {
     Produce { id: TopicIdPartition, acks: i16, records: Vec<u8> },
     Offset(OffsetCommit),
@@ -49,17 +50,17 @@ enum Shard {
 struct Hosted {
     shard: Shard,
     leader_epoch: i32,
-    /// When the log is replayed, which takes a while.
+    /// When the log will be replayed. The delay simulates the load time.
     load_at: Option<Monotonic>,
     last_loaded: Option<BatchId>,
-    /// The coordinator's, as of the last call.
+    /// The coordinator's next deadline, as of the last call.
     deadline: Option<Monotonic>,
 }
 
 #[derive(Default)]
 pub(super) struct Coordinators {
     shards: BTreeMap<TopicIdPartition, Hosted>,
-    /// The requests in the shards; a heartbeat with its member id.
+    /// The requests that are pending in the shards, with the member id if they are heartbeats.
     requests: BTreeMap<RequestId, (Call, String)>,
 }
 
@@ -272,7 +273,8 @@ impl Broker {
         }
     }
 
-    /// Before a shard's marker or successful response is sent.
+    /// Checks that all loaded records are committed, before the shard sends a marker or a
+    /// successful response.
     fn check_load(&mut self, id: TopicIdPartition, cx: &mut Context) {
         self.observe(cx);
         if let Some(last) = self.coordinators.shards[&id].last_loaded
@@ -360,7 +362,8 @@ impl Broker {
         }
     }
 
-    /// A request for a partition without a leader times out.
+    /// Returns the partition's leader. Without one it returns the operator, so the request times
+    /// out.
     fn leader_of(&self, id: TopicIdPartition) -> Node {
         let partition = self.loader.image().partition(id.topic_id, id.partition);
         partition.unwrap().leader().map_or(Node::Operator, Node::Broker)
@@ -403,7 +406,8 @@ impl Broker {
         marker: &TransactionMarker,
         cx: &mut Context,
     ) -> Result<(), ErrorCode> {
-        // Only transaction version 2 distinguishes a late marker from that of the next transaction.
+        // Only transaction version 2 distinguishes a late marker from the next transaction's
+        // marker.
         if call.deadline <= cx.now && !cx.plan.transaction_version.raises_epoch() {
             return Err(ErrorCode::NetworkException);
         }
@@ -416,7 +420,7 @@ impl Broker {
         Ok(())
     }
 
-    /// Executes a write, or first asks its transaction coordinator.
+    /// Executes a write, or first sends `AddPartitionsToTxn` to its transaction coordinator.
     pub(super) fn admit(
         &mut self,
         call: Call,

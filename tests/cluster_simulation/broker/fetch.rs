@@ -58,13 +58,13 @@ impl Broker {
                     marked.is_waiting && fetch.context.session_id() == marked.session_id;
             }
         });
-        // No mark reaches a fetch that has no session yet.
+        // Change tracking does not wake a fetch that has no session yet.
         for fetch in fetches {
             fetch.is_woken |= fetch.context.kind() != ContextKind::Incremental;
         }
     }
 
-    /// Reads one delayed fetch again that is woken or due. Returns whether there was one.
+    /// Retries one delayed fetch that was woken or has expired. Returns whether there was one.
     pub(super) fn resume_a_fetch(&mut self, cx: &mut Context) -> bool {
         let index = self.delayed_fetches.iter().position(|it| it.is_woken || it.deadline <= cx.now);
         let Some(fetch) = index.map(|index| self.delayed_fetches.remove(index)) else {

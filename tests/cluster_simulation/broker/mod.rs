@@ -37,10 +37,10 @@ use kafka_coordination::{
 use std::collections::BTreeMap;
 use std::mem;
 
-/// How long a write waits for replication: less than its sender waits.
+/// The replication timeout of a write, which is shorter than the sender's request timeout.
 const WRITE_TIMEOUT_MS: i32 = REQUEST_TIMEOUT_MS as i32 - 200;
 
-/// What outlasts a broker's process.
+/// The state that survives a broker restart.
 #[derive(Default)]
 pub(crate) struct Disk {
     pub(crate) logs: BTreeMap<TopicIdPartition, Storage>,
@@ -74,7 +74,7 @@ pub(crate) struct Broker {
     pub(crate) paused_until: Monotonic,
     pub(crate) metadata_stalled_until: Monotonic,
     pub(crate) alter_partition_lost_until: Monotonic,
-    /// Whether the controller gets the requests meanwhile.
+    /// Whether the controller still receives the `AlterPartition` requests during the outage.
     pub(crate) loses_only_responses: bool,
     pub(crate) disk_full_until: Monotonic,
     lifecycle: BrokerLifecycle,
@@ -239,7 +239,7 @@ impl Broker {
         }
     }
 
-    /// Reads any number of batches of the metadata log, and applies them as one update.
+    /// Reads a random count of batches from the metadata log, and applies them as one update.
     fn read_metadata(&mut self, cx: &mut Context) {
         let unread = cx.metadata_log.len() - self.loaded_batches;
         if unread == 0 {
@@ -264,7 +264,8 @@ impl Broker {
 
     fn apply(&mut self, update: &ImageUpdate, cx: &mut Context) {
         let steps = self.replication.apply(update, cx.now);
-        // A change of a broker may move a high watermark, in an epoch that a step then ends.
+        // A changed broker registration may advance a high watermark in a leader epoch that one of
+        // the steps then ends.
         self.observe(cx);
         let incarnation = update.image().broker(self.id).map(BrokerRegistration::incarnation_id);
         if !steps.is_empty() && incarnation != Some(self.lifecycle.registration().incarnation_id) {
@@ -407,7 +408,7 @@ impl Broker {
         })
     }
 
-    /// A write to a data partition. `checksum` is that of the client's batch.
+    /// Appends to a data partition. `checksum` is the checksum of the client's batch.
     fn append(
         &mut self,
         call: Call,
@@ -535,7 +536,7 @@ impl Broker {
                 let (message, sent) = (request.clone(), Sent::AlterPartition(request));
                 let is_lost =
                     cx.now < self.alter_partition_lost_until && !self.loses_only_responses;
-                // The operator responds to nothing.
+                // The operator never responds, so a request that is sent to it is lost.
                 let to = if is_lost { Node::Operator } else { Node::Controller };
                 self.send(to, Request::AlterPartition(message), sent, cx);
             }
@@ -562,7 +563,7 @@ impl Broker {
         self.poll_shard(change.id, cx);
     }
 
-    /// Shows the checker each replica.
+    /// Passes each replica to the checker.
     fn observe(&mut self, cx: &mut Context) {
         for partition in self.replication.manager().partitions() {
             let storage = self.disk.logs.get_mut(&partition.id()).unwrap();

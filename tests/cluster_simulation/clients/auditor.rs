@@ -16,13 +16,13 @@ use std::collections::BTreeSet;
 
 pub(super) struct Auditor {
     node: Node,
-    /// It stays with a broker until a fetch fails.
+    /// The broker id and the fetch session. The consumer keeps that broker until a fetch fails.
     session: Option<(i32, FetcherSession)>,
     call: Option<u64>,
     offset: i64,
     /// The next offset of each input partition that the output must have.
     expected: [i64; INPUT_PARTITIONS as usize],
-    /// The serial numbers of the transactions that it has read.
+    /// The serial numbers of the transactions that the consumer has read.
     pub(super) seen: BTreeSet<u64>,
 }
 

@@ -1,4 +1,4 @@
-//! The clients, and what they check of what they see.
+//! The clients, and the checks that they run on their responses.
 
 mod auditor;
 mod processor;
@@ -21,7 +21,7 @@ use producer::Producer;
 use std::collections::{BTreeMap, BTreeSet};
 use std::iter;
 
-/// What the processors know of their transactions, each of which has a serial number.
+/// The transaction outcomes that the processors have seen, by transaction serial number.
 #[derive(Default)]
 struct Ledger {
     commit_requested: BTreeSet<u64>,
@@ -30,7 +30,7 @@ struct Ledger {
     offsets: [i64; INPUT_PARTITIONS as usize],
 }
 
-/// Each is a [`Node::Client`], numbered in the order of the fields.
+/// All clients. Each is a [`Node::Client`], indexed in the order of the fields.
 pub(crate) struct Clients {
     producers: Vec<Producer>,
     processors: Vec<Processor>,
@@ -90,14 +90,15 @@ impl Clients {
         }
     }
 
-    /// Has each producer of events, which pause when the faults end, write one more batch.
+    /// Makes each producer of the events topic write one more batch. They pause when the faults
+    /// end.
     pub(crate) fn write_again(&mut self, cx: &mut Context) {
         for producer in &mut self.producers {
             producer.write_again(cx);
         }
     }
 
-    /// The work that is left, if any.
+    /// Describes the work that is left, if any.
     pub(crate) fn unfinished(&self) -> Option<String> {
         let producer = self.producers.iter().find(|it| !it.is_done()).map(|it| format!("{it:?}"));
         let processor = self.processors.iter().find(|it| !it.is_done()).map(|it| format!("{it:?}"));
@@ -105,7 +106,7 @@ impl Clients {
         producer.or(processor).or(auditor)
     }
 
-    /// Once all work is finished.
+    /// Checks, once all work is finished, that each acknowledged transaction is in the output.
     pub(crate) fn check_end(&self, cx: &mut Context) {
         if let Some(auditor) = &self.auditor
             && let Some(lost) = self.ledger.commit_acknowledged.difference(&auditor.seen).next()
@@ -115,7 +116,7 @@ impl Clients {
     }
 }
 
-/// A client's requests. It keeps using a partition's leader until a request fails.
+/// Sends a client's requests. It caches a partition's leader until a request fails.
 #[derive(Debug)]
 struct Connection {
     node: Node,
@@ -133,7 +134,7 @@ impl Connection {
         let current = controller.partitions.get(&id).and_then(|partition| partition.leader);
         let leader = self.leaders.get(&id).copied().or(current);
         self.leaders.extend(leader.map(|leader| (id, leader)));
-        // Without a leader it times out.
+        // Without a leader the request times out.
         cx.call(self.node, leader.map_or(Node::Operator, Node::Broker), request)
     }
 }

@@ -24,7 +24,7 @@ enum Step {
     Init,
     /// Between two transactions.
     Idle,
-    /// With the highest acknowledged offset and the coordinator's epoch at its first attempt.
+    /// Holds the highest acknowledged offset and the coordinator epoch as of the first attempt.
     FetchOffset(i64, i32),
     FetchInput,
     AddPartitions,
@@ -52,10 +52,10 @@ pub(super) struct Processor {
     /// The input partitions that are copied completely.
     finished: Vec<TopicIdPartition>,
 
-    /// Without an id before it joins.
+    /// The member id is empty until the processor joins.
     member: Member,
     assigned: Vec<TopicIdPartition>,
-    /// A partition that is no longer assigned stays until its transaction has ended.
+    /// The partitions in use. A revoked partition stays here until the open transaction has ended.
     owned: Vec<TopicIdPartition>,
     heartbeat: Option<u64>,
     heartbeat_at: Monotonic,
@@ -84,12 +84,12 @@ impl Processor {
         }
     }
 
-    /// Whether it has fetched the final offset of each of its partitions.
+    /// Whether the processor has fetched the final offset of each of its partitions.
     pub(super) fn is_done(&self) -> bool {
         self.step == Step::Idle && self.owned.iter().all(|id| self.finished.contains(id))
     }
 
-    /// Begins again as a new member, without ending its transaction or leaving the group.
+    /// Restarts as a new member, without ending the transaction or leaving the group.
     pub(super) fn restart(&mut self, cx: &mut Context) {
         cx.checker.owned.remove(&mem::take(&mut self.member.id));
         (self.member.epoch, self.heartbeat, self.call, self.step) = (0, None, None, Step::Init);

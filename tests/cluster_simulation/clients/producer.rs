@@ -16,10 +16,10 @@ pub(super) struct Producer {
     acks: i16,
     key: ProducerKey,
     sequence: i32,
-    /// The value and the size of the batch that is not acknowledged yet.
+    /// The value and the record count of the batch that is not acknowledged yet.
     batch: Option<(u64, usize)>,
     call: Option<u64>,
-    /// The batches that it has to write even after the faults.
+    /// How many batches the producer still has to write, even after the faults have ended.
     required: i64,
 }
 
@@ -62,7 +62,8 @@ impl Producer {
                 if cx.checker.deleted_offset(self.id) == 0 {
                     cx.checker.fail(Invariant::NoLoss, format!("out of order: {self:?}"));
                 }
-                // Another replica may have the batch, and under a new id a retry is not recognized.
+                // Another replica may have the batch, and a retry under a new producer id would not
+                // be recognized as a duplicate.
                 self.batch = None;
                 self.reset(cx);
             }

@@ -19,7 +19,7 @@ fn bytes_of(hex: &str) -> Vec<u8> {
     (0..hex.len()).step_by(2).map(|at| u8::from_str_radix(&hex[at..at + 2], 16).unwrap()).collect()
 }
 
-/// The original with these edits.
+/// Returns `original` with `edits` applied.
 fn altered(original: &[u8], edits: &str) -> Vec<u8> {
     let mut bytes = original.to_vec();
     if let Some(more) = edits.strip_prefix('+') {
@@ -35,7 +35,7 @@ fn altered(original: &[u8], edits: &str) -> Vec<u8> {
     bytes
 }
 
-/// What Kafka has written of these bytes; `None` if it refuses them.
+/// Returns Kafka's re-encoding of `bytes`, or `None` if Kafka rejects them.
 fn written(bytes: &[u8], words: &[&str]) -> Option<Vec<u8>> {
     match words {
         ["!"] => None,
@@ -49,8 +49,8 @@ fn written(bytes: &[u8], words: &[&str]) -> Option<Vec<u8>> {
     }
 }
 
-/// Replays a file: `rewrite` decodes a message and encodes what it means; `versions` are those that
-/// must be there.
+/// Replays a file. `rewrite` decodes and re-encodes a message; `versions` returns the versions of
+/// each API that the file must contain.
 fn replay(
     file: &str,
     versions: impl Fn(i16) -> Option<RangeInclusive<i16>>,
@@ -134,7 +134,7 @@ fn invalid_utf_8_is_decoded_as_java_decodes_it() {
     for line in STRINGS.lines() {
         let (bytes, expected) = line.split_once(' ').unwrap();
         let (bytes, expected) = (bytes_of(bytes), String::from_utf8(bytes_of(expected)).unwrap());
-        // The client id, and the group of a Heartbeat of version 0.
+        // The string is both the client id and the group id of a version 0 Heartbeat.
         let length = u8::try_from(bytes.len()).unwrap();
         let string = [&[0, length], &bytes[..]].concat();
         let request = [b"\0\x0c\0\0\0\0\0\x07", &string[..], &string, b"\0\0\0\x01\0\0"].concat();

@@ -17,7 +17,7 @@ use kafka_coordination::{
 use kafka_protocol::messages::{RequestHeader, RequestKind, ResponseKind};
 use std::collections::HashMap;
 
-/// The partitions of each internal topic.
+/// The partition count of each internal topic.
 pub(super) const PARTITIONS: u32 = 3;
 const NOW: Timestamp = Timestamp::from_millis(1_700_000_000_000);
 const REQUEST: RequestId = RequestId(0);
@@ -32,7 +32,7 @@ pub(super) struct Host {
     pub(super) offset_batches: Vec<BatchHeader>,
     /// The markers of data partitions.
     pub(super) markers: Vec<TopicPartition>,
-    /// The calls of the last request.
+    /// How many calls the last request has made.
     pub(super) calls: usize,
     /// The plugin for topology descriptions, which fails while it is `None`.
     pub(super) plugin: Option<InMemoryPlugin<TopologyDescription>>,
@@ -99,7 +99,8 @@ fn call_plugin(
 }
 
 impl Host {
-    /// It leads all partitions. The topics `orders`, `secret`, `in` and `log` have two each.
+    /// Creates a broker that leads all partitions. The topics `orders`, `secret`, `in` and `log`
+    /// have two partitions each.
     pub(super) fn new() -> Self {
         let (mut image, mut delta) = (ClusterImage::new(), ImageDelta::new(1));
         for (id, name, count) in [

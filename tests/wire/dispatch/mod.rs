@@ -1,4 +1,5 @@
-//! Requests become calls of the `broker` layer, and their replies one response.
+//! Dispatch splits a request into calls of the `broker` layer, and merges their replies into one
+//! response.
 
 mod host;
 mod requests;
@@ -107,7 +108,7 @@ fn a_request_with_many_groups_is_split_by_coordinator() {
     assert_eq!((codes(&deleted.into()), host.calls), (vec![OK, OK, OK, elsewhere], 3));
     assert!(offsets(&mut host, "d").is_empty());
 
-    // A list would be incomplete while a partition loads.
+    // `ListGroups` fails while a partition loads, because the list would be incomplete.
     host.groups.insert(2, (GroupShard::new(GroupConfig::default(), 0), log(GroupShard::TOPIC, 2)));
     let listed = host.serve(5, ListGroupsRequest::default());
     assert_eq!(codes(&listed), [ErrorCode::CoordinatorLoadInProgress]);

@@ -18,7 +18,7 @@ pub(super) fn commit(group: &str, topic: &str, offset: i64) -> OffsetCommitReque
     OffsetCommitRequest::default().with_group_id(text(group)).with_topics(vec![topic])
 }
 
-/// Of the transactional id `t`.
+/// A `TxnOffsetCommit` request of the transactional id `t`.
 pub(super) fn txn_commit(
     group: &str,
     producer: ProducerKey,
@@ -35,7 +35,7 @@ pub(super) fn txn_commit(
         .with_topics(vec![topic.with_partitions(partitions)])
 }
 
-/// For all offsets of these groups, from version 8.
+/// An `OffsetFetch` request (version 8 or later) for all offsets of these groups.
 pub(super) fn fetch(groups: &[&str]) -> OffsetFetchRequest {
     let group = offset_fetch_request::OffsetFetchRequestGroup::default().with_topics(None);
     let groups = groups.iter().map(|id| group.clone().with_group_id(text(id)));
@@ -58,7 +58,8 @@ pub(super) fn add_offsets(group: &str, producer: ProducerKey) -> AddOffsetsToTxn
     request.with_producer_id(producer.id.into()).with_producer_epoch(producer.epoch)
 }
 
-/// In the forms of both clients and brokers. A broker only verifies.
+/// An `AddPartitionsToTxn` request with both the client fields (up to version 3) and the broker
+/// fields, which set `verify_only`.
 pub(super) fn add_partitions(producer: ProducerKey, topics: &[&str]) -> AddPartitionsToTxnRequest {
     use add_partitions_to_txn_request::{AddPartitionsToTxnTopic, AddPartitionsToTxnTransaction};
     let topic = AddPartitionsToTxnTopic::default().with_partitions(vec![0]);
@@ -136,7 +137,7 @@ pub(super) fn of_transactions() -> Vec<(i16, RequestKind)> {
     ]
 }
 
-/// The error of a response, or those of its groups, ids or partitions.
+/// Returns the top-level error code of a response, or the codes of its groups, ids or partitions.
 pub(super) fn codes(response: &ResponseKind) -> Vec<ErrorCode> {
     macro_rules! each {
         ($list:expr) => {

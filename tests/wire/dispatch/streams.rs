@@ -1,4 +1,4 @@
-//! The requests of streams groups, as Kafka's classes have written them.
+//! Dispatch of streams group requests that Kafka's message classes have encoded.
 
 use kafka_coordination::ErrorCode;
 use kafka_coordination::group::streams::StreamsHeartbeatResponse;
@@ -19,7 +19,7 @@ fn serve(host: &mut Host, version: i16, request: StreamsRequest) -> StreamsRespo
     host.complete(version, exchange)
 }
 
-/// Kafka's join (0) or its later heartbeat (1), after a change.
+/// Serves Kafka's joining heartbeat (`index` 0) or its later one (1), with `change` applied.
 fn heartbeat(
     host: &mut Host,
     index: usize,

@@ -33,7 +33,7 @@ pub(super) struct Host {
     requests: u64,
 }
 
-/// The group "billing", with a static member that leads and a dynamic one.
+/// The group "billing", with a static member as its leader and one dynamic member.
 fn billing() -> GroupRecord<'static> {
     let members =
         [("m-1", Some("i-1"), &b"one"[..], &b"all"[..]), ("m-2", None, b"other", b"none")];

@@ -3,7 +3,7 @@
 //! `kafka.txt` has three lines for each API at each version: a request, the response of the
 //! coordinator whose state [`Host::new`] sets up, and the response of a broker that does not
 //! coordinate the group. Each line has its kind, the API key, the version, and the bytes from the
-//! header on. `Groups.java` writes it, as `../altered/README.md` describes for its neighbour.
+//! header on. `Groups.java` writes the file; run it as `../altered/README.md` describes.
 
 mod host;
 mod offsets;

@@ -1,5 +1,4 @@
-//! Requests about offsets: topics that do not exist, that the client may not see, or that are named
-//! by their ids.
+//! Offset requests with topics that do not exist, are unauthorized, or are identified by topic id.
 
 use bytes::BytesMut;
 use kafka_coordination::ErrorCode;
@@ -160,12 +159,12 @@ fn transactional_commits_and_deletions_need_a_group_id() {
     let request = delete_request().with_group_id(nameless.clone());
     let response = PendingDelete::new(request, image, |_| true).unwrap_err();
     assert_eq!(response.error_code, ErrorCode::InvalidGroupId.code());
-    // Old clients have committed without a name.
+    // Old clients may commit with an empty group id.
     let request = commit_request(2).with_group_id(nameless);
     assert!(PendingCommit::new(request, 2, image, |_| true).is_ok());
 }
 
-/// A request as it is decoded if each `~` in it is a byte that is not UTF-8.
+/// Encodes and decodes a request, with each `~` replaced by a byte that is invalid UTF-8.
 fn garbled(key: i16, version: i16, request: &RequestKind) -> RequestKind {
     let header =
         RequestHeader::default().with_request_api_key(key).with_request_api_version(version);
@@ -177,10 +176,10 @@ fn garbled(key: i16, version: i16, request: &RequestKind) -> RequestKind {
 
 #[test]
 fn no_commit_makes_a_group_that_cannot_be_listed() {
-    // Each of its bytes is read as three.
+    // Each byte of the group id decodes to the three bytes of U+FFFD.
     let group_id = GroupId(StrBytes::from_string("~".repeat(20_000)));
-    // Only users-1 is left, whose metadata are too long: nothing is written that could refuse the
-    // id.
+    // Only users-1 is left, whose metadata is too long, so no record is written whose encoding
+    // would reject the group id.
     let mut commit = commit_request(9).with_group_id(group_id.clone());
     commit.topics.drain(..2);
     let mut staged = txn_request(5).with_group_id(group_id);
@@ -265,8 +264,8 @@ fn all_topics_are_null_or_named_by_ids_that_they_have() {
         assert_eq!(response.topics.len(), 1, "v{version}");
     }
     host.image.apply(ImageDelta::new(2).delete_topic(ORDERS)).unwrap();
-    // All offsets of the group "simple" are requested. By name they include that of a deleted
-    // topic.
+    // All offsets of the group "simple" are requested. Versions that use topic names include the
+    // offset of a deleted topic.
     for (version, count) in [(8, 1), (9, 1), (10, 0)] {
         let response = fetched(&mut host, fetch_request(version), version);
         assert_eq!(response.groups[1].topics.len(), count, "v{version}");
@@ -279,7 +278,7 @@ fn a_request_for_all_topics_returns_the_authorized_ones() {
     for version in 8..=10 {
         for (visible, count) in [("orders", 1), ("users", 0)] {
             let may_describe = |topic: &str| topic == visible;
-            // All offsets of the group "simple" are requested, and it has one of "orders".
+            // All offsets of the group "simple" are requested, and it has an offset for "orders".
             let request = fetch_request(version);
             let all = PendingFetch::each(request, version, &host.image, may_describe).remove(1);
             let response =

@@ -1,4 +1,4 @@
-//! What old versions of the requests of members lack, and what groups keep of them.
+//! Version differences in group membership requests, and which request data a group retains.
 
 use bytes::Bytes;
 use kafka_coordination::ErrorCode;
@@ -103,7 +103,7 @@ fn one_member_leaves_up_to_version_2() {
         let members = with_leave_group(&request, version, |leave| leave.members.len());
         assert_eq!(members, usize::from(version < 3), "v{version}");
     }
-    // Its error is that of the response.
+    // The member's error becomes the top-level error of the response.
     let request = request.with_group_id(GroupId(StrBytes::from_static_str("billing")));
     let ResponseKind::LeaveGroup(response) = Host::new().serve(request.into(), 2) else { panic!() };
     assert_eq!(response.error_code, ErrorCode::UnknownMemberId.code());

@@ -1,4 +1,4 @@
-//! What two nodes have in common.
+//! `ApiVersions` negotiation between two nodes.
 
 use super::{bytes, kafka, listener, preamble};
 use bytes::Bytes;

@@ -1,5 +1,5 @@
-//! Written by the message classes of kafka-clients 4.4.0, headers included: of each message its
-//! bytes by version.
+//! The bytes of each message by version, headers included, as the message classes of kafka-clients
+//! 4.4.0 encode them.
 //!
 //! Correlation id 7, client id `raft-client-1`, cluster `cluster`. Replica 1 has the directory id
 //! A, replica 2 has B.

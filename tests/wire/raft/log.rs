@@ -1,4 +1,4 @@
-//! What a replica appends: byte for byte what Kafka writes.
+//! The batches that a replica appends equal Kafka's, byte for byte.
 
 use super::{bytes, kafka};
 use bytes::Bytes;

@@ -5,7 +5,7 @@ use bytes::Bytes;
 use kafka_coordination::wire::kraft::{Received, decode_answer, log_batches};
 use kafka_coordination::wire::{MAX_AMPLIFICATION, WireError};
 
-/// What decoding may allocate beside [`MAX_AMPLIFICATION`] bytes for each byte.
+/// The bytes that decoding may allocate in addition to [`MAX_AMPLIFICATION`] per input byte.
 const SLACK: usize = 16 * 1024;
 
 fn bounded(length: usize, decode: impl FnOnce()) {
@@ -14,7 +14,7 @@ fn bounded(length: usize, decode: impl FnOnce()) {
     assert!(memory.bytes_max <= bound, "{memory:?} for {length} bytes");
 }
 
-/// Kafka's requests and responses of all versions, each with its key.
+/// Returns Kafka's requests of all versions. The first element, the API key, is always 0.
 fn messages() -> impl Iterator<Item = (i16, i16, Bytes)> {
     let requests = [
         kafka::VOTE,
@@ -62,8 +62,8 @@ fn messages_that_are_cut_are_refused_and_what_follows_is_left_unread() {
         let sent = preamble(api_key, version);
         for end in 0..response.len() {
             let cut = decode_answer(sent, response.slice(..end), &listener());
-            // Kafka reads a response to ApiVersions as one of version 0 if it does not read it at
-            // its own.
+            // If an ApiVersions response does not decode at the request's version, Kafka decodes it
+            // as version 0.
             let is_read_at_0 =
                 api_key == 18 && (1..=2).contains(&version) && end >= response.len() - 4;
             assert_eq!(
@@ -121,7 +121,7 @@ fn a_false_count_is_refused_before_any_allocation() {
 
 #[test]
 fn many_small_batches_take_no_more_than_the_bound() {
-    // A data batch of no records, which Kafka leaves of one whose records are all gone.
+    // A data batch without records, as compaction leaves when it removes all of a batch's records.
     let empty = {
         let mut batch = bytes(kafka::VALUES)[..61].to_vec();
         batch[8..12].copy_from_slice(&49i32.to_be_bytes());

@@ -38,7 +38,8 @@ fn endpoints() -> Endpoints {
     Endpoints::new([Endpoint::new("CONTROLLER", "a", 9_093), Endpoint::new("OTHER", "b", u16::MAX)])
 }
 
-/// The start of a request with this key and version, which Kafka's have at their start.
+/// Returns the fixed prefix of a request header with this API key and version, as in Kafka's
+/// requests.
 fn preamble(api_key: i16, version: i16) -> Preamble {
     let start = [&api_key.to_be_bytes()[..], &version.to_be_bytes(), &CORRELATION_ID.to_be_bytes()]
         .concat();
@@ -60,7 +61,7 @@ fn response_with<T>(
     }
 }
 
-/// The request that Kafka's bytes at this version are.
+/// Decodes Kafka's request of this API and version.
 pub(crate) fn filled(key: ApiKey, version: i16) -> RequestKind {
     let requests = match key {
         ApiKey::Vote => kafka::VOTE,

@@ -42,7 +42,7 @@ fn votes_are_granted_rejected_or_fail_at_the_top_level() {
     each(VOTE, kafka::VOTE_GRANTED, &none, |_| {
         Reply::Vote(response_with(ErrorCode::None, None, true, true))
     });
-    // Where a version has no place for endpoints they are left out.
+    // Versions without an endpoints field omit the endpoints.
     each(VOTE, kafka::VOTE_FENCED, &none, |_| {
         Reply::Vote(response_with(ErrorCode::FencedLeaderEpoch, Some(3), false, true))
     });

@@ -91,7 +91,7 @@ fn fetches() {
     });
 }
 
-/// What Kafka's response carries, whose last batch is cut.
+/// The complete batches in Kafka's response, which ends with a partial batch.
 fn batches() -> Vec<LogBatch> {
     let batch = |base_offset, last_offset, hex, control| LogBatch {
         base_offset,

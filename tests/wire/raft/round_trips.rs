@@ -22,7 +22,8 @@ use proptest::prelude::*;
 const SENDER: RequestSender<'_> =
     RequestSender { cluster_id: "cluster", client_id: "raft-client-1" };
 
-/// A peer that has no later version than this of any API, but of `Fetch` this many from 13 on.
+/// A peer that supports each API from its first version (13 for `Fetch`) to `version` versions
+/// later.
 fn peer(version: i16) -> PeerVersions {
     let apis = served_versions().map(|(key, versions)| {
         let first = if key == 1 { 13 } else { *versions.start() };
@@ -97,7 +98,7 @@ fn request() -> impl Strategy<Value = Request> {
     ]
 }
 
-/// The request without what this version does not carry.
+/// Returns the request without the fields that this version lacks.
 fn carried(request: Request, version: i16) -> Request {
     let unkeyed = |key: ReplicaKey| ReplicaKey::without_directory(key.id);
     match request {

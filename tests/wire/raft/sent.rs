@@ -17,7 +17,7 @@ use kafka_coordination::wire::kraft::{
 const SENDER: RequestSender<'_> =
     RequestSender { cluster_id: "cluster", client_id: "raft-client-1" };
 
-/// A peer that has this API up to this version, and later ones of others.
+/// A peer that supports this API up to `version`, and all other APIs up to version 99.
 fn peer(api_key: i16, version: i16) -> PeerVersions {
     let apis = served_versions().map(|(key, versions)| {
         (key, if key == api_key { 0..=version } else { *versions.start()..=99 })

@@ -1,9 +1,9 @@
 //! The messages of streams groups, from and to bytes that Apache Kafka 4.4.0 has written.
 //!
 //! Each line of `kafka.txt` has a kind, the API key, the version and bytes. A `request` is followed
-//! by `altered`: for each byte of its body and each of [`ALTERATIONS`], the CRC-32C of the body that
-//! Kafka reads and writes again without unknown tagged fields, or 0 if Kafka refuses it.
-//! `Streams.java` writes the file, as `../altered/README.md` describes for its neighbour.
+//! by `altered`: for each byte of its body and each of [`ALTERATIONS`], the CRC-32C of the body as
+//! Kafka re-encodes it without unknown tagged fields, or 0 if Kafka rejects it. `Streams.java`
+//! writes the file; run it as `../altered/README.md` describes.
 
 use bytes::{Bytes, BytesMut};
 use kafka_coordination::group::streams::{

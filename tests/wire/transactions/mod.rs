@@ -1,8 +1,8 @@
 //! The messages of transactions, from and to bytes that Apache Kafka 4.4.0 has written.
 //!
-//! `kafka.txt` has a request and a response of each API at each version: the side, API key,
-//! version, and the bytes from the header on. `Transactions.java` writes it, as
-//! `../altered/README.md` describes for its neighbour.
+//! `kafka.txt` has a request and a response of each API at each version: the kind, API key,
+//! version, and the bytes from the header on. `Transactions.java` writes the file; run it as
+//! `../altered/README.md` describes.
 
 use bytes::BytesMut;
 use kafka_coordination::producer::ProducerIdBlock;
@@ -36,7 +36,7 @@ const KAFKA: &str = include_str!("kafka.txt");
 const ID: &str = "payments-0";
 const PRODUCER: ProducerKey = ProducerKey::new(4_000, 5);
 const OTHER: ProducerKey = ProducerKey::new(4_001, 5);
-/// The producer after the next end of a transaction.
+/// The producer id and epoch after the next `EndTxn`.
 const NEXT: ProducerKey = ProducerKey::new(4_000, 6);
 
 fn kafka_request(key: i16, version: i16) -> RequestKind {
@@ -83,7 +83,7 @@ fn marks(
     marks
 }
 
-/// The markers of `kafka.txt`, of two coordinators.
+/// The markers of `kafka.txt`, which come from two coordinators.
 fn batch() -> MarkerBatch<&'static str> {
     let (commit, abort) = (TransactionState::PrepareCommit, TransactionState::PrepareAbort);
     let mut batch = MarkerBatch::new();
@@ -155,7 +155,7 @@ fn a_client_has_both_parts_of_a_producer_or_none() {
     assert_eq!(init_producer_id(&request(-1, -1)), Ok(None));
 }
 
-/// The partitions of a transaction, as a broker finds them that knows one topic.
+/// Returns the topic names of a transaction, on a broker where every partition exists.
 fn checked(added: &AddedPartitions<'_>) -> Vec<TopicName> {
     added.check(|topic, _| Ok(TopicName::from(topic))).unwrap()
 }
@@ -251,7 +251,7 @@ fn responses_are_what_kafka_has_written() {
                     assert!(!reply.is_complete());
                     reply.answer(0, Ok(()));
                 }
-                // The first result counts.
+                // Only the first result is used.
                 reply.answer(0, Err(ErrorCode::NotCoordinator));
                 assert!(reply.is_complete());
                 reply.finish().into()
@@ -317,7 +317,7 @@ fn old_clients_receive_invalid_producer_epoch() {
             assert_eq!(partition.partition_error_code, code(2), "v{version}");
         }
     }
-    // Other errors stay, and with them there is no producer.
+    // Other errors are not mapped, and come with producer id and epoch -1.
     let response = init_producer_id_response(Err(ErrorCode::NotCoordinator), 0);
     assert_eq!(response.error_code, ErrorCode::NotCoordinator.code());
     assert_eq!((*response.producer_id, response.producer_epoch), (-1, -1));
@@ -377,7 +377,7 @@ fn a_partitions_leader_finds_the_markers_of_a_request() {
     }
 }
 
-/// What a batch makes of a response: by coordinator, the partitions and what happened there.
+/// Returns each coordinator's partitions and their outcomes, as `batch` reads them from `response`.
 fn outcomes(
     batch: &MarkerBatch<&'static str>,
     response: Option<&WriteTxnMarkersResponse>,
@@ -406,7 +406,7 @@ fn each_marker_gets_the_results_of_its_own_partitions() {
     ];
     assert_eq!(outcomes(&batch(), None), lost);
 
-    // Two transactions of one producer in one request, whose results come together.
+    // One request has two transactions of one producer, whose results are merged in the response.
     let commit = TransactionState::PrepareCommit;
     let mut batch = MarkerBatch::new();
     assert!(batch.is_empty());
@@ -422,7 +422,7 @@ fn each_marker_gets_the_results_of_its_own_partitions() {
         [("one", vec![(0, responded(ErrorCode::None))]), ("other", vec![(1, responded(moved))])];
     assert_eq!(outcomes(&batch, Some(&response)), expected);
 
-    // Of two results for one producer and partition, it is unknown which is this marker's.
+    // With two results for one producer and partition, it is unknown which belongs to this marker.
     for results in [[Ok(()), Err(moved)], [Err(moved), Ok(())]] {
         let response = markers_response(results.map(|result| (4_000, "orders", 0, result)));
         assert_eq!(outcomes(&batch, Some(&response))[0], ("one", vec![(0, responded(missing))]));
