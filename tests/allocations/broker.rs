@@ -17,7 +17,7 @@ fn a_steady_produce_allocates_nothing() {
 }
 
 #[test]
-fn a_steady_commit_allocates_no_more_through_the_layer() {
+fn the_broker_layer_adds_no_allocation_to_a_steady_commit() {
     // The layer encodes each batch. The baseline host of the state machine encodes none.
     let (machines, layer) = (steady(commit_on_machines(|_| {})), steady(commit_on_layer()));
     assert_eq!(layer.1, machines.1);

@@ -35,7 +35,7 @@ fn cluster() -> ClusterImage {
 }
 
 #[test]
-fn a_group_that_refreshes_allocates_nothing() {
+fn a_metadata_refresh_allocates_nothing() {
     let image = cluster();
     let names: Vec<String> = (0..TOPICS).map(name).collect();
     let mut subscriptions = Subscriptions::new(1);
@@ -99,7 +99,7 @@ fn a_subscription_takes_no_more_than_40_bytes() {
 }
 
 #[test]
-fn an_update_reads_in_proportion_to_the_change() {
+fn a_metadata_update_refreshes_only_subscribed_groups_and_allocates_nothing() {
     let image = cluster();
     assert_eq!(image.topic_count(), 100);
     for groups in [10, 10_000] {

@@ -55,7 +55,7 @@ fn round(leader: &mut Leader, voters: &VoterSet, end: i64) {
 fn a_commit_allocates_nothing() {
     for count in [1, 3, 5, 9, 21] {
         let (mut leader, voters) = leader(count);
-        let made = allocations(|| {
+        let allocation_count = allocations(|| {
             for end in 2..200 {
                 round(&mut leader, &voters, end);
                 assert_eq!(leader.high_watermark(), Some(end));
@@ -63,14 +63,14 @@ fn a_commit_allocates_nothing() {
                 assert!(remaining >= 3_000 && leader.begin_quorum_remaining_ms(NOW) == 0);
             }
         });
-        assert_eq!(made, 0, "{count} voters");
+        assert_eq!(allocation_count, 0, "{count} voters");
     }
 }
 
 /// More observers than a leader tracks fetch in turn. No observer evicts another, which would then
 /// have to be re-inserted.
 #[test]
-fn observers_that_fetch_again_and_again_allocate_nothing() {
+fn repeated_fetches_of_observers_allocate_nothing() {
     let (mut leader, _) = leader(3);
     let mut now = NOW;
     let mut round = || {

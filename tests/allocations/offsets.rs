@@ -34,7 +34,7 @@ fn commit(offsets: &mut Offsets, version: i16, metadata: &str, result: Result<i6
     }
 }
 
-fn warm() -> Offsets {
+fn warmed_up() -> Offsets {
     let mut offsets = Offsets::new(OffsetsConfig::default());
     offsets.loaded();
     for _ in 0..10 {
@@ -47,14 +47,14 @@ fn warm() -> Offsets {
 
 #[test]
 fn a_commit_allocates_only_its_records() {
-    let mut offsets = warm();
+    let mut offsets = warmed_up();
     let count = allocations(|| (0..100).for_each(|_| commit(&mut offsets, 9, "", Ok(0))));
     assert_eq!(count, 100);
 }
 
 #[test]
 fn calls_that_write_nothing_allocate_nothing() {
-    let mut offsets = warm();
+    let mut offsets = warmed_up();
     let count = allocations(|| {
         for _ in 0..100 {
             // This commit is rejected.
@@ -67,8 +67,8 @@ fn calls_that_write_nothing_allocate_nothing() {
 }
 
 #[test]
-fn refused_writes_leave_no_memory_behind() {
-    let mut offsets = warm();
+fn failed_writes_leak_no_memory() {
+    let mut offsets = warmed_up();
     let memory = allocation_counter::measure(|| {
         for _ in 0..1_000 {
             commit(&mut offsets, 9, "here", Err(ErrorCode::NotEnoughReplicas));

@@ -11,7 +11,7 @@ const NOW: Timestamp = Timestamp::from_millis(1_000);
 const SIZES: [i64; 3] = [1, 1_000, 100_000];
 
 /// Returns a state in which each producer has written one batch, at sequence 0.
-fn known(producers: i64) -> ProducerStates {
+fn with_producers(producers: i64) -> ProducerStates {
     let config = ProducerConfig::default().with_verification(Verify::Off);
     let mut states = ProducerStates::new(config);
     for producer in 0..producers {
@@ -63,7 +63,7 @@ fn write(states: &mut ProducerStates, batches: &[ProducerBatch]) {
 #[test]
 fn batches_in_sequence_and_duplicates_allocate_nothing() {
     for producers in SIZES {
-        let mut states = known(producers);
+        let mut states = with_producers(producers);
         let count = allocations(|| {
             for sequence in 1..20 {
                 for producer in (0..producers).step_by(997) {
@@ -85,8 +85,8 @@ fn batch_at_end(batch: &ProducerBatch, states: &ProducerStates) -> ProducerBatch
 }
 
 #[test]
-fn transactions_allocate_nothing_once_the_lists_are_sized() {
-    let mut states = known(10);
+fn transactions_allocate_nothing_after_warm_up() {
+    let mut states = with_producers(10);
     let mut rounds = |rounds: core::ops::Range<i32>| {
         for round in rounds {
             for producer in 0..10 {
@@ -105,8 +105,8 @@ fn transactions_allocate_nothing_once_the_lists_are_sized() {
 }
 
 #[test]
-fn appends_of_many_batches_allocate_nothing_once_the_lists_are_sized() {
-    let mut states = known(10);
+fn appends_of_many_batches_allocate_nothing_after_warm_up() {
+    let mut states = with_producers(10);
     let mut rounds = |rounds: core::ops::Range<i32>| {
         for round in rounds {
             let first = states.map_end_offset();
@@ -129,7 +129,7 @@ fn appends_of_many_batches_allocate_nothing_once_the_lists_are_sized() {
 #[test]
 fn an_expiry_that_removes_no_producer_allocates_nothing() {
     for producers in SIZES {
-        let mut states = known(producers);
+        let mut states = with_producers(producers);
         let count = allocations(|| assert_eq!(states.expire(NOW), 0));
         assert_eq!(count, 0, "{producers} producers");
     }
@@ -140,7 +140,7 @@ fn a_producer_takes_no_more_than_200_bytes() {
     // At the last count the hash table has just doubled, which is its worst case.
     for producers in [10_000, 100_000, 114_689] {
         let memory = allocation_counter::measure(|| {
-            let states = known(producers);
+            let states = with_producers(producers);
             core::mem::forget(states);
         });
         let bytes = memory.bytes_current / producers;

@@ -11,7 +11,7 @@ use kafka_coordination::kraft::message::{FetchRecordsRequest, KnownHighWatermark
 const BYTES_PER_RESPONSE: u64 = 2_000;
 
 /// Sends a fetch of replica `id` from the log end offset, which the leader delays.
-fn wait(host: &mut Host, id: i32, max_wait_ms: i32) {
+fn send_delayed_fetch(host: &mut Host, id: i32, max_wait_ms: i32) {
     let log_end = host.replica.log().end();
     let request = FetchRecordsRequest {
         replica: key(id),
@@ -32,7 +32,7 @@ fn a_delayed_fetch_that_expires_costs_the_same_however_many_wait() {
     for waiting in [100, 10_000] {
         let mut host = Host::only_leader();
         for id in 0..waiting {
-            wait(&mut host, 10 + id, 1_000 + id);
+            send_delayed_fetch(&mut host, 10 + id, 1_000 + id);
         }
         host.effects = Vec::with_capacity(100);
         host.after(999);
@@ -46,7 +46,7 @@ fn a_delayed_fetch_that_expires_costs_the_same_however_many_wait() {
 #[test]
 fn adding_an_unreachable_voter_leaks_no_memory() {
     let mut host = Host::only_leader();
-    let mut request_votes = |ids: core::ops::Range<i32>| {
+    let mut add_voters = |ids: core::ops::Range<i32>| {
         for id in ids {
             host.request_add_voter(id);
             let (correlation, ..) = host.only_sent();
@@ -59,7 +59,7 @@ fn adding_an_unreachable_voter_leaks_no_memory() {
             );
         }
     };
-    request_votes(10..100);
-    let memory = measure(|| request_votes(100..1_100));
+    add_voters(10..100);
+    let memory = measure(|| add_voters(100..1_100));
     assert!(memory.bytes_current < 1_000, "{memory:?}");
 }

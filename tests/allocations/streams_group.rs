@@ -55,13 +55,13 @@ fn a_heartbeat_that_changes_nothing_does_no_work_that_grows_with_its_group() {
 /// live coordinator and for one that is reloaded from the log.
 fn assert_estimate(what: &str, host: Host) {
     /// The allocator's overhead per allocation, in bytes.
-    const HEADER: u64 = 16;
+    const ALLOCATOR_OVERHEAD: u64 = 16;
     let mut reloaded = host.clone();
     reloaded.reload();
     for groups in [host.groups, reloaded.groups] {
         let estimate = groups.stats().bytes;
         let freed = allocation_counter::measure(|| drop(groups));
-        let heap = freed.bytes_current.unsigned_abs() + HEADER * freed.count_current.unsigned_abs();
+        let heap = freed.bytes_current.unsigned_abs() + ALLOCATOR_OVERHEAD * freed.count_current.unsigned_abs();
         assert!((heap..5 * heap).contains(&estimate), "{what}: {estimate} bytes for {heap}");
     }
 }

@@ -19,9 +19,9 @@ impl Random for Least {
 }
 
 /// Every group exists, with these stored topology epochs and no members.
-struct All(Belief);
+struct UniformGroups(Belief);
 
-impl Groups for All {
+impl Groups for UniformGroups {
     fn latest(&self, _: &str) -> Option<StreamsGroup> {
         let current = TopologyEpoch::new(EPOCH);
         Some(StreamsGroup { current, belief: self.0, life: Life::Empty })
@@ -68,8 +68,8 @@ fn ids(groups: usize) -> Vec<String> {
 }
 
 #[test]
-fn heartbeats_allocate_nothing_but_the_first_window_of_a_group() {
-    let (mut manager, ids, all) = (manager(), ids(1_000), All(Belief::NEW));
+fn heartbeats_allocate_only_the_first_backoff_window_of_a_group() {
+    let (mut manager, ids, all) = (manager(), ids(1_000), UniformGroups(Belief::NEW));
     let mut send_heartbeat = |stored_epochs, ms| {
         allocations(|| {
             for id in &ids {
@@ -98,7 +98,7 @@ fn groups_with_a_stored_description_take_no_memory() {
 }
 
 #[test]
-fn a_window_takes_no_more_than_100_bytes() {
+fn a_backoff_window_takes_no_more_than_100_bytes() {
     // At the last count the hash table has just doubled, which is its worst case.
     for groups in [10_000, 100_000, 114_689] {
         let ids = ids(groups);
@@ -106,7 +106,7 @@ fn a_window_takes_no_more_than_100_bytes() {
             let mut manager = manager();
             for id in &ids {
                 let requested = heartbeat(id, Belief::NEW);
-                manager.heartbeat(&requested, &All(Belief::NEW), &mut Least, at(0));
+                manager.heartbeat(&requested, &UniformGroups(Belief::NEW), &mut Least, at(0));
             }
             core::mem::forget(manager);
         });
@@ -130,12 +130,12 @@ fn a_cleanup_visits_only_eligible_groups() {
     }
     manager.observe("left", Some(&group(Life::Empty, stored)));
     assert_eq!(manager.uncleaned_count(), 1);
-    assert_eq!(manager.start_cleanup(&All(stored), at(0)), Cleanup::Idle, "it has offsets");
+    assert_eq!(manager.start_cleanup(&UniformGroups(stored), at(0)), Cleanup::Idle, "it has offsets");
 }
 
 #[test]
 fn a_completed_deletion_leaks_no_memory() {
-    let (mut manager, all) = (manager(), All(Belief::from_record(-2, -1).unwrap()));
+    let (mut manager, all) = (manager(), UniformGroups(Belief::from_record(-2, -1).unwrap()));
     let mut delete = |round: usize| {
         manager.delete_groups((0..100).map(|id| format!("{round}-{id}")), &all, at(0));
         while let Some(effect) = manager.poll_effect() {

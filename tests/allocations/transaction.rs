@@ -151,7 +151,7 @@ fn a_timeout_that_gets_shorter_takes_no_memory() {
 
 /// The bytes per transactional id: after `InitProducerId`, and after one transaction whose timeout
 /// has not elapsed.
-fn bytes_an_id(count: i64) -> [u64; 2] {
+fn bytes_per_id(count: i64) -> [u64; 2] {
     let mut coordinator = TransactionCoordinator::new(TransactionConfig::default(), 1);
     let topic = TopicName::from("orders");
     let ids: Vec<String> = (0..count).map(|id| format!("payments-{id:07}")).collect();
@@ -170,9 +170,9 @@ fn bytes_an_id(count: i64) -> [u64; 2] {
 }
 
 #[test]
-fn an_id_takes_little_memory() {
-    for (count, most) in [(1_000, [150, 185]), (100_000, [180, 210])] {
-        let bytes = bytes_an_id(count);
-        assert!(bytes.iter().zip(&most).all(|(bytes, most)| bytes <= most), "{bytes:?} of {count}");
+fn a_transactional_id_takes_little_memory() {
+    for (count, limit) in [(1_000, [150, 185]), (100_000, [180, 210])] {
+        let bytes = bytes_per_id(count);
+        assert!(bytes.iter().zip(&limit).all(|(bytes, limit)| bytes <= limit), "{bytes:?} of {count}");
     }
 }

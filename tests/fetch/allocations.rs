@@ -14,7 +14,7 @@ use kafka_coordination::{ErrorCode, Monotonic, Random, TopicId, TopicName};
 const MODES: [ChangeTracking; 2] = [ChangeTracking::Off, ChangeTracking::On];
 
 /// The number of measured rounds, and of warm-up rounds before them.
-const COUNTED: i32 = 20;
+const MEASURED_ROUNDS: i32 = 20;
 
 /// Session ids in ascending order.
 #[derive(Default)]
@@ -91,12 +91,12 @@ impl Host {
         self.cache.finish(context, &mut self.reads, &mut self.random, self.now)
     }
 
-    fn quiet(&mut self, request: &FetchRequest<'_>) -> FetchAnswer {
+    fn serve_idle(&mut self, request: &FetchRequest<'_>) -> FetchAnswer {
         self.serve(request, |it| PartitionRead::new(it.slot, 100, 0))
     }
 
     /// Begins a request and drops its context without a response.
-    fn quiet_unread(&mut self, request: &FetchRequest<'_>) {
+    fn begin_and_drop(&mut self, request: &FetchRequest<'_>) {
         let name = &self.name;
         drop(self.cache.begin(request, &|_| Some(name.clone()), self.now));
     }
@@ -105,7 +105,7 @@ impl Host {
     fn open(&mut self, partitions: usize) -> i32 {
         let ten = ten_partitions();
         let topics: Vec<_> = (0..partitions / 10).map(|number| topic(number, &ten)).collect();
-        let response = self.quiet(&request(0, 0, &topics));
+        let response = self.serve_idle(&request(0, 0, &topics));
         assert_ne!(response.session_id, 0);
         response.session_id
     }
@@ -120,14 +120,14 @@ fn growth(work: impl FnOnce()) -> i64 {
     allocation_counter::measure(work).bytes_current
 }
 
-/// Returns the allocation count of `COUNTED` rounds after `warm_up` rounds.
+/// Returns the allocation count of `MEASURED_ROUNDS` rounds after `warm_up` rounds.
 fn allocations_after(warm_up: i32, mut round: impl FnMut(i32)) -> u64 {
     (1..=warm_up).for_each(&mut round);
-    allocations(|| (warm_up + 1..=warm_up + COUNTED).for_each(&mut round))
+    allocations(|| (warm_up + 1..=warm_up + MEASURED_ROUNDS).for_each(&mut round))
 }
 
 #[test]
-fn the_counter_counts() {
+fn the_allocation_counter_detects_allocations() {
     assert_eq!(allocations(|| drop(vec![1_u8; 100])), 1);
     let mut kept: Vec<u8> = Vec::new();
     assert_eq!(growth(|| kept.reserve_exact(100)), 100);
@@ -141,7 +141,7 @@ fn an_idle_fetch_allocates_nothing() {
             let mut host = Host::tracking(tracking);
             let id = host.open(partitions);
             let count = allocations_after(5, |epoch| {
-                let response = host.quiet(&request(id, epoch, &[]));
+                let response = host.serve_idle(&request(id, epoch, &[]));
                 assert_eq!(response.error, ErrorCode::None);
                 assert!(!host.reads.iter().any(PartitionRead::is_included) || epoch == 1);
             });
@@ -151,7 +151,7 @@ fn an_idle_fetch_allocates_nothing() {
 }
 
 #[test]
-fn a_fetch_of_which_a_hundredth_changed_allocates_nothing() {
+fn a_fetch_with_one_percent_of_its_partitions_changed_allocates_nothing() {
     for tracking in MODES {
         let mut host = Host::tracking(tracking);
         let id = host.open(10_000);
@@ -181,7 +181,7 @@ fn a_fetch_of_which_a_hundredth_changed_allocates_nothing() {
 }
 
 #[test]
-fn a_fetch_of_which_everything_changed_allocates_nothing() {
+fn a_fetch_with_all_partitions_changed_allocates_nothing() {
     for tracking in MODES {
         let mut host = Host::tracking(tracking);
         let id = host.open(1000);
@@ -203,7 +203,7 @@ fn a_session_that_replaces_a_closed_one_allocates_nothing() {
     let mut host = Host::tracking(ChangeTracking::Off);
     let mut id = 0;
     let count = allocations_after(20, |_| {
-        let response = host.quiet(&request(id, 0, &topics));
+        let response = host.serve_idle(&request(id, 0, &topics));
         assert!(![0, id].contains(&response.session_id));
         id = response.session_id;
     });
@@ -217,7 +217,7 @@ fn a_small_session_does_not_keep_the_memory_of_the_big_one_that_it_replaces() {
     let mut host = Host::tracking(ChangeTracking::Off);
     let grown = growth(|| {
         let big = host.open(10_000);
-        host.quiet(&request(big, 0, &[topic(0, &ten)]));
+        host.serve_idle(&request(big, 0, &[topic(0, &ten)]));
         host.reads = Vec::new();
     });
     assert_eq!((host.cache.stats().sessions, host.cache.stats().partitions), (1, 10));
@@ -238,7 +238,7 @@ fn a_mark_allocates_nothing() {
         host.cache.mark(TopicId::ZERO, "another", 0, Change::HighWatermark, |_| marked += 1);
         assert_eq!(marked, 100 * ids.len());
         for &id in &ids {
-            host.quiet(&request(id, epoch, &[]));
+            host.serve_idle(&request(id, epoch, &[]));
         }
     });
     assert_eq!(count, 0);
@@ -252,7 +252,7 @@ fn a_fetch_among_ten_thousand_sessions_allocates_nothing() {
     let mut round = |epoch: i32, now: i64| {
         host.now = Monotonic::from_millis(now);
         for &id in &ids {
-            let response = host.quiet(&request(id, epoch, &[]));
+            let response = host.serve_idle(&request(id, epoch, &[]));
             assert_eq!(response.error, ErrorCode::None);
         }
     };
@@ -292,9 +292,9 @@ fn an_idle_fetch_visits_nothing_however_big_its_session_is() {
     for partitions in [10, 1000, 100_000] {
         let mut host = Host::tracking(ChangeTracking::On);
         let id = host.open(partitions);
-        host.quiet(&request(id, 1, &[]));
+        host.serve_idle(&request(id, 1, &[]));
         assert_eq!(host.reads.len(), partitions, "all of it once");
-        host.quiet(&request(id, 2, &[]));
+        host.serve_idle(&request(id, 2, &[]));
         assert_eq!(host.reads.len(), 0, "{partitions}");
     }
 }
@@ -310,7 +310,7 @@ fn abandon_session(host: &mut Host, number: u32) {
     let principal = u64::from(number);
     host.now = Monotonic::from_millis(i64::from(number) * 10);
     let full = FetchRequest { version, principal, ..request(0, 0, &topics[..1]) };
-    let id = host.quiet(&full).session_id;
+    let id = host.serve_idle(&full).session_id;
     if id != 0 {
         let grown = FetchRequest { version, ..request(id, 1, &topics[1..]) };
         let unanswered = host.cache.begin(&grown, &|_| None, host.now);
@@ -356,7 +356,7 @@ fn a_session_that_keeps_replacing_its_topics_costs_bounded_memory() {
             let before = TopicId::from_u128(number as u128);
             let forgotten = [ForgottenTopic { id: before, name: "", partitions: &[0, 1, 2] }];
             let request = FetchRequest { forgotten: &forgotten, ..request(id, epoch, &topics) };
-            let response = host.quiet(&request);
+            let response = host.serve_idle(&request);
             assert_eq!(response.error, ErrorCode::None);
         };
         (1..5000).for_each(&mut exchange);
@@ -394,7 +394,7 @@ fn marks_and_responses_in_any_order_cost_bounded_memory() {
 }
 
 #[test]
-fn contexts_that_are_dropped_leave_no_memory_behind() {
+fn dropped_contexts_leak_no_memory() {
     let mut host = Host::tracking(ChangeTracking::On);
     let id = host.open(1000);
     let ten = ten_partitions();
@@ -417,14 +417,14 @@ fn allocated_bytes(work: impl FnOnce()) -> u64 {
 }
 
 #[test]
-fn a_request_costs_what_it_lists_in_a_session_of_any_size() {
+fn the_cost_of_a_request_does_not_depend_on_the_session_size() {
     use kafka_coordination::fetch::ForgottenTopic;
     for tracking in MODES {
         let mut host = Host::tracking(tracking);
         let many: Vec<_> = (0..100_000).map(|number| partition(number, 100)).collect();
-        let id = host.quiet(&request(0, 0, &[topic(0, &many)])).session_id;
-        let passing = [partition(0, 0)];
-        let topics: Vec<_> = (1..100).map(|number| topic(number, &passing)).collect();
+        let id = host.serve_idle(&request(0, 0, &[topic(0, &many)])).session_id;
+        let transient = [partition(0, 0)];
+        let topics: Vec<_> = (1..100).map(|number| topic(number, &transient)).collect();
         let forgotten: Vec<_> = topics
             .iter()
             .map(|topic| ForgottenTopic { id: topic.id, name: "", partitions: &[0] })
@@ -443,7 +443,7 @@ fn a_request_costs_what_it_lists_in_a_session_of_any_size() {
 }
 
 #[test]
-fn sessions_that_are_closed_leave_no_names_behind() {
+fn closed_sessions_leak_no_topic_names() {
     let mut host = Host::tracking(ChangeTracking::On);
     let one = [partition(0, 0)];
     let names: Vec<String> = (0..1000).map(|number| format!("{number:01000}")).collect();
@@ -454,7 +454,7 @@ fn sessions_that_are_closed_leave_no_names_behind() {
     let grown = growth(|| {
         for _ in 0..20 {
             let full = FetchRequest { version: 12, ..request(0, 0, &topics) };
-            let id = host.quiet(&full).session_id;
+            let id = host.serve_idle(&full).session_id;
             host.cache.close(id);
         }
         host.reads = Vec::new();
@@ -473,26 +473,26 @@ const fn wire_bytes(version: i16, name_len: usize) -> (usize, usize) {
 }
 
 #[test]
-fn a_session_takes_a_fixed_multiple_of_what_its_requests_bring_and_counts_it() {
+fn session_memory_is_bounded_by_a_multiple_of_the_request_bytes_and_matches_the_stats() {
     for (tracking, factor) in [(ChangeTracking::Off, 9), (ChangeTracking::On, 12)] {
-        for (version, a_topic, is_grown) in [18, 12, 7]
+        for (version, per_topic, is_grown) in [18, 12, 7]
             .into_iter()
-            .flat_map(|version| [1, 2, 100].map(|a_topic| (version, a_topic)))
-            .flat_map(|(version, a_topic)| [false, true].map(|it| (version, a_topic, it)))
+            .flat_map(|version| [1, 2, 100].map(|per_topic| (version, per_topic)))
+            .flat_map(|(version, per_topic)| [false, true].map(|it| (version, per_topic, it)))
         {
             let mut host = Host::tracking(tracking);
             // One more than a power of two, so that vectors that have grown are half empty.
             let names: Vec<String> =
-                (0..=(1 << 14) / a_topic).map(|it| format!("{it:x}")).collect();
+                (0..=(1 << 14) / per_topic).map(|it| format!("{it:x}")).collect();
             // Squares, so that the partition indexes are not one consecutive range.
-            let partitions: Vec<_> = (0..a_topic).map(|it| partition(it * it, 100)).collect();
+            let partitions: Vec<_> = (0..per_topic).map(|it| partition(it * it, 100)).collect();
             let topics = names.iter().enumerate().map(|(number, name)| RequestTopic {
                 id: TopicId::from_u128(number as u128 + 1),
                 name,
                 partitions: &partitions,
             });
             let topics: Vec<_> = topics.collect();
-            let brought: usize = topics
+            let request_bytes: usize = topics
                 .iter()
                 .map(|topic| {
                     let (bytes, partition) = wire_bytes(version, topic.name.len());
@@ -502,23 +502,23 @@ fn a_session_takes_a_fixed_multiple_of_what_its_requests_bring_and_counts_it() {
             // The capacity that the first sessions allocate is reused by the next ones.
             (0..5).for_each(|_| assert_ne!(host.open(10), 0));
             let before = host.cache.stats().bytes;
-            let taken = growth(|| {
+            let heap_bytes = growth(|| {
                 let full = if is_grown { &topics[..1] } else { &topics };
                 let full = FetchRequest { version, ..request(0, 0, full) };
-                let id = host.quiet(&full).session_id;
+                let id = host.serve_idle(&full).session_id;
                 // Each request adds one topic.
                 for (topic, epoch) in topics.chunks(1).skip(1).zip(1..).filter(|_| is_grown) {
-                    host.quiet_unread(&FetchRequest { version, ..request(id, epoch, topic) });
+                    host.begin_and_drop(&FetchRequest { version, ..request(id, epoch, topic) });
                 }
                 host.reads = Vec::new();
             });
-            let taken = usize::try_from(taken).expect("it holds the session");
+            let heap_bytes = usize::try_from(heap_bytes).expect("it holds the session");
             let counted = host.cache.stats().bytes - before;
             let counted = usize::try_from(counted).expect("some megabytes");
-            let case = format!("{tracking:?}, version {version}, {a_topic} a topic, {is_grown}");
-            assert!(taken <= factor * brought, "{case}: {taken} for {brought}");
-            assert!(taken <= counted, "{case}: {taken}, counted {counted}");
-            assert!(counted <= taken * 6 / 5, "{case}: {taken}, counted {counted}");
+            let case = format!("{tracking:?}, version {version}, {per_topic} a topic, {is_grown}");
+            assert!(heap_bytes <= factor * request_bytes, "{case}: {heap_bytes} for {request_bytes}");
+            assert!(heap_bytes <= counted, "{case}: {heap_bytes}, counted {counted}");
+            assert!(counted <= heap_bytes * 6 / 5, "{case}: {heap_bytes}, counted {counted}");
         }
     }
 }
@@ -548,18 +548,18 @@ fn errors_for_unknown_partitions_are_in_proportion_to_the_requests() {
             0 => PartitionRead::new(it.slot, 100, 0).with_records(7),
             _ => PartitionRead::failed(it.slot, ErrorCode::UnknownTopicOrPartition),
         });
-        let carried = host.reads.iter().filter(|read| read.is_included());
-        let carried: Vec<i32> =
-            carried.map(|read| i32::try_from(read.slot().as_usize()).expect("few")).collect();
+        let included = host.reads.iter().filter(|read| read.is_included());
+        let included: Vec<i32> =
+            included.map(|read| i32::try_from(read.slot().as_usize()).expect("few")).collect();
         requested += wanted.len();
-        reported += carried.len();
+        reported += included.len();
         let head = ResponseHead {
             version: 18,
             error: response.error,
             session_id: response.session_id,
             throttle_time_ms: 0,
         };
-        let topic = AnsweredTopic { id: TopicId::from_u128(1), name: "", partitions: carried };
+        let topic = AnsweredTopic { id: TopicId::from_u128(1), name: "", partitions: included };
         let topics = (!topic.partitions.is_empty()).then_some(topic);
         served += usize::from(fetcher.handle_response(head, topics).is_processable());
     }

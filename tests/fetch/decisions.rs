@@ -1,7 +1,7 @@
 //! Per-partition decisions: whether a response includes a partition, and whether the next fetch
 //! visits it.
 
-use crate::host::{Broker, FOO, Row, at, failed, fetch};
+use crate::host::{Broker, FOO, ReadResult, at, failed, fetch};
 use kafka_coordination::ErrorCode;
 use kafka_coordination::fetch::{PartitionRead, Reported, Retention, Slot, inclusion, retention};
 
@@ -9,7 +9,7 @@ const REPORTED: Reported = Reported { high_watermark: 10, log_start_offset: 0 };
 
 /// A read result, whether an incremental response includes it, and the high watermark and log start
 /// offset that are cached afterwards. The previously reported offsets are 10 and 0.
-const INCLUSION: [(Row, bool, (i64, i64)); 10] = [
+const INCLUSION: [(ReadResult, bool, (i64, i64)); 10] = [
     (at(10), false, (10, 0)),
     (at(10).aborted(Some(3)).leader(), false, (10, 0)),
     (at(10).records(50), true, (10, 0)),
@@ -30,25 +30,25 @@ fn slot() -> Slot {
 
 #[test]
 fn a_response_includes_the_partitions_that_changed() {
-    for (row, is_carried, (high_watermark, log_start_offset)) in INCLUSION {
-        let (carried, reported) = inclusion(REPORTED, &row.of(slot()));
-        assert_eq!(carried, is_carried, "{row:?}");
+    for (row, expected, (high_watermark, log_start_offset)) in INCLUSION {
+        let (is_included, reported) = inclusion(REPORTED, &row.of(slot()));
+        assert_eq!(is_included, expected, "{row:?}");
         assert_eq!(reported, Reported { high_watermark, log_start_offset }, "{row:?}");
     }
 }
 
 #[test]
-fn a_partition_is_visited_again_if_another_read_would_be_carried() {
+fn a_partition_is_visited_again_if_the_same_read_would_be_included_again() {
     for (row, ..) in INCLUSION {
         let read = row.of(slot());
         let (_, reported) = inclusion(REPORTED, &read);
-        let (is_carried_again, _) = inclusion(reported, &read);
-        assert_eq!(retention(reported, &read).is_some(), is_carried_again, "{row:?}");
+        let (is_included_again, _) = inclusion(reported, &read);
+        assert_eq!(retention(reported, &read).is_some(), is_included_again, "{row:?}");
     }
 }
 
 #[test]
-fn a_partition_is_visited_again_for_a_reason() {
+fn retention_reports_why_a_partition_is_visited_again() {
     let reason = |read: PartitionRead| retention(REPORTED, &read);
     let read = PartitionRead::new(slot(), 10, 0);
     assert_eq!(reason(read), None);

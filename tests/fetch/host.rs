@@ -133,7 +133,7 @@ impl Request {
 /// The result of reading one partition.
 #[derive(Clone, Copy, Debug)]
 #[allow(clippy::struct_excessive_bools, reason = "a response has as many")]
-pub(crate) struct Row {
+pub(crate) struct ReadResult {
     high_watermark: i64,
     log_start_offset: i64,
     pub(crate) error: ErrorCode,
@@ -146,8 +146,8 @@ pub(crate) struct Row {
 }
 
 /// A read without records, of a log from 0 to this high watermark.
-pub(crate) const fn at(high_watermark: i64) -> Row {
-    Row {
+pub(crate) const fn at(high_watermark: i64) -> ReadResult {
+    ReadResult {
         high_watermark,
         log_start_offset: 0,
         error: ErrorCode::None,
@@ -161,11 +161,11 @@ pub(crate) const fn at(high_watermark: i64) -> Row {
 }
 
 /// A partition that could not be read.
-pub(crate) const fn failed(error: ErrorCode) -> Row {
+pub(crate) const fn failed(error: ErrorCode) -> ReadResult {
     at(-1).log_start(-1).error(error)
 }
 
-impl Row {
+impl ReadResult {
     pub(crate) const fn log_start(mut self, offset: i64) -> Self {
         self.log_start_offset = offset;
         self
@@ -265,12 +265,12 @@ pub(crate) fn throttled(session_id: i32, throttle_ms: i32) -> Response {
 
 /// Deterministic session ids: the scripted values first, then 0, 1, 2, … below the bound.
 #[derive(Debug, Default)]
-pub(crate) struct Draws {
+pub(crate) struct ScriptedRandom {
     pub(crate) scripted: VecDeque<u32>,
     next: u32,
 }
 
-impl Random for Draws {
+impl Random for ScriptedRandom {
     fn below(&mut self, bound: NonZeroU32) -> u32 {
         self.scripted.pop_front().unwrap_or_else(|| {
             self.next += 1;
@@ -283,7 +283,7 @@ impl Random for Draws {
 pub(crate) struct Broker {
     pub(crate) cache: FetchCache,
     pub(crate) names: BTreeMap<u128, &'static str>,
-    pub(crate) draws: Draws,
+    pub(crate) random: ScriptedRandom,
     pub(crate) now: i64,
 }
 
@@ -293,12 +293,12 @@ impl Broker {
         let mut broker = Self {
             cache: FetchCache::new(config),
             names: BTreeMap::new(),
-            draws: Draws::default(),
+            random: ScriptedRandom::default(),
             now: 0,
         };
-        broker.learn(FOO);
-        broker.learn(BAR);
-        broker.learn(ZAR);
+        broker.add_topic(FOO);
+        broker.add_topic(BAR);
+        broker.add_topic(ZAR);
         broker
     }
 
@@ -307,7 +307,7 @@ impl Broker {
         Self::new(one_shard(slots, eviction_ms))
     }
 
-    pub(crate) fn learn(&mut self, topic: Topic) {
+    pub(crate) fn add_topic(&mut self, topic: Topic) {
         self.names.insert(topic.id, topic.name);
     }
 
@@ -323,7 +323,7 @@ impl Broker {
     }
 
     /// The partitions that a context visits.
-    pub(crate) fn listed(&mut self, context: &FetchContext) -> Vec<String> {
+    pub(crate) fn visited(&mut self, context: &FetchContext) -> Vec<String> {
         self.cache.visit(context).map(|it| label(it.topic, it.partition)).collect()
     }
 
@@ -332,7 +332,7 @@ impl Broker {
     pub(crate) fn read(
         &mut self,
         context: &FetchContext,
-        read: impl Fn(&str) -> Row,
+        read: impl Fn(&str) -> ReadResult,
     ) -> Vec<(String, PartitionRead)> {
         let (known, unknown): (Vec<_>, Vec<_>) =
             self.cache.visit(context).partition(|partition| partition.topic.is_some());
@@ -355,7 +355,7 @@ impl Broker {
     ) -> Response {
         let (labels, mut reads): (Vec<_>, Vec<_>) = reads.into_iter().unzip();
         let now = Monotonic::from_millis(self.now);
-        let response = self.cache.finish(context, &mut reads, &mut self.draws, now);
+        let response = self.cache.finish(context, &mut reads, &mut self.random, now);
         let included = labels.into_iter().zip(&reads);
         Response {
             error: response.error,
@@ -370,7 +370,7 @@ impl Broker {
     }
 
     /// Reads, and builds the response.
-    pub(crate) fn respond(&mut self, context: FetchContext, row: impl Fn(&str) -> Row) -> Response {
+    pub(crate) fn respond(&mut self, context: FetchContext, row: impl Fn(&str) -> ReadResult) -> Response {
         let reads = self.read(&context, row);
         self.finish(context, reads)
     }
@@ -384,7 +384,7 @@ impl Broker {
     }
 
     /// Handles a fetch from request to response.
-    pub(crate) fn serve(&mut self, request: &Request, row: impl Fn(&str) -> Row) -> Response {
+    pub(crate) fn serve(&mut self, request: &Request, row: impl Fn(&str) -> ReadResult) -> Response {
         let context = self.begin(request);
         self.respond(context, row)
     }
@@ -456,7 +456,7 @@ pub(crate) fn mark(broker: &mut Broker, topic: Topic, partition: i32, change: Ch
 }
 
 /// The response to a fetch that was superseded by a later fetch of its session.
-pub(crate) fn late(id: i32) -> Response {
+pub(crate) fn superseded(id: i32) -> Response {
     stale(ErrorCode::InvalidFetchSessionEpoch, id)
 }
 

@@ -2,7 +2,7 @@
 //! partitions that each response repeats, and sessions per principal.
 
 use crate::host::{
-    BAR, Broker, FOO, MODES, Row, ZAR, at, failed, fetch, not_found, one_shard, response_with,
+    BAR, Broker, FOO, MODES, ReadResult, ZAR, at, failed, fetch, not_found, one_shard, response_with,
     stale, throttled,
 };
 use kafka_coordination::fetch::{CacheConfig, ConfigError, ContextKind, FetchCache};
@@ -13,7 +13,7 @@ fn at_most_three_partitions() -> Broker {
 }
 
 #[test]
-fn too_big_a_session_is_not_created_and_its_fetch_succeeds() {
+fn an_oversized_session_is_not_created_but_its_fetch_succeeds() {
     let mut broker = at_most_three_partitions();
     let response = broker.serve(&fetch(0, 0).with_first_partitions(FOO, 4), |_| at(10));
     assert_eq!(response, response_with(0, &["foo-0", "foo-1", "foo-2", "foo-3"]));
@@ -27,7 +27,7 @@ fn a_session_that_grows_too_big_is_removed_after_its_response() {
     let mut broker = at_most_three_partitions();
     let id = broker.open(&fetch(0, 0).with_first_partitions(FOO, 3));
     let context = broker.begin(&fetch(id, 1).with_partition(BAR, 0));
-    assert_eq!(broker.listed(&context), ["foo-0", "foo-1", "foo-2", "bar-0"]);
+    assert_eq!(broker.visited(&context), ["foo-0", "foo-1", "foo-2", "bar-0"]);
     assert_eq!(broker.respond(context, |_| at(10)), response_with(id, &["bar-0"]));
     assert_eq!(broker.serve(&fetch(id, 2), |_| at(10)), not_found());
     let stats = broker.cache.stats();
@@ -35,7 +35,7 @@ fn a_session_that_grows_too_big_is_removed_after_its_response() {
 }
 
 #[test]
-fn it_gets_its_response_whatever_the_limit_on_detached_sessions() {
+fn an_oversized_session_gets_its_response_whatever_the_limit_on_detached_sessions() {
     let config = one_shard(10, 1000).with_session_partitions_max(3).unwrap();
     for tracking in MODES {
         let config = config.clone().with_change_tracking(tracking).with_detached_max(0, 0);
@@ -58,7 +58,7 @@ fn it_gets_its_response_whatever_the_limit_on_detached_sessions() {
 }
 
 #[test]
-fn it_may_be_throttled() {
+fn the_last_fetch_of_an_oversized_session_may_be_throttled() {
     let mut broker = at_most_three_partitions();
     let id = broker.open(&fetch(0, 0).with_first_partitions(FOO, 3));
     let context = broker.begin(&fetch(id, 1).with_partition(BAR, 0));
@@ -158,8 +158,8 @@ fn memory_is_limited_over_all_sessions() {
     let second = broker.open(&fetch(0, 0).with_first_partitions(FOO, 200));
     let third = broker.serve(&fetch(0, 0).with_partition(BAR, 0), |_| at(10));
     assert_eq!(third, response_with(0, &["bar-0"]));
-    let entered = FetchCache::import(config, &broker.cache.export());
-    assert_eq!(entered.expect("a state that came out goes in").stats().sessions, 2);
+    let imported = FetchCache::import(config, &broker.cache.export());
+    assert_eq!(imported.expect("a state that came out goes in").stats().sessions, 2);
     // A request that grows a session over the limit gets its response, and ends the session.
     let growth = broker.serve(&fetch(first, 1).with_first_partitions(BAR, 100), |_| at(10));
     assert_eq!(growth.partitions.len(), 100);
@@ -170,7 +170,7 @@ fn memory_is_limited_over_all_sessions() {
 }
 
 #[test]
-fn a_response_that_repeats_too_much_is_the_last_of_its_session() {
+fn a_response_with_too_many_repeated_partitions_closes_its_session() {
     let missing = failed(ErrorCode::UnknownTopicOrPartition);
     let elsewhere = at(10).preferred();
     for tracking in MODES {
@@ -178,7 +178,7 @@ fn a_response_that_repeats_too_much_is_the_last_of_its_session() {
             let config = one_shard(10, 1000).with_change_tracking(tracking);
             let mut broker = Broker::new(config.with_repeated_partitions_max(2));
             let id = broker.open(&fetch(0, 0).with_first_partitions(FOO, 4));
-            let mut serve = |epoch, row: &dyn Fn(&str) -> Row| {
+            let mut serve = |epoch, row: &dyn Fn(&str) -> ReadResult| {
                 broker.cache.mark_all();
                 broker.serve(&fetch(id, epoch), row)
             };
@@ -206,7 +206,7 @@ fn a_response_that_repeats_too_much_is_the_last_of_its_session() {
 }
 
 #[test]
-fn no_limit_touches_an_ordinary_client() {
+fn the_default_limits_do_not_affect_ordinary_clients() {
     let mut broker = Broker::new(CacheConfig::default());
     // A follower of 20,000 partitions, and a thousand sessions of one principal.
     broker.open(&fetch(0, 0).follower().with_first_partitions(FOO, 20_000));

@@ -4,7 +4,7 @@
 //! | --- | --- |
 //! | `requests` | how a host passes in a request, and gets the topics of the response |
 //! | `decisions` | per-partition decisions, as pure functions |
-//! | `waiting` | delayed fetches that are dropped, late or superseded, or lose their session |
+//! | `delayed` | delayed fetches that are dropped, late or superseded, or lose their session |
 //! | `marks` | change tracking: which partitions a fetch visits |
 //! | `shards` | evictions, and a cache for each shard |
 //! | `limits` | limits that Kafka does not have |
@@ -54,4 +54,4 @@ mod state;
 #[cfg(feature = "serde")]
 #[path = "../support/stored.rs"]
 mod stored;
-mod waiting;
+mod delayed;

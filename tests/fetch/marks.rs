@@ -2,22 +2,22 @@
 //! affect.
 
 use crate::host::{
-    BAR, Broker, FOO, Request, ZAR, at, broker, drain_marks, failed, fetch, late, mark,
+    BAR, Broker, FOO, Request, ZAR, at, broker, drain_marks, failed, fetch, superseded, mark,
     response_with,
 };
 use kafka_coordination::fetch::{Change, ChangeTracking, FetchContext, FetcherKind, Profile};
 use kafka_coordination::{ErrorCode, Monotonic, TopicId};
 
 #[test]
-fn an_idle_session_visits_nothing_and_waits_for_all_of_it() {
+fn an_idle_fetch_visits_nothing_until_a_partition_is_marked() {
     let mut broker = broker(10, ChangeTracking::On);
     let id = broker.open(&fetch(0, 0).with_first_partitions(FOO, 500));
     let epoch = drain_marks(&mut broker, id);
     let context = broker.begin(&fetch(id, epoch));
-    assert!(broker.listed(&context).is_empty());
+    assert!(broker.visited(&context).is_empty());
     assert_eq!(context.partition_count(), 500);
     assert_eq!(mark(&mut broker, FOO, 123, Change::HighWatermark), [id]);
-    assert_eq!(broker.listed(&context), ["foo-123"]);
+    assert_eq!(broker.visited(&context), ["foo-123"]);
     assert_eq!(broker.respond(context, |_| at(11)), response_with(id, &["foo-123"]));
 }
 
@@ -33,10 +33,10 @@ fn a_mark_between_the_visit_and_the_response_is_not_lost() {
     mark(&mut broker, FOO, 2, Change::HighWatermark);
     assert_eq!(broker.finish(context, reads), response_with(id, &["foo-0"]));
     let context = broker.begin(&fetch(id, epoch + 1));
-    assert_eq!(broker.listed(&context), ["foo-0", "foo-2"]);
+    assert_eq!(broker.visited(&context), ["foo-0", "foo-2"]);
     assert_eq!(broker.respond(context, |_| at(12)), response_with(id, &["foo-0", "foo-2"]));
     let context = broker.begin(&fetch(id, epoch + 2));
-    assert!(broker.listed(&context).is_empty());
+    assert!(broker.visited(&context).is_empty());
 }
 
 #[test]
@@ -48,24 +48,24 @@ fn only_the_last_visit_counts() {
     for partition in [2, 0] {
         mark(&mut broker, FOO, partition, Change::HighWatermark);
     }
-    assert_eq!(broker.listed(&context), ["foo-0", "foo-2"], "in the order of the session");
+    assert_eq!(broker.visited(&context), ["foo-0", "foo-2"], "in the order of the session");
     mark(&mut broker, FOO, 0, Change::HighWatermark);
     assert_eq!(broker.respond(context, |_| at(11)), response_with(id, &["foo-0", "foo-2"]));
     let context = broker.begin(&fetch(id, epoch + 1));
-    assert!(broker.listed(&context).is_empty());
+    assert!(broker.visited(&context).is_empty());
 }
 
 #[test]
 fn an_unreported_partition_stays_due_for_a_visit() {
-    type Answer = fn(&mut Broker, FetchContext);
-    let responses: [(&str, Answer); 3] = [
+    type EndFetch = fn(&mut Broker, FetchContext);
+    let responses: [(&str, EndFetch); 3] = [
         ("throttled", |broker, context| drop(broker.throttle(context, 5))),
         ("dropped", |_, context| drop(context)),
         ("overtaken", |broker, context| {
             let reads = broker.read(&context, |_| at(11));
             let (id, epoch) = (context.session_id(), broker.session(context.session_id()).epoch);
             drop(broker.begin(&fetch(id, epoch)));
-            assert_eq!(broker.finish(context, reads), late(id));
+            assert_eq!(broker.finish(context, reads), superseded(id));
         }),
     ];
     for (how, respond) in responses {
@@ -74,7 +74,7 @@ fn an_unreported_partition_stays_due_for_a_visit() {
         let epoch = drain_marks(&mut broker, id);
         mark(&mut broker, FOO, 1, Change::LogStartOffset);
         let context = broker.begin(&fetch(id, epoch));
-        assert_eq!(broker.listed(&context), ["foo-1"]);
+        assert_eq!(broker.visited(&context), ["foo-1"]);
         respond(&mut broker, context);
         let epoch = broker.session(id).epoch;
         let response = broker.serve(&fetch(id, epoch), |_| at(11));
@@ -101,7 +101,7 @@ fn a_partition_with_more_to_report_is_visited_again_without_a_mark() {
         mark(&mut broker, FOO, 0, Change::Unspecified);
         let _ = broker.serve(&fetch(id, epoch), |_| row);
         let context = broker.begin(&fetch(id, epoch + 1));
-        let visited = broker.listed(&context);
+        let visited = broker.visited(&context);
         assert_eq!(visited.is_empty(), !is_visited, "{what}: {visited:?}");
     }
 }
@@ -118,23 +118,23 @@ fn a_request_that_names_a_partition_visits_it() {
             .with_partition(FOO, 0)
             .forgets(FOO, 0),
     );
-    assert_eq!(broker.listed(&context), ["foo-2", "bar-0"]);
+    assert_eq!(broker.visited(&context), ["foo-2", "bar-0"]);
 }
 
 #[test]
-fn another_profile_visits_everything() {
+fn a_change_of_profile_visits_all_partitions() {
     let mut broker = broker(10, ChangeTracking::On);
     let id = broker.open(&fetch(0, 0).with_first_partitions(FOO, 2));
     let epoch = drain_marks(&mut broker, id);
     let other = Profile { host: 7, ..Profile::default() };
     let context = broker.begin(&fetch(id, epoch).profile(other));
-    assert_eq!(broker.listed(&context).len(), 2);
+    assert_eq!(broker.visited(&context).len(), 2);
     let _ = broker.respond(context, |_| at(10));
     let context = broker.begin(&fetch(id, epoch + 1).profile(other));
-    assert!(broker.listed(&context).is_empty());
+    assert!(broker.visited(&context).is_empty());
     let _ = broker.respond(context, |_| at(10));
     let context = broker.begin(&fetch(id, epoch + 2));
-    assert_eq!(broker.listed(&context).len(), 2, "back is a change too");
+    assert_eq!(broker.visited(&context).len(), 2, "back is a change too");
 }
 
 #[test]
@@ -148,7 +148,7 @@ fn a_mark_reaches_the_sessions_that_it_affects() {
     broker.open(&fetch(0, 0).with_partition(FOO, 64).with_partition(BAR, 0));
     let all = [consumer, reader, by_name, follower];
     let consumers = [consumer, reader, by_name];
-    for (change, due) in [
+    for (change, expected) in [
         (Change::Appended, &[follower][..]),
         (Change::HighWatermark, &all),
         (Change::LastStableOffset, &[reader]),
@@ -162,7 +162,7 @@ fn a_mark_reaches_the_sessions_that_it_affects() {
     ] {
         let mut affected = mark(&mut broker, FOO, 0, change);
         affected.sort_unstable();
-        assert_eq!(affected, due, "{change:?}");
+        assert_eq!(affected, expected, "{change:?}");
     }
     assert!(mark(&mut broker, FOO, 1, Change::Unspecified).is_empty());
     assert!(mark(&mut broker, ZAR, 0, Change::Unspecified).is_empty());
@@ -185,7 +185,7 @@ fn a_mark_reports_waiting_sessions_and_the_last_quiet_time() {
     assert_eq!(first.quiet_at, Some(Monotonic::from_millis(50)));
     assert_eq!(marked(&mut broker, 0).quiet_at, None, "it was marked before");
     let context = broker.at(70).begin(&fetch(id, 3).follower());
-    assert_eq!(broker.listed(&context), ["foo-0"]);
+    assert_eq!(broker.visited(&context), ["foo-0"]);
     let second = marked(&mut broker, 1);
     assert!(second.is_waiting);
     assert_eq!(second.quiet_at, Some(Monotonic::from_millis(70)), "as of the last visit");
@@ -194,7 +194,7 @@ fn a_mark_reports_waiting_sessions_and_the_last_quiet_time() {
 }
 
 #[test]
-fn a_session_is_marked_once_though_it_has_the_topic_twice() {
+fn a_session_with_a_partly_resolved_topic_is_marked_once() {
     let mut broker = broker(10, ChangeTracking::On);
     let id = broker.open(&fetch(0, 0).with_partition(FOO, 0));
     broker.names.clear();
@@ -206,20 +206,20 @@ fn a_session_is_marked_once_though_it_has_the_topic_twice() {
 
 /// Opens a session with topic ids in which foo's name is resolved for one partition and unresolved
 /// for the other.
-fn half_resolved(broker: &mut Broker) -> i32 {
-    broker.learn(FOO);
+fn partly_resolved(broker: &mut Broker) -> i32 {
+    broker.add_topic(FOO);
     let id = broker.open(&fetch(0, 0).with_partition(FOO, 0));
     broker.names.remove(&FOO.id);
     let _ = broker.serve(&fetch(id, 1).with_partition(FOO, 1), |_| at(10));
-    broker.learn(FOO);
+    broker.add_topic(FOO);
     id
 }
 
 #[test]
-fn a_removed_session_that_knew_a_topic_twice_leaves_the_index_of_changes_whole() {
+fn removing_a_session_with_a_partly_resolved_topic_keeps_the_change_index_intact() {
     let mut broker = broker(10, ChangeTracking::On);
     let other = broker.open(&fetch(0, 0).with_partition(FOO, 0));
-    let first = half_resolved(&mut broker);
+    let first = partly_resolved(&mut broker);
     let _ = broker.serve(&fetch(first, -1), |_| at(10));
     // This session replaces the first, and has other topics at the same indexes.
     let id = broker.open(&fetch(0, 0).with_partition(BAR, 0).with_partition(ZAR, 0));
@@ -233,19 +233,19 @@ fn a_removed_session_that_knew_a_topic_twice_leaves_the_index_of_changes_whole()
         assert_eq!(mark(&mut broker, topic, partition, Change::HighWatermark), [id], "{label}");
         let epoch = broker.session(id).epoch;
         let context = broker.begin(&fetch(id, epoch));
-        assert_eq!(broker.listed(&context), [label]);
+        assert_eq!(broker.visited(&context), [label]);
         let _ = broker.respond(context, |_| at(10));
     }
 }
 
 #[test]
-fn sessions_come_and_go_and_each_mark_finds_those_that_live() {
+fn marks_find_exactly_the_live_sessions_under_session_churn() {
     // Many sessions share a few topics. Some hold a topic both resolved and unresolved.
     let mut broker = broker(1000, ChangeTracking::On);
     let mut live: Vec<(i32, Request)> = Vec::new();
     for round in 0..300_i32 {
-        broker.learn(FOO);
-        broker.learn(BAR);
+        broker.add_topic(FOO);
+        broker.add_topic(BAR);
         let mut request = fetch(0, 0).with_partition(FOO, round % 5).with_partition(BAR, round % 3);
         if round % 4 == 0 {
             request = request.by_name();
@@ -286,7 +286,7 @@ fn sessions_come_and_go_and_each_mark_finds_those_that_live() {
 }
 
 #[test]
-fn marking_everything_during_a_fetch_keeps_everything_to_be_visited() {
+fn mark_all_during_a_fetch_makes_the_next_fetch_visit_all_partitions() {
     let mut broker = broker(10, ChangeTracking::On);
     let id = broker.open(&fetch(0, 0).with_first_partitions(FOO, 3));
     let epoch = drain_marks(&mut broker, id);
@@ -296,15 +296,15 @@ fn marking_everything_during_a_fetch_keeps_everything_to_be_visited() {
     broker.cache.mark_all();
     assert_eq!(broker.finish(context, reads), response_with(id, &[]));
     let context = broker.begin(&fetch(id, epoch + 1));
-    assert_eq!(broker.listed(&context).len(), 3);
+    assert_eq!(broker.visited(&context).len(), 3);
     let reads = broker.read(&context, |_| at(11));
     broker.cache.mark_all();
     assert_eq!(broker.finish(context, reads).partitions.len(), 3);
     let context = broker.begin(&fetch(id, epoch + 2));
-    assert_eq!(broker.listed(&context).len(), 3);
+    assert_eq!(broker.visited(&context).len(), 3);
     let _ = broker.respond(context, |_| at(11));
     let context = broker.begin(&fetch(id, epoch + 3));
-    assert!(broker.listed(&context).is_empty());
+    assert!(broker.visited(&context).is_empty());
 }
 
 #[test]
@@ -327,12 +327,12 @@ fn a_partition_that_was_never_quiet_has_no_quiet_time() {
 }
 
 #[test]
-fn what_was_read_without_a_visit_is_kept_as_what_was_visited() {
+fn a_partition_read_without_a_visit_is_tracked_like_a_visited_one() {
     let mut broker = broker(10, ChangeTracking::On);
     let id = broker.open(&fetch(0, 0).with_first_partitions(FOO, 2));
     let epoch = drain_marks(&mut broker, id);
     let context = broker.begin(&fetch(id, epoch));
-    assert!(broker.listed(&context).is_empty());
+    assert!(broker.visited(&context).is_empty());
     let foo = TopicId::from_u128(FOO.id);
     let slot = broker.cache.slots(&context).find(foo, "", 1).expect("the session has it");
     // The partition is even read twice, with a leader change in between.
@@ -341,9 +341,9 @@ fn what_was_read_without_a_visit_is_kept_as_what_was_visited() {
     assert_eq!(broker.finish(context, reads.into()), response_with(id, &["foo-1"]));
     // An error is repeated until it clears.
     let context = broker.begin(&fetch(id, epoch + 1));
-    assert_eq!(broker.listed(&context), ["foo-1"]);
+    assert_eq!(broker.visited(&context), ["foo-1"]);
     let response = broker.respond(context, |_| at(10));
     assert_eq!(response, response_with(id, &["foo-1"]));
     let context = broker.begin(&fetch(id, epoch + 2));
-    assert!(broker.listed(&context).is_empty());
+    assert!(broker.visited(&context).is_empty());
 }

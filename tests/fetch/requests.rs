@@ -1,6 +1,6 @@
 //! How a host passes in a request, and gets the topics of the response.
 
-use crate::host::{Draws, PARAMS, at};
+use crate::host::{ScriptedRandom, PARAMS, at};
 use core::cell::Cell;
 use kafka_coordination::fetch::{
     CacheConfig, FetchCache, FetchMetadata, FetchRequest, FetcherKind, PartitionRead,
@@ -19,7 +19,7 @@ const fn id(number: u128) -> TopicId {
 }
 
 #[test]
-fn partitions_that_come_one_by_one_are_listed_under_their_topics_in_order() {
+fn with_lists_groups_adjacent_partitions_by_topic() {
     let request = FetchRequest {
         fetcher: FetcherKind::Follower,
         profile: Profile { read_committed: true, host: 3 },
@@ -57,7 +57,7 @@ fn partitions_that_come_one_by_one_are_listed_under_their_topics_in_order() {
 }
 
 #[test]
-fn the_topics_of_a_response_hold_what_it_carries_in_order() {
+fn response_topics_groups_the_included_partitions_in_order() {
     let list = [(id(1), "a", 0), (id(1), "a", 1), (id(2), "a", 0), (id(1), "a", 2)];
     for (version, topics) in [(12, vec!["a"]), (13, vec!["a", "a", "a"])] {
         let mut cache = FetchCache::default();
@@ -73,7 +73,7 @@ fn the_topics_of_a_response_hold_what_it_carries_in_order() {
         }
         // A read that is not marked as included is omitted.
         let stray = reads[0];
-        cache.finish(context, &mut reads, &mut Draws::default(), NOW);
+        cache.finish(context, &mut reads, &mut ScriptedRandom::default(), NOW);
         reads.push(stray);
         found.push((id(9), None, (id(9), 9)));
         let response = response_topics(version, &reads, found.clone());
@@ -100,7 +100,7 @@ fn a_host_without_topic_ids_has_no_names_to_look_up() {
 }
 
 #[test]
-fn a_name_is_looked_up_once_a_topic_and_only_while_it_is_not_known() {
+fn a_name_is_looked_up_once_per_topic_and_only_while_unresolved() {
     let requested = Cell::new(0);
     let known = Cell::new(false);
     let names = |_: TopicId| {
@@ -117,7 +117,7 @@ fn a_name_is_looked_up_once_a_topic_and_only_while_it_is_not_known() {
     let context = cache.begin(&request(0, 0, &topics), &names, NOW);
     assert_eq!(requested.take(), 2, "once for each of two topics of 1000 partitions");
     let mut reads: Vec<_> = cache.visit(&context).map(|it| at(10).of(it.slot)).collect();
-    let session = cache.finish(context, &mut reads, &mut Draws::default(), NOW).session_id;
+    let session = cache.finish(context, &mut reads, &mut ScriptedRandom::default(), NOW).session_id;
     drop(cache.begin(&request(session, 1, &[]), &names, NOW));
     assert_eq!(requested.take(), 2, "both are unresolved");
     known.set(true);
@@ -137,6 +137,6 @@ fn several_partitions_under_the_zero_topic_id_are_unknown() {
     let visited: Vec<_> = cache.visit(&context).map(|it| (it.topic.cloned(), it.slot)).collect();
     assert!(matches!(visited[..], [(None, _), (None, _)]), "{visited:?}");
     let mut reads: Vec<_> = visited.iter().map(|&(_, slot)| at(0).of(slot)).collect();
-    let response = cache.finish(context, &mut reads, &mut Draws::default(), NOW);
+    let response = cache.finish(context, &mut reads, &mut ScriptedRandom::default(), NOW);
     assert_eq!((response.error, reads.len()), (ErrorCode::None, 2));
 }

@@ -7,7 +7,7 @@ use kafka_coordination::{ErrorCode, Monotonic};
 /// sarama issue 1644: a client that opened a session on every poll churned the sessions of all
 /// other clients.
 #[test]
-fn a_client_that_opens_a_session_on_every_poll_does_no_harm() {
+fn a_client_that_opens_a_session_on_every_poll_evicts_no_active_session() {
     let mut broker = Broker::of_one_shard(2, 120_000);
     let good = broker.open(&fetch(0, 0).with_first_partitions(FOO, 10));
     assert_eq!(good, 1);
@@ -57,7 +57,7 @@ fn a_cache_that_fills_up_again_evicts_the_stalest_session() {
 }
 
 #[test]
-fn a_cache_a_shard_with_a_router_is_as_good_as_one_of_all_shards() {
+fn single_shard_caches_with_a_router_equal_one_sharded_cache() {
     let config = CacheConfig::default().with_slots(16).unwrap().with_first_shard(5);
     let mut whole = Broker::new(config.clone());
     let mut router = ShardRouter::of_config(&config);
@@ -74,22 +74,22 @@ fn a_cache_a_shard_with_a_router_is_as_good_as_one_of_all_shards() {
         // A new session, whose request may close an old one. All brokers get the same random value.
         let old = ids.get(round / 2).copied().unwrap_or(0);
         for broker in shards.iter_mut().chain([&mut whole]) {
-            broker.draws.scripted = [7 + u32::try_from(round).unwrap()].into();
+            broker.random.scripted = [7 + u32::try_from(round).unwrap()].into();
         }
         let request = fetch(old, 0).with_partition(FOO, 0);
-        let due = whole.serve(&request, |_| at(10));
+        let expected = whole.serve(&request, |_| at(10));
         if let Some(shard) = router.shard_of(old) {
             shards[shard].cache.close(old);
         }
         let next = router.next_shard();
-        assert_eq!(shards[next].serve(&request, |_| at(10)), due, "{round}");
-        ids.push(due.session_id);
+        assert_eq!(shards[next].serve(&request, |_| at(10)), expected, "{round}");
+        ids.push(expected.session_id);
         // Then an incremental request for one of the sessions.
         let id = ids[round * 5 % ids.len()];
         let request = fetch(id, 1).with_partition(BAR, 0);
-        let due = whole.serve(&request, |_| at(10));
+        let expected = whole.serve(&request, |_| at(10));
         let shard = router.shard_of(id).unwrap_or(0);
-        assert_eq!(shards[shard].serve(&request, |_| at(10)), due, "{round}");
+        assert_eq!(shards[shard].serve(&request, |_| at(10)), expected, "{round}");
     }
     let live: Vec<i32> = shards.iter().flat_map(Broker::live).collect();
     assert_eq!(live, whole.live());
@@ -103,8 +103,8 @@ fn the_state_of_a_shard_is_imported_only_into_that_shard() {
     broker.cache = FetchCache::of_shard(config.clone(), 3).expect("one of eight");
     let session_id = broker.open(&fetch(0, 0).with_partition(FOO, 0));
     let state = broker.cache.export();
-    let entered = FetchCache::import_shard(config.clone(), 3, &state).expect("its own state");
-    assert_eq!(entered.export(), state);
+    let imported = FetchCache::import_shard(config.clone(), 3, &state).expect("its own state");
+    assert_eq!(imported.export(), state);
     for other in [2, 4] {
         let error = FetchCache::import_shard(config.clone(), other, &state).unwrap_err();
         assert_eq!(error, StateError::SessionId { session_id }, "{other}");
@@ -124,8 +124,8 @@ fn the_host_gets_the_evicted_session_and_the_reason() {
         let context = broker.at(now).begin(&request);
         let mut reads = Vec::new();
         let now = Monotonic::from_millis(now);
-        let (cache, draws) = (&mut broker.cache, &mut broker.draws);
-        cache.finish(context, &mut reads, draws, now)
+        let (cache, random) = (&mut broker.cache, &mut broker.random);
+        cache.finish(context, &mut reads, random, now)
     };
     let response = create(1001, fetch(0, 0).principal(8));
     let evicted = response.evicted.expect("one slot");

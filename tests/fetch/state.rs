@@ -1,7 +1,7 @@
 //! Export and import of a cache's state, and the states that are rejected.
 
 use crate::host::{
-    BAR, Broker, FOO, Request, Row, ZAR, at, failed, fetch, one_shard, response_with,
+    BAR, Broker, FOO, Request, ReadResult, ZAR, at, failed, fetch, one_shard, response_with,
 };
 use crate::seed::seeds;
 use kafka_coordination::ErrorCode;
@@ -25,7 +25,7 @@ fn valid_state() -> (CacheConfig, CacheState) {
 }
 
 /// Applies `break_it` to the valid state, and returns the error of the import.
-fn refused(break_it: impl FnOnce(CacheConfig, &mut CacheState) -> CacheConfig) -> StateError {
+fn import_error(break_it: impl FnOnce(CacheConfig, &mut CacheState) -> CacheConfig) -> StateError {
     let (config, mut state) = valid_state();
     assert!(FetchCache::import(config.clone(), &state).is_ok());
     let config = break_it(config, &mut state);
@@ -37,7 +37,7 @@ fn refused(break_it: impl FnOnce(CacheConfig, &mut CacheState) -> CacheConfig) -
 #[test]
 fn an_id_that_no_shard_issues_is_refused() {
     for id in [0, -1, i32::MIN, i32::MAX] {
-        let error = refused(|config, state| {
+        let error = import_error(|config, state| {
             state.sessions[0].id = id;
             config
         });
@@ -46,8 +46,8 @@ fn an_id_that_no_shard_issues_is_refused() {
 }
 
 #[test]
-fn a_session_that_is_there_twice_is_refused() {
-    let error = refused(|config, state| {
+fn a_duplicate_session_is_refused() {
+    let error = import_error(|config, state| {
         state.sessions[1].id = 1;
         config
     });
@@ -55,9 +55,9 @@ fn a_session_that_is_there_twice_is_refused() {
 }
 
 #[test]
-fn an_epoch_that_none_expects_is_refused() {
+fn a_session_epoch_below_one_is_refused() {
     for epoch in [0, -1, i32::MIN] {
-        let error = refused(|config, state| {
+        let error = import_error(|config, state| {
             state.sessions[1].epoch = epoch;
             config
         });
@@ -68,12 +68,12 @@ fn an_epoch_that_none_expects_is_refused() {
 #[test]
 fn a_partition_by_id_in_a_session_by_name_is_refused() {
     let expected = StateError::NotByName { session_id: 2, partition: 1 };
-    let error = refused(|config, state| {
+    let error = import_error(|config, state| {
         state.sessions[1].partitions[1].topic = None;
         config
     });
     assert_eq!(error, expected);
-    let error = refused(|config, state| {
+    let error = import_error(|config, state| {
         state.sessions[1].partitions[1].topic_id = TopicId::from_u128(2);
         config
     });
@@ -81,9 +81,9 @@ fn a_partition_by_id_in_a_session_by_name_is_refused() {
 }
 
 #[test]
-fn a_partition_that_is_there_twice_is_refused() {
+fn a_duplicate_partition_is_refused() {
     for session in [0, 1] {
-        let error = refused(|config, state| {
+        let error = import_error(|config, state| {
             let partitions = &mut state.sessions[session].partitions;
             partitions[1].partition = 0;
             config
@@ -92,7 +92,7 @@ fn a_partition_that_is_there_twice_is_refused() {
         assert_eq!(error, StateError::DuplicatePartition { session_id, partition: 0 });
     }
     // With topic ids, a different name does not make it a different partition.
-    let error = refused(|config, state| {
+    let error = import_error(|config, state| {
         let partitions = &mut state.sessions[0].partitions;
         partitions[1].partition = 0;
         partitions[1].topic = Some(TopicName::from("other"));
@@ -103,15 +103,15 @@ fn a_partition_that_is_there_twice_is_refused() {
 
 #[test]
 fn a_state_beyond_the_limit_is_refused() {
-    let error = refused(|config, _| config.with_slots(1).unwrap());
+    let error = import_error(|config, _| config.with_slots(1).unwrap());
     let full = StateError::ShardFull { shard: 0, capacity: 1, sessions: 2 };
     assert_eq!(error, full);
-    let error = refused(|config, _| config.with_session_partitions_max(1).unwrap());
+    let error = import_error(|config, _| config.with_session_partitions_max(1).unwrap());
     let big = StateError::SessionPartitions { session_id: 1, partitions: 2, max: 1 };
     assert_eq!(error, big);
-    let error = refused(|config, _| config.with_cached_partitions_max(3));
+    let error = import_error(|config, _| config.with_cached_partitions_max(3));
     assert_eq!(error, StateError::CachedPartitions { partitions: 4, max: 3 });
-    let error = refused(|config, _| config.with_principal_sessions_max(1));
+    let error = import_error(|config, _| config.with_principal_sessions_max(1));
     let many = StateError::PrincipalSessions { principal: 7, sessions: 2, max: 1 };
     assert_eq!(error, many);
 }
@@ -131,7 +131,7 @@ fn a_state_at_the_limit_is_imported() {
 }
 
 #[test]
-fn an_imported_cache_keeps_the_limits_for_what_it_imported() {
+fn imported_sessions_count_against_the_limits() {
     let (config, state) = valid_state();
     let config = config.with_slots(9).unwrap().with_principal_sessions_max(2);
     let mut broker = Broker::new(config.clone());
@@ -144,7 +144,7 @@ fn an_imported_cache_keeps_the_limits_for_what_it_imported() {
 }
 
 /// Replaces the cache by an import of its own export.
-fn leave_and_enter(broker: &mut Broker, config: &CacheConfig) {
+fn export_and_import(broker: &mut Broker, config: &CacheConfig) {
     let state = broker.cache.export();
     broker.cache = FetchCache::import(config.clone(), &state).expect("it is valid");
     assert_eq!(broker.cache.export(), state);
@@ -180,7 +180,7 @@ fn any_request(random: &mut Pcg32, broker: &Broker) -> Request {
     request
 }
 
-fn any_row(versions: &Versions, label: &str) -> Row {
+fn read_result(versions: &Versions, label: &str) -> ReadResult {
     let (topic, partition) = label.rsplit_once('-').expect("a label");
     let partition: i32 = partition.parse().expect("a number");
     let is_it = |&(&at, _): &(&(&str, i32), &u32)| at == (topic, partition);
@@ -211,12 +211,12 @@ fn an_export_and_import_in_the_middle_changes_no_response() {
                 let changed = [FOO, BAR, ZAR][random.next_u32() as usize % 3];
                 let partition = random.next_u32() as i32 % 3;
                 *versions.entry((changed.name, partition)).or_default() += 1;
-                leave_and_enter(&mut brokers[1], &config);
+                export_and_import(&mut brokers[1], &config);
                 let responses = brokers.each_mut().map(|broker| {
                     broker.now += pause;
                     broker.names.remove(&BAR.id);
                     if knows_bar {
-                        broker.learn(BAR);
+                        broker.add_topic(BAR);
                     }
                     let id = TopicId::from_u128(changed.id);
                     let change = Change::Unspecified;
@@ -225,7 +225,7 @@ fn an_export_and_import_in_the_middle_changes_no_response() {
                     if is_throttled {
                         return broker.throttle(context, 10);
                     }
-                    broker.respond(context, |label| any_row(&versions, label))
+                    broker.respond(context, |label| read_result(&versions, label))
                 });
                 assert_eq!(responses[0], responses[1], "seed {seed}, step {step}");
             }
@@ -238,12 +238,12 @@ fn a_state_moves_between_caches_with_and_without_change_tracking() {
     let mut broker = Broker::of_one_shard(2, 1000);
     let id = broker.open(&fetch(0, 0).with_first_partitions(FOO, 2));
     let tracking = one_shard(2, 1000).with_change_tracking(ChangeTracking::On);
-    leave_and_enter(&mut broker, &tracking);
+    export_and_import(&mut broker, &tracking);
     // The cache does not know of changes before the import, so it visits all partitions.
     let response = broker.serve(&fetch(id, 1), |_| at(20));
     assert_eq!(response, response_with(id, &["foo-0", "foo-1"]));
     let context = broker.begin(&fetch(id, 2));
-    assert!(broker.listed(&context).is_empty());
+    assert!(broker.visited(&context).is_empty());
     let state = broker.cache.export();
     broker.cache = FetchCache::import(one_shard(2, 1000), &state).expect("it is valid");
     let response = broker.serve(&fetch(id, 3), |_| at(30));

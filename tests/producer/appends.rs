@@ -23,7 +23,7 @@ fn a_client_without_epoch_is_refused() {
 /// KAFKA-15591: two requests to a new partition are in flight, and the first fails because the
 /// broker's metadata is late.
 #[test]
-fn the_first_write_to_a_log_that_never_held_a_record() {
+fn the_first_sequence_of_an_unknown_producer_is_checked_as_configured() {
     let strict = ProducerConfig::default().with_first_sequence(FirstSequence::ZeroInNewLog);
     let mut log = Log::new(strict.clone());
     assert_eq!(log.client(&data(1, 0, 17, 21, 0)), OUT_OF_ORDER);
@@ -50,7 +50,7 @@ fn the_first_write_to_a_log_that_never_held_a_record() {
 }
 
 #[test]
-fn offsets_that_no_batch_has_are_refused() {
+fn invalid_batch_offsets_are_refused() {
     let mut log = Log::bounded(2);
     for (base_offset, last_offset) in [
         (-1, 0),
@@ -113,7 +113,7 @@ fn staged(log: &Log, append: &Append) -> Vec<(i64, ProducerEntry)> {
 
 /// The staged entries, which a host stores with the batches, equal the state after the commit.
 #[test]
-fn staged_producers_have_their_state_after_the_commit() {
+fn staged_entries_equal_the_state_after_the_commit() {
     let mut log = Log::unverified();
     assert_eq!(log.client(&data(1, 0, 0, 4, 0)), ACCEPTED);
     let now = Timestamp::from_millis(0);
@@ -140,7 +140,7 @@ fn staged_producers_have_their_state_after_the_commit() {
 }
 
 #[test]
-fn a_host_that_holds_its_lock_commits_without_an_error() {
+fn an_append_that_borrows_the_state_commits_infallibly() {
     let mut log = Log::unverified();
     let now = Timestamp::from_millis(0);
     let mut append = log.states.append(Origin::Client);

@@ -12,7 +12,7 @@ const CLIENT: Circumstances<'_> =
     Circumstances { verify: Verify::Off, ..Circumstances::new(Origin::Client) };
 
 #[test]
-fn a_row_is_read_validated_and_written_back() {
+fn a_standalone_entry_validates_and_applies_batches() {
     let mut row = ProducerEntry::UNKNOWN;
     let first = data(1, 0, 0, 4, 100);
     assert_eq!(judge(&row, &first, &CLIENT), Ok(ProducerVerdict::New));

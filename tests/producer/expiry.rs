@@ -10,12 +10,12 @@ use kafka_coordination::{ErrorCode, Timestamp};
 
 const ACCEPTED: AppendOutcome = AppendOutcome::Accepted;
 
-fn aged(expiration_ms: i32) -> ProducerConfig {
+fn expiring_after(expiration_ms: i32) -> ProducerConfig {
     ProducerConfig::default().with_expiration_ms(expiration_ms).unwrap()
 }
 
 #[test]
-fn at_the_limit_those_that_expire_first_are_evicted() {
+fn at_the_limit_the_producers_that_expire_first_are_evicted() {
     let mut log = Log::bounded(32);
     for producer in 0..32 {
         let timestamp = 1_000 - producer;
@@ -27,7 +27,7 @@ fn at_the_limit_those_that_expire_first_are_evicted() {
 }
 
 #[test]
-fn among_equals_the_lower_ids_are_evicted() {
+fn with_equal_timestamps_the_lower_producer_ids_are_evicted() {
     let mut log = Log::bounded(4);
     for producer in [3, 1, 2, 4, 5, 6] {
         assert_eq!(log.client(&data(producer, 0, 0, 0, producer * 10)), ACCEPTED, "{producer}");
@@ -37,7 +37,7 @@ fn among_equals_the_lower_ids_are_evicted() {
 }
 
 #[test]
-fn an_open_transaction_is_never_forgotten() {
+fn a_producer_with_an_open_transaction_is_never_evicted() {
     let mut log = Log::bounded(2);
     assert_eq!(log.client(&transactional(data(1, 0, 0, 0, 0))), ACCEPTED);
     assert_eq!(log.client(&data(2, 0, 0, 0, 1)), ACCEPTED);
@@ -55,7 +55,7 @@ fn an_open_transaction_is_never_forgotten() {
 }
 
 #[test]
-fn an_append_of_several_batches_keeps_to_the_bound() {
+fn an_append_of_several_batches_respects_the_producer_limit() {
     let mut log = Log::bounded(2);
     assert_eq!(log.client(&data(1, 0, 0, 0, 0)), ACCEPTED);
     assert_eq!(log.client(&data(2, 0, 0, 0, 1)), ACCEPTED);
@@ -82,16 +82,16 @@ fn a_limit_of_zero_is_refused() {
 
 /// Clients may omit timestamps, or set them far in the past or in the future.
 #[test]
-fn age_by_record_or_by_append() {
+fn expiration_uses_the_record_timestamp_or_the_append_time() {
     for (timestamp, is_kept) in
         [(-1, false), (10, false), (9_000_000_000_000, true), (i64::MAX, true), (0, false)]
     {
-        let mut log = Log::new(aged(1000));
+        let mut log = Log::new(expiring_after(1000));
         log.now = 50_000;
         assert_eq!(log.client(&timed(data(1, 0, 0, 0, 0), timestamp)), ACCEPTED);
         assert_eq!(log.expire(50_000) == 0, is_kept, "timestamp {timestamp}");
 
-        let mut log = Log::new(aged(1000).with_expiry_time(ExpiryTime::Append));
+        let mut log = Log::new(expiring_after(1000).with_expiry_time(ExpiryTime::Append));
         log.now = 50_000;
         assert_eq!(log.client(&timed(data(1, 0, 0, 0, 0), timestamp)), ACCEPTED);
         assert_eq!(log.expire(50_999), 0, "timestamp {timestamp}");
@@ -121,7 +121,7 @@ fn forgotten(log: &mut Log) -> Vec<i64> {
 
 #[test]
 fn removed_producers_are_reported_whatever_removed_them() {
-    let config = aged(1_000).with_producers_max(3).unwrap().with_forgotten_named(true);
+    let config = expiring_after(1_000).with_producers_max(3).unwrap().with_forgotten_named(true);
     let mut log = Log::new(config);
     for producer in 0..3 {
         let batch = timed(data(producer, 0, 0, 0, producer), producer);
@@ -144,7 +144,7 @@ fn removed_producers_are_reported_whatever_removed_them() {
     assert!(log.states.truncate_fully(0).is_empty());
     assert_eq!(forgotten(&mut log), [3], "truncation");
 
-    let mut log = Log::new(aged(0));
+    let mut log = Log::new(expiring_after(0));
     assert_eq!(log.client(&data(1, 0, 0, 0, 0)), ACCEPTED);
     assert_eq!((log.expire(0), forgotten(&mut log)), (1, vec![]), "only if asked for");
 }

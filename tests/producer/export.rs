@@ -24,14 +24,14 @@ fn full() -> ExportedProducers {
     log.states.export()
 }
 
-fn enter(state: &ExportedProducers) -> Result<ProducerStates, ProducerStateError> {
+fn import(state: &ExportedProducers) -> Result<ProducerStates, ProducerStateError> {
     ProducerStates::import(ProducerConfig::default(), state)
 }
 
 #[test]
 fn a_valid_state_is_imported() {
     let state = full();
-    let mut states = enter(&state).unwrap();
+    let mut states = import(&state).unwrap();
     assert_eq!(states.export(), state);
     assert_eq!((states.map_end_offset(), states.snapshot_due()), (16, None));
     let (completed, last_stable_offset) = states.next_completed().unwrap();
@@ -45,7 +45,7 @@ fn a_broken_state_is_not_imported() {
     let refused = |change: fn(&mut ExportedProducers)| {
         let mut state = full();
         change(&mut state);
-        enter(&state).unwrap_err()
+        import(&state).unwrap_err()
     };
     let twice = refused(|it| it.producers.push(it.producers[0]));
     assert_eq!(twice, ProducerStateError::DuplicateProducer { producer_id: 1 });
@@ -91,15 +91,15 @@ fn append_times_are_exported_and_imported() {
     states.commit(append, Timestamp::from_millis(5_000)).unwrap();
     let state = states.export();
     assert_eq!(state.producers[0].heard_of.as_millis(), 5_000);
-    let mut entered = ProducerStates::import(config, &state).unwrap();
-    assert_eq!(entered.export(), state);
-    assert_eq!(entered.expire(Timestamp::from_millis(86_404_999)), 0);
-    assert_eq!(entered.expire(Timestamp::from_millis(86_405_000)), 1);
+    let mut imported = ProducerStates::import(config, &state).unwrap();
+    assert_eq!(imported.export(), state);
+    assert_eq!(imported.expire(Timestamp::from_millis(86_404_999)), 0);
+    assert_eq!(imported.expire(Timestamp::from_millis(86_405_000)), 1);
 }
 
 /// A host stores only the staged state of each producer of an append.
 #[test]
-fn stored_producers_are_a_state() {
+fn a_state_is_rebuilt_from_stored_producer_entries() {
     let mut log = Log::unverified();
     assert_eq!(log.client(&data(2, 0, 0, 4, 0)), AppendOutcome::Accepted);
     assert_eq!(log.client(&transactional(data(1, 0, 0, 4, 5))), AppendOutcome::Accepted);

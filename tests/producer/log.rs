@@ -197,7 +197,7 @@ pub(crate) fn emptied(producer: i64, epoch: i16, offset: i64) -> ProducerBatch {
 
 /// Returns the snapshot entries of all producers. With the feature `std`, also checks that they
 /// round-trip through the snapshot encoding.
-pub(crate) fn saved(states: &ProducerStates) -> Vec<SnapshotEntry> {
+pub(crate) fn snapshot_entries(states: &ProducerStates) -> Vec<SnapshotEntry> {
     let entries: Vec<_> =
         states.producers().map(|(id, entry)| SnapshotEntry::new(id, entry)).collect();
     #[cfg(feature = "std")]

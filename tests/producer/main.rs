@@ -21,7 +21,7 @@ mod export;
 mod log;
 #[cfg(feature = "std")]
 mod model;
-mod operations;
+mod observability;
 #[cfg(feature = "std")]
 mod record_batches;
 mod recovery;

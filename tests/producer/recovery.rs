@@ -1,7 +1,7 @@
 //! Loading snapshots and rebuilding the state: which snapshot is loaded, which offsets are
 //! replayed, and which snapshots are written.
 
-use crate::log::{AppendOutcome, Log, data, marker, saved};
+use crate::log::{AppendOutcome, Log, data, marker, snapshot_entries};
 use kafka_coordination::Timestamp;
 use kafka_coordination::producer::{
     MarkerKind, MissingSnapshots, ProducerConfig, ProducerLoadError, ProducerStates, RebuildStep,
@@ -38,7 +38,7 @@ fn steps(
     steps
 }
 
-fn listed(offsets: &[i64]) -> ProducerStates {
+fn with_snapshots(offsets: &[i64]) -> ProducerStates {
     let mut states = ProducerStates::new(ProducerConfig::default());
     states.list_snapshots(offsets.iter().copied());
     states
@@ -49,8 +49,8 @@ const fn replay(segment: i64, from: i64, until: i64) -> RebuildStep {
 }
 
 #[test]
-fn a_log_without_snapshots_is_read_and_the_last_ones_are_written() {
-    let mut states = listed(&[]);
+fn a_log_without_snapshots_is_replayed_and_its_last_snapshots_are_written() {
+    let mut states = with_snapshots(&[]);
     let steps = steps(&mut states, &[0, 10, 20], (0, 25), MissingSnapshots::Scan, &[]);
     let expected = [
         replay(0, 0, 10),
@@ -64,22 +64,22 @@ fn a_log_without_snapshots_is_read_and_the_last_ones_are_written() {
 }
 
 #[test]
-fn a_log_without_snapshots_is_trusted_only_if_asked() {
-    let mut states = listed(&[]);
+fn a_trusted_log_without_snapshots_is_not_replayed() {
+    let mut states = with_snapshots(&[]);
     let steps = steps(&mut states, &[0, 10, 20], (0, 25), MissingSnapshots::Trust, &[]);
     assert_eq!(steps, [10, 20, 25].map(RebuildStep::Write));
 }
 
 #[test]
-fn trust_needs_a_log_without_any_snapshot() {
-    let mut states = listed(&[10]);
+fn a_trusted_log_with_a_snapshot_is_still_replayed() {
+    let mut states = with_snapshots(&[10]);
     let steps = steps(&mut states, &[0, 10, 20], (0, 25), MissingSnapshots::Trust, &[10]);
     assert_eq!(steps[..2], [RebuildStep::Load(10), replay(10, 10, 20)]);
 }
 
 #[test]
-fn damaged_snapshots_are_skipped() {
-    let mut states = listed(&[10, 20, 25]);
+fn corrupt_snapshots_are_skipped() {
+    let mut states = with_snapshots(&[10, 20, 25]);
     let steps = steps(&mut states, &[0, 10, 20], (0, 25), MissingSnapshots::Scan, &[10]);
     let expected = [
         RebuildStep::Load(25),
@@ -94,15 +94,15 @@ fn damaged_snapshots_are_skipped() {
 }
 
 #[test]
-fn a_clean_shutdown_leaves_nothing_to_read() {
-    let mut states = listed(&[10, 20, 25]);
+fn a_clean_shutdown_leaves_nothing_to_replay() {
+    let mut states = with_snapshots(&[10, 20, 25]);
     let steps = steps(&mut states, &[0, 10, 20], (0, 25), MissingSnapshots::Scan, &[25]);
     assert_eq!(steps, [RebuildStep::Load(25)]);
 }
 
 #[test]
-fn snapshots_outside_of_the_log_go_and_reading_starts_at_its_start() {
-    let mut states = listed(&[10, 12, 20, 30]);
+fn snapshots_outside_the_log_are_deleted_and_replay_starts_at_the_log_start_offset() {
+    let mut states = with_snapshots(&[10, 12, 20, 30]);
     let steps = steps(&mut states, &[10, 20], (12, 25), MissingSnapshots::Scan, &[]);
     let expected = [
         RebuildStep::Delete(vec![10, 12, 30]),
@@ -116,8 +116,8 @@ fn snapshots_outside_of_the_log_go_and_reading_starts_at_its_start() {
 }
 
 #[test]
-fn a_log_that_never_saw_a_producer_is_not_read_again() {
-    let mut states = listed(&[]);
+fn a_log_that_never_had_a_producer_is_not_replayed() {
+    let mut states = with_snapshots(&[]);
     states.set_map_end_offset(30);
     let steps = steps(&mut states, &[0, 10, 20], (0, 25), MissingSnapshots::Scan, &[]);
     assert_eq!(steps, [RebuildStep::Write(25)]);
@@ -125,16 +125,16 @@ fn a_log_that_never_saw_a_producer_is_not_read_again() {
 
 /// The snapshot written at shutdown stays valid for the same log, whatever the in-memory state is.
 #[test]
-fn a_log_that_never_saw_a_producer_keeps_the_snapshot_of_its_end() {
-    let mut states = listed(&[10, 25, 30]);
+fn a_log_that_never_had_a_producer_keeps_the_snapshot_at_its_end_offset() {
+    let mut states = with_snapshots(&[10, 25, 30]);
     states.set_map_end_offset(30);
     let steps = steps(&mut states, &[0, 10, 20], (0, 25), MissingSnapshots::Scan, &[25]);
     assert_eq!(steps, [RebuildStep::Delete(vec![30]), RebuildStep::Load(25)]);
 }
 
 #[test]
-fn without_a_snapshot_as_old_as_asked_for_the_oldest_is_loaded() {
-    let states = listed(&[10, 20, 30]);
+fn the_oldest_snapshot_is_loaded_if_none_is_old_enough() {
+    let states = with_snapshots(&[10, 20, 30]);
     for (at_most, loaded) in [(9, 10), (10, 10), (25, 20), (40, 30)] {
         assert_eq!(states.snapshot_to_load(ReloadFrom::AtMost(at_most)), Some(loaded), "{at_most}");
     }
@@ -142,14 +142,14 @@ fn without_a_snapshot_as_old_as_asked_for_the_oldest_is_loaded() {
 
 #[test]
 fn a_snapshot_that_is_neither_loaded_nor_dropped_is_skipped() {
-    let mut states = listed(&[10]);
+    let mut states = with_snapshots(&[10]);
     let mut rebuild = states.rebuild([0, 10], 0, 15, MissingSnapshots::Scan, ReloadFrom::Newest);
     assert_eq!(rebuild.next_step(&mut states), Some(RebuildStep::Load(10)));
     assert_eq!(rebuild.next_step(&mut states), Some(replay(0, 0, 10)));
 }
 
 #[test]
-fn snapshots_that_no_log_has_are_not_loaded() {
+fn inconsistent_snapshots_are_not_loaded() {
     let plain = SnapshotEntry {
         producer_id: 1,
         producer_epoch: 0,
@@ -183,7 +183,7 @@ fn snapshots_that_no_log_has_are_not_loaded() {
 }
 
 #[test]
-fn names_that_kafka_does_not_write_are_of_no_snapshot() {
+fn malformed_snapshot_file_names_have_no_offset() {
     for name in ["x.snapshot", ".snapshot", "5.snapshot", "-0000000000000000005.snapshot"] {
         assert_eq!(snapshot_offset(name), None, "{name}");
     }
@@ -195,7 +195,7 @@ fn a_marker_with_any_coordinator_epoch_can_be_saved_and_loaded() {
     let mut log = Log::bounded(2);
     assert_eq!(log.replicated(&marker(1, 0, MarkerKind::Abort, i32::MIN, 0)), ACCEPTED);
     let now = Timestamp::from_millis(0);
-    let entries = saved(&log.states);
+    let entries = snapshot_entries(&log.states);
     let mut loaded = Log::bounded(2);
     assert_eq!(loaded.states.load_snapshot(1, entries, now), Ok(0));
     assert_eq!(loaded.states.producer(1), log.states.producer(1));
@@ -204,7 +204,7 @@ fn a_marker_with_any_coordinator_epoch_can_be_saved_and_loaded() {
 }
 
 #[test]
-fn what_a_snapshot_may_hold_an_exact_state_may_too() {
+fn extreme_snapshot_values_survive_an_export_and_import() {
     let mut log = Log::bounded(2);
     let saved = SnapshotEntry {
         producer_id: 1,
@@ -219,19 +219,19 @@ fn what_a_snapshot_may_hold_an_exact_state_may_too() {
     let now = Timestamp::from_millis(0);
     assert_eq!(log.states.load_snapshot(i64::MAX, [saved], now), Ok(0));
     let exported = log.states.export();
-    let entered = ProducerStates::import(ProducerConfig::default(), &exported).unwrap();
-    assert_eq!(entered.export(), exported);
+    let imported = ProducerStates::import(ProducerConfig::default(), &exported).unwrap();
+    assert_eq!(imported.export(), exported);
 }
 
 /// After a restart a leader has only the last batch of each producer, unless it replays the log
 /// from an older snapshot. Then it also detects retries of older batches.
 #[test]
-fn a_longer_replay_knows_more_retries() {
+fn a_longer_replay_caches_more_batches_for_duplicate_detection() {
     let mut log = Log::new(ProducerConfig::default());
     let mut snapshots = Vec::new();
     for number in 0..4 {
         assert_eq!(log.client(&data(1, 0, number, number, i64::from(number))), ACCEPTED);
-        snapshots.push(saved(&log.states));
+        snapshots.push(snapshot_entries(&log.states));
         log.states.snapshot_written(i64::from(number) + 1);
     }
     for (from, offset, known) in [

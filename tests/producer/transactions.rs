@@ -7,7 +7,7 @@ use kafka_coordination::{ErrorCode, Timestamp};
 const ACCEPTED: AppendOutcome = AppendOutcome::Accepted;
 
 #[test]
-fn the_index_of_a_follower_does_not_hide_the_next_transaction() {
+fn the_transaction_index_of_a_follower_does_not_hide_the_next_transaction() {
     let mut log = Log::unverified();
     assert_eq!(log.replicated(&transactional(data(1, 0, 0, 9, 0))), ACCEPTED);
     let mut append = log.states.begin(Origin::Replication);

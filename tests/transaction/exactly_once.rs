@@ -22,7 +22,7 @@ fn run(seed: u64, version: TransactionVersion, fault: Fault) {
 }
 
 #[test]
-fn transactions_are_whole_whatever_fails() {
+fn transactions_are_atomic_whatever_fails() {
     for seed in seeds(runs()) {
         for version in [TransactionVersion::V0, TransactionVersion::V1, TransactionVersion::V2] {
             let result = catch_unwind(|| run(seed, version, Fault::None));
@@ -32,7 +32,7 @@ fn transactions_are_whole_whatever_fails() {
 }
 
 #[test]
-fn planted_faults_are_found() {
+fn injected_faults_are_detected() {
     std::panic::set_hook(Box::new(|_| {}));
     for fault in [Fault::LeaderlessIsDeleted, Fault::LateMarkers, Fault::LostCompletion] {
         let found = (0..200)

@@ -27,24 +27,24 @@ fn a_fenced_producer_does_not_abort_its_successor() {
 
 #[test]
 fn a_new_producer_or_the_current_one_aborts_the_open_transaction() {
-    for names_itself in [false, true] {
+    for sends_producer in [false, true] {
         let mut host = Host::default();
         let producer = host.start("a");
         host.add("a", producer, &[0]);
-        assert_eq!(host.init("a", names_itself.then_some(producer)), CONCURRENT);
+        assert_eq!(host.init("a", sends_producer.then_some(producer)), CONCURRENT);
         assert_eq!(host.state("a"), TransactionState::PrepareAbort);
     }
 }
 
 #[test]
-fn an_abort_that_the_log_refused_can_be_retried_with_the_same_epoch() {
+fn an_abort_whose_write_failed_can_be_retried_with_the_same_epoch() {
     let mut host = Host::default();
     host.version = TransactionVersion::V0;
     let producer = host.start("a");
     host.add("a", producer, &[0]);
-    host.refusal = Some(ErrorCode::NotEnoughReplicas);
+    host.append_error = Some(ErrorCode::NotEnoughReplicas);
     assert_eq!(host.init("a", Some(producer)), Some(Err(ErrorCode::CoordinatorNotAvailable)));
-    host.refusal = None;
+    host.append_error = None;
     assert_eq!(host.init("a", Some(producer)), CONCURRENT);
     assert_eq!(host.state("a"), TransactionState::PrepareAbort);
 }
@@ -108,17 +108,17 @@ fn a_successor_fences_across_a_load() {
 }
 
 #[test]
-fn a_refused_first_write_leaves_no_id() {
+fn a_failed_first_write_leaves_no_transactional_id() {
     let mut host = Host::default();
     let empty = host.coordinator.stats();
-    host.refusal = Some(ErrorCode::NotEnoughReplicas);
+    host.append_error = Some(ErrorCode::NotEnoughReplicas);
     assert_eq!(host.init("a", None), Some(Err(ErrorCode::CoordinatorNotAvailable)));
     assert_eq!(host.coordinator.describe("a"), Err(TransactionError::UnknownId));
     assert_eq!(host.coordinator.stats(), empty);
 
-    host.refusal = None;
+    host.append_error = None;
     let producer = host.start("a");
-    host.refusal = Some(ErrorCode::NotEnoughReplicas);
+    host.append_error = Some(ErrorCode::NotEnoughReplicas);
     host.init("a", None);
     assert_eq!(host.coordinator.describe("a").unwrap().values.producer(), producer);
 }

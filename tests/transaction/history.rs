@@ -66,7 +66,7 @@ pub(crate) enum Event {
     Late,
     Time,
     /// A failover: another broker becomes the coordinator.
-    Moved,
+    Failover,
 }
 
 /// A record of `__transaction_state`; a tombstone has no entry.
@@ -78,7 +78,7 @@ pub(crate) struct Record {
 
 /// A coordinator's state of one transactional id.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) struct Known {
+pub(crate) struct IdState {
     pub(crate) entry: TransactionEntry,
     pub(crate) pending: Option<TransactionState>,
     pub(crate) has_failed_fence: bool,
@@ -91,7 +91,7 @@ pub(crate) struct Step {
     pub(crate) sent_responses: Vec<(u64, TransactionAnswer)>,
     pub(crate) writes: Vec<Vec<Record>>,
     pub(crate) marks: Vec<(Id, TransactionMarker, i32)>,
-    pub(crate) ids: BTreeMap<Id, Known>,
+    pub(crate) ids: BTreeMap<Id, IdState>,
     /// The wall clock, in milliseconds.
     pub(crate) time: i64,
 }
@@ -156,7 +156,7 @@ impl History {
             entry.values.producer_epoch = i16::MAX - 4;
             run.log.push(Record { id: IDS[0], entry: Some(entry) });
         }
-        run.move_coordinator();
+        run.fail_over();
         for _ in 0..300 {
             run.step();
         }
@@ -200,7 +200,7 @@ impl Run {
         let coordinator = self.coordinators.at(LOG, epoch).unwrap();
         let inspect = coordinator.inspect();
         let ids = inspect.entries().map(|(id, entry, pending, has_failed_fence)| {
-            (id_of(id), Known { entry: entry.clone(), pending, has_failed_fence })
+            (id_of(id), IdState { entry: entry.clone(), pending, has_failed_fence })
         });
         let ids: BTreeMap<_, _> = ids.collect();
         let (mut responses, mut writes, mut marks) = (Vec::new(), Vec::new(), Vec::new());
@@ -221,7 +221,7 @@ impl Run {
                 }
                 TransactionEffect::Mark { mark, marker, partition } => {
                     let has_it =
-                        |known: &Known| known.entry.values.producer_id == marker.producer.id;
+                        |known: &IdState| known.entry.values.producer_id == marker.producer.id;
                     let id = *ids.iter().find(|(_, known)| has_it(known)).unwrap().0;
                     let partition = partition.partition;
                     marks.push((id, marker, partition));
@@ -251,13 +251,13 @@ impl Run {
             55..94 if !self.tasks.is_empty() => {
                 let task = self.below(self.tasks.len());
                 let task = self.tasks.swap_remove(task);
-                self.carry_out(task);
+                self.execute(task);
             }
             94..98 => {
                 let ms = self.below(40_000);
                 self.advance_time(ms as i64);
             }
-            98 => self.move_coordinator(),
+            98 => self.fail_over(),
             _ => {}
         }
     }
@@ -317,7 +317,7 @@ impl Run {
         );
     }
 
-    fn carry_out(&mut self, task: Task) {
+    fn execute(&mut self, task: Task) {
         match task {
             Task::Write { epoch, write, records } => {
                 let (is_written, result) = match self.below(20) {
@@ -361,7 +361,7 @@ impl Run {
     }
 
     /// Fails over to a new coordinator, which loads the log.
-    fn move_coordinator(&mut self) {
+    fn fail_over(&mut self) {
         for task in 0..self.tasks.len() {
             // A write in flight may or may not reach the log.
             let is_written = self.below(2) == 0;
@@ -396,7 +396,7 @@ impl Run {
             }
         }
         assert!(self.coordinators.loaded(LOG, self.epoch));
-        self.call(self.epoch, Event::Moved, TransactionCoordinator::loaded);
+        self.call(self.epoch, Event::Failover, TransactionCoordinator::loaded);
         self.steps.last_mut().unwrap().sent_responses.extend(responses);
     }
 
@@ -405,7 +405,7 @@ impl Run {
         self.is_healthy = true;
         for _ in 0..30 {
             while let Some(task) = self.tasks.pop() {
-                self.carry_out(task);
+                self.execute(task);
             }
             self.advance_time(2_000);
         }

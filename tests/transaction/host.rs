@@ -23,7 +23,7 @@ pub(crate) struct Host {
     pub(crate) config: TransactionConfig,
     pub(crate) log: Vec<(Vec<u8>, Option<Vec<u8>>)>,
     /// While set, each append to the log fails with this error code.
-    pub(crate) refusal: Option<ErrorCode>,
+    pub(crate) append_error: Option<ErrorCode>,
     /// While set, the high watermark does not move.
     pub(crate) is_stalled: bool,
     /// The markers whose result is not reported yet, each with its partition.
@@ -40,7 +40,7 @@ impl Host {
             coordinator: TransactionCoordinator::new(config.clone(), 0),
             config,
             log: Vec::new(),
-            refusal: None,
+            append_error: None,
             is_stalled: false,
             markers: Vec::new(),
             version: TransactionVersion::V2,
@@ -84,7 +84,7 @@ impl Host {
         while let Some(output) = self.coordinator.poll() {
             match output {
                 TransactionOutput::Append(write) => {
-                    let result = self.refusal.map_or(Ok(self.log.len() as i64), Err);
+                    let result = self.append_error.map_or(Ok(self.log.len() as i64), Err);
                     for (key, value) in write.records().filter(|_| result.is_ok()) {
                         self.log.push((key.to_vec(), value.map(<[u8]>::to_vec)));
                     }

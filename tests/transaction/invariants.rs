@@ -3,30 +3,30 @@
 //!
 //! | | test |
 //! | --- | --- |
-//! | TX-1 | [`the_log_gives_the_live_entries`] |
-//! | TX-2 | [`one_record_of_an_id_is_in_flight`] |
-//! | TX-3 | [`an_id_is_pending_while_something_is_under_way`] |
+//! | TX-1 | [`the_log_matches_the_entries_in_memory`] |
+//! | TX-2 | [`at_most_one_record_per_id_is_in_flight`] |
+//! | TX-3 | [`an_id_is_pending_exactly_while_it_is_written_or_prepared`] |
 //! | TX-4 | [`init_returns_a_producer_that_was_never_returned_before`] |
-//! | TX-5 | [`producers_only_grow`] |
+//! | TX-5 | [`producer_epochs_never_decrease_and_ids_are_not_reused`] |
 //! | TX-6 | [`no_client_gets_the_epoch_that_is_kept_for_fencing`] |
 //! | TX-7 | [`all_markers_of_a_transaction_agree`] |
 //! | TX-8 | [`every_partition_that_was_added_gets_the_marker`] |
-//! | TX-9 | [`an_acknowledged_commit_stays`] |
+//! | TX-9 | [`an_acknowledged_commit_is_never_aborted`] |
 //! | TX-10 | [`markers_of_two_transactions_have_different_epochs`] |
 //! | TX-11 | [`a_fenced_producer_stays_fenced`] |
 //! | TX-12 | [`a_refused_request_changes_nothing`] |
 //! | TX-13 | [`late_results_change_nothing`] |
 //! | TX-14 | [`every_request_gets_one_response`] |
-//! | TX-15 | [`every_decided_transaction_becomes_complete`] |
-//! | TX-16 | [`states_follow_one_another_as_in_kafka`] |
+//! | TX-15 | [`every_prepared_transaction_completes`] |
+//! | TX-16 | [`state_transitions_are_valid_in_kafka`] |
 //! | TX-17 | [`open_transactions_time_out_and_do_not_expire`] |
-//! | TX-18 | [`a_record_has_the_producer_id_before_it`] |
+//! | TX-18 | [`a_record_has_the_previous_producer_id`] |
 //! | TX-19 | [`records_are_read_as_they_were_written`] |
 //! | TX-20 | [`equal_inputs_give_equal_outputs`] |
 //!
 //! The checks from a consumer's point of view are in [`exactly_once`](crate::exactly_once).
 
-use crate::history::{ClientRequest, Event, History, Id, Known, Record, Step};
+use crate::history::{ClientRequest, Event, History, Id, IdState, Record, Step};
 use kafka_coordination::transaction::{
     EntryChange, MarkOutcome, PartitionChange, ProducerKey, TransactionAnswer, TransactionEntry,
     TransactionState, TransactionValues, decode_transaction_value, encode_transaction_value,
@@ -43,7 +43,7 @@ static HISTORIES: LazyLock<Vec<History>> =
     LazyLock::new(|| (0..RUNS).map(|seed| History::new(seed, seed)).collect());
 
 /// Runs a check on every run, and reports the seed that fails.
-fn hold(check: impl Fn(&History) + RefUnwindSafe) {
+fn check_all_runs(check: impl Fn(&History) + RefUnwindSafe) {
     for history in HISTORIES.iter() {
         let result = catch_unwind(|| check(history));
         assert!(result.is_ok(), "seed {}, version {}", history.seed, history.version.level());
@@ -52,7 +52,7 @@ fn hold(check: impl Fn(&History) + RefUnwindSafe) {
 
 impl History {
     /// Each step, with the state of the transactional ids before it.
-    fn changes(&self) -> impl Iterator<Item = (&BTreeMap<Id, Known>, &Step)> {
+    fn changes(&self) -> impl Iterator<Item = (&BTreeMap<Id, IdState>, &Step)> {
         self.steps.windows(2).map(|steps| (&steps[0].ids, &steps[1]))
     }
 
@@ -94,7 +94,7 @@ const fn follows(next: ProducerKey, one: ProducerKey) -> bool {
 }
 
 #[test]
-fn the_runs_reach_what_they_are_for() {
+fn the_runs_cover_every_scenario() {
     let mut seen: BTreeMap<&str, usize> = BTreeMap::new();
     let mut count = |what, is_seen| *seen.entry(what).or_default() += usize::from(is_seen);
     for step in HISTORIES.iter().flat_map(|history| &history.steps) {
@@ -121,8 +121,8 @@ fn the_runs_reach_what_they_are_for() {
 /// TX-1. A record whose write failed may be in the log all the same, and is then ahead of the
 /// coordinator.
 #[test]
-fn the_log_gives_the_live_entries() {
-    hold(|history| {
+fn the_log_matches_the_entries_in_memory() {
+    check_all_runs(|history| {
         let mut log: BTreeMap<Id, Option<TransactionEntry>> = BTreeMap::new();
         let mut uncertain: BTreeSet<Id> = BTreeSet::new();
         for step in &history.steps {
@@ -137,7 +137,7 @@ fn the_log_gives_the_live_entries() {
                         };
                     }
                 }
-                Event::Moved => {
+                Event::Failover => {
                     // The new coordinator has read the log.
                     uncertain.clear();
                     let ids = step.ids.iter();
@@ -181,7 +181,7 @@ fn in_flight(history: &History) -> impl Iterator<Item = (&Step, Vec<Id>)> {
             Event::Appended { records, .. } => {
                 ids.retain(|id| records.iter().all(|record| record.id != *id));
             }
-            Event::Moved => ids.clear(),
+            Event::Failover => ids.clear(),
             _ => {}
         }
         ids.extend(step.writes.iter().flatten().map(|record| record.id));
@@ -191,8 +191,8 @@ fn in_flight(history: &History) -> impl Iterator<Item = (&Step, Vec<Id>)> {
 
 /// TX-2.
 #[test]
-fn one_record_of_an_id_is_in_flight() {
-    hold(|history| {
+fn at_most_one_record_per_id_is_in_flight() {
+    check_all_runs(|history| {
         for (_, ids) in in_flight(history) {
             assert_eq!(ids.iter().collect::<BTreeSet<_>>().len(), ids.len(), "{ids:?}");
         }
@@ -201,8 +201,8 @@ fn one_record_of_an_id_is_in_flight() {
 
 /// TX-3.
 #[test]
-fn an_id_is_pending_while_something_is_under_way() {
-    hold(|history| {
+fn an_id_is_pending_exactly_while_it_is_written_or_prepared() {
+    check_all_runs(|history| {
         for (step, ids) in in_flight(history) {
             for (id, known) in &step.ids {
                 let is_busy = ids.contains(id) || known.entry.values.state.is_prepared();
@@ -215,7 +215,7 @@ fn an_id_is_pending_while_something_is_under_way() {
 /// TX-4.
 #[test]
 fn init_returns_a_producer_that_was_never_returned_before() {
-    hold(|history| {
+    check_all_runs(|history| {
         let requests = history.requests();
         let mut answered = BTreeSet::new();
         for (request, response) in history.steps.iter().flat_map(|step| &step.sent_responses) {
@@ -234,8 +234,8 @@ fn init_returns_a_producer_that_was_never_returned_before() {
 
 /// TX-5.
 #[test]
-fn producers_only_grow() {
-    hold(|history| {
+fn producer_epochs_never_decrease_and_ids_are_not_reused() {
+    check_all_runs(|history| {
         let requests = history.requests();
         let mut last: BTreeMap<Id, ProducerKey> = BTreeMap::new();
         let mut answered = BTreeSet::new();
@@ -256,7 +256,7 @@ fn producers_only_grow() {
 /// TX-6.
 #[test]
 fn no_client_gets_the_epoch_that_is_kept_for_fencing() {
-    hold(|history| {
+    check_all_runs(|history| {
         let responses = history.steps.iter().flat_map(|step| &step.sent_responses);
         for producer in responses.filter_map(|(_, response)| producer_of(response)) {
             assert!((0..i16::MAX).contains(&producer.epoch), "{producer:?}");
@@ -288,7 +288,7 @@ fn decisions(history: &History) -> Vec<(Id, &TransactionEntry, &[Step])> {
 /// TX-7.
 #[test]
 fn all_markers_of_a_transaction_agree() {
-    hold(|history| {
+    check_all_runs(|history| {
         for (id, entry, steps) in decisions(history) {
             let marks = steps.iter().flat_map(|step| &step.marks).filter(|mark| mark.0 == id);
             for (_, marker, _) in marks {
@@ -302,7 +302,7 @@ fn all_markers_of_a_transaction_agree() {
 /// TX-8.
 #[test]
 fn every_partition_that_was_added_gets_the_marker() {
-    hold(|history| {
+    check_all_runs(|history| {
         let requests = history.requests();
         let mut added: BTreeSet<(Id, i32)> = BTreeSet::new();
         let mut missing: BTreeSet<(Id, i32)> = BTreeSet::new();
@@ -327,7 +327,7 @@ fn every_partition_that_was_added_gets_the_marker() {
                 }
                 // The new coordinator continues with what is in the log, and sends all markers
                 // again.
-                Event::Moved => step.ids.iter().map(|(&id, known)| (id, &known.entry)).collect(),
+                Event::Failover => step.ids.iter().map(|(&id, known)| (id, &known.entry)).collect(),
                 _ => Vec::new(),
             };
             for (id, entry) in decided {
@@ -358,8 +358,8 @@ fn every_partition_that_was_added_gets_the_marker() {
 
 /// TX-9.
 #[test]
-fn an_acknowledged_commit_stays() {
-    hold(|history| {
+fn an_acknowledged_commit_is_never_aborted() {
+    check_all_runs(|history| {
         let requests = history.requests();
         for (number, step) in history.steps.iter().enumerate() {
             for (request, response) in &step.sent_responses {
@@ -391,7 +391,7 @@ fn an_acknowledged_commit_stays() {
 /// TX-10.
 #[test]
 fn markers_of_two_transactions_have_different_epochs() {
-    hold(|history| {
+    check_all_runs(|history| {
         if history.version == TransactionVersion::V2 {
             let decisions = decisions(history);
             let producers: BTreeSet<_> =
@@ -404,7 +404,7 @@ fn markers_of_two_transactions_have_different_epochs() {
 /// TX-11. A client whose transactional id has expired starts over, whatever producer it sends.
 #[test]
 fn a_fenced_producer_stays_fenced() {
-    hold(|history| {
+    check_all_runs(|history| {
         let requests = history.requests();
         let mut answered: BTreeMap<Id, BTreeSet<ProducerKey>> = BTreeMap::new();
         let mut fenced: BTreeMap<Id, BTreeSet<ProducerKey>> = BTreeMap::new();
@@ -436,7 +436,7 @@ fn a_fenced_producer_stays_fenced() {
 /// TX-12. Below transaction version 2 a producer stays fenced.
 #[test]
 fn a_refused_request_changes_nothing() {
-    hold(|history| {
+    check_all_runs(|history| {
         for (before, step) in history.changes() {
             let is_refused = step.sent_responses.iter().any(|(_, response)| is_error(response));
             let id = match &step.event {
@@ -445,7 +445,7 @@ fn a_refused_request_changes_nothing() {
                 _ => continue,
             };
             // An id has no epoch while its first record is being written.
-            let entry = |ids: &BTreeMap<Id, Known>| {
+            let entry = |ids: &BTreeMap<Id, IdState>| {
                 let known = ids
                     .get(id)
                     .filter(|it| it.entry.values.producer_epoch != -1 || it.pending.is_none());
@@ -459,7 +459,7 @@ fn a_refused_request_changes_nothing() {
 /// TX-13.
 #[test]
 fn late_results_change_nothing() {
-    hold(|history| {
+    check_all_runs(|history| {
         for (before, step) in history.changes().filter(|(_, step)| step.event == Event::Late) {
             assert_eq!(*before, step.ids);
             assert!(
@@ -472,7 +472,7 @@ fn late_results_change_nothing() {
 /// TX-14.
 #[test]
 fn every_request_gets_one_response() {
-    hold(|history| {
+    check_all_runs(|history| {
         let responses = history.steps.iter().flat_map(|step| &step.sent_responses);
         let mut answered: Vec<u64> = responses.map(|(request, _)| *request).collect();
         answered.sort_unstable();
@@ -483,8 +483,8 @@ fn every_request_gets_one_response() {
 
 /// TX-15.
 #[test]
-fn every_decided_transaction_becomes_complete() {
-    hold(|history| {
+fn every_prepared_transaction_completes() {
+    check_all_runs(|history| {
         for (id, known) in &history.steps.last().unwrap().ids {
             assert!(!known.entry.values.state.is_prepared(), "{id}: {known:?}");
             assert_eq!(known.pending, None, "{id}: {known:?}");
@@ -494,11 +494,11 @@ fn every_decided_transaction_becomes_complete() {
 
 /// TX-16.
 #[test]
-fn states_follow_one_another_as_in_kafka() {
+fn state_transitions_are_valid_in_kafka() {
     use TransactionState::{
         CompleteAbort, CompleteCommit, Empty, Ongoing, PrepareAbort, PrepareCommit,
     };
-    hold(|history| {
+    check_all_runs(|history| {
         for (_, step) in history.changes() {
             for Record { id, entry } in step.writes.iter().flatten() {
                 let now = step.ids[id].entry.values.state;
@@ -522,7 +522,7 @@ fn states_follow_one_another_as_in_kafka() {
 /// TX-17.
 #[test]
 fn open_transactions_time_out_and_do_not_expire() {
-    hold(|history| {
+    check_all_runs(|history| {
         for steps in history.steps.windows(2) {
             let [step, next] = steps else { panic!() };
             for Record { id, entry } in step.writes.iter().flatten() {
@@ -532,7 +532,7 @@ fn open_transactions_time_out_and_do_not_expire() {
             if step.event != Event::Time || next.event == Event::Time {
                 continue;
             }
-            for (id, Known { entry, pending, .. }) in &step.ids {
+            for (id, IdState { entry, pending, .. }) in &step.ids {
                 let values = &entry.values;
                 let limit = values.started.as_millis() + i64::from(values.timeout_ms);
                 let is_late = values.state == TransactionState::Ongoing && limit < step.time;
@@ -563,8 +563,8 @@ impl History {
 
 /// TX-18. A successor records its own producer id, so that the former owner cannot retry.
 #[test]
-fn a_record_has_the_producer_id_before_it() {
-    hold(|history| {
+fn a_record_has_the_previous_producer_id() {
+    check_all_runs(|history| {
         for step in history.steps.iter().filter(|_| history.version >= TransactionVersion::V1) {
             for Record { id, entry } in step.writes.iter().flatten() {
                 if let Some(entry) = entry {

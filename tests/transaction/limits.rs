@@ -70,21 +70,21 @@ fn a_transaction_stays_small_enough_to_end() {
 }
 
 #[test]
-fn bytes_are_close_to_the_heap() {
+fn the_memory_estimate_is_close_to_the_heap_usage() {
     let mut host = Host::default();
     let partitions: Vec<i32> = (0..20).collect();
     for id in (0..2_000).map(|id| format!("payments-{id}")) {
         let producer = host.start(&id);
         host.add(&id, producer, &partitions);
     }
-    let heap = allocation_counter::measure(|| host.reload_beside()).bytes_current as usize;
+    let heap = allocation_counter::measure(|| host.reload_without_freeing()).bytes_current as usize;
     let bytes = host.coordinator.stats().bytes;
     assert!((heap * 3 / 4..heap * 5 / 4).contains(&bytes), "{bytes} for {heap}");
 }
 
 impl Host {
     /// Reloads without freeing the current coordinator, so that only allocations are measured.
-    fn reload_beside(&mut self) {
+    fn reload_without_freeing(&mut self) {
         let empty = TransactionCoordinator::new(self.config.clone(), 0);
         std::mem::forget(std::mem::replace(&mut self.coordinator, empty));
         self.reload();
@@ -154,7 +154,7 @@ fn one_call_expires_a_bounded_number_of_ids() {
 }
 
 #[test]
-fn a_config_that_cannot_serve_is_invalid() {
+fn configs_that_are_not_positive_are_invalid() {
     let config = TransactionConfig::default;
     assert_eq!(config().validate(), Ok(()));
     for (config, name) in [

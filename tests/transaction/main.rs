@@ -2,7 +2,7 @@
 //!
 //! - [`invariants`]: the checks after each step of a coordinator, one test per invariant.
 //! - [`fencing`], [`replication`], [`limits`]: single scenarios, on the [`host`].
-//! - `rows`: the `serde` format of entries.
+//! - `serde_format`: the `serde` format of entries.
 //! - [`exactly_once`]: producers, coordinator and partitions together, with failures everywhere.
 
 #![allow(
@@ -36,7 +36,7 @@ mod limits;
 mod partition;
 mod replication;
 #[cfg(feature = "serde")]
-mod rows;
+mod serde_format;
 #[path = "../support/seed.rs"]
 mod seed;
 #[cfg(feature = "serde")]

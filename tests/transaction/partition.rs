@@ -28,7 +28,7 @@ pub(crate) struct Partition {
     /// Without a leader nothing can be written.
     pub(crate) has_leader: bool,
     /// An injected fault: late markers of completed transactions are accepted too.
-    pub(crate) takes_any_marker: bool,
+    pub(crate) accepts_any_marker: bool,
 }
 
 impl Partition {
@@ -37,7 +37,7 @@ impl Partition {
             states: ProducerStates::new(ProducerConfig::default()),
             log: Vec::new(),
             has_leader: true,
-            takes_any_marker: false,
+            accepts_any_marker: false,
         }
     }
 
@@ -80,7 +80,7 @@ impl Partition {
         let coordinator_epoch = marker.coordinator_epoch;
         let content = Content::Marker(EndMarker { kind, coordinator_epoch, timestamp: now });
         let batch = self.batch(marker.producer, content);
-        let origin = if self.takes_any_marker { Origin::Replication } else { Origin::Coordinator };
+        let origin = if self.accepts_any_marker { Origin::Replication } else { Origin::Coordinator };
         let mut append =
             { self.states.begin(origin) }.with_transaction_version(marker.transaction_version);
         if let Err(error) = self.states.push(&mut append, &batch) {

@@ -33,7 +33,7 @@ fn a_write_that_times_out_stays_appended() {
 }
 
 #[test]
-fn a_loaded_decision_sends_no_marker_until_it_is_committed() {
+fn a_loaded_prepare_record_sends_no_marker_until_it_is_committed() {
     let mut host = Host::default();
     let producer = host.start("a");
     host.add("a", producer, &[0]);

@@ -56,7 +56,7 @@ pub(crate) struct Attempt {
     /// The number of accepted records, by partition.
     records: BTreeMap<usize, usize>,
     /// The outcome that the client has received.
-    promised: Option<bool>,
+    acknowledged: Option<bool>,
 }
 
 enum ClientRequest {
@@ -104,7 +104,7 @@ impl World {
     pub(crate) fn new(seed: u64, version: TransactionVersion, fault: Fault) -> Self {
         let mut partitions: Vec<_> = (0..PARTITIONS).map(|_| Partition::new()).collect();
         for partition in &mut partitions {
-            partition.takes_any_marker = fault == Fault::LateMarkers;
+            partition.accepts_any_marker = fault == Fault::LateMarkers;
         }
         let mut world = Self {
             random: SeededRandom::new(seed),
@@ -202,13 +202,13 @@ impl World {
             45..90 if !self.tasks.is_empty() => {
                 let task = self.below(self.tasks.len());
                 let task = self.tasks.swap_remove(task);
-                self.carry_out(task);
+                self.execute(task);
             }
             90..94 => {
                 let ms = self.below(20_000);
                 self.advance_time(ms as i64);
             }
-            94 => self.move_coordinator(),
+            94 => self.fail_over(),
             95..97 => {
                 let partition = self.below(PARTITIONS);
                 self.partitions[partition].has_leader ^= true;
@@ -229,7 +229,7 @@ impl World {
     }
 
     /// Fails over to a new coordinator, which loads the log.
-    fn move_coordinator(&mut self) {
+    fn fail_over(&mut self) {
         self.coordinator.close();
         self.collect();
         self.epoch += 1;
@@ -379,7 +379,7 @@ impl World {
                 let transaction = client.transaction.take().expect("it was open");
                 client.ending = None;
                 client.producer = producer.or(client.producer);
-                self.attempts[transaction].promised = Some(commit);
+                self.attempts[transaction].acknowledged = Some(commit);
                 return;
             }
             (ClientRequest::Init, TransactionAnswer::InitProducerId(Err(error)))
@@ -412,7 +412,7 @@ impl World {
         client.sequences.clear();
     }
 
-    fn carry_out(&mut self, task: Task) {
+    fn execute(&mut self, task: Task) {
         match task {
             Task::Write { epoch, write, records } => self.append(epoch, write, records),
             Task::Mark { epoch, mark, marker, partition } => {
@@ -474,7 +474,7 @@ impl World {
         }
         for _ in 0..40 {
             while let Some(task) = self.tasks.pop() {
-                self.carry_out(task);
+                self.execute(task);
             }
             self.advance_time(5_000);
         }
@@ -494,23 +494,23 @@ impl World {
         for (transaction, outcome) in self.partitions.iter().flat_map(Partition::read) {
             *seen.entry(transaction).or_default().entry(outcome).or_default() += 1;
         }
-        for (client_index, attempt) in self.attempts.iter().enumerate() {
-            let outcomes = seen.remove(&client_index).unwrap_or_default();
+        for (transaction, attempt) in self.attempts.iter().enumerate() {
+            let outcomes = seen.remove(&transaction).unwrap_or_default();
             let written: usize = attempt.records.values().sum();
-            assert_eq!(outcomes.values().sum::<usize>(), written, "records of {client_index}");
+            assert_eq!(outcomes.values().sum::<usize>(), written, "records of {transaction}");
             assert!(
                 outcomes.len() <= 1,
-                "transaction {client_index} is torn: {outcomes:?}, {attempt:?}"
+                "transaction {transaction} is torn: {outcomes:?}, {attempt:?}"
             );
             if let Some(outcome) = outcomes.into_keys().next() {
                 assert!(
                     outcome.is_some(),
-                    "transaction {client_index} stays undecided: {attempt:?}"
+                    "transaction {transaction} stays undecided: {attempt:?}"
                 );
-                if attempt.promised.is_some() {
+                if attempt.acknowledged.is_some() {
                     assert_eq!(
-                        outcome, attempt.promised,
-                        "transaction {client_index}: {attempt:?}"
+                        outcome, attempt.acknowledged,
+                        "transaction {transaction}: {attempt:?}"
                     );
                 }
             }

@@ -106,7 +106,7 @@ fn a_round_that_alters_every_partition_allocates_nothing() {
 }
 
 #[test]
-fn partitions_that_come_and_go_in_any_order_allocate_nothing() {
+fn adding_and_removing_partitions_allocates_only_topic_names() {
     let (mut session, _) = opened();
     let mut rounds = |shifts: core::ops::Range<i64>| {
         for shift in shifts {

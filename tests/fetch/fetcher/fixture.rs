@@ -15,7 +15,7 @@ pub(crate) const NO_ID: TopicId = TopicId::ZERO;
 pub(crate) type Key = (TopicId, String, i32);
 
 /// A requested partition: topic id, topic name, index, fetch parameters.
-pub(crate) type RequestedSession<'a> = (TopicId, &'a str, i32, FetchParams);
+pub(crate) type RequestedPartition<'a> = (TopicId, &'a str, i32, FetchParams);
 
 pub(crate) fn key(id: TopicId, topic: &str, partition: i32) -> Key {
     (id, topic.to_owned(), partition)
@@ -28,7 +28,7 @@ pub(crate) fn at(fetch_offset: i64) -> FetchParams {
 /// Builds the plan of a request for these partitions.
 pub(crate) fn plan<'a>(
     session: &'a mut FetcherSession,
-    requested_partitions: &[RequestedSession<'_>],
+    requested_partitions: &[RequestedPartition<'_>],
 ) -> FetchPlan<'a> {
     let mut list = session.wish();
     for &(id, topic, partition, params) in requested_partitions {

@@ -268,7 +268,7 @@ fn read(plan: FetchPlan<'_>) -> Plan {
 
 proptest! {
     #[test]
-    fn a_session_does_what_the_model_does(
+    fn a_fetcher_session_matches_the_reference_model(
         seed: u64,
         closes_leaked in any::<bool>(),
         operations in prop::collection::vec(operations(), 1..40),

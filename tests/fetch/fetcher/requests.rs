@@ -38,7 +38,7 @@ fn opened(partitions: &[Key]) -> FetcherSession {
 }
 
 #[test]
-fn to_replace_with_different_versions() {
+fn replaced_partitions_are_forgotten_only_from_version_13_on() {
     let mut session = opened(&[key(X, "foo", 0), key(X, "foo", 1)]);
     let plan = plan(&mut session, &[(Y, "foo", 0, at(0))]);
     for version in 7..=18 {
@@ -51,7 +51,7 @@ fn to_replace_with_different_versions() {
 }
 
 #[test]
-fn neighbours_of_one_topic_share_an_element_and_order_is_kept() {
+fn adjacent_partitions_of_a_topic_are_grouped_and_keep_their_order() {
     let mut session = FetcherSession::new(3);
     let requested_partitions =
         [(X, "foo", 1, at(0)), (X, "foo", 0, at(0)), (Y, "bar", 0, at(0)), (X, "foo", 2, at(0))];
@@ -62,7 +62,7 @@ fn neighbours_of_one_topic_share_an_element_and_order_is_kept() {
 }
 
 #[test]
-fn two_ids_under_one_name_are_two_elements() {
+fn two_topic_ids_with_one_name_are_listed_separately() {
     let mut session = FetcherSession::new(3);
     let plan = plan(&mut session, &[(X, "foo", 0, at(0)), (Y, "foo", 1, at(0))]);
     assert_eq!(topics(plan, 13), [element(X, "foo", &[0]), element(Y, "foo", &[1])]);

@@ -31,7 +31,7 @@ fn each_response_has_its_verdict_and_its_next_request() {
     let throttled = ResponseHead { throttle_time_ms: 9, ..without_session };
     // Whether the request was incremental, the response, its partition count, the verdict, and the
     // metadata of the next request.
-    for (is_incremental, head, carried, verdict, next) in [
+    for (is_incremental, head, partition_count, verdict, next) in [
         (false, failed(gone), 0, ResponseVerdict::Failed(gone), FetchMetadata::INITIAL),
         (true, failed(gone), 0, ResponseVerdict::Failed(gone), FetchMetadata::INITIAL),
         (true, failed(stale), 0, ResponseVerdict::Failed(stale), metadata(5, 0)),
@@ -43,7 +43,7 @@ fn each_response_has_its_verdict_and_its_next_request() {
         (true, HEAD, 0, ResponseVerdict::Continued, metadata(5, 2)),
     ] {
         let (mut session, all) = in_flight(is_incremental);
-        assert_eq!(handle_head(&mut session, head, &all[..carried]), verdict);
+        assert_eq!(handle_head(&mut session, head, &all[..partition_count]), verdict);
         assert_eq!(session.next_metadata(), next, "{verdict:?}");
         let is_refused = matches!(verdict, ResponseVerdict::Failed(_) | ResponseVerdict::Throttled);
         assert_eq!(verdict.is_processable(), !is_refused);
@@ -100,10 +100,10 @@ fn stats_count_each_kind_of_response() {
     // Each row is a response, its partition count, and how often it is received.
     let responses =
         [(HEAD, 1, 2), (evicted, 0, 3), (throttled, 0, 4), (without_session, 2, 5), (HEAD, 1, 6)];
-    for (head, carried, times) in responses {
+    for (head, partition_count, times) in responses {
         for _ in 0..times {
             let _ = plan(&mut session, &[(X, "foo", 0, at(0)), (X, "foo", 1, at(0))]);
-            let _ = handle_head(&mut session, head, &all[..carried]);
+            let _ = handle_head(&mut session, head, &all[..partition_count]);
         }
     }
     session.handle_error();

@@ -1,8 +1,8 @@
 //! Differential testing: replays each step of a cache on the reference model, and compares them.
 
-use crate::model::driver::{Finished, Step, StepOutcome, View, Visited, run};
+use crate::model::driver::{Finished, Step, StepOutcome, CacheSnapshot, Visited, run};
 use crate::model::operation::TimedOperation;
-use crate::model::reference::{Answer, Context, Counts, Entry, Model, Setup};
+use crate::model::reference::{Response, Context, Counts, Entry, Model, Setup};
 use crate::model::request::Key;
 use kafka_coordination::Monotonic;
 use kafka_coordination::fetch::{
@@ -24,9 +24,9 @@ impl Differential {
     }
 
     /// Replays a step of the cache on the model, and compares the results.
-    pub(crate) fn follow(&mut self, step: &Step) -> TestCaseResult {
+    pub(crate) fn replay(&mut self, step: &Step) -> TestCaseResult {
         let now = step.now.as_millis();
-        match &step.did {
+        match &step.outcome {
             StepOutcome::Begun(begun) => {
                 let context = self.model.begin(&begun.request, now);
                 prop_assert_eq!(context.kind(), begun.kind);
@@ -34,12 +34,12 @@ impl Differential {
                 prop_assert_eq!(context.session_id(), begun.session_id);
                 let entries = Model::visit(&context);
                 prop_assert_eq!(entries.len(), begun.partition_count);
-                prop_assert_eq!(shown(&entries), begun.visited.clone());
+                prop_assert_eq!(to_visited(&entries), begun.visited.clone());
                 self.contexts.insert(begun.context, context);
             }
             StepOutcome::Visited(context, visited) => {
                 let entries = Model::visit(&self.contexts[context]);
-                prop_assert_eq!(&shown(&entries), visited);
+                prop_assert_eq!(&to_visited(&entries), visited);
             }
             StepOutcome::Finished(finished) => self.finish(finished, now)?,
             StepOutcome::Throttled(context, response) => {
@@ -53,7 +53,7 @@ impl Differential {
             StepOutcome::EpochSet(id, epoch) => self.model.set_epoch(*id, *epoch),
             StepOutcome::Marked => {}
         }
-        prop_assert_eq!(self.sessions(), plain(&step.after));
+        prop_assert_eq!(self.sessions(), without_tracking_fields(&step.after));
         prop_assert_eq!(self.model.next_shard, step.after.state.next_shard);
         prop_assert_eq!(self.model.counts, counts_of(&step.after.stats));
         let totals = (step.after.stats.sessions, step.after.stats.partitions);
@@ -100,11 +100,11 @@ impl Differential {
 /// Runs the operations on a cache and on its model.
 pub(crate) fn follow(setup: &Setup, operations: &[TimedOperation]) -> TestCaseResult {
     let mut differential = Differential::new(setup);
-    run(setup, ChangeTracking::Off, operations, |_, step| differential.follow(step))
+    run(setup, ChangeTracking::Off, operations, |_, step| differential.replay(step))
 }
 
 /// Returns the exported sessions, with the change tracking fields reset.
-fn plain(view: &View) -> Vec<SessionState> {
+fn without_tracking_fields(view: &CacheSnapshot) -> Vec<SessionState> {
     let mut sessions = view.state.sessions.clone();
     for session in &mut sessions {
         session.visits_all = true;
@@ -130,17 +130,17 @@ fn state_of(entry: &Entry) -> CachedPartition {
     }
 }
 
-fn shown(entries: &[Entry]) -> Vec<Visited> {
-    let shown = entries.iter().map(|entry| Visited {
+fn to_visited(entries: &[Entry]) -> Vec<Visited> {
+    let to_visited = entries.iter().map(|entry| Visited {
         key: entry.key.clone(),
-        is_named: entry.is_named,
+        is_resolved: entry.is_resolved,
         params: entry.params,
     });
-    shown.collect()
+    to_visited.collect()
 }
 
-fn response_of(response: &FetchAnswer, included: Vec<bool>) -> Answer {
-    Answer {
+fn response_of(response: &FetchAnswer, included: Vec<bool>) -> Response {
+    Response {
         error: response.error,
         session_id: response.session_id,
         throttle_time_ms: response.throttle_time_ms,

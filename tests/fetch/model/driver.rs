@@ -22,18 +22,18 @@ const CONTEXTS: usize = 5;
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Visited {
     pub(crate) key: Key,
-    pub(crate) is_named: bool,
+    pub(crate) is_resolved: bool,
     pub(crate) params: FetchParams,
 }
 
 /// A snapshot of a cache: its exported state and its stats.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) struct View {
+pub(crate) struct CacheSnapshot {
     pub(crate) state: CacheState,
     pub(crate) stats: CacheStats,
 }
 
-impl View {
+impl CacheSnapshot {
     pub(crate) fn of(cache: &FetchCache) -> Self {
         Self { state: cache.export(), stats: cache.stats() }
     }
@@ -68,7 +68,7 @@ pub(crate) struct Finished {
     /// The results of two calls of `response_size`, and whether they changed anything.
     pub(crate) sizes: [u64; 2],
     pub(crate) sizing_changed: bool,
-    /// Whether `finish` left the reads unchanged, except for their `is_included` flag.
+    /// Whether `finish` kept the number and the order of the reads, compared by slot.
     pub(crate) reads_kept: bool,
     pub(crate) answer: FetchAnswer,
 }
@@ -89,12 +89,12 @@ pub(crate) enum StepOutcome {
 #[derive(Clone, Debug)]
 pub(crate) struct Step {
     pub(crate) now: Monotonic,
-    pub(crate) did: StepOutcome,
-    pub(crate) before: View,
-    pub(crate) after: View,
+    pub(crate) outcome: StepOutcome,
+    pub(crate) before: CacheSnapshot,
+    pub(crate) after: CacheSnapshot,
 }
 
-struct Open {
+struct OpenContext {
     number: usize,
     context: FetchContext,
     uses_topic_ids: bool,
@@ -106,11 +106,11 @@ pub(crate) struct Driver {
     pub(crate) cache: FetchCache,
     pub(crate) random: Pcg64Mcg,
     now: i64,
-    open: Vec<Open>,
+    open: Vec<OpenContext>,
     contexts: usize,
-    ever: Vec<i32>,
+    issued_ids: Vec<i32>,
     /// The snapshot after the last step.
-    last: View,
+    last: CacheSnapshot,
 }
 
 /// Returns the cache config for a setup.
@@ -132,54 +132,54 @@ pub(crate) fn run(
     setup: &Setup,
     tracking: ChangeTracking,
     operations: &[TimedOperation],
-    mut look: impl FnMut(&mut Driver, &Step) -> TestCaseResult,
+    mut check: impl FnMut(&mut Driver, &Step) -> TestCaseResult,
 ) -> TestCaseResult {
     let cache = FetchCache::new(config(setup, tracking));
     let mut driver = Driver {
-        last: View::of(&cache),
+        last: CacheSnapshot::of(&cache),
         cache,
         random: Pcg64Mcg::new(0x9e37_79b9),
         now: 1000,
         open: Vec::new(),
         contexts: 0,
-        ever: Vec::new(),
+        issued_ids: Vec::new(),
     };
     for (ms, operation) in operations {
         driver.now = driver.now.saturating_add(*ms);
         match operation {
             Operation::Fetch(request, reads) => {
-                driver.step(&mut look, |driver| Some(driver.begin(request)))?;
+                driver.step(&mut check, |driver| Some(driver.begin(request)))?;
                 let last = driver.open.len() - 1;
-                driver.step(&mut look, |driver| Some(driver.finish(last, reads)))?;
+                driver.step(&mut check, |driver| Some(driver.finish(last, reads)))?;
             }
             Operation::Begin(request) => {
-                driver.step(&mut look, |driver| Some(driver.begin(request)))?;
+                driver.step(&mut check, |driver| Some(driver.begin(request)))?;
                 if driver.open.len() > CONTEXTS {
-                    driver.step(&mut look, |driver| Some(driver.drop_context(0)))?;
+                    driver.step(&mut check, |driver| Some(driver.drop_context(0)))?;
                 }
             }
-            Operation::Visit(at) => driver.step(&mut look, |driver| driver.visit_again(*at))?,
-            Operation::Finish(at, reads) => driver.step(&mut look, |driver| {
+            Operation::Visit(at) => driver.step(&mut check, |driver| driver.visit_again(*at))?,
+            Operation::Finish(at, reads) => driver.step(&mut check, |driver| {
                 let at = driver.context(*at)?;
                 Some(driver.finish(at, reads))
             })?,
-            Operation::Throttle(at, ms) => driver.step(&mut look, |driver| {
+            Operation::Throttle(at, ms) => driver.step(&mut check, |driver| {
                 let at = driver.context(*at)?;
                 Some(driver.throttle(at, *ms))
             })?,
-            Operation::Drop(at) => driver.step(&mut look, |driver| {
+            Operation::Drop(at) => driver.step(&mut check, |driver| {
                 let at = driver.context(*at)?;
                 Some(driver.drop_context(at))
             })?,
             Operation::NearWrap(at, off) => {
-                driver.step(&mut look, |driver| driver.set_epoch(*at, *off))?;
+                driver.step(&mut check, |driver| driver.set_epoch(*at, *off))?;
             }
-            Operation::Mark(key, change) => driver.step(&mut look, |driver| {
+            Operation::Mark(key, change) => driver.step(&mut check, |driver| {
                 let (id, name) = (id(key.1), name(key.0));
                 driver.cache.mark(id, name, key.2, *change, |_| {});
                 Some(StepOutcome::Marked)
             })?,
-            Operation::MarkAll => driver.step(&mut look, |driver| {
+            Operation::MarkAll => driver.step(&mut check, |driver| {
                 driver.cache.mark_all();
                 Some(StepOutcome::Marked)
             })?,
@@ -195,18 +195,18 @@ impl Driver {
 
     fn step(
         &mut self,
-        look: &mut impl FnMut(&mut Self, &Step) -> TestCaseResult,
+        check: &mut impl FnMut(&mut Self, &Step) -> TestCaseResult,
         act: impl FnOnce(&mut Self) -> Option<StepOutcome>,
     ) -> TestCaseResult {
-        let Some(did) = act(self) else { return Ok(()) };
-        let after = View::of(&self.cache);
+        let Some(outcome) = act(self) else { return Ok(()) };
+        let after = CacheSnapshot::of(&self.cache);
         let step = Step {
             now: self.now(),
-            did,
+            outcome,
             before: core::mem::replace(&mut self.last, after.clone()),
             after,
         };
-        look(self, &step)
+        check(self, &step)
     }
 
     fn context(&self, at: u8) -> Option<usize> {
@@ -227,10 +227,10 @@ impl Driver {
         let session_id = match plan.session {
             SessionPlan::Zero => 0,
             SessionPlan::Live(_) => session.as_ref().map_or(0, |session| session.id),
-            SessionPlan::Ever(at) => {
-                usize::from(at).checked_rem(self.ever.len()).map_or(0, |at| self.ever[at])
+            SessionPlan::Issued(at) => {
+                usize::from(at).checked_rem(self.issued_ids.len()).map_or(0, |at| self.issued_ids[at])
             }
-            SessionPlan::MadeUp(id) => id,
+            SessionPlan::Arbitrary(id) => id,
         };
         let expected = session.as_ref().map_or(0, |session| session.epoch);
         let epoch = match plan.epoch {
@@ -238,15 +238,15 @@ impl Driver {
             EpochPlan::Final => -1,
             EpochPlan::Initial => 0,
             EpochPlan::Off(by) => expected.wrapping_add(by),
-            EpochPlan::MadeUp(epoch) => epoch,
+            EpochPlan::Arbitrary(epoch) => epoch,
         };
         let version = match (plan.version, &session) {
             (VersionPlan::Any(version), _) => version,
-            (VersionPlan::Fitting(at), Some(session)) if session.uses_topic_ids => {
+            (VersionPlan::Matching(at), Some(session)) if session.uses_topic_ids => {
                 13 + i16::from(at % 6)
             }
-            (VersionPlan::Fitting(at), Some(_)) => 7 + i16::from(at % 6),
-            (VersionPlan::Fitting(at), None) => 7 + i16::from(at % 12),
+            (VersionPlan::Matching(at), Some(_)) => 7 + i16::from(at % 6),
+            (VersionPlan::Matching(at), None) => 7 + i16::from(at % 12),
         };
         let key = |&(name_number, id_number, partition): &KeyPlan| Key {
             id: id(id_number),
@@ -281,7 +281,7 @@ impl Driver {
             visited: visited.clone(),
             request,
         };
-        self.open.push(Open {
+        self.open.push(OpenContext {
             number,
             uses_topic_ids: begun.request.uses_topic_ids(),
             context,
@@ -315,14 +315,14 @@ impl Driver {
         let sizes = [(); 2].map(|()| self.cache.response_size(&context, &reads));
         let sizing_changed = self.last.state != self.cache.export();
         let (kind, version) = (context.kind(), context.version());
-        let handed_in = reads.clone();
+        let passed_in = reads.clone();
         let now = self.now();
         let response = self.cache.finish(context, &mut reads, &mut self.random, now);
         if kind == ContextKind::Full && response.session_id != 0 {
-            self.ever.push(response.session_id);
+            self.issued_ids.push(response.session_id);
         }
-        let reads_kept = handed_in.len() == reads.len()
-            && handed_in.iter().zip(&reads).zip(&readings).all(
+        let reads_kept = passed_in.len() == reads.len()
+            && passed_in.iter().zip(&reads).zip(&readings).all(
                 |((before, after), (_, reading))| {
                     let is_it = reading.at(before.slot());
                     *before == is_it && before.slot() == after.slot()
@@ -372,7 +372,7 @@ pub(crate) fn visit(cache: &mut FetchCache, context: &FetchContext) -> Vec<Visit
             name: it.topic.map(|name| name.as_str().to_owned()).unwrap_or_default(),
             partition: it.partition,
         },
-        is_named: it.topic.is_some(),
+        is_resolved: it.topic.is_some(),
         params: it.params,
     });
     visited.collect()

@@ -4,10 +4,10 @@ use crate::model::reading::Reading;
 use kafka_coordination::TopicId;
 
 /// A partition of a response: topic id, topic name, partition index and read result.
-pub(crate) type Carried<'a> = (TopicId, Option<&'a str>, i32, &'a Reading);
+pub(crate) type ResponsePartition<'a> = (TopicId, Option<&'a str>, i32, &'a Reading);
 
 /// The body of a response without node endpoints.
-pub(crate) fn encode(version: i16, error: i16, session_id: i32, list: &[Carried<'_>]) -> Vec<u8> {
+pub(crate) fn encode(version: i16, error: i16, session_id: i32, list: &[ResponsePartition<'_>]) -> Vec<u8> {
     let mut body = Body { is_flexible: version >= 12, bytes: Vec::new() };
     body.put(&0_i32.to_be_bytes());
     if version >= 7 {

@@ -3,7 +3,7 @@
 
 use crate::model::reading::Reading;
 use crate::model::reference::{Limits, Setup};
-use crate::model::universe::{NOTHING, NameMap};
+use crate::model::universe::{NO_TOPICS, NameMap};
 use kafka_coordination::ErrorCode;
 use kafka_coordination::fetch::{Change, FetchParams};
 use proptest::collection::vec;
@@ -19,9 +19,9 @@ pub(crate) enum SessionPlan {
     /// The id of a session in the cache.
     Live(u8),
     /// The id of any session created so far, even a removed one.
-    Ever(u8),
+    Issued(u8),
     /// An arbitrary id from a hostile client.
-    MadeUp(i32),
+    Arbitrary(i32),
 }
 
 /// The session epoch of a request.
@@ -33,14 +33,14 @@ pub(crate) enum EpochPlan {
     Initial,
     /// The expected epoch plus this difference.
     Off(i32),
-    MadeUp(i32),
+    Arbitrary(i32),
 }
 
 /// The API version of a request.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum VersionPlan {
     /// A version that uses topic ids if and only if the session does.
-    Fitting(u8),
+    Matching(u8),
     Any(i16),
 }
 
@@ -147,19 +147,19 @@ fn request() -> impl Strategy<Value = RequestPlan> {
     let session = prop_oneof![
         4 => Just(SessionPlan::Zero),
         9 => any::<u8>().prop_map(SessionPlan::Live),
-        1 => any::<u8>().prop_map(SessionPlan::Ever),
+        1 => any::<u8>().prop_map(SessionPlan::Issued),
         1 => select(&[-1, i32::MIN, i32::MAX, i32::MAX - 7, 268_435_455, 1, 2, 3])
-            .prop_map(SessionPlan::MadeUp),
+            .prop_map(SessionPlan::Arbitrary),
     ];
     let epoch = prop_oneof![
         10 => Just(EpochPlan::Expected),
         5 => Just(EpochPlan::Initial),
         1 => Just(EpochPlan::Final),
         1 => (-1..=1_i32).prop_map(EpochPlan::Off),
-        1 => select(&[-2, i32::MIN, i32::MAX, 1]).prop_map(EpochPlan::MadeUp),
+        1 => select(&[-2, i32::MIN, i32::MAX, 1]).prop_map(EpochPlan::Arbitrary),
     ];
     let version = prop_oneof![
-        6 => any::<u8>().prop_map(VersionPlan::Fitting),
+        6 => any::<u8>().prop_map(VersionPlan::Matching),
         1 => (4..=18_i16).prop_map(VersionPlan::Any),
     ];
     let identity = (any::<bool>(), prop::bool::weighted(0.1), 0..2_u64, 0..3_u64);
@@ -212,7 +212,7 @@ fn partition() -> impl Strategy<Value = i32> {
 fn names() -> impl Strategy<Value = NameMap> {
     prop_oneof![
         4 => Just(core::array::from_fn(|id| u8::try_from(id).ok())),
-        1 => Just(NOTHING),
+        1 => Just(NO_TOPICS),
         3 => prop::array::uniform12(option::of(0..3_u8)),
     ]
 }

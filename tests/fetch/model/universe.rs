@@ -25,7 +25,7 @@ pub(crate) fn id(number: u8) -> TopicId {
 pub(crate) type NameMap = [Option<u8>; IDS - 1];
 
 /// Metadata without topics.
-pub(crate) const NOTHING: NameMap = [None; IDS - 1];
+pub(crate) const NO_TOPICS: NameMap = [None; IDS - 1];
 
 /// Resolves a topic id to its name.
 pub(crate) fn look_up(names: NameMap, id: TopicId) -> Option<TopicName> {

@@ -21,7 +21,7 @@ fn is_stale(session: &SessionState, now: Monotonic) -> bool {
 }
 
 /// An incremental request for a session, without partitions.
-fn bare(session: &SessionState, epoch: i32) -> Request {
+fn empty_request(session: &SessionState, epoch: i32) -> Request {
     Request {
         version: if session.uses_topic_ids { 13 } else { 12 },
         metadata: FetchMetadata { session_id: session.id, epoch },
@@ -30,7 +30,7 @@ fn bare(session: &SessionState, epoch: i32) -> Request {
         principal: 0,
         wanted: Vec::new(),
         forgotten: Vec::new(),
-        names: crate::model::universe::NOTHING,
+        names: crate::model::universe::NO_TOPICS,
     }
 }
 
@@ -40,13 +40,13 @@ proptest! {
     /// The sorted maps that are checked here are the model's. The differential comparison shows
     /// that the cache evicts the same sessions.
     #[test]
-    fn fs_01_sessions_are_in_the_maps_that_they_belong_to(
+    fn fs_01_each_session_is_in_the_right_eviction_maps(
         setup in setup(),
         operations in operations(60),
     ) {
         let mut differential = Differential::new(&setup);
         crate::model::driver::run(&setup, ChangeTracking::Off, &operations, |_, step| {
-            differential.follow(step)?;
+            differential.replay(step)?;
             let model = &differential.model;
             for (number, shard) in model.shards.iter().enumerate() {
                 let (first, end) = model.ids(number);
@@ -59,9 +59,9 @@ proptest! {
                 prop_assert_eq!(shard.partitions, size as i64);
                 let orders = &shard.orders;
                 prop_assert!(orders.evictable_by_all.is_subset(&orders.evictable_by_privileged));
-                for worth in &orders.evictable_by_privileged {
-                    prop_assert!(ids.contains(&worth.2));
-                    prop_assert!(!worth.0 || orders.evictable_by_all.contains(worth));
+                for eviction_key in &orders.evictable_by_privileged {
+                    prop_assert!(ids.contains(&eviction_key.2));
+                    prop_assert!(!eviction_key.0 || orders.evictable_by_all.contains(eviction_key));
                 }
             }
             Ok(())
@@ -69,13 +69,13 @@ proptest! {
     }
 
     #[test]
-    fn fs_02_the_keys_of_the_maps_are_those_of_their_sessions(
+    fn fs_02_eviction_keys_match_their_sessions(
         setup in setup(),
         operations in operations(60),
     ) {
         let mut differential = Differential::new(&setup);
         crate::model::driver::run(&setup, ChangeTracking::Off, &operations, |_, step| {
-            differential.follow(step)?;
+            differential.replay(step)?;
             for shard in &differential.model.shards {
                 for &(used, id) in &shard.orders.last_used {
                     let session = step.after.session(id).unwrap();
@@ -93,7 +93,7 @@ proptest! {
 }
 
 #[test]
-fn fs_03_the_cached_sizes_are_those_of_the_sessions() {
+fn fs_03_cached_sizes_match_the_sessions() {
     after_each_step(|| {
         |_, step| {
             let sizes = step.after.state.sessions.iter();
@@ -113,9 +113,9 @@ fn fs_04_every_live_id_is_found_and_no_two_are_equal() {
             for session in &step.after.state.sessions {
                 prop_assert!(session.id > 0 && ids.insert(session.id));
                 // An unexpected epoch, so that the lookup changes nothing.
-                let request = bare(session, session.epoch.wrapping_add(1).max(2));
+                let request = empty_request(session, session.epoch.wrapping_add(1).max(2));
                 let request = if request.metadata.epoch == session.epoch {
-                    bare(session, i32::MIN)
+                    empty_request(session, i32::MIN)
                 } else {
                     request
                 };
@@ -132,7 +132,7 @@ fn fs_04_every_live_id_is_found_and_no_two_are_equal() {
 }
 
 #[test]
-fn fs_05_a_consumer_never_displaces_a_follower_that_is_not_stale() {
+fn fs_05_a_consumer_never_evicts_a_follower_that_is_not_stale() {
     after_each_step(|| {
         |_, step| {
             let Some(id) = created(step) else { return Ok(()) };
@@ -151,10 +151,10 @@ fn fs_05_a_consumer_never_displaces_a_follower_that_is_not_stale() {
 }
 
 #[test]
-fn fs_06_a_creation_removes_at_most_one_session_and_a_refusal_none() {
+fn fs_06_a_creation_evicts_at_most_one_session_and_a_refused_creation_none() {
     after_each_step(|| {
         |_, step| {
-            let StepOutcome::Finished(finished) = &step.did else { return Ok(()) };
+            let StepOutcome::Finished(finished) = &step.outcome else { return Ok(()) };
             let gone: Vec<i32> = step
                 .before
                 .state
@@ -177,13 +177,13 @@ fn fs_06_a_creation_removes_at_most_one_session_and_a_refusal_none() {
 fn fs_07_evictions_are_the_creations_that_removed_a_session() {
     after_each_step(|| {
         |_, step| {
-            let evicted = match &step.did {
+            let evicted = match &step.outcome {
                 StepOutcome::Finished(finished) => u64::from(finished.answer.evicted.is_some()),
                 _ => 0,
             };
             let counted = step.after.stats.evictions() - step.before.stats.evictions();
             prop_assert_eq!(counted, evicted);
-            if let StepOutcome::Begun(begun) = &step.did {
+            if let StepOutcome::Begun(begun) = &step.outcome {
                 let gone = step.before.stats.sessions - step.after.stats.sessions;
                 let closed = step.after.stats.closed - step.before.stats.closed;
                 let over = step.after.stats.over_limit - step.before.stats.over_limit;

@@ -13,7 +13,7 @@ proptest! {
     #![proptest_config(cases(120))]
 
     #[test]
-    fn a_cache_does_what_its_model_does(setup in setup(), operations in operations(60)) {
+    fn a_cache_matches_the_reference_model(setup in setup(), operations in operations(60)) {
         follow(&setup, &operations)?;
     }
 }

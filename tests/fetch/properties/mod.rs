@@ -67,7 +67,7 @@ where
 
 /// The session that a step created.
 fn created(step: &Step) -> Option<i32> {
-    match &step.did {
+    match &step.outcome {
         StepOutcome::Finished(finished) => {
             let id = finished.answer.session_id;
             let is_new = id != 0 && step.before.session(id).is_none();

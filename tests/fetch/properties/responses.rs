@@ -3,7 +3,7 @@
 use super::{after_each_step, created};
 use crate::model::differential::keys;
 use crate::model::driver::{Driver, Finished, Step, StepOutcome, visit};
-use crate::model::encoding::{Carried, encode};
+use crate::model::encoding::{ResponsePartition, encode};
 use crate::model::reading::Reading;
 use crate::model::request::{Key, Request};
 use kafka_coordination::ErrorCode;
@@ -17,7 +17,7 @@ use std::collections::BTreeMap;
 /// Returns the finished fetch and its session, if the step generated a successful response for a
 /// session that is still cached.
 fn generated(step: &Step) -> Option<(&Finished, &SessionState)> {
-    let StepOutcome::Finished(finished) = &step.did else { return None };
+    let StepOutcome::Finished(finished) = &step.outcome else { return None };
     let session = step.after.session(finished.answer.session_id)?;
     let is_of_session = match finished.kind {
         ContextKind::Incremental => finished.answer.error == ErrorCode::None,
@@ -33,7 +33,7 @@ fn reported(session: &SessionState, key: &Key) -> Option<Reported> {
 }
 
 /// Whether no partition was passed in twice.
-fn is_simple(finished: &Finished) -> bool {
+fn has_no_duplicates(finished: &Finished) -> bool {
     let by_id = finished.uses_topic_ids;
     finished.readings.iter().enumerate().all(|(at, (key, _))| {
         let earlier = &finished.readings[..at];
@@ -42,11 +42,11 @@ fn is_simple(finished: &Finished) -> bool {
 }
 
 #[test]
-fn fs_14_the_size_is_that_of_the_encoded_response_and_querying_changes_nothing() {
+fn fs_14_response_size_matches_the_encoded_response_and_changes_nothing() {
     after_each_step(|| {
         |_, step| {
-            let StepOutcome::Finished(finished) = &step.did else { return Ok(()) };
-            let carried: Vec<Carried<'_>> = finished
+            let StepOutcome::Finished(finished) = &step.outcome else { return Ok(()) };
+            let carried: Vec<ResponsePartition<'_>> = finished
                 .readings
                 .iter()
                 .zip(&finished.included)
@@ -59,7 +59,7 @@ fn fs_14_the_size_is_that_of_the_encoded_response_and_querying_changes_nothing()
             let (error, session_id) = (response.error.code(), response.session_id);
             let encoded = encode(finished.version, error, session_id, &carried);
             // A partition that is passed in twice is sized twice before the first is committed.
-            if is_simple(finished) {
+            if has_no_duplicates(finished) {
                 prop_assert_eq!(finished.sizes, [4 + encoded.len() as u64; 2]);
             }
             prop_assert!(!finished.sizing_changed);
@@ -90,7 +90,7 @@ fn read_again(
         principal: 0,
         wanted: Vec::new(),
         forgotten: Vec::new(),
-        names: crate::model::universe::NOTHING,
+        names: crate::model::universe::NO_TOPICS,
     };
     let context = request.begin(&mut cache, step.now);
     let mut expected = Vec::new();
@@ -99,12 +99,12 @@ fn read_again(
         let key = &visited.key;
         let mut readings = finished.readings.iter().rev();
         let read = readings.find(|(it, _)| it.is_same(key, session.uses_topic_ids));
-        let Some((reading, is_carried)) = read.and_then(|(_, it)| again(finished, it)) else {
+        let Some((reading, is_included)) = read.and_then(|(_, it)| again(finished, it)) else {
             continue;
         };
         let slot = cache.slots(&context).find(key.id, &key.name, key.partition);
         reads.push(reading.at(slot.unwrap()));
-        expected.push(is_carried);
+        expected.push(is_included);
     }
     cache.finish(context, &mut reads, &mut driver.random, step.now);
     let included: Vec<bool> = reads.iter().map(PartitionRead::is_included).collect();
@@ -113,7 +113,7 @@ fn read_again(
 }
 
 #[test]
-fn fs_15_the_same_reads_again_include_what_every_response_repeats() {
+fn fs_15_unchanged_reads_are_included_only_with_records_errors_or_redirects() {
     after_each_step(|| {
         |driver, step| {
             read_again(driver, step, |_, reading| Some((*reading, reading.is_repeated())))
@@ -125,7 +125,7 @@ fn fs_15_the_same_reads_again_include_what_every_response_repeats() {
 fn fs_16_a_response_includes_reads_unchanged_and_in_their_order() {
     after_each_step(|| {
         |_, step| {
-            if let StepOutcome::Finished(finished) = &step.did {
+            if let StepOutcome::Finished(finished) = &step.outcome {
                 prop_assert!(finished.reads_kept);
                 prop_assert_eq!(finished.included.len(), finished.readings.len());
                 let is_error = finished.answer.error != ErrorCode::None;
@@ -197,11 +197,11 @@ fn fs_19_partitions_move_to_the_end_if_they_return_records() {
 }
 
 #[test]
-fn fs_20_a_throttled_response_leaves_the_session_as_it_was_accepted() {
+fn fs_20_a_throttled_response_does_not_change_the_session() {
     after_each_step(|| {
         let mut accepted: BTreeMap<usize, (i32, i32)> = BTreeMap::new();
         move |_, step| {
-            match &step.did {
+            match &step.outcome {
                 StepOutcome::Begun(begun) if begun.kind == ContextKind::Incremental => {
                     let epoch = FetchMetadata::next_epoch(begun.request.metadata.epoch);
                     accepted.insert(begun.context, (begun.session_id, epoch));

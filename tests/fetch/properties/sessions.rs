@@ -2,7 +2,7 @@
 
 use super::after_each_step;
 use crate::model::differential::keys;
-use crate::model::driver::{StepOutcome, View};
+use crate::model::driver::{StepOutcome, CacheSnapshot};
 use crate::model::request::Key;
 use kafka_coordination::ErrorCode;
 use kafka_coordination::fetch::{
@@ -20,7 +20,7 @@ fn fs_08_no_session_is_empty_after_a_request_and_epochs_are_positive() {
             for session in &step.after.state.sessions {
                 prop_assert!(session.epoch >= 1);
             }
-            if let StepOutcome::Begun(begun) = &step.did {
+            if let StepOutcome::Begun(begun) = &step.outcome {
                 // A request that empties a session closes it.
                 let is_full = begun.request.metadata.is_full();
                 let session = step.after.session(begun.request.metadata.session_id);
@@ -37,7 +37,7 @@ fn fs_08_no_session_is_empty_after_a_request_and_epochs_are_positive() {
 fn fs_09_a_replayed_request_is_refused_and_changes_nothing() {
     after_each_step(|| {
         |driver, step| {
-            let StepOutcome::Begun(begun) = &step.did else { return Ok(()) };
+            let StepOutcome::Begun(begun) = &step.outcome else { return Ok(()) };
             let is_accepted = begun.kind == ContextKind::Incremental;
             if !is_accepted || step.after.session(begun.session_id).is_none() {
                 return Ok(());
@@ -54,7 +54,7 @@ fn fs_09_a_replayed_request_is_refused_and_changes_nothing() {
 fn fs_10_a_refused_request_changes_nothing() {
     after_each_step(|| {
         |_, step| {
-            let StepOutcome::Begun(begun) = &step.did else { return Ok(()) };
+            let StepOutcome::Begun(begun) = &step.outcome else { return Ok(()) };
             if begun.kind == ContextKind::Error {
                 prop_assert!(matches!(begun.error.code(), 70 | 71 | 106));
                 prop_assert_eq!(&step.before.state, &step.after.state);
@@ -68,7 +68,7 @@ fn fs_10_a_refused_request_changes_nothing() {
 fn fs_11_a_request_adds_at_the_end_then_removes_and_moves_nothing() {
     after_each_step(|| {
         |_, step| {
-            let StepOutcome::Begun(begun) = &step.did else { return Ok(()) };
+            let StepOutcome::Begun(begun) = &step.outcome else { return Ok(()) };
             let (before, after) =
                 (step.before.session(begun.session_id), step.after.session(begun.session_id));
             let (ContextKind::Incremental, Some(before), Some(after)) = (begun.kind, before, after)
@@ -95,7 +95,7 @@ fn fs_11_a_request_adds_at_the_end_then_removes_and_moves_nothing() {
 }
 
 #[test]
-fn fs_12_a_name_is_learnt_once_and_kept() {
+fn fs_12_a_resolved_topic_name_never_changes() {
     after_each_step(|| {
         |_, step| {
             for after in &step.after.state.sessions {
@@ -129,7 +129,7 @@ fn fs_13_sessions_by_name_have_names_and_no_ids() {
 }
 
 #[test]
-fn fs_24_epochs_go_from_the_greatest_to_one() {
+fn fs_24_the_session_epoch_wraps_to_one() {
     let params = FetchParams {
         fetch_offset: 0,
         log_start_offset: -1,
@@ -161,7 +161,7 @@ fn fs_24_epochs_go_from_the_greatest_to_one() {
     cache.set_session_epoch(session_id, i32::MAX - 1);
     request.topics = &[];
     for epoch in [i32::MAX - 1, i32::MAX, 1, 2] {
-        assert_eq!(View::of(&cache).session(session_id).unwrap().epoch, epoch);
+        assert_eq!(CacheSnapshot::of(&cache).session(session_id).unwrap().epoch, epoch);
         request.metadata = FetchMetadata { session_id, epoch };
         let response = fetch(&mut cache, &request);
         assert_eq!((response.error, response.session_id), (ErrorCode::None, session_id));

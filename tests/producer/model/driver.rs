@@ -29,7 +29,7 @@ pub(crate) struct Driver {
 #[derive(Debug)]
 pub(crate) struct Push {
     pub(crate) batch: ProducerBatch,
-    pub(crate) terms: AppendContext,
+    pub(crate) context: AppendContext,
     pub(crate) verdict: Result<ProducerVerdict, ProducerAppendError>,
     pub(crate) expected: Outcome,
     /// Whether the state before the append had an open transaction of this producer.
@@ -52,13 +52,13 @@ pub(crate) enum StepOutcome {
         forgotten: usize,
     },
     Snapshot(Option<i64>),
-    Else,
+    Other,
 }
 
 /// A step, with the exported states before and after it.
 pub(crate) struct Step {
     pub(crate) before: ExportedProducers,
-    pub(crate) did: StepOutcome,
+    pub(crate) outcome: StepOutcome,
     pub(crate) after: ExportedProducers,
 }
 
@@ -71,7 +71,7 @@ pub(crate) fn config(verify: Verify) -> ProducerConfig {
 pub(crate) fn run(
     verify: Verify,
     operations: &[Operation],
-    mut show: impl FnMut(&mut Driver, &Step) -> TestCaseResult,
+    mut check: impl FnMut(&mut Driver, &Step) -> TestCaseResult,
 ) -> Result<Driver, proptest::test_runner::TestCaseError> {
     let mut driver = Driver {
         states: ProducerStates::new(config(verify)),
@@ -82,9 +82,9 @@ pub(crate) fn run(
     };
     for operation in operations {
         let before = driver.states.export();
-        let did = driver.operate(operation);
+        let outcome = driver.operate(operation);
         let after = driver.states.export();
-        show(&mut driver, &Step { before, did, after })?;
+        check(&mut driver, &Step { before, outcome, after })?;
     }
     Ok(driver)
 }
@@ -95,12 +95,12 @@ impl Driver {
             Operation::Append { origin, guard, batches, append_outcome } => {
                 let producer = batches.first().map_or(0, |choice| choice.producer);
                 let guard = self.guard(*guard, producer);
-                let terms = AppendContext { origin: *origin, guard, version: 0 };
-                self.append(terms, *append_outcome, batches, data)
+                let context = AppendContext { origin: *origin, guard, version: 0 };
+                self.append(context, *append_outcome, batches, data)
             }
             Operation::Marker { origin, choice, version, append_outcome } => {
-                let terms = AppendContext { origin: *origin, guard: None, version: *version };
-                self.append(terms, *append_outcome, &[*choice], marker)
+                let context = AppendContext { origin: *origin, guard: None, version: *version };
+                self.append(context, *append_outcome, &[*choice], marker)
             }
             Operation::Verify { producer, epoch, sequence, bump } => {
                 let epoch = self.epoch(*producer, *epoch);
@@ -113,13 +113,13 @@ impl Driver {
             }
             Operation::Confirm => {
                 self.confirm_all();
-                StepOutcome::Else
+                StepOutcome::Other
             }
             Operation::HighWatermark(ahead) => {
                 let oracle = &mut self.oracle;
                 oracle.high_watermark = (oracle.high_watermark + ahead).min(oracle.end);
                 self.states.on_high_watermark(oracle.high_watermark);
-                StepOutcome::Else
+                StepOutcome::Other
             }
             Operation::Expire => {
                 self.oracle.expire(self.now);
@@ -128,7 +128,7 @@ impl Driver {
             }
             Operation::Wait(ms) => {
                 self.now += ms;
-                StepOutcome::Else
+                StepOutcome::Other
             }
             Operation::Snapshot => {
                 let due = self.states.snapshot_due();
@@ -142,15 +142,15 @@ impl Driver {
 
     fn append<C: Copy>(
         &mut self,
-        terms: AppendContext,
+        context: AppendContext,
         append_outcome: AppendOutcome,
         choices: &[C],
         choose: impl Fn(&Oracle, C, i64) -> ProducerBatch,
     ) -> StepOutcome {
-        let version = TransactionVersion::new(terms.version);
-        let guard = terms.guard.map(guard_of);
-        let mut append = self.states.begin(terms.origin).with_guard(guard);
-        if terms.origin != Origin::Replication {
+        let version = TransactionVersion::new(context.version);
+        let guard = context.guard.map(guard_of);
+        let mut append = self.states.begin(context.origin).with_guard(guard);
+        if context.origin != Origin::Replication {
             append = append.with_transaction_version(version);
         }
         let mut staged = self.oracle.clone();
@@ -161,12 +161,12 @@ impl Driver {
                 .states
                 .producer(batch.producer_id)
                 .is_some_and(|entry| entry.is_in_transaction(batch.producer_epoch));
-            let expected = staged.judge(&batch, terms);
+            let expected = staged.validate(&batch, context);
             let verdict = self.states.push(&mut append, &batch);
             if verdict == Ok(ProducerVerdict::New) {
                 staged.write(&batch);
             }
-            pushes.push(Push { batch, terms, verdict, expected, was_open });
+            pushes.push(Push { batch, context, verdict, expected, was_open });
         }
         if append_outcome == AppendOutcome::Drop {
             drop(append);
@@ -228,7 +228,7 @@ fn sequence_of(oracle: &Oracle, producer: i64, choice: SequenceChoice) -> (i32, 
     match choice {
         SequenceChoice::Next => (small(next), None),
         SequenceChoice::Zero => (0, None),
-        SequenceChoice::Again(back) => match batches.iter().rev().nth(back) {
+        SequenceChoice::Duplicate(back) => match batches.iter().rev().nth(back) {
             Some((first, _, batch)) if *first >= 0 => {
                 (small(*first), Some(i64::from(batch.offset_delta) + 1))
             }
@@ -236,7 +236,7 @@ fn sequence_of(oracle: &Oracle, producer: i64, choice: SequenceChoice) -> (i32, 
         },
         SequenceChoice::Off(off) => (small(next + off), None),
         SequenceChoice::Wrap => (MAX_SEQUENCE - 1, None),
-        SequenceChoice::Without => (-1, None),
+        SequenceChoice::NoSequence => (-1, None),
     }
 }
 

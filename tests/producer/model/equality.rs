@@ -25,7 +25,7 @@ proptest! {
 }
 
 pub(crate) fn compare(driver: &mut Driver, step: &Step) -> TestCaseResult {
-    match &step.did {
+    match &step.outcome {
         StepOutcome::Appended { pushes, .. } => {
             for push in pushes {
                 prop_assert_eq!(outcome_of(push.verdict), push.expected, "{:?}", push);
@@ -35,7 +35,7 @@ pub(crate) fn compare(driver: &mut Driver, step: &Step) -> TestCaseResult {
             let response = response.map(|guard| guard.map(Guard::number));
             prop_assert_eq!(&response.map_err(|error: VerificationError| error.code()), expected);
         }
-        StepOutcome::Expired { .. } | StepOutcome::Snapshot(_) | StepOutcome::Else => {}
+        StepOutcome::Expired { .. } | StepOutcome::Snapshot(_) | StepOutcome::Other => {}
     }
     let (oracle, state) = (&driver.oracle, &step.after);
     let ids: Vec<_> = state.producers.iter().map(|it| it.producer_id).collect();
@@ -99,14 +99,14 @@ fn the_operations_reach_every_outcome() {
         let lists = (verify(), operations(80)).new_tree(&mut runner);
         let (verify, operations) = lists.unwrap().current();
         run(verify, &operations, |driver, step| {
-            if let StepOutcome::Appended { pushes, .. } = &step.did {
+            if let StepOutcome::Appended { pushes, .. } = &step.outcome {
                 seen.extend(pushes.iter().map(|push| match push.verdict {
                     Ok(ProducerVerdict::Duplicate(_)) => "duplicate".to_owned(),
                     Ok(_) => "new".to_owned(),
                     Err(error) => { format!("{error:?}") }.split(' ').next().unwrap().to_owned(),
                 }));
             }
-            if let StepOutcome::Expired { forgotten: 1.. } = step.did {
+            if let StepOutcome::Expired { forgotten: 1.. } = step.outcome {
                 seen.insert("expired".to_owned());
             }
             if driver.index.len() > 3 {

@@ -31,7 +31,7 @@ where
 }
 
 fn pushes(step: &Step) -> &[Push] {
-    match &step.did {
+    match &step.outcome {
         StepOutcome::Appended { pushes, .. } => pushes,
         _ => &[],
     }
@@ -40,7 +40,7 @@ fn pushes(step: &Step) -> &[Push] {
 /// The pushes of a step that were committed.
 fn committed(step: &Step) -> impl Iterator<Item = &Push> {
     let is_committed = matches!(
-        step.did,
+        step.outcome,
         StepOutcome::Appended {
             append_outcome: AppendOutcome::Commit | AppendOutcome::CommitOnly,
             ..
@@ -76,12 +76,12 @@ fn find(state: &ExportedProducers, id: i64) -> Option<&ProducerRow> {
 }
 
 #[test]
-fn ps_2_what_clients_wrote_follows_one_another() {
+fn ps_2_batches_of_clients_have_consecutive_sequences() {
     after_each_step(|| {
         let mut others = BTreeSet::new();
         move |_, step| {
             for push in committed(step) {
-                if push.terms.origin != Origin::Client && !push.batch.is_marker() {
+                if push.context.origin != Origin::Client && !push.batch.is_marker() {
                     others.insert(push.batch.producer_id);
                 }
             }
@@ -99,7 +99,7 @@ fn ps_2_what_clients_wrote_follows_one_another() {
 }
 
 #[test]
-fn ps_3_ongoing_transactions_are_those_of_producers_or_unconfirmed() {
+fn ps_3_ongoing_transactions_are_open_or_unconfirmed() {
     after_each_step(|| {
         |_, step| {
             let current = step
@@ -120,7 +120,7 @@ fn ps_3_ongoing_transactions_are_those_of_producers_or_unconfirmed() {
 }
 
 #[test]
-fn ps_4_unreplicated_transactions_are_apart_and_above_the_high_watermark() {
+fn ps_4_unreplicated_transactions_are_not_ongoing_and_not_below_the_high_watermark() {
     after_each_step(|| {
         |driver, step| {
             let ongoing: BTreeSet<_> =
@@ -135,16 +135,16 @@ fn ps_4_unreplicated_transactions_are_apart_and_above_the_high_watermark() {
 }
 
 #[test]
-fn ps_5_what_is_refused_a_duplicate_or_dropped_changes_nothing() {
+fn ps_5_errors_duplicates_and_dropped_appends_change_nothing() {
     after_each_step(|| {
         |_, step| {
-            if let StepOutcome::Verified { answer: Err(_), .. } = step.did {
+            if let StepOutcome::Verified { answer: Err(_), .. } = step.outcome {
                 prop_assert_eq!(&step.before, &step.after);
             }
-            if matches!(step.did, StepOutcome::Appended { .. })
+            if matches!(step.outcome, StepOutcome::Appended { .. })
                 && committed(step).next().is_none()
                 && !matches!(
-                    step.did,
+                    step.outcome,
                     StepOutcome::Appended { append_outcome: AppendOutcome::Commit, .. }
                 )
             {
@@ -156,7 +156,7 @@ fn ps_5_what_is_refused_a_duplicate_or_dropped_changes_nothing() {
 }
 
 #[test]
-fn ps_6_any_of_the_last_five_batches_sent_again_is_a_duplicate() {
+fn ps_6_a_retry_of_any_of_the_last_five_batches_is_a_duplicate() {
     after_each_step(|| {
         |driver, step| {
             for producer in &step.after.producers {
@@ -231,7 +231,7 @@ fn ps_9_the_last_stable_offset_stays_below_open_transactions_and_does_not_go_bac
 fn ps_10_expiry_removes_exactly_the_producers_that_are_due() {
     after_each_step(|| {
         |driver, step| {
-            let StepOutcome::Expired { forgotten } = step.did else { return Ok(()) };
+            let StepOutcome::Expired { forgotten } = step.outcome else { return Ok(()) };
             for producer in &step.before.producers {
                 let age = driver.now - producer.entry.last_timestamp().as_millis();
                 let is_open = producer.entry.current_transaction().is_some();
@@ -285,7 +285,7 @@ fn ps_11_a_snapshot_holds_each_producer_with_its_newest_batch() {
 fn ps_13_a_snapshot_is_due_once_for_an_offset() {
     after_each_step(|| {
         |driver, step| {
-            if let StepOutcome::Snapshot(Some(offset)) = step.did {
+            if let StepOutcome::Snapshot(Some(offset)) = step.outcome {
                 prop_assert_eq!(offset, step.before.map_end_offset);
                 prop_assert!(offset > step.before.last_snapshot_offset);
                 prop_assert_eq!(driver.states.snapshot_due(), None);
@@ -302,7 +302,7 @@ fn ps_14_a_transaction_starts_with_the_guard_of_the_pending_verification() {
     after_each_step(|| {
         let mut issued = BTreeSet::new();
         move |driver, step| {
-            if let StepOutcome::Verified { producer, answer: Ok(Some(guard)), .. } = step.did {
+            if let StepOutcome::Verified { producer, answer: Ok(Some(guard)), .. } = step.outcome {
                 let is_new = step.before.next_guard != step.after.next_guard;
                 prop_assert_eq!(
                     issued.insert(guard.number()),
@@ -316,7 +316,7 @@ fn ps_14_a_transaction_starts_with_the_guard_of_the_pending_verification() {
                 return Ok(());
             }
             for (at, push) in pushes(step).iter().enumerate() {
-                let of_client = matches!(push.terms.origin, Origin::Client | Origin::Coordinator);
+                let of_client = matches!(push.context.origin, Origin::Client | Origin::Coordinator);
                 let starts = push.verdict == Ok(ProducerVerdict::New)
                     && of_client
                     && !push.batch.is_marker()
@@ -329,7 +329,7 @@ fn ps_14_a_transaction_starts_with_the_guard_of_the_pending_verification() {
                     let pending = { step.before.verifications.iter() }
                         .find(|(producer, _)| *producer == push.batch.producer_id);
                     let guard = pending.map(|(_, it)| it.guard().number());
-                    prop_assert!(guard.is_some() && push.terms.guard == guard);
+                    prop_assert!(guard.is_some() && push.context.guard == guard);
                 }
             }
             Ok(())
@@ -338,10 +338,10 @@ fn ps_14_a_transaction_starts_with_the_guard_of_the_pending_verification() {
 }
 
 #[test]
-fn ps_15_after_a_marker_of_version_2_its_epoch_holds_and_nothing_is_open() {
+fn ps_15_a_marker_of_transaction_version_2_sets_the_epoch_and_ends_the_transaction() {
     after_each_step(|| {
         |driver, step| {
-            let Some(push) = committed(step).last().filter(|it| it.terms.version >= 2) else {
+            let Some(push) = committed(step).last().filter(|it| it.context.version >= 2) else {
                 return Ok(());
             };
             let batch = push.batch;
@@ -390,8 +390,8 @@ fn each_exported_state_can_be_imported() {
     after_each_step(|| {
         |driver, step| {
             let config = driver.states.config().clone();
-            let entered = ProducerStates::import(config, &step.after);
-            prop_assert_eq!(&entered.unwrap().export(), &step.after);
+            let imported = ProducerStates::import(config, &step.after);
+            prop_assert_eq!(&imported.unwrap().export(), &step.after);
             for ProducerRow { entry, .. } in &step.after.producers {
                 prop_assert_eq!(ProducerEntry::from_bytes(&entry.to_bytes()), Ok(*entry));
             }
@@ -417,7 +417,7 @@ proptest! {
     }
 
     #[test]
-    fn ps_18_stray_snapshots_go_but_the_one_above_all_segments(
+    fn ps_18_stray_snapshots_are_removed_except_one_above_all_segments(
         files in prop::collection::btree_set(0_i64..20, 0..8),
         segments in prop::collection::btree_set(0_i64..20, 0..8),
     ) {

@@ -69,12 +69,12 @@ pub(crate) enum SequenceChoice {
     Next,
     Zero,
     /// A duplicate of the batch that is this far back.
-    Again(usize),
+    Duplicate(usize),
     /// At this distance from the next sequence.
     Off(i64),
     /// `MAX_SEQUENCE - 1`, shortly before sequences wrap around.
     Wrap,
-    Without,
+    NoSequence,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -93,10 +93,10 @@ fn sequence() -> impl Strategy<Value = SequenceChoice> {
     prop_oneof![
         10 => Just(SequenceChoice::Next),
         2 => Just(SequenceChoice::Zero),
-        4 => (0_usize..7).prop_map(SequenceChoice::Again),
+        4 => (0_usize..7).prop_map(SequenceChoice::Duplicate),
         1 => (-3_i64..4).prop_map(SequenceChoice::Off),
         1 => Just(SequenceChoice::Wrap),
-        1 => Just(SequenceChoice::Without),
+        1 => Just(SequenceChoice::NoSequence),
     ]
 }
 

@@ -26,7 +26,7 @@ pub(crate) enum Outcome {
 
 /// The state of a producer.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Known {
+pub(crate) struct ProducerState {
     pub(crate) epoch: i16,
     pub(crate) coordinator_epoch: i32,
     pub(crate) timestamp: i64,
@@ -103,23 +103,23 @@ impl Oracle {
     }
 
     /// A producer's state according to the whole history.
-    pub(crate) fn known(&self, producer: i64) -> Option<Known> {
-        let mut known: Option<Known> = None;
+    pub(crate) fn known(&self, producer: i64) -> Option<ProducerState> {
+        let mut known: Option<ProducerState> = None;
         for event in &self.events {
             match event {
                 Event::Expired { now } => {
-                    let is_old = |it: &Known| now - it.timestamp >= self.expiration_ms;
+                    let is_old = |it: &ProducerState| now - it.timestamp >= self.expiration_ms;
                     known = known.filter(|it| it.open.is_some() || !is_old(it));
                 }
                 Event::Written(batch) if batch.producer_id == producer => {
-                    let it = known.get_or_insert(Known {
+                    let it = known.get_or_insert(ProducerState {
                         epoch: -1,
                         coordinator_epoch: -1,
                         timestamp: -1,
                         open: None,
                         batches: Vec::new(),
                     });
-                    learn(it, batch);
+                    apply_batch(it, batch);
                 }
                 Event::Written(_) => {}
             }
@@ -194,9 +194,9 @@ impl Oracle {
         (it, open.min().unwrap_or(marker + 1))
     }
 
-    pub(crate) fn judge(&self, batch: &ProducerBatch, terms: AppendContext) -> Outcome {
+    pub(crate) fn validate(&self, batch: &ProducerBatch, context: AppendContext) -> Outcome {
         let known = self.known(batch.producer_id);
-        match self.refusal_or_duplicate(batch, terms, known.as_ref()) {
+        match self.error_or_duplicate(batch, context, known.as_ref()) {
             Ok(None) => Outcome::New,
             Ok(Some(batch)) => Outcome::Duplicate(
                 batch.first_offset(),
@@ -207,18 +207,18 @@ impl Oracle {
         }
     }
 
-    fn refusal_or_duplicate(
+    fn error_or_duplicate(
         &self,
         batch: &ProducerBatch,
-        terms: AppendContext,
-        known: Option<&Known>,
+        context: AppendContext,
+        known: Option<&ProducerState>,
     ) -> Result<Option<CachedBatch>, ErrorCode> {
         let epoch = batch.producer_epoch;
         let current = known.map_or(-1, |it| it.epoch);
         let open = known.and_then(|it| it.open);
         match batch.content {
             Content::Data { base_sequence, is_transactional, .. } => {
-                let is_client = terms.origin == Origin::Client;
+                let is_client = context.origin == Origin::Client;
                 if is_client && (base_sequence < 0 || epoch < 0) {
                     return Err(ErrorCode::InvalidRecord);
                 }
@@ -231,14 +231,14 @@ impl Oracle {
                     }
                 }
                 let is_open = open.is_some() && epoch == current;
-                let needs_guard = matches!(terms.origin, Origin::Client | Origin::Coordinator);
+                let needs_guard = matches!(context.origin, Origin::Client | Origin::Coordinator);
                 if epoch < current {
                     return Err(ErrorCode::InvalidProducerEpoch);
                 }
                 let pending = self.pending.get(&batch.producer_id);
                 if needs_guard && is_transactional && !is_open && self.verify == Verify::On {
                     let is_verified =
-                        terms.guard.is_some() && terms.guard == pending.map(|it| it.guard);
+                        context.guard.is_some() && context.guard == pending.map(|it| it.guard);
                     if !is_verified {
                         return Err(ErrorCode::InvalidTxnState);
                     }
@@ -251,11 +251,11 @@ impl Oracle {
                 }
             }
             Content::Marker(marker) => {
-                if terms.origin == Origin::Client {
+                if context.origin == Origin::Client {
                     return Err(ErrorCode::InvalidRecord);
                 }
                 let is_late =
-                    terms.version >= 2 && open.is_some() && epoch == current && epoch < i16::MAX;
+                    context.version >= 2 && open.is_some() && epoch == current && epoch < i16::MAX;
                 if epoch < current || is_late {
                     return Err(ErrorCode::InvalidProducerEpoch);
                 }
@@ -269,7 +269,7 @@ impl Oracle {
     }
 
     fn is_in_order(
-        known: Option<&Known>,
+        known: Option<&ProducerState>,
         pending: Option<&Pending>,
         epoch: i16,
         base_sequence: i32,
@@ -374,7 +374,7 @@ fn span(batch: &ProducerBatch, base_sequence: i32) -> (i64, i64) {
     (first, (first + batch.last_offset - batch.base_offset) % MAX)
 }
 
-fn learn(known: &mut Known, batch: &ProducerBatch) {
+fn apply_batch(known: &mut ProducerState, batch: &ProducerBatch) {
     let is_emptied = matches!(batch.content, Content::EmptiedMarker { .. });
     if batch.producer_epoch > known.epoch || (!is_emptied && batch.producer_epoch != known.epoch) {
         known.epoch = batch.producer_epoch;

@@ -59,9 +59,9 @@ proptest! {
             if rest.is_empty() {
                 break;
             }
-            let (batches, behind) = rest.split_at((*cut).min(rest.len()));
+            let (batches, remaining) = rest.split_at((*cut).min(rest.len()));
             index.extend(replicate(&mut follower, batches));
-            rest = behind;
+            rest = remaining;
         }
         // Only the leader has verifications.
         let next_guard = follower.export().next_guard;
@@ -72,7 +72,7 @@ proptest! {
     }
 
     #[test]
-    fn ps_12_a_snapshot_and_a_replay_give_the_state_that_was_never_lost(
+    fn ps_12_a_snapshot_and_a_replay_restore_the_state(
         verify in verify(),
         operations in operations(80),
         at in any::<prop::sample::Index>(),
@@ -95,7 +95,7 @@ proptest! {
     }
 
     #[test]
-    fn ps_12_a_rebuild_gives_the_state_that_was_never_lost(
+    fn ps_12_a_rebuild_restores_the_state(
         verify in verify(),
         operations in operations(80),
         cuts in prop::collection::vec(1_usize..9, 1..20),
@@ -111,9 +111,9 @@ proptest! {
             if rest.is_empty() {
                 break;
             }
-            let (batches, behind) = rest.split_at((*cut).min(rest.len()));
+            let (batches, remaining) = rest.split_at((*cut).min(rest.len()));
             replicate(&mut states, batches);
-            rest = behind;
+            rest = remaining;
             // Roll the segment and write its snapshot, which may be corrupt.
             segments.push(states.map_end_offset());
             let offset = states.snapshot_due().unwrap();

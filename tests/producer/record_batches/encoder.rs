@@ -1,6 +1,6 @@
 //! Batches written by the encoder of the `kafka-protocol` crate.
 
-use super::{read, seal};
+use super::{read, fix_length_and_checksum};
 use bytes::{Bytes, BytesMut};
 use kafka_coordination::Timestamp;
 use kafka_coordination::producer::RecordBatch;
@@ -90,6 +90,6 @@ proptest! {
     ) {
         let mut bytes = [&[0; 16][..], &[2, 0, 0, 0, 0], &header[..36], &count.to_be_bytes(), &records].concat();
         bytes[23..26].fill(0);
-        let _ = read(&seal(bytes));
+        let _ = read(&fix_length_and_checksum(bytes));
     }
 }

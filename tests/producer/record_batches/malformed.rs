@@ -1,10 +1,10 @@
 //! Batches with wrong lengths and counts.
 
-use super::{altered, bytes, kafka, marker_record, read, seal, with_record};
+use super::{altered, bytes, kafka, marker_record, read, fix_length_and_checksum, with_record};
 use kafka_coordination::producer::{RecordBatch, RecordBatchError as Error};
 
 #[test]
-fn a_batch_cut_short_anywhere_is_refused() {
+fn a_batch_truncated_anywhere_is_refused() {
     for hex in kafka::ALL {
         let bytes = bytes(hex);
         for length in 0..bytes.len() {
@@ -15,7 +15,7 @@ fn a_batch_cut_short_anywhere_is_refused() {
             );
             // With a corrected length field and checksum, the records are truncated.
             if (61..bytes.len()).contains(&length) {
-                let result = read(&seal(bytes[..length].to_vec()));
+                let result = read(&fix_length_and_checksum(bytes[..length].to_vec()));
                 let is_compressed = hex == kafka::TRANSACTIONAL && length > 61;
                 assert_eq!(result.is_err(), !is_compressed, "{hex} at {length}: {result:?}");
             }
@@ -36,7 +36,7 @@ fn any_flipped_bit_that_the_checksum_covers_is_found() {
 }
 
 #[test]
-fn damage_under_a_right_checksum_neither_panics_nor_allocates() {
+fn corruption_with_a_valid_checksum_neither_panics_nor_allocates() {
     const DAMAGE: [&[u8]; 9] = [
         &[0xff],
         &[0x7f],
@@ -69,7 +69,7 @@ fn damage_under_a_right_checksum_neither_panics_nor_allocates() {
 
 /// Each case is a byte position in the header, an invalid value for it, and the expected error.
 #[test]
-fn claims_of_the_header_are_checked() {
+fn invalid_header_fields_are_refused() {
     let offsets =
         |base_offset, last_offset_delta| Error::Offsets { base_offset, last_offset_delta };
     let count = |count| Error::Count { count, last_offset_delta: 2, bytes: 27 };
@@ -95,12 +95,12 @@ fn claims_of_the_header_are_checked() {
     assert_eq!(read(&short), Err(Error::BatchLength { length: -1 }));
     // The record count matches the last offset delta, but the batch is too short for it.
     let many = altered(kafka::PLAIN, 23, &(i32::MAX - 1).to_be_bytes());
-    let many = seal([&many[..57], &i32::MAX.to_be_bytes(), &many[61..]].concat());
+    let many = fix_length_and_checksum([&many[..57], &i32::MAX.to_be_bytes(), &many[61..]].concat());
     assert!(matches!(read(&many), Err(Error::Count { count: i32::MAX, bytes: 12, .. })));
 }
 
 #[test]
-fn the_offset_that_a_log_gives_is_checked_too() {
+fn an_assigned_base_offset_is_validated_too() {
     let bytes = bytes(kafka::IDEMPOTENT);
     let batch = RecordBatch::read(&bytes).unwrap();
     assert_eq!(batch.producer_batch_at(i64::MAX - 3).map(|it| it.last_offset), Ok(i64::MAX - 1));
@@ -111,7 +111,7 @@ fn the_offset_that_a_log_gives_is_checked_too() {
 }
 
 #[test]
-fn markers_without_content_are_refused() {
+fn malformed_markers_are_refused() {
     const COMMIT: &[u8] = &[0, 0, 0, 1];
     const VALUE: &[u8] = &[0, 0, 0, 0, 0, 15];
     let key = |needed, remaining| {
@@ -143,12 +143,12 @@ fn markers_without_content_are_refused() {
     let compressed = altered(kafka::COMMIT, 21, &[0, 0x31]);
     assert_eq!(read(&compressed), Err(Error::Compressed));
     let two = altered(kafka::COMMIT, 23, &1_i32.to_be_bytes());
-    let two = seal([&two[..57], &2_i32.to_be_bytes(), &two[61..], &two[61..]].concat());
+    let two = fix_length_and_checksum([&two[..57], &2_i32.to_be_bytes(), &two[61..], &two[61..]].concat());
     assert_eq!(read(&two), Err(Error::Count { count: 2, last_offset_delta: 1, bytes: 34 }));
 }
 
 #[test]
-fn records_with_false_lengths_are_refused() {
+fn records_with_wrong_lengths_are_refused() {
     let good = marker_record(&[0, 0, 0, 1], &[0, 0, 0, 0, 0, 15]);
     let longer = [&good[..], &[0]].concat();
     assert_eq!(read(&with_record(&longer)), Err(Error::Trailing { field: "records", count: 1 }));
@@ -173,9 +173,9 @@ fn records_with_false_lengths_are_refused() {
 }
 
 #[test]
-fn a_record_before_or_after_all_time_is_refused() {
+fn a_record_timestamp_that_overflows_is_refused() {
     let mut bytes = bytes(kafka::IDEMPOTENT);
     bytes[27..35].copy_from_slice(&(i64::MAX - 499).to_be_bytes());
     let error = Error::Timestamp { base_timestamp: i64::MAX - 499, delta: 1000 };
-    assert_eq!(read(&seal(bytes)), Err(error));
+    assert_eq!(read(&fix_length_and_checksum(bytes)), Err(error));
 }

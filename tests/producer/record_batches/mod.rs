@@ -37,11 +37,11 @@ fn read(bytes: &[u8]) -> Result<ProducerBatch, Error> {
 fn altered(hex: &str, at: usize, other: &[u8]) -> Vec<u8> {
     let mut bytes = bytes(hex);
     bytes[at..at + other.len()].copy_from_slice(other);
-    seal(bytes)
+    fix_length_and_checksum(bytes)
 }
 
 /// Recomputes the length and the checksum of a batch.
-fn seal(mut bytes: Vec<u8>) -> Vec<u8> {
+fn fix_length_and_checksum(mut bytes: Vec<u8>) -> Vec<u8> {
     let length = u32::try_from(bytes.len() - 12).unwrap();
     bytes[8..12].copy_from_slice(&length.to_be_bytes());
     let checksum = crc32c::crc32c(&bytes[21..]);
@@ -51,7 +51,7 @@ fn seal(mut bytes: Vec<u8>) -> Vec<u8> {
 
 /// Returns the commit marker of producer 4001, with its record replaced by `record`.
 fn with_record(record: &[u8]) -> Vec<u8> {
-    seal([&bytes(kafka::COMMIT)[..61], record].concat())
+    fix_length_and_checksum([&bytes(kafka::COMMIT)[..61], record].concat())
 }
 
 /// The record of a marker with that key and value.

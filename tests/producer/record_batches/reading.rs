@@ -1,6 +1,6 @@
 //! Reading and writing valid batches.
 
-use super::{altered, bytes, kafka, marker_record, read, seal, with_record};
+use super::{altered, bytes, kafka, marker_record, read, fix_length_and_checksum, with_record};
 use kafka_coordination::producer::{
     BatchHeader, Compression, RecordBatch, RecordBatchError as Error, TimestampType, encode_marker,
     encode_records,
@@ -114,7 +114,7 @@ fn data_is_read_whether_compressed_or_not() {
 }
 
 #[test]
-fn what_the_cleaner_leaves_is_read() {
+fn batches_emptied_by_compaction_are_read() {
     let marker = read(&bytes(kafka::EMPTIED_MARKER)).unwrap();
     let max_timestamp = Timestamp::from_millis(1234);
     assert_eq!(marker.content, Content::EmptiedMarker { max_timestamp });
@@ -124,13 +124,13 @@ fn what_the_cleaner_leaves_is_read() {
 }
 
 #[test]
-fn records_of_the_metadata_quorum_concern_no_producer() {
+fn kraft_control_records_have_no_producer() {
     let batch = read(&bytes(kafka::LEADER_CHANGE)).unwrap();
     assert_eq!((batch.producer_id, batch.is_marker()), (-1, false));
 }
 
 #[test]
-fn the_time_of_append_stands_for_that_of_each_record() {
+fn log_append_time_overrides_record_timestamps() {
     let bytes = bytes(kafka::APPEND_TIME);
     let batch = RecordBatch::read(&bytes).unwrap();
     assert_eq!(batch.header().timestamp_type, TimestampType::LogAppendTime);
@@ -140,14 +140,14 @@ fn the_time_of_append_stands_for_that_of_each_record() {
 }
 
 #[test]
-fn batches_follow_one_another() {
+fn concatenated_batches_are_read_in_order() {
     let all: Vec<u8> = kafka::ALL.iter().flat_map(|hex| bytes(hex)).collect();
     let mut rest = all.as_slice();
     let mut read = 0;
     while !rest.is_empty() {
-        let (batch, behind) = RecordBatch::read_first(rest).unwrap();
+        let (batch, remaining) = RecordBatch::read_first(rest).unwrap();
         assert_eq!(batch.bytes(), bytes(kafka::ALL[read]));
-        rest = behind;
+        rest = remaining;
         read += 1;
     }
     assert_eq!(read, kafka::ALL.len());
@@ -159,7 +159,7 @@ fn batches_follow_one_another() {
 }
 
 #[test]
-fn clients_start_at_offset_0_and_leave_no_gaps() {
+fn client_batches_must_start_at_offset_0_and_have_no_gaps() {
     let check = |bytes: &[u8]| RecordBatch::read(bytes).unwrap().check_from_client();
     assert_eq!(check(&bytes(kafka::TRANSACTIONAL)), Ok(()));
     let error = Error::ClientBaseOffset { base_offset: 100 };
@@ -178,7 +178,7 @@ fn later_versions_of_a_marker_are_read_as_the_known_one() {
 }
 
 #[test]
-fn codes_are_kafkas() {
+fn error_codes_match_kafka() {
     let code = |hex, at, other: &[u8]| read(&altered(hex, at, other)).unwrap_err().code();
     assert_eq!(code(kafka::IDEMPOTENT, 16, &[1]), ErrorCode::InvalidRecord);
     assert_eq!(code(kafka::COMMIT, 69, &[5]), ErrorCode::UnknownServerError);
@@ -189,7 +189,7 @@ fn codes_are_kafkas() {
     assert_eq!(read(&corrupt[..77]).unwrap_err().code(), ErrorCode::CorruptMessage);
     let two = [bytes(kafka::COMMIT), bytes(kafka::COMMIT)].concat();
     assert_eq!(read(&two).unwrap_err().code(), ErrorCode::InvalidRecord);
-    let cut = seal(bytes(kafka::COMMIT)[..77].to_vec());
+    let cut = fix_length_and_checksum(bytes(kafka::COMMIT)[..77].to_vec());
     assert_eq!(read(&cut).unwrap_err().code(), ErrorCode::InvalidRecord);
     // Magic 1, an old message format whose entries may be shorter than a batch header.
     let mut old = bytes(kafka::COMMIT)[..40].to_vec();

@@ -6,7 +6,7 @@ mod shard;
 
 pub(crate) use session::{Entry, next_epoch};
 
-use crate::model::encoding::{Carried, encode};
+use crate::model::encoding::{ResponsePartition, encode};
 use crate::model::reading::Reading;
 use crate::model::request::{Key, Request};
 use kafka_coordination::ErrorCode;
@@ -102,7 +102,7 @@ struct RequestedSession {
 
 /// The response to a fetch.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Answer {
+pub(crate) struct Response {
     pub(crate) error: ErrorCode,
     pub(crate) session_id: i32,
     pub(crate) throttle_time_ms: i32,
@@ -264,7 +264,7 @@ impl Model {
     /// Returns the length of the response body plus 4.
     pub(crate) fn response_size(context: &Context, readings: &[(Key, Reading)]) -> u64 {
         let included = Self::included(context, readings, false);
-        let carried: Vec<Carried<'_>> = readings
+        let carried: Vec<ResponsePartition<'_>> = readings
             .iter()
             .zip(included)
             .filter(|&(_, included)| included)
@@ -280,8 +280,8 @@ impl Model {
         readings: &[(Key, Reading)],
         offered_id: i32,
         now: i64,
-    ) -> Answer {
-        let mut response = Answer {
+    ) -> Response {
+        let mut response = Response {
             error: ErrorCode::None,
             session_id: 0,
             throttle_time_ms: 0,
@@ -309,7 +309,7 @@ impl Model {
         readings: &[(Key, Reading)],
         offered_id: i32,
         now: i64,
-        response: &mut Answer,
+        response: &mut Response,
     ) {
         // A partition that is read twice gets one entry.
         let mut entries: Vec<Entry> = Vec::new();
@@ -340,7 +340,7 @@ impl Model {
         let ids = self.ids(number);
         let shard = &mut self.shards[number];
         let is_privileged = builder.fetcher == FetcherKind::Follower;
-        let Ok(evicted) = shard.make_room(is_privileged, entries.len() as i64, now) else {
+        let Ok(evicted) = shard.try_evict(is_privileged, entries.len() as i64, now) else {
             self.counts.refused += 1;
             return;
         };
@@ -376,8 +376,8 @@ impl Model {
         response.evicted = evicted;
     }
 
-    pub(crate) fn throttle(context: &Context, throttle_time_ms: i32) -> Answer {
-        let mut response = Answer {
+    pub(crate) fn throttle(context: &Context, throttle_time_ms: i32) -> Response {
+        let mut response = Response {
             error: ErrorCode::None,
             session_id: 0,
             throttle_time_ms,

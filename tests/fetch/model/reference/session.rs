@@ -10,7 +10,7 @@ use kafka_coordination::fetch::{FetchParams, FetcherKind, Profile};
 pub(crate) struct Entry {
     pub(crate) key: Key,
     /// Whether the topic name is resolved. Always true in a session without topic ids.
-    pub(crate) is_named: bool,
+    pub(crate) is_resolved: bool,
     pub(crate) params: FetchParams,
     pub(crate) high_watermark: i64,
     pub(crate) log_start: i64,
@@ -21,14 +21,14 @@ impl Entry {
     pub(crate) fn new(key: &Key, params: FetchParams, request: &Request) -> Self {
         let mut entry = Self {
             key: key.clone(),
-            is_named: true,
+            is_resolved: true,
             params: stored(params),
             high_watermark: -1,
             log_start: -1,
         };
         if request.uses_topic_ids() {
             entry.key.name.clear();
-            entry.is_named = false;
+            entry.is_resolved = false;
             entry.resolve(request.names);
         } else {
             entry.key.id = kafka_coordination::TopicId::ZERO;
@@ -38,17 +38,17 @@ impl Entry {
 
     /// Resolves the topic name. A resolved name never changes.
     pub(crate) fn resolve(&mut self, names: NameMap) {
-        if self.is_named {
+        if self.is_resolved {
             return;
         }
         if let Some(name) = look_up(names, self.key.id) {
             name.as_str().clone_into(&mut self.key.name);
-            self.is_named = true;
+            self.is_resolved = true;
         }
     }
 
     pub(crate) fn name(&self) -> Option<&str> {
-        self.is_named.then_some(self.key.name.as_str())
+        self.is_resolved.then_some(self.key.name.as_str())
     }
 
     /// Whether a response includes the reading. Records it as reported if `commits`.

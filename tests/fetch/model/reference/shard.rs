@@ -84,17 +84,17 @@ impl Shard {
         let Some(at) = self.sessions.iter().position(is_it) else { return false };
         let session = self.sessions.remove(at);
         let session = session.borrow();
-        let worth = (session.is_privileged(), session.cached_size, id);
+        let eviction_key = (session.is_privileged(), session.cached_size, id);
         self.orders.last_used.remove(&(session.last_used, id));
-        self.orders.evictable_by_all.remove(&worth);
-        self.orders.evictable_by_privileged.remove(&worth);
+        self.orders.evictable_by_all.remove(&eviction_key);
+        self.orders.evictable_by_privileged.remove(&eviction_key);
         self.partitions -= session.cached_size;
         true
     }
 
     /// Evicts a session if that is needed and allowed. Returns the evicted session, or `Err` if the
     /// shard stays full.
-    pub(crate) fn make_room(
+    pub(crate) fn try_evict(
         &mut self,
         is_privileged: bool,
         size: i64,

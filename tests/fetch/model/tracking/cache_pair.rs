@@ -8,7 +8,7 @@ use super::fetcher::{
 use super::log::{FOLLOWERS, FollowerProgress, Log};
 use super::progress::Progress;
 use super::read::{FetchOrigin, Outcome, Pass};
-use super::row::Row;
+use super::rule::Rule;
 use super::world::{Event, World};
 use crate::model::driver::visit;
 use crate::model::reading::Reading;
@@ -36,7 +36,7 @@ struct Side {
 }
 
 /// A delayed fetch.
-struct Waiting {
+struct DelayedFetch {
     identity: FetchOrigin,
     fetcher: usize,
     session_id: i32,
@@ -53,14 +53,14 @@ pub(crate) struct CachePair {
     full: Side,
     tracked: Side,
     fetchers: Vec<Fetcher>,
-    waiting: Vec<Waiting>,
+    waiting: Vec<DelayedFetch>,
     now: i64,
     /// The rule that is disabled for the tracked cache or its host.
-    omitted: Option<Row>,
+    disabled: Option<Rule>,
     /// The broker id of the follower that owns each session, by session id.
     owners: BTreeMap<i32, i32>,
     /// Whether a session was used by a fetcher other than its owner.
-    is_mixed: bool,
+    has_foreign_request: bool,
 }
 
 fn config(tracking: ChangeTracking) -> CacheConfig {
@@ -103,7 +103,7 @@ fn equal<T: PartialEq + Debug>(what: &str, full: &T, tracked: &T) -> Difference 
 }
 
 impl CachePair {
-    pub(crate) fn new(omitted: Option<Row>) -> Self {
+    pub(crate) fn new(disabled: Option<Rule>) -> Self {
         Self {
             world: World::new(),
             full: Side::new(ChangeTracking::Off),
@@ -111,9 +111,9 @@ impl CachePair {
             fetchers: (0..FETCHERS).map(Fetcher::new).collect(),
             waiting: Vec::new(),
             now: 1000,
-            omitted,
+            disabled,
             owners: BTreeMap::new(),
-            is_mixed: false,
+            has_foreign_request: false,
         }
     }
 
@@ -152,12 +152,12 @@ impl CachePair {
     fn expire(&mut self, at: usize, end: End) -> Difference {
         let waiting = self.waiting.remove(at);
         let passes = self.read(&waiting);
-        self.conclude(waiting, &passes, end)
+        self.complete(waiting, &passes, end)
     }
 
     /// Whether the tracked cache may be exported and re-imported, which invalidates open contexts.
     fn is_reimported(&self) -> bool {
-        self.omitted.is_some_and(Row::is_of_the_cache)
+        self.disabled.is_some_and(Rule::is_implemented_by_cache)
     }
 
     fn request(&mut self, plan: &FetchPlan) -> Request {
@@ -213,20 +213,20 @@ impl CachePair {
             principal: 0,
             wanted,
             forgotten,
-            names: crate::model::universe::NOTHING,
+            names: crate::model::universe::NO_TOPICS,
         }
     }
 
     fn fetch(&mut self, plan: &FetchPlan) -> Difference {
         let at = self.waiting.iter().position(|it| it.fetcher == plan.fetcher);
         if let (Some(at), false) = (at, plan.overtakes) {
-            self.expire(at, End::Answer)?;
+            self.expire(at, End::Respond)?;
         }
         let request = self.request(plan);
         let identity = self.fetchers[plan.sender.unwrap_or(plan.fetcher)].identity;
         let before = self.tracked.cache.export();
-        self.put_down_all(&request);
-        self.is_mixed |= plan.sender.is_some();
+        self.record_quiet_times(&request);
+        self.has_foreign_request |= plan.sender.is_some();
         let (full, tracked) = self.begin(&request);
         equal("kind", &full.kind(), &tracked.kind())?;
         equal("error", &full.error(), &tracked.error())?;
@@ -244,7 +244,7 @@ impl CachePair {
             }
             _ => fetcher.metadata = FetchMetadata::INITIAL,
         }
-        let waiting = Waiting {
+        let waiting = DelayedFetch {
             identity,
             fetcher: plan.fetcher,
             session_id: full.session_id(),
@@ -261,12 +261,12 @@ impl CachePair {
             if let Some(event) = plan.during {
                 self.apply_event(event)?;
             }
-            self.conclude(waiting, &passes, plan.end)?;
+            self.complete(waiting, &passes, plan.end)?;
         } else {
             self.waiting.push(waiting);
         }
-        if self.omitted == Some(Row::E9) && plan.end != End::Answer {
-            self.unlist(&request, &before);
+        if self.disabled == Some(Rule::E9) && plan.end != End::Respond {
+            self.clear_marks_of_request(&request, &before);
         }
         Ok(())
     }
@@ -277,7 +277,7 @@ impl CachePair {
         let names = |id| world.name_of(id);
         let full = request.begin_with(&mut self.full.cache, &names, now);
         let mut request = request.clone();
-        if self.omitted == Some(Row::E10) {
+        if self.disabled == Some(Rule::E10) {
             request.profile = Profile { read_committed: true, host: 0 };
         }
         let tracked = request.begin_with(&mut self.tracked.cache, &names, now);
@@ -297,7 +297,7 @@ impl CachePair {
     }
 
     /// Records the quiet times of all partitions that a request lists, forgets or closes.
-    fn put_down_all(&mut self, request: &Request) {
+    fn record_quiet_times(&mut self, request: &Request) {
         let session_id = request.metadata.session_id;
         if request.metadata.is_full() {
             let logs = self.world.logs.iter();
@@ -315,7 +315,7 @@ impl CachePair {
         }
     }
 
-    fn read(&mut self, waiting: &Waiting) -> (Pass, Pass) {
+    fn read(&mut self, waiting: &DelayedFetch) -> (Pass, Pass) {
         let (world, identity, max_bytes) = (&self.world, waiting.identity, waiting.max_bytes);
         let full = self.full.read(world, identity, &waiting.full, max_bytes);
         let tracked = self.tracked.read(world, identity, &waiting.tracked, max_bytes);
@@ -332,7 +332,7 @@ impl CachePair {
         };
         for (side, pass) in [(&mut self.full, &passes.0), (&mut self.tracked, &passes.1)] {
             for outcome in &pass.outcomes {
-                let Some(end) = outcome.followed_to else { continue };
+                let Some(end) = outcome.leader_log_end else { continue };
                 let key = &outcome.visited.key;
                 let progress =
                     side.progress.entry((broker, key.name.clone(), key.partition)).or_default();
@@ -345,14 +345,14 @@ impl CachePair {
             let candidates = outcomes.filter(|outcome| {
                 let offset = outcome.visited.params.fetch_offset;
                 let is_there = offset >= outcome.reading.high_watermark;
-                outcome.revisit.is_out_of_sync && outcome.followed_to.is_some() && is_there
+                outcome.revisit.is_out_of_sync && outcome.leader_log_end.is_some() && is_there
             });
             candidates.map(|outcome| outcome.visited.key.clone()).collect()
         };
         equal("candidates", &candidates(&passes.0), &candidates(&passes.1))
     }
 
-    fn is_due(waiting: &Waiting, passes: &(Pass, Pass), waits: bool) -> Result<bool, String> {
+    fn is_due(waiting: &DelayedFetch, passes: &(Pass, Pass), waits: bool) -> Result<bool, String> {
         let due = |pass: &Pass, context: &FetchContext| {
             pass.is_due(context.partition_count(), waiting.min_bytes, waits)
         };
@@ -362,12 +362,12 @@ impl CachePair {
     }
 
     /// Completes a fetch on both caches, and compares the responses and their sizes.
-    fn conclude(&mut self, waiting: Waiting, passes: &(Pass, Pass), end: End) -> Difference {
+    fn complete(&mut self, waiting: DelayedFetch, passes: &(Pass, Pass), end: End) -> Difference {
         let now = self.now();
-        let Waiting { full, tracked, .. } = waiting;
+        let DelayedFetch { full, tracked, .. } = waiting;
         let kind = full.kind();
         let full_reads = Self::reads(&self.full, None, &full, &passes.0);
-        let tracked_reads = Self::reads(&self.tracked, self.omitted, &tracked, &passes.1);
+        let tracked_reads = Self::reads(&self.tracked, self.disabled, &tracked, &passes.1);
         let size = |side: &Side, context: &FetchContext, reads: &[(PartitionRead, &Outcome)]| {
             let reads: Vec<_> = reads.iter().map(|(read, _)| *read).collect();
             side.cache.response_size(context, &reads)
@@ -386,12 +386,12 @@ impl CachePair {
         equal("carried", &full.1, &tracked.1)?;
         let response = full.0;
         let fetcher = &mut self.fetchers[waiting.fetcher];
-        if kind == ContextKind::Full && response.session_id != 0 && end == End::Answer {
+        if kind == ContextKind::Full && response.session_id != 0 && end == End::Respond {
             fetcher.metadata = FetchMetadata::new_incremental(response.session_id);
             if let FetchOrigin::Follower { broker, .. } = waiting.identity {
                 self.owners.insert(response.session_id, broker);
             }
-            self.follow_eviction(&response);
+            self.handle_eviction(&response);
         }
         let fetcher = &mut self.fetchers[waiting.fetcher];
         for (key, _, next) in &full.1 {
@@ -400,15 +400,15 @@ impl CachePair {
             fetcher.next.retain(|(it, _)| !it.is_same(key, by_id));
             fetcher.next.push((key.clone(), *next));
         }
-        if end == End::Answer && kind == ContextKind::Incremental && self.is_reimported() {
-            self.forget_omitted_state(response.session_id, &tracked.2);
+        if end == End::Respond && kind == ContextKind::Incremental && self.is_reimported() {
+            self.clear_marks_of_disabled_rule(response.session_id, &tracked.2);
         }
         Ok(())
     }
 
     /// An evicted session loses its quiet times, so the follower's progress is copied from the full
     /// side. Only a follower's larger session or a long idle time evicts a follower's session.
-    fn follow_eviction(&mut self, response: &FetchAnswer) {
+    fn handle_eviction(&mut self, response: &FetchAnswer) {
         let evicted = response.evicted.and_then(|it| self.owners.get(&it.session_id));
         if let Some(&evicted) = evicted {
             let full = self.full.progress.iter();
@@ -420,7 +420,7 @@ impl CachePair {
     /// Returns the reads of a pass, as the host passes them to the cache.
     fn reads<'a>(
         side: &Side,
-        omitted: Option<Row>,
+        disabled: Option<Rule>,
         context: &FetchContext,
         pass: &'a Pass,
     ) -> Vec<(PartitionRead, &'a Outcome)> {
@@ -429,9 +429,9 @@ impl CachePair {
             let key = &outcome.visited.key;
             let read = outcome.reading.at(slots.find(key.id, &key.name, key.partition)?);
             let revisit = outcome.revisit;
-            let is_revisited = (revisit.is_withheld && omitted != Some(Row::R1Withheld))
-                || (revisit.is_throttled && !matches!(omitted, Some(Row::R1Withheld | Row::E13)))
-                || (revisit.is_out_of_sync && omitted != Some(Row::R6));
+            let is_revisited = (revisit.is_withheld && disabled != Some(Rule::R1Withheld))
+                || (revisit.is_throttled && !matches!(disabled, Some(Rule::R1Withheld | Rule::E13)))
+                || (revisit.is_out_of_sync && disabled != Some(Rule::R6));
             Some((if is_revisited { read.with_revisit() } else { read }, outcome))
         });
         reads.collect()
@@ -442,7 +442,7 @@ impl CachePair {
         let mut notified = BTreeSet::new();
         let mut expected = BTreeSet::new();
         for mark in self.world.marks(event) {
-            let is_made = self.omitted != Some(mark.row);
+            let is_made = self.disabled != Some(mark.rule);
             let Some((id, name, partition)) = mark.partition else {
                 let all = 0..self.waiting.len();
                 expected.extend(all.clone());
@@ -453,7 +453,7 @@ impl CachePair {
                 continue;
             };
             let key = Key { id, name, partition };
-            expected.extend(self.concerned(&key, mark.change));
+            expected.extend(self.affected_fetches(&key, mark.change));
             if is_made {
                 notified.extend(self.mark(&key, mark.change)?);
             }
@@ -466,14 +466,14 @@ impl CachePair {
             expected.extend(0..self.waiting.len());
             notified.extend(0..self.waiting.len());
         }
-        if self.omitted.is_none() {
+        if self.disabled.is_none() {
             equal("woken", &expected, &notified)?;
         }
         for at in expected.into_iter().rev() {
             let waiting = self.waiting.remove(at);
             let passes = self.read(&waiting);
             if Self::is_due(&waiting, &passes, true)? {
-                self.conclude(waiting, &passes, End::Answer)?;
+                self.complete(waiting, &passes, End::Respond)?;
             } else {
                 self.waiting.insert(at, waiting);
             }
@@ -482,9 +482,9 @@ impl CachePair {
     }
 
     /// Returns the indexes of the delayed fetches whose response a change may affect.
-    fn concerned(&self, key: &Key, change: Change) -> Vec<usize> {
+    fn affected_fetches(&self, key: &Key, change: Change) -> Vec<usize> {
         let state = self.full.cache.export();
-        let is_concerned = |waiting: &Waiting| {
+        let is_affected = |waiting: &DelayedFetch| {
             let is_of_interest = match (change, waiting.identity) {
                 (Change::Appended | Change::FollowerState, identity) => {
                     identity.kind() == FetcherKind::Follower
@@ -504,7 +504,7 @@ impl CachePair {
                 })
         };
         let waiting = self.waiting.iter().enumerate();
-        waiting.filter(|(_, it)| is_concerned(it)).map(|(at, _)| at).collect()
+        waiting.filter(|(_, it)| is_affected(it)).map(|(at, _)| at).collect()
     }
 
     /// Marks a partition in the tracked cache. Returns the indexes of the delayed fetches that this
@@ -526,7 +526,7 @@ impl CachePair {
         }
         let sessions = self.tracked.cache.export().sessions;
         let epoch_of = |id| sessions.iter().find(|it| it.id == id).map(|it| it.epoch);
-        let is_woken = |waiting: &Waiting| {
+        let is_woken = |waiting: &DelayedFetch| {
             let mut marked = marked.iter().filter(|it| it.is_waiting);
             marked.any(|it| it.session_id == waiting.session_id)
                 && epoch_of(waiting.session_id) == Some(waiting.epoch)
@@ -559,9 +559,9 @@ impl CachePair {
 
     fn compare(&self) -> Difference {
         let (full, tracked) = (self.full.cache.export(), self.tracked.cache.export());
-        let profiles_differ = self.omitted == Some(Row::E10);
-        equal("state", &plain(&full, profiles_differ), &plain(&tracked, profiles_differ))?;
-        if self.is_mixed || self.is_reimported() {
+        let profiles_differ = self.disabled == Some(Rule::E10);
+        equal("state", &without_tracking_fields(&full, profiles_differ), &without_tracking_fields(&tracked, profiles_differ))?;
+        if self.has_foreign_request || self.is_reimported() {
             return Ok(());
         }
         equal("progress", &self.full.progress, &self.progress(&tracked))
@@ -589,28 +589,28 @@ impl CachePair {
     }
 
     /// Removes from the tracked session the state that only the omitted rule keeps.
-    fn forget_omitted_state(&mut self, session_id: i32, answered: &[(Key, PartitionRead)]) {
-        let row = self.omitted;
+    fn clear_marks_of_disabled_rule(&mut self, session_id: i32, answered: &[(Key, PartitionRead)]) {
+        let rule = self.disabled;
         let is_kept_by_it = |session: &SessionState, it: &CachedPartition| {
-            let read = answered.iter().find(|(key, _)| is_it(session, it, key));
+            let read = answered.iter().find(|(key, _)| matches_key(session, it, key));
             let Some((_, read)) = read else { return false };
             match retention(it.reported, read) {
-                Some(Retention::Data) => row == Some(Row::R1Returned) && !read.is_revisited(),
-                Some(Retention::Error) => row == Some(Row::R2),
-                Some(Retention::Redirect) => row == Some(Row::R3),
-                None => row == Some(Row::R5),
+                Some(Retention::Data) => rule == Some(Rule::R1Returned) && !read.is_revisited(),
+                Some(Retention::Error) => rule == Some(Rule::R2),
+                Some(Retention::Redirect) => rule == Some(Rule::R3),
+                None => rule == Some(Rule::R5),
                 _ => false,
             }
         };
-        self.forget_changes(session_id, is_kept_by_it);
+        self.clear_marks(session_id, is_kept_by_it);
     }
 
     /// Clears the marks that a request without a response has set by listing partitions.
-    fn unlist(&mut self, request: &Request, before: &CacheState) {
+    fn clear_marks_of_request(&mut self, request: &Request, before: &CacheState) {
         let session_id = request.metadata.session_id;
         let Some(old) = before.sessions.iter().find(|it| it.id == session_id) else { return };
-        self.forget_changes(session_id, |session, it| {
-            let is_listed = request.wanted.iter().any(|(key, _)| is_it(session, it, key));
+        self.clear_marks(session_id, |session, it| {
+            let is_listed = request.wanted.iter().any(|(key, _)| matches_key(session, it, key));
             let was_changed = old.partitions.iter().any(|old| {
                 old.is_changed
                     && (&old.topic_id, &old.topic, old.partition)
@@ -620,7 +620,7 @@ impl CachePair {
         });
     }
 
-    fn forget_changes(
+    fn clear_marks(
         &mut self,
         session_id: i32,
         which: impl Fn(&SessionState, &CachedPartition) -> bool,
@@ -638,7 +638,7 @@ impl CachePair {
 }
 
 /// The partitions of a response: key, read result, and the next fetch offset.
-type Carried = Vec<(Key, Reading, Option<i64>)>;
+type ResponsePartitions = Vec<(Key, Reading, Option<i64>)>;
 
 impl Side {
     fn respond(
@@ -647,7 +647,7 @@ impl Side {
         reads: Vec<(PartitionRead, &Outcome)>,
         end: End,
         now: Monotonic,
-    ) -> (FetchAnswer, Carried, Vec<(Key, PartitionRead)>) {
+    ) -> (FetchAnswer, ResponsePartitions, Vec<(Key, PartitionRead)>) {
         let (mut reads, outcomes): (Vec<_>, Vec<_>) = reads.into_iter().unzip();
         if end == End::Throttle {
             return (self.cache.throttle(context, 100), Vec::new(), Vec::new());
@@ -665,7 +665,7 @@ impl Side {
     }
 }
 
-fn is_it(session: &SessionState, partition: &CachedPartition, key: &Key) -> bool {
+fn matches_key(session: &SessionState, partition: &CachedPartition, key: &Key) -> bool {
     let own = Key {
         id: partition.topic_id,
         name: partition.topic.as_ref().map_or("", TopicName::as_str).to_owned(),
@@ -675,11 +675,11 @@ fn is_it(session: &SessionState, partition: &CachedPartition, key: &Key) -> bool
 }
 
 fn find<'a>(session: &'a SessionState, key: &Key) -> Option<&'a CachedPartition> {
-    session.partitions.iter().find(|it| is_it(session, it, key))
+    session.partitions.iter().find(|it| matches_key(session, it, key))
 }
 
 /// Returns the exported state, with the change tracking fields reset.
-fn plain(state: &CacheState, without_profiles: bool) -> CacheState {
+fn without_tracking_fields(state: &CacheState, without_profiles: bool) -> CacheState {
     let mut state = state.clone();
     for session in &mut state.sessions {
         session.visits_all = true;

@@ -10,7 +10,7 @@ proptest! {
     #![proptest_config(cases(120))]
 
     #[test]
-    fn fs_25_visiting_changes_is_visiting_everything(operations in operations(FEW, 100)) {
+    fn fs_25_change_tracking_equals_visiting_all_partitions(operations in operations(FEW, 100)) {
         CachePair::new(None).run(&operations).map_err(TestCaseError::fail)?;
     }
 }
@@ -27,7 +27,7 @@ proptest! {
 
 /// Equal responses prove little if the tracked cache visits all partitions too.
 #[test]
-fn quiet_partitions_are_left_out() {
+fn change_tracking_skips_quiet_partitions() {
     let mut runner = TestRunner::deterministic();
     let (mut full, mut tracked) = (0, 0);
     for _ in 0..50 {

@@ -38,7 +38,7 @@ pub(crate) struct PartitionPlan {
 /// How a fetch ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum End {
-    Answer,
+    Respond,
     Throttle,
     /// Its connection is lost.
     Drop,
@@ -226,7 +226,7 @@ pub(crate) fn operations(
 /// Operations on the first `topics` topics. Requests list some of them; if there are many,
 /// sometimes nearly all.
 pub(crate) fn timed_operation(topics: usize) -> impl Strategy<Value = TimedOperation> {
-    let end = prop_oneof![8 => Just(End::Answer), 1 => Just(End::Throttle), 1 => Just(End::Drop)];
+    let end = prop_oneof![8 => Just(End::Respond), 1 => Just(End::Throttle), 1 => Just(End::Drop)];
     let operation = prop_oneof![
         12 => fetch(topics).prop_map(Operation::Fetch),
         6 => event(topics).prop_map(Operation::Event),
@@ -282,7 +282,7 @@ fn fetch(topics: usize) -> impl Strategy<Value = FetchPlan> {
         prop_oneof![3 => Just(1000_i64), 1 => Just(40), 1 => Just(0)],
         (prop::bool::weighted(0.4), prop::bool::weighted(0.2)),
         prop_oneof![5 => Just(None), 1 => event(topics).prop_map(Some)],
-        prop_oneof![8 => Just(End::Answer), 1 => Just(End::Throttle), 1 => Just(End::Drop)],
+        prop_oneof![8 => Just(End::Respond), 1 => Just(End::Throttle), 1 => Just(End::Drop)],
     );
     (identity, lists, how).prop_map(|(identity, lists, how)| FetchPlan {
         fetcher: identity.0,

@@ -33,7 +33,7 @@ pub(crate) struct Log {
     pub(crate) replicas: BTreeSet<i32>,
     pub(crate) in_sync: BTreeSet<i32>,
     /// The rack whose consumers get a preferred read replica.
-    pub(crate) closer_in: Option<u8>,
+    pub(crate) preferred_replica_rack: Option<u8>,
     pub(crate) throttled: Throttled,
     /// Records below this offset are in the remote tier.
     pub(crate) remote_end: i64,
@@ -58,7 +58,7 @@ impl Log {
             is_offline: false,
             replicas: BTreeSet::from(FOLLOWERS),
             in_sync: BTreeSet::from(FOLLOWERS),
-            closer_in: None,
+            preferred_replica_rack: None,
             throttled: Throttled::NoFollower,
             remote_end: 0,
             is_remote_ready: false,

@@ -10,9 +10,9 @@ mod progress;
 #[cfg(test)]
 mod quiet;
 mod read;
-mod row;
+mod rule;
 #[cfg(test)]
-mod rows;
+mod disabled_rules;
 mod world;
 
 pub(crate) use cache_pair::CachePair;

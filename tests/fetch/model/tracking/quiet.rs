@@ -52,7 +52,7 @@ impl Session {
             principal: 0,
             wanted: partitions.iter().map(|it| (key(it), params)).collect(),
             forgotten: Vec::new(),
-            names: crate::model::universe::NOTHING,
+            names: crate::model::universe::NO_TOPICS,
         };
         if !self.metadata.is_full() {
             self.metadata = self.metadata.next_incremental();
@@ -148,7 +148,7 @@ fn a_partition_that_a_response_leaves_quiet_was_not_quiet_during_its_request() {
 }
 
 #[test]
-fn a_whole_visit_does_not_make_it_quiet_either() {
+fn a_full_visit_does_not_give_a_recently_read_partition_a_quiet_time() {
     let mut session = Session::new();
     session.fetch(&[0, 1]);
     session.fetch(&[]);

@@ -34,7 +34,7 @@ pub(crate) struct Outcome {
     /// How many records it returns.
     pub(crate) records: i64,
     /// The log end offset if a follower read the partition, for recording its progress.
-    pub(crate) followed_to: Option<i64>,
+    pub(crate) leader_log_end: Option<i64>,
 }
 
 /// All partitions of a visit.
@@ -61,13 +61,13 @@ impl Pass {
         let mut refused = Vec::new();
         let mut budget = Budget { limit: max_bytes, min_one: true };
         for visited in visited {
-            if let Some(error) = refusal(world, identity, &visited) {
+            if let Some(error) = precheck_error(world, identity, &visited) {
                 refused.push(Outcome {
                     visited,
                     reading: Reading::failed(error),
                     revisit: Revisit::default(),
                     records: 0,
-                    followed_to: None,
+                    leader_log_end: None,
                 });
             } else {
                 let outcome = pass.read(world, identity, visited, &mut budget);
@@ -93,7 +93,7 @@ impl Pass {
             reading: Reading::failed(ErrorCode::None),
             revisit: Revisit::default(),
             records: 0,
-            followed_to: None,
+            leader_log_end: None,
             visited,
         };
         let log = match leader(world, identity, &outcome.visited) {
@@ -113,7 +113,7 @@ impl Pass {
             FetchOrigin::Consumer { rack, .. } => rack,
             FetchOrigin::Follower { .. } => None,
         };
-        if rack.is_some() && log.closer_in == rack {
+        if rack.is_some() && log.preferred_replica_rack == rack {
             self.is_urgent = true;
             outcome.reading.has_preferred_replica = true;
             return outcome;
@@ -138,7 +138,7 @@ impl Pass {
                 outcome.reading.error = ErrorCode::OffsetMovedToTieredStorage;
                 return outcome;
             }
-            outcome.followed_to = Some(log.end);
+            outcome.leader_log_end = Some(log.end);
         }
         self.fetch(log, identity, &mut outcome, budget);
         outcome
@@ -208,13 +208,13 @@ impl Budget {
 }
 
 /// Returns the error of a partition that fails authorization or is not in the metadata.
-fn refusal(world: &World, identity: FetchOrigin, visited: &Visited) -> Option<ErrorCode> {
+fn precheck_error(world: &World, identity: FetchOrigin, visited: &Visited) -> Option<ErrorCode> {
     let name = &visited.key.name;
     match identity {
         FetchOrigin::Follower { .. } if !world.followers_are_authorised => {
             return Some(ErrorCode::TopicAuthorizationFailed);
         }
-        _ if !visited.is_named => return Some(ErrorCode::UnknownTopicId),
+        _ if !visited.is_resolved => return Some(ErrorCode::UnknownTopicId),
         FetchOrigin::Consumer { principal, .. }
             if world.denied.contains(&(principal, name.clone())) =>
         {

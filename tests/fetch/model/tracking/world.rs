@@ -1,7 +1,7 @@
 //! A simulated broker: its metadata, its logs, and the events that change them.
 
 use super::log::{FOLLOWERS, Log, Throttled};
-use super::row::Row;
+use super::rule::Rule;
 use kafka_coordination::fetch::Change;
 use kafka_coordination::{TopicId, TopicName};
 use proptest::prelude::*;
@@ -68,7 +68,7 @@ pub(crate) enum LeaderEvent {
 /// A change that the host has to mark, and the rule that requires it.
 #[derive(Clone, Debug)]
 pub(crate) struct Mark {
-    pub(crate) row: Row,
+    pub(crate) rule: Rule,
     /// `None` for all partitions.
     pub(crate) partition: Option<(TopicId, String, i32)>,
     pub(crate) change: Change,
@@ -121,35 +121,35 @@ impl World {
     /// Returns the marks that an event requires. They are made before the event is applied, so that
     /// the quiet times that they return are recorded against the previous log.
     pub(crate) fn marks(&self, event: Event) -> Vec<Mark> {
-        let of_log = |topic: usize, partition: i32, row: Row, change: Change| {
+        let of_log = |topic: usize, partition: i32, rule: Rule, change: Change| {
             let log = self.log(topic, partition)?;
             let partition = Some((log.topic_id, TOPICS[topic].to_owned(), partition));
-            Some(Mark { row, partition, change })
+            Some(Mark { rule, partition, change })
         };
-        let of_all = |row| Mark { row, partition: None, change: Change::Unspecified };
+        let of_all = |rule| Mark { rule, partition: None, change: Change::Unspecified };
         match event {
             Event::Append(topic, partition, _) => {
-                of_log(topic, partition, Row::E1, Change::Appended).into_iter().collect()
+                of_log(topic, partition, Rule::E1, Change::Appended).into_iter().collect()
             }
             Event::HighWatermark(topic, partition, _, _) => {
                 // The last stable offset cannot stay above the high watermark.
                 let marks = [
-                    of_log(topic, partition, Row::E2, Change::HighWatermark),
-                    of_log(topic, partition, Row::E3, Change::LastStableOffset),
+                    of_log(topic, partition, Rule::E2, Change::HighWatermark),
+                    of_log(topic, partition, Rule::E3, Change::LastStableOffset),
                 ];
                 marks.into_iter().flatten().collect()
             }
             Event::LastStable(topic, partition, _) => {
-                of_log(topic, partition, Row::E3, Change::LastStableOffset).into_iter().collect()
+                of_log(topic, partition, Rule::E3, Change::LastStableOffset).into_iter().collect()
             }
             Event::LogStart(topic, partition, _, _) => {
-                of_log(topic, partition, Row::E4, Change::LogStartOffset).into_iter().collect()
+                of_log(topic, partition, Rule::E4, Change::LogStartOffset).into_iter().collect()
             }
             Event::Truncate(topic, partition, _) => {
-                of_log(topic, partition, Row::E5, Change::Truncated).into_iter().collect()
+                of_log(topic, partition, Rule::E5, Change::Truncated).into_iter().collect()
             }
             Event::Leader(topic, partition, _) => {
-                of_log(topic, partition, Row::E6, Change::Leadership).into_iter().collect()
+                of_log(topic, partition, Rule::E6, Change::Leadership).into_iter().collect()
             }
             Event::Create(topic, _) | Event::Delete(topic) | Event::Recreate(topic, _) => {
                 // The ids of the old topic and of the new one.
@@ -157,28 +157,28 @@ impl World {
                 let ids = [old, Some(self.next_topic_id())];
                 let marks = ids.into_iter().flatten().flat_map(|id| {
                     (0..PARTITIONS).map(move |partition| Mark {
-                        row: Row::E7,
+                        rule: Rule::E7,
                         partition: Some((id, TOPICS[topic].to_owned(), partition)),
                         change: Change::Metadata,
                     })
                 });
                 marks.collect()
             }
-            Event::Access(..) | Event::FollowerAccess(_) => vec![of_all(Row::E8)],
+            Event::Access(..) | Event::FollowerAccess(_) => vec![of_all(Rule::E8)],
             Event::InSync(topic, partition, _, _) => {
-                of_log(topic, partition, Row::E11, Change::FollowerState).into_iter().collect()
+                of_log(topic, partition, Rule::E11, Change::FollowerState).into_iter().collect()
             }
             Event::BrokerEpoch(_) => {
                 let logs = self.logs.iter();
                 let marks = logs.map(|((name, partition), log)| Mark {
-                    row: Row::E11,
+                    rule: Rule::E11,
                     partition: Some((log.topic_id, name.clone(), *partition)),
                     change: Change::FollowerState,
                 });
                 marks.collect()
             }
             Event::CloserReplica(topic, partition, _) => {
-                of_log(topic, partition, Row::E12, Change::ReplicaSelection).into_iter().collect()
+                of_log(topic, partition, Rule::E12, Change::ReplicaSelection).into_iter().collect()
             }
             // No mark is needed: a partition whose data was withheld is visited again anyway.
             Event::Throttle(..) | Event::RemoteReady(..) => Vec::new(),
@@ -255,7 +255,7 @@ fn apply_to_log(log: &mut Log, event: Event) {
             }
         },
         Event::InSync(_, _, follower, is_in) => set(&mut log.in_sync, FOLLOWERS[follower], is_in),
-        Event::CloserReplica(_, _, rack) => log.closer_in = rack,
+        Event::CloserReplica(_, _, rack) => log.preferred_replica_rack = rack,
         Event::Throttle(_, _, throttled) => log.throttled = throttled,
         Event::RemoteReady(_, _, is_ready) => log.is_remote_ready = is_ready,
         _ => {}

@@ -35,7 +35,7 @@ impl Broker {
         Self { cache: FetchCache::new(config.unwrap()), slots, random: Pcg64Mcg::new(3), now: 0 }
     }
 
-    pub(crate) fn pass(&mut self, ms: i64) {
+    pub(crate) fn advance(&mut self, ms: i64) {
         self.now += ms;
     }
 
@@ -63,7 +63,7 @@ impl Broker {
         let (partitions, mut reads): (Vec<_>, Vec<_>) = visited
             .into_iter()
             .map(|it| {
-                let name = it.is_named.then_some(it.key.name.as_str());
+                let name = it.is_resolved.then_some(it.key.name.as_str());
                 let reading = broker_state.read(it.key.id, name, it.key.partition);
                 let slot = slots.find(it.key.id, &it.key.name, it.key.partition).unwrap();
                 ((it.key, reading), reading.at(slot))
@@ -100,7 +100,7 @@ impl Broker {
             principal: 0,
             wanted: Vec::new(),
             forgotten: Vec::new(),
-            names: crate::model::universe::NOTHING,
+            names: crate::model::universe::NO_TOPICS,
         };
         self.respond(broker_state, &request, 0);
     }

@@ -22,7 +22,7 @@ use std::collections::{BTreeMap, BTreeSet};
 /// The outcome of a request and its response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Delivery {
-    Whole,
+    Delivered,
     /// The request arrives twice, and its second response is dropped.
     Twice,
     RequestLost,
@@ -43,7 +43,7 @@ enum Operation {
     Unlearn(usize),
     Change(Change),
     /// A duplicate of an earlier request arrives.
-    Again(u8),
+    Redeliver(u8),
     /// Another session is created.
     OtherSession,
     Close,
@@ -52,7 +52,7 @@ enum Operation {
 fn operations() -> impl Strategy<Value = Vec<Operation>> {
     let at = || (0..TOPICS.len(), 0..PARTITIONS);
     let delivery = prop_oneof![
-        12 => Just(Delivery::Whole),
+        12 => Just(Delivery::Delivered),
         1 => Just(Delivery::Twice),
         1 => Just(Delivery::RequestLost),
         1 => Just(Delivery::ResponseLost),
@@ -67,7 +67,7 @@ fn operations() -> impl Strategy<Value = Vec<Operation>> {
         2 => (0..TOPICS.len()).prop_map(Operation::Learn),
         1 => (0..TOPICS.len()).prop_map(Operation::Unlearn),
         5 => change().prop_map(Operation::Change),
-        1 => any::<u8>().prop_map(Operation::Again),
+        1 => any::<u8>().prop_map(Operation::Redeliver),
         1 => Just(Operation::OtherSession),
         1 => Just(Operation::Close),
     ];
@@ -79,7 +79,7 @@ fn operations() -> impl Strategy<Value = Vec<Operation>> {
 enum Invariant {
     SameKeys,
     SameState,
-    Heals,
+    Recovers,
 }
 
 struct Run {
@@ -111,7 +111,7 @@ impl Run {
     }
 
     fn step(&mut self, operation: &Operation) -> TestCaseResult {
-        self.broker.pass(30);
+        self.broker.advance(30);
         match *operation {
             Operation::Fetch(delivery) => drop(self.fetch(delivery)?),
             Operation::SetPartition(topic, partition, offset) => {
@@ -127,7 +127,7 @@ impl Run {
             }
             Operation::Unlearn(topic) => drop(self.ids.remove(TOPICS[topic])),
             Operation::Change(change) => self.broker_state.apply(change),
-            Operation::Again(at) => {
+            Operation::Redeliver(at) => {
                 if let Some(at) = usize::from(at).checked_rem(self.sent.len()) {
                     let request = self.sent[at].clone();
                     self.broker.respond(&self.broker_state, &request, 0);
@@ -181,7 +181,7 @@ impl Run {
             principal: 0,
             wanted,
             forgotten,
-            names: crate::model::universe::NOTHING,
+            names: crate::model::universe::NO_TOPICS,
         };
         let all = plan.partitions().map(|it| key(it.id, it.topic, it.partition));
         (request, all.collect())
@@ -275,11 +275,11 @@ impl Run {
 
     /// Checks that the fetcher recovers within two round trips. Either may be the successful one: a
     /// session with topic names can fail in the second, once all partitions have topic ids.
-    fn heal(&mut self) -> TestCaseResult {
+    fn check_recovery(&mut self) -> TestCaseResult {
         self.wanted.insert((TOPICS[0].to_owned(), 0), 0);
         let mut verdicts = Vec::new();
         for _ in 0..2 {
-            let verdict = self.fetch(Delivery::Whole)?;
+            let verdict = self.fetch(Delivery::Delivered)?;
             let next = self.session.next_metadata();
             let epoch = self.broker.session(next.session_id).map(|it| it.epoch);
             match verdict {
@@ -324,10 +324,10 @@ proptest! {
     }
 
     #[test]
-    fn fs_23_two_round_trips_bring_back_a_session(
+    fn fs_23_two_round_trips_reestablish_a_session(
         slots in 0..3_u32,
         operations in operations(),
     ) {
-        run(slots, &operations, Invariant::Heals)?.heal()?;
+        run(slots, &operations, Invariant::Recovers)?.check_recovery()?;
     }
 }

@@ -17,7 +17,7 @@ fn stats_follow_producers_and_verifications() {
 }
 
 #[test]
-fn producers_that_expire_at_once_are_an_invalid_config() {
+fn an_expiration_of_zero_is_an_invalid_config() {
     assert_eq!(ProducerConfig::default().validate(), Ok(()));
     let error = ProducerConfig::default().with_expiration_ms(0).unwrap().validate().unwrap_err();
     assert!(error.to_string().starts_with("expiration_ms is 0"), "{error}");

@@ -1,7 +1,7 @@
 //! Disables each rule by which a partition is visited, one at a time. The comparison of the two
 //! caches must detect that, or it would prove nothing about the rule.
 
-use super::row::Row;
+use super::rule::Rule;
 use super::{CachePair, FEW, operations};
 use kafka_coordination::ErrorCode;
 use kafka_coordination::fetch::{
@@ -15,52 +15,52 @@ use proptest::test_runner::TestRunner;
 const LISTS: usize = 400;
 
 /// The first difference without the rule, if there is one.
-fn difference_without(row: Row, lists: usize) -> Option<String> {
+fn difference_without(rule: Rule, lists: usize) -> Option<String> {
     let mut runner = TestRunner::deterministic();
     (0..lists).find_map(|_| {
         let operations = operations(FEW, 150).new_tree(&mut runner).unwrap().current();
-        CachePair::new(Some(row)).run(&operations).err()
+        CachePair::new(Some(rule)).run(&operations).err()
     })
 }
 
-macro_rules! noticed {
-    ($($test:ident: $row:ident;)*) => {$(
+macro_rules! detects_disabled_rules {
+    ($($test:ident: $rule:ident;)*) => {$(
         #[test]
         fn $test() {
             assert!(
-                difference_without(Row::$row, LISTS).is_some(),
+                difference_without(Rule::$rule, LISTS).is_some(),
                 "no difference in {LISTS} lists of operations"
             );
         }
     )*};
 }
 
-noticed! {
-    row_e1_off_is_detected: E1;
-    row_e2_off_is_detected: E2;
-    row_e3_off_is_detected: E3;
-    row_e4_off_is_detected: E4;
-    row_e5_off_is_detected: E5;
-    row_e6_off_is_detected: E6;
-    row_e7_off_is_detected: E7;
-    row_e8_off_is_detected: E8;
-    row_e9_off_is_detected: E9;
-    row_e10_off_is_detected: E10;
-    row_e11_off_is_detected: E11;
-    row_e12_off_is_detected: E12;
-    row_e13_off_is_detected: E13;
-    row_r1_returned_off_is_detected: R1Returned;
-    row_r1_withheld_off_is_detected: R1Withheld;
-    row_r2_off_is_detected: R2;
-    row_r3_off_is_detected: R3;
-    row_r5_off_is_detected: R5;
-    row_r6_off_is_detected: R6;
+detects_disabled_rules! {
+    disabling_rule_e1_is_detected: E1;
+    disabling_rule_e2_is_detected: E2;
+    disabling_rule_e3_is_detected: E3;
+    disabling_rule_e4_is_detected: E4;
+    disabling_rule_e5_is_detected: E5;
+    disabling_rule_e6_is_detected: E6;
+    disabling_rule_e7_is_detected: E7;
+    disabling_rule_e8_is_detected: E8;
+    disabling_rule_e9_is_detected: E9;
+    disabling_rule_e10_is_detected: E10;
+    disabling_rule_e11_is_detected: E11;
+    disabling_rule_e12_is_detected: E12;
+    disabling_rule_e13_is_detected: E13;
+    disabling_rule_r1_returned_is_detected: R1Returned;
+    disabling_rule_r1_withheld_is_detected: R1Withheld;
+    disabling_rule_r2_is_detected: R2;
+    disabling_rule_r3_is_detected: R3;
+    disabling_rule_r5_is_detected: R5;
+    disabling_rule_r6_is_detected: R6;
 }
 
 /// The tests above detect the disabled rule, and not a side effect of the export and re-import.
 #[test]
-fn leaving_nothing_out_is_not_detected() {
-    assert_eq!(difference_without(Row::Nothing, 100), None);
+fn disabling_no_rule_causes_no_difference() {
+    assert_eq!(difference_without(Rule::Nothing, 100), None);
 }
 
 /// R4 retains a partition whose reported offsets differ from those that were read. A response
@@ -68,7 +68,7 @@ fn leaving_nothing_out_is_not_detected() {
 /// already. No run can detect that R4 is disabled, so this test checks the rule directly, for hosts
 /// that apply it to their own responses.
 #[test]
-fn row_r4_off_is_detected() {
+fn disabling_rule_r4_is_detected() {
     let slot = any_slot();
     let read = PartitionRead::new(slot, 7, 3);
     let reported = |high_watermark, log_start_offset| Reported { high_watermark, log_start_offset };
@@ -109,7 +109,7 @@ fn any_slot() -> Slot {
         principal: 0,
         wanted: vec![(key, params)],
         forgotten: Vec::new(),
-        names: crate::model::universe::NOTHING,
+        names: crate::model::universe::NO_TOPICS,
     };
     let mut cache = FetchCache::new(CacheConfig::default());
     let context = request.begin(&mut cache, Monotonic::from_millis(0));

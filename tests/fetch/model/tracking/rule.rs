@@ -2,7 +2,7 @@
 
 /// An event that marks a partition (E), or a reason that retains the mark after a response (R).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Row {
+pub(crate) enum Rule {
     /// Records are appended.
     E1,
     /// The high watermark moves.
@@ -45,10 +45,10 @@ pub(crate) enum Row {
     Nothing,
 }
 
-impl Row {
+impl Rule {
     /// Whether the cache implements the rule, and not its host. To disable such a rule, its marks
     /// are removed from the exported state, which is then re-imported.
-    pub(crate) const fn is_of_the_cache(self) -> bool {
+    pub(crate) const fn is_implemented_by_cache(self) -> bool {
         matches!(self, Self::E9 | Self::R1Returned | Self::R2 | Self::R3 | Self::R5 | Self::Nothing)
     }
 }

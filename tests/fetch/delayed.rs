@@ -1,14 +1,14 @@
 //! Delayed fetches that are dropped, late or superseded, or whose session is removed.
 
 use crate::host::{
-    BAR, BY_NAME, Broker, FOO, MODES, ZAR, at, broker, drain_marks, fetch, late, mark, not_found,
+    BAR, BY_NAME, Broker, FOO, MODES, ZAR, at, broker, drain_marks, fetch, superseded, mark, not_found,
     one_shard, response_with, throttled,
 };
 use kafka_coordination::fetch::{Change, FetchCache, FetchContext, PartitionRead};
 use kafka_coordination::{Monotonic, TopicId};
 
 #[test]
-fn a_context_can_wait_in_another_thread() {
+fn contexts_caches_and_reads_are_send_and_sync() {
     fn is_send<T: Send + Sync + 'static>() {}
     is_send::<FetchContext>();
     is_send::<FetchCache>();
@@ -38,7 +38,7 @@ fn a_dropped_context_keeps_the_changes_of_its_request_and_reports_nothing() {
 }
 
 #[test]
-fn a_dropped_full_context_leaves_nothing() {
+fn a_dropped_full_context_creates_no_session() {
     let mut broker = Broker::of_one_shard(10, 1000);
     let before = broker.cache.export();
     drop(broker.begin(&fetch(0, 0).with_partition(FOO, 0)));
@@ -47,7 +47,7 @@ fn a_dropped_full_context_leaves_nothing() {
 }
 
 #[test]
-fn a_late_response_is_as_good_as_a_prompt_one() {
+fn a_long_delay_does_not_change_the_response() {
     let mut broker = Broker::of_one_shard(10, 1000);
     let id = broker.open(&fetch(0, 0).with_partition(FOO, 0));
     let context = broker.begin(&fetch(id, 1));
@@ -91,7 +91,7 @@ fn a_fetch_whose_session_was_removed_gets_its_normal_response() {
             remove(&mut broker, id);
             assert!(!broker.live().contains(&id), "{how}");
             let (listed, sized) =
-                (broker.listed(&context), broker.cache.response_size(&context, &plain));
+                (broker.visited(&context), broker.cache.response_size(&context, &plain));
             assert_eq!(listed, ["foo-0", "foo-1", "foo-2", "bar-0"], "{how}");
             assert_eq!(sized, size, "{how}");
             let bar = TopicId::from_u128(BAR.id);
@@ -118,7 +118,7 @@ fn a_fetch_whose_session_is_gone_may_be_throttled() {
 }
 
 #[test]
-fn a_fetch_that_was_overtaken_is_stale_even_if_its_session_is_gone() {
+fn a_superseded_fetch_is_stale_even_if_its_session_is_gone() {
     for (how, remove) in removals() {
         let mut broker = Broker::of_one_shard(3, 1000);
         let id = broker.open(&fetch(0, 0).with_partition(FOO, 0));
@@ -126,8 +126,8 @@ fn a_fetch_that_was_overtaken_is_stale_even_if_its_session_is_gone() {
         let reads = broker.read(&first, |_| at(20));
         let second = broker.begin(&fetch(id, 2));
         remove(&mut broker, id);
-        assert!(broker.listed(&first).is_empty(), "{how}");
-        assert_eq!(broker.finish(first, reads), late(id), "{how}");
+        assert!(broker.visited(&first).is_empty(), "{how}");
+        assert_eq!(broker.finish(first, reads), superseded(id), "{how}");
         assert_eq!(broker.respond(second, |_| at(20)), response_with(id, &["foo-0"]), "{how}");
     }
 }
@@ -141,19 +141,19 @@ fn a_fetch_whose_session_was_emptied_reports_nothing() {
         let reads = broker.read(&context, |_| at(20));
         let emptied = broker.serve(&fetch(id, 2).forgets(FOO, 0).forgets(FOO, 1), |_| at(10));
         assert_eq!(emptied, response_with(0, &[]));
-        assert!(broker.listed(&context).is_empty());
+        assert!(broker.visited(&context).is_empty());
         assert_eq!(broker.finish(context, reads), response_with(id, &[]));
     }
 }
 
 #[test]
-fn what_a_later_request_forgot_is_not_reported_by_an_earlier_one() {
+fn a_partition_forgotten_by_a_later_request_is_not_reported_by_an_earlier_one() {
     let mut broker = Broker::of_one_shard(10, 1000);
     let id = broker.open(&fetch(0, 0).with_first_partitions(FOO, 2));
     let first = broker.begin(&fetch(id, 1));
     let reads = broker.read(&first, |_| at(20));
     let second = broker.begin(&fetch(id, 2).forgets(FOO, 0).with_partition(BAR, 0));
-    assert_eq!(broker.finish(first, reads), late(id));
+    assert_eq!(broker.finish(first, reads), superseded(id));
     assert_eq!(broker.respond(second, |_| at(10)), response_with(id, &["bar-0"]));
 }
 
@@ -170,8 +170,8 @@ fn beyond_the_limit_the_oldest_detached_sessions_are_dropped() {
         waiting.push((id, context, reads));
     }
     for (index, (id, context, reads)) in waiting.into_iter().enumerate() {
-        let due = if index < 2 { late(id) } else { response_with(id, &["foo-0"]) };
-        assert_eq!(broker.finish(context, reads), due, "{index}");
+        let expected = if index < 2 { superseded(id) } else { response_with(id, &["foo-0"]) };
+        assert_eq!(broker.finish(context, reads), expected, "{index}");
     }
 }
 
@@ -184,27 +184,27 @@ fn detach(broker: &mut Broker, partitions: i32) -> FetchContext {
 }
 
 #[test]
-fn the_bound_counts_partitions_too() {
+fn the_limit_on_detached_sessions_counts_partitions_too() {
     let config = one_shard(100, 1000).with_detached_max(100, 5);
     let mut broker = Broker::new(config);
     let mut detach = |partitions| detach(&mut broker, partitions);
     let waiting = [detach(3), detach(2), detach(1)];
-    let visited = waiting.each_ref().map(|context| broker.listed(context).len());
+    let visited = waiting.each_ref().map(|context| broker.visited(context).len());
     assert_eq!(visited, [0, 2, 1], "the oldest goes first");
 }
 
 #[test]
-fn one_that_is_over_the_bound_by_itself_does_not_push_the_others_out() {
+fn a_detached_session_that_alone_exceeds_the_limit_evicts_no_other() {
     let config = one_shard(100, 1000).with_detached_max(100, 5);
     let mut broker = Broker::new(config);
     let mut detach = |partitions| detach(&mut broker, partitions);
     let waiting = [detach(2), detach(6), detach(3)];
-    let visited = waiting.each_ref().map(|context| broker.listed(context).len());
+    let visited = waiting.each_ref().map(|context| broker.visited(context).len());
     assert_eq!(visited, [2, 0, 3]);
 }
 
 #[test]
-fn finished_fetches_make_room_for_others() {
+fn finishing_a_fetch_releases_its_detached_session() {
     let config = one_shard(100, 1000).with_detached_max(1, 1);
     let mut broker = Broker::new(config);
     for _ in 0..50 {
@@ -216,10 +216,10 @@ fn finished_fetches_make_room_for_others() {
 }
 
 #[test]
-fn an_id_that_is_issued_again_is_not_taken_for_the_old_session() {
+fn a_reused_session_id_is_not_confused_with_the_old_session() {
     for tracking in MODES {
         let mut broker = broker(10, tracking);
-        broker.draws.scripted = [41, 41].into();
+        broker.random.scripted = [41, 41].into();
         let id = broker.open(&fetch(0, 0).with_partition(FOO, 0));
         let old = broker.begin(&fetch(id, 1));
         let old_reads = broker.read(&old, |_| at(50).records(3));
@@ -229,8 +229,8 @@ fn an_id_that_is_issued_again_is_not_taken_for_the_old_session() {
         // Both wait for the same epoch, in the same slot, under the same id.
         let new = broker.begin(&fetch(id, 1));
         let new_reads = broker.read(&new, |_| at(20));
-        assert_eq!(broker.listed(&old), ["foo-0"]);
-        assert_eq!(broker.listed(&new), ["bar-7", "bar-8"]);
+        assert_eq!(broker.visited(&old), ["foo-0"]);
+        assert_eq!(broker.visited(&new), ["bar-7", "bar-8"]);
         let before = broker.session(id);
         assert_eq!(broker.finish(old, old_reads), response_with(id, &["foo-0"]));
         assert_eq!(broker.session(id), before, "it is not the old one's");
@@ -254,7 +254,7 @@ fn a_session_key_that_is_reused_many_times_keeps_its_contexts_apart() {
 }
 
 #[test]
-fn slots_of_another_context_do_no_harm() {
+fn reads_with_slots_outside_the_request_are_ignored() {
     for tracking in MODES {
         let mut broker = broker(10, tracking);
         let big = broker.begin(&fetch(0, -1).with_first_partitions(ZAR, 40));
@@ -274,7 +274,7 @@ fn slots_of_another_context_do_no_harm() {
             let mut reads = strays.clone();
             let _ = broker.cache.response_size(&context, &reads);
             let now = Monotonic::from_millis(0);
-            let _ = broker.cache.finish(context, &mut reads, &mut broker.draws, now);
+            let _ = broker.cache.finish(context, &mut reads, &mut broker.random, now);
             let carried = reads.iter().filter(|read| read.is_included()).count();
             assert_eq!(carried, expected, "only the reads whose slots belong to the request");
         }
@@ -284,7 +284,7 @@ fn slots_of_another_context_do_no_harm() {
 }
 
 #[test]
-fn a_full_fetch_keeps_only_what_was_read_and_each_once() {
+fn a_full_fetch_caches_only_the_partitions_that_were_read_without_duplicates() {
     let mut broker = Broker::of_one_shard(10, 1000);
     let context = broker.begin(&fetch(0, 0).with_first_partitions(FOO, 4).with_partition(BAR, 0));
     let mut reads = broker.read(&context, |_| at(10));
@@ -297,11 +297,11 @@ fn a_full_fetch_keeps_only_what_was_read_and_each_once() {
     assert_eq!(broker.reported(id, "foo-1"), (77, 0));
     assert_eq!(broker.cache.stats().partitions, 3);
     let context = broker.begin(&fetch(id, 1).with_partition(BAR, 0).with_partition(FOO, 3));
-    assert_eq!(broker.listed(&context), ["foo-2", "foo-1", "foo-0", "bar-0", "foo-3"]);
+    assert_eq!(broker.visited(&context), ["foo-2", "foo-1", "foo-0", "bar-0", "foo-3"]);
 }
 
 #[test]
-fn a_context_of_one_cache_means_nothing_to_the_cache_that_took_over_its_state() {
+fn a_context_is_stale_after_an_export_and_import() {
     for tracking in MODES {
         let config = one_shard(10, 1000).with_change_tracking(tracking);
         let mut broker = Broker::new(config.clone());
@@ -313,8 +313,8 @@ fn a_context_of_one_cache_means_nothing_to_the_cache_that_took_over_its_state() 
         let reads = broker.read(&context, |_| at(20).records(1));
         let state = broker.cache.export();
         broker.cache = FetchCache::import(config, &state).expect("it is valid");
-        assert!(broker.listed(&context).is_empty());
-        assert_eq!(broker.finish(context, reads), late(id));
+        assert!(broker.visited(&context).is_empty());
+        assert_eq!(broker.finish(context, reads), superseded(id));
         assert_eq!(broker.cache.export(), state);
         let response = broker.serve(&fetch(id, 3), |_| at(20));
         assert_eq!(response, response_with(id, &["foo-1", "foo-2"]));

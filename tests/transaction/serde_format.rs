@@ -28,7 +28,7 @@ fn a_stored_entry_stays_readable() {
 
 /// Lookups rely on the partitions being sorted.
 #[test]
-fn partitions_are_in_order_once_they_are_read() {
+fn deserialization_sorts_and_deduplicates_partitions() {
     let (orders, users) =
         (r#"{"topic": "orders", "partition": 0}"#, r#"{"topic": "users", "partition": 4}"#);
     assert!(ROW.contains(orders) && ROW.contains(users));
