@@ -62,7 +62,7 @@ fn keys_are_a_type_and_an_id() {
 }
 
 #[test]
-fn a_group_id_that_no_key_can_hold_is_refused_and_nothing_written() {
+fn a_group_id_too_long_for_a_key_is_rejected_and_nothing_written() {
     let key =
         |group_id| GroupRecordKey { record_type: GroupRecordType::ShareGroupMetadata, group_id };
     let mut out = Vec::new();
@@ -85,7 +85,7 @@ fn keys_of_other_records_are_distinguished() {
 }
 
 #[test]
-fn a_consumer_groups_hash_is_a_tagged_field_that_0_leaves_out() {
+fn a_consumer_groups_hash_is_a_tagged_field_omitted_if_0() {
     for (metadata_hash, hex) in
         [(0, "0000 0000000b 00"), (1, "0000 0000000b 01 00 08 0000000000000001")]
     {
@@ -96,7 +96,7 @@ fn a_consumer_groups_hash_is_a_tagged_field_that_0_leaves_out() {
 }
 
 #[test]
-fn a_share_groups_hash_is_always_there() {
+fn a_share_groups_hash_is_always_encoded() {
     let value = ShareGroupMetadataValue { epoch: 11, metadata_hash: 1 };
     let expected = bytes("0000 0000000b 0000000000000001 00");
     assert_eq!(encoded(|out| value.encode(out)), expected);
@@ -104,7 +104,7 @@ fn a_share_groups_hash_is_always_there() {
 }
 
 #[test]
-fn a_streams_group_writes_what_is_not_the_default() {
+fn a_streams_group_encodes_only_non_default_tagged_fields() {
     let uncertain =
         StreamsGroupMetadataValue { stored_description_topology_epoch: -2, ..streams() };
     let stored = StreamsGroupMetadataValue { stored_description_topology_epoch: 9, ..streams() };
@@ -153,7 +153,7 @@ fn unknown_fields_are_skipped() {
 }
 
 #[test]
-fn damage_is_reported() {
+fn malformed_records_return_specific_errors() {
     use GroupRecordError as E;
     let consumer = |hex: &str| ConsumerGroupMetadataValue::decode(&bytes(hex)).unwrap_err();
     assert_eq!(consumer("0001 0000000b 00"), E::Version { version: 1 });
@@ -250,7 +250,7 @@ proptest! {
 
     /// Damaged bytes are rejected, or decode to a value whose encoding is no longer than they are.
     #[test]
-    fn any_bytes_are_refused_or_decoded(value in any_streams(), at in any::<prop::sample::Index>(), byte in any::<u8>(), noise in vec(any::<u8>(), 0..100)) {
+    fn any_bytes_are_rejected_or_decoded(value in any_streams(), at in any::<prop::sample::Index>(), byte in any::<u8>(), noise in vec(any::<u8>(), 0..100)) {
         let mut damaged = encoded(|out| value.encode(out));
         let at = at.index(damaged.len());
         damaged[at] = byte;
@@ -266,7 +266,7 @@ proptest! {
 }
 
 #[test]
-fn a_key_that_is_not_utf_8_is_written_again_as_it_was() {
+fn a_key_that_is_not_utf_8_round_trips() {
     let key = bytes("0001 0002 67ff 0001 78 00000005");
     let record = GroupRecord::decode(&key, None).unwrap();
     assert_eq!(record.group_id().to_string(), "g\u{fffd}");
@@ -275,7 +275,7 @@ fn a_key_that_is_not_utf_8_is_written_again_as_it_was() {
 }
 
 #[test]
-fn a_string_that_a_record_cannot_hold_is_refused_and_nothing_written() {
+fn a_string_too_long_for_a_record_is_rejected_and_nothing_written() {
     let long = "x".repeat(32_768);
     let key = OffsetCommitKey { group_id: "g".into(), topic: long.as_str().into(), partition: 0 };
     let mut out = vec![7];
@@ -317,7 +317,7 @@ fn arbitrary_string() -> impl Strategy<Value = Vec<u8>> {
 }
 
 /// Asserts that a record round-trips. Its `List`s are backed by slices before, and by bytes after.
-fn is_read_as_written(record: &GroupRecord<'_>) -> Result<(), TestCaseError> {
+fn assert_round_trip(record: &GroupRecord<'_>) -> Result<(), TestCaseError> {
     let key = encoded(|out| record.encode_key(out).unwrap());
     let value = encoded(|out| assert!(record.encode_value(out).unwrap()));
     prop_assert_eq!(&GroupRecord::decode(&key, Some(&value)), &Ok(*record));
@@ -330,7 +330,7 @@ fn is_read_as_written(record: &GroupRecord<'_>) -> Result<(), TestCaseError> {
 
 proptest! {
     #[test]
-    fn groups_with_members_are_read_as_they_were_written(
+    fn classic_group_records_round_trip(
         strings in vec((arbitrary_string(), arbitrary_string(), any::<bool>()), 0..4),
         numbers: (i32, i32, i64),
     ) {
@@ -356,11 +356,11 @@ proptest! {
             state_time: Some(Timestamp::from_millis(numbers.2)).filter(|time| time.as_millis() != -1),
             members: List::from(members.as_slice()),
         };
-        is_read_as_written(&GroupRecord::GroupMetadata { group_id: "g".into(), value: Some(value) })?;
+        assert_round_trip(&GroupRecord::GroupMetadata { group_id: "g".into(), value: Some(value) })?;
     }
 
     #[test]
-    fn members_of_consumer_groups_are_read_as_they_were_written(
+    fn consumer_group_member_records_round_trip(
         strings in vec(arbitrary_string(), 1..4),
         partitions in vec((any::<u128>(), vec(any::<i32>(), 0..4)), 0..4),
         session_timeout_ms in proptest::option::of(1..100_i32),
@@ -385,7 +385,7 @@ proptest! {
             assignor: None,
             classic,
         });
-        is_read_as_written(&GroupRecord::ConsumerGroupMemberMetadata { group_id, member_id, value })?;
+        assert_round_trip(&GroupRecord::ConsumerGroupMemberMetadata { group_id, member_id, value })?;
 
         let assigned = |(id, partitions): &(u128, Vec<i32>)| AssignedPartitions {
             topic_id: TopicId::from_u128(*id),
@@ -400,7 +400,7 @@ proptest! {
             assigned: List::from(assigned.as_slice()),
             revoking: List::from(assigned.get(1..).unwrap_or_default()),
         });
-        is_read_as_written(&GroupRecord::ConsumerGroupCurrentMemberAssignment {
+        assert_round_trip(&GroupRecord::ConsumerGroupCurrentMemberAssignment {
             group_id, member_id, value,
         })?;
     }

@@ -14,14 +14,14 @@ use std::collections::BTreeSet;
 const ASSIGNORS: [&dyn Assignor; 2] = [&UniformAssignor, &RangeAssignor];
 
 /// The assignment of one member, as pairs of topic index and partition.
-type Part = Vec<(u32, i32)>;
+type MemberPartitions = Vec<(u32, i32)>;
 
 #[derive(Clone, Debug, Default)]
 struct Member {
     id: String,
     instance_id: Option<String>,
     topics: Vec<u32>,
-    owned: Part,
+    owned: MemberPartitions,
 }
 
 #[derive(Clone, Debug)]
@@ -68,16 +68,16 @@ impl Group {
         })
     }
 
-    fn assign(&self, assignor: &dyn Assignor) -> Result<Vec<Part>, AssignorError> {
+    fn assign(&self, assignor: &dyn Assignor) -> Result<Vec<MemberPartitions>, AssignorError> {
         let response = self.with_spec(|spec| assignor.assign(spec))?;
         Ok((0..response.members()).map(|index| response.of_member(index).to_vec()).collect())
     }
 
-    fn uniform(&self) -> Vec<Part> {
+    fn uniform(&self) -> Vec<MemberPartitions> {
         self.assign(&UniformAssignor).unwrap()
     }
 
-    fn range(&self) -> Vec<Part> {
+    fn range(&self) -> Vec<MemberPartitions> {
         self.assign(&RangeAssignor).unwrap()
     }
 
@@ -92,16 +92,16 @@ impl Group {
             .collect()
     }
 
-    fn partitions(&self, topic: u32) -> Part {
+    fn partitions(&self, topic: u32) -> MemberPartitions {
         let count = self.topics[topic as usize].partitions.unwrap();
         (0..count as i32).map(|partition| (topic, partition)).collect()
     }
 
-    fn all_partitions(&self) -> Part {
+    fn all_partitions(&self) -> MemberPartitions {
         self.subscribed().into_iter().flat_map(|topic| self.partitions(topic)).collect()
     }
 
-    fn own(&mut self, parts: Vec<Part>) {
+    fn own(&mut self, parts: Vec<MemberPartitions>) {
         for (member, part) in self.members.iter_mut().zip(parts) {
             member.owned = part;
         }
@@ -134,7 +134,7 @@ impl Group {
     }
 }
 
-fn numbers(part: &Part, topic: u32) -> Vec<i32> {
+fn partitions_of(part: &MemberPartitions, topic: u32) -> Vec<i32> {
     part.iter().filter(|pair| pair.0 == topic).map(|pair| pair.1).collect()
 }
 
@@ -209,7 +209,7 @@ impl Shuffler {
         match self.below(5) {
             0 => {}
             1 | 2 => self.assign_and_change(&mut group),
-            _ => self.scatter(&mut group),
+            _ => self.assign_randomly(&mut group),
         }
         group
     }
@@ -226,7 +226,7 @@ impl Shuffler {
 
     /// Gives members random partitions, including duplicates, partitions of unsubscribed topics,
     /// and partitions that do not exist.
-    fn scatter(&mut self, group: &mut Group) {
+    fn assign_randomly(&mut self, group: &mut Group) {
         let mut all = group.all_partitions();
         for (topic, spec) in (0..).zip(&group.topics) {
             let end = spec.partitions.unwrap() as i32;
@@ -318,7 +318,7 @@ proptest! {
     fn ga_3_as_few_partitions_move_as_balance_permits(group in groups(Same)) {
         let (partitions, members) = (group.all_partitions().len(), group.members.len());
         let (share, extra) = (partitions / members, partitions % members);
-        let (owned, _) = model::owned_and_free(&group);
+        let (owned, _) = model::owned_and_unassigned(&group);
         let within: usize = owned.iter().map(|part| part.len().min(share)).sum();
         let above = owned.iter().filter(|part| part.len() > share).count();
         let kept = owned.iter().zip(group.uniform()).map(|(before, now)| {
@@ -338,12 +338,12 @@ proptest! {
     }
 
     #[test]
-    fn ga_5_no_owner_is_two_above_another_subscriber(group in groups(Mixed)) {
+    fn ga_5_no_owner_has_two_more_partitions_than_another_subscriber(group in groups(Mixed)) {
         prop_assume!(model::uniform(&group).is_finished);
         let parts = group.uniform();
         for topic in group.subscribed() {
             let least = group.subscribers(topic).iter().map(|&index| parts[index].len()).min();
-            for part in parts.iter().filter(|part| !numbers(part, topic).is_empty()) {
+            for part in parts.iter().filter(|part| !partitions_of(part, topic).is_empty()) {
                 prop_assert!(part.len() <= least.unwrap() + 1);
             }
         }
@@ -354,27 +354,27 @@ proptest! {
         let parts = group.range();
         for topic in group.subscribed() {
             let order = model::range_order(&group, topic);
-            let ranges: Vec<_> = order.iter().map(|&index| numbers(&parts[index], topic)).collect();
-            prop_assert_eq!(ranges.concat(), numbers(&group.partitions(topic), topic));
+            let ranges: Vec<_> = order.iter().map(|&index| partitions_of(&parts[index], topic)).collect();
+            prop_assert_eq!(ranges.concat(), partitions_of(&group.partitions(topic), topic));
             prop_assert!(ranges.iter().rev().is_sorted_by_key(Vec::len));
             prop_assert!(ranges[0].len() <= ranges.last().unwrap().len() + 1);
         }
     }
 
     #[test]
-    fn ga_7_range_cuts_equal_topics_alike(mut group in groups(Same), partitions in 0..100_u32) {
+    fn ga_7_range_copartitions_topics_with_equal_partition_counts(mut group in groups(Same), partitions in 0..100_u32) {
         for topic in &mut group.topics {
             topic.partitions = Some(partitions);
         }
         for (member, part) in group.members.iter().zip(group.range()) {
             for pair in member.topics.windows(2) {
-                prop_assert_eq!(numbers(&part, pair[0]), numbers(&part, pair[1]));
+                prop_assert_eq!(partitions_of(&part, pair[0]), partitions_of(&part, pair[1]));
             }
         }
     }
 
     #[test]
-    fn ga_8_no_order_matters_for_range(mut group in all_groups(), mut rng in shuffler()) {
+    fn ga_8_range_is_independent_of_input_order(mut group in all_groups(), mut rng in shuffler()) {
         let before = group.by_id(&RangeAssignor);
         group.shuffle_topics(&mut rng);
         rng.shuffle(&mut group.members);

@@ -147,17 +147,17 @@ impl Coordinator {
         self.groups[group].epoch()
     }
 
-    pub(crate) fn stored(&self, group: &str) -> i64 {
+    pub(crate) fn stored_hash(&self, group: &str) -> i64 {
         self.groups[group].metadata_hash().as_i64()
     }
 
     /// The cached hash of a topic.
-    pub(crate) fn known(&self, topic: &str) -> Option<i64> {
+    pub(crate) fn cached_hash(&self, topic: &str) -> Option<i64> {
         self.subscriptions.topic_hash(topic).map(TopicHash::as_i64)
     }
 
     /// The current hash of a topic.
-    pub(crate) fn topic(&self, topic: &str) -> i64 {
+    pub(crate) fn topic_hash(&self, topic: &str) -> i64 {
         TopicHash::of(&self.image, topic).unwrap().as_i64()
     }
 

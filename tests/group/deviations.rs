@@ -24,7 +24,7 @@ fn a_rack_change_alone_bumps_the_epoch() {
         assert_eq!(it.change(change), ["g"], "{at}");
         assert!(it.bumps("g"), "{at}");
     }
-    assert_eq!(it.stored("g"), -6_423_155_369_827_150_768, "as at first");
+    assert_eq!(it.stored_hash("g"), -6_423_155_369_827_150_768, "as at first");
 }
 
 /// If the same delta also changes another topic, Kafka notices only the change of that topic.
@@ -51,7 +51,7 @@ fn racks_of_brokers_with_the_same_bit_refresh_no_other_group() {
     it.subscribe("g", &["orders"]);
     assert_eq!(it.change(|delta| _ = delta.register_broker(66, Some("x"))), [] as [&str; 0]);
     assert_eq!(it.change(|delta| _ = delta.register_broker(66, Some("y"))), [] as [&str; 0]);
-    assert!(it.known("orders").is_some());
+    assert!(it.cached_hash("orders").is_some());
     it.change(|delta| _ = delta.set_replicas(ORDERS, 0, &[66]));
     assert!(it.bumps("g"));
     assert_eq!(it.change(|delta| _ = delta.register_broker(66, Some("z"))), ["g"]);
@@ -63,11 +63,11 @@ fn racks_of_topics_without_a_cached_hash_refresh_their_groups() {
     let mut it = Coordinator::with_orders();
     it.subscribe("g", &["orders"]);
     // A member leaves, which evicts the hash, and that write is rolled back.
-    let (epoch, hash) = (it.epoch("g"), it.stored("g"));
+    let (epoch, hash) = (it.epoch("g"), it.stored_hash("g"));
     it.leave("g", &[]);
     it.subscriptions.roll_back("g", ["orders"]);
     it.metadata("g").load(epoch, MetadataHash::from_i64(hash));
-    assert_eq!((it.known("orders"), it.heartbeat("g")), (None, None));
+    assert_eq!((it.cached_hash("orders"), it.heartbeat("g")), (None, None));
     assert_eq!(it.change(|delta| _ = delta.register_broker(1, Some("eu-9"))), ["g"]);
     assert!(it.bumps("g"));
 }
@@ -85,7 +85,7 @@ fn an_equal_hash_completes_a_refresh() {
 
 /// Kafka removes a streams group before its topology, and leaks its topic subscriptions.
 #[test]
-fn a_group_that_is_gone_leaves_no_topics() {
+fn a_removed_group_leaves_no_subscriptions() {
     let mut it = Coordinator::with_orders();
     for topology_first in [false, true] {
         it.subscribe("streams", &["orders", "streams-repartition"]);
@@ -97,7 +97,7 @@ fn a_group_that_is_gone_leaves_no_topics() {
         for topic in ["orders", "streams-repartition"] {
             assert_eq!(it.subscriptions.groups(topic).count(), 0);
         }
-        assert_eq!((it.known("orders"), it.subscriptions.group_count()), (None, 0));
+        assert_eq!((it.cached_hash("orders"), it.subscriptions.group_count()), (None, 0));
         assert_eq!(it.notify_unchanged(&["orders"]), [] as [&str; 0]);
     }
 }
@@ -108,15 +108,15 @@ fn a_group_that_is_gone_leaves_no_topics() {
 fn a_leave_does_not_hide_a_lost_refresh() {
     let mut it = Coordinator::with_orders();
     it.subscribe("streams", &["orders"]);
-    let (epoch, hash) = (it.epoch("streams"), it.stored("streams"));
+    let (epoch, hash) = (it.epoch("streams"), it.stored_hash("streams"));
     it.change(|delta| _ = delta.add_partition(ORDERS, 3, &[1]));
     assert!(it.heartbeat("streams").unwrap().is_bump());
     it.metadata("streams").load(epoch, MetadataHash::from_i64(hash));
     let update = it.groups["streams"].decide_leave(None).unwrap();
     it.metadata("streams").commit(update).unwrap();
-    assert_eq!((it.epoch("streams"), it.stored("streams")), (epoch + 1, hash));
+    assert_eq!((it.epoch("streams"), it.stored_hash("streams")), (epoch + 1, hash));
     assert!(it.bumps("streams"), "the fourth partition is seen");
-    assert_ne!(it.stored("streams"), hash);
+    assert_ne!(it.stored_hash("streams"), hash);
 }
 
 /// A leave from a consumer group recomputes the hash, so no refresh is missed, as in Kafka.

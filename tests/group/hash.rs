@@ -44,7 +44,7 @@ fn rack(name: &str) -> Vec<u8> {
 }
 
 #[test]
-fn a_topic_hash_is_that_of_the_bytes_in_the_documented_order() {
+fn a_topic_hash_follows_the_documented_byte_layout() {
     let (high, low) =
         (0x0102_0304_0506_0708_u64.to_le_bytes(), 0x090a_0b0c_0d0e_0f10_u64.to_le_bytes());
     let [r0, r1, r2] = ["rack0", "rack1", "rack2"].map(rack);
@@ -75,7 +75,7 @@ fn a_topic_hash_is_that_of_the_bytes_in_the_documented_order() {
 }
 
 #[test]
-fn each_part_of_a_topic_counts() {
+fn each_field_of_a_topic_affects_its_hash() {
     let foo = hash(ID, "foo", &[&[0, 1], &[1, 2]]);
     let others = [
         hash(TopicId::from_u128(1), "foo", &[&[0, 1], &[1, 2]]),
@@ -93,7 +93,7 @@ fn each_part_of_a_topic_counts() {
 }
 
 #[test]
-fn brokers_without_rack_or_registration_count_for_nothing() {
+fn brokers_without_rack_or_registration_are_ignored() {
     let alone = hash(ID, "foo", &[&[0], &[]]);
     assert_eq!(hash(ID, "foo", &[&[9, 0, 77], &[77, -5, i32::MIN]]), alone);
 }
@@ -105,7 +105,7 @@ fn a_topic_that_does_not_exist_has_no_hash() {
 
 /// The hasher processes large topics in chunks, which must not affect the hash.
 #[test]
-fn large_topics_hash_as_if_at_once() {
+fn chunking_does_not_affect_the_hash_of_large_topics() {
     let image = cluster();
     for count in [400, 862, 863, 5_000] {
         let partitions: Vec<Vec<i32>> = (0..count)
@@ -134,7 +134,7 @@ fn large_topics_hash_as_if_at_once() {
 /// Combinations of up to four racks are cached by rack index. With five racks, the last four must
 /// not be used as the cache key.
 #[test]
-fn many_replicas_that_differ_in_the_first_hash_differently() {
+fn replica_lists_that_differ_in_the_first_replica_hash_differently() {
     let image = cluster();
     for count in 2..=8 {
         let with = |first: i32| -> Vec<i32> { core::iter::once(first).chain(1..count).collect() };
@@ -149,7 +149,7 @@ fn many_replicas_that_differ_in_the_first_hash_differently() {
 
 /// A few combinations of racks are cached, which must not affect the hash.
 #[test]
-fn many_combinations_of_racks_hash_as_if_each_were_the_first() {
+fn caching_rack_combinations_does_not_affect_the_hash() {
     let name = |broker: usize| format!("{broker:0>width$}", width = 1 + broker * 37 % 90);
     let mut delta = ImageDelta::new(1);
     for broker in 0..60 {
@@ -213,7 +213,7 @@ fn brokers_that_share_a_slot_are_distinguished() {
 
 /// A reused hasher must not keep the racks of another image.
 #[test]
-fn a_hasher_forgets_racks() {
+fn a_reused_hasher_does_not_keep_stale_racks() {
     let partitions = vec![vec![0, 1]];
     let topic = TopicView::new(ID, "foo", &partitions);
     let mut other = ClusterImage::new();
@@ -244,7 +244,7 @@ fn racks_with_control_characters_may_collide() {
 }
 
 #[test]
-fn no_topics_hash_to_zero_and_one_not_to_itself() {
+fn the_metadata_hash_is_zero_for_no_topics_and_rehashes_a_single_topic() {
     assert_eq!(MetadataHash::of([]), MetadataHash::NONE);
     let one = MetadataHash::of([("a", TopicHash::from_i64(0))]);
     assert_eq!(one.as_i64(), -4_072_596_861_322_023_719);
@@ -306,13 +306,13 @@ mod draft {
     }
 
     #[test]
-    fn a_rack_counts_once_a_partition_in_the_draft() {
+    fn the_draft_hash_deduplicates_the_racks_of_a_partition() {
         assert_eq!(draft(&[&[0, 0]]), draft(&[&[0]]));
         assert_ne!(hash(ID, "foo", &[&[0, 0]]), hash(ID, "foo", &[&[0]]));
     }
 
     #[test]
-    fn the_draft_is_not_what_is_stored() {
+    fn the_draft_hash_differs_from_the_released_hash() {
         assert_ne!(draft(&[&[0, 1], &[1, 2]]), hash(ID, "foo", &[&[0, 1], &[1, 2]]));
     }
 }

@@ -8,7 +8,7 @@ use kafka_coordination::metadata::{ClusterImage, Partitions, TopicView};
 use kafka_coordination::{Monotonic, TopicId};
 
 #[test]
-fn epochs_end_and_do_not_wrap() {
+fn epochs_are_exhausted_instead_of_wrapping() {
     let group = GroupMetadata::new(i32::MAX, MetadataHash::NONE);
     let now = Monotonic::from_millis(0);
     let exhausted = Err(GroupMetadataError::EpochExhausted);

@@ -25,7 +25,7 @@ fn refreshed() -> GroupMetadata {
 }
 
 #[test]
-fn the_deadline_is_over_at_its_time_and_below_its_epoch() {
+fn metadata_expires_at_the_deadline_or_below_its_epoch() {
     let group = refreshed();
     let deadline = RefreshDeadline { at: at(REFRESH_INTERVAL_MS), epoch: 5 };
     assert_eq!(group.deadline(), Some(deadline));
@@ -64,8 +64,8 @@ fn refresh_state_is_exported_and_imported() {
         }
         let state = group.export();
         assert_eq!((state.epoch, state.is_refresh_lost), (5, lost));
-        let entered = GroupMetadata::from(state);
-        assert_eq!((entered.export(), entered.has_expired(at(0))), (state, lost));
+        let imported = GroupMetadata::from(state);
+        assert_eq!((imported.export(), imported.has_expired(at(0))), (state, lost));
     }
 }
 
@@ -99,12 +99,12 @@ fn a_refresh_requested_before_the_commit_is_still_due() {
 #[test]
 fn a_member_that_joins_and_leaves() {
     let mut it = Coordinator::with_orders();
-    assert_eq!((it.subscribe("g", &["orders"]), it.stored("g")), (2, -6_423_155_369_827_150_768));
-    assert_eq!(it.known("orders"), Some(it.topic("orders")));
+    assert_eq!((it.subscribe("g", &["orders"]), it.stored_hash("g")), (2, -6_423_155_369_827_150_768));
+    assert_eq!(it.cached_hash("orders"), Some(it.topic_hash("orders")));
     assert!(!it.bumps("g"));
 
-    assert_eq!((it.leave("g", &[]), it.stored("g")), (3, 0));
-    assert_eq!(it.known("orders"), None);
+    assert_eq!((it.leave("g", &[]), it.stored_hash("g")), (3, 0));
+    assert_eq!(it.cached_hash("orders"), None);
     assert_eq!(it.subscriptions.groups("orders").collect::<Vec<_>>(), NONE);
     assert!(!it.bumps("g"), "the deadline stayed, and so does the group");
 
@@ -128,7 +128,7 @@ fn a_leave_keeps_the_deadline_and_may_keep_the_hash() {
 }
 
 #[test]
-fn partitions_added_bump_once_and_the_deadline_begins_anew() {
+fn added_partitions_bump_once_and_reset_the_deadline() {
     let mut it = Coordinator::with_orders();
     it.load("g", 10, -6_423_155_369_827_150_768, &["orders"]);
     assert!(!it.bumps("g"));
@@ -150,7 +150,7 @@ fn partitions_added_bump_once_and_the_deadline_begins_anew() {
 }
 
 #[test]
-fn a_write_that_fails_is_decided_again_with_the_same_result() {
+fn a_refresh_is_retried_with_the_same_result_after_a_failed_write() {
     let mut it = Coordinator::with_orders();
     it.load("g", 10, 0, &["orders"]);
     it.wait();
@@ -167,26 +167,26 @@ fn a_subscription_is_rolled_back_with_its_write() {
     let mut it = Coordinator::with_orders();
     it.create(PAYMENTS, "payments", &[&[1]]);
     it.subscribe("g", &["orders"]);
-    let (epoch, hash) = (it.epoch("g"), it.stored("g"));
+    let (epoch, hash) = (it.epoch("g"), it.stored_hash("g"));
     it.subscribe("g", &["payments"]);
-    assert_eq!(it.known("orders"), None);
+    assert_eq!(it.cached_hash("orders"), None);
 
     it.subscriptions.roll_back("g", ["orders"]);
     it.metadata("g").load(epoch, MetadataHash::from_i64(hash));
     assert_eq!(it.subscriptions.topics("g").map(TopicName::as_str).collect::<Vec<_>>(), ["orders"]);
-    assert!(it.known("payments").is_some(), "the member will try again");
+    assert!(it.cached_hash("payments").is_some(), "the member will try again");
     assert_eq!(
         it.change(|delta| _ = delta.add_partition(PAYMENTS, 1, &[1])),
         NONE,
         "but no group subscribes to it"
     );
-    assert_eq!(it.known("payments"), None, "and it does not stay forever");
+    assert_eq!(it.cached_hash("payments"), None, "and it does not stay forever");
     assert!(!it.bumps("g"));
 
     it.subscribe("new", &["payments"]);
     it.subscriptions.roll_back::<&str>("new", []);
     assert_eq!(it.subscriptions.groups("payments").collect::<Vec<_>>(), NONE);
-    assert!(it.known("payments").is_some());
+    assert!(it.cached_hash("payments").is_some());
 }
 
 /// Groups on {a, b}, {b, c}, {d}, {e}, {f}; b is updated, d deleted, e created.
@@ -254,7 +254,7 @@ fn missed_changes_refresh_all_groups() {
     it.metadata("g").request_refresh();
     it.metadata("h").request_refresh();
     assert!(it.bumps("g") && !it.bumps("h"));
-    assert_eq!(it.known("orders"), Some(it.topic("orders")));
+    assert_eq!(it.cached_hash("orders"), Some(it.topic_hash("orders")));
 }
 
 /// Shards that are one image behind are served from their own image, and do not corrupt the cache.
@@ -262,14 +262,14 @@ fn missed_changes_refresh_all_groups() {
 fn an_older_image_is_not_cached() {
     let mut it = Coordinator::with_orders();
     it.subscribe("g", &["orders"]);
-    let (older, older_hash) = (it.image.clone(), it.stored("g"));
+    let (older, older_hash) = (it.image.clone(), it.stored_hash("g"));
     it.change(|delta| _ = delta.add_partition(ORDERS, 3, &[1]).register_broker(1, Some("moved")));
     let behind = it.subscriptions.metadata_hash("g", &older);
     assert_eq!(behind.as_i64(), older_hash);
-    assert_eq!(it.known("orders"), None);
+    assert_eq!(it.cached_hash("orders"), None);
     assert!(it.bumps("g"));
-    assert_eq!(it.known("orders"), Some(it.topic("orders")));
-    assert_ne!(it.stored("g"), older_hash);
+    assert_eq!(it.cached_hash("orders"), Some(it.topic_hash("orders")));
+    assert_ne!(it.stored_hash("g"), older_hash);
 }
 
 #[cfg(feature = "serde")]

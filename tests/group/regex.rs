@@ -47,7 +47,7 @@ fn new_topics_are_seen_after_ten_seconds() {
 }
 
 #[test]
-fn another_number_of_regexes_is_due_after_ten_seconds() {
+fn changed_regexes_are_resolved_after_ten_seconds() {
     let seen = topics(&[(10, 1)]);
     for group in [
         GroupRegexes { subscribed: 2, ..RESOLVED },
@@ -59,7 +59,7 @@ fn another_number_of_regexes_is_due_after_ten_seconds() {
 }
 
 #[test]
-fn the_interval_is_over_after_ten_minutes() {
+fn the_refresh_interval_elapses_after_ten_minutes() {
     let seen = topics(&[(10, 1)]);
     assert!(!is_due(RESOLVED, seen, 600_000));
     assert!(is_due(RESOLVED, seen, 600_001));

@@ -13,35 +13,35 @@ const ORDERS_GROUP: i64 = -6_423_155_369_827_150_768;
 #[test]
 fn topics_that_are_missing_deleted_or_recreated() {
     let mut it = Coordinator::with_orders();
-    assert_eq!(it.topic("orders"), ORDERS_HASH);
+    assert_eq!(it.topic_hash("orders"), ORDERS_HASH);
     it.subscribe("g", &["orders"]);
-    assert_eq!(it.stored("g"), ORDERS_GROUP);
+    assert_eq!(it.stored_hash("g"), ORDERS_GROUP);
     it.subscribe("g", &["orders", "missing"]);
-    assert_eq!(it.stored("g"), ORDERS_GROUP, "as if it were not asked for");
+    assert_eq!(it.stored_hash("g"), ORDERS_GROUP, "as if it were not asked for");
 
     it.subscribe("g", &["orders", "payments"]);
     assert_eq!(it.create(PAYMENTS, "payments", &[&[1], &[2]]), ["g"], "woken by name");
-    assert_eq!(it.topic("payments"), -1_737_168_066_708_982_439);
+    assert_eq!(it.topic_hash("payments"), -1_737_168_066_708_982_439);
     assert!(it.bumps("g"));
-    assert_eq!(it.stored("g"), -8_648_979_997_876_992_893);
+    assert_eq!(it.stored_hash("g"), -8_648_979_997_876_992_893);
 
     assert_eq!(it.change(|delta| _ = delta.delete_topic(PAYMENTS)), ["g"]);
     assert!(it.bumps("g"));
-    assert_eq!(it.stored("g"), ORDERS_GROUP, "not 3365725198124668963, which has a 0 in it");
+    assert_eq!(it.stored_hash("g"), ORDERS_GROUP, "not 3365725198124668963, which has a 0 in it");
 
     let again = TopicId::from_u128(PAYMENTS.as_u128() + 1);
     assert_eq!(it.create(again, "payments", &[&[1], &[2]]), ["g"]);
     assert!(it.bumps("g"));
-    assert_eq!(it.topic("payments"), 4_816_749_868_783_341_504);
-    assert_eq!(it.stored("g"), 8_282_854_506_957_021_239);
+    assert_eq!(it.topic_hash("payments"), 4_816_749_868_783_341_504);
+    assert_eq!(it.stored_hash("g"), 8_282_854_506_957_021_239);
 
     it.change(|delta| _ = delta.delete_topic(again));
     it.create(PAYMENTS, "payments", &[&[1], &[2]]);
     it.subscribe("g", &["payments"]);
-    assert_eq!(it.stored("g"), 7_053_253_581_673_733_099);
+    assert_eq!(it.stored_hash("g"), 7_053_253_581_673_733_099);
     for topics in [&[][..], &["missing"], &["missing", "missing too"]] {
         it.subscribe("g", topics);
-        assert_eq!(it.stored("g"), 0);
+        assert_eq!(it.stored_hash("g"), 0);
     }
 }
 
@@ -61,12 +61,12 @@ fn a_topic_recreated_in_one_delta_refreshes_its_groups_once() {
     });
     assert_eq!(refreshed, ["g"]);
     assert!(it.bumps("g"), "the id alone differs");
-    assert_ne!(it.stored("g"), ORDERS_GROUP);
+    assert_ne!(it.stored_hash("g"), ORDERS_GROUP);
 }
 
 /// KAFKA-17747: topic hashes are combined in topic name order, but the names are not hashed.
 #[test]
-fn a_groups_hash_sees_hashes_in_the_order_of_names() {
+fn a_metadata_hash_combines_topic_hashes_in_name_order() {
     let hash = |topics: [(&str, i64); 2]| {
         MetadataHash::of(topics.map(|(name, hash)| (name, TopicHash::from_i64(hash)))).as_i64()
     };
@@ -98,7 +98,7 @@ fn racks(partitions: &[&[&str]]) -> i64 {
 
 /// KAFKA-17747, review of PR 19523: rack lists whose concatenations are equal.
 #[test]
-fn racks_that_look_alike_when_joined_differ() {
+fn racks_with_equal_concatenations_hash_differently() {
     assert_eq!(racks(&[&["a", "bc"]]), -6_033_148_284_094_079_832);
     assert_eq!(racks(&[&["ab", "c"]]), -1_339_003_650_759_289_649);
     assert_eq!(racks(&[&["abc"]]), 8_297_777_625_665_833_393);
@@ -123,17 +123,17 @@ fn topic_hashes_are_shared_and_dropped() {
     assert_eq!(it.subscriptions.computed_hashes(), 2, "foo once for both");
 
     it.leave("g1", &[]);
-    assert!(it.known("foo").is_some(), "g2 has it still");
+    assert!(it.cached_hash("foo").is_some(), "g2 has it still");
     it.leave("g2", &[]);
-    assert_eq!(it.known("foo"), None);
+    assert_eq!(it.cached_hash("foo"), None);
     it.change(|delta| _ = delta.add_partition(foo, 1, &[2]));
     it.subscribe("g1", &["foo"]);
     it.subscribe("g2", &["foo"]);
-    assert_eq!(it.known("foo"), Some(it.topic("foo")), "of the image of that moment");
+    assert_eq!(it.cached_hash("foo"), Some(it.topic_hash("foo")), "of the image of that moment");
     assert_eq!(it.subscriptions.computed_hashes(), 3);
 
     assert_eq!(it.change(|delta| _ = delta.add_partition(foo, 2, &[3])), ["g1", "g2"]);
-    assert_eq!(it.known("foo"), None);
+    assert_eq!(it.cached_hash("foo"), None);
     assert!(it.bumps("g1") && it.bumps("g2") && !it.bumps("g3"));
     assert_eq!(it.subscriptions.computed_hashes(), 4);
     assert_eq!(it.create(TopicId::from_u128(3), "baz", &[&[1]]), [] as [&str; 0]);
@@ -146,18 +146,18 @@ fn topic_hashes_are_shared_and_dropped() {
 
 /// KAFKA-17747: a broker's rack changes, and no topic does. Kafka keeps 6643931155295618906.
 #[test]
-fn the_rack_of_a_broker_changes_and_no_topic() {
+fn a_rack_change_without_a_topic_change_refreshes_affected_groups() {
     let mut it = Coordinator::with_orders();
     it.create(PAYMENTS, "payments", &[&[1], &[3]]);
     it.subscribe("g", &["orders"]);
     it.subscribe("h", &["payments"]);
     assert_eq!(it.change(|delta| _ = delta.register_broker(2, Some("eu-2b"))), ["g"]);
     assert!(
-        it.known("orders").is_none() && it.known("payments").is_some(),
+        it.cached_hash("orders").is_none() && it.cached_hash("payments").is_some(),
         "only what broker 2 holds"
     );
     assert!(it.bumps("g") && !it.bumps("h"));
-    assert_eq!(it.known("orders"), Some(4_447_117_463_861_274_824));
+    assert_eq!(it.cached_hash("orders"), Some(4_447_117_463_861_274_824));
 }
 
 /// KAFKA-20778, PR 19611, librdkafka 4742: brokers that leave and return.
@@ -171,27 +171,27 @@ fn a_rolling_restart_is_not_a_rebalance() {
         it.change(|delta| _ = delta.register_broker(2, Some("eu-1b")));
         assert_eq!(it.notify_unchanged(&["orders"]), ["g"]);
         assert!(!it.bumps("g"));
-        assert_eq!((it.topic("orders"), it.stored("g")), (ORDERS_HASH, ORDERS_GROUP));
+        assert_eq!((it.topic_hash("orders"), it.stored_hash("g")), (ORDERS_HASH, ORDERS_GROUP));
     }
 
     assert_eq!(it.change(|delta| _ = delta.unregister_broker(2)), ["g"]);
     assert!(it.bumps("g"));
-    assert_eq!(it.topic("orders"), -4_084_918_471_558_011_492);
-    assert_eq!(it.stored("g"), 3_445_557_729_512_758_306);
+    assert_eq!(it.topic_hash("orders"), -4_084_918_471_558_011_492);
+    assert_eq!(it.stored_hash("g"), 3_445_557_729_512_758_306);
     assert_eq!(it.change(|delta| _ = delta.register_broker(2, Some("eu-1b"))), ["g"]);
     assert!(it.bumps("g"));
-    assert_eq!((it.topic("orders"), it.stored("g")), (ORDERS_HASH, ORDERS_GROUP));
+    assert_eq!((it.topic_hash("orders"), it.stored_hash("g")), (ORDERS_HASH, ORDERS_GROUP));
 
     assert_eq!(it.change(|delta| _ = delta.add_partition(ORDERS, 3, &[1, 2])), ["g"]);
     assert!(it.bumps("g"));
-    assert_eq!(it.topic("orders"), 6_272_548_018_913_059_620);
-    assert_eq!(it.stored("g"), -3_659_924_302_462_763_846);
+    assert_eq!(it.topic_hash("orders"), 6_272_548_018_913_059_620);
+    assert_eq!(it.stored_hash("g"), -3_659_924_302_462_763_846);
 }
 
 /// KAFKA-18687, kafka-python 1174, franz-go 1259: the first heartbeat after a group was loaded or
 /// converted.
 #[test]
-fn a_group_whose_hash_is_that_of_the_image_is_not_bumped() {
+fn a_group_whose_hash_matches_the_image_is_not_bumped() {
     let mut it = Coordinator::with_orders();
     it.load("converted", 7, ORDERS_GROUP, &["orders"]);
     it.load("loaded", 10, ORDERS_GROUP, &["orders"]);
@@ -200,12 +200,12 @@ fn a_group_whose_hash_is_that_of_the_image_is_not_bumped() {
         assert!(it.groups[group].has_expired(it.now()));
         let update = it.heartbeat(group).unwrap();
         assert!(!update.is_bump());
-        assert_eq!((it.epoch(group), it.stored(group)), (epoch, ORDERS_GROUP));
+        assert_eq!((it.epoch(group), it.stored_hash(group)), (epoch, ORDERS_GROUP));
         assert!(!it.bumps(group));
     }
     it.load("before 4.1", 10, 0, &["orders"]);
     assert!(it.bumps("before 4.1"));
-    assert_eq!((it.epoch("before 4.1"), it.stored("before 4.1")), (11, ORDERS_GROUP));
+    assert_eq!((it.epoch("before 4.1"), it.stored_hash("before 4.1")), (11, ORDERS_GROUP));
     it.load("without topics", 10, 0, &["missing"]);
     assert!(!it.bumps("without topics"));
 }
@@ -218,8 +218,8 @@ fn epoch_and_hash_change_in_one_update() {
     it.change(|delta| _ = delta.add_partition(ORDERS, 3, &[1, 2]));
     let update = it.decide("g", GroupChange::Changed);
     assert_eq!((update.epoch(), update.metadata_hash().as_i64()), (11, -3_659_924_302_462_763_846));
-    assert_eq!((it.epoch("g"), it.stored("g")), (10, ORDERS_GROUP), "nothing before it is written");
+    assert_eq!((it.epoch("g"), it.stored_hash("g")), (10, ORDERS_GROUP), "nothing before it is written");
     it.metadata("g").commit(update).unwrap();
-    assert_eq!((it.epoch("g"), it.stored("g")), (11, -3_659_924_302_462_763_846));
+    assert_eq!((it.epoch("g"), it.stored_hash("g")), (11, -3_659_924_302_462_763_846));
     assert!(!it.bumps("g"), "a member that changes its client id only");
 }

@@ -49,11 +49,11 @@ fn subscriptions_are_exported_and_imported() {
         GroupSubscription::new("h", vec!["foo".into()]),
     ];
     assert_eq!(exported, expected);
-    let mut entered = Subscriptions::import(4, exported).unwrap();
-    assert_eq!(entered.export().collect::<Vec<_>>(), expected);
-    assert_eq!(groups(&entered, "foo"), ["g", "h"].into());
+    let mut imported = Subscriptions::import(4, exported).unwrap();
+    assert_eq!(imported.export().collect::<Vec<_>>(), expected);
+    assert_eq!(groups(&imported, "foo"), ["g", "h"].into());
     let image = ClusterImage::new();
-    assert_eq!(entered.metadata_hash("g", &image), it.metadata_hash("g", &image));
+    assert_eq!(imported.metadata_hash("g", &image), it.metadata_hash("g", &image));
 }
 
 #[test]

@@ -27,7 +27,7 @@ pub(crate) struct Driver {
 pub(crate) enum StepOutcome {
     /// The metadata image changed, and these groups were returned for a refresh.
     Changed {
-        named: Vec<String>,
+        to_refresh: Vec<String>,
     },
     /// A group refreshed its metadata hash. `failed` is whether the write was rolled back.
     Refreshed {
@@ -37,14 +37,14 @@ pub(crate) enum StepOutcome {
     },
     /// A heartbeat needed no refresh.
     Idle,
-    Else,
+    Other,
 }
 
 /// Runs the operations, and calls `check` with the state before, the outcome, and the state after
 /// each.
 pub(crate) fn run(
     operations: &[Operation],
-    mut show: impl FnMut(&Driver, &StepOutcome, &mut Driver) -> TestCaseResult,
+    mut check: impl FnMut(&Driver, &StepOutcome, &mut Driver) -> TestCaseResult,
 ) -> TestCaseResult {
     let mut driver = Driver {
         image: ClusterImage::new(),
@@ -56,8 +56,8 @@ pub(crate) fn run(
     };
     for operation in operations {
         let before = driver.clone();
-        let did = driver.operate(operation);
-        show(&before, &did, &mut driver)?;
+        let outcome = driver.operate(operation);
+        check(&before, &outcome, &mut driver)?;
     }
     Ok(())
 }
@@ -77,20 +77,20 @@ impl Driver {
             Operation::Delta(changes) => {
                 let delta = delta(&self.image, changes);
                 let changes = self.image.apply(&delta).unwrap();
-                let named = self.subscriptions.on_image_changes(&changes, &self.image);
-                let named = named.map(String::from).collect();
-                self.wake(named)
+                let to_refresh = self.subscriptions.on_image_changes(&changes, &self.image);
+                let to_refresh = to_refresh.map(String::from).collect();
+                self.request_refreshes(to_refresh)
             }
             Operation::Unchanged(name) => {
-                let named = self.subscriptions.on_metadata_update([*name], &[], &self.image);
-                let named = named.map(String::from).collect();
-                self.wake(named)
+                let to_refresh = self.subscriptions.on_metadata_update([*name], &[], &self.image);
+                let to_refresh = to_refresh.map(String::from).collect();
+                self.request_refreshes(to_refresh)
             }
             Operation::Missed(changes) => {
                 let delta = delta(&self.image, changes);
                 self.image.apply(&delta).unwrap();
-                let named = self.subscriptions.refresh_all(&self.image).map(String::from).collect();
-                self.wake(named)
+                let to_refresh = self.subscriptions.refresh_all(&self.image).map(String::from).collect();
+                self.request_refreshes(to_refresh)
             }
             Operation::Subscribe { group, names, fails } => self.subscribe(group, names, *fails),
             Operation::Heartbeat { group, fails } => self.heartbeat(group, *fails),
@@ -104,20 +104,20 @@ impl Driver {
                 for metadata in self.groups.values_mut() {
                     *metadata = GroupMetadata::new(metadata.epoch(), metadata.metadata_hash());
                 }
-                StepOutcome::Else
+                StepOutcome::Other
             }
             Operation::Wait(ms) => {
                 self.now += ms;
-                StepOutcome::Else
+                StepOutcome::Other
             }
         }
     }
 
-    fn wake(&mut self, named: Vec<String>) -> StepOutcome {
-        for group in &named {
+    fn request_refreshes(&mut self, to_refresh: Vec<String>) -> StepOutcome {
+        for group in &to_refresh {
             self.groups.get_mut(group.as_str()).unwrap().request_refresh();
         }
-        StepOutcome::Changed { named }
+        StepOutcome::Changed { to_refresh }
     }
 
     fn subscribe(
@@ -129,7 +129,7 @@ impl Driver {
         let new = GroupMetadata::new(1, MetadataHash::NONE);
         let metadata = *self.groups.entry(group).or_insert(new);
         self.subscriptions.subscribe(group, names);
-        let did = self.refresh(group, GroupChange::Changed, fails);
+        let outcome = self.refresh(group, GroupChange::Changed, fails);
         if fails {
             let before = self.names.get(group).cloned().unwrap_or_default();
             self.subscriptions.roll_back(group, before);
@@ -138,19 +138,19 @@ impl Driver {
         } else {
             self.names.insert(group, names.iter().copied().collect());
         }
-        did
+        outcome
     }
 
     fn heartbeat(&mut self, group: &'static str, fails: bool) -> StepOutcome {
-        let Some(&metadata) = self.groups.get(group) else { return StepOutcome::Else };
+        let Some(&metadata) = self.groups.get(group) else { return StepOutcome::Other };
         if !metadata.has_expired(self.now()) {
             return StepOutcome::Idle;
         }
-        let did = self.refresh(group, GroupChange::Unchanged, fails);
+        let outcome = self.refresh(group, GroupChange::Unchanged, fails);
         if fails {
             self.groups.get_mut(group).unwrap().load(metadata.epoch(), metadata.metadata_hash());
         }
-        did
+        outcome
     }
 
     fn refresh(&mut self, group: &'static str, change: GroupChange, failed: bool) -> StepOutcome {
@@ -163,11 +163,11 @@ impl Driver {
     }
 
     fn leave(&mut self, group: &'static str) -> StepOutcome {
-        let Some(metadata) = self.groups.get_mut(group) else { return StepOutcome::Else };
+        let Some(metadata) = self.groups.get_mut(group) else { return StepOutcome::Other };
         self.subscriptions.remove(group);
         self.names.remove(group);
         let update = metadata.decide_leave(Some(MetadataHash::NONE)).unwrap();
         metadata.commit(update).unwrap();
-        StepOutcome::Else
+        StepOutcome::Other
     }
 }

@@ -15,7 +15,7 @@ proptest! {
     #![proptest_config(cases(256))]
 
     #[test]
-    fn gs_1_equal_images_have_equal_hashes_however_they_came_about(
+    fn gs_1_equal_images_have_equal_hashes_whatever_deltas_built_them(
         deltas in vec(vec(change(), 1..10), 1..8),
         reverses in any::<bool>(),
     ) {
@@ -111,14 +111,14 @@ impl MetadataImage for FourRacks {
 }
 
 /// A randomly mutated topic on the four brokers.
-struct Random {
+struct RandomTopic {
     id: u128,
     name: usize,
     partitions: Vec<Vec<i32>>,
     source: Pcg32,
 }
 
-impl Random {
+impl RandomTopic {
     fn below(&mut self, bound: usize) -> usize {
         usize::try_from(self.source.next_u32()).unwrap() % bound
     }
@@ -158,7 +158,7 @@ impl Random {
 #[test]
 fn gs_2_any_change_changes_the_topic_hash() {
     let source = Pcg32::seed_from_u64(crate::seed::seed());
-    let mut topic = Random { id: 1, name: 0, partitions: Vec::new(), source };
+    let mut topic = RandomTopic { id: 1, name: 0, partitions: Vec::new(), source };
     let mut hasher = TopicHasher::new();
     let mut before = None;
     for step in 0..1_000_000 {

@@ -41,7 +41,7 @@ proptest! {
     #![proptest_config(cases(256))]
 
     #[test]
-    fn gs_4_known_hashes_are_those_of_the_image(operations in operations()) {
+    fn gs_4_cached_hashes_match_the_image(operations in operations()) {
         run(&operations, |_, _, driver| {
             for (name, hash) in driver.subscriptions.topic_hashes() {
                 prop_assert_eq!(Some(hash.as_i64()), reference::topic_hash(&driver.image, name));
@@ -51,7 +51,7 @@ proptest! {
     }
 
     #[test]
-    fn gs_5_hashes_are_known_of_existing_topics_with_groups(operations in operations()) {
+    fn gs_5_hashes_are_cached_only_for_existing_subscribed_topics(operations in operations()) {
         run(&operations, |_, _, driver| {
             for (name, _) in driver.subscriptions.topic_hashes() {
                 prop_assert!(driver.image.topic_by_name(name).is_some());
@@ -85,8 +85,8 @@ proptest! {
 
     #[test]
     fn gs_7_a_heartbeat_bumps_once_with_another_hash_or_leaves_all_alone(operations in operations()) {
-        run(&operations, |before, did, driver| {
-            let StepOutcome::Refreshed { group, update, failed: false } = did else { return Ok(()) };
+        run(&operations, |before, outcome, driver| {
+            let StepOutcome::Refreshed { group, update, failed: false } = outcome else { return Ok(()) };
             let Some(old) = before.groups.get(group) else { return Ok(()) };
             let new = driver.groups[group];
             let is_subscription = before.names.get(group) != driver.names.get(group);
@@ -102,8 +102,8 @@ proptest! {
 
     #[test]
     fn gs_8_a_refresh_lasts_up_to_its_deadline(operations in operations()) {
-        run(&operations, |_, did, driver| {
-            let StepOutcome::Refreshed { group, failed: false, .. } = did else { return Ok(()) };
+        run(&operations, |_, outcome, driver| {
+            let StepOutcome::Refreshed { group, failed: false, .. } = outcome else { return Ok(()) };
             let metadata = driver.groups[group];
             prop_assert!(!metadata.has_expired(driver.now()));
             let deadline = metadata.deadline().unwrap();
@@ -116,8 +116,8 @@ proptest! {
 
     #[test]
     fn gs_9_a_rolled_back_hash_is_expired_until_it_is_recomputed(operations in operations()) {
-        run(&operations, |_, did, driver| {
-            let StepOutcome::Refreshed { group, update, failed: true } = did else { return Ok(()) };
+        run(&operations, |_, outcome, driver| {
+            let StepOutcome::Refreshed { group, update, failed: true } = outcome else { return Ok(()) };
             if !update.is_bump() {
                 return Ok(());
             }
@@ -138,9 +138,9 @@ proptest! {
     }
 
     #[test]
-    fn gs_10_a_group_from_its_record_bumps_only_if_the_image_changed(operations in operations()) {
-        run(&operations, |_, did, driver| {
-            let StepOutcome::Refreshed { group, failed: false, .. } = did else { return Ok(()) };
+    fn gs_10_a_loaded_group_bumps_only_if_the_image_changed(operations in operations()) {
+        run(&operations, |_, outcome, driver| {
+            let StepOutcome::Refreshed { group, failed: false, .. } = outcome else { return Ok(()) };
             let stored = driver.groups[group];
             let mut subscriptions = Subscriptions::new(1);
             subscriptions.subscribe(group, driver.names(group));
@@ -167,8 +167,8 @@ proptest! {
 
     #[test]
     fn gs_12_the_hash_equals_the_reference(operations in operations()) {
-        run(&operations, |_, did, driver| {
-            if let StepOutcome::Refreshed { group, update, failed: false } = did {
+        run(&operations, |_, outcome, driver| {
+            if let StepOutcome::Refreshed { group, update, failed: false } = outcome {
                 prop_assert_eq!(update.metadata_hash().as_i64(), reference(driver, group));
             }
             // A group that needs no refresh also has the reference hash.
@@ -182,11 +182,11 @@ proptest! {
     }
 
     #[test]
-    fn gs_13_each_group_that_a_change_concerns_is_named_once(operations in operations()) {
-        run(&operations, |before, did, driver| {
-            let StepOutcome::Changed { named } = did else { return Ok(()) };
-            let once: BTreeSet<&str> = named.iter().map(String::as_str).collect();
-            prop_assert_eq!(once.len(), named.len());
+    fn gs_13_each_affected_group_is_returned_once(operations in operations()) {
+        run(&operations, |before, outcome, driver| {
+            let StepOutcome::Changed { to_refresh } = outcome else { return Ok(()) };
+            let once: BTreeSet<&str> = to_refresh.iter().map(String::as_str).collect();
+            prop_assert_eq!(once.len(), to_refresh.len());
             for group in GROUPS {
                 let mut names = driver.names(group);
                 let differs = names.any(|name| reference::topic_hash(&before.image, name) != reference::topic_hash(&driver.image, name));

@@ -6,7 +6,7 @@ use kafka_coordination::metadata::MetadataImage;
 use uuid::Uuid;
 
 /// Encodes a string as its UTF-16 code units, followed by their count.
-fn text(string: &str) -> Vec<u8> {
+fn string_bytes(string: &str) -> Vec<u8> {
     let units: Vec<u16> = string.encode_utf16().collect();
     let mut bytes: Vec<u8> = units.iter().flat_map(|unit| unit.to_le_bytes()).collect();
     bytes.extend(i32::try_from(units.len()).unwrap().to_le_bytes());
@@ -19,7 +19,7 @@ pub(crate) fn hash_of(id: TopicId, name: &str, partitions: &[Vec<&str>]) -> i64 
     let mut bytes = vec![0];
     bytes.extend(high.to_le_bytes());
     bytes.extend(low.to_le_bytes());
-    bytes.extend(text(name));
+    bytes.extend(string_bytes(name));
     bytes.extend(i32::try_from(partitions.len()).unwrap().to_le_bytes());
     for (partition, racks) in (0_i32..).zip(partitions) {
         let mut racks = racks.clone();
@@ -27,7 +27,7 @@ pub(crate) fn hash_of(id: TopicId, name: &str, partitions: &[Vec<&str>]) -> i64 
         bytes.extend(partition.to_le_bytes());
         for rack in racks {
             bytes.extend(i32::try_from(rack.encode_utf16().count()).unwrap().to_le_bytes());
-            bytes.extend(text(rack));
+            bytes.extend(string_bytes(rack));
         }
     }
     twox_hash::XxHash3_64::oneshot(&bytes).cast_signed()

@@ -39,7 +39,7 @@ pub(crate) fn compacted(log: &[(i64, Entry)], dropped: u64) -> Vec<(i64, Entry)>
     let mut present: BTreeSet<&[u8]> = BTreeSet::new();
     let mut with_records: BTreeSet<i64> = BTreeSet::new();
     for (offset, entry) in log {
-        let may_go = *offset < first_open
+        let is_removable = *offset < first_open
             && match entry {
                 Entry::Record { key, value, .. } => {
                     outcome.get(offset) == Some(&false)
@@ -48,7 +48,7 @@ pub(crate) fn compacted(log: &[(i64, Entry)], dropped: u64) -> Vec<(i64, Entry)>
                 }
                 Entry::Marker { producer_id, .. } => !with_records.contains(producer_id),
             };
-        if may_go && bits.next() == Some(true) {
+        if is_removable && bits.next() == Some(true) {
             continue;
         }
         match entry {

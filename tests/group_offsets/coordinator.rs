@@ -1,6 +1,6 @@
 //! Offsets inside `GroupCoordinator`, which tracks group membership itself.
 
-use crate::operation::{Operation, Part, cases, operations};
+use crate::operation::{Operation, PartitionOffset, cases, operations};
 use kafka_coordination::group::offsets::{
     Caller, CommitOffsets, FetchOffsets, FetchedOffset, FetchedOffsets, OffsetToCommit,
     OffsetToFetch, Offsets, OffsetsAnswer, OffsetsConfig, OffsetsEffect, Producer, TransactionEnd,
@@ -142,7 +142,7 @@ impl Shard {
 }
 
 /// Keeps the member alive for `ms`, with heartbeats that change nothing.
-fn stay(shard: &mut Shard, ms: i64) {
+fn keep_alive(shard: &mut Shard, ms: i64) {
     for _ in 0..ms / 40_000 {
         shard.advance(40_000);
         assert!(matches!(
@@ -160,7 +160,7 @@ fn offsets_stay_as_long_as_the_group_lives_and_a_week_longer() {
     assert_eq!(shard.commit("m", 3), ErrorCode::StaleMemberEpoch);
     assert_eq!(shard.commit("", -1), ErrorCode::UnknownMemberId);
     // More than a week, in which nothing new is committed.
-    stay(&mut shard, WEEK_MS + 2 * RETENTION_CHECK_MS);
+    keep_alive(&mut shard, WEEK_MS + 2 * RETENTION_CHECK_MS);
     assert!(shard.has_offset());
     shard.heartbeat(-1);
     shard.advance(WEEK_MS - RETENTION_CHECK_MS);
@@ -201,8 +201,8 @@ fn the_offsets_of_a_deleted_topic_are_deleted() {
     assert!(!shard.has_offset());
 }
 
-fn parts(parts: &[Part]) -> Vec<OffsetToCommit<'static>> {
-    let part = |part: &Part| OffsetToCommit {
+fn parts(parts: &[PartitionOffset]) -> Vec<OffsetToCommit<'static>> {
+    let part = |part: &PartitionOffset| OffsetToCommit {
         topic: ["x", "y"][part.topic],
         topic_id: TopicId::from_u128(part.id),
         partition: part.partition,
@@ -221,13 +221,13 @@ proptest! {
     /// [`Offsets`] and the coordinator behave alike for groups without members.
     #[test]
     fn the_coordinator_agrees_with_standalone_offsets(operations in operations()) {
-        let mut alone = Offsets::new(OffsetsConfig::default());
-        alone.loaded();
-        let mut within = GroupCoordinator::new(GroupConfig::default());
+        let mut standalone = Offsets::new(OffsetsConfig::default());
+        standalone.loaded();
+        let mut coordinator = GroupCoordinator::new(GroupConfig::default());
         let image = ClusterImage::new();
         let mut random = SeededRandom::new(1);
         let mut ms = 0;
-        let mut out: [Written; 2] = [None, None];
+        let mut in_flight: [Written; 2] = [None, None];
         for (request, operation) in (0..).zip(&operations) {
             let request = RequestId(request);
             if let Operation::Clock { ms: passed } = operation {
@@ -235,7 +235,7 @@ proptest! {
             }
             let (now, time) = (Monotonic::from_millis(ms), Timestamp::from_millis(ms));
             let env = &mut GroupEnv { now, time, image: &image, random: &mut random };
-            within.loaded(env);
+            coordinator.loaded(env);
             match operation {
                 Operation::Commit { group, producer_id, retention_ms, parts: offsets, .. } => {
                     let offsets = &parts(offsets);
@@ -244,54 +244,54 @@ proptest! {
                     let commit = CommitOffsets { group_id, caller, retention_ms, offsets };
                     if let Some(id) = *producer_id {
                         let producer = Producer { id, epoch: 0 };
-                        alone.stage(request, producer, &commit, None, now, time);
-                        within.stage_offsets(request, producer, &commit, env);
+                        standalone.stage(request, producer, &commit, None, now, time);
+                        coordinator.stage_offsets(request, producer, &commit, env);
                     } else {
-                        alone.commit(request, &commit, None, now, time);
-                        within.commit_offsets(request, &commit, env);
+                        standalone.commit(request, &commit, None, now, time);
+                        coordinator.commit_offsets(request, &commit, env);
                     }
                 }
                 &Operation::End { producer_id, is_committed } => {
                     let producer = Producer { id: producer_id, epoch: 0 };
                     let end = TransactionEnd { producer, is_committed, coordinator_epoch: 0 };
-                    alone.end_transaction(request, &end, now, time);
-                    within.end_transaction(request, &end, env);
+                    standalone.end_transaction(request, &end, now, time);
+                    coordinator.end_transaction(request, &end, env);
                 }
                 Operation::Delete { group, parts } => {
                     let parts: Vec<_> =
                         parts.iter().map(|part| (["x", "y"][part.topic], part.partition)).collect();
-                    alone.delete(request, ["g", "h"][*group], &parts, None, now, time);
-                    within.delete_offsets(request, ["g", "h"][*group], &parts, env);
+                    standalone.delete(request, ["g", "h"][*group], &parts, None, now, time);
+                    coordinator.delete_offsets(request, ["g", "h"][*group], &parts, env);
                 }
                 Operation::Expire => {
                     let mut due: Vec<String> =
-                        alone.due_groups(time).map(|id| id.to_string()).collect();
+                        standalone.due_groups(time).map(|id| id.to_string()).collect();
                     due.sort();
                     for group_id in due {
-                        alone.expire(&group_id, None, now, time);
+                        standalone.expire(&group_id, None, now, time);
                     }
-                    within.inspect().sweep(env);
+                    coordinator.inspect().sweep(env);
                 }
                 _ => {}
             }
             let mut responses = [Vec::new(), Vec::new()];
-            while let Some(effect) = alone.poll_effect() {
+            while let Some(effect) = standalone.poll_effect() {
                 match effect {
                     OffsetsEffect::Append(write) => {
                         let records = write.records();
                         let records = records.map(|(key, value)| (key.into(), value.map(Into::into)));
-                        out[0] = Some((write.id(), records.collect()));
+                        in_flight[0] = Some((write.id(), records.collect()));
                     }
                     OffsetsEffect::Answer { request, answer: response } => responses[0].push((request, response)),
                     other => panic!("unexpected {other:?}"),
                 }
             }
-            while let Some(effect) = within.poll_effect() {
+            while let Some(effect) = coordinator.poll_effect() {
                 match effect {
                     GroupEffect::Append(write) => {
                         let records = write.records();
                         let records = records.map(|(key, value)| (key.into(), value.map(Into::into)));
-                        out[1] = Some((write.id(), records.collect()));
+                        in_flight[1] = Some((write.id(), records.collect()));
                     }
                     GroupEffect::Answer { request, answer: GroupAnswer::Offsets(response) } => {
                         responses[1].push((request, response));
@@ -300,18 +300,18 @@ proptest! {
                 }
             }
             prop_assert_eq!(&responses[0], &responses[1]);
-            let records = |out: &Written| out.as_ref().map(|(_, records)| records.clone());
-            prop_assert_eq!(records(&out[0]), records(&out[1]));
-            if let Operation::Appended { is_taken } = operation
-                && let [Some((one, _)), Some((other, _))] = std::mem::take(&mut out)
+            let records = |in_flight: &Written| in_flight.as_ref().map(|(_, records)| records.clone());
+            prop_assert_eq!(records(&in_flight[0]), records(&in_flight[1]));
+            if let Operation::Appended { succeeds } = operation
+                && let [Some((one, _)), Some((other, _))] = std::mem::take(&mut in_flight)
             {
-                let result = if *is_taken { Ok(0) } else { Err(ErrorCode::NotEnoughReplicas) };
-                alone.appended(one, result);
-                alone.committed(100);
-                within.appended(other, result, env);
-                within.committed(100, env);
+                let result = if *succeeds { Ok(0) } else { Err(ErrorCode::NotEnoughReplicas) };
+                standalone.appended(one, result);
+                standalone.committed(100);
+                coordinator.appended(other, result, env);
+                coordinator.committed(100, env);
             }
-            let (one, other) = (alone.inspect(), within.inspect().offsets());
+            let (one, other) = (standalone.inspect(), coordinator.inspect().offsets());
             prop_assert_eq!((one.committed, one.staged), (other.committed, other.staged));
         }
     }

@@ -173,7 +173,7 @@ fn expiration_splits_its_tombstones_into_writes_that_fit_a_batch() {
 }
 
 #[test]
-fn a_group_whose_tombstone_is_refused_expires_again() {
+fn group_expiration_is_retried_if_the_tombstone_write_fails() {
     let mut offsets = loaded(OffsetsConfig::default());
     commit(&mut offsets, 1, &[], at(0));
     for _ in 0..3 {
@@ -246,7 +246,7 @@ fn a_member_commits_at_a_previous_epoch_the_partitions_that_it_had_then() {
 }
 
 #[test]
-fn a_group_that_does_not_exist_takes_offsets_from_clients_that_are_no_members() {
+fn an_unknown_group_accepts_only_commits_without_a_generation() {
     let code = |version, epoch, is_transactional| {
         let permit = may_commit(None, &caller(version, "", epoch), is_transactional);
         permit.map_or_else(|error| error.code(), |_| ErrorCode::None)

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 
 impl Host {
     /// Runs two expiration passes, and checks which offsets remain.
-    pub(crate) fn sweep(&mut self) -> Result<(), String> {
+    pub(crate) fn check_expiration(&mut self) -> Result<(), String> {
         let groups = self.groups.clone();
         let before = self.machine.inspect();
         let removed = self.expire_once();
@@ -21,9 +21,9 @@ impl Host {
             let is_used = offset.topic.as_ref() == "x"
                 && matches!(kind, Kind::Classic | Kind::Consumer | Kind::Joining);
             let index = key_of(offset);
-            let must_go = self.is_due(kind, offset) && !is_used && !open.contains(&index);
-            if must_go == left.contains(&index) {
-                return Err(format!("{kind:?} at {}: {offset:?} must go: {must_go}", self.time));
+            let must_expire = self.is_due(kind, offset) && !is_used && !open.contains(&index);
+            if must_expire == left.contains(&index) {
+                return Err(format!("{kind:?} at {}: {offset:?} must go: {must_expire}", self.time));
             }
         }
         if before.staged != after.staged {

@@ -33,6 +33,6 @@ fn an_expiration_that_ignores_open_transactions_is_detected() {
 }
 
 #[test]
-fn a_refused_write_that_leaves_its_records_applied_is_detected() {
-    assert!(is_found(Fault::KeepsRefused));
+fn a_failed_write_that_is_not_rolled_back_is_detected() {
+    assert!(is_found(Fault::KeepsFailedWrite));
 }

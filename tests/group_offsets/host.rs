@@ -2,7 +2,7 @@
 
 use crate::compaction::compacted;
 use crate::model::{Entry, Model, PartitionKey};
-use crate::operation::{Kind, Operation, Part};
+use crate::operation::{Kind, Operation, PartitionOffset};
 use kafka_coordination::group::offsets::{
     Caller, ClassicState, ClassicView, CommitOffsets, ConsumerView, FetchOffsets, FetchedOffset,
     FetchedOffsets, GroupView, InspectOffsets, InspectedOffset, MemberView, OffsetToCommit,
@@ -34,7 +34,7 @@ pub(crate) enum Fault {
     /// Offset expiration ignores open transactions.
     ExpiresOpenPartitions,
     /// A failed write is not rolled back.
-    KeepsRefused,
+    KeepsFailedWrite,
 }
 
 pub(crate) struct Host {
@@ -44,7 +44,7 @@ pub(crate) struct Host {
     /// The log end offset and the high watermark.
     end: i64,
     replicated: i64,
-    out: Option<(GroupWriteId, Vec<Entry>)>,
+    in_flight: Option<(GroupWriteId, Vec<Entry>)>,
     /// Whether the state machine has buffered records that were not polled yet.
     has_buffered: bool,
     pub(crate) groups: BTreeMap<&'static str, Kind>,
@@ -67,7 +67,7 @@ impl Host {
             log: Vec::new(),
             end: 0,
             replicated: 0,
-            out: None,
+            in_flight: None,
             has_buffered: false,
             groups: BTreeMap::new(),
             time: 1_000,
@@ -117,7 +117,7 @@ impl Host {
 
     fn step(&mut self, operation: &Operation) -> Result<(), String> {
         let (now, time) = self.now();
-        self.has_buffered |= self.out.is_some();
+        self.has_buffered |= self.in_flight.is_some();
         match *operation {
             Operation::Commit { group, producer_id, is_member, retention_ms, ref parts } => {
                 self.commit(GROUPS[group], producer_id, is_member, retention_ms, parts);
@@ -148,7 +148,7 @@ impl Host {
                     self.groups.remove(GROUPS[group]);
                 }
             }
-            Operation::Expire => self.sweep()?,
+            Operation::Expire => self.check_expiration()?,
             Operation::DeleteTopic { topic, id } => {
                 let id = TopicId::from_u128(id);
                 self.machine.delete_topics(&[(TOPICS[topic], id)], now, time);
@@ -162,7 +162,7 @@ impl Host {
                 self.groups.insert(GROUPS[group], kind);
                 self.report_if_empty(GROUPS[group]);
             }
-            Operation::Appended { is_taken } => self.appended(is_taken),
+            Operation::Appended { succeeds } => self.appended(succeeds),
             Operation::Replicated => {
                 self.replicated = self.end;
                 self.machine.committed(self.end);
@@ -173,7 +173,7 @@ impl Host {
             }
             Operation::Reload { dropped } => self.reload(dropped)?,
         }
-        self.carry_out()
+        self.execute_effects()
     }
 
     fn commit(
@@ -182,7 +182,7 @@ impl Host {
         producer_id: Option<i64>,
         is_member: bool,
         retention_ms: Option<i64>,
-        parts: &[Part],
+        parts: &[PartitionOffset],
     ) {
         let (now, time) = self.now();
         let offsets: Vec<_> = { parts.iter() }
@@ -212,15 +212,15 @@ impl Host {
         });
     }
 
-    fn appended(&mut self, is_taken: bool) {
-        let Some((write, entries)) = self.out.take() else { return };
-        if is_taken {
+    fn appended(&mut self, succeeds: bool) {
+        let Some((write, entries)) = self.in_flight.take() else { return };
+        if succeeds {
             self.machine.appended(write, Ok(self.end));
             for entry in entries {
                 self.log.push((self.end, entry));
                 self.end += 1;
             }
-        } else if self.fault == Fault::KeepsRefused {
+        } else if self.fault == Fault::KeepsFailedWrite {
             self.machine.appended(write, Ok(self.end));
         } else {
             self.machine.appended(write, Err(ErrorCode::NotEnoughReplicas));
@@ -228,14 +228,14 @@ impl Host {
         }
     }
 
-    fn carry_out(&mut self) -> Result<(), String> {
+    fn execute_effects(&mut self) -> Result<(), String> {
         while let Some(effect) = self.machine.poll_effect() {
             match effect {
                 OffsetsEffect::Append(write) => {
-                    if self.out.is_some() {
+                    if self.in_flight.is_some() {
                         return Err("two writes are out".into());
                     }
-                    self.out = Some((write.id(), entries_of(&write)));
+                    self.in_flight = Some((write.id(), entries_of(&write)));
                 }
                 OffsetsEffect::Answer { request, answer: response } => {
                     if !self.waiting.remove(&request.0) {
@@ -252,26 +252,26 @@ impl Host {
             }
         }
         // If no write is in flight, all buffered records have been polled.
-        self.has_buffered &= self.out.is_some();
+        self.has_buffered &= self.in_flight.is_some();
         Ok(())
     }
 
     /// Appends all pending writes.
     pub(crate) fn append_pending(&mut self) -> Result<(), String> {
-        self.carry_out()?;
-        while self.out.is_some() {
+        self.execute_effects()?;
+        while self.in_flight.is_some() {
             self.appended(true);
-            self.carry_out()?;
+            self.execute_effects()?;
         }
         self.replicated = self.end;
         self.machine.committed(self.end);
-        self.carry_out()
+        self.execute_effects()
     }
 
     fn reload(&mut self, dropped: u64) -> Result<(), String> {
         self.append_pending()?;
         self.machine.close();
-        self.carry_out()?;
+        self.execute_effects()?;
         let full = Model::of(&self.log);
         self.log = compacted(&self.log, dropped);
         let mut log = self.log.clone();
@@ -344,8 +344,8 @@ impl Host {
     fn check(&mut self) -> Result<(), String> {
         let offsets = self.machine.inspect();
         if !self.has_buffered {
-            let out = self.out.iter().flat_map(|(_, entries)| entries.iter().cloned());
-            let log: Vec<_> = self.log.iter().cloned().chain((self.end..).zip(out)).collect();
+            let in_flight = self.in_flight.iter().flat_map(|(_, entries)| entries.iter().cloned());
+            let log: Vec<_> = self.log.iter().cloned().chain((self.end..).zip(in_flight)).collect();
             Model::of(&log).compare(&offsets)?;
         }
         let replicated = self.log.iter().filter(|(offset, _)| *offset < self.replicated);
@@ -391,7 +391,7 @@ impl Host {
             let fetch = FetchOffsets { group_id, member_id, epoch: -1, require_stable, partitions };
             machine.fetch(RequestId(request), &fetch, None, now, time);
         }
-        if let Some((write, _)) = &self.out {
+        if let Some((write, _)) = &self.in_flight {
             machine.appended(*write, Ok(self.end));
         }
         machine.committed(i64::MAX);

@@ -39,7 +39,7 @@ fn commit(offsets: &mut Offsets, group_id: &str, partition: i32) -> Result<(), O
 }
 
 #[test]
-fn new_groups_and_offsets_are_refused_at_the_limits() {
+fn new_groups_and_offsets_are_rejected_at_the_limits() {
     let mut offsets = Offsets::new(OffsetsConfig::default().with_groups_max(1).with_offsets_max(2));
     offsets.loaded();
     assert_eq!(commit(&mut offsets, "g", 0), Ok(()));

@@ -17,7 +17,7 @@ pub(crate) type PartitionKey = (String, String, i32);
 
 /// The value of an offset commit record, and that record's offset in the log.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Known {
+pub(crate) struct LoggedOffset {
     pub(crate) record: i64,
     pub(crate) offset: i64,
     pub(crate) value: String,
@@ -25,8 +25,8 @@ pub(crate) struct Known {
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Model {
-    pub(crate) committed: BTreeMap<PartitionKey, Known>,
-    pub(crate) staged: BTreeMap<(i64, PartitionKey), Known>,
+    pub(crate) committed: BTreeMap<PartitionKey, LoggedOffset>,
+    pub(crate) staged: BTreeMap<(i64, PartitionKey), LoggedOffset>,
 }
 
 impl Model {
@@ -42,16 +42,16 @@ impl Model {
         match entry {
             Entry::Marker { producer_id, is_committed } => {
                 let staged = std::mem::take(&mut self.staged);
-                for ((id, index), known) in staged {
+                for ((id, index), logged) in staged {
                     if id != *producer_id {
-                        self.staged.insert((id, index), known);
+                        self.staged.insert((id, index), logged);
                     } else if *is_committed
                         && self
                             .committed
                             .get(&index)
-                            .is_none_or(|other| other.record < known.record)
+                            .is_none_or(|other| other.record < logged.record)
                     {
-                        self.committed.insert(index, known);
+                        self.committed.insert(index, logged);
                     }
                 }
             }
@@ -65,10 +65,10 @@ impl Model {
                         self.staged.retain(|(_, other), _| *other != index);
                     }
                     (Some(value), None) => {
-                        self.committed.insert(index, Known::new(record, &value));
+                        self.committed.insert(index, LoggedOffset::new(record, &value));
                     }
                     (Some(value), Some(producer_id)) => {
-                        self.staged.insert((*producer_id, index), Known::new(record, &value));
+                        self.staged.insert((*producer_id, index), LoggedOffset::new(record, &value));
                     }
                 }
             }
@@ -78,19 +78,19 @@ impl Model {
     /// Fails if the state machine has other offsets, or in another order.
     pub(crate) fn compare(&self, offsets: &InspectOffsets) -> Result<(), String> {
         let mut order = BTreeMap::new();
-        let mut shown = |offset: &InspectedOffset, known: Option<&Known>| {
-            let record = known.map_or(-1, |known| known.record);
+        let mut shown = |offset: &InspectedOffset, logged: Option<&LoggedOffset>| {
+            let record = logged.map_or(-1, |logged| logged.record);
             order.insert(offset.sequence, record);
-            known_of(offset, record)
+            to_logged_offset(offset, record)
         };
-        let committed: BTreeMap<PartitionKey, Known> = { offsets.committed.iter() }
+        let committed: BTreeMap<PartitionKey, LoggedOffset> = { offsets.committed.iter() }
             .map(|offset| (key_of(offset), shown(offset, self.committed.get(&key_of(offset)))))
             .collect();
-        let staged: BTreeMap<(i64, PartitionKey), Known> = { offsets.staged.iter() }
+        let staged: BTreeMap<(i64, PartitionKey), LoggedOffset> = { offsets.staged.iter() }
             .map(|(id, offset)| {
                 let index = (*id, key_of(offset));
-                let known = shown(offset, self.staged.get(&index));
-                (index, known)
+                let logged = shown(offset, self.staged.get(&index));
+                (index, logged)
             })
             .collect();
         let actual = Self { committed, staged };
@@ -109,16 +109,16 @@ pub(crate) fn key_of(offset: &InspectedOffset) -> PartitionKey {
     (offset.group_id.to_string(), offset.topic.to_string(), offset.partition)
 }
 
-impl Known {
+impl LoggedOffset {
     fn new(record: i64, value: &OffsetCommitValue<'_>) -> Self {
         Self { record, offset: value.offset, value: format!("{value:?}") }
     }
 }
 
-fn known_of(offset: &InspectedOffset, record: i64) -> Known {
+fn to_logged_offset(offset: &InspectedOffset, record: i64) -> LoggedOffset {
     with_value(offset, |mut value| {
         value.expire_time = offset.expires;
-        Known::new(record, &value)
+        LoggedOffset::new(record, &value)
     })
 }
 

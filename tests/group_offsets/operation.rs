@@ -6,7 +6,7 @@ use proptest::prelude::*;
 /// A partition of topic `x` or `y`, and the offset to commit. There are few partitions, so that
 /// operations often collide.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Part {
+pub(crate) struct PartitionOffset {
     pub(crate) topic: usize,
     /// The topic id; 0 if it is unknown.
     pub(crate) id: u128,
@@ -39,7 +39,7 @@ pub(crate) enum Operation {
         producer_id: Option<i64>,
         is_member: bool,
         retention_ms: Option<i64>,
-        parts: Vec<Part>,
+        parts: Vec<PartitionOffset>,
     },
     End {
         producer_id: i64,
@@ -47,7 +47,7 @@ pub(crate) enum Operation {
     },
     Delete {
         group: usize,
-        parts: Vec<Part>,
+        parts: Vec<PartitionOffset>,
     },
     DeleteGroup {
         group: usize,
@@ -64,7 +64,7 @@ pub(crate) enum Operation {
     },
     /// The write in flight succeeds or fails.
     Appended {
-        is_taken: bool,
+        succeeds: bool,
     },
     Replicated,
     Clock {
@@ -77,9 +77,9 @@ pub(crate) enum Operation {
     },
 }
 
-fn part() -> impl Strategy<Value = Part> {
+fn part() -> impl Strategy<Value = PartitionOffset> {
     (0..2_usize, 0..3_u128, 0..2_i32, 0..100_i64, prop::bool::weighted(0.1)).prop_map(
-        |(topic, id, partition, offset, has_long_metadata)| Part {
+        |(topic, id, partition, offset, has_long_metadata)| PartitionOffset {
             topic,
             id,
             partition,
@@ -123,7 +123,7 @@ fn operation() -> impl Strategy<Value = Operation> {
         4 => Just(Operation::Expire),
         1 => (0..2_usize, 1..3_u128).prop_map(|(topic, id)| Operation::DeleteTopic { topic, id }),
         2 => (group, kind()).prop_map(|(group, kind)| Operation::Group { group, kind }),
-        8 => prop::bool::weighted(0.7).prop_map(|is_taken| Operation::Appended { is_taken }),
+        8 => prop::bool::weighted(0.7).prop_map(|succeeds| Operation::Appended { succeeds }),
         4 => Just(Operation::Replicated),
         3 => (-20..60_i64).prop_map(|ms| Operation::Clock { ms }),
         1 => any::<u64>().prop_map(|dropped| Operation::Reload { dropped }),

@@ -4,17 +4,17 @@ use kafka_coordination::group::assignor::Subscriptions;
 use std::collections::BTreeSet;
 use uuid::Uuid;
 
-use super::{Group, Part, numbers};
+use super::{Group, MemberPartitions, partitions_of};
 
-pub(super) struct Answer {
-    pub(super) parts: Vec<Part>,
+pub(super) struct UniformResult {
+    pub(super) parts: Vec<MemberPartitions>,
     /// False if balancing stopped at the iteration limit.
     pub(super) is_finished: bool,
 }
 
 /// Returns each member's owned partitions, and the unassigned partitions. A partition belongs to
 /// the first subscriber that lists it.
-pub(super) fn owned_and_free(group: &Group) -> (Vec<Part>, Part) {
+pub(super) fn owned_and_unassigned(group: &Group) -> (Vec<MemberPartitions>, MemberPartitions) {
     let mut free = BTreeSet::from_iter(group.all_partitions());
     let owned = group.members.iter().map(|member| {
         let listed = member.owned.iter().copied();
@@ -23,9 +23,9 @@ pub(super) fn owned_and_free(group: &Group) -> (Vec<Part>, Part) {
     (owned.collect(), free.into_iter().collect())
 }
 
-pub(super) fn uniform(group: &Group) -> Answer {
+pub(super) fn uniform(group: &Group) -> UniformResult {
     let mut response = match group.subscriptions {
-        Subscriptions::Same => Answer { parts: same(group), is_finished: true },
+        Subscriptions::Same => UniformResult { parts: same(group), is_finished: true },
         Subscriptions::Mixed => mixed(group),
     };
     for part in &mut response.parts {
@@ -34,8 +34,8 @@ pub(super) fn uniform(group: &Group) -> Answer {
     response
 }
 
-fn same(group: &Group) -> Vec<Part> {
-    let (mut parts, mut pool) = owned_and_free(group);
+fn same(group: &Group) -> Vec<MemberPartitions> {
+    let (mut parts, mut pool) = owned_and_unassigned(group);
     let (partitions, members) = (group.all_partitions().len(), parts.len().max(1));
     let (share, mut extra) = (partitions / members, partitions % members);
     let mut capacities = Vec::new();
@@ -57,8 +57,8 @@ fn same(group: &Group) -> Vec<Part> {
     parts
 }
 
-fn mixed(group: &Group) -> Answer {
-    let (mut parts, free) = owned_and_free(group);
+fn mixed(group: &Group) -> UniformResult {
+    let (mut parts, free) = owned_and_unassigned(group);
     let key = |topic: u32| {
         let (spec, subscribers) = (group.topics[topic as usize], group.subscribers(topic).len());
         let ratio = f64::from(spec.partitions.unwrap()) / f64::from(subscribers as u32);
@@ -68,9 +68,9 @@ fn mixed(group: &Group) -> Answer {
     let mut topics = Vec::from_iter(group.subscribed());
     topics.sort_by(|&one, &other| key(one).partial_cmp(&key(other)).unwrap());
     for &topic in &topics {
-        let line = line_up(group, topic, &parts);
-        for partition in numbers(&free, topic) {
-            let least = *line.iter().min_by_key(|&&member| parts[member].len()).unwrap();
+        let by_load = subscribers_by_load(group, topic, &parts);
+        for partition in partitions_of(&free, topic) {
+            let least = *by_load.iter().min_by_key(|&&member| parts[member].len()).unwrap();
             parts[least].push((topic, partition));
         }
     }
@@ -78,63 +78,63 @@ fn mixed(group: &Group) -> Answer {
     let mut last = None;
     for topic in topics.repeat(16) {
         if last == Some(topic) {
-            return Answer { parts, is_finished: true };
+            return UniformResult { parts, is_finished: true };
         }
         let before = parts.clone();
-        balance(topic, line_up(group, topic, &parts), &mut parts);
+        balance(topic, subscribers_by_load(group, topic, &parts), &mut parts);
         if parts != before || last.is_none() {
             last = Some(topic);
         }
     }
-    Answer { parts, is_finished: topics.is_empty() }
+    UniformResult { parts, is_finished: topics.is_empty() }
 }
 
-fn line_up(group: &Group, topic: u32, parts: &[Part]) -> Vec<usize> {
-    let mut line = group.subscribers(topic);
-    line.sort_by_key(|&member| (parts[member].len(), member));
-    line
+fn subscribers_by_load(group: &Group, topic: u32, parts: &[MemberPartitions]) -> Vec<usize> {
+    let mut by_load = group.subscribers(topic);
+    by_load.sort_by_key(|&member| (parts[member].len(), member));
+    by_load
 }
 
-fn balance(topic: u32, mut line: Vec<usize>, parts: &mut [Part]) {
-    let size = |part: &Part| part.len() as i64;
-    let (least, most) = (size(&parts[line[0]]), size(&parts[line[line.len() - 1]]));
+fn balance(topic: u32, mut by_load: Vec<usize>, parts: &mut [MemberPartitions]) {
+    let size = |part: &MemberPartitions| part.len() as i64;
+    let (least, most) = (size(&parts[by_load[0]]), size(&parts[by_load[by_load.len() - 1]]));
     if most - least <= 1 {
         return;
     }
     let mut stacks: Vec<_> =
-        parts.iter().map(|part| BTreeSet::from_iter(numbers(part, topic))).collect();
+        parts.iter().map(|part| BTreeSet::from_iter(partitions_of(part, topic))).collect();
     let (mut low, mut low_end, mut low_next) = (least - 1, 0, 0);
-    let (mut high, mut high_start, mut high_end) = (most + 1, line.len(), line.len());
-    let mut high_next = line.len() as isize - 1;
+    let (mut high, mut high_start, mut high_end) = (most + 1, by_load.len(), by_load.len());
+    let mut high_next = by_load.len() as isize - 1;
     while high - low > 1 {
         let (most_loaded, partition) = loop {
             if high_next < high_start as isize {
                 if high_end <= high_start && high_start > 0 {
-                    high = size(&parts[line[high_start - 1]]);
+                    high = size(&parts[by_load[high_start - 1]]);
                 } else {
                     high -= 1;
                 }
-                while high_start > 0 && size(&parts[line[high_start - 1]]) == high {
+                while high_start > 0 && size(&parts[by_load[high_start - 1]]) == high {
                     high_start -= 1;
                 }
                 high_next = high_end as isize - 1;
             }
             let Ok(index) = usize::try_from(high_next) else { return };
             high_next -= 1;
-            if let Some(partition) = stacks[line[index]].pop_last() {
-                break (line[index], partition);
+            if let Some(partition) = stacks[by_load[index]].pop_last() {
+                break (by_load[index], partition);
             }
-            line.swap(index, high_end - 1);
+            by_load.swap(index, high_end - 1);
             high_end -= 1;
         };
         if low_next >= low_end {
             low += 1;
-            while low_end < line.len() && size(&parts[line[low_end]]) == low {
+            while low_end < by_load.len() && size(&parts[by_load[low_end]]) == low {
                 low_end += 1;
             }
             low_next = 0;
         }
-        let least_loaded = line[low_next];
+        let least_loaded = by_load[low_next];
         low_next += 1;
         if high - low > 1 {
             parts[most_loaded].retain(|&pair| pair != (topic, partition));
@@ -154,8 +154,8 @@ pub(super) fn range_order(group: &Group, topic: u32) -> Vec<usize> {
     order
 }
 
-pub(super) fn range(group: &Group) -> Vec<Part> {
-    let mut parts = vec![Part::new(); group.members.len()];
+pub(super) fn range(group: &Group) -> Vec<MemberPartitions> {
+    let mut parts = vec![MemberPartitions::new(); group.members.len()];
     for topic in group.subscribed() {
         let (order, mut rest) = (range_order(group, topic), group.partitions(topic));
         let (share, extra) = (rest.len() / order.len(), rest.len() % order.len());

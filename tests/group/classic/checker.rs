@@ -21,13 +21,13 @@ pub(crate) struct Checker {
 
 impl Checker {
     /// Records the assignment in a leader's `SyncGroup` request.
-    pub(crate) fn leader_syncs(&mut self, group: &str, generation: i32, assigned: Assigned) {
+    pub(crate) fn record_leader_assignment(&mut self, group: &str, generation: i32, assigned: Assigned) {
         self.sent.entry((group.into(), generation)).or_default().push(assigned);
     }
 
     /// GC-12: all members of a generation receive parts of the same assignment. `incarnation`
     /// distinguishes coordinators and groups.
-    pub(crate) fn synced(
+    pub(crate) fn check_sync_response(
         &mut self,
         group: &str,
         incarnation: (u64, u64),
@@ -45,7 +45,7 @@ impl Checker {
     }
 
     /// Checks the invariants that hold for a group at any time.
-    pub(crate) fn state(group: &Snapshot, max_size: usize, has_writes: bool) {
+    pub(crate) fn check_state(group: &Snapshot, max_size: usize, has_writes: bool) {
         use ClassicGroupState::{CompletingRebalance, Empty, PreparingRebalance, Stable};
         let (state, members) = (group.state, &group.members);
         match state {
@@ -91,15 +91,15 @@ impl Checker {
     }
 
     /// Checks the transition of a group during one call.
-    pub(crate) fn step(&mut self, before: &Snapshot, after: &Snapshot, call: &Call) {
+    pub(crate) fn check_transition(&mut self, before: &Snapshot, after: &Snapshot, call: &Call) {
         let has_ended = after.generation != before.generation;
         if has_ended {
             let next = before.generation.checked_add(1).unwrap_or(1);
             assert_eq!(after.generation, next, "GC-8: {before:?} {after:?}");
             let ends = [ClassicGroupState::CompletingRebalance, ClassicGroupState::Empty];
             assert!(ends.contains(&after.state), "GC-8: {after:?}");
-            Self::phase_ended(before, after, call);
-            Self::joined(after, call);
+            Self::check_join_phase_end(before, after, call);
+            Self::check_join_responses(after, call);
         }
         // GC-21: each phase lasts the full rebalance timeout, whatever was left of the previous
         // phase.
@@ -112,17 +112,17 @@ impl Checker {
         }
         let is_due = |at: Option<i64>| call.is_timeout && at.is_some_and(|at| at <= call.now);
         for member in &before.members {
-            let is_here = after.members.iter().any(|it| match &member.instance {
+            let is_still_member = after.members.iter().any(|it| match &member.instance {
                 Some(_) => it.instance == member.instance,
                 None => it.id == member.id,
             });
             let has_phase_passed = is_due(before.phase)
                 && (member.instance.is_none()
                     || before.state != ClassicGroupState::PreparingRebalance);
-            let may_go = call.removes || is_due(member.session) || has_phase_passed;
-            assert!(is_here || may_go, "GC-21: {member:?} is gone: {call:?}");
+            let may_be_removed = call.removes_members || is_due(member.session) || has_phase_passed;
+            assert!(is_still_member || may_be_removed, "GC-21: {member:?} is gone: {call:?}");
         }
-        for member in after.members.iter().filter(|_| !has_ended && !call.renews) {
+        for member in after.members.iter().filter(|_| !has_ended && !call.renews_sessions) {
             let former = before.members.iter().find(|it| it.id == member.id);
             let Some(former) = former else { continue };
             // A request that has failed with a log error stays queued, and gets no second response.
@@ -133,11 +133,11 @@ impl Checker {
             let is_longer = member.session.is_some() && member.session != former.session;
             assert!(is_consistent || !is_longer, "GC-17: no heartbeat from {member:?}");
         }
-        self.initial(before.is_initial, after, call);
+        self.check_initial_delay(before.is_initial, after, call);
     }
 
     /// The join phase lasts until all members have joined or the rebalance timeout elapses.
-    fn phase_ended(before: &Snapshot, after: &Snapshot, call: &Call) {
+    fn check_join_phase_end(before: &Snapshot, after: &Snapshot, call: &Call) {
         let is_over = call.is_timeout && before.phase.is_some_and(|at| at <= call.now);
         if before.state != ClassicGroupState::PreparingRebalance || is_over {
             return;
@@ -156,7 +156,7 @@ impl Checker {
 
     /// GC-10 and GC-11: all `JoinGroup` responses of a generation agree, and the leader's response
     /// lists all members.
-    fn joined(group: &Snapshot, call: &Call) {
+    fn check_join_responses(group: &Snapshot, call: &Call) {
         let received = |response: &JoinAnswer| {
             let string =
                 |string: &Option<std::sync::Arc<str>>| string.as_deref().map(str::to_owned);
@@ -175,7 +175,7 @@ impl Checker {
 
     /// GC-24: the initial rebalance delay of an empty group is bounded. `was_initial` is whether it
     /// had begun before the call.
-    pub(crate) fn initial(&mut self, was_initial: bool, after: &Snapshot, call: &Call) {
+    pub(crate) fn check_initial_delay(&mut self, was_initial: bool, after: &Snapshot, call: &Call) {
         if !after.is_initial {
             self.initial.remove(&after.born);
             return;

@@ -90,7 +90,7 @@ proptest! {
 
 /// Tests the checker: each injected fault violates an invariant.
 #[test]
-fn planted_faults_are_found() {
+fn injected_faults_are_detected() {
     let faults = [
         (Fault::ByClientId, "is taken for"),
         (Fault::EarlyJoin, "GC-24:"),

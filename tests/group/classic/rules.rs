@@ -132,7 +132,7 @@ fn the_oldest_pending_member_id_is_evicted() {
 }
 
 #[test]
-fn a_string_that_no_record_can_hold_is_refused() {
+fn a_string_too_long_for_a_record_is_rejected() {
     let protocols = [GroupProtocol { name: "range", metadata: &SUBSCRIPTION }];
     let mut host = Host::new(GroupConfig::default(), &[]);
     // The generated member id is 37 bytes longer than the client id.
@@ -145,7 +145,7 @@ fn a_string_that_no_record_can_hold_is_refused() {
 }
 
 #[test]
-fn no_member_gets_the_id_of_another() {
+fn a_generated_member_id_is_never_a_duplicate() {
     struct Same;
     impl Random for Same {
         fn below(&mut self, _: NonZeroU32) -> u32 {
@@ -237,7 +237,7 @@ fn stored_group<'a>(
 /// Kafka never writes such a record. Taken literally, it would fail the load or keep all members
 /// from joining the group.
 #[test]
-fn a_damaged_record_gives_a_group_that_works() {
+fn an_inconsistent_record_loads_as_a_usable_group() {
     let members = [("a", Some("i")), ("b", None), ("b", None), ("d", Some("i"))]
         .map(|(id, instance_id)| stored_member(id, instance_id, -1));
     let value = stored_group("nobody", &members);
@@ -257,7 +257,7 @@ fn a_damaged_record_gives_a_group_that_works() {
 }
 
 #[test]
-fn a_leader_that_leaves_its_group_out_of_an_assignment_gives_it_nothing() {
+fn a_member_omitted_by_the_leader_gets_an_empty_assignment() {
     let protocols = [GroupProtocol { name: "range", metadata: &SUBSCRIPTION }];
     let mut host = Host::new(GroupConfig::default().with_initial_rebalance_delay_ms(0), &[]);
     let request = host.join(&JoinGroup { version: 3, ..consumer("a", &protocols) });
@@ -302,7 +302,7 @@ fn a_full_group_accepts_its_own_members() {
 }
 
 #[test]
-fn a_member_is_known_by_its_id_and_a_static_one_by_both() {
+fn a_member_is_validated_by_member_id_and_instance_id() {
     use ClassicGroupError::{FencedInstance, UnknownMember};
     for (instance, owner, is_member, expected) in [
         (None, None, true, Ok(())),
@@ -318,7 +318,7 @@ fn a_member_is_known_by_its_id_and_a_static_one_by_both() {
 
 /// Creates a stable group whose static members "i" and "j" support `range`. Member "i" rejoins with
 /// `sticky` as well, and that write is in flight. Also returns the id of its request.
-fn static_member_returns() -> (Host, u64) {
+fn static_member_rejoins() -> (Host, u64) {
     let members = ["i", "j"].map(|id| stored_member(id, Some(id), 20_000));
     let value = Some(stored_group("i", &members));
     let log = [GroupRecord::GroupMetadata { group_id: "g".into(), value }];
@@ -336,7 +336,7 @@ fn join_as(host: &mut Host, (member_id, instance_id): (&str, &str), names: &[&st
 /// GC-9.
 #[test]
 fn a_rolled_back_static_rejoin_leaves_the_members_a_common_protocol() {
-    let (mut host, request) = static_member_returns();
+    let (mut host, request) = static_member_rejoins();
     // The pending member keeps the join phase from completing.
     let protocols = [GroupProtocol { name: "range", metadata: &SUBSCRIPTION }];
     host.join(&consumer("pending", &protocols));

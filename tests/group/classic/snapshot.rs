@@ -84,11 +84,11 @@ pub(crate) struct Call {
     /// Timers have fired late in this run.
     pub(crate) is_late: bool,
     /// The call may restart sessions: a load, or a failed write of a static member's rejoin.
-    pub(crate) renews: bool,
+    pub(crate) renews_sessions: bool,
     /// The call closes the coordinator, so its groups are not checked.
-    pub(crate) is_last: bool,
+    pub(crate) is_closing: bool,
     /// The call may remove members.
-    pub(crate) removes: bool,
+    pub(crate) removes_members: bool,
     /// The member that sent the request, and its instance id.
     pub(crate) member: Option<String>,
     pub(crate) instance: Option<String>,

@@ -15,10 +15,10 @@ use std::collections::{BTreeMap, BTreeSet};
 const STATIC_LEAVE_EPOCH: i32 = -2;
 
 /// Checks the invariants that hold for each group at any time.
-pub(crate) fn state(coordinator: &mut GroupCoordinator, image: &ClusterImage, has_writes: bool) {
+pub(crate) fn check_state(coordinator: &mut GroupCoordinator, image: &ClusterImage, has_writes: bool) {
     let inspect = coordinator.inspect();
     for group in inspect.classic() {
-        classic::checker::Checker::state(
+        classic::checker::Checker::check_state(
             &classic::snapshot::Snapshot::of(&group),
             usize::MAX,
             has_writes,
@@ -32,7 +32,7 @@ pub(crate) fn state(coordinator: &mut GroupCoordinator, image: &ClusterImage, ha
             for partition in member.assignment.owned() {
                 assert!(owned.insert(partition.partition), "GN-1: {id}: {members:?}");
             }
-            member_of(member, group.assignment_epoch, has_writes);
+            check_member(member, group.assignment_epoch, has_writes);
         }
         assert!(group.assignment_epoch <= group.epoch, "GN-6: {group:?}");
         let instances: Vec<_> = members.iter().filter_map(|it| it.instance_id.as_ref()).collect();
@@ -45,13 +45,13 @@ pub(crate) fn state(coordinator: &mut GroupCoordinator, image: &ClusterImage, ha
     }
 }
 
-fn member_of(member: &InspectedConsumerMember, assignment_epoch: i32, has_writes: bool) {
+fn check_member(member: &InspectedConsumerMember, assignment_epoch: i32, has_writes: bool) {
     let assignment = &member.assignment;
-    let is_away = assignment.epoch == STATIC_LEAVE_EPOCH;
+    let has_left_temporarily = assignment.epoch == STATIC_LEAVE_EPOCH;
     assert!(assignment.epoch <= assignment_epoch, "GN-6: {member:?}");
     let is_unrevoked = assignment.state == MemberState::Unrevoked;
-    assert!(is_away || is_unrevoked != assignment.pending.is_empty(), "GN-9: {member:?}");
-    assert!(has_its_timers(member, has_writes), "GN-10, GM-13: {member:?}");
+    assert!(has_left_temporarily || is_unrevoked != assignment.pending.is_empty(), "GN-9: {member:?}");
+    assert!(has_expected_timers(member, has_writes), "GN-10, GM-13: {member:?}");
     for owned in assignment.owned() {
         assert!(owned.epoch <= assignment.epoch.max(0), "GN-15: {member:?}");
     }
@@ -61,19 +61,19 @@ fn member_of(member: &InspectedConsumerMember, assignment_epoch: i32, has_writes
 
 /// Whether a member has a session timeout, and a rebalance timeout if and only if it has partitions
 /// to revoke.
-pub(crate) fn has_its_timers(member: &InspectedConsumerMember, has_writes: bool) -> bool {
+pub(crate) fn has_expected_timers(member: &InspectedConsumerMember, has_writes: bool) -> bool {
     // The session of a classic member starts when its response is sent.
     let is_joining = member.classic.is_some() && has_writes;
     let is_unrevoked = member.assignment.state == MemberState::Unrevoked;
     // A revoking classic member may have a join timeout instead of a rebalance timeout.
-    let is_watched = is_unrevoked && (member.classic.is_none() || member.rebalance.is_some());
+    let expects_rebalance_timeout = is_unrevoked && (member.classic.is_none() || member.rebalance.is_some());
     (member.session.is_some() || is_joining)
         && (member.assignment.epoch == STATIC_LEAVE_EPOCH
-            || is_watched == member.rebalance.is_some())
+            || expects_rebalance_timeout == member.rebalance.is_some())
 }
 
 /// Checks that `ListGroups` has each group id once, with the same type as its description.
-pub(crate) fn listed(coordinator: &GroupCoordinator, image: &ClusterImage) {
+pub(crate) fn check_listing(coordinator: &GroupCoordinator, image: &ClusterImage) {
     let filter = GroupFilter::default();
     let mut ids = BTreeSet::new();
     for group in coordinator.list(&filter).unwrap() {
@@ -85,9 +85,9 @@ pub(crate) fn listed(coordinator: &GroupCoordinator, image: &ClusterImage) {
 
 /// Checks that no prefix of the log has live records of both group types for one id, or target
 /// assignments or regexes for an empty group.
-pub(crate) fn log(log: &[Record]) {
+pub(crate) fn check_log(log: &[Record]) {
     use GroupRecord::{
-        ConsumerGroupMemberMetadata as Member, ConsumerGroupRegularExpression as Expression,
+        ConsumerGroupMemberMetadata as Member, ConsumerGroupRegularExpression as Regex,
         ConsumerGroupTargetAssignmentMember as Target,
         ConsumerGroupTargetAssignmentMetadata as Assigned, GroupMetadata as Classic, OffsetCommit,
     };
@@ -105,14 +105,14 @@ pub(crate) fn log(log: &[Record]) {
         let is_classic = live.values().any(|it| matches!(it, Classic { .. }));
         assert!(!is_classic || live.len() == 1, "GM-3: {:?}", live.values());
         if is_assigned && !live.values().any(|it| matches!(it, Member { .. })) {
-            let left = live.values().find(|it| matches!(it, Target { .. } | Expression { .. }));
+            let left = live.values().find(|it| matches!(it, Target { .. } | Regex { .. }));
             assert_eq!(left, None, "GN-14");
         }
     }
 }
 
 /// Checks that a consumer group with only classic members was downgraded, if the policy allows it.
-pub(crate) fn types(groups: &BTreeMap<String, Snapshot>, policy: MigrationPolicy) {
+pub(crate) fn check_group_types(groups: &BTreeMap<String, Snapshot>, policy: MigrationPolicy) {
     let downgrades = matches!(policy, MigrationPolicy::Bidirectional | MigrationPolicy::Downgrade);
     for group in groups.values() {
         if let Snapshot::Consumer(_, members) = group {
@@ -123,7 +123,7 @@ pub(crate) fn types(groups: &BTreeMap<String, Snapshot>, policy: MigrationPolicy
 }
 
 /// A migration keeps the members of the classic protocol, and no others.
-fn moved(before: &Snapshot, after: &Snapshot) {
+fn check_migration(before: &Snapshot, after: &Snapshot) {
     match (before, after) {
         (Snapshot::Classic(group), Snapshot::Consumer(_, members)) => {
             for (id, member) in &group.members {
@@ -146,11 +146,11 @@ fn moved(before: &Snapshot, after: &Snapshot) {
 }
 
 /// Checks the transition of all groups during one call.
-pub(crate) fn step(before: &BTreeMap<String, Snapshot>, after: &BTreeMap<String, Snapshot>) {
+pub(crate) fn check_transition(before: &BTreeMap<String, Snapshot>, after: &BTreeMap<String, Snapshot>) {
     for (id, before) in before {
         let Some(after) = after.get(id) else { continue };
-        moved(before, after);
-        let ((epoch, members), (next, left)) = (before.progress(), after.progress());
+        check_migration(before, after);
+        let ((epoch, members), (next, left)) = (before.epoch_and_size(), after.epoch_and_size());
         if epoch == i32::MAX
             && matches!((before, after), (Snapshot::Consumer(..), Snapshot::Consumer(..)))
         {

@@ -28,7 +28,7 @@ pub(crate) enum RebalanceProtocol {
 pub(crate) enum Phase {
     /// The client must send `JoinGroup`.
     #[default]
-    Out,
+    NeedsJoin,
     /// The client must send `SyncGroup`. The leader has the subscriptions of all members, unless it
     /// must skip the assignment.
     Joined(Option<Vec<(String, Bytes)>>),
@@ -64,9 +64,9 @@ pub(crate) struct Client {
     pub(crate) group_epoch: i32,
     pub(crate) former_epoch: i32,
     pub(crate) subscription: usize,
-    pub(crate) reads: Partitions,
+    pub(crate) consumed: Partitions,
     /// The received assignment, until the client starts to consume it.
-    pub(crate) goal: Option<Partitions>,
+    pub(crate) pending_assignment: Option<Partitions>,
     /// What the other members of its consumer group owned when it sent its last `SyncGroup`.
     pub(crate) others_own: Partitions,
     /// Whether the next heartbeat sets all fields.
@@ -74,10 +74,10 @@ pub(crate) struct Client {
     pub(crate) waits_for: Option<u64>,
     pub(crate) phase: Phase,
     /// For the leader: the metadata image offset at which the group's assignment was computed.
-    pub(crate) leads: Option<i64>,
+    pub(crate) leader_image_offset: Option<i64>,
     /// The image offset of the assignment in the last `SyncGroup`, if it withholds no partition. It
     /// takes effect when the response arrives.
-    pub(crate) completes: Option<i64>,
+    pub(crate) sync_image_offset: Option<i64>,
     /// The protocol of its last `JoinGroup` response, which its `SyncGroup` repeats.
     pub(crate) protocol: Option<String>,
     /// The client has left permanently.
@@ -91,7 +91,7 @@ pub(crate) struct Client {
 impl Client {
     /// The partitions that it consumes, or may start to consume at any moment.
     pub(crate) fn holds(&self) -> impl Iterator<Item = &TopicIdPartition> {
-        self.reads.iter().chain(self.goal.iter().flatten())
+        self.consumed.iter().chain(self.pending_assignment.iter().flatten())
     }
 
     pub(crate) fn topics(&self, image: &ClusterImage) -> Vec<String> {
@@ -102,22 +102,22 @@ impl Client {
     }
 
     /// Drops the client's partitions and epoch, so that it rejoins.
-    pub(crate) fn forget(&mut self) {
-        self.reads.clear();
-        (self.goal, self.leads, self.phase) = (None, None, Phase::Out);
+    pub(crate) fn reset_membership(&mut self) {
+        self.consumed.clear();
+        (self.pending_assignment, self.leader_image_offset, self.phase) = (None, None, Phase::NeedsJoin);
         (self.epoch, self.sends_full_heartbeat, self.is_zombie) = (0, true, false);
     }
 
     pub(crate) fn stop(&mut self) {
-        self.forget();
+        self.reset_membership();
         (self.is_running, self.waits_for) = (false, None);
     }
 
     /// Starts to consume its pending assignment.
     pub(crate) fn adopt_assignment(&mut self) -> bool {
-        let Some(goal) = self.goal.take() else { return false };
-        let is_new = goal != self.reads;
-        self.reads = goal;
+        let Some(pending_assignment) = self.pending_assignment.take() else { return false };
+        let is_new = pending_assignment != self.consumed;
+        self.consumed = pending_assignment;
         self.is_zombie = false;
         is_new
     }
@@ -130,7 +130,7 @@ impl Client {
             Ok(response) => {
                 (self.epoch, self.sends_full_heartbeat) = (response.member_epoch, false);
                 if let Some(owned) = response.assignment {
-                    self.goal = Some(owned.iter().map(|owned| owned.partition).collect());
+                    self.pending_assignment = Some(owned.iter().map(|owned| owned.partition).collect());
                 }
             }
             Err(ConsumerGroupError::Unavailable { .. }) => self.sends_full_heartbeat = true,
@@ -138,7 +138,7 @@ impl Client {
                 ConsumerGroupError::Epoch { .. }
                 | ConsumerGroupError::NoMember
                 | ConsumerGroupError::UnknownState,
-            ) => self.forget(),
+            ) => self.reset_membership(),
             Err(_) => self.stop(),
         }
     }
@@ -148,7 +148,7 @@ impl Client {
     pub(crate) fn on_join_response(
         &mut self,
         response: JoinAnswer,
-        made: Option<i64>,
+        assigned_at: Option<i64>,
         image: &ClusterImage,
     ) {
         match response.result {
@@ -160,8 +160,8 @@ impl Client {
                 // Unlike the Java client, this one notices metadata changes from while it was down.
                 // The docs of `group` describe that limitation.
                 let now = image.offset();
-                let assigned = if response.skip_assignment { made.unwrap_or(-1) } else { now };
-                self.leads = is_leader.then_some(assigned);
+                let assigned = if response.skip_assignment { assigned_at.unwrap_or(-1) } else { now };
+                self.leader_image_offset = is_leader.then_some(assigned);
                 let others = response.members.into_iter();
                 let others = others.map(|member| (member.member_id.to_string(), member.metadata));
                 let assigns = is_leader && !response.skip_assignment;
@@ -176,10 +176,10 @@ impl Client {
 
     pub(crate) fn classic_error(&mut self, error: ClassicGroupError) {
         match error {
-            ClassicGroupError::Rebalancing => self.phase = Phase::Out,
-            ClassicGroupError::Generation { .. } => self.forget(),
+            ClassicGroupError::Rebalancing => self.phase = Phase::NeedsJoin,
+            ClassicGroupError::Generation { .. } => self.reset_membership(),
             ClassicGroupError::UnknownMember => {
-                self.forget();
+                self.reset_membership();
                 self.member_id.clear();
             }
             ClassicGroupError::Coordinator { .. } | ClassicGroupError::Superseded => {}
@@ -196,21 +196,21 @@ impl Client {
         };
         if !received.iter().all(is_subscribed) {
             // Its subscription has changed meanwhile. It ignores the assignment and rejoins.
-            self.phase = Phase::Out;
+            self.phase = Phase::NeedsJoin;
             return;
         }
-        let gives_up = !self.reads.is_subset(&received);
-        self.goal = Some(received);
+        let revokes = !self.consumed.is_subset(&received);
+        self.pending_assignment = Some(received);
         self.adopt_assignment();
         // The partitions that it has revoked can go to another member now.
-        self.phase = if gives_up { Phase::Out } else { Phase::Synced };
+        self.phase = if revokes { Phase::NeedsJoin } else { Phase::Synced };
     }
 
     /// The protocol metadata of its `JoinGroup`.
     pub(crate) fn classic_subscription(&self, image: &ClusterImage) -> Bytes {
         let topics = self.topics(image);
         let topics: Vec<Text<'_>> = topics.iter().map(|topic| topic.as_str().into()).collect();
-        let owned = by_name(&self.reads, image);
+        let owned = by_name(&self.consumed, image);
         let owned: Vec<_> = { owned.iter() }
             .map(|(name, partitions)| TopicPartitions {
                 topic: (&**name).into(),
@@ -263,7 +263,7 @@ fn with_ids<'a>(
 
 /// Computes a leader's assignment: members keep their partitions, and a partition that has to move
 /// is withheld until the next generation. Also returns whether none was withheld.
-pub(crate) fn lead(
+pub(crate) fn assign_as_leader(
     members: &[(String, Bytes)],
     image: &ClusterImage,
 ) -> (Vec<(String, Bytes)>, bool) {

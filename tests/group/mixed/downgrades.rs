@@ -53,7 +53,7 @@ fn the_partitions_of_a_member_that_has_left_are_reassigned_after_a_load() {
 }
 
 #[test]
-fn a_join_counts_that_is_committed_while_a_refused_removal_is_pending() {
+fn a_join_committed_during_a_failed_removal_keeps_the_member() {
     let mut world = group(RebalanceProtocol::Consumer, RebalanceProtocol::Cooperative);
     world.apply_op(Op::Subscribe(STATIC as u8, 1));
     world.step_client(STATIC);

@@ -11,7 +11,7 @@ use proptest::prelude::*;
 
 /// Decodes the bytes as a subscription and as an assignment, truncated at each index and with each
 /// byte replaced. Asserts that decoding does not allocate.
-fn read_damaged(bytes: &[u8], byte: u8) {
+fn decode_corrupted(bytes: &[u8], byte: u8) {
     let count = |topics: List<'_, TopicPartitions<'_>>| -> usize {
         topics.iter().map(|topic| 1 + topic.partitions.iter().count()).sum()
     };
@@ -34,7 +34,7 @@ proptest! {
     #![proptest_config(one_in(1))]
 
     #[test]
-    fn embedded_messages_round_trip_and_damage_does_no_harm(
+    fn embedded_messages_round_trip_and_corrupt_bytes_do_not_panic(
         version in 0..=HIGHEST_VERSION,
         topics in vec((".{0,5}", vec(any::<i32>(), 0..4)), 0..4),
         user_data in option::of(vec(any::<u8>(), 0..5)),
@@ -61,7 +61,7 @@ proptest! {
         assignment.encode(&mut received).unwrap();
         assert_eq!(Subscription::decode(&sent), Ok(subscription), "GM-15");
         assert_eq!(Assignment::decode(&received), Ok(assignment), "GM-15");
-        read_damaged(&sent, damage);
-        read_damaged(&received, damage);
+        decode_corrupted(&sent, damage);
+        decode_corrupted(&received, damage);
     }
 }

@@ -17,7 +17,7 @@ fn operation(clients: Range<usize>) -> impl Strategy<Value = Op> {
         3 => client.clone().prop_map(Op::Lose),
         3 => (client.clone(), any::<u8>()).prop_map(|(client, to)| Op::Restart(client, to)),
         2 => client.clone().prop_map(Op::Leave),
-        3 => any::<(u8, u8, u64)>().prop_map(|(group, to, faults)| Op::Roll(group, to, faults)),
+        3 => any::<(u8, u8, u64)>().prop_map(|(group, to, faults)| Op::RollingRestart(group, to, faults)),
         2 => (client.clone(), any::<u8>()).prop_map(|(client, to)| Op::Subscribe(client, to)),
         6 => (client.clone(), any::<bool>()).prop_map(|(client, is_transactional)| Op::Commit(client, is_transactional)),
         2 => (client, any::<u8>()).prop_map(|(client, kind)| Op::InvalidRequest(client, kind)),
@@ -167,7 +167,7 @@ proptest! {
 #[test]
 fn invariants_hold_in_rare_cases() {
     use Op::{
-        Act, Converge, Failover, Heartbeat, Leave, Pass, Replicated, Restart, Roll, Subscribe,
+        Act, Converge, Failover, Heartbeat, Leave, Pass, Replicated, Restart, RollingRestart, Subscribe,
         Topic, Written,
     };
     let cases: [&[Op]; 3] = [
@@ -186,7 +186,7 @@ fn invariants_hold_in_rare_cases() {
         // A static leader rejoins with version 8 of JoinGroup, and a topic grows.
         &[
             Subscribe(0, 26),
-            Roll(254, 252, 14_979_678_459_839_948_491),
+            RollingRestart(254, 252, 14_979_678_459_839_948_491),
             Converge,
             Pass(10_587),
             Act(1),
@@ -203,14 +203,14 @@ fn invariants_hold_in_rare_cases() {
     // A load loses the second round of a cooperative rebalance, and the static member that had
     // revoked a partition restarts.
     let operations = [
-        Roll(215, 43, 4_096_941_714_176_646_740),
+        RollingRestart(215, 43, 4_096_941_714_176_646_740),
         Failover(0),
         Converge,
-        Roll(19, 131, 3_701_777_508_434_745_623),
+        RollingRestart(19, 131, 3_701_777_508_434_745_623),
         Failover(0),
         Subscribe(6, 188),
         Converge,
-        Roll(254, 0, 2_342_134_086_493_914_899),
+        RollingRestart(254, 0, 2_342_134_086_493_914_899),
         Restart(5, 44),
     ];
     run(&operations, Fault::None, MigrationPolicy::Upgrade, 1);
@@ -218,12 +218,12 @@ fn invariants_hold_in_rare_cases() {
 
 /// Tests the checker: each injected fault violates an invariant.
 #[test]
-fn planted_faults_are_found() {
+fn injected_faults_are_detected() {
     let faults = [
-        (Fault::ReadsOn, "GN-8"),
-        (Fault::KeepsRefused, "GN-3"),
+        (Fault::KeepsConsuming, "GN-8"),
+        (Fault::KeepsFailedWrite, "GN-3"),
         (Fault::FencesAfterLostResponse, "GN-12"),
-        (Fault::ShortLoad, "GN-3"),
+        (Fault::PartialLoad, "GN-3"),
     ];
     let mut found = Vec::new();
     for (fault, _) in faults {

@@ -77,7 +77,7 @@ impl Snapshot {
     }
 
     /// Returns the group epoch or generation, and the member count.
-    pub(crate) fn progress(&self) -> (i32, usize) {
+    pub(crate) fn epoch_and_size(&self) -> (i32, usize) {
         match self {
             Self::Classic(group) => (group.generation, group.members.len()),
             Self::Consumer(group, members) => (group.epoch, members.len()),
@@ -86,13 +86,13 @@ impl Snapshot {
 
     /// Whether this group equals the replay of the log. The log has no record of a classic group's
     /// rebalance, and may lag behind after a failed write.
-    fn is_that_of_the_log(&self, logged: &Self, is_certain: bool) -> bool {
+    fn matches_replay(&self, logged: &Self, is_certain: bool) -> bool {
         match (self, logged) {
             (Self::Consumer(..), _) => self == logged,
             (Self::Classic(group), Self::Classic(logged)) => {
-                let rests =
+                let is_stable_or_empty =
                     matches!(group.state, ClassicGroupState::Stable | ClassicGroupState::Empty);
-                !rests || !is_certain || group.stable_state() == logged.stable_state()
+                !is_stable_or_empty || !is_certain || group.stable_state() == logged.stable_state()
             }
             (Self::Classic(_), Self::Consumer(..)) => false,
         }
@@ -165,7 +165,7 @@ pub(crate) fn compare(
     for id in live.keys().chain(logged.keys()) {
         let (live, logged) = (live.get(id), logged.get(id));
         let is_same = match (live, logged) {
-            (Some(live), Some(logged)) => live.is_that_of_the_log(logged, !uncertain.contains(id)),
+            (Some(live), Some(logged)) => live.matches_replay(logged, !uncertain.contains(id)),
             (live, logged) => live.is_none() == logged.is_none(),
         };
         assert!(is_same, "GN-3, GM-9: {id} and {which}\n  live   {live:?}\n  logged {logged:?}");

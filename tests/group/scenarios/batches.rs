@@ -13,7 +13,7 @@ fn host() -> Host {
 }
 
 #[test]
-fn a_group_with_more_offsets_than_a_batch_holds_is_deleted() {
+fn a_group_whose_tombstones_exceed_a_batch_is_deleted() {
     let mut host = host();
     for partition in 0..500 {
         host.call(commit(GROUP, [partition]));

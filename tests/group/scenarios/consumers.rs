@@ -57,7 +57,7 @@ fn send_heartbeat(
 }
 
 /// Calls the coordinator, and leaves its write in flight.
-fn hold(
+fn call_without_appending(
     host: &mut Host,
     call: impl FnOnce(&mut GroupCoordinator, &mut GroupEnv<'_>),
 ) -> GroupWriteId {
@@ -70,7 +70,7 @@ fn hold(
     write.id()
 }
 
-fn refuse(host: &mut Host, write: GroupWriteId) {
+fn fail_write(host: &mut Host, write: GroupWriteId) {
     host.call(|it, env| it.appended(write, Err(ErrorCode::NotEnoughReplicas), env));
 }
 
@@ -164,9 +164,9 @@ fn a_topic_that_grows_during_a_rolled_back_leave_of_its_last_subscriber_is_assig
             host.join("i", &["b"], &[]);
         }
         let leaves = ConsumerHeartbeat { member_epoch: -1, ..joining("m", &[]) };
-        let write = hold(&mut host, |it, env| it.consumer_heartbeat(REQUEST, &leaves, env));
+        let write = call_without_appending(&mut host, |it, env| it.consumer_heartbeat(REQUEST, &leaves, env));
         host.add_partition();
-        refuse(&mut host, write);
+        fail_write(&mut host, write);
         host.consumer_heartbeat(&joining("m", &["a"]));
         assert!(sizes(&mut host).contains(&3), "{:?}", host.group());
     }
@@ -178,9 +178,9 @@ fn an_empty_group_expires_after_a_rolled_back_join() {
     let joins = joining("m", &["a"]);
     host.consumer_heartbeat(&joins);
     host.consumer_heartbeat(&ConsumerHeartbeat { member_epoch: -1, ..joins });
-    let write = hold(&mut host, |it, env| it.consumer_heartbeat(REQUEST, &joins, env));
+    let write = call_without_appending(&mut host, |it, env| it.consumer_heartbeat(REQUEST, &joins, env));
     host.call(|it, env| it.inspect().sweep(env));
-    refuse(&mut host, write);
+    fail_write(&mut host, write);
     host.advance(600_000);
     assert_eq!(host.listed(), 0);
 }
@@ -197,7 +197,7 @@ fn a_partition_that_an_assignor_names_twice_is_assigned_once() {
 
 /// Kafka fails to load a partition that has such a record.
 #[test]
-fn no_record_of_a_member_has_a_string_that_kafka_cannot_read() {
+fn strings_too_long_for_a_member_record_are_rejected() {
     for (length, result) in [(32_767, Ok(())), (32_768, Err(ConsumerGroupError::Failed))] {
         let string = &*"x".repeat(length);
         let (topics, joins) = (["a", string], joining("m", &["a"]));

@@ -30,12 +30,12 @@ fn bytes_to_remove(members: usize, max_bytes: usize) -> u64 {
 }
 
 #[test]
-fn many_members_are_removed_at_once() {
+fn removing_many_members_allocates_linearly() {
     assert_linear(|members| bytes_to_remove(members, usize::MAX));
 }
 
 #[test]
-fn many_members_are_restored_at_once_when_the_log_refuses() {
+fn rolling_back_the_removal_of_many_members_allocates_linearly() {
     assert_linear(|members| bytes_to_remove(members, 0));
 }
 
@@ -64,7 +64,7 @@ fn a_long_group_id_is_not_copied_for_more_partitions_than_a_batch_holds() {
 
 /// The write for one member's leave fails.
 #[test]
-fn a_refused_write_does_not_visit_the_other_members() {
+fn a_failed_write_does_not_visit_the_other_members() {
     let bytes = |members: usize| {
         let mut host = Host::new(GroupConfig::default());
         for member in 0..members {

@@ -56,7 +56,7 @@ fn offsets_that_are_refused_or_deleted_are_logged_and_other_commits_are_not() {
 }
 
 #[test]
-fn a_refused_write_and_a_skipped_record_are_warnings() {
+fn a_failed_write_and_a_skipped_record_are_warnings() {
     let mut host = Host::new(GroupConfig::default());
     host.writes_left = 0;
     host.log.push((vec![0, 99], None));

@@ -62,7 +62,7 @@ fn offsets_of_a_topic_that_is_deleted_during_the_load_are_deleted_after_it() {
 }
 
 #[test]
-fn offsets_of_a_deleted_topic_are_hidden_and_deleted_again_if_the_log_has_refused() {
+fn offsets_of_a_deleted_topic_are_hidden_and_a_failed_deletion_is_retried() {
     let mut host = host_with_offset();
     host.writes_left = 0;
     host.create_topic("t", 2);

@@ -49,7 +49,7 @@ fn an_assignment_that_exceeds_a_batch_is_split() {
 }
 
 #[test]
-fn a_split_assignment_may_end_after_any_of_its_batches() {
+fn a_split_assignment_recovers_from_a_failure_after_any_batch() {
     let mut complete = wide_group();
     let before = complete.writes;
     complete.join_consumer(GROUP, "00", TOPICS);
@@ -71,7 +71,7 @@ fn a_split_assignment_may_end_after_any_of_its_batches() {
 }
 
 #[test]
-fn a_target_that_no_batch_holds_is_not_computed_with_each_heartbeat() {
+fn an_oversized_target_assignment_is_not_recomputed_with_each_heartbeat() {
     let mut host = host();
     host.join_consumer(GROUP, "m", TOPICS);
     host.create_topic("wide", 2_000);
@@ -90,7 +90,7 @@ fn a_target_that_no_batch_holds_is_not_computed_with_each_heartbeat() {
 }
 
 #[test]
-fn an_upgrade_that_exceeds_a_batch_is_refused_and_not_tried_again_at_once() {
+fn an_oversized_upgrade_fails_and_is_not_retried_immediately() {
     let mut host = host();
     for member in 0..20 {
         host.join(&member.to_string(), &["a"], &[]);
@@ -136,7 +136,7 @@ fn the_topics_of_many_regular_expressions_are_split() {
 }
 
 #[test]
-fn a_failed_resolution_is_repeated_after_ten_seconds() {
+fn a_failed_resolution_is_retried_after_ten_seconds() {
     let topics = names("t", 1_000);
     let failures: [&dyn Fn(&mut Host); 3] = [
         &|host| _ = host.call(|it, env| it.resolved(GROUP, None, env)),
@@ -158,7 +158,7 @@ fn a_failed_resolution_is_repeated_after_ten_seconds() {
 }
 
 #[test]
-fn a_regex_that_no_batch_holds_neither_blocks_nor_rebalances_the_others() {
+fn an_oversized_regex_resolution_neither_blocks_nor_rebalances_the_others() {
     let mut host = host();
     let topics = names("t", 1_000);
     let resolved = [("a", &["a"][..]), ("t.*", &borrowed(&topics)), ("z|b", &["b"])];
@@ -188,7 +188,7 @@ fn classic_group(host: &mut Host, members: usize) -> Vec<Client> {
     for _ in 0..members.min(2) {
         let responses = host.call(|groups, env| groups.inspect().end_phase(GROUP, env));
         for client in &mut clients {
-            client.take(&responses);
+            client.receive_own(&responses);
         }
     }
     clients
@@ -198,7 +198,7 @@ fn rejoin(host: &mut Host, clients: &mut [Client]) {
     for index in 0..clients.len() {
         let responses = clients[index].join(host);
         for client in &mut *clients {
-            client.take(&responses);
+            client.receive_own(&responses);
         }
     }
 }
@@ -253,7 +253,7 @@ fn a_classic_member_whose_metadata_outgrows_a_batch_is_removed_alone() {
 }
 
 #[test]
-fn a_classic_assignment_that_no_batch_holds_is_refused_and_the_group_can_start_again() {
+fn an_oversized_classic_assignment_is_rejected_and_the_group_recovers() {
     let mut host = host();
     let clients = classic_group(&mut host, 1);
     let wide = [("a", &[0; MAX_BYTES][..])];
@@ -263,7 +263,7 @@ fn a_classic_assignment_that_no_batch_holds_is_refused_and_the_group_can_start_a
 }
 
 #[test]
-fn a_classic_group_may_exceed_a_batch_if_the_log_takes_it() {
+fn a_classic_group_may_exceed_the_batch_size_if_the_write_succeeds() {
     let mut host = host();
     host.max_bytes = usize::MAX;
     let clients = classic_group(&mut host, 24);
@@ -281,7 +281,7 @@ fn leave(host: &mut Host, instance_ids: &[String]) -> bool {
 }
 
 #[test]
-fn a_leave_that_exceeds_a_batch_is_split_and_may_end_after_any_of_its_batches() {
+fn an_oversized_leave_is_split_and_recovers_from_a_failure_after_any_batch() {
     let ids = names("i", 100);
     for taken in 0.. {
         assert!(taken < 20, "the members never leave");

@@ -81,7 +81,7 @@ fn members_and_pending_member_ids_of_all_groups_share_a_limit() {
 }
 
 #[test]
-fn at_the_limit_of_offsets_those_that_exist_are_still_committed() {
+fn existing_offsets_can_be_committed_at_the_offset_limit() {
     let mut host = Host::new(GroupConfig::default().with_offsets_max(2));
     let both = [offset("a", 0), offset("a", 1)];
     assert_eq!(host.commit_to(GROUP, None, &both), OK);
@@ -124,7 +124,7 @@ fn at_the_limit_of_bytes_groups_rebalance_commit_and_are_deleted() {
 }
 
 #[test]
-fn what_exists_cannot_grow_beyond_the_reserve() {
+fn existing_groups_cannot_grow_beyond_the_memory_reserve() {
     const MAX: u64 = 200_000;
     let mut host = Host::new(GroupConfig::default().with_bytes_max(MAX as usize));
     host.join_consumer(GROUP, "m", &["a"]);
@@ -166,7 +166,7 @@ fn a_group_whose_topics_outgrow_the_limit_keeps_its_assignment_until_there_is_ro
 }
 
 #[test]
-fn a_load_drops_nothing_and_what_it_finds_keeps_working() {
+fn a_load_ignores_limits_and_loaded_groups_keep_working() {
     let mut host = Host::new(GroupConfig::default());
     for group in 0..100 {
         host.commit_to(&group.to_string(), None, &[offset("a", 0), offset("a", 1)]);
@@ -183,7 +183,7 @@ fn a_load_drops_nothing_and_what_it_finds_keeps_working() {
 }
 
 #[test]
-fn a_log_that_is_behind_stops_joins_and_commits_until_it_has_caught_up() {
+fn replication_lag_rejects_joins_and_commits_until_the_log_catches_up() {
     const MAX: u64 = 100_000;
     let mut host = Host::new(GroupConfig::default().with_pending_bytes_max(MAX as usize));
     host.commit_to("old", None, &[offset("a", 0)]);
@@ -206,7 +206,7 @@ fn a_log_that_is_behind_stops_joins_and_commits_until_it_has_caught_up() {
 }
 
 #[test]
-fn a_log_that_is_behind_stops_the_restarts_of_a_static_member_of_a_consumer_group() {
+fn replication_lag_rejects_static_rejoins_to_a_consumer_group() {
     let mut host = Host::new(GroupConfig::default().with_pending_bytes_max(50_000));
     host.join_consumer(GROUP, "m", &["a"]);
     host.replicates = false;

@@ -12,7 +12,7 @@ const EPOCH: [u8; 2] = [0, 3];
 const OWNED: [u8; 2] = [0, 8];
 
 #[test]
-fn a_damaged_record_changes_nothing() {
+fn a_corrupt_record_changes_nothing() {
     let mut host = Host::new(GroupConfig::default());
     host.call(commit("other", 0..2));
     host.consumer_heartbeat(&joining("m", &["a"]));
@@ -30,7 +30,7 @@ fn a_damaged_record_changes_nothing() {
 }
 
 #[test]
-fn a_group_whose_epoch_is_damaged_is_assigned_again() {
+fn a_group_whose_epoch_record_is_corrupt_is_reassigned() {
     let mut host = Host::new(GroupConfig::default());
     for member in ["m", "n", "o"] {
         host.consumer_heartbeat(&joining(member, &["a"]));
@@ -84,7 +84,7 @@ fn a_partition_that_seems_to_have_two_owners_during_a_load_ends_with_one() {
 }
 
 #[test]
-fn a_group_that_has_only_offsets_dates_from_the_load() {
+fn the_state_timestamp_of_a_simple_group_is_the_load_time() {
     let mut host = Host::new(GroupConfig::default());
     host.call(commit(GROUP, 0..1));
     host.advance(5_000);

@@ -18,7 +18,7 @@ fn clients() -> [Client; 2] {
 }
 
 #[test]
-fn a_sync_that_crosses_a_downgrade_leads_to_the_next_generation() {
+fn a_sync_that_races_with_a_downgrade_leads_to_the_next_generation() {
     for is_loaded in [false, true] {
         let mut host = Host::new(GroupConfig::default());
         let [mut both, mut sticky] = clients();
@@ -40,7 +40,7 @@ fn a_sync_that_crosses_a_downgrade_leads_to_the_next_generation() {
 }
 
 #[test]
-fn a_sync_that_crosses_an_upgrade_is_not_refused_for_the_selected_protocol() {
+fn a_sync_that_races_with_an_upgrade_may_name_the_selected_protocol() {
     for is_loaded in [false, true] {
         let mut host = Host::new(GroupConfig::default());
         let [mut both, mut sticky] = clients();

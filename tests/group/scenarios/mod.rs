@@ -1,5 +1,6 @@
 //! Sequences of requests that random operations do not reach, or only rarely.
 
+mod allocations;
 mod arbitrary_heartbeats;
 mod batches;
 mod classic_client;
@@ -20,5 +21,4 @@ mod requests;
 mod static_members;
 mod timers;
 mod topics;
-mod unwritten;
 mod upgrades;

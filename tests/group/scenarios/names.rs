@@ -4,7 +4,7 @@ use super::host::{Host, REQUEST, commit, joining};
 use kafka_coordination::group::{ConsumerHeartbeat, GroupAnswer, GroupConfig};
 
 #[test]
-fn a_heartbeat_is_written_if_the_last_letter_of_its_client_is_new() {
+fn ids_and_hosts_that_differ_in_the_last_character_are_distinguished() {
     let mut host = Host::new(GroupConfig::default());
     for length in 0..80 {
         let [name, other] = ["x", "y"].map(|last| "n".repeat(length) + last);

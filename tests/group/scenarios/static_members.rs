@@ -1,6 +1,6 @@
 //! Static members that repeat a request, or restart.
 
-use super::classic_client::{Client, form_stable_group, stall};
+use super::classic_client::{Client, form_stable_group, call_without_appending};
 use super::host::{GROUP, Host, Partitions, REQUEST, joining, subscription};
 use kafka_coordination::ErrorCode;
 use kafka_coordination::group::{
@@ -24,7 +24,7 @@ fn classic_group() -> (Host, Client, Client) {
 }
 
 #[test]
-fn a_repeated_static_join_gets_the_same_response_and_a_rival_is_refused() {
+fn a_static_join_is_idempotent_and_a_duplicate_instance_id_is_rejected() {
     let before: [fn(&mut Host); 3] = [
         |_| {},
         |host| {
@@ -59,7 +59,7 @@ fn a_repeated_static_join_gets_the_same_response_and_a_rival_is_refused() {
 }
 
 #[test]
-fn a_static_member_with_a_fenced_epoch_can_join_again() {
+fn a_static_member_with_a_fenced_epoch_can_rejoin() {
     let mut host = Host::new(GroupConfig::default());
     let first = host.consumer_heartbeat(&static_join("m"));
     let fenced = ConsumerGroupError::Epoch { received: 9, current: 2 };
@@ -123,8 +123,8 @@ fn a_member_id_that_was_received_survives_the_failure_of_its_write() {
     for is_refused in [true, false] {
         let (mut host, mut leader, _) = classic_group();
         let mut restarted = Client::new("j", &["a"]);
-        let write = stall(&mut host, |groups, env| restarted.send_join(groups, env));
-        restarted.take(&leader.join(&mut host));
+        let write = call_without_appending(&mut host, |groups, env| restarted.send_join(groups, env));
+        restarted.receive_own(&leader.join(&mut host));
         assert!(restarted.member_id.starts_with("j-"));
         if !is_refused {
             host.advance(5_000);
@@ -147,11 +147,11 @@ fn a_member_id_that_was_not_received_is_rolled_back() {
 }
 
 #[test]
-fn no_member_id_is_sent_before_the_downgrade_that_it_rests_on_is_committed() {
+fn no_member_id_is_sent_before_its_downgrade_is_committed() {
     let mut host = Host::new(GroupConfig::default());
     host.consumer_heartbeat(&static_join("m"));
     let mut restarted = Client::new("i", &["b"]);
-    let write = stall(&mut host, |groups, env| restarted.send_join(groups, env));
+    let write = call_without_appending(&mut host, |groups, env| restarted.send_join(groups, env));
     let refusal = Err(ErrorCode::NotEnoughReplicas);
     let responses = host.call(|groups, env| groups.appended(write, refusal, env));
     assert!(matches!(&*responses, [GroupAnswer::Join(it)] if it.result.is_err()), "{responses:?}");
@@ -165,7 +165,7 @@ fn a_session_counts_from_the_last_heartbeat_of_a_member_id_after_a_rollback() {
     host.consumer_heartbeat(&static_join("m"));
     host.advance(1_000);
     let leave = ConsumerHeartbeat { member_epoch: -1, ..static_join("m") };
-    let write = stall(&mut host, |groups, env| groups.consumer_heartbeat(REQUEST, &leave, env));
+    let write = call_without_appending(&mut host, |groups, env| groups.consumer_heartbeat(REQUEST, &leave, env));
     host.consumer_heartbeat(&static_join("m"));
     host.advance(30_000);
     host.call(|groups, env| groups.appended(write, Err(ErrorCode::NotEnoughReplicas), env));

@@ -35,7 +35,7 @@ fn heartbeat(host: &mut Host) -> impl Fn(&mut GroupCoordinator, &mut GroupEnv<'_
 
 /// Lets writes succeed again, and asserts that the classic member's heartbeats succeed for 30
 /// seconds.
-fn assert_it_stays(host: &mut Host) {
+fn assert_classic_member_stays(host: &mut Host) {
     (host.max_bytes, host.replicates) = (usize::MAX, true);
     let heartbeat = heartbeat(host);
     for _ in 0..10 {
@@ -45,7 +45,7 @@ fn assert_it_stays(host: &mut Host) {
 }
 
 #[test]
-fn a_member_that_joins_again_survives_the_late_replication_of_its_removal() {
+fn a_member_that_rejoins_survives_the_late_replication_of_its_removal() {
     let mut host = Host::new(GroupConfig::default());
     host.consumer_heartbeat(&joining("m", &["a"]));
     host.replicates = false;
@@ -57,7 +57,7 @@ fn a_member_that_joins_again_survives_the_late_replication_of_its_removal() {
 }
 
 #[test]
-fn a_member_whose_join_was_ended_by_a_refused_upgrade_still_expires() {
+fn a_member_whose_join_was_ended_by_a_failed_upgrade_still_expires() {
     let mut host = Host::new(GroupConfig::default());
     host.join("i", &["a"], &[]);
     host.join("j", &["a"], &[]);
@@ -75,7 +75,7 @@ fn a_member_whose_join_was_ended_by_a_refused_upgrade_still_expires() {
 }
 
 #[test]
-fn time_passes_between_two_offset_expirations() {
+fn a_non_positive_retention_check_interval_does_not_busy_loop() {
     for interval_ms in [0, -1] {
         let mut host =
             Host::new(GroupConfig::default().with_retention_check_interval_ms(interval_ms));
@@ -96,7 +96,7 @@ fn a_closed_coordinator_expires_no_offsets() {
 }
 
 #[test]
-fn a_member_that_does_not_sync_is_removed_although_its_removal_is_refused_late() {
+fn a_member_that_does_not_sync_is_removed_although_the_first_write_fails_late() {
     let mut host = Host::new(GroupConfig::default());
     host.consumer_heartbeat(&joining("m", &["a"]));
     host.rebalance_timeout_ms = 1_000;
@@ -115,7 +115,7 @@ fn a_member_that_does_not_sync_is_removed_although_its_removal_is_refused_late()
 }
 
 #[test]
-fn a_classic_member_need_not_join_for_a_target_that_the_log_has_refused() {
+fn a_classic_member_need_not_rejoin_for_a_rolled_back_target_assignment() {
     let mut host = mixed_group(20_000);
     host.sync("i", &[]);
     let heartbeat = heartbeat(&mut host);
@@ -126,7 +126,7 @@ fn a_classic_member_need_not_join_for_a_target_that_the_log_has_refused() {
     });
     let unavailable = ClassicGroupError::Coordinator { code: ErrorCode::CoordinatorNotAvailable };
     assert_eq!(responses.last(), Some(&GroupAnswer::Heartbeat(Err(unavailable))));
-    assert_it_stays(&mut host);
+    assert_classic_member_stays(&mut host);
 }
 
 #[test]
@@ -153,7 +153,7 @@ fn a_sync_completed_during_a_rolled_back_downgrade_counts() {
         it.committed(end, env);
     });
     assert!(matches!(responses[1], GroupAnswer::Sync(Ok(_))), "{responses:?}");
-    assert_it_stays(&mut host);
+    assert_classic_member_stays(&mut host);
 }
 
 /// Kafka stores the timeout as the client sends it.
@@ -182,7 +182,7 @@ fn a_loaded_classic_member_without_a_rebalance_timeout_has_time_to_join() {
 }
 
 #[test]
-fn the_initial_rebalance_delay_ends_in_time_after_a_refused_upgrade() {
+fn the_initial_rebalance_delay_ends_in_time_after_a_failed_upgrade() {
     let mut host = Host::new(GroupConfig::default());
     host.join("i", &["a"], &[]);
     host.max_bytes = 0;

@@ -26,7 +26,7 @@ fn owned(host: &mut Host, instance_id: &str) -> usize {
 }
 
 /// The only member of the consumer protocol leaves (a downgrade), and another joins (an upgrade).
-fn upgrade_and_downgrade(host: &mut Host) {
+fn downgrade_and_upgrade(host: &mut Host) {
     host.consumer_heartbeat(&ConsumerHeartbeat { member_epoch: -1, ..joining("m", BOTH) });
     host.consumer_heartbeat(&joining("n", BOTH));
 }
@@ -38,7 +38,7 @@ fn a_partition_stays_with_its_owner_and_not_with_the_member_that_waits_for_it() 
         let mut host = group(reader, BOTH, ALL);
         host.consumer_heartbeat(&joining("m", BOTH));
         host.join("waits", BOTH, &[]);
-        upgrade_and_downgrade(&mut host);
+        downgrade_and_upgrade(&mut host);
         assert_eq!(owned(&mut host, reader), 4, "{reader}");
     }
 }
@@ -55,7 +55,7 @@ fn a_member_that_revokes_parts_of_several_topics_keeps_the_rest() {
     for other in ["a", "b"] {
         host.join(other, BOTH, &[]);
     }
-    upgrade_and_downgrade(&mut host);
+    downgrade_and_upgrade(&mut host);
     assert_eq!(owned(&mut host, "i"), 4);
 }
 
@@ -83,7 +83,7 @@ fn migrations_change_no_committed_offset() {
     assert_eq!(before.len(), 2);
     host.join("i", BOTH, &[]);
     host.consumer_heartbeat(&joining("m", BOTH));
-    upgrade_and_downgrade(&mut host);
+    downgrade_and_upgrade(&mut host);
     assert_eq!(host.groups.inspect().offsets().committed, before);
     host.reload();
     assert_eq!(host.groups.inspect().offsets().committed, before);
@@ -133,7 +133,7 @@ fn a_member_owns_all_that_it_reports_though_it_names_a_topic_twice() {
 }
 
 #[test]
-fn of_a_topic_that_is_assigned_twice_the_last_entry_counts() {
+fn the_last_entry_wins_if_an_assignment_has_a_topic_twice() {
     let mut host = group("i", BOTH, &[("a", &[0, 1]), ("b", &[0, 1]), ("a", &[]), ("b", &[1])]);
     host.consumer_heartbeat(&joining("m", BOTH));
     assert_eq!(owned(&mut host, "i"), 1);
@@ -141,7 +141,7 @@ fn of_a_topic_that_is_assigned_twice_the_last_entry_counts() {
 
 /// GC-12, GC-13.
 #[test]
-fn a_leader_that_assigns_again_after_a_refused_upgrade_receives_the_logged_assignment() {
+fn a_leader_that_syncs_again_after_a_failed_upgrade_gets_the_logged_assignment() {
     let mut host = Host::new(GroupConfig::default());
     host.join("i", BOTH, &[]);
     host.advance(3_000);

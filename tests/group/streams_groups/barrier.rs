@@ -89,7 +89,7 @@ fn a_rollback_is_an_event_too() {
 }
 
 #[test]
-fn without_a_plugin_no_event_piles_up() {
+fn without_a_plugin_no_event_is_queued() {
     let mut host = super::host();
     host.heartbeat(&join("a", &topology(1))).unwrap();
     host.reload();

@@ -21,7 +21,7 @@ fn listed(host: &Host, states: &[&str]) -> Vec<(String, &'static str, &'static s
 }
 
 #[test]
-fn streams_groups_are_off_by_default_and_outlast_that() {
+fn streams_groups_are_disabled_by_default_and_survive_being_disabled() {
     let mut host = host();
     let mut thread = Thread::join(&mut host, &join("a", &topology(1)));
     let (on, batches) = (std::mem::take(&mut host.config), host.log.len());
@@ -48,7 +48,7 @@ fn poll_effect_cannot_return_the_response() {
 }
 
 #[test]
-fn an_invalid_config_is_named() {
+fn a_validation_error_names_the_invalid_config() {
     let default = StreamsConfig::default;
     config(default()).validate().unwrap();
     let sticky = || -> Arc<dyn TaskAssignor + Send + Sync> { Arc::new(StickyTaskAssignor) };

@@ -13,7 +13,7 @@ use std::cell::Cell;
 use std::collections::BTreeSet;
 
 /// Checks that a request gets an error, and changes nothing.
-fn assert_refused(host: &mut Host, request: &StreamsHeartbeat<'_>, error: StreamsGroupError) {
+fn assert_rejected(host: &mut Host, request: &StreamsHeartbeat<'_>, error: StreamsGroupError) {
     let state = |host: &mut Host| {
         let groups: Vec<_> = host.groups.inspect().streams_groups().map(|it| it.1).collect();
         (groups, host.groups.stats().all_groups, host.log.len())
@@ -24,14 +24,14 @@ fn assert_refused(host: &mut Host, request: &StreamsHeartbeat<'_>, error: Stream
 }
 
 #[test]
-fn limits_refuse_new_groups_and_members_but_no_leave() {
+fn limits_reject_new_groups_and_members_but_not_leaves() {
     let topology = topology(1);
     let mut host =
         Host::new(config(immediate()).with_groups_max(1).with_members_max(2), &topology, 4);
     let mut threads = ["a", "b"].map(|id| Thread::join(&mut host, &join(id, &topology)));
-    assert_refused(&mut host, &join("c", &topology), GroupLimit::Members { max: 2 }.into());
+    assert_rejected(&mut host, &join("c", &topology), GroupLimit::Members { max: 2 }.into());
     let elsewhere = StreamsHeartbeat { group_id: "other", ..join("c", &topology) };
-    assert_refused(&mut host, &elsewhere, GroupLimit::Groups { max: 1 }.into());
+    assert_rejected(&mut host, &elsewhere, GroupLimit::Groups { max: 1 }.into());
     host.stabilize(&mut threads);
 
     // A load drops nothing.
@@ -43,7 +43,7 @@ fn limits_refuse_new_groups_and_members_but_no_leave() {
 }
 
 #[test]
-fn joins_wait_while_the_log_is_behind() {
+fn joins_get_a_retriable_error_while_replication_lags() {
     let topology = topology(1);
     let mut host = Host::new(config(immediate()).with_pending_bytes_max(1), &topology, 4);
     host.is_holding = true;
@@ -55,17 +55,17 @@ fn joins_wait_while_the_log_is_behind() {
 }
 
 #[test]
-fn neither_a_topology_nor_its_tasks_exceed_the_memory() {
+fn neither_a_topology_nor_its_tasks_exceed_the_memory_limit() {
     let max = 200_000;
     let limited = || config(immediate()).with_bytes_max(max);
     let mut host = Host::new(limited(), &topology(1), 4);
-    assert_refused(&mut host, &join("a", &topology(500)), GroupLimit::Bytes { max }.into());
+    assert_rejected(&mut host, &join("a", &topology(500)), GroupLimit::Bytes { max }.into());
     let mut host = Host::new(limited(), &topology(1), 5_000);
-    assert_refused(&mut host, &join("a", &topology(1)), GroupLimit::Bytes { max }.into());
+    assert_rejected(&mut host, &join("a", &topology(1)), GroupLimit::Bytes { max }.into());
 }
 
 #[test]
-fn a_group_whose_topics_outgrow_the_memory_keeps_its_tasks() {
+fn a_group_whose_topics_outgrow_the_memory_limit_keeps_its_tasks() {
     let mut topology = topology(1);
     topology.subtopologies[0].state_changelog_topics.clear();
     let mut host = Host::new(config(immediate()).with_bytes_max(200_000), &topology, 4);
@@ -77,7 +77,7 @@ fn a_group_whose_topics_outgrow_the_memory_keeps_its_tasks() {
 }
 
 #[test]
-fn task_offsets_beyond_the_memory_are_dropped() {
+fn task_offsets_beyond_the_memory_limit_are_dropped() {
     let mut host = Host::new(config(immediate()).with_bytes_max(200_000), &topology(1), 4);
     host.heartbeat(&join("a", &topology(1))).unwrap();
     let offsets =
@@ -90,7 +90,7 @@ fn task_offsets_beyond_the_memory_are_dropped() {
 }
 
 #[test]
-fn a_claimed_number_of_partitions_costs_nothing() {
+fn a_claimed_partition_count_uses_no_memory() {
     let claimed =
         InternalTopic { name: "claimed".into(), partitions: i32::MAX, ..Default::default() };
     let mut topology = topology(1);
@@ -142,7 +142,7 @@ fn a_long_subtopology_id_is_not_compared_for_each_reported_partition() {
 }
 
 #[test]
-fn a_string_that_no_record_can_hold_is_refused() {
+fn a_string_too_long_for_a_record_is_rejected() {
     let (mut host, topology, long) = (host(), topology(1), "x".repeat(32_768));
     let (mut long_id, mut long_config) = (topology.clone(), topology.clone());
     long_id.subtopologies[0].id.clone_from(&long);
@@ -164,12 +164,12 @@ fn a_string_that_no_record_can_hold_is_refused() {
         join("a", &long_id),
         join("a", &long_config),
     ] {
-        assert_refused(&mut host, &request, StreamsGroupError::Failed);
+        assert_rejected(&mut host, &request, StreamsGroupError::Failed);
     }
 }
 
 #[test]
-fn the_longest_id_leaves_room_in_the_messages_that_name_it() {
+fn long_ids_are_truncated_in_status_and_error_messages() {
     let (mut host, mut topology, long) = (host(), topology(1), "x".repeat(32_767));
     host.heartbeat(&join(&long, &topology)).unwrap();
     let response =
@@ -208,7 +208,7 @@ fn a_target_that_exceeds_a_batch_is_split_and_any_part_of_it_loads() {
 }
 
 #[test]
-fn a_join_that_the_log_refuses_for_its_size_leaves_no_group() {
+fn a_join_whose_write_is_too_large_leaves_no_group() {
     let mut host = host();
     host.is_holding = true;
     host.send(&join("a", &topology(1)));

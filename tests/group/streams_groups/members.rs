@@ -105,7 +105,7 @@ impl TaskAssignor for Failing {
 }
 
 #[test]
-fn a_refused_heartbeat_leaves_neither_task_offsets_nor_a_shutdown() {
+fn a_rejected_heartbeat_leaves_neither_task_offsets_nor_a_shutdown() {
     let assignors = vec![Arc::new(assignor::StickyTaskAssignor) as _, Arc::new(Failing) as _];
     let mut host = Host::new(config(immediate().with_assignors(assignors)), &topology(1), 4);
     host.heartbeat(&join("a", &topology(1))).unwrap();
@@ -200,7 +200,7 @@ fn a_group_that_has_lost_its_topology_gets_it_from_the_next_join() {
 }
 
 #[test]
-fn a_damaged_record_is_skipped_and_the_rest_is_loaded() {
+fn a_corrupt_record_is_skipped_and_the_rest_is_loaded() {
     let mut host = host();
     host.heartbeat(&join("a", &topology(1))).unwrap();
     let before = host.describe();

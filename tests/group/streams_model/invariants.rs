@@ -113,7 +113,7 @@ proptest! {
     #[test]
     fn invariants_hold_at_the_maximum_epoch_and_time(operations in operations(1..100), epochs_left in 0..12) {
         let mut world = World::new(Fault::None, LARGE_BATCH, 1);
-        world.begin_near_the_end(i32::MAX - epochs_left);
+        world.begin_near_overflow(i32::MAX - epochs_left);
         for operation in operations.into_iter().filter(|it| !matches!(it, Op::Converge)) {
             world.apply_op(operation);
         }
@@ -122,13 +122,13 @@ proptest! {
 
 /// Tests the checker: each injected fault violates an invariant.
 #[test]
-fn planted_faults_are_found() {
+fn injected_faults_are_detected() {
     let faults = [
-        (Fault::RunsOn, "GS-1:"),
+        (Fault::KeepsRunning, "GS-1:"),
         (Fault::IgnoresProcesses, "GS-2"),
         (Fault::SendsTasksOnce, "GS-4"),
-        (Fault::ShortLoad, "GS-5"),
-        (Fault::KeepsRefused, "GS-6"),
+        (Fault::PartialLoad, "GS-5"),
+        (Fault::KeepsFailedWrite, "GS-6"),
         (Fault::NoStandbys, "GS-10"),
         (Fault::NoPlugin, "GS-11"),
     ];

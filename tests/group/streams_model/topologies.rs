@@ -59,7 +59,7 @@ fn topology() -> impl Strategy<Value = StreamsTopology> {
 
 proptest! {
     #[test]
-    fn any_topology_is_stored_or_refused_in_bounded_memory(topologies in vec(topology(), 1..5)) {
+    fn any_topology_is_stored_or_rejected_in_bounded_memory(topologies in vec(topology(), 1..5)) {
         let mut delta = ImageDelta::new(1);
         for (id, (name, partitions)) in (1..).map(TopicId::from_u128).zip(TOPICS) {
             delta.create_topic(id, name);

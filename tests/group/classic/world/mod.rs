@@ -77,7 +77,7 @@ struct Client {
     has_synced: bool,
     waits_for: Option<u64>,
     /// How many `SyncGroup` and `JoinGroup` requests the client has sent.
-    words: u8,
+    syncs: u8,
     joins: u8,
 }
 
@@ -99,21 +99,21 @@ pub(crate) struct World {
     is_late: bool,
     log: Vec<(Vec<u8>, Option<Vec<u8>>)>,
     replicated: usize,
-    out: Option<GroupWrite>,
+    in_flight: Option<GroupWrite>,
     /// Since when a write has been pending.
     busy_since: Option<i64>,
     /// Groups whose last record may differ from their live state.
     uncertain: BTreeSet<String>,
     /// The number of failovers so far.
-    moves: u64,
+    failovers: u64,
     clients: Vec<Client>,
     sent_requests: BTreeMap<u64, (usize, RequestType)>,
     requests: u64,
-    draws: u64,
+    rng_seed: u64,
     /// The client that first received each member id.
     owners: BTreeMap<String, usize>,
     /// The deadline of an earlier join phase, for `Fault::StaleTimer`.
-    stale: Option<i64>,
+    stale_deadline: Option<i64>,
     checker: Checker,
     /// All responses and appended records, by group.
     pub(crate) transcript: BTreeMap<&'static str, Vec<String>>,
@@ -145,16 +145,16 @@ impl World {
             is_late: false,
             log: Vec::new(),
             replicated: 0,
-            out: None,
+            in_flight: None,
             busy_since: None,
             uncertain: BTreeSet::new(),
-            moves: 0,
+            failovers: 0,
             clients: vec![Client::default(); CLIENTS],
             sent_requests: BTreeMap::new(),
             requests: 0,
-            draws: 0,
+            rng_seed: 0,
             owners: BTreeMap::new(),
-            stale: None,
+            stale_deadline: None,
             checker: Checker::default(),
             transcript: BTreeMap::new(),
         };
@@ -175,14 +175,14 @@ impl World {
             now: Monotonic::from_millis(self.now),
             time: Timestamp::from_millis(self.now),
             image: &self.image,
-            random: &mut SeededRandom::new(self.draws),
+            random: &mut SeededRandom::new(self.rng_seed),
         };
         act(&mut self.coordinator, env);
         while let Some(effect) = self.coordinator.poll_effect() {
             match effect {
                 GroupEffect::Append(write) => {
-                    assert!(self.out.is_none(), "one write at a time");
-                    self.out = Some(write);
+                    assert!(self.in_flight.is_none(), "one write at a time");
+                    self.in_flight = Some(write);
                     self.busy_since.get_or_insert(self.now);
                 }
                 GroupEffect::Answer { request, answer: response } => {
@@ -192,15 +192,15 @@ impl World {
             }
         }
         let after = self.snapshots();
-        if call.is_refused && !call.removes {
+        if call.is_refused && !call.removes_members {
             assert_eq!(before, after, "GC-19: {call:?}");
         }
-        let has_writes = self.out.is_some() || self.replicated < self.log.len();
-        for (id, group) in after.iter().filter(|_| !call.is_last) {
-            Checker::state(group, self.max_size, has_writes);
+        let has_writes = self.in_flight.is_some() || self.replicated < self.log.len();
+        for (id, group) in after.iter().filter(|_| !call.is_closing) {
+            Checker::check_state(group, self.max_size, has_writes);
             match before.get(id).filter(|before| before.born == group.born) {
-                Some(before) => self.checker.step(before, group, &call),
-                None => self.checker.initial(false, group, &call),
+                Some(before) => self.checker.check_transition(before, group, &call),
+                None => self.checker.check_initial_delay(false, group, &call),
             }
         }
         self.check_requests(&after, has_writes);
@@ -232,8 +232,8 @@ impl World {
             Op::Repeat(who) => self.act(client(who)),
             Op::Restart(who) => {
                 let who = client(who);
-                let Client { protocols, words, joins, .. } = self.clients[who];
-                self.clients[who] = Client { protocols, words, joins, ..Client::default() };
+                let Client { protocols, syncs, joins, .. } = self.clients[who];
+                self.clients[who] = Client { protocols, syncs, joins, ..Client::default() };
             }
             Op::Change(who, to) => {
                 let client = &mut self.clients[client(who)];
@@ -280,7 +280,7 @@ impl World {
         let goal = self.now + ms;
         if self.fault == Fault::StaleTimer {
             self.remember_phase();
-            if let Some(at) = self.stale.take_if(|at| *at <= goal) {
+            if let Some(at) = self.stale_deadline.take_if(|at| *at <= goal) {
                 self.now = self.now.max(at);
                 let call = Call { is_timeout: true, ..Call::default() };
                 self.call(call, |it, env| it.inspect().end_phase(GROUPS[0], env));
@@ -292,11 +292,11 @@ impl World {
         while let Some(due) = self.coordinator.next_deadline().filter(|due| due.as_millis() <= goal)
         {
             self.now = self.now.max(due.as_millis());
-            let renews = self.busy_since.is_some_and(|since| self.now >= since + COMMIT_TIMEOUT_MS);
-            if renews {
+            let renews_sessions = self.busy_since.is_some_and(|since| self.now >= since + COMMIT_TIMEOUT_MS);
+            if renews_sessions {
                 self.uncertain.extend(GROUPS.map(str::to_owned));
             }
-            let call = Call { is_timeout: true, renews, ..Call::default() };
+            let call = Call { is_timeout: true, renews_sessions, ..Call::default() };
             self.call(call, GroupCoordinator::handle_timeout);
         }
         self.now = self.now.max(goal);
@@ -306,7 +306,7 @@ impl World {
         let groups = self.snapshots();
         let group = groups.get(GROUPS[0]);
         let joins = group.filter(|it| it.state == ClassicGroupState::PreparingRebalance);
-        self.stale = self.stale.or_else(|| joins.and_then(|it| it.phase));
+        self.stale_deadline = self.stale_deadline.or_else(|| joins.and_then(|it| it.phase));
     }
 
     fn heartbeat_static_members(&mut self) {
@@ -324,8 +324,8 @@ impl World {
         }
     }
 
-    fn written(&mut self, refusal: Option<ErrorCode>) {
-        let Some(write) = self.out.take() else { return };
+    fn written(&mut self, write_error: Option<ErrorCode>) {
+        let Some(write) = self.in_flight.take() else { return };
         let first = self.log.len() as i64;
         for (key, value) in write.records() {
             let Ok(GroupRecord::GroupMetadata { group_id, .. }) = GroupRecord::decode(key, value)
@@ -333,7 +333,7 @@ impl World {
                 panic!("another record")
             };
             let group = GROUPS.into_iter().find(|it| group_id == **it).expect("it exists");
-            if refusal.is_some() {
+            if write_error.is_some() {
                 self.uncertain.insert(group.into());
                 continue;
             }
@@ -343,19 +343,19 @@ impl World {
             self.transcript.entry(group).or_default().push(format!("{value:?}"));
             self.log.push((key.into(), value.map(Into::into)));
         }
-        let result = refusal.map_or(Ok(first), Err);
-        if refusal.is_some() {
+        let result = write_error.map_or(Ok(first), Err);
+        if write_error.is_some() {
             self.busy_since = None;
             // Operations that were buffered meanwhile fail with it.
             self.uncertain.extend(GROUPS.map(str::to_owned));
         }
-        let call = Call { renews: refusal.is_some(), ..Call::default() };
+        let call = Call { renews_sessions: write_error.is_some(), ..Call::default() };
         self.call(call, |it, env| it.appended(write.id(), result, env));
     }
 
     fn replicate(&mut self) {
         self.replicated = self.log.len();
-        if self.out.is_none() {
+        if self.in_flight.is_none() {
             self.busy_since = None;
         }
         let offset = self.replicated as i64;
@@ -364,19 +364,19 @@ impl World {
 
     fn fail_over(&mut self) {
         let before = self.snapshots();
-        let is_idle = self.out.is_none() && self.replicated == self.log.len();
-        let call = Call { is_last: true, ..Call::default() };
-        self.out = None;
+        let is_idle = self.in_flight.is_none() && self.replicated == self.log.len();
+        let call = Call { is_closing: true, ..Call::default() };
+        self.in_flight = None;
         self.replicated = self.log.len();
         self.call(call, GroupCoordinator::close);
         assert!(self.sent_requests.is_empty(), "GC-14: {:?} after the end", self.sent_requests);
         self.busy_since = None;
-        self.moves += 1;
+        self.failovers += 1;
         self.coordinator = GroupCoordinator::new(self.config.clone());
         for (key, value) in &self.log {
             self.coordinator.replay(key, value.as_deref()).expect("the coordinator wrote it");
         }
-        self.call(Call { renews: true, ..Call::default() }, GroupCoordinator::loaded);
+        self.call(Call { renews_sessions: true, ..Call::default() }, GroupCoordinator::loaded);
         let after = self.snapshots();
         for (id, before) in before.iter().filter(|(id, _)| is_idle && !self.uncertain.contains(*id))
         {
@@ -475,8 +475,8 @@ impl World {
         let (generation, id) = (client.generation, client.member_id.clone());
         let name = instance_of(client_index).unwrap_or(id);
         let incarnation = self.snapshots().get(group).map_or(0, |it| it.born);
-        let incarnation = (self.moves, incarnation);
-        self.checker.synced(group, incarnation, generation, &name, received);
+        let incarnation = (self.failovers, incarnation);
+        self.checker.check_sync_response(group, incarnation, generation, &name, received);
         let is_logged = self.log[..self.replicated].iter().any(|(key, value)| {
             let record = GroupRecord::decode(key, value.as_deref());
             let Ok(GroupRecord::GroupMetadata { group_id, value: Some(value) }) = record else {
@@ -489,7 +489,7 @@ impl World {
 
     /// Appends and commits all pending writes.
     pub(crate) fn catch_up(&mut self) {
-        while self.out.is_some() {
+        while self.in_flight.is_some() {
             self.written(None);
         }
         self.replicate();

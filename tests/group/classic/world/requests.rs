@@ -18,7 +18,7 @@ impl World {
         RequestId(self.requests)
     }
 
-    pub(super) fn by(&self, client: usize, member_id: &str) -> Call {
+    pub(super) fn call_from(&self, client: usize, member_id: &str) -> Call {
         Call {
             member: Some(member_id.into()),
             instance: instance_of(client),
@@ -36,12 +36,12 @@ impl World {
         // Two clients of a group share a client id.
         let client_id = ["one", "one", "two", "three"][client / 2];
         let request = self.new_request(client, RequestType::Join);
-        let mut call = self.by(client, member_id);
+        let mut call = self.call_from(client, member_id);
         // A full group may reject a member.
-        call.removes = self.max_size < CLIENTS;
+        call.removes_members = self.max_size < CLIENTS;
         let joins = &mut self.clients[client].joins;
         *joins = joins.wrapping_add(1);
-        self.draws = (client as u64) << 8 | u64::from(*joins);
+        self.rng_seed = (client as u64) << 8 | u64::from(*joins);
         let join = JoinGroup {
             version: [3, 9, 8, 5, 9, 9, 8, 9][client],
             group_id: group_of(client),
@@ -69,13 +69,13 @@ impl World {
         members: &[String],
     ) {
         let request = self.new_request(client, RequestType::Sync);
-        let word = &mut self.clients[client].words;
-        *word = word.wrapping_add(1);
-        let word = *word;
+        let sync_count = &mut self.clients[client].syncs;
+        *sync_count = sync_count.wrapping_add(1);
+        let sync_count = *sync_count;
         // Some members get no assignment.
         let assigned: Vec<_> = { members.iter().enumerate() }
-            .filter(|(at, _)| (usize::from(word) + at) % 5 > 0)
-            .map(|(at, id)| (id, Bytes::from(vec![client as u8, word, at as u8])))
+            .filter(|(at, _)| (usize::from(sync_count) + at) % 5 > 0)
+            .map(|(at, id)| (id, Bytes::from(vec![client as u8, sync_count, at as u8])))
             .collect();
         let assignments: Vec<_> = { assigned.iter() }
             .map(|(member_id, assignment)| MemberAssignment { member_id, assignment })
@@ -100,7 +100,7 @@ impl World {
             };
             let sent: Assigned =
                 assigned.iter().map(|(id, assigned)| (name(id), assigned.clone())).collect();
-            self.checker.leader_syncs(group_of(client), generation, sent);
+            self.checker.record_leader_assignment(group_of(client), generation, sent);
         }
         if self.fault == Fault::EarlySync && !is_leader {
             let empty = kafka_coordination::group::SyncAnswer {
@@ -114,7 +114,7 @@ impl World {
                 &mut Call::default(),
             );
         }
-        let call = self.by(client, member_id);
+        let call = self.call_from(client, member_id);
         self.call(call, |it, env| it.sync(request, &sync, env));
     }
 
@@ -127,7 +127,7 @@ impl World {
             instance_id: instance.as_deref(),
             generation,
         };
-        let call = self.by(client, member_id);
+        let call = self.call_from(client, member_id);
         self.call(call, |it, env| it.heartbeat(request, &heartbeat, env));
     }
 
@@ -177,7 +177,7 @@ impl World {
         let instance = instance_of(client);
         let members = [LeavingMember { member_id: &member_id, instance_id: instance.as_deref() }];
         let leave = LeaveGroup { group_id: group_of(client), members: &members };
-        let call = Call { removes: true, ..self.by(client, &member_id) };
+        let call = Call { removes_members: true, ..self.call_from(client, &member_id) };
         self.call(call, |it, env| it.leave(request, &leave, env));
     }
 }

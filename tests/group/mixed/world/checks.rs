@@ -11,22 +11,22 @@ use std::mem::discriminant;
 
 impl World {
     fn has_writes(&self) -> bool {
-        self.out.is_some() || self.replicated < self.log.len()
+        self.in_flight.is_some() || self.replicated < self.log.len()
     }
 
     /// Checks the invariants that hold after every call.
     pub(super) fn check(&mut self, after: &BTreeMap<String, Snapshot>) {
         let has_writes = self.has_writes();
-        checker::state(&mut self.coordinator, &self.image, has_writes);
-        checker::listed(&self.coordinator, &self.image);
-        checker::types(after, self.policy);
+        checker::check_state(&mut self.coordinator, &self.image, has_writes);
+        checker::check_listing(&self.coordinator, &self.image);
+        checker::check_group_types(after, self.policy);
         let mut logged = self.logged.clone();
-        let on_the_way: Vec<Record> = { self.out.iter() }
+        let unwritten: Vec<Record> = { self.in_flight.iter() }
             .flat_map(GroupWrite::records)
             .map(|(key, value)| (key.to_vec(), value.map(<[u8]>::to_vec)))
             .chain(self.coordinator.inspect().gathered_records())
             .collect();
-        for (key, value) in &on_the_way {
+        for (key, value) in &unwritten {
             logged.replay(key, value.as_deref()).expect("the coordinator wrote it");
         }
         compare(after, &groups(&mut logged, &self.image), &self.uncertain, "its log");
@@ -39,7 +39,7 @@ impl World {
 
     /// Checks that after a failed write, consumer groups equal the replay of the log and their
     /// members have their timers.
-    pub(super) fn check_refusal(&mut self, after: &BTreeMap<String, Snapshot>) {
+    pub(super) fn check_rollback(&mut self, after: &BTreeMap<String, Snapshot>) {
         let logged = groups(&mut self.logged, &self.image);
         let is_consumer = |group: &&Snapshot| matches!(group, Snapshot::Consumer(..));
         for id in GROUPS {
@@ -47,7 +47,7 @@ impl World {
             assert_eq!(live, logged, "GN-3, GN-4, GM-10: {id} after a refusal");
             for member in self.coordinator.inspect().consumer_members(id) {
                 assert!(
-                    checker::has_its_timers(&member, self.has_writes()),
+                    checker::has_expected_timers(&member, self.has_writes()),
                     "GN-4, GM-10: {member:?}"
                 );
             }
@@ -70,7 +70,7 @@ impl World {
             let left = self.coordinator.inspect().offsets();
             assert_eq!(left.committed, offsets.committed, "GM-5: {id}");
             assert_eq!(left.staged, offsets.staged, "GM-5: {id}");
-            if before.progress().1 > 0 {
+            if before.epoch_and_size().1 > 0 {
                 let fresh = [SESSION_MS, REBALANCE_MS].map(|ms| self.now.saturating_add(ms.into()));
                 for at in deadlines(&mut self.coordinator, id) {
                     assert!(fresh.contains(&at), "GM-12: {at} at {}: {after:?}", self.now);
@@ -85,7 +85,7 @@ impl World {
         let mut quiet = groups(&mut self.coordinator, &self.image);
         quiet.retain(|id, group| {
             let is_due = deadlines(&mut self.coordinator, id).iter().any(|&at| at <= self.now);
-            !is_due && !self.has_writes() && group.progress().1 > 0
+            !is_due && !self.has_writes() && group.epoch_and_size().1 > 0
         });
         self.call(GroupCoordinator::handle_timeout);
         let after = groups(&mut self.coordinator, &self.image);

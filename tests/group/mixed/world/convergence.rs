@@ -34,7 +34,7 @@ impl World {
             client.sends_full_heartbeat = true;
         }
         self.stabilize(30);
-        checker::log(&self.log);
+        checker::check_log(&self.log);
         let groups = groups(&mut self.coordinator, &self.image);
         for &id in self.served {
             let members: Vec<&Client> = { self.clients.iter().enumerate() }
@@ -65,7 +65,7 @@ impl World {
                 for partition in 0..topic.partition_count() {
                     let partition = TopicIdPartition::new(topic.id(), partition);
                     let readers =
-                        members.iter().filter(|client| client.reads.contains(&partition)).count();
+                        members.iter().filter(|client| client.consumed.contains(&partition)).count();
                     assert_eq!(
                         readers,
                         usize::from(has_reader),

@@ -25,13 +25,13 @@ pub(crate) enum Fault {
     None,
     /// A member acknowledges a revocation and keeps consuming, as if its partitions were reassigned
     /// too early.
-    ReadsOn,
+    KeepsConsuming,
     /// A failed write is reported as appended.
-    KeepsRefused,
+    KeepsFailedWrite,
     /// A member is fenced although only responses were lost.
     FencesAfterLostResponse,
     /// Another broker serves the groups before it has read the log to its end.
-    ShortLoad,
+    PartialLoad,
 }
 
 /// An operation. Indexes are taken modulo the number of items.
@@ -50,7 +50,7 @@ pub(crate) enum Op {
     Leave(u8),
     /// A rolling restart of a group's clients with another protocol. The `u64` selects the faults
     /// during it.
-    Roll(u8, u8, u64),
+    RollingRestart(u8, u8, u64),
     Subscribe(u8, u8),
     /// A client commits an offset, in a transaction or not. A transaction stays open until the next
     /// load, which finds it committed.
@@ -116,11 +116,11 @@ pub(crate) struct World {
     replicated: usize,
     /// The groups as replayed from the log.
     logged: GroupCoordinator,
-    out: Option<GroupWrite>,
+    in_flight: Option<GroupWrite>,
     /// Since when a write has been pending.
     busy_since: Option<i64>,
     /// Whether the current call rolls back a failed write.
-    takes_back: bool,
+    is_rolling_back: bool,
     /// Classic groups whose last record may differ from their live state.
     uncertain: BTreeSet<String>,
     resolutions: VecDeque<(Box<str>, Vec<Box<str>>, i64, Timestamp)>,
@@ -128,12 +128,12 @@ pub(crate) struct World {
     /// The groups that have clients.
     served: &'static [&'static str],
     /// The image offset of each group's last assignment, unless a partition was withheld.
-    made: BTreeMap<&'static str, Option<i64>>,
+    assigned_at: BTreeMap<&'static str, Option<i64>>,
     sent_requests: BTreeMap<u64, usize>,
     requests: u64,
     /// How many requests there had been when a group last changed its type.
     requests_at_migration: u64,
-    lives: u32,
+    client_starts: u32,
     /// All responses and appended records.
     pub(crate) transcript: Vec<String>,
 }
@@ -164,20 +164,20 @@ impl World {
             log: Vec::new(),
             ends: Vec::new(),
             replicated: 0,
-            out: None,
+            in_flight: None,
             busy_since: None,
-            takes_back: false,
+            is_rolling_back: false,
             uncertain: BTreeSet::new(),
             resolutions: VecDeque::new(),
             clients: (0..CLIENTS)
                 .map(|at| Client { rebalance_protocol: PROTOCOLS[at % 4], ..Client::default() })
                 .collect(),
             served,
-            made: BTreeMap::new(),
+            assigned_at: BTreeMap::new(),
             sent_requests: BTreeMap::new(),
             requests: 0,
             requests_at_migration: 0,
-            lives: 0,
+            client_starts: 0,
             transcript: Vec::new(),
         };
         world.call(GroupCoordinator::loaded);
@@ -226,8 +226,8 @@ impl World {
         while let Some(effect) = self.coordinator.poll_effect() {
             match effect {
                 GroupEffect::Append(write) => {
-                    assert!(self.out.is_none(), "one write at a time");
-                    self.out = Some(write);
+                    assert!(self.in_flight.is_none(), "one write at a time");
+                    self.in_flight = Some(write);
                     self.busy_since.get_or_insert(self.now);
                 }
                 GroupEffect::Answer { request, answer: response } => {
@@ -239,19 +239,19 @@ impl World {
             }
         }
         let after = groups(&mut self.coordinator, &self.image);
-        if self.takes_back {
-            self.check_refusal(&after);
+        if self.is_rolling_back {
+            self.check_rollback(&after);
         } else {
-            checker::step(&before, &after);
+            checker::check_transition(&before, &after);
             self.check_migrations(&before, &after, &offsets);
         }
         self.check(&after);
-        self.see_who_is_out(&before, &after);
+        self.mark_zombies(&before, &after);
         for id in GROUPS {
             if let Some(Snapshot::Consumer(group, _)) = after.get(id)
                 && !matches!(before.get(id), Some(Snapshot::Consumer(former, _)) if former.assignment_epoch == group.assignment_epoch)
             {
-                self.made.insert(id, Some(self.image.offset()));
+                self.assigned_at.insert(id, Some(self.image.offset()));
             }
         }
         for (request, response) in responses {
@@ -267,7 +267,7 @@ impl World {
     }
 
     /// A client is a zombie if its group has removed it, or has begun a generation without it.
-    fn see_who_is_out(
+    fn mark_zombies(
         &mut self,
         before: &BTreeMap<String, Snapshot>,
         after: &BTreeMap<String, Snapshot>,
@@ -327,22 +327,22 @@ impl World {
                 client.on_heartbeat_response(response);
             }
             GroupAnswer::Join(response) => {
-                let made = self.made.get(group_of(client_index)).copied().flatten();
+                let assigned_at = self.assigned_at.get(group_of(client_index)).copied().flatten();
                 let leader = response.leader.as_ref().zip(groups.get(group_of(client_index)));
                 let names_former_id = leader.is_some_and(|(leader, group)| !group.has(leader));
-                client.on_join_response(response, made, &self.image);
+                client.on_join_response(response, assigned_at, &self.image);
                 // Before version 9 a static leader that rejoins does not learn that it leads, so no
                 // real client monitors the topics (KAFKA-13435). This one does.
                 if names_former_id
                     && JOIN_VERSIONS[client_index] < 9
                     && instance_of(client_index).is_some()
                 {
-                    client.leads = Some(made.unwrap_or(-1));
+                    client.leader_image_offset = Some(assigned_at.unwrap_or(-1));
                 }
             }
             GroupAnswer::Sync(Ok(response)) => {
-                if client.completes.is_some() {
-                    self.made.insert(group_of(client_index), client.completes);
+                if client.sync_image_offset.is_some() {
+                    self.assigned_at.insert(group_of(client_index), client.sync_image_offset);
                 }
                 client.on_sync_response(&response.assignment, &self.image);
             }
@@ -359,9 +359,9 @@ impl World {
         for partition in held.copied().collect::<Vec<_>>() {
             for (other, client) in self.clients.iter().enumerate() {
                 let counts = other != client_index && group_of(other) == id && !client.is_zombie;
-                let reads = counts && client.holds().any(|held| *held == partition);
+                let consumed = counts && client.holds().any(|held| *held == partition);
                 assert!(
-                    !reads || self.clients[client_index].is_zombie,
+                    !consumed || self.clients[client_index].is_zombie,
                     "GN-8, GM-1: {client_index} and {other} read {partition:?}: {:?}\n{client:?}\n{:?}",
                     self.clients[client_index],
                     groups.get(id),
@@ -395,8 +395,8 @@ impl World {
                     PROTOCOLS[usize::from(rebalance_protocol) % PROTOCOLS.len()];
             }
             Op::Leave(client_index) => self.leave(client(client_index)),
-            Op::Roll(group, rebalance_protocol, faults) => {
-                self.roll(GROUPS[usize::from(group) % 2], rebalance_protocol, faults)
+            Op::RollingRestart(group, rebalance_protocol, faults) => {
+                self.rolling_restart(GROUPS[usize::from(group) % 2], rebalance_protocol, faults)
             }
             Op::Subscribe(client_index, to) => {
                 let client = &mut self.clients[client(client_index)];
@@ -451,14 +451,14 @@ impl World {
         self.busy_since.is_none_or(|since| self.now - since < COMMIT_TIMEOUT_MS)
     }
 
-    fn written(&mut self, refusal: Option<ErrorCode>) {
-        let Some(write) = self.out.take() else { return };
+    fn written(&mut self, write_error: Option<ErrorCode>) {
+        let Some(write) = self.in_flight.take() else { return };
         let first = self.log.len() as i64;
-        if refusal.is_some() {
+        if write_error.is_some() {
             self.uncertain.extend(GROUPS.map(str::to_owned));
             self.busy_since = None;
         }
-        for (key, value) in write.records().filter(|_| refusal.is_none()) {
+        for (key, value) in write.records().filter(|_| write_error.is_none()) {
             self.transcript.push(format!("{key:?} {value:?}"));
             self.logged.replay(key, value).expect("the coordinator wrote it");
             self.log.push((key.into(), value.map(Into::into)));
@@ -469,17 +469,17 @@ impl World {
             }
         }
         self.ends.push(self.log.len());
-        let is_kept = refusal.is_none() || self.fault == Fault::KeepsRefused;
-        let result = if is_kept { Ok(first) } else { Err(refusal.unwrap_or(ErrorCode::None)) };
-        self.takes_back = refusal.is_some();
+        let is_kept = write_error.is_none() || self.fault == Fault::KeepsFailedWrite;
+        let result = if is_kept { Ok(first) } else { Err(write_error.unwrap_or(ErrorCode::None)) };
+        self.is_rolling_back = write_error.is_some();
         self.call(|it, env| it.appended(write.id(), result, env));
-        self.takes_back = false;
+        self.is_rolling_back = false;
     }
 
     fn replicate(&mut self) {
         self.replicated = self.log.len();
         self.ends.clear();
-        if self.out.is_none() {
+        if self.in_flight.is_none() {
             self.busy_since = None;
         }
         let offset = self.replicated as i64;
@@ -488,7 +488,7 @@ impl World {
 
     /// Appends and commits all pending writes.
     fn catch_up(&mut self) {
-        while self.out.is_some() {
+        while self.in_flight.is_some() {
             self.written(None);
         }
         self.replicate();
@@ -534,10 +534,10 @@ impl World {
 
     /// The log may have lost uncommitted writes, and may contain some that were never acknowledged.
     fn fail_over(&mut self, choice: u64) {
-        self.call_for_the_last_time();
-        checker::log(&self.log);
-        if choice % 2 == 0 && self.out.is_some() {
-            let records = self.out.iter().flat_map(GroupWrite::records);
+        self.close_coordinator();
+        checker::check_log(&self.log);
+        if choice % 2 == 0 && self.in_flight.is_some() {
+            let records = self.in_flight.iter().flat_map(GroupWrite::records);
             self.log.extend(records.map(|(key, value)| (key.into(), value.map(Into::into))));
             self.ends.push(self.log.len());
         }
@@ -545,13 +545,13 @@ impl World {
         self.log.truncate(self.ends[(choice >> 1) as usize % self.ends.len()]);
         self.ends.clear();
         self.replicated = self.log.len();
-        (self.out, self.busy_since) = (None, None);
+        (self.in_flight, self.busy_since) = (None, None);
         self.resolutions.clear();
         let mut kept: Vec<&Record> = self.log.iter().collect();
         if choice > 0 {
             kept = compacted(&self.log, choice, false);
         }
-        if self.fault == Fault::ShortLoad {
+        if self.fault == Fault::PartialLoad {
             kept.truncate(kept.len() * 3 / 4);
         }
         self.coordinator = replayed(&self.config, kept);
@@ -570,7 +570,7 @@ impl World {
         self.call(GroupCoordinator::loaded);
     }
 
-    fn call_for_the_last_time(&mut self) {
+    fn close_coordinator(&mut self) {
         let env = &mut GroupEnv {
             now: Monotonic::from_millis(self.now),
             time: Timestamp::from_millis(self.now.saturating_add(self.skew)),

@@ -4,7 +4,7 @@ use super::{
     CLIENTS, Fault, JOIN_VERSIONS, Op, PROTOCOLS, REBALANCE_MS, SESSION_MS, World, group_of,
     instance_of,
 };
-use crate::mixed::client::{Phase, RebalanceProtocol, SUBSCRIPTIONS, lead};
+use crate::mixed::client::{Phase, RebalanceProtocol, SUBSCRIPTIONS, assign_as_leader};
 use crate::mixed::snapshot::groups;
 use kafka_coordination::group::offsets::{Caller, CommitOffsets, OffsetToCommit, Producer};
 use kafka_coordination::group::{
@@ -33,13 +33,13 @@ impl World {
         let client = self.clients[client_index].clone();
         let joins = epoch == 0;
         let sends_full_heartbeat = joins || client.sends_full_heartbeat;
-        let mut reads: BTreeMap<TopicId, Vec<i32>> = BTreeMap::new();
+        let mut consumed: BTreeMap<TopicId, Vec<i32>> = BTreeMap::new();
         // Partitions that it omits are released immediately, so it also reports those that it is
         // about to consume.
         for partition in client.holds().filter(|_| !joins) {
-            reads.entry(partition.topic_id).or_default().push(partition.partition);
+            consumed.entry(partition.topic_id).or_default().push(partition.partition);
         }
-        let reads: Vec<(TopicId, &[i32])> = reads.iter().map(|(id, it)| (*id, &**it)).collect();
+        let consumed: Vec<(TopicId, &[i32])> = consumed.iter().map(|(id, it)| (*id, &**it)).collect();
         let (topics, string) = SUBSCRIPTIONS[client.subscription];
         let heartbeat = ConsumerHeartbeat {
             group_id: group_of(client_index),
@@ -55,7 +55,7 @@ impl World {
                 .get(client_index)
                 .copied()
                 .filter(|_| sends_full_heartbeat),
-            owned: (sends_full_heartbeat || has_started_consuming).then_some(&reads),
+            owned: (sends_full_heartbeat || has_started_consuming).then_some(&consumed),
             client_id: "c",
             client_host: "/10.0.0.1",
             version: 1,
@@ -67,7 +67,7 @@ impl World {
         let request = self.new_request(client_index);
         let client = &mut self.clients[client_index];
         if client.rebalance_protocol == RebalanceProtocol::Eager {
-            client.reads.clear();
+            client.consumed.clear();
         }
         client.sent = client.topics(&self.image);
         let client = client.clone();
@@ -99,13 +99,13 @@ impl World {
         let others = all.iter().filter(|it| *it.member_id != *client.member_id);
         self.clients[client_index].others_own =
             others.flat_map(|it| it.assignment.owned()).map(|it| it.partition).collect();
-        self.clients[client_index].completes = None;
+        self.clients[client_index].sync_image_offset = None;
         let assignments = members.map(|members| {
-            let (assignments, is_complete) = lead(members, &self.image);
+            let (assignments, is_complete) = assign_as_leader(members, &self.image);
             if is_complete {
-                self.clients[client_index].completes = Some(self.image.offset());
+                self.clients[client_index].sync_image_offset = Some(self.image.offset());
             } else {
-                self.made.insert(group_of(client_index), None);
+                self.assigned_at.insert(group_of(client_index), None);
             }
             assignments
         });
@@ -158,34 +158,34 @@ impl World {
     /// Sends the client's next request. Starts the client first if it is not running.
     pub(super) fn act(&mut self, client_index: usize) {
         let client = &mut self.clients[client_index];
-        let is_here = !client.is_retired && self.served.contains(&group_of(client_index));
-        if client.waits_for.is_some() || !is_here {
+        let is_active = !client.is_retired && self.served.contains(&group_of(client_index));
+        if client.waits_for.is_some() || !is_active {
             return;
         }
         if !client.is_running {
             client.is_running = true;
-            client.forget();
-            self.lives += 1;
+            client.reset_membership();
+            self.client_starts += 1;
             client.member_id.clear();
             if client.rebalance_protocol == RebalanceProtocol::Consumer {
-                client.member_id = format!("m{client_index}-{}", self.lives);
+                client.member_id = format!("m{client_index}-{}", self.client_starts);
             }
         }
         if client.rebalance_protocol == RebalanceProtocol::Consumer {
             let has_started_consuming = client.adopt_assignment();
             let epoch = client.epoch;
-            if has_started_consuming && self.fault == Fault::ReadsOn {
-                return self.read_on(client_index, epoch);
+            if has_started_consuming && self.fault == Fault::KeepsConsuming {
+                return self.keep_consuming(client_index, epoch);
             }
             return self.consumer_heartbeat(client_index, epoch, has_started_consuming);
         }
-        let metadata_changed = client.leads.is_some_and(|offset| offset != self.image.offset())
+        let metadata_changed = client.leader_image_offset.is_some_and(|offset| offset != self.image.offset())
             || client.sent != client.topics(&self.image);
         if client.phase == Phase::Synced && metadata_changed {
-            client.phase = Phase::Out;
+            client.phase = Phase::NeedsJoin;
         }
         match client.phase.clone() {
-            Phase::Out => self.join(client_index),
+            Phase::NeedsJoin => self.join(client_index),
             Phase::Joined(members) => self.sync(client_index, members.as_deref()),
             Phase::Synced => {
                 let request = self.new_request(client_index);
@@ -201,7 +201,7 @@ impl World {
         }
     }
 
-    pub(super) fn read_on(&mut self, client_index: usize, epoch: i32) {
+    pub(super) fn keep_consuming(&mut self, client_index: usize, epoch: i32) {
         let all: Vec<TopicIdPartition> = { self.image.topics() }
             .flat_map(|topic| {
                 let id = topic.id();
@@ -209,10 +209,10 @@ impl World {
             })
             .collect();
         self.consumer_heartbeat(client_index, epoch, true);
-        self.clients[client_index].reads.extend(all);
+        self.clients[client_index].consumed.extend(all);
     }
 
-    pub(super) fn roll(&mut self, id: &str, rebalance_protocol: u8, faults: u64) {
+    pub(super) fn rolling_restart(&mut self, id: &str, rebalance_protocol: u8, faults: u64) {
         let mut clients: Vec<usize> = (0..CLIENTS).filter(|&it| group_of(it) == id).collect();
         if faults % 2 == 0 {
             clients.reverse();
@@ -247,7 +247,7 @@ impl World {
             return;
         }
         let is_static = instance_of(client_index).is_some();
-        self.clients[client_index].forget();
+        self.clients[client_index].reset_membership();
         match client.rebalance_protocol {
             RebalanceProtocol::Consumer => {
                 self.consumer_heartbeat(client_index, if is_static { -2 } else { -1 }, false)

@@ -28,15 +28,15 @@ use std::sync::Arc;
 pub(super) enum Fault {
     None,
     /// A member acknowledges a revocation and keeps running the tasks.
-    RunsOn,
+    KeepsRunning,
     /// Each thread reports a process id of its own.
     IgnoresProcesses,
     /// As in Kafka, a response has the tasks only if its own request has changed them.
     SendsTasksOnce,
     /// Another broker serves the groups before it has read the log to its end.
-    ShortLoad,
+    PartialLoad,
     /// A failed write is reported as appended.
-    KeepsRefused,
+    KeepsFailedWrite,
     /// The assignor leaves the standbys out.
     NoStandbys,
     /// The coordinator is configured without the topology description plugin.
@@ -209,7 +209,7 @@ impl World {
     }
 
     /// Continues with empty groups at this epoch, and a clock that is about to overflow.
-    pub(super) fn begin_near_the_end(&mut self, epoch: i32) {
+    pub(super) fn begin_near_overflow(&mut self, epoch: i32) {
         for group in 0..GROUPS.len() as u8 {
             self.apply_op(Op::Step(group * 5));
             self.apply_op(Op::Stop(group));
@@ -430,7 +430,7 @@ impl World {
             replay(&mut self.logged, &self.log[start..]);
         }
         let kind = if result.is_ok() { Call::Other } else { Call::Restore };
-        let result = if self.fault == Fault::KeepsRefused { Ok(()) } else { result };
+        let result = if self.fault == Fault::KeepsFailedWrite { Ok(()) } else { result };
         self.call(kind, |it, env| it.appended(write.id(), result.map(|()| start as i64), env));
     }
 
@@ -473,7 +473,7 @@ impl World {
         let mut old = replayed(&self.config, compacted(&self.log, choice, true));
         assert_eq!(groups(&mut old), self.logged.1, "GS-5: a log without old tombstones");
         let mut kept = compacted(&self.log, choice, false);
-        if self.fault == Fault::ShortLoad {
+        if self.fault == Fault::PartialLoad {
             kept.truncate(kept.len() * 3 / 4);
         }
         self.coordinator = replayed(&self.config, kept);

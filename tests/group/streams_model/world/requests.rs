@@ -57,7 +57,7 @@ impl World {
         if client.is_stopped || client.in_flight.is_some() {
             return;
         }
-        let tasks = if self.fault == Fault::RunsOn { &client.assigned } else { &client.running };
+        let tasks = if self.fault == Fault::KeepsRunning { &client.assigned } else { &client.running };
         let request = self.request_id();
         self.clients[index].in_flight = Some((request.0, tasks.clone()));
         self.clients[index].tasks_before_request =
@@ -72,7 +72,7 @@ impl World {
 
     pub(super) fn step_client(&mut self, index: usize, loses_response: bool) {
         let client = &mut self.clients[index];
-        if self.fault != Fault::RunsOn {
+        if self.fault != Fault::KeepsRunning {
             client.running = client.assigned.clone();
         }
         self.heartbeat(index);
@@ -225,7 +225,7 @@ impl World {
             let end = self.log.len();
             self.round(ROUND_MS, 0);
             self.log.len() == end
-                && GROUPS.into_iter().zip(self.standbys).all(|it| self.is_at_rest(it))
+                && GROUPS.into_iter().zip(self.standbys).all(|it| self.is_stable(it))
         });
         assert!(has_converged, "GS-4: {:?}\n{:?}", self.live, self.clients);
         self.check_member_records();
@@ -243,7 +243,7 @@ impl World {
 
     /// Whether the members of a group are exactly the running clients, and each runs its part of a
     /// target assignment that matches the topics and the configs.
-    fn is_at_rest(&self, (id, standbys): (&str, usize)) -> bool {
+    fn is_stable(&self, (id, standbys): (&str, usize)) -> bool {
         let clients = self.clients.iter().filter(|it| it.group_id == id && !it.is_stopped);
         let mut running: Vec<_> = clients.map(|it| (&*it.member_id, &it.running)).collect();
         running.sort_by_key(|(id, _)| *id);

@@ -12,7 +12,7 @@ const A: TopicId = TopicId::from_u128(1);
 
 /// Sends a heartbeat until it writes nothing, and then once more while allocations are counted.
 #[track_caller]
-fn assert_free(host: &mut Host, heartbeat: &ConsumerHeartbeat<'_>, error: Option<ErrorCode>) {
+fn assert_no_allocations(host: &mut Host, heartbeat: &ConsumerHeartbeat<'_>, error: Option<ErrorCode>) {
     host.consumer_heartbeat(heartbeat);
     host.consumer_heartbeat(heartbeat);
     let (mut effect, mut allocations) = (None, 0);
@@ -29,19 +29,19 @@ fn assert_free(host: &mut Host, heartbeat: &ConsumerHeartbeat<'_>, error: Option
 }
 
 #[test]
-fn a_full_heartbeat_with_many_topics_in_any_order() {
+fn a_full_heartbeat_with_many_unsorted_topics_does_not_allocate() {
     let mut host = Host::new(GroupConfig::default());
     let names: Vec<_> = (0..5_000).map(|topic| topic.to_string()).collect();
     let names: Vec<_> = names.iter().map(String::as_str).chain(["a", "7"]).collect();
     let joins = joining("m", &names);
     host.consumer_heartbeat(&joins);
     let full = ConsumerHeartbeat { member_epoch: 2, owned: Some(&[(A, &[1, 0])]), ..joins };
-    assert_free(&mut host, &full, None);
-    assert_free(&mut host, &joins, None);
+    assert_no_allocations(&mut host, &full, None);
+    assert_no_allocations(&mut host, &joins, None);
 }
 
 #[test]
-fn a_topic_that_is_left_out_of_many_is_missed() {
+fn removing_one_of_many_subscribed_topics_is_detected() {
     for topics in [64, 65, 16_384, 16_385] {
         let mut host = Host::new(GroupConfig::default());
         let names: Vec<_> = (0..topics).rev().map(|topic| format!("{topic:05}")).collect();
@@ -56,36 +56,36 @@ fn a_topic_that_is_left_out_of_many_is_missed() {
 }
 
 #[test]
-fn heartbeats_of_members_that_wait_for_each_other() {
+fn heartbeats_during_a_reconciliation_do_not_allocate() {
     let mut host = Host::new(GroupConfig::default());
     host.consumer_heartbeat(&joining("m", &["a"]));
     host.consumer_heartbeat(&joining("n", &["a"]));
     let owned: &[(_, &[i32])] = &[(A, &[0, 1])];
     let holds = ConsumerHeartbeat { member_epoch: 2, owned: Some(owned), ..joining("m", &["a"]) };
-    assert_free(&mut host, &holds, None);
-    assert_free(&mut host, &ConsumerHeartbeat { member_epoch: 3, ..joining("n", &["a"]) }, None);
+    assert_no_allocations(&mut host, &holds, None);
+    assert_no_allocations(&mut host, &ConsumerHeartbeat { member_epoch: 3, ..joining("n", &["a"]) }, None);
 }
 
 #[test]
-fn heartbeats_of_a_group_with_a_regex() {
+fn heartbeats_of_a_group_with_a_regex_do_not_allocate() {
     let mut host = Host::new(GroupConfig::default());
     let regex = Some(TopicExpression { text: "a.*", compiles: true });
     let joins = ConsumerHeartbeat { expression: regex, ..joining("m", &[]) };
-    assert_free(&mut host, &joins, None);
+    assert_no_allocations(&mut host, &joins, None);
     host.call(|it, env| {
         let topics: &[(_, &[_])] = &[("a.*", &["a"])];
         let resolved = ResolvedExpressions { image_offset: 1, started: env.time, topics };
         it.resolved(GROUP, Some(&resolved), env);
     });
     host.advance(20_000);
-    assert_free(&mut host, &joins, None);
+    assert_no_allocations(&mut host, &joins, None);
     let minimal =
         ConsumerHeartbeat { member_epoch: 2, topics: None, expression: None, owned: None, ..joins };
-    assert_free(&mut host, &minimal, None);
+    assert_no_allocations(&mut host, &minimal, None);
 }
 
 #[test]
-fn heartbeats_that_are_refused() {
+fn rejected_heartbeats_do_not_allocate() {
     use ErrorCode as E;
     let mut host = Host::new(GroupConfig::default().with_consumer_group_max_size(2));
     let joins = ConsumerHeartbeat { instance_id: Some("i"), ..joining("m", &["a"]) };
@@ -108,14 +108,14 @@ fn heartbeats_that_are_refused() {
             E::InvalidRegularExpression,
         ),
     ] {
-        assert_free(&mut host, &heartbeat, Some(code));
+        assert_no_allocations(&mut host, &heartbeat, Some(code));
     }
     host.consumer_heartbeat(&other);
-    assert_free(&mut host, &joining("o", &["a"]), Some(E::GroupMaxSizeReached));
+    assert_no_allocations(&mut host, &joining("o", &["a"]), Some(E::GroupMaxSizeReached));
 }
 
 #[test]
-fn records_that_are_refused() {
+fn rejected_records_do_not_allocate() {
     let mut host = Host::new(GroupConfig::default());
     host.join("i", &["b"], &[]);
     host.advance(7_000);
