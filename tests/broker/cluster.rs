@@ -59,7 +59,7 @@ pub(crate) enum Message {
     Admit(Request, Admission),
     Admitted(Request, Admission, ErrorCode),
     Marker(SentMarker),
-    Marked(SentMarker, MarkOutcome),
+    MarkerResult(SentMarker, MarkOutcome),
 }
 
 /// The recipient of a pending response.
@@ -75,7 +75,7 @@ impl Waiter {
         match self {
             Self::Client => Message::Response(response),
             Self::Admission(request, admission) => Message::Admitted(request, admission, code),
-            Self::Marker(marker) => Message::Marked(marker, MarkOutcome::Answered(code)),
+            Self::Marker(marker) => Message::MarkerResult(marker, MarkOutcome::Answered(code)),
         }
     }
 }
@@ -199,7 +199,7 @@ impl Cluster {
                 let appended = log.append_marker(&it.marker, NOW, |batch| disk.store(batch));
                 self.await_commit(appended.map(|it| it.offsets.end), Waiter::Marker(it));
             }
-            Message::Marked(SentMarker { id: mark, marker, topic }, outcome) => {
+            Message::MarkerResult(SentMarker { id: mark, marker, topic }, outcome) => {
                 if self.state.log.leader_epoch() == Some(marker.coordinator_epoch) {
                     self.with_transactions(|shard, _, env| {
                         shard.coordinator().marked(mark, [(topic, 0, outcome)], env);

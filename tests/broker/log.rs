@@ -131,10 +131,10 @@ impl RecordCodec for FixedCodec {
 }
 
 #[test]
-fn false_offsets_and_another_compression_are_encoded_again() {
-    let (good, false_offsets) = (batch(PRODUCER, 0, false, 0), altered(|it| it[RECORDS + 3] = 2));
+fn wrong_offset_deltas_or_another_compression_re_encode_the_batch() {
+    let (good, wrong_deltas) = (batch(PRODUCER, 0, false, 0), altered(|it| it[RECORDS + 3] = 2));
     let mut validator = LogValidator::default();
-    for (bytes, compression) in [(&false_offsets, None), (&good, Some(Compression::Gzip))] {
+    for (bytes, compression) in [(&wrong_deltas, None), (&good, Some(Compression::Gzip))] {
         validator.compression = compression;
         let batch = validator.validate_with(bytes, 12, NOW, &mut FixedCodec(vec![1; 10]));
         let mut replica = Replica::new("orders");
@@ -153,10 +153,10 @@ fn false_offsets_and_another_compression_are_encoded_again() {
 fn a_retry_is_stored_once() {
     let mut replica = Replica::new("orders");
     let bytes = batch(PRODUCER, 0, false, 5);
-    replica.disk.is_refusing = true;
+    replica.disk.fails_writes = true;
     let refused = LogError::Storage { code: ErrorCode::KafkaStorageError };
     assert_eq!(replica.append(&valid(&bytes, 12), None), Err(refused));
-    replica.disk.is_refusing = false;
+    replica.disk.fails_writes = false;
     assert!(!replica.append(&valid(&bytes, 12), None).unwrap().is_duplicate);
     replica.fail_over(1, 1);
     let again = replica.append(&valid(&bytes, 12), None).unwrap();
@@ -167,7 +167,7 @@ fn a_retry_is_stored_once() {
 }
 
 #[test]
-fn a_follower_takes_the_leader_s_batches_in_order_and_none_of_clients() {
+fn a_follower_appends_fetched_batches_in_order_and_rejects_produce() {
     let mut replica = Replica::new("orders");
     replica.log.set_leader_epoch(None);
     let bytes = batch(PRODUCER, 0, false, 5);

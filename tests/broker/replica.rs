@@ -33,12 +33,12 @@ pub(crate) fn valid(bytes: &[u8], version: i16) -> ValidBatch<'_> {
 #[derive(Default)]
 pub(crate) struct Disk {
     pub(crate) batches: Vec<Vec<u8>>,
-    pub(crate) is_refusing: bool,
+    pub(crate) fails_writes: bool,
 }
 
 impl Disk {
     pub(crate) fn store(&mut self, batch: &LogBatch<'_>) -> Result<(), ErrorCode> {
-        if self.is_refusing {
+        if self.fails_writes {
             return Err(ErrorCode::KafkaStorageError);
         }
         self.batches.push(batch.parts().concat());

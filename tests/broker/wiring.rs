@@ -51,7 +51,7 @@ fn a_late_write_is_not_admitted() {
 }
 
 #[test]
-fn an_admission_is_void_once_its_transaction_has_ended() {
+fn an_admission_is_invalid_once_its_transaction_has_ended() {
     let (mut cluster, producer) = start();
     for write in writes(producer, 0) {
         cluster.call(Request::AddPartitions(producer)).unwrap();
@@ -170,12 +170,12 @@ fn a_transaction_completes_after_a_full_disk_has_refused_its_last_record() {
     let (mut cluster, producer) = start();
     transform(&mut cluster, producer, 0);
     cluster.deliver(Message::Request(Request::End(producer, true)));
-    cluster.state.disk.is_refusing = true;
+    cluster.state.disk.fails_writes = true;
     assert_eq!(cluster.run_until_idle(), Some(Ok(Reply::Done)));
     let next = Request::AddPartitions(producer);
     assert_eq!(cluster.call(next.clone()), Err(ErrorCode::ConcurrentTransactions));
 
-    cluster.state.disk.is_refusing = false;
+    cluster.state.disk.fails_writes = false;
     cluster.clock.advance(1_000);
     cluster.run_until_idle();
     assert_eq!(cluster.call(next), Ok(Reply::Done));

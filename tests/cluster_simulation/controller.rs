@@ -258,7 +258,7 @@ impl Controller {
         }
         broker.last_alter_partition = request.id.0;
         let results = request.partitions.iter().map(|proposal| {
-            let result = self.decide(request.broker_id, proposal, cx);
+            let result = self.apply_isr_proposal(request.broker_id, proposal, cx);
             match result {
                 Err(ErrorCode::IneligibleReplica) => cx.coverage.reach(Rare::IneligibleReplica),
                 Err(ErrorCode::InvalidUpdateVersion) => {
@@ -277,7 +277,7 @@ impl Controller {
         Ok(Reply::AlterPartition(results.collect()))
     }
 
-    fn decide(
+    fn apply_isr_proposal(
         &mut self,
         sender: i32,
         proposal: &IsrProposal,

@@ -82,7 +82,7 @@ fn clusters_keep_their_invariants() {
 }
 
 #[test]
-fn a_seed_replays() {
+fn a_seed_is_deterministic() {
     let once = || run(seed::seed(), Some(Workload::ExactlyOnce), None);
     assert_eq!(once(), once());
 }

@@ -157,8 +157,8 @@ impl Context {
     }
 
     /// Returns a random time within these bounds from now.
-    pub(crate) fn after(&mut self, least_ms: i64, most_ms: i64) -> Monotonic {
-        self.now.saturating_add(self.rng.between(least_ms, most_ms))
+    pub(crate) fn after(&mut self, min_ms: i64, max_ms: i64) -> Monotonic {
+        self.now.saturating_add(self.rng.between(min_ms, max_ms))
     }
 
     pub(crate) fn schedule(&mut self, at: Monotonic, to: Node, event: Event) {
@@ -193,8 +193,8 @@ impl Context {
                 return;
             }
             if self.rng.percent(self.plan.delayed_percent) {
-                let most_ms = self.rng.pick(&[300, 650, 3_000]);
-                at = self.after(50, most_ms);
+                let max_ms = self.rng.pick(&[300, 650, 3_000]);
+                at = self.after(50, max_ms);
             }
             at = self.stalls.get(&(from, to)).map_or(at, |end| at.max(*end));
         }

@@ -39,7 +39,7 @@ impl Operator {
         cx: &mut Context,
     ) {
         if self.next_fault_at <= cx.now {
-            let steps = steps(draw(controller, cx), controller, cx);
+            let steps = steps(random_injection(controller, cx), controller, cx);
             // Other faults would often disrupt a multi-step fault before its last step.
             let is_undisturbed = steps.len() > 1 && cx.rng.percent(50);
             let ends = steps.iter().map(|(delay_ms, step)| delay_ms + step.duration_ms);
@@ -57,7 +57,7 @@ impl Operator {
     }
 }
 
-fn draw(controller: &Controller, cx: &mut Context) -> Injection {
+fn random_injection(controller: &Controller, cx: &mut Context) -> Injection {
     let ids: Vec<_> = controller.partitions.keys().copied().collect();
     let partition = cx.rng.pick(&ids);
     // Leaders and the members of an ISR are hit more often.
@@ -71,12 +71,12 @@ fn draw(controller: &Controller, cx: &mut Context) -> Injection {
 }
 
 /// Expands a fault into its simple faults, each with its delay.
-fn steps(drawn: Injection, controller: &Controller, cx: &mut Context) -> Vec<(i64, Injection)> {
-    let partition = &controller.partitions[&drawn.partition];
+fn steps(picked: Injection, controller: &Controller, cx: &mut Context) -> Vec<(i64, Injection)> {
+    let partition = &controller.partitions[&picked.partition];
     let followers = partition.isr.iter().copied().filter(|id| Some(*id) != partition.leader);
     let followers: Vec<_> = followers.collect();
     let Some(leader) = partition.leader.filter(|_| !followers.is_empty()) else {
-        return vec![(0, drawn)];
+        return vec![(0, picked)];
     };
     let follower = cx.rng.pick(&followers);
     let step = |fault, broker, duration_ms| Injection {
@@ -84,9 +84,9 @@ fn steps(drawn: Injection, controller: &Controller, cx: &mut Context) -> Vec<(i6
         broker,
         peer: Node::Broker(leader),
         duration_ms,
-        ..drawn
+        ..picked
     };
-    match drawn.fault {
+    match picked.fault {
         Fault::LeadershipFlap => {
             let (away, back) = (cx.rng.between(200, 400), cx.rng.between(50, 400));
             let ahead = followers.iter().copied().find(|id| *id != follower).unwrap_or(follower);
@@ -123,7 +123,7 @@ fn steps(drawn: Injection, controller: &Controller, cx: &mut Context) -> Vec<(i6
             ]);
             steps
         }
-        _ => vec![(0, drawn)],
+        _ => vec![(0, picked)],
     }
 }
 

@@ -135,13 +135,13 @@ pub(crate) struct Plan {
 impl Plan {
     pub(crate) fn new(workload: Option<Workload>, rng: &mut Rng) -> Self {
         use Workload::{ExactlyOnce, Producers, UncleanElections};
-        let drawn = rng.pick(&[Producers, Producers, UncleanElections, ExactlyOnce, ExactlyOnce]);
+        let picked = rng.pick(&[Producers, Producers, UncleanElections, ExactlyOnce, ExactlyOnce]);
         let mut faults = vec![Fault::Election];
         for (fault, weight) in FAULTS {
             faults.extend([fault].repeat(weight * rng.pick(&[0, 1, 1, 3])));
         }
         Self {
-            workload: workload.unwrap_or(drawn),
+            workload: workload.unwrap_or(picked),
             brokers: rng.pick(&[3, 3, 4, 4, 5]),
             event_partitions: rng.pick(&[1, 1, 2]),
             transaction_version: rng.pick(&[TransactionVersion::V0, TransactionVersion::V2]),

@@ -77,19 +77,19 @@ impl World {
         });
     }
 
-    /// Runs until there is no `obstacle`, and fails if that takes too long.
+    /// Runs until there is no `unmet_condition`, and fails if that takes too long.
     fn run_until(
         &mut self,
         invariant: Invariant,
-        most_ms: i64,
-        obstacle: fn(&Self) -> Option<String>,
+        max_ms: i64,
+        unmet_condition: fn(&Self) -> Option<String>,
     ) {
-        let deadline = self.cx.now.saturating_add(most_ms);
+        let deadline = self.cx.now.saturating_add(max_ms);
         while self.cx.checker.violation.is_none()
-            && let Some(obstacle) = obstacle(self)
+            && let Some(unmet_condition) = unmet_condition(self)
         {
             if self.cx.now >= deadline {
-                return self.cx.checker.fail(invariant, obstacle);
+                return self.cx.checker.fail(invariant, unmet_condition);
             }
             self.run_for(300);
         }

@@ -1,16 +1,16 @@
 //! Which groups a cleanup cycle considers, and which it keeps as candidates.
 
-use crate::one::{Least, One, at, drain, manager};
+use crate::fixtures::{ZeroRandom, SingleGroup, at, drain, manager};
 use kafka_coordination::topology::{Cleanup, Ending, Fencing, Groups, Life, StreamsGroup};
 
 /// A group `g` that may have uncommitted records, or offsets.
-struct Between {
+struct LatestAndCommitted {
     latest: Option<StreamsGroup>,
     committed: Option<StreamsGroup>,
     has_offsets: bool,
 }
 
-impl Groups for Between {
+impl Groups for LatestAndCommitted {
     fn latest(&self, _: &str) -> Option<StreamsGroup> {
         self.latest
     }
@@ -29,11 +29,11 @@ impl Groups for Between {
 }
 
 #[test]
-fn a_group_is_cleaned_up_once_it_is_committed_that_it_is_empty_and_its_offsets_are_gone() {
+fn a_group_is_cleaned_up_once_its_empty_state_is_committed_and_it_has_no_offsets() {
     let mut manager = manager(Fencing::Tokens, None);
-    let [empty, live] = [Life::Empty, Life::Live].map(|life| One::new(3, life).0);
+    let [empty, live] = [Life::Empty, Life::Live].map(|life| SingleGroup::new(3, life).0);
     manager.observe("g", empty.as_ref());
-    let mut group = Between { latest: empty, committed: live, has_offsets: false };
+    let mut group = LatestAndCommitted { latest: empty, committed: live, has_offsets: false };
     assert_eq!(manager.start_cleanup(&group, at(0)), Cleanup::Idle, "it is not committed");
     group.committed = empty;
     group.has_offsets = true;
@@ -45,11 +45,11 @@ fn a_group_is_cleaned_up_once_it_is_committed_that_it_is_empty_and_its_offsets_a
 }
 
 #[test]
-fn a_group_that_was_revived_is_forgotten_by_the_first_cleanup_after_that_is_committed() {
+fn a_rejoined_group_stays_a_cleanup_candidate_until_the_join_is_committed() {
     let mut manager = manager(Fencing::Tokens, None);
-    let [empty, live] = [Life::Empty, Life::Live].map(|life| One::new(3, life).0);
+    let [empty, live] = [Life::Empty, Life::Live].map(|life| SingleGroup::new(3, life).0);
     manager.observe("g", empty.as_ref());
-    let mut group = Between { latest: live, committed: empty, has_offsets: true };
+    let mut group = LatestAndCommitted { latest: live, committed: empty, has_offsets: true };
     assert_eq!(manager.start_cleanup(&group, at(0)), Cleanup::Idle);
     assert_eq!(manager.uncleaned_count(), 1, "the record of the member may be rolled back");
     group.committed = live;
@@ -58,14 +58,14 @@ fn a_group_that_was_revived_is_forgotten_by_the_first_cleanup_after_that_is_comm
 }
 
 #[test]
-fn a_group_may_not_be_removed_until_it_is_written_that_it_was_deleted() {
+fn a_group_may_not_be_removed_until_the_delete_of_its_description_is_recorded() {
     let mut manager = manager(Fencing::Tokens, None);
-    let mut group = One::new(-2, Life::Empty);
+    let mut group = SingleGroup::new(-2, Life::Empty);
     manager.observe("g", group.0.as_ref());
     manager.start_cleanup(&group, at(0));
     let call = drain(&mut manager, &mut group, at(0)).deletes.remove(0);
-    manager.delete_ended(&call, Ending::Done, &group, &mut Least, at(0));
-    let nothing_stored = One::new(-1, Life::Empty);
+    manager.delete_ended(&call, Ending::Done, &group, &mut ZeroRandom, at(0));
+    let nothing_stored = SingleGroup::new(-1, Life::Empty);
     assert!(!manager.may_remove("g", nothing_stored.0.as_ref()), "it is still to be written");
     assert!(!manager.may_remove("g", None), "its replacement waits, too");
     drain(&mut manager, &mut group, at(0));

@@ -1,7 +1,7 @@
 //! Deviations from Kafka, and why they hurt no client.
 
 use crate::driver::broker_of;
-use crate::one::{Least, One, PUSH, at, drain, heartbeat, manager};
+use crate::fixtures::{ZeroRandom, SingleGroup, PUSH, at, drain, heartbeat, manager};
 use crate::streams_broker::{Behaviour, Broker, Event, Group, Response};
 use kafka_coordination::ErrorCode;
 use kafka_coordination::topology::{
@@ -77,7 +77,7 @@ fn a_second_operation_is_refused_until_the_first_completes() {
 
 /// Kafka converts the group first, regardless of what the plugin has stored by then.
 #[test]
-fn a_conversion_makes_known_that_nothing_is_stored_before_it_converts() {
+fn a_conversion_commits_that_nothing_is_stored_before_it_converts() {
     let mut broker = broker_of(&[("g", group(3, &[]))]);
     broker.log.commits_at_once = false;
     broker.classic_join(0, "g", "");
@@ -172,7 +172,7 @@ fn a_deleted_group_of_a_batch_need_not_wait_for_the_others() {
 
 /// In Kafka, completing the batch of deletes clears the push's backoff window.
 #[test]
-fn a_batch_that_ends_leaves_the_window_of_a_later_push_alone() {
+fn a_completed_batch_keeps_the_backoff_window_of_a_later_push() {
     let mut broker = broker_of(&[("g", group(3, &[])), ("slow", group(3, &[]))]);
     broker.cleanup(0);
     broker.end_call(0, Behaviour::Success);
@@ -191,15 +191,15 @@ fn a_batch_that_ends_leaves_the_window_of_a_later_push_alone() {
 #[test]
 fn a_conversion_whose_delete_could_not_be_recorded_is_not_tried_again_at_once() {
     let mut manager = manager(Fencing::Tokens, None);
-    let mut group = One::new(-2, Life::Empty);
+    let mut group = SingleGroup::new(-2, Life::Empty);
     manager.observe("g", group.0.as_ref());
     assert!(matches!(manager.classic_join("g", &group, at(0)), ClassicJoin::Pending(_)));
     let call = drain(&mut manager, &mut group, at(0)).deletes.remove(0);
-    manager.delete_ended(&call, Ending::Done, &group, &mut Least, at(0));
+    manager.delete_ended(&call, Ending::Done, &group, &mut ZeroRandom, at(0));
     let Some(TopologyEffect::Write { operation, .. }) = manager.poll_effect() else {
         panic!("not recorded")
     };
-    manager.written(operation, Err(ErrorCode::NotEnoughReplicas), &group, &mut Least, at(0));
+    manager.written(operation, Err(ErrorCode::NotEnoughReplicas), &group, &mut ZeroRandom, at(0));
     assert!(matches!(manager.poll_effect(), Some(TopologyEffect::Join { .. })));
     assert!(!manager.may_remove("g", group.0.as_ref()), "the host responds with 27");
     assert_eq!(manager.classic_join("g", &group, at(23_999)), ClassicJoin::Refused);
@@ -209,16 +209,16 @@ fn a_conversion_whose_delete_could_not_be_recorded_is_not_tried_again_at_once() 
 
 /// When the get's result arrives, either another epoch is stored or a pending push supersedes it.
 #[test]
-fn a_get_that_found_nothing_long_ago_changes_nothing() {
+fn a_stale_get_that_found_no_description_changes_nothing() {
     let mut manager = manager(Fencing::Tokens, None);
-    let mut group = One::new(3, Life::Live);
+    let mut group = SingleGroup::new(3, Life::Live);
     let [old, current] = [2, 3].map(|it| TopologyEpoch::new(it).unwrap());
     manager.described("g", old, GetEnding::Missing, &group);
     for stored in [-2, -1] {
-        manager.described("g", current, GetEnding::Missing, &One::new(stored, Life::Live));
+        manager.described("g", current, GetEnding::Missing, &SingleGroup::new(stored, Life::Live));
     }
     assert!(!manager.has_effects());
-    let push = manager.push(&PUSH, &group, &mut Least, at(0));
+    let push = manager.push(&PUSH, &group, &mut ZeroRandom, at(0));
     manager.described("g", current, GetEnding::Missing, &group);
     assert_eq!(drain(&mut manager, &mut group, at(0)).pushes, [(push, Ok(()))]);
     assert_eq!((manager.operation_count(), manager.is_busy("g")), (0, false));
@@ -227,11 +227,11 @@ fn a_get_that_found_nothing_long_ago_changes_nothing() {
 
 /// A heartbeat that was handled before the description was stored may still request it afterwards.
 #[test]
-fn a_push_of_what_is_stored_ends_the_window_in_which_it_was_requested() {
+fn a_push_of_the_stored_epoch_clears_the_backoff_window() {
     let mut manager = manager(Fencing::Tokens, None);
-    let mut group = One::new(3, Life::Live);
-    assert!(manager.heartbeat(&heartbeat(), &group, &mut Least, at(0)));
-    manager.push(&PUSH, &group, &mut Least, at(0));
+    let mut group = SingleGroup::new(3, Life::Live);
+    assert!(manager.heartbeat(&heartbeat(), &group, &mut ZeroRandom, at(0)));
+    manager.push(&PUSH, &group, &mut ZeroRandom, at(0));
     assert_eq!(drain(&mut manager, &mut group, at(0)).pushes[0].1, Ok(()));
     assert_eq!(manager.push_window("g"), None);
 }

@@ -13,14 +13,14 @@ pub(crate) const GROUPS: [&str; 3] = ["a", "b", "c"];
 const VERSION: i16 = 1;
 
 /// An index into [`GROUPS`], and whether the member is the second of two.
-type At = (usize, bool);
+type GroupAndMember = (usize, bool);
 
 #[derive(Clone, Debug)]
 pub(crate) enum Step {
-    Join(At, i32),
-    Stay(At),
-    Leave(At),
-    Push(At, i32),
+    Join(GroupAndMember, i32),
+    Stay(GroupAndMember),
+    Leave(GroupAndMember),
+    Push(GroupAndMember, i32),
     ClassicJoin(usize),
     DeleteGroups(Vec<usize>),
     Cleanup,

@@ -56,7 +56,7 @@ struct Snapshot<'a> {
 }
 
 /// Runs the steps, and checks each.
-fn run_checked(steps: &[Step], mut look: impl FnMut(&Snapshot<'_>)) -> Broker {
+fn run_checked(steps: &[Step], mut check: impl FnMut(&Snapshot<'_>)) -> Broker {
     let mut after = broker();
     for (step_index, step) in (0..).zip(steps) {
         let before = after.clone();
@@ -64,7 +64,7 @@ fn run_checked(steps: &[Step], mut look: impl FnMut(&Snapshot<'_>)) -> Broker {
         let events = std::mem::take(&mut after.events);
         let responses = std::mem::take(&mut after.responses);
         let (before, events, responses) = (&before, &*events, &responses);
-        look(&Snapshot { step_index, step, before, after: &after, events, responses });
+        check(&Snapshot { step_index, step, before, after: &after, events, responses });
     }
     after
 }
@@ -77,11 +77,11 @@ fn stored(broker: &Broker, group_id: &str) -> [Option<StoredEpoch>; 2] {
 }
 
 /// Checks each group after each step.
-fn each_group(steps: &[Step], look: impl Fn(&Broker, &str, Option<StoredEpoch>)) {
+fn each_group(steps: &[Step], check: impl Fn(&Broker, &str, Option<StoredEpoch>)) {
     run_checked(steps, |seen| {
         for group_id in GROUPS {
             for stored in stored(seen.after, group_id) {
-                look(seen.after, group_id, stored);
+                check(seen.after, group_id, stored);
             }
         }
     });
@@ -106,7 +106,7 @@ proptest! {
     }
 
     #[test]
-    fn tb_2_a_held_epoch_is_what_the_plugin_holds(steps in steps()) {
+    fn tb_2_the_plugin_holds_the_stored_epoch(steps in steps()) {
         each_group(&steps, |broker, group_id, stored| {
             if let Some(StoredEpoch::Held(epoch)) = stored {
                 assert_eq!(broker.plugin.held(group_id), Some(epoch.get()));
@@ -116,7 +116,7 @@ proptest! {
     }
 
     #[test]
-    fn tb_3_nothing_means_that_the_plugin_holds_nothing(steps in steps()) {
+    fn tb_3_without_a_stored_epoch_the_plugin_holds_nothing(steps in steps()) {
         each_group(&steps, |broker, group_id, stored| {
             if stored == Some(StoredEpoch::None) {
                 assert_eq!(broker.plugin.held(group_id), None);
@@ -126,7 +126,7 @@ proptest! {
     }
 
     #[test]
-    fn tb_4_a_group_that_left_has_left_nothing(steps in steps()) {
+    fn tb_4_the_plugin_holds_nothing_for_a_removed_group(steps in steps()) {
         each_group(&steps, |broker, group_id, stored| {
             if stored.is_none() {
                 assert_eq!(broker.plugin.held(group_id), None);
@@ -169,7 +169,7 @@ proptest! {
     }
 
     #[test]
-    fn tb_7_only_what_the_plugin_took_is_held(steps in steps()) {
+    fn tb_7_only_epochs_that_the_plugin_accepted_are_recorded(steps in steps()) {
         run_checked(&steps, |seen| {
             for event in seen.events {
                 let Event::Append { error: ErrorCode::None, records } = event else { continue };
@@ -183,7 +183,7 @@ proptest! {
     }
 
     #[test]
-    fn tb_8_a_held_epoch_becomes_uncertain_first_and_refusals_do_not_go_back(steps in steps()) {
+    fn tb_8_a_stored_epoch_becomes_uncertain_first_and_failed_epochs_only_rise(steps in steps()) {
         run_checked(&steps, |seen| {
             if matches!(seen.step, Step::Restart(_) | Step::Load) {
                 return;
@@ -350,7 +350,7 @@ proptest! {
     }
 
     #[test]
-    fn tb_15_nothing_is_kept_of_groups_that_left(steps in steps()) {
+    fn tb_15_no_state_is_kept_for_removed_groups(steps in steps()) {
         run_checked(&steps, |seen| {
             for group_id in GROUPS {
                 if seen.after.log.latest.streams(group_id).is_none() || !seen.after.is_loaded() {
@@ -365,20 +365,20 @@ proptest! {
 
     #[test]
     fn tb_16_an_imported_manager_continues_as_before(steps in steps(), at in 0..60_usize) {
-        let mut straight = broker();
-        let mut moved = broker();
+        let mut original = broker();
+        let mut imported = broker();
         for (step_index, step) in (0..).zip(&steps) {
             if step_index as usize == at {
-                let state = moved.manager.export().expect("effects are carried out");
-                let config = moved.manager.config().clone();
-                moved.manager = TopologyManager::import(config, &state).unwrap();
+                let state = imported.manager.export().expect("effects are carried out");
+                let config = imported.manager.config().clone();
+                imported.manager = TopologyManager::import(config, &state).unwrap();
             }
-            act(&mut straight, step_index, step);
-            act(&mut moved, step_index, step);
-            prop_assert_eq!(straight.manager.export(), moved.manager.export());
+            act(&mut original, step_index, step);
+            act(&mut imported, step_index, step);
+            prop_assert_eq!(original.manager.export(), imported.manager.export());
         }
-        prop_assert_eq!(&straight.events, &moved.events);
-        prop_assert_eq!(&straight.responses, &moved.responses);
+        prop_assert_eq!(&original.events, &imported.events);
+        prop_assert_eq!(&original.responses, &imported.responses);
     }
 
     /// Also with hosts that ignore the protocol, and from arbitrary imported states.

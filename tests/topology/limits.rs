@@ -1,6 +1,6 @@
 //! Plugins that never return or cannot fence, and clocks that go back or reach their maximum.
 
-use crate::one::{Least, One, PUSH, UniformGroups, at, drain, heartbeat, manager};
+use crate::fixtures::{ZeroRandom, SingleGroup, PUSH, UniformGroups, at, drain, heartbeat, manager};
 use kafka_coordination::ErrorCode;
 use kafka_coordination::topology::{
     Belief, ClassicJoin, Cleanup, Description, Ending, Fencing, Heartbeat, InMemoryPlugin, Life,
@@ -10,14 +10,14 @@ use kafka_coordination::topology::{
 #[test]
 fn a_call_that_never_returns_times_out_and_its_late_effect_is_fenced() {
     let mut manager = manager(Fencing::Tokens, Some(10_000));
-    let mut group = One::new(-1, Life::Live);
+    let mut group = SingleGroup::new(-1, Life::Live);
     manager.observe("g", group.0.as_ref());
-    let push = manager.push(&PUSH, &group, &mut Least, at(500));
+    let push = manager.push(&PUSH, &group, &mut ZeroRandom, at(500));
     let late = drain(&mut manager, &mut group, at(500)).sets.remove(0);
     assert_eq!(manager.next_deadline(), Some(at(10_500)));
-    manager.handle_timeout(&group, &mut Least, at(10_499));
+    manager.handle_timeout(&group, &mut ZeroRandom, at(10_499));
     assert!(drain(&mut manager, &mut group, at(10_499)).pushes.is_empty());
-    manager.handle_timeout(&group, &mut Least, at(10_500));
+    manager.handle_timeout(&group, &mut ZeroRandom, at(10_500));
     let (answered, result) = drain(&mut manager, &mut group, at(10_500)).pushes.remove(0);
     assert_eq!((answered, result.unwrap_err().code().code()), (push, 135));
     assert!(!manager.is_busy("g"));
@@ -30,28 +30,28 @@ fn a_call_that_never_returns_times_out_and_its_late_effect_is_fenced() {
     assert!(delete.token() > late.token());
     let mut plugin = InMemoryPlugin::new(0);
     assert!(plugin.delete(&delete));
-    manager.delete_ended(&delete, Ending::Done, &group, &mut Least, at(11_001));
+    manager.delete_ended(&delete, Ending::Done, &group, &mut ZeroRandom, at(11_001));
     drain(&mut manager, &mut group, at(11_001));
     assert!(!plugin.set(&late, "late"), "the plugin knows a later call");
     assert_eq!(plugin.epoch("g"), None);
-    manager.set_ended(&late, Ending::Done, &group, &mut Least, at(11_002));
+    manager.set_ended(&late, Ending::Done, &group, &mut ZeroRandom, at(11_002));
     assert!(!manager.has_effects(), "no operation waits for it");
     assert_eq!(group.0.unwrap().belief, Belief::NEW);
 }
 
 #[test]
-fn without_fencing_nothing_is_called_until_old_calls_are_over() {
+fn without_fencing_no_call_is_made_until_old_calls_have_expired() {
     let mut manager = manager(Fencing::Lifetime { lifetime_ms: 5_000 }, None);
-    let mut group = One::new(-2, Life::Live);
+    let mut group = SingleGroup::new(-2, Life::Live);
     manager.observe("g", group.0.as_ref());
     let heartbeat = Heartbeat { belief: group.0.unwrap().belief, ..heartbeat() };
     assert!(
-        !manager.heartbeat(&heartbeat, &group, &mut Least, at(4_999)),
+        !manager.heartbeat(&heartbeat, &group, &mut ZeroRandom, at(4_999)),
         "the push would be refused"
     );
     assert_eq!(manager.push_window("g"), None);
-    assert!(manager.clone().heartbeat(&heartbeat, &group, &mut Least, at(5_000)));
-    manager.push(&PUSH, &group, &mut Least, at(4_999));
+    assert!(manager.clone().heartbeat(&heartbeat, &group, &mut ZeroRandom, at(5_000)));
+    manager.push(&PUSH, &group, &mut ZeroRandom, at(4_999));
     let drained = drain(&mut manager, &mut group, at(4_999));
     assert_eq!(drained.pushes[0].1, Err(PushError::Busy));
     assert_eq!(manager.push_window("g"), None, "it would outlive the wait");
@@ -65,13 +65,13 @@ fn without_fencing_nothing_is_called_until_old_calls_are_over() {
     assert_eq!(drain(&mut manager, &mut group, at(4_999)).others, [expected]);
     assert!(!manager.may_remove("g", group.0.as_ref()));
 
-    let live = One::new(-2, Life::Live);
+    let live = SingleGroup::new(-2, Life::Live);
     assert_eq!(manager.classic_join("g", &live, at(4_999)), ClassicJoin::Admitted, "to be refused");
 
     assert!(matches!(manager.start_cleanup(&group, at(5_000)), Cleanup::Started(_)));
     let call = drain(&mut manager, &mut group, at(5_000)).deletes.remove(0);
     assert_eq!(manager.next_deadline(), Some(at(10_000)), "no call lives longer");
-    manager.delete_ended(&call, Ending::Done, &group, &mut Least, at(5_001));
+    manager.delete_ended(&call, Ending::Done, &group, &mut ZeroRandom, at(5_001));
     drain(&mut manager, &mut group, at(5_001));
     assert!(manager.may_remove("g", group.0.as_ref()));
 }
@@ -80,35 +80,35 @@ fn without_fencing_nothing_is_called_until_old_calls_are_over() {
 fn no_config_times_out_a_call_at_once() {
     for fencing in [Fencing::Tokens, Fencing::Lifetime { lifetime_ms: 0 }] {
         let mut manager = manager(fencing, Some(0));
-        let mut group = One::new(-1, Life::Live);
-        manager.push(&PUSH, &group, &mut Least, at(7));
+        let mut group = SingleGroup::new(-1, Life::Live);
+        manager.push(&PUSH, &group, &mut ZeroRandom, at(7));
         let call = drain(&mut manager, &mut group, at(7)).sets.remove(0);
-        manager.handle_timeout(&group, &mut Least, at(7));
-        manager.set_ended(&call, Ending::Done, &group, &mut Least, at(7));
+        manager.handle_timeout(&group, &mut ZeroRandom, at(7));
+        manager.set_ended(&call, Ending::Done, &group, &mut ZeroRandom, at(7));
         assert_eq!(drain(&mut manager, &mut group, at(7)).pushes[0].1, Ok(()), "{fencing:?}");
     }
 }
 
 #[test]
-fn cleanups_come_in_time_and_one_at_a_time() {
+fn cleanup_cycles_run_on_schedule_and_one_at_a_time() {
     let mut manager = manager(Fencing::Tokens, Some(u32::MAX));
-    let mut group = One::new(3, Life::Empty);
+    let mut group = SingleGroup::new(3, Life::Empty);
     manager.observe("g", group.0.as_ref());
     assert_eq!(manager.next_deadline(), Some(at(600_000)));
-    manager.handle_timeout(&group, &mut Least, at(599_999));
+    manager.handle_timeout(&group, &mut ZeroRandom, at(599_999));
     assert!(!manager.has_effects());
-    manager.handle_timeout(&group, &mut Least, at(600_000));
-    manager.handle_timeout(&group, &mut Least, at(600_000));
+    manager.handle_timeout(&group, &mut ZeroRandom, at(600_000));
+    manager.handle_timeout(&group, &mut ZeroRandom, at(600_000));
     let call = drain(&mut manager, &mut group, at(600_000)).deletes.remove(0);
-    manager.handle_timeout(&group, &mut Least, at(1_200_000));
+    manager.handle_timeout(&group, &mut ZeroRandom, at(1_200_000));
     assert!(!manager.has_effects(), "the cycle before is not through");
     assert_eq!(manager.start_cleanup(&group, at(1_200_000)), Cleanup::Skipped);
-    manager.delete_ended(&call, Ending::NotCalled, &group, &mut Least, at(1_200_001));
+    manager.delete_ended(&call, Ending::NotCalled, &group, &mut ZeroRandom, at(1_200_001));
     assert!(matches!(
         drain(&mut manager, &mut group, at(0)).others[..],
         [TopologyEffect::CleanupEnded { .. }]
     ));
-    manager.handle_timeout(&group, &mut Least, at(1_800_000));
+    manager.handle_timeout(&group, &mut ZeroRandom, at(1_800_000));
     assert_eq!(drain(&mut manager, &mut group, at(1_800_000)).deletes.len(), 1, "tried again");
     let counters = manager.counters();
     assert_eq!((counters.cleanup_cycles, counters.cleanup_eligible), (2, 2));
@@ -118,10 +118,10 @@ fn cleanups_come_in_time_and_one_at_a_time() {
 #[test]
 fn a_cleanup_whose_call_never_returns_does_not_block_later_cleanups() {
     let mut manager = manager(Fencing::Tokens, None);
-    let mut group = One::new(3, Life::Empty);
+    let mut group = SingleGroup::new(3, Life::Empty);
     manager.observe("g", group.0.as_ref());
     for tick in [600_000, 1_200_000, 1_800_000] {
-        manager.handle_timeout(&group, &mut Least, at(tick));
+        manager.handle_timeout(&group, &mut ZeroRandom, at(tick));
         assert_eq!(drain(&mut manager, &mut group, at(tick)).deletes.len(), 1, "at {tick}");
         assert_eq!(manager.next_deadline(), Some(at(tick + 600_000)));
     }
@@ -131,11 +131,11 @@ fn a_cleanup_whose_call_never_returns_does_not_block_later_cleanups() {
 #[test]
 fn the_maximum_of_the_clock_is_not_a_permanent_deadline() {
     let mut manager = manager(Fencing::Tokens, None);
-    let mut group = One::new(3, Life::Empty);
+    let mut group = SingleGroup::new(3, Life::Empty);
     manager.observe("g", group.0.as_ref());
     let mut now = at(i64::MAX - 600_000);
     for _ in 0..9 {
-        manager.handle_timeout(&group, &mut Least, now);
+        manager.handle_timeout(&group, &mut ZeroRandom, now);
         drain(&mut manager, &mut group, now);
         let Some(next) = manager.next_deadline() else { break };
         assert!(next > now, "a host would spin");
@@ -148,12 +148,12 @@ fn the_maximum_of_the_clock_is_not_a_permanent_deadline() {
 #[test]
 fn the_first_call_to_time_out_need_not_be_the_first_that_was_made() {
     let mut manager = manager(Fencing::Tokens, Some(1_000));
-    let groups = UniformGroups(One::new(-2, Life::Live).0.unwrap());
+    let groups = UniformGroups(SingleGroup::new(-2, Life::Live).0.unwrap());
     let [late, early] = [("late", 9_000), ("early", 5_000)].map(|(group_id, now)| {
         let request = PushRequest { group_id, ..PUSH };
-        let operation = manager.push(&request, &groups, &mut Least, at(now));
+        let operation = manager.push(&request, &groups, &mut ZeroRandom, at(now));
         assert_eq!(manager.poll_effect(), Some(TopologyEffect::AwaitCommit { operation }));
-        manager.written(operation, Ok(()), &groups, &mut Least, at(now));
+        manager.written(operation, Ok(()), &groups, &mut ZeroRandom, at(now));
         assert!(matches!(manager.poll_effect(), Some(TopologyEffect::Set { .. })));
         operation
     });
@@ -161,7 +161,7 @@ fn the_first_call_to_time_out_need_not_be_the_first_that_was_made() {
     let mut manager = TopologyManager::import(manager.config().clone(), &state).unwrap();
     for (push, deadline) in [(early, 6_000), (late, 10_000)] {
         assert_eq!(manager.next_deadline(), Some(at(deadline)));
-        manager.handle_timeout(&groups, &mut Least, at(deadline));
+        manager.handle_timeout(&groups, &mut ZeroRandom, at(deadline));
         let response = manager.poll_effect();
         assert!(
             matches!(response, Some(TopologyEffect::AnswerPush { operation, .. }) if operation == push)
@@ -173,19 +173,19 @@ fn the_first_call_to_time_out_need_not_be_the_first_that_was_made() {
 /// Each shard has its own manager, and their first calls have the same token.
 #[test]
 fn the_result_of_a_call_of_another_shard_changes_nothing() {
-    let uncertain = UniformGroups(One::new(-2, Life::Empty).0.unwrap());
+    let uncertain = UniformGroups(SingleGroup::new(-2, Life::Empty).0.unwrap());
     let called = |group_id, is_push| {
         let mut manager = manager(Fencing::Tokens, None);
         if is_push {
             let request = PushRequest { group_id, ..PUSH };
-            manager.push(&request, &uncertain, &mut Least, at(0));
+            manager.push(&request, &uncertain, &mut ZeroRandom, at(0));
         } else {
             manager.delete_groups([group_id], &uncertain, at(0));
         }
         let Some(TopologyEffect::AwaitCommit { operation }) = manager.poll_effect() else {
             panic!("no wait")
         };
-        manager.written(operation, Ok(()), &uncertain, &mut Least, at(0));
+        manager.written(operation, Ok(()), &uncertain, &mut ZeroRandom, at(0));
         let call = manager.poll_effect();
         (manager, call)
     };
@@ -195,10 +195,10 @@ fn the_result_of_a_call_of_another_shard_changes_nothing() {
             let before = manager.export();
             match called(other, is_pushed).1 {
                 Some(TopologyEffect::Set { call, .. }) => {
-                    manager.set_ended(&call, Ending::Done, &uncertain, &mut Least, at(0));
+                    manager.set_ended(&call, Ending::Done, &uncertain, &mut ZeroRandom, at(0));
                 }
                 Some(TopologyEffect::Delete(call)) => {
-                    manager.delete_ended(&call, Ending::Done, &uncertain, &mut Least, at(0));
+                    manager.delete_ended(&call, Ending::Done, &uncertain, &mut ZeroRandom, at(0));
                 }
                 effect => panic!("{effect:?}"),
             }
@@ -208,34 +208,34 @@ fn the_result_of_a_call_of_another_shard_changes_nothing() {
 }
 
 #[test]
-fn nothing_is_kept_of_groups_that_are_not_there() {
+fn no_state_is_kept_for_groups_that_do_not_exist() {
     let mut manager = manager(Fencing::Tokens, None);
     let heartbeat = Heartbeat { group_id: "gone", ..heartbeat() };
-    assert!(!manager.heartbeat(&heartbeat, &One(None), &mut Least, at(0)));
+    assert!(!manager.heartbeat(&heartbeat, &SingleGroup(None), &mut ZeroRandom, at(0)));
     assert_eq!(manager.push_window("gone"), None);
 
-    let mut group = One::new(-1, Life::Live);
-    manager.push(&PUSH, &group, &mut Least, at(0));
+    let mut group = SingleGroup::new(-1, Life::Live);
+    manager.push(&PUSH, &group, &mut ZeroRandom, at(0));
     let call = drain(&mut manager, &mut group, at(0)).sets.remove(0);
     // The host removed the group without calling `may_remove`.
     group.0 = None;
     manager.observe("g", None);
-    manager.set_ended(&call, Ending::Failed(None), &group, &mut Least, at(0));
+    manager.set_ended(&call, Ending::Failed(None), &group, &mut ZeroRandom, at(0));
     drain(&mut manager, &mut group, at(0));
     assert_eq!(manager.push_window("g"), None);
     assert_eq!(manager.operation_count(), 0);
 
-    group = One::new(-1, Life::Live);
-    manager.push(&PUSH, &group, &mut Least, at(0));
+    group = SingleGroup::new(-1, Life::Live);
+    manager.push(&PUSH, &group, &mut ZeroRandom, at(0));
     let call = drain(&mut manager, &mut group, at(0)).sets.remove(0);
-    manager.set_ended(&call, Ending::Done, &group, &mut Least, at(0));
+    manager.set_ended(&call, Ending::Done, &group, &mut ZeroRandom, at(0));
     let Some(TopologyEffect::Write { operation, .. }) = manager.poll_effect() else {
         panic!("no record")
     };
     group.0 = None;
     manager.observe("g", None);
     let error = Err(ErrorCode::NotEnoughReplicas);
-    manager.written(operation, error, &group, &mut Least, at(0));
+    manager.written(operation, error, &group, &mut ZeroRandom, at(0));
     drain(&mut manager, &mut group, at(0));
     assert_eq!((manager.push_window("g"), manager.operation_count()), (None, 0));
 }
@@ -243,12 +243,12 @@ fn nothing_is_kept_of_groups_that_are_not_there() {
 #[test]
 fn a_clock_that_goes_back_makes_windows_longer_and_does_no_harm() {
     let mut manager = manager(Fencing::Tokens, Some(1_000));
-    let mut group = One::new(-1, Life::Live);
-    assert!(manager.heartbeat(&heartbeat(), &group, &mut Least, at(100_000)));
-    assert!(!manager.heartbeat(&heartbeat(), &group, &mut Least, at(i64::MIN)));
-    manager.push(&PUSH, &group, &mut Least, at(i64::MAX));
+    let mut group = SingleGroup::new(-1, Life::Live);
+    assert!(manager.heartbeat(&heartbeat(), &group, &mut ZeroRandom, at(100_000)));
+    assert!(!manager.heartbeat(&heartbeat(), &group, &mut ZeroRandom, at(i64::MIN)));
+    manager.push(&PUSH, &group, &mut ZeroRandom, at(i64::MAX));
     assert_eq!(drain(&mut manager, &mut group, at(i64::MIN)).sets.len(), 1);
-    manager.handle_timeout(&group, &mut Least, at(i64::MAX));
+    manager.handle_timeout(&group, &mut ZeroRandom, at(i64::MAX));
     assert_eq!(manager.operation_count(), 0);
 }
 
@@ -256,13 +256,13 @@ fn a_clock_that_goes_back_makes_windows_longer_and_does_no_harm() {
 fn requests_to_a_broker_without_plugin_have_no_effect() {
     let mut manager = TopologyManager::new(TopologyConfig::default());
     manager.loaded(0, at(0)).unwrap();
-    let mut group = One::new(3, Life::Empty);
+    let mut group = SingleGroup::new(3, Life::Empty);
     manager.observe("g", group.0.as_ref());
     assert_eq!(manager.next_deadline(), None);
     assert_eq!(manager.start_cleanup(&group, at(0)), Cleanup::Idle);
     assert_eq!(manager.classic_join("g", &group, at(0)), ClassicJoin::Admitted);
     assert!(manager.may_remove("g", group.0.as_ref()));
-    manager.push(&PUSH, &group, &mut Least, at(0));
+    manager.push(&PUSH, &group, &mut ZeroRandom, at(0));
     let error = drain(&mut manager, &mut group, at(0)).pushes.remove(0).1.unwrap_err();
     assert_eq!(error.code(), ErrorCode::UnsupportedVersion);
     let operation = manager.delete_groups(["g"], &group, at(0));
@@ -272,13 +272,13 @@ fn requests_to_a_broker_without_plugin_have_no_effect() {
 }
 
 #[test]
-fn descriptions_are_checked_before_they_are_taken() {
+fn a_push_is_validated_before_the_plugin_is_called() {
     assert_eq!(Description::of([1, 2, 3], [(1, 2)]), Description::WellFormed);
     assert_eq!(Description::of([1, 4], []), Description::UnknownNodeType(4));
     assert_eq!(Description::of([0], [(2, 1)]), Description::UnknownNodeType(0));
     assert_eq!(Description::of([], [(2, 1)]), Description::MalformedGlobalStore);
     let mut manager = manager(Fencing::Tokens, None);
-    let mut group = One::new(-1, Life::Live);
+    let mut group = SingleGroup::new(-1, Life::Live);
     let node = Description::UnknownNodeType(9);
     for (request, code, message) in [
         (PushRequest { member_id: " \t\u{1}", ..PUSH }, 42, "MemberId can't be empty."),
@@ -296,10 +296,10 @@ fn descriptions_are_checked_before_they_are_taken() {
         ),
         (PushRequest { description: node, ..PUSH }, 42, "Unknown topology node type: 9"),
     ] {
-        manager.push(&request, &group, &mut Least, at(0));
+        manager.push(&request, &group, &mut ZeroRandom, at(0));
         let error = drain(&mut manager, &mut group, at(0)).pushes.remove(0).1.unwrap_err();
         assert_eq!((error.code().code(), error.message().as_deref()), (code, Some(message)));
     }
-    manager.push(&PushRequest { member_id: "\u{a0}", ..PUSH }, &group, &mut Least, at(0));
+    manager.push(&PushRequest { member_id: "\u{a0}", ..PUSH }, &group, &mut ZeroRandom, at(0));
     assert_eq!(drain(&mut manager, &mut group, at(0)).sets.len(), 1, "Java does not trim that");
 }

@@ -14,10 +14,10 @@
 mod cleanup;
 mod deviations;
 mod driver;
+mod fixtures;
 mod invariants;
 mod limits;
 mod monitoring;
-mod one;
 mod operations;
 mod reported_cases;
 #[path = "../support/seed.rs"]

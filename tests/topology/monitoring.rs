@@ -1,6 +1,6 @@
 //! What an operator sees of a manager: stats and config errors.
 
-use crate::one::{Least, One, PUSH, at, drain, heartbeat, manager};
+use crate::fixtures::{ZeroRandom, SingleGroup, PUSH, at, drain, heartbeat, manager};
 use kafka_coordination::topology::{
     BackoffConfig, Fencing, Life, Plugin, TopologyConfig, TopologyConfigError,
 };
@@ -8,20 +8,20 @@ use kafka_coordination::topology::{
 #[test]
 fn stats_follow_windows_operations_and_calls() {
     let mut manager = manager(Fencing::Tokens, Some(10_000));
-    let mut group = One::new(-1, Life::Live);
+    let mut group = SingleGroup::new(-1, Life::Live);
     manager.observe("g", group.0.as_ref());
     let idle = manager.stats();
     assert_eq!((idle.operations, idle.plugin_calls, idle.backoff_windows), (0, 0, 0));
 
-    assert!(manager.heartbeat(&heartbeat(), &group, &mut Least, at(0)));
-    manager.push(&PUSH, &group, &mut Least, at(0));
+    assert!(manager.heartbeat(&heartbeat(), &group, &mut ZeroRandom, at(0)));
+    manager.push(&PUSH, &group, &mut ZeroRandom, at(0));
     drain(&mut manager, &mut group, at(0));
     let busy = manager.stats();
     assert_eq!((busy.operations, busy.plugin_calls, busy.backoff_windows), (1, 1, 1));
 
-    manager.handle_timeout(&group, &mut Least, at(10_000));
+    manager.handle_timeout(&group, &mut ZeroRandom, at(10_000));
     drain(&mut manager, &mut group, at(10_000));
-    manager.observe("g", One::new(-2, Life::Empty).0.as_ref());
+    manager.observe("g", SingleGroup::new(-2, Life::Empty).0.as_ref());
     let after = manager.stats();
     assert_eq!((after.operations, after.plugin_calls, after.cleanup_candidates), (0, 0, 1));
     assert_ne!(after.counters, idle.counters);

@@ -47,7 +47,7 @@ impl Input<'_> {
     }
 
     #[allow(clippy::cast_possible_truncation, reason = "any number will do")]
-    fn short(&mut self) -> i32 {
+    fn int32(&mut self) -> i32 {
         self.number() as i32
     }
 
@@ -68,9 +68,9 @@ impl Random for Input<'_> {
 
 /// The groups in the latest and in the committed state.
 #[derive(Clone, Default)]
-struct Both([BTreeMap<&'static str, StreamsGroup>; 2]);
+struct LatestAndCommitted([BTreeMap<&'static str, StreamsGroup>; 2]);
 
-impl Groups for Both {
+impl Groups for LatestAndCommitted {
     fn latest(&self, group_id: &str) -> Option<StreamsGroup> {
         self.0[0].get(group_id).copied()
     }
@@ -96,7 +96,7 @@ enum Call {
 struct Host<'a> {
     input: Input<'a>,
     manager: TopologyManager,
-    groups: Both,
+    groups: LatestAndCommitted,
     now: Monotonic,
     writes: Vec<OperationId>,
     calls: Vec<Call>,
@@ -121,7 +121,7 @@ pub(crate) fn follow(bytes: &[u8]) {
     let mut host = Host {
         input,
         manager: TopologyManager::new(config),
-        groups: Both::default(),
+        groups: LatestAndCommitted::default(),
         now: Monotonic::from_millis(0),
         writes: Vec::new(),
         calls: Vec::new(),
@@ -171,7 +171,7 @@ impl Host<'_> {
                 self.manager.handle_timeout(&self.groups, &mut self.input, now);
             }
             17 => self.manager.unloaded(),
-            18 => drop(self.manager.loaded(self.input.short(), self.now)),
+            18 => drop(self.manager.loaded(self.input.int32(), self.now)),
             _ => self.export_and_import(),
         }
     }
@@ -188,7 +188,7 @@ impl Host<'_> {
             member_id: if self.input.byte() == 0 { "" } else { "m" },
             topology_epoch: match current {
                 Some(epoch) if self.input.byte() != 0 => epoch.get(),
-                _ => self.input.short(),
+                _ => self.input.int32(),
             },
             description: Description::WellFormed,
         };
@@ -221,7 +221,7 @@ impl Host<'_> {
         let endings =
             [GetEnding::Found, GetEnding::Missing, GetEnding::Failed, GetEnding::Unreadable];
         let (group_id, ending) = (self.input.id(), endings[self.input.below(4)]);
-        if let Some(epoch) = TopologyEpoch::new(self.input.short()) {
+        if let Some(epoch) = TopologyEpoch::new(self.input.int32()) {
             self.manager.described(group_id, epoch, ending, &self.groups);
         }
     }
@@ -231,9 +231,9 @@ impl Host<'_> {
         let group_id = self.input.id();
         if self.input.byte() < 32 {
             self.groups.0[0].remove(group_id);
-        } else if let Ok(belief) = Belief::from_record(self.input.short(), self.input.short()) {
+        } else if let Ok(belief) = Belief::from_record(self.input.int32(), self.input.int32()) {
             let life = if self.input.flag() { Life::Live } else { Life::Empty };
-            let current = TopologyEpoch::new(self.input.short());
+            let current = TopologyEpoch::new(self.input.int32());
             self.groups.0[0].insert(group_id, StreamsGroup { current, belief, life });
         }
         if self.input.flag() {
@@ -245,7 +245,7 @@ impl Host<'_> {
     }
 
     fn poll(&mut self) {
-        let answered = match self.manager.poll_effect() {
+        let completed = match self.manager.poll_effect() {
             None => return,
             Some(TopologyEffect::Write { operation, beliefs, .. }) => {
                 for write in beliefs {
@@ -281,7 +281,7 @@ impl Host<'_> {
             ) => operation,
             Some(other) => panic!("an effect that this host does not know: {other:?}"),
         };
-        assert!(self.waiting.remove(&answered), "{answered:?} has two responses");
+        assert!(self.waiting.remove(&completed), "{completed:?} has two responses");
     }
 
     fn report_write(&mut self) {
@@ -344,21 +344,21 @@ impl Host<'_> {
         if let Ok(manager) = TopologyManager::import(config, &state) {
             self.manager = manager;
             // An operation that the mutation has removed gets no response.
-            let is_there = |id: &OperationId| state.operations.iter().any(|it| it.0 == *id);
-            self.waiting.retain(is_there);
+            let is_kept = |id: &OperationId| state.operations.iter().any(|it| it.0 == *id);
+            self.waiting.retain(is_kept);
             self.issued.extend(state.calls.iter().map(|call| call.token));
         }
     }
 
     fn check(&self) {
         if let Some(state) = self.manager.export() {
-            let is_there = |id: &OperationId| state.operations.iter().any(|it| it.0 == *id);
-            assert!(self.waiting.iter().all(is_there), "{:?} is forgotten", self.waiting);
+            let is_kept = |id: &OperationId| state.operations.iter().any(|it| it.0 == *id);
+            assert!(self.waiting.iter().all(is_kept), "{:?} is forgotten", self.waiting);
             let is_issued = state.calls.iter().all(|call| self.issued.contains(&call.token));
             assert!(is_issued, "a call is awaited that is never made: {:?}", state.calls);
             let config = self.manager.config().clone();
-            let entered = TopologyManager::import(config, &state).expect("it is its own");
-            assert_eq!(entered.export(), Some(state));
+            let imported = TopologyManager::import(config, &state).expect("it is its own");
+            assert_eq!(imported.export(), Some(state));
         }
     }
 
@@ -393,7 +393,7 @@ fn change(state: &mut TopologyState, input: &mut Input<'_>) {
     let at = input.below(4);
     match kind {
         0 => state.next_operation = count(input),
-        1 => state.next_token = Token::new(input.short(), count(input)),
+        1 => state.next_token = Token::new(input.int32(), count(input)),
         2 => state.counters.sets = u64::MAX - u64::from(input.byte()),
         3 => state.counters.cleanup_eligible = u64::MAX,
         4 => state.cycle = None,
@@ -410,7 +410,7 @@ fn change(state: &mut TopologyState, input: &mut Input<'_>) {
         }
         7 => {
             if let Some(call) = state.calls.get_mut(at) {
-                call.token = Token::new(input.short(), count(input));
+                call.token = Token::new(input.int32(), count(input));
             }
         }
         8 => {
@@ -421,7 +421,7 @@ fn change(state: &mut TopologyState, input: &mut Input<'_>) {
         9 => {
             if let Some((_, window)) = state.push_windows.get_mut(at) {
                 (window.attempts, window.epoch, window.ends) =
-                    (input.short(), input.short(), input.time());
+                    (input.int32(), input.int32(), input.time());
             }
         }
         10 if at < state.operations.len() => drop(state.operations.swap_remove(at)),

@@ -45,7 +45,7 @@ fn describes(broker: &Broker) -> Describe {
 
 /// Crash points of a push.
 #[test]
-fn kafka_20748_a_push_heals_wherever_it_is_interrupted() {
+fn kafka_20748_a_push_recovers_from_a_crash_at_every_step() {
     const NOT_STORED: Describe = Describe::Answer(DescriptionStatus::NotStored);
     for (steps, expected_stored, held, is_requested, is_deletable, described) in [
         (0, -1, None, true, false, NOT_STORED),
@@ -102,7 +102,7 @@ fn kafka_20623_a_heartbeat_requests_the_description_if_all_conditions_hold() {
         manager
     };
     let gate = |manager: &mut TopologyManager, heartbeat: &Heartbeat<'_>| {
-        manager.heartbeat(heartbeat, &groups, &mut Middle, now)
+        manager.heartbeat(heartbeat, &groups, &mut MidpointRandom, now)
     };
     let present = Plugin::Present(Fencing::Tokens);
 
@@ -143,9 +143,9 @@ fn kafka_20623_a_heartbeat_requests_the_description_if_all_conditions_hold() {
 }
 
 /// Returns the midpoint of the range, which makes the jitter factor 1.
-struct Middle;
+struct MidpointRandom;
 
-impl Random for Middle {
+impl Random for MidpointRandom {
     fn below(&mut self, bound: NonZeroU32) -> u32 {
         bound.get() / 2
     }
@@ -156,40 +156,40 @@ impl Random for Middle {
 fn kafka_20623_windows_double_up_to_an_hour() {
     let at = Monotonic::from_millis;
     let mut backoff = Backoff::new(BackoffConfig::default(), 0);
-    let close = |window: Option<&BackoffWindow>, ends: i64| {
+    let assert_ends_at = |window: Option<&BackoffWindow>, ends: i64| {
         let actual = window.unwrap().ends.as_millis();
         assert!((ends - 1..=ends).contains(&actual), "{actual} for {ends}");
     };
-    assert!(backoff.arm_if_not_active("g", 3, &mut Middle, at(0)));
-    close(backoff.get("g"), 30_000);
-    assert!(!backoff.arm_if_not_active("g", 3, &mut Middle, at(29_998)));
-    assert!(backoff.arm_if_not_active("g", 3, &mut Middle, at(30_000)));
-    close(backoff.get("g"), 90_000);
+    assert!(backoff.arm_if_not_active("g", 3, &mut MidpointRandom, at(0)));
+    assert_ends_at(backoff.get("g"), 30_000);
+    assert!(!backoff.arm_if_not_active("g", 3, &mut MidpointRandom, at(29_998)));
+    assert!(backoff.arm_if_not_active("g", 3, &mut MidpointRandom, at(30_000)));
+    assert_ends_at(backoff.get("g"), 90_000);
     assert_eq!(backoff.get("g").unwrap().attempts, 1);
 
     let config = BackoffConfig::default();
     let delays = [30_000, 60_000, 120_000, 240_000, 480_000, 960_000, 1_920_000, 3_600_000];
     for (attempts, delay) in (0..).zip(delays) {
-        assert!(config.delay_ms(attempts, &mut Middle).abs_diff(delay) <= 1, "{attempts}");
+        assert!(config.delay_ms(attempts, &mut MidpointRandom).abs_diff(delay) <= 1, "{attempts}");
     }
 
     let mut backoff = Backoff::new(config, 0);
-    backoff.arm_or_extend("g", 3, &mut Middle, at(0));
-    assert!(backoff.arm_if_not_active("g", 4, &mut Middle, at(100)));
-    close(backoff.get("g"), 30_100);
+    backoff.arm_or_extend("g", 3, &mut MidpointRandom, at(0));
+    assert!(backoff.arm_if_not_active("g", 4, &mut MidpointRandom, at(100)));
+    assert_ends_at(backoff.get("g"), 30_100);
     let window = *backoff.get("g").unwrap();
-    backoff.arm_or_extend("g", 3, &mut Middle, at(200));
+    backoff.arm_or_extend("g", 3, &mut MidpointRandom, at(200));
     backoff.clear("g", 3);
     assert_eq!(backoff.get("g"), Some(&window));
     backoff.clear("g", 4);
     assert_eq!(backoff.get("g"), None);
-    backoff.arm_or_extend("g", 7, &mut Middle, at(0));
+    backoff.arm_or_extend("g", 7, &mut MidpointRandom, at(0));
     backoff.clear_group("g");
     assert!(backoff.is_empty());
 }
 
 #[test]
-fn kafka_20623_only_the_plugins_result_moves_a_window() {
+fn kafka_20623_only_the_plugins_result_changes_a_backoff_window() {
     for (member, pushed, error) in
         [("stranger", 3, ErrorCode::UnknownMemberId), ("m", 4, ErrorCode::InvalidRequest)]
     {
@@ -332,7 +332,7 @@ fn kafka_20748_without_a_barrier_the_plugin_is_not_called() {
 
 /// The race that KAFKA-20748 documents: a set takes effect after a delete, and reports a failure.
 #[test]
-fn kafka_20748_a_set_that_overlaps_a_delete_waits_its_turn() {
+fn kafka_20748_a_push_during_a_delete_is_rejected_and_requested_again() {
     let mut broker = broker_of(&[("g", group(3, &[]))]);
     broker.cleanup(0);
     assert!(requests_description(&mut broker, "m"));

@@ -27,7 +27,7 @@ fn state() -> (TopologyManager, TopologyState) {
     (broker.manager, state)
 }
 
-fn refused(change: impl FnOnce(&mut TopologyState)) -> TopologyStateError {
+fn import_error(change: impl FnOnce(&mut TopologyState)) -> TopologyStateError {
     let (manager, mut state) = state();
     change(&mut state);
     TopologyManager::import(manager.config().clone(), &state).unwrap_err()
@@ -37,8 +37,8 @@ fn refused(change: impl FnOnce(&mut TopologyState)) -> TopologyStateError {
 fn a_state_with_every_field_in_use_round_trips() {
     let (manager, state) = state();
     assert_eq!((state.operations.len(), state.calls.len(), state.push_windows.len()), (2, 3, 1));
-    let entered = TopologyManager::import(manager.config().clone(), &state).unwrap();
-    assert_eq!(entered.export(), Some(state));
+    let imported = TopologyManager::import(manager.config().clone(), &state).unwrap();
+    assert_eq!(imported.export(), Some(state));
 }
 
 #[test]
@@ -56,41 +56,41 @@ fn each_broken_invariant_is_named() {
     let not_loaded = |list| Error::NotLoaded { list };
     let numbers = |list| Error::Numbers { list };
 
-    let attempts = refused(|it| it.conversion_windows = vec![("a".into(), window)]);
+    let attempts = import_error(|it| it.conversion_windows = vec![("a".into(), window)]);
     assert_eq!(attempts, Error::Attempts { group_id: "a".into(), attempts: -1 });
     assert_eq!(
-        refused(|it| it.push_windows.push(it.push_windows[0].clone())),
+        import_error(|it| it.push_windows.push(it.push_windows[0].clone())),
         order("push windows")
     );
-    assert_eq!(refused(|it| it.uncleaned.reverse()), order("uncleaned groups"));
-    assert_eq!(refused(|it| it.operations.reverse()), order("operations"));
-    assert_eq!(refused(|it| it.calls.reverse()), order("calls"));
-    assert_eq!(refused(|it| it.shard = None), not_loaded("push windows"));
+    assert_eq!(import_error(|it| it.uncleaned.reverse()), order("uncleaned groups"));
+    assert_eq!(import_error(|it| it.operations.reverse()), order("operations"));
+    assert_eq!(import_error(|it| it.calls.reverse()), order("calls"));
+    assert_eq!(import_error(|it| it.shard = None), not_loaded("push windows"));
     let operations = |it: &mut TopologyState| {
         (it.shard, it.push_windows, it.uncleaned) = (None, Vec::new(), Vec::new());
     };
-    assert_eq!(refused(operations), not_loaded("operations"));
-    assert_eq!(refused(|it| it.next_operation = 1), numbers("operations"));
-    assert_eq!(refused(|it| it.next_token = Token::new(0, 1)), numbers("calls"));
+    assert_eq!(import_error(operations), not_loaded("operations"));
+    assert_eq!(import_error(|it| it.next_operation = 1), numbers("operations"));
+    assert_eq!(import_error(|it| it.next_token = Token::new(0, 1)), numbers("calls"));
     let half = u64::MAX / 2 + 1;
-    assert_eq!(refused(|it| it.next_operation = half), numbers("operations"));
-    assert_eq!(refused(|it| it.next_token = Token::new(0, half)), numbers("calls"));
+    assert_eq!(import_error(|it| it.next_operation = half), numbers("operations"));
+    assert_eq!(import_error(|it| it.next_token = Token::new(0, half)), numbers("calls"));
     assert_eq!(
-        refused(|it| (it.calls, it.next_token) = (Vec::new(), Token::new(-1, 0))),
+        import_error(|it| (it.calls, it.next_token) = (Vec::new(), Token::new(-1, 0))),
         numbers("calls")
     );
-    let twice = refused(|it| {
+    let twice = import_error(|it| {
         let operation = it.operations[0].1.clone();
         it.operations[1].1 = operation;
     });
     assert_eq!(twice, Error::TwoOperations("a".into()));
     let (_, state) = state();
     let [push, cycle] = [state.operations[0].0, state.operations[1].0];
-    assert_eq!(refused(|it| it.cycle = None), Error::Cycle(cycle));
-    assert_eq!(refused(|it| it.cycle = Some(push)), Error::Cycle(push));
-    assert_eq!(refused(|it| it.calls.truncate(2)), Error::Calls(cycle));
-    assert_eq!(refused(|it| it.calls[2].index = 0), Error::Calls(cycle));
-    let unknown = refused(|it| {
+    assert_eq!(import_error(|it| it.cycle = None), Error::Cycle(cycle));
+    assert_eq!(import_error(|it| it.cycle = Some(push)), Error::Cycle(push));
+    assert_eq!(import_error(|it| it.calls.truncate(2)), Error::Calls(cycle));
+    assert_eq!(import_error(|it| it.calls[2].index = 0), Error::Calls(cycle));
+    let unknown = import_error(|it| {
         it.next_operation = 9;
         let call = CallState { operation: push, index: 1, ..it.calls[0] };
         it.calls[0] = call;

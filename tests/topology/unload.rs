@@ -1,6 +1,6 @@
 //! Shards that are unloaded while an operation is in progress.
 
-use crate::one::{Least, One, PUSH, UniformGroups, at, drain, manager};
+use crate::fixtures::{ZeroRandom, SingleGroup, PUSH, UniformGroups, at, drain, manager};
 use kafka_coordination::ErrorCode;
 use kafka_coordination::topology::{
     ClassicJoin, Cleanup, Ending, Fencing, Life, PushError, TopologyConfig, TopologyEffect,
@@ -10,29 +10,29 @@ use kafka_coordination::topology::{
 #[test]
 fn unloading_a_shard_fails_every_waiting_request() {
     let mut manager = manager(Fencing::Tokens, None);
-    let mut group = One::new(-1, Life::Live);
-    let waits_for_the_log = manager.push(&PUSH, &group, &mut Least, at(0));
+    let mut group = SingleGroup::new(-1, Life::Live);
+    let waits_for_the_log = manager.push(&PUSH, &group, &mut ZeroRandom, at(0));
     manager.unloaded();
     let drained = drain(&mut manager, &mut group, at(0));
     let lost = || Err(PushError::Write(ErrorCode::NotCoordinator));
     assert_eq!(drained.pushes, [(waits_for_the_log, lost())]);
-    let refused = manager.push(&PUSH, &group, &mut Least, at(0));
+    let refused = manager.push(&PUSH, &group, &mut ZeroRandom, at(0));
     assert_eq!(drain(&mut manager, &mut group, at(0)).pushes, [(refused, lost())]);
 
     manager.loaded(1, at(0)).unwrap();
-    let waits_for_the_plugin = manager.push(&PUSH, &group, &mut Least, at(0));
+    let waits_for_the_plugin = manager.push(&PUSH, &group, &mut ZeroRandom, at(0));
     let call = drain(&mut manager, &mut group, at(0)).sets.remove(0);
     manager.unloaded();
     assert_eq!(manager.operation_count(), 1);
     manager.loaded(2, at(0)).unwrap();
-    let again = manager.push(&PUSH, &group, &mut Least, at(0));
+    let again = manager.push(&PUSH, &group, &mut ZeroRandom, at(0));
     let newer = drain(&mut manager, &mut group, at(0)).sets.remove(0);
     assert!(newer.token() > call.token());
-    manager.set_ended(&call, Ending::Done, &group, &mut Least, at(0));
+    manager.set_ended(&call, Ending::Done, &group, &mut ZeroRandom, at(0));
     let drained = drain(&mut manager, &mut group, at(0));
     assert_eq!(drained.pushes, [(waits_for_the_plugin, lost())], "and nothing is written");
     assert!(manager.is_busy("g"), "by the newer one");
-    manager.set_ended(&newer, Ending::Done, &group, &mut Least, at(0));
+    manager.set_ended(&newer, Ending::Done, &group, &mut ZeroRandom, at(0));
     assert_eq!(drain(&mut manager, &mut group, at(0)).pushes, [(again, Ok(()))]);
 }
 
@@ -58,10 +58,10 @@ fn leader_epochs_do_not_go_back() {
 
 /// Returns a manager whose `AwaitCommit` effect for the barrier has completed, and whose plugin
 /// calls are not polled yet.
-fn called(
+fn with_unpolled_calls(
     begin: impl FnOnce(&mut TopologyManager, &UniformGroups),
 ) -> (TopologyManager, UniformGroups) {
-    let groups = UniformGroups(One::new(-2, Life::Empty).0.unwrap());
+    let groups = UniformGroups(SingleGroup::new(-2, Life::Empty).0.unwrap());
     let mut manager = manager(Fencing::Tokens, None);
     for group_id in ["a", "b"] {
         manager.observe(group_id, Some(&groups.0));
@@ -70,32 +70,32 @@ fn called(
     let Some(TopologyEffect::AwaitCommit { operation }) = manager.poll_effect() else {
         panic!("no wait")
     };
-    manager.written(operation, Ok(()), &groups, &mut Least, at(0));
+    manager.written(operation, Ok(()), &groups, &mut ZeroRandom, at(0));
     (manager, groups)
 }
 
-fn is_over(manager: &TopologyManager) -> bool {
+fn is_idle(manager: &TopologyManager) -> bool {
     manager.operation_count() == 0 && manager.next_deadline().is_none() && !manager.has_effects()
 }
 
 #[test]
 fn an_unpolled_set_fails_its_push_when_the_shard_is_unloaded() {
     let mut push = None;
-    let (mut manager, _) = called(|manager, groups| {
-        push = Some(manager.push(&PUSH, groups, &mut Least, at(0)));
+    let (mut manager, _) = with_unpolled_calls(|manager, groups| {
+        push = Some(manager.push(&PUSH, groups, &mut ZeroRandom, at(0)));
     });
     manager.unloaded();
     let result = Err(PushError::Write(ErrorCode::NotCoordinator));
     let expected = TopologyEffect::AnswerPush { operation: push.unwrap(), result };
     assert_eq!(manager.poll_effect(), Some(expected));
-    assert!(is_over(&manager));
+    assert!(is_idle(&manager));
 }
 
 #[test]
 fn unpolled_deletes_are_not_awaited_when_the_shard_is_unloaded() {
     for polled in 0..=2 {
         let mut request = None;
-        let (mut manager, groups) = called(|manager, groups| {
+        let (mut manager, groups) = with_unpolled_calls(|manager, groups| {
             request = Some(manager.delete_groups(["a", "b"], groups, at(0)));
         });
         let calls: Vec<_> = (0..polled).filter_map(|_| manager.poll_effect()).collect();
@@ -103,47 +103,47 @@ fn unpolled_deletes_are_not_awaited_when_the_shard_is_unloaded() {
         for call in calls {
             assert_eq!((manager.operation_count(), manager.has_effects()), (1, false));
             let TopologyEffect::Delete(call) = call else { panic!("{call:?}") };
-            manager.delete_ended(&call, Ending::Done, &groups, &mut Least, at(1));
+            manager.delete_ended(&call, Ending::Done, &groups, &mut ZeroRandom, at(1));
         }
         // No delete failed; the new coordinator decides whether the groups may be removed.
         let remaining = vec!["a".into(), "b".into()];
         let operation = request.unwrap();
         let expected = TopologyEffect::DeleteGroups { operation, failed: Vec::new(), remaining };
         assert_eq!(manager.poll_effect(), Some(expected));
-        assert!(is_over(&manager), "{polled}");
+        assert!(is_idle(&manager), "{polled}");
     }
 }
 
 #[test]
 fn cleanups_and_conversions_end_with_the_shard_if_their_calls_were_not_polled() {
-    let (mut manager, groups) = called(|manager, groups| {
+    let (mut manager, groups) = with_unpolled_calls(|manager, groups| {
         assert!(matches!(manager.start_cleanup(groups, at(0)), Cleanup::Started(_)));
     });
     manager.unloaded();
     assert!(matches!(manager.poll_effect(), Some(TopologyEffect::CleanupEnded { .. })));
-    assert!(is_over(&manager));
+    assert!(is_idle(&manager));
     manager.loaded(1, at(0)).unwrap();
     manager.observe("a", Some(&groups.0));
     assert!(matches!(manager.start_cleanup(&groups, at(0)), Cleanup::Started(_)));
 
-    let (mut manager, _) = called(|manager, groups| {
+    let (mut manager, _) = with_unpolled_calls(|manager, groups| {
         assert!(matches!(manager.classic_join("a", groups, at(0)), ClassicJoin::Pending(_)));
     });
     manager.unloaded();
     assert!(
         matches!(manager.poll_effect(), Some(TopologyEffect::Join { group_id, .. }) if &*group_id == "a")
     );
-    assert!(is_over(&manager));
+    assert!(is_idle(&manager));
 }
 
 #[test]
 fn a_call_that_times_out_before_it_is_polled_is_not_made() {
     let mut manager = manager(Fencing::Tokens, Some(10));
-    let group = One::new(-2, Life::Live);
-    let push = manager.push(&PUSH, &group, &mut Least, at(0));
+    let group = SingleGroup::new(-2, Life::Live);
+    let push = manager.push(&PUSH, &group, &mut ZeroRandom, at(0));
     manager.poll_effect();
-    manager.written(push, Ok(()), &group, &mut Least, at(0));
-    manager.handle_timeout(&group, &mut Least, at(10));
+    manager.written(push, Ok(()), &group, &mut ZeroRandom, at(0));
+    manager.handle_timeout(&group, &mut ZeroRandom, at(10));
     assert!(matches!(manager.poll_effect(), Some(TopologyEffect::AnswerPush { .. })));
     assert!(!manager.has_effects());
 }
@@ -153,28 +153,28 @@ fn a_call_that_times_out_before_it_is_polled_is_not_made() {
 fn a_late_result_of_a_delete_does_not_affect_the_push_that_has_locked_the_group() {
     for ending in [Ending::Done, Ending::Failed(None)] {
         let mut manager = manager(Fencing::Tokens, None);
-        let mut group = One::new(-2, Life::Empty);
+        let mut group = SingleGroup::new(-2, Life::Empty);
         manager.observe("g", group.0.as_ref());
         let request = manager.delete_groups(["g"], &group, at(0));
         let old = drain(&mut manager, &mut group, at(0)).deletes.remove(0);
         manager.unloaded();
         manager.loaded(1, at(0)).unwrap();
         group.0.as_mut().unwrap().life = Life::Live;
-        let push = manager.push(&PUSH, &group, &mut Least, at(0));
+        let push = manager.push(&PUSH, &group, &mut ZeroRandom, at(0));
         let set = drain(&mut manager, &mut group, at(0)).sets.remove(0);
-        manager.push(&PUSH, &group, &mut Least, at(0));
+        manager.push(&PUSH, &group, &mut ZeroRandom, at(0));
         assert_eq!(drain(&mut manager, &mut group, at(0)).pushes[0].1, Err(PushError::Busy));
         let window = manager.push_window("g").copied();
         assert!(window.is_some());
 
-        manager.delete_ended(&old, ending, &group, &mut Least, at(1));
+        manager.delete_ended(&old, ending, &group, &mut ZeroRandom, at(1));
         let responses = drain(&mut manager, &mut group, at(1)).others;
         assert!(
             matches!(responses[..], [TopologyEffect::DeleteGroups { operation, .. }] if operation == request)
         );
         assert!(manager.is_busy("g"));
         assert_eq!(manager.push_window("g").copied(), window);
-        manager.set_ended(&set, Ending::Done, &group, &mut Least, at(2));
+        manager.set_ended(&set, Ending::Done, &group, &mut ZeroRandom, at(2));
         assert_eq!(drain(&mut manager, &mut group, at(2)).pushes, [(push, Ok(()))]);
         assert_eq!((manager.operation_count(), manager.is_busy("g")), (0, false));
     }

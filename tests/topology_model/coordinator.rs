@@ -52,7 +52,7 @@ pub(crate) struct Call {
 
 /// The result of a call, as it is reported to the coordinator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(crate) enum End {
+pub(crate) enum CallResult {
     Done,
     Refused,
     Failed,
@@ -60,7 +60,7 @@ pub(crate) enum End {
 
 /// An effect that a coordinator asks the host to execute.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(crate) enum Intent {
+pub(crate) enum Effect {
     Write {
         operation: u64,
         belief: Belief,
@@ -84,7 +84,7 @@ pub(crate) trait Coordinator: Clone + Debug {
     /// Creates a coordinator whose shard is loaded.
     fn new(leader_epoch: i32, view: View) -> Self;
     /// Unloads and reloads the shard in the same process.
-    fn moves(&mut self, leader_epoch: i32, view: View);
+    fn reload_shard(&mut self, leader_epoch: i32, view: View);
     fn push(&mut self, view: View);
     fn cleanup(&mut self, view: View);
     fn delete_groups(&mut self, view: View);
@@ -93,9 +93,9 @@ pub(crate) trait Coordinator: Clone + Debug {
     fn scheduled(&self) -> Vec<u64>;
     fn step(&mut self, operation: u64, view: View);
     fn written(&mut self, operation: u64, is_committed: bool, view: View);
-    fn ended(&mut self, call: Call, end: End, view: View);
+    fn ended(&mut self, call: Call, end: CallResult, view: View);
     fn observe(&mut self, view: View);
-    fn poll(&mut self) -> Option<Intent>;
+    fn poll(&mut self) -> Option<Effect>;
     /// Whether the last step of `DeleteGroups` or a conversion may continue.
     fn may_remove(&self, view: View) -> bool;
     /// Whether the group may expire.
@@ -108,7 +108,7 @@ pub(crate) trait Coordinator: Clone + Debug {
     fn wait(&mut self) {}
     /// Hashes all state that determines future behavior. Operation ids and tokens are hashed as
     /// their ranks among the coordinator's own and the given `operations` and `tokens`.
-    fn identify(&self, operations: Vec<u64>, tokens: Vec<Token>, state: &mut impl Hasher) -> Ranks;
+    fn hash_state(&self, operations: Vec<u64>, tokens: Vec<Token>, state: &mut impl Hasher) -> Ranks;
 }
 
 /// Maps operation ids and tokens to their ranks: they grow forever, and only their order matters.

@@ -1,6 +1,6 @@
 //! The invariants that the model checker verifies.
 
-use crate::coordinator::{Coordinator, End, Group};
+use crate::coordinator::{Coordinator, CallResult, Group};
 use crate::world::{Action, World};
 use kafka_coordination::topology::{Life, StoredEpoch};
 
@@ -17,17 +17,17 @@ pub(crate) fn safety<C: Coordinator>() -> [Invariant<C>; 2] {
 pub(crate) fn always<C: Coordinator>() -> [Invariant<C>; 6] {
     [
         ("TB-1: calls under way are covered", calls_are_covered),
-        ("TB-2: a held epoch is what the plugin holds", held_is_held),
-        ("TB-3: nothing means nothing", nothing_is_nothing),
-        ("TB-4: a group that left has left nothing", what_left_left_nothing),
+        ("TB-2: a held epoch is what the plugin holds", plugin_holds_stored_epoch),
+        ("TB-3: nothing means nothing", plugin_is_empty_without_stored_epoch),
+        ("TB-4: a group that left has left nothing", plugin_is_empty_without_group),
         ("no operation is forgotten", no_operation_is_stuck),
-        ("every quiet state heals", it_heals),
+        ("every quiet state heals", recovers_when_idle),
     ]
 }
 
 /// Whether all operations and calls have ended.
 fn is_over<C: Coordinator>(world: &World<C>) -> bool {
-    world.is_quiet() && world.zombies.is_empty() && world.coordinator.operations() == 0
+    world.is_idle() && world.zombies.is_empty() && world.coordinator.operations() == 0
 }
 
 fn nothing_is_lost<C: Coordinator>(world: &World<C>) -> bool {
@@ -60,7 +60,7 @@ fn calls_are_covered<C: Coordinator>(world: &World<C>) -> bool {
     })
 }
 
-fn held_is_held<C: Coordinator>(world: &World<C>) -> bool {
+fn plugin_holds_stored_epoch<C: Coordinator>(world: &World<C>) -> bool {
     states(world).iter().all(|group| match group.streams().map(|it| it.belief.stored) {
         Some(StoredEpoch::Held(epoch)) => {
             world.held == Some(epoch) && world.outstanding().all(|call| call.sets.is_some())
@@ -69,7 +69,7 @@ fn held_is_held<C: Coordinator>(world: &World<C>) -> bool {
     })
 }
 
-fn nothing_is_nothing<C: Coordinator>(world: &World<C>) -> bool {
+fn plugin_is_empty_without_stored_epoch<C: Coordinator>(world: &World<C>) -> bool {
     states(world).iter().all(|group| match group.streams().map(|it| it.belief.stored) {
         Some(StoredEpoch::None) => {
             world.held.is_none() && world.outstanding().all(|call| call.sets.is_none())
@@ -78,20 +78,20 @@ fn nothing_is_nothing<C: Coordinator>(world: &World<C>) -> bool {
     })
 }
 
-fn what_left_left_nothing<C: Coordinator>(world: &World<C>) -> bool {
+fn plugin_is_empty_without_group<C: Coordinator>(world: &World<C>) -> bool {
     states(world).iter().all(|group| {
         group.streams().is_some() || (world.held.is_none() && world.outstanding().next().is_none())
     })
 }
 
 fn no_operation_is_stuck<C: Coordinator>(world: &World<C>) -> bool {
-    !world.is_quiet() || world.coordinator.operations() == 0
+    !world.is_idle() || world.coordinator.operations() == 0
 }
 
 /// From any idle state, the push of a member that stays is stored, and an empty group is cleaned up
 /// and expires; then the plugin holds nothing.
-fn it_heals<C: Coordinator>(world: &World<C>) -> bool {
-    if !world.is_quiet() || !world.zombies.is_empty() {
+fn recovers_when_idle<C: Coordinator>(world: &World<C>) -> bool {
+    if !world.is_idle() || !world.zombies.is_empty() {
         return true;
     }
     let mut world = world.clone();
@@ -128,14 +128,14 @@ fn run_until_idle<C: Coordinator>(world: &mut World<C>, first: Action) {
         return;
     }
     world.act(first);
-    while !world.is_quiet() {
+    while !world.is_idle() {
         if let Some(&operation) = world.coordinator.scheduled().first() {
             world.act(Action::RunScheduled(operation));
         } else if !world.pending.is_empty() {
             world.act(Action::Commit);
         } else {
             world.act(Action::Land(0));
-            world.act(Action::Report(0, End::Done));
+            world.act(Action::Report(0, CallResult::Done));
         }
     }
 }

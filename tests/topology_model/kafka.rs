@@ -1,7 +1,7 @@
 //! Kafka's rules: its decision tables, applied step by step, with no mutual exclusion between
 //! operations.
 
-use crate::coordinator::{Call, Coordinator, End, Group, Intent, Ranks, View};
+use crate::coordinator::{Call, Coordinator, CallResult, Group, Effect, Ranks, View};
 use kafka_coordination::topology::{
     Caller, Mark, Token, TopologyEpoch, after_delete, after_refusal, after_set, mark,
 };
@@ -18,13 +18,13 @@ enum Kind {
 
 /// The stage that an operation has reached.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-enum At {
+enum Stage {
     /// The barrier write is queued.
     ToMark,
     Marking,
     Calling,
     /// The final write is queued.
-    ToFinish(End),
+    ToFinish(CallResult),
     Finishing,
     /// The tombstone or the conversion is queued.
     ToRemove,
@@ -34,55 +34,55 @@ enum At {
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Kafka {
-    operations: BTreeMap<u64, (Kind, At)>,
+    operations: BTreeMap<u64, (Kind, Stage)>,
     calls: BTreeMap<Token, u64>,
     begun: u64,
     called: u64,
     leader_epoch: i32,
-    intents: VecDeque<Intent>,
+    effects: VecDeque<Effect>,
 }
 
 impl Kafka {
-    fn begin(&mut self, kind: Kind, at: At) {
-        self.operations.insert(self.begun, (kind, at));
+    fn begin(&mut self, kind: Kind, stage: Stage) {
+        self.operations.insert(self.begun, (kind, stage));
         self.begun += 1;
     }
 
-    fn put(&mut self, operation: u64, kind: Kind, at: At) {
-        self.operations.insert(operation, (kind, at));
+    fn put(&mut self, operation: u64, kind: Kind, stage: Stage) {
+        self.operations.insert(operation, (kind, stage));
     }
 
     /// Writes the barrier, based on the latest state.
     fn mark(&mut self, operation: u64, kind: Kind, view: View) {
         let caller = if matches!(kind, Kind::Push(_)) { Caller::Push } else { Caller::Delete };
         match (mark(view.latest.streams().as_ref(), caller), kind) {
-            (Mark::Refused, Kind::DeleteGroups) => self.put(operation, kind, At::ToRemove),
+            (Mark::Refused, Kind::DeleteGroups) => self.put(operation, kind, Stage::ToRemove),
             (Mark::Refused, _) => {}
             (Mark::Covered, _) => {
-                self.put(operation, kind, At::Marking);
-                self.intents.push_back(Intent::Await { operation });
+                self.put(operation, kind, Stage::Marking);
+                self.effects.push_back(Effect::Await { operation });
             }
             (Mark::Write(belief), _) => {
-                self.put(operation, kind, At::Marking);
-                self.intents.push_back(Intent::Write { operation, belief });
+                self.put(operation, kind, Stage::Marking);
+                self.effects.push_back(Effect::Write { operation, belief });
             }
         }
     }
 
     /// Writes the final record, based on the latest state.
-    fn finish(&mut self, operation: u64, kind: Kind, end: End, view: View) {
+    fn finish(&mut self, operation: u64, kind: Kind, end: CallResult, view: View) {
         let group = view.latest.streams();
         let belief = match (group, kind, end) {
-            (Some(group), Kind::Push(epoch), End::Done) => Some(after_set(group.belief, epoch)),
+            (Some(group), Kind::Push(epoch), CallResult::Done) => Some(after_set(group.belief, epoch)),
             (Some(group), Kind::Push(epoch), _) => Some(after_refusal(group.belief, epoch)),
             (Some(group), _, _) => after_delete(group.belief),
             (None, Kind::Push(_), _) => return,
             (None, _, _) => None,
         };
-        self.put(operation, kind, At::Finishing);
-        self.intents.push_back(match belief {
-            Some(belief) => Intent::Write { operation, belief },
-            None => Intent::Await { operation },
+        self.put(operation, kind, Stage::Finishing);
+        self.effects.push_back(match belief {
+            Some(belief) => Effect::Write { operation, belief },
+            None => Effect::Await { operation },
         });
     }
 }
@@ -92,7 +92,7 @@ impl Coordinator for Kafka {
         Self { leader_epoch, ..Self::default() }
     }
 
-    fn moves(&mut self, leader_epoch: i32, view: View) {
+    fn reload_shard(&mut self, leader_epoch: i32, view: View) {
         // In Kafka, operations in progress continue, and their writes may be accepted again. The
         // model drops them.
         *self = Self::new(leader_epoch, view);
@@ -100,76 +100,76 @@ impl Coordinator for Kafka {
 
     fn push(&mut self, view: View) {
         if let Some(epoch) = view.latest.streams().and_then(|group| group.current) {
-            self.begin(Kind::Push(epoch), At::ToMark);
+            self.begin(Kind::Push(epoch), Stage::ToMark);
         }
     }
 
     fn cleanup(&mut self, view: View) {
         if view.committed.streams().is_some_and(|group| group.wants_cleanup()) {
-            self.begin(Kind::Cleanup, At::ToMark);
+            self.begin(Kind::Cleanup, Stage::ToMark);
         }
     }
 
     fn delete_groups(&mut self, view: View) {
         let is_stored =
             view.committed.streams().is_some_and(|group| group.belief.stored.wants_delete());
-        self.begin(Kind::DeleteGroups, if is_stored { At::ToMark } else { At::ToRemove });
+        self.begin(Kind::DeleteGroups, if is_stored { Stage::ToMark } else { Stage::ToRemove });
     }
 
     fn classic_join(&mut self, view: View) {
         match view.latest {
             Group::Streams(group) if group.wants_cleanup() => {
-                self.begin(Kind::Conversion, At::ToMark);
+                self.begin(Kind::Conversion, Stage::ToMark);
             }
-            _ => self.intents.push_back(Intent::Convert),
+            _ => self.effects.push_back(Effect::Convert),
         }
     }
 
     fn scheduled(&self) -> Vec<u64> {
-        let is_scheduled = |at: &At| !matches!(at, At::Marking | At::Calling | At::Finishing);
-        let scheduled = self.operations.iter().filter(|(_, (_, at))| is_scheduled(at));
+        let is_scheduled = |stage: &Stage| !matches!(stage, Stage::Marking | Stage::Calling | Stage::Finishing);
+        let scheduled = self.operations.iter().filter(|(_, (_, stage))| is_scheduled(stage));
         scheduled.map(|(operation, _)| *operation).collect()
     }
 
     fn step(&mut self, operation: u64, view: View) {
-        let Some((kind, at)) = self.operations.remove(&operation) else { return };
-        match at {
-            At::ToMark => self.mark(operation, kind, view),
-            At::ToFinish(end) => self.finish(operation, kind, end, view),
-            At::ToRemove if kind == Kind::Conversion => {
-                self.intents.push_back(Intent::Convert);
-                self.put(operation, kind, At::ToFinalizeLast);
+        let Some((kind, stage)) = self.operations.remove(&operation) else { return };
+        match stage {
+            Stage::ToMark => self.mark(operation, kind, view),
+            Stage::ToFinish(end) => self.finish(operation, kind, end, view),
+            Stage::ToRemove if kind == Kind::Conversion => {
+                self.effects.push_back(Effect::Convert);
+                self.put(operation, kind, Stage::ToFinalizeLast);
             }
-            At::ToRemove => self.intents.push_back(Intent::Tombstone),
-            At::ToFinalizeLast => self.finish(operation, kind, End::Done, view),
-            At::Marking | At::Calling | At::Finishing => self.put(operation, kind, at),
+            Stage::ToRemove => self.effects.push_back(Effect::Tombstone),
+            Stage::ToFinalizeLast => self.finish(operation, kind, CallResult::Done, view),
+            Stage::Marking | Stage::Calling | Stage::Finishing => self.put(operation, kind, stage),
         }
     }
 
     fn written(&mut self, operation: u64, is_committed: bool, _: View) {
-        let Some((kind, at)) = self.operations.remove(&operation) else { return };
-        match (at, kind, is_committed) {
-            (At::Marking, _, true) => {
+        let Some((kind, stage)) = self.operations.remove(&operation) else { return };
+        match (stage, kind, is_committed) {
+            (Stage::Marking, _, true) => {
                 let token = Token::new(self.leader_epoch, self.called);
                 self.called += 1;
                 self.calls.insert(token, operation);
                 let sets = if let Kind::Push(epoch) = kind { Some(epoch) } else { None };
-                self.put(operation, kind, At::Calling);
-                self.intents.push_back(Intent::Call(Call { token, sets }));
+                self.put(operation, kind, Stage::Calling);
+                self.effects.push_back(Effect::Call(Call { token, sets }));
             }
             // The group is removed whether or not the final write was committed.
-            (At::Finishing, Kind::DeleteGroups, _) => self.put(operation, kind, At::ToRemove),
+            (Stage::Finishing, Kind::DeleteGroups, _) => self.put(operation, kind, Stage::ToRemove),
             _ => {}
         }
     }
 
-    fn ended(&mut self, call: Call, end: End, _: View) {
+    fn ended(&mut self, call: Call, end: CallResult, _: View) {
         let Some(operation) = self.calls.remove(&call.token) else { return };
         let Some((kind, _)) = self.operations.remove(&operation) else { return };
         match (kind, end) {
-            (Kind::Conversion, End::Done) => self.put(operation, kind, At::ToRemove),
-            (Kind::Push(_), End::Done | End::Refused) | (_, End::Done) => {
-                self.put(operation, kind, At::ToFinish(end));
+            (Kind::Conversion, CallResult::Done) => self.put(operation, kind, Stage::ToRemove),
+            (Kind::Push(_), CallResult::Done | CallResult::Refused) | (_, CallResult::Done) => {
+                self.put(operation, kind, Stage::ToFinish(end));
             }
             _ => {}
         }
@@ -177,8 +177,8 @@ impl Coordinator for Kafka {
 
     fn observe(&mut self, _: View) {}
 
-    fn poll(&mut self) -> Option<Intent> {
-        self.intents.pop_front()
+    fn poll(&mut self) -> Option<Effect> {
+        self.effects.pop_front()
     }
 
     fn may_remove(&self, _: View) -> bool {
@@ -193,7 +193,7 @@ impl Coordinator for Kafka {
         self.operations.len()
     }
 
-    fn identify(
+    fn hash_state(
         &self,
         mut operations: Vec<u64>,
         mut tokens: Vec<Token>,

@@ -2,7 +2,7 @@
 //! `DeleteGroups` has to wait for the second group, whose delete call returns in a scheduled step
 //! and always fails.
 
-use crate::coordinator::{Call, Coordinator, End, GROUP, Intent, Ranks, View};
+use crate::coordinator::{Call, Coordinator, CallResult, GROUP, Effect, Ranks, View};
 use kafka_coordination::topology::{
     BackoffConfig, Belief, ClassicJoin, DeleteCall, Description, Ending, Fencing, GetEnding,
     Groups, Life, OperationId, Plugin, PushRequest, SetCall, StoredEpoch, StreamsGroup, Token,
@@ -16,9 +16,9 @@ use std::num::NonZeroU32;
 /// The maximum lifetime of a call, if the plugin does not fence.
 const LIFETIME_MS: u8 = 1;
 
-struct Least;
+struct ZeroRandom;
 
-impl Random for Least {
+impl Random for ZeroRandom {
     fn below(&mut self, _: NonZeroU32) -> u32 {
         0
     }
@@ -34,19 +34,19 @@ enum PluginCall {
 const OTHER: &str = "other";
 
 /// The group states that the manager reads.
-struct Snapshot<const BESIDE: bool>(View);
+struct Snapshot<const HAS_OTHER: bool>(View);
 
-impl<const BESIDE: bool> Snapshot<BESIDE> {
+impl<const HAS_OTHER: bool> Snapshot<HAS_OTHER> {
     fn of(group_id: &str, group: Option<StreamsGroup>) -> Option<StreamsGroup> {
         if group_id == GROUP {
             return group;
         }
         let belief = Belief { stored: StoredEpoch::Uncertain, failed: None };
-        BESIDE.then_some(StreamsGroup { current: None, belief, life: Life::Empty })
+        HAS_OTHER.then_some(StreamsGroup { current: None, belief, life: Life::Empty })
     }
 }
 
-impl<const BESIDE: bool> Groups for Snapshot<BESIDE> {
+impl<const HAS_OTHER: bool> Groups for Snapshot<HAS_OTHER> {
     fn latest(&self, group_id: &str) -> Option<StreamsGroup> {
         Self::of(group_id, self.0.latest.streams())
     }
@@ -65,14 +65,14 @@ impl<const BESIDE: bool> Groups for Snapshot<BESIDE> {
 }
 
 /// The manager with one group.
-pub(crate) type Ours = Own<false, true>;
+pub(crate) type OneGroup = Manager<false, true>;
 /// The manager with two groups.
-pub(crate) type Beside = Own<true, true>;
+pub(crate) type TwoGroups = Manager<true, true>;
 /// The manager with one group, and a plugin that does not fence.
-pub(crate) type Unfenced = Own<false, false>;
+pub(crate) type Unfenced = Manager<false, false>;
 
 #[derive(Clone, Debug)]
-pub(crate) struct Own<const BESIDE: bool, const FENCES: bool> {
+pub(crate) struct Manager<const HAS_OTHER: bool, const FENCES: bool> {
     manager: TopologyManager,
     now: Monotonic,
     /// The manager's operations and calls, keyed by the ids and tokens that the world uses.
@@ -82,10 +82,10 @@ pub(crate) struct Own<const BESIDE: bool, const FENCES: bool> {
     others: BTreeMap<u64, DeleteCall>,
     turns: u64,
     /// The effects of classic joins that were admitted immediately.
-    intents: VecDeque<Intent>,
+    effects: VecDeque<Effect>,
 }
 
-impl<const BESIDE: bool, const FENCES: bool> Coordinator for Own<BESIDE, FENCES> {
+impl<const HAS_OTHER: bool, const FENCES: bool> Coordinator for Manager<HAS_OTHER, FENCES> {
     const FENCES: bool = FENCES;
 
     fn new(leader_epoch: i32, view: View) -> Self {
@@ -101,14 +101,14 @@ impl<const BESIDE: bool, const FENCES: bool> Coordinator for Own<BESIDE, FENCES>
             calls: BTreeMap::new(),
             others: BTreeMap::new(),
             turns: 0,
-            intents: VecDeque::new(),
+            effects: VecDeque::new(),
         };
         ours.manager.loaded(leader_epoch, ours.now).expect("it is new");
         ours.observe(view);
         ours
     }
 
-    fn moves(&mut self, leader_epoch: i32, view: View) {
+    fn reload_shard(&mut self, leader_epoch: i32, view: View) {
         self.manager.unloaded();
         self.operations.clear();
         self.manager.loaded(leader_epoch, self.now).expect("it was away");
@@ -123,24 +123,24 @@ impl<const BESIDE: bool, const FENCES: bool> Coordinator for Own<BESIDE, FENCES>
             topology_epoch: current.map_or(-1, TopologyEpoch::get),
             description: Description::WellFormed,
         };
-        let operation = self.manager.push(&push, &Snapshot::<BESIDE>(view), &mut Least, self.now);
+        let operation = self.manager.push(&push, &Snapshot::<HAS_OTHER>(view), &mut ZeroRandom, self.now);
         self.operations.insert(operation.number(), operation);
     }
 
     fn cleanup(&mut self, view: View) {
-        let _ = self.manager.start_cleanup(&Snapshot::<BESIDE>(view), self.now);
+        let _ = self.manager.start_cleanup(&Snapshot::<HAS_OTHER>(view), self.now);
     }
 
     fn delete_groups(&mut self, view: View) {
-        let group_ids = [GROUP, OTHER].into_iter().take(if BESIDE { 2 } else { 1 });
-        self.manager.delete_groups(group_ids, &Snapshot::<BESIDE>(view), self.now);
+        let group_ids = [GROUP, OTHER].into_iter().take(if HAS_OTHER { 2 } else { 1 });
+        self.manager.delete_groups(group_ids, &Snapshot::<HAS_OTHER>(view), self.now);
     }
 
     fn classic_join(&mut self, view: View) {
-        if self.manager.classic_join(GROUP, &Snapshot::<BESIDE>(view), self.now)
+        if self.manager.classic_join(GROUP, &Snapshot::<HAS_OTHER>(view), self.now)
             == ClassicJoin::Admitted
         {
-            self.intents.push_back(Intent::Convert);
+            self.effects.push_back(Effect::Convert);
         }
     }
 
@@ -150,8 +150,8 @@ impl<const BESIDE: bool, const FENCES: bool> Coordinator for Own<BESIDE, FENCES>
 
     fn step(&mut self, turn: u64, view: View) {
         if let Some(call) = self.others.remove(&turn) {
-            let (groups, ending) = (Snapshot::<BESIDE>(view), Ending::Failed(None));
-            self.manager.delete_ended(&call, ending, &groups, &mut Least, self.now);
+            let (groups, ending) = (Snapshot::<HAS_OTHER>(view), Ending::Failed(None));
+            self.manager.delete_ended(&call, ending, &groups, &mut ZeroRandom, self.now);
         }
     }
 
@@ -161,57 +161,57 @@ impl<const BESIDE: bool, const FENCES: bool> Coordinator for Own<BESIDE, FENCES>
             self.manager.written(
                 *operation,
                 result,
-                &Snapshot::<BESIDE>(view),
-                &mut Least,
+                &Snapshot::<HAS_OTHER>(view),
+                &mut ZeroRandom,
                 self.now,
             );
         }
     }
 
-    fn ended(&mut self, call: Call, end: End, view: View) {
+    fn ended(&mut self, call: Call, end: CallResult, view: View) {
         let ending = match end {
-            End::Done => Ending::Done,
-            End::Refused => Ending::Refused(None),
-            End::Failed => Ending::Failed(None),
+            CallResult::Done => Ending::Done,
+            CallResult::Refused => Ending::Refused(None),
+            CallResult::Failed => Ending::Failed(None),
         };
-        let groups = Snapshot::<BESIDE>(view);
+        let groups = Snapshot::<HAS_OTHER>(view);
         match self.calls.remove(&call.token) {
             Some(PluginCall::Set(call)) => {
-                self.manager.set_ended(&call, ending, &groups, &mut Least, self.now);
+                self.manager.set_ended(&call, ending, &groups, &mut ZeroRandom, self.now);
             }
             Some(PluginCall::Delete(call)) => {
-                self.manager.delete_ended(&call, ending, &groups, &mut Least, self.now);
+                self.manager.delete_ended(&call, ending, &groups, &mut ZeroRandom, self.now);
             }
             None => {}
         }
     }
 
     fn observe(&mut self, view: View) {
-        let groups = Snapshot::<BESIDE>(view);
+        let groups = Snapshot::<HAS_OTHER>(view);
         for group_id in [GROUP, OTHER] {
             self.manager.observe(group_id, groups.latest(group_id).as_ref());
         }
     }
 
-    fn poll(&mut self) -> Option<Intent> {
-        if let Some(builder) = self.intents.pop_front() {
-            return Some(builder);
+    fn poll(&mut self) -> Option<Effect> {
+        if let Some(effect) = self.effects.pop_front() {
+            return Some(effect);
         }
         loop {
             return Some(match self.manager.poll_effect()? {
                 TopologyEffect::Write { operation, beliefs, .. } => {
                     self.operations.insert(operation.number(), operation);
                     assert_eq!(beliefs.len(), 1, "there is one group");
-                    Intent::Write { operation: operation.number(), belief: beliefs[0].belief }
+                    Effect::Write { operation: operation.number(), belief: beliefs[0].belief }
                 }
                 TopologyEffect::AwaitCommit { operation } => {
                     self.operations.insert(operation.number(), operation);
-                    Intent::Await { operation: operation.number() }
+                    Effect::Await { operation: operation.number() }
                 }
                 TopologyEffect::Set { call, .. } => {
                     let (token, sets) = (call.token(), Some(call.epoch()));
                     self.calls.insert(token, PluginCall::Set(call));
-                    Intent::Call(Call { token, sets })
+                    Effect::Call(Call { token, sets })
                 }
                 TopologyEffect::Delete(call) if &**call.group_id() == OTHER => {
                     self.others.insert(self.turns, call);
@@ -221,12 +221,12 @@ impl<const BESIDE: bool, const FENCES: bool> Coordinator for Own<BESIDE, FENCES>
                 TopologyEffect::Delete(call) => {
                     let token = call.token();
                     self.calls.insert(token, PluginCall::Delete(call));
-                    Intent::Call(Call { token, sets: None })
+                    Effect::Call(Call { token, sets: None })
                 }
                 TopologyEffect::DeleteGroups { remaining, .. } if !remaining.is_empty() => {
-                    Intent::Tombstone
+                    Effect::Tombstone
                 }
-                TopologyEffect::Join { .. } => Intent::Convert,
+                TopologyEffect::Join { .. } => Effect::Convert,
                 _ => continue,
             });
         }
@@ -244,7 +244,7 @@ impl<const BESIDE: bool, const FENCES: bool> Coordinator for Own<BESIDE, FENCES>
         if let Some(group) = view.latest.streams()
             && let StoredEpoch::Held(epoch) = group.belief.stored
         {
-            let groups = Snapshot::<BESIDE>(view);
+            let groups = Snapshot::<HAS_OTHER>(view);
             self.manager.described(GROUP, epoch, GetEnding::Missing, &groups);
         }
     }
@@ -257,7 +257,7 @@ impl<const BESIDE: bool, const FENCES: bool> Coordinator for Own<BESIDE, FENCES>
         self.manager.operation_count()
     }
 
-    fn identify(
+    fn hash_state(
         &self,
         mut operations: Vec<u64>,
         mut tokens: Vec<Token>,

@@ -2,7 +2,7 @@
 
 use crate::coordinator::Coordinator;
 use crate::invariants::{Invariant, always, safety};
-use crate::ours::{Beside, Ours, Unfenced};
+use crate::ours::{TwoGroups, OneGroup, Unfenced};
 use crate::search::explore;
 use crate::world::Budget;
 
@@ -15,11 +15,11 @@ pub(crate) fn invariants<C: Coordinator>() -> Vec<Invariant<C>> {
     safety().into_iter().chain(always()).collect()
 }
 
-fn nothing_breaks(budget: Budget) {
-    nothing_breaks_of::<Ours>(budget);
+fn verify(budget: Budget) {
+    verify_with::<OneGroup>(budget);
 }
 
-fn nothing_breaks_of<C: Coordinator + Send + Sync + 'static>(budget: Budget) {
+fn verify_with<C: Coordinator + Send + Sync + 'static>(budget: Budget) {
     let found = explore::<C>(budget, None, &invariants());
     assert_eq!(found.broken, None, "of {budget:?}");
     assert!(found.states > 1_000, "{} states of {budget:?}", found.states);
@@ -27,27 +27,27 @@ fn nothing_breaks_of<C: Coordinator + Send + Sync + 'static>(budget: Budget) {
 
 #[test]
 fn two_pushes_and_a_cleanup() {
-    nothing_breaks(Budget { pushes: 2, cleanups: 1, ..RECREATION });
+    verify(Budget { pushes: 2, cleanups: 1, ..RECREATION });
 }
 
 #[test]
 fn two_pushes_and_delete_groups() {
-    nothing_breaks(Budget { pushes: 2, deletes: 1, ..RECREATION });
+    verify(Budget { pushes: 2, deletes: 1, ..RECREATION });
 }
 
 #[test]
 fn two_pushes_and_a_conversion() {
-    nothing_breaks(Budget { pushes: 2, joins_classic: 1, ..RECREATION });
+    verify(Budget { pushes: 2, classic_joins: 1, ..RECREATION });
 }
 
 #[test]
 fn two_pushes_and_a_get_that_finds_nothing() {
-    nothing_breaks(Budget { pushes: 2, cleanups: 1, misses: 1, failed_calls: 0, ..RECREATION });
+    verify(Budget { pushes: 2, cleanups: 1, misses: 1, failed_calls: 0, ..RECREATION });
 }
 
 #[test]
 fn two_pushes_of_two_epochs_and_two_deletions() {
-    nothing_breaks(Budget {
+    verify(Budget {
         pushes: 2,
         cleanups: 1,
         deletes: 1,
@@ -62,22 +62,22 @@ fn calls_of_an_old_coordinator_that_land_late() {
     for deletions in [
         Budget { cleanups: 1, ..RECREATION },
         Budget { deletes: 1, ..RECREATION },
-        Budget { joins_classic: 1, ..RECREATION },
+        Budget { classic_joins: 1, ..RECREATION },
     ] {
-        nothing_breaks(Budget { pushes: 2, failed_writes: 0, has_zombies: true, ..deletions });
+        verify(Budget { pushes: 2, failed_writes: 0, has_zombies: true, ..deletions });
     }
 }
 
 #[test]
 fn everything_at_once() {
-    let all = Budget { pushes: 2, cleanups: 1, deletes: 1, joins_classic: 1, ..RECREATION };
-    nothing_breaks(Budget { failed_writes: 0, failed_calls: 0, has_zombies: true, ..all });
-    nothing_breaks(Budget { crashes: 0, ..all });
+    let all = Budget { pushes: 2, cleanups: 1, deletes: 1, classic_joins: 1, ..RECREATION };
+    verify(Budget { failed_writes: 0, failed_calls: 0, has_zombies: true, ..all });
+    verify(Budget { crashes: 0, ..all });
 }
 
 #[test]
 fn two_coordinators_after_the_first() {
-    nothing_breaks(Budget {
+    verify(Budget {
         pushes: 2,
         cleanups: 1,
         failed_calls: 0,
@@ -93,7 +93,7 @@ fn two_coordinators_after_the_first() {
 fn deletions_that_wait_for_another_group() {
     for deletion in [Budget { cleanups: 1, ..RECREATION }, Budget { deletes: 1, ..RECREATION }] {
         let budget = Budget { pushes: 2, failed_calls: 0, failed_writes: 0, ..deletion };
-        nothing_breaks_of::<Beside>(budget);
+        verify_with::<TwoGroups>(budget);
     }
 }
 
@@ -104,16 +104,16 @@ fn calls_of_an_old_coordinator_that_are_not_fenced() {
     for deletions in [
         Budget { cleanups: 1, ..RECREATION },
         Budget { deletes: 1, ..RECREATION },
-        Budget { joins_classic: 1, ..RECREATION },
+        Budget { classic_joins: 1, ..RECREATION },
     ] {
         let budget = Budget { pushes: 2, failed_writes: 0, has_zombies: true, ..deletions };
-        nothing_breaks_of::<Unfenced>(budget);
+        verify_with::<Unfenced>(budget);
     }
 }
 
 #[test]
 fn two_coordinators_after_the_first_that_do_not_fence() {
-    nothing_breaks_of::<Unfenced>(Budget {
+    verify_with::<Unfenced>(Budget {
         pushes: 2,
         cleanups: 1,
         failed_calls: 0,

@@ -7,7 +7,7 @@ use stateright::{Checker, Model, Property};
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 
 /// The name of the single `stateright` property that combines all invariants.
-const PROMISES: &str = "promises";
+const INVARIANTS: &str = "promises";
 
 struct Search<C> {
     budget: Budget,
@@ -31,7 +31,7 @@ pub(crate) fn explore<C: Coordinator + Send + Sync + 'static>(
 ) -> Found {
     let search = Search { budget, fault, invariants: invariants.to_vec() };
     let checker = search.checker().spawn_bfs().join();
-    let broken = checker.discovery(PROMISES).map(|path| {
+    let broken = checker.discovery(INVARIANTS).map(|path| {
         let last = path.last_state();
         let broken = invariants.iter().filter(|(_, keeps)| !keeps(last)).map(|(name, _)| *name);
         (broken.collect(), path.clone().into_actions())
@@ -68,6 +68,6 @@ impl<C: Coordinator> Model for Search<C> {
         let keep_all = |search: &Self, world: &World<C>| {
             search.invariants.iter().all(|(_, keeps)| keeps(world))
         };
-        vec![Property::always(PROMISES, keep_all)]
+        vec![Property::always(INVARIANTS, keep_all)]
     }
 }

@@ -1,6 +1,6 @@
 //! The race windows of Kafka's rules: concurrent operations lose or leak what the plugin holds.
 
-use crate::coordinator::{End, Group};
+use crate::coordinator::{CallResult, Group};
 use crate::invariants::safety;
 use crate::kafka::Kafka;
 use crate::search::explore;
@@ -11,7 +11,7 @@ use crate::world::Action::{
 use crate::world::{Budget, Fault, World};
 use kafka_coordination::topology::{StoredEpoch, TopologyEpoch};
 
-const DONE: End = End::Done;
+const DONE: CallResult = CallResult::Done;
 
 /// Kafka's plugins have no fencing tokens.
 const NO_FENCING: Option<Fault> = Some(Fault::TokensIgnored);
@@ -60,7 +60,7 @@ fn pushing() -> World<Kafka> {
         pushes: 3,
         cleanups: 1,
         deletes: 1,
-        joins_classic: 1,
+        classic_joins: 1,
         joins: 2,
         leaves: 2,
         failed_calls: 1,
@@ -82,7 +82,7 @@ fn pushed() -> World<Kafka> {
 #[test]
 fn w1_a_set_that_took_effect_reports_a_transient_failure_after_a_delete() {
     let mut world = pushing();
-    let steps = [Leave, Commit, Cleanup, RunScheduled(1), Land(1), Land(0), Report(0, End::Failed)];
+    let steps = [Leave, Commit, Cleanup, RunScheduled(1), Land(1), Land(0), Report(0, CallResult::Failed)];
     take(&mut world, &steps);
     let finalized = run_steps(&mut world, &[Report(0, DONE), RunScheduled(1), Commit]);
     assert_eq!(finalized, Some(Violation::SoftLeak));
@@ -113,7 +113,7 @@ fn w2_a_set_lands_after_the_group_expired() {
 }
 
 #[test]
-fn w3_a_push_is_stored_between_the_first_look_of_delete_groups_and_its_last() {
+fn w3_a_push_is_stored_between_the_check_of_delete_groups_and_its_tombstone() {
     let mut world = World::new(
         Budget { pushes: 1, deletes: 1, joins: 1, leaves: 1, ..Budget::NONE },
         NO_FENCING,
@@ -128,7 +128,7 @@ fn w3_a_push_is_stored_between_the_first_look_of_delete_groups_and_its_last() {
 }
 
 #[test]
-fn w4_the_member_leaves_after_delete_groups_passed_the_group_over() {
+fn w4_the_member_leaves_after_delete_groups_skipped_the_barrier() {
     let mut world = pushed();
     assert_eq!(run_steps(&mut world, &[DeleteGroups, RunScheduled(1)]), None);
     assert_eq!(
@@ -160,7 +160,7 @@ fn w6_a_conversion_ignores_that_a_push_was_stored_meanwhile() {
 }
 
 #[test]
-fn w7_the_second_of_two_pushes_takes_the_uncertainty_away_that_a_delete_left() {
+fn w7_the_second_of_two_pushes_clears_the_uncertain_epoch_that_a_delete_left() {
     let mut world = pushing();
     take(
         &mut world,
@@ -190,7 +190,7 @@ fn w8_a_delete_that_took_effect_reports_a_failure() {
     let mut world = pushing();
     take(&mut world, &[Land(0), Leave, Commit, Cleanup, RunScheduled(1)]);
     take(&mut world, &[Report(0, DONE), RunScheduled(0), Commit]);
-    assert_eq!(run_steps(&mut world, &[Land(0), Report(0, End::Failed)]), Some(Violation::Loss));
+    assert_eq!(run_steps(&mut world, &[Land(0), Report(0, CallResult::Failed)]), Some(Violation::Loss));
 }
 
 /// Even without failures, Kafka's rules violate both safety invariants, which the manager keeps.
@@ -201,7 +201,7 @@ fn the_search_finds_leaks_and_losses() {
     for budget in [
         Budget { pushes: 1, cleanups: 1, ..life },
         Budget { pushes: 1, deletes: 1, ..life },
-        Budget { pushes: 1, joins_classic: 1, ..life },
+        Budget { pushes: 1, classic_joins: 1, ..life },
     ] {
         let found = explore::<Kafka>(budget, NO_FENCING, &[leaked]);
         assert!(found.broken.is_some(), "{} states of {budget:?}", found.states);

@@ -1,6 +1,6 @@
 //! The model: a log, a plugin, a coordinator between them, and all possible actions.
 
-use crate::coordinator::{Call, Coordinator, End, Group, Intent, View};
+use crate::coordinator::{Call, Coordinator, CallResult, Group, Effect, View};
 use kafka_coordination::topology::{Belief, Life, StreamsGroup, Token, TopologyEpoch};
 use std::collections::VecDeque;
 use std::hash::{Hash, Hasher};
@@ -11,7 +11,7 @@ pub(crate) struct Budget {
     pub(crate) pushes: u8,
     pub(crate) cleanups: u8,
     pub(crate) deletes: u8,
-    pub(crate) joins_classic: u8,
+    pub(crate) classic_joins: u8,
     pub(crate) joins: u8,
     pub(crate) leaves: u8,
     pub(crate) advances: u8,
@@ -34,7 +34,7 @@ impl Budget {
         pushes: 0,
         cleanups: 0,
         deletes: 0,
-        joins_classic: 0,
+        classic_joins: 0,
         joins: 0,
         leaves: 0,
         advances: 0,
@@ -50,7 +50,7 @@ impl Budget {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Fault {
     /// The host removes groups without calling `may_remove`.
-    GateIgnored,
+    MayRemoveIgnored,
     /// The host reports writes as committed when they are appended.
     CommitNotAwaited,
     /// The plugin accepts calls in any order.
@@ -77,13 +77,13 @@ pub(crate) enum Action {
     /// The oldest batch of the log is committed.
     Commit,
     /// The next append will fail.
-    RefuseNext,
+    FailNextAppend,
     /// A write is reported failed, but stays in the log.
     TimeOut(u64),
     /// A call takes effect at the plugin.
     Land(usize),
     /// The result of a call is reported.
-    Report(usize, End),
+    Report(usize, CallResult),
     /// A call is reported as failed, but may still take effect.
     Lose(usize),
     ZombieLands(usize),
@@ -91,7 +91,7 @@ pub(crate) enum Action {
     /// The process crashes, and this many uncommitted batches survive.
     Crash(usize),
     /// The shard is unloaded and loaded again, with all of its log.
-    Move,
+    ReloadShard,
     /// Enough time has passed since the coordinator started that no call of an earlier coordinator
     /// can take effect.
     Wait,
@@ -104,7 +104,7 @@ pub(crate) struct Batch {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(crate) struct Flight {
+pub(crate) struct InFlightCall {
     pub(crate) call: Call,
     pub(crate) has_landed: bool,
 }
@@ -115,17 +115,17 @@ pub(crate) struct World<C> {
     pub(crate) latest: Group,
     pub(crate) committed: Group,
     pub(crate) pending: VecDeque<Batch>,
-    refuses_next: bool,
+    fails_next_append: bool,
     pub(crate) held: Option<TopologyEpoch>,
     fence: Option<Token>,
     /// Calls whose result is not reported yet.
-    pub(crate) flights: Vec<Flight>,
+    pub(crate) in_flight: Vec<InFlightCall>,
     /// Calls that are no longer awaited, and may still take effect.
     pub(crate) zombies: Vec<Call>,
     leader_epoch: i32,
     /// Whether the plugin does not fence, and the coordinator still waits for old calls to expire.
     is_new: bool,
-    left: Budget,
+    remaining: Budget,
     fault: Option<Fault>,
 }
 
@@ -137,14 +137,14 @@ impl<C: Coordinator> World<C> {
             latest: Group::Absent,
             committed: Group::Absent,
             pending: VecDeque::new(),
-            refuses_next: false,
+            fails_next_append: false,
             held: None,
             fence: None,
-            flights: Vec::new(),
+            in_flight: Vec::new(),
             zombies: Vec::new(),
             leader_epoch: 0,
             is_new: !C::FENCES,
-            left: budget,
+            remaining: budget,
             fault,
         }
     }
@@ -155,14 +155,14 @@ impl<C: Coordinator> World<C> {
 
     /// Calls that may still take effect.
     pub(crate) fn outstanding(&self) -> impl Iterator<Item = Call> + '_ {
-        let flights = self.flights.iter().filter(|it| !it.has_landed).map(|it| it.call);
-        flights.chain(self.zombies.iter().copied()).filter(|call| self.is_let_in(*call))
+        let in_flight = self.in_flight.iter().filter(|it| !it.has_landed).map(|it| it.call);
+        in_flight.chain(self.zombies.iter().copied()).filter(|call| self.is_accepted(*call))
     }
 
     /// Whether nothing is in progress.
-    pub(crate) fn is_quiet(&self) -> bool {
+    pub(crate) fn is_idle(&self) -> bool {
         self.pending.is_empty()
-            && self.flights.is_empty()
+            && self.in_flight.is_empty()
             && self.coordinator.scheduled().is_empty()
     }
 
@@ -170,15 +170,15 @@ impl<C: Coordinator> World<C> {
         self.fault == Some(fault)
     }
 
-    fn is_let_in(&self, call: Call) -> bool {
+    fn is_accepted(&self, call: Call) -> bool {
         !C::FENCES
             || self.has(Fault::TokensIgnored)
             || self.fence.is_none_or(|fence| fence <= call.token)
     }
 
     pub(crate) fn actions(&self, actions: &mut Vec<Action>) {
-        let left = &self.left;
-        if !self.zombies.is_empty() && !left.has_zombies {
+        let remaining = &self.remaining;
+        if !self.zombies.is_empty() && !remaining.has_zombies {
             // Each abandoned call takes effect before the next coordinator starts, or never.
             for at in 0..self.zombies.len() {
                 actions.extend([Action::ZombieLands(at), Action::ZombieDies(at)]);
@@ -193,46 +193,46 @@ impl<C: Coordinator> World<C> {
                 actions.push(action);
             }
         };
-        allow(left.joins > 0 && (is_empty || self.latest == Group::Absent), Action::Join);
-        allow(left.leaves > 0 && is_live, Action::Leave);
-        allow(left.advances > 0 && is_live, Action::Advance);
-        allow(left.misses > 0 && group.is_some(), Action::Miss);
-        allow(left.pushes > 0 && is_live, Action::Push);
-        allow(left.cleanups > 0 && group.is_some(), Action::Cleanup);
-        allow(left.deletes > 0 && group.is_some(), Action::DeleteGroups);
-        allow(left.joins_classic > 0 && is_empty, Action::ClassicJoin);
+        allow(remaining.joins > 0 && (is_empty || self.latest == Group::Absent), Action::Join);
+        allow(remaining.leaves > 0 && is_live, Action::Leave);
+        allow(remaining.advances > 0 && is_live, Action::Advance);
+        allow(remaining.misses > 0 && group.is_some(), Action::Miss);
+        allow(remaining.pushes > 0 && is_live, Action::Push);
+        allow(remaining.cleanups > 0 && group.is_some(), Action::Cleanup);
+        allow(remaining.deletes > 0 && group.is_some(), Action::DeleteGroups);
+        allow(remaining.classic_joins > 0 && is_empty, Action::ClassicJoin);
         allow(is_empty && self.coordinator.may_expire(self.view()), Action::Expire);
         allow(!self.pending.is_empty(), Action::Commit);
-        allow(left.failed_writes > 0 && !self.refuses_next, Action::RefuseNext);
+        allow(remaining.failed_writes > 0 && !self.fails_next_append, Action::FailNextAppend);
         for operation in self.coordinator.scheduled() {
             allow(true, Action::RunScheduled(operation));
         }
         for operation in self.pending.iter().flat_map(|batch| &batch.waiting) {
-            allow(left.failed_writes > 0, Action::TimeOut(*operation));
+            allow(remaining.failed_writes > 0, Action::TimeOut(*operation));
         }
-        for (at, flight) in self.flights.iter().enumerate() {
-            let may_fail = left.failed_calls > 0;
+        for (at, flight) in self.in_flight.iter().enumerate() {
+            let may_fail = remaining.failed_calls > 0;
             allow(!flight.has_landed, Action::Land(at));
-            allow(flight.has_landed, Action::Report(at, End::Done));
+            allow(flight.has_landed, Action::Report(at, CallResult::Done));
             // While `is_new`, every call in flight is from an earlier coordinator, and may be
             // abandoned without using the budget.
-            allow(may_fail || self.is_new, Action::Report(at, End::Failed));
+            allow(may_fail || self.is_new, Action::Report(at, CallResult::Failed));
             let is_set = flight.call.sets.is_some();
-            allow(may_fail && is_set && !flight.has_landed, Action::Report(at, End::Refused));
-            let may_be_lost = may_fail && left.has_zombies && C::FENCES;
+            allow(may_fail && is_set && !flight.has_landed, Action::Report(at, CallResult::Refused));
+            let may_be_lost = may_fail && remaining.has_zombies && C::FENCES;
             allow(may_be_lost && !flight.has_landed, Action::Lose(at));
         }
         for at in 0..self.zombies.len() {
             allow(true, Action::ZombieLands(at));
             allow(true, Action::ZombieDies(at));
         }
-        let is_past = self.zombies.is_empty() && self.flights.iter().all(|it| it.has_landed);
+        let is_past = self.zombies.is_empty() && self.in_flight.iter().all(|it| it.has_landed);
         allow(self.is_new && (is_past || self.has(Fault::CallsLiveLonger)), Action::Wait);
-        if left.crashes > 0 {
+        if remaining.crashes > 0 {
             for kept in 0..=self.pending.len() {
                 allow(true, Action::Crash(kept));
             }
-            allow(true, Action::Move);
+            allow(true, Action::ReloadShard);
         }
     }
 
@@ -240,7 +240,7 @@ impl<C: Coordinator> World<C> {
         let view = self.view();
         match action {
             Action::Join => {
-                self.left.joins -= 1;
+                self.remaining.joins -= 1;
                 let first = TopologyEpoch::new(1);
                 let new = StreamsGroup { current: first, belief: Belief::NEW, life: Life::Live };
                 let known = self.latest.streams();
@@ -248,63 +248,63 @@ impl<C: Coordinator> World<C> {
                 self.append(Group::Streams(group), None);
             }
             Action::Leave => {
-                self.left.leaves -= 1;
+                self.remaining.leaves -= 1;
                 self.change(|group| group.life = Life::Empty);
             }
             Action::Advance => {
-                self.left.advances -= 1;
+                self.remaining.advances -= 1;
                 let next = |epoch: TopologyEpoch| TopologyEpoch::new(epoch.get() + 1);
                 self.change(|group| group.current = group.current.and_then(next));
             }
             Action::Miss => {
-                self.left.misses -= 1;
+                self.remaining.misses -= 1;
                 self.coordinator.miss(view);
             }
             Action::Push => {
-                self.left.pushes -= 1;
+                self.remaining.pushes -= 1;
                 self.coordinator.push(view);
             }
             Action::Cleanup => {
-                self.left.cleanups -= 1;
+                self.remaining.cleanups -= 1;
                 self.coordinator.cleanup(view);
             }
             Action::DeleteGroups => {
-                self.left.deletes -= 1;
+                self.remaining.deletes -= 1;
                 self.coordinator.delete_groups(view);
             }
             Action::ClassicJoin => {
-                self.left.joins_classic -= 1;
+                self.remaining.classic_joins -= 1;
                 self.coordinator.classic_join(view);
             }
             Action::Expire => self.append(Group::Absent, None),
             Action::RunScheduled(operation) => self.coordinator.step(operation, view),
             Action::Commit => self.commit(),
-            Action::RefuseNext => {
-                self.left.failed_writes -= 1;
-                self.refuses_next = true;
+            Action::FailNextAppend => {
+                self.remaining.failed_writes -= 1;
+                self.fails_next_append = true;
             }
             Action::TimeOut(operation) => {
-                self.left.failed_writes -= 1;
+                self.remaining.failed_writes -= 1;
                 for batch in &mut self.pending {
                     batch.waiting.retain(|it| *it != operation);
                 }
                 self.coordinator.written(operation, false, view);
             }
             Action::Land(at) => {
-                self.flights[at].has_landed = true;
-                self.land(self.flights[at].call);
+                self.in_flight[at].has_landed = true;
+                self.land(self.in_flight[at].call);
             }
             Action::Report(at, end) => {
-                let is_abandoned = self.is_new && end == End::Failed;
-                self.left.failed_calls -= u8::from(end != End::Done && !is_abandoned);
-                let flight = self.flights.remove(at);
+                let is_abandoned = self.is_new && end == CallResult::Failed;
+                self.remaining.failed_calls -= u8::from(end != CallResult::Done && !is_abandoned);
+                let flight = self.in_flight.remove(at);
                 self.coordinator.ended(flight.call, end, view);
             }
             Action::Lose(at) => {
-                self.left.failed_calls -= 1;
-                let flight = self.flights.remove(at);
+                self.remaining.failed_calls -= 1;
+                let flight = self.in_flight.remove(at);
                 self.zombies.push(flight.call);
-                self.coordinator.ended(flight.call, End::Failed, view);
+                self.coordinator.ended(flight.call, CallResult::Failed, view);
             }
             Action::ZombieLands(at) => {
                 let call = self.zombies.remove(at);
@@ -312,16 +312,16 @@ impl<C: Coordinator> World<C> {
             }
             Action::ZombieDies(at) => drop(self.zombies.remove(at)),
             Action::Crash(kept) => {
-                self.left.crashes -= 1;
+                self.remaining.crashes -= 1;
                 self.reload(kept);
-                let lost = self.flights.drain(..).filter(|it| !it.has_landed);
+                let lost = self.in_flight.drain(..).filter(|it| !it.has_landed);
                 self.zombies.extend(lost.map(|it| it.call));
                 self.coordinator = C::new(self.leader_epoch, self.view());
             }
-            Action::Move => {
-                self.left.crashes -= 1;
+            Action::ReloadShard => {
+                self.remaining.crashes -= 1;
                 self.reload(self.pending.len());
-                self.coordinator.moves(self.leader_epoch, self.view());
+                self.coordinator.reload_shard(self.leader_epoch, self.view());
             }
             Action::Wait => {
                 self.is_new = false;
@@ -333,25 +333,25 @@ impl<C: Coordinator> World<C> {
     }
 
     fn run(&mut self) {
-        while let Some(builder) = self.coordinator.poll() {
-            match builder {
-                Intent::Write { operation, belief } => {
+        while let Some(effect) = self.coordinator.poll() {
+            match effect {
+                Effect::Write { operation, belief } => {
                     self.append(self.latest.with_belief(belief), Some(operation));
                 }
-                Intent::Await { operation } => {
+                Effect::Await { operation } => {
                     let is_awaited = !self.has(Fault::CommitNotAwaited);
                     match self.pending.back_mut().filter(|_| is_awaited) {
                         Some(batch) => batch.waiting.push(operation),
                         None => self.coordinator.written(operation, true, self.view()),
                     }
                 }
-                Intent::Call(call) => self.flights.push(Flight { call, has_landed: false }),
-                Intent::Tombstone => {
+                Effect::Call(call) => self.in_flight.push(InFlightCall { call, has_landed: false }),
+                Effect::Tombstone => {
                     if self.latest.is_empty_streams() && self.may_remove() {
                         self.append(Group::Absent, None);
                     }
                 }
-                Intent::Convert => {
+                Effect::Convert => {
                     if self.latest.is_empty_streams() && self.may_remove() {
                         self.append(Group::Classic, None);
                     }
@@ -361,7 +361,7 @@ impl<C: Coordinator> World<C> {
     }
 
     fn may_remove(&self) -> bool {
-        self.has(Fault::GateIgnored) || self.coordinator.may_remove(self.view())
+        self.has(Fault::MayRemoveIgnored) || self.coordinator.may_remove(self.view())
     }
 
     fn change(&mut self, change: impl FnOnce(&mut StreamsGroup)) {
@@ -373,9 +373,9 @@ impl<C: Coordinator> World<C> {
 
     fn append(&mut self, group: Group, operation: Option<u64>) {
         if let Some(operation) = operation
-            && self.refuses_next
+            && self.fails_next_append
         {
-            self.refuses_next = false;
+            self.fails_next_append = false;
             return self.coordinator.written(operation, false, self.view());
         }
         self.latest = group;
@@ -398,7 +398,7 @@ impl<C: Coordinator> World<C> {
     }
 
     fn land(&mut self, call: Call) {
-        if self.is_let_in(call) {
+        if self.is_accepted(call) {
             self.fence = self.fence.max(Some(call.token));
             self.held = call.sets;
         }
@@ -410,32 +410,32 @@ impl<C: Coordinator> World<C> {
         self.committed = self.pending.back().map_or(self.committed, |batch| batch.group);
         self.latest = self.committed;
         self.pending.clear();
-        self.refuses_next = false;
+        self.fails_next_append = false;
         self.leader_epoch += 1;
         self.is_new = !C::FENCES;
     }
 
     /// Replaces the budget with one that allows further pushes, cleanups, joins and leaves.
     pub(crate) fn allow_all(&mut self) {
-        self.left = Budget { pushes: 9, cleanups: 9, joins: 9, leaves: 9, ..Budget::NONE };
-        self.refuses_next = false;
+        self.remaining = Budget { pushes: 9, cleanups: 9, joins: 9, leaves: 9, ..Budget::NONE };
+        self.fails_next_append = false;
     }
 }
 
 impl<C: Coordinator> Hash for World<C> {
     fn hash<H: Hasher>(&self, state: &mut H) {
         let operations = self.pending.iter().flat_map(|batch| batch.waiting.iter().copied());
-        let calls = self.flights.iter().map(|it| it.call).chain(self.zombies.iter().copied());
+        let calls = self.in_flight.iter().map(|it| it.call).chain(self.zombies.iter().copied());
         let tokens = calls.map(|call| call.token).chain(self.fence);
-        let ranks = self.coordinator.identify(operations.collect(), tokens.collect(), state);
-        (self.latest, self.committed, self.held, self.refuses_next, self.left).hash(state);
+        let ranks = self.coordinator.hash_state(operations.collect(), tokens.collect(), state);
+        (self.latest, self.committed, self.held, self.fails_next_append, self.remaining).hash(state);
         self.is_new.hash(state);
         for batch in &self.pending {
             batch.group.hash(state);
             let waiting = batch.waiting.iter().map(|it| ranks.operation(*it));
             waiting.collect::<Vec<_>>().hash(state);
         }
-        for Flight { call, has_landed } in &self.flights {
+        for InFlightCall { call, has_landed } in &self.in_flight {
             (ranks.token(call.token), call.sets, has_landed).hash(state);
         }
         for call in &self.zombies {

@@ -69,7 +69,7 @@ pub(crate) fn request(key: ApiKey, version: i16) -> (RequestHeader, RequestKind)
         .with_request_api_key(key as i16)
         .with_request_api_version(version)
         .with_correlation_id(42)
-        .with_client_id(Some(text("client")));
+        .with_client_id(Some(str_bytes("client")));
     if key.request_header_version(version) >= 2 {
         header = header.with_unknown_tagged_field(9, Bytes::from_static(b"tag"));
     }
@@ -83,12 +83,12 @@ pub(crate) fn encode(header: &RequestHeader, body: &RequestKind) -> Bytes {
     bytes.freeze()
 }
 
-pub(crate) fn text(string: &'static str) -> StrBytes {
+pub(crate) fn str_bytes(string: &'static str) -> StrBytes {
     StrBytes::from_static_str(string)
 }
 
 pub(crate) fn topic(name: &'static str) -> TopicName {
-    TopicName(text(name))
+    TopicName(str_bytes(name))
 }
 
 pub(crate) const ID: Uuid = Uuid::from_u128(0x0011_2233_4455_6677_8899_aabb_ccdd_eeff);
@@ -108,37 +108,37 @@ fn body(key: ApiKey, v: i16) -> RequestKind {
         ApiKey::JoinGroup => RequestKind::JoinGroup(join_group(v)),
         ApiKey::Heartbeat => RequestKind::Heartbeat(
             HeartbeatRequest::default()
-                .with_group_id(text("group").into())
+                .with_group_id(str_bytes("group").into())
                 .with_generation_id(3)
-                .with_member_id(text("member"))
-                .with_group_instance_id((v >= 3).then(|| text("instance"))),
+                .with_member_id(str_bytes("member"))
+                .with_group_instance_id((v >= 3).then(|| str_bytes("instance"))),
         ),
         ApiKey::LeaveGroup => RequestKind::LeaveGroup(leave_group(v)),
         ApiKey::SyncGroup => RequestKind::SyncGroup(sync_group(v)),
         ApiKey::DescribeGroups => RequestKind::DescribeGroups(
             DescribeGroupsRequest::default()
-                .with_groups(vec![text("group").into(), text("other").into()])
+                .with_groups(vec![str_bytes("group").into(), str_bytes("other").into()])
                 .with_include_authorized_operations(v >= 3),
         ),
         ApiKey::ListGroups => RequestKind::ListGroups(
             ListGroupsRequest::default()
-                .with_states_filter(if v >= 4 { vec![text("Stable")] } else { Vec::new() })
-                .with_types_filter(if v >= 5 { vec![text("classic")] } else { Vec::new() }),
+                .with_states_filter(if v >= 4 { vec![str_bytes("Stable")] } else { Vec::new() })
+                .with_types_filter(if v >= 5 { vec![str_bytes("classic")] } else { Vec::new() }),
         ),
         ApiKey::ConsumerGroupDescribe => RequestKind::ConsumerGroupDescribe(
             ConsumerGroupDescribeRequest::default()
-                .with_group_ids(vec![text("group").into(), text("other").into()])
+                .with_group_ids(vec![str_bytes("group").into(), str_bytes("other").into()])
                 .with_include_authorized_operations(true),
         ),
         ApiKey::ApiVersions => RequestKind::ApiVersions(api_versions(v)),
         ApiKey::DeleteGroups => RequestKind::DeleteGroups(
             DeleteGroupsRequest::default()
-                .with_groups_names(vec![text("group").into(), text("other").into()]),
+                .with_groups_names(vec![str_bytes("group").into(), str_bytes("other").into()]),
         ),
         ApiKey::OffsetDelete => RequestKind::OffsetDelete(offset_delete()),
         ApiKey::DescribeTransactions => RequestKind::DescribeTransactions(
             DescribeTransactionsRequest::default()
-                .with_transactional_ids(vec![text("txn").into(), text("other").into()]),
+                .with_transactional_ids(vec![str_bytes("txn").into(), str_bytes("other").into()]),
         ),
         ApiKey::ListTransactions => RequestKind::ListTransactions(list_transactions(v)),
         ApiKey::Vote
@@ -153,7 +153,7 @@ fn body(key: ApiKey, v: i16) -> RequestKind {
         ApiKey::DeleteTopics => RequestKind::DeleteTopics(delete_topics(v)),
         ApiKey::InitProducerId => RequestKind::InitProducerId(
             InitProducerIdRequest::default()
-                .with_transactional_id(Some(text("txn").into()))
+                .with_transactional_id(Some(str_bytes("txn").into()))
                 .with_transaction_timeout_ms(60_000)
                 .with_producer_id(if v >= 3 { 77 } else { -1 }.into())
                 .with_producer_epoch(if v >= 3 { 2 } else { -1 }),
@@ -161,14 +161,14 @@ fn body(key: ApiKey, v: i16) -> RequestKind {
         ApiKey::AddPartitionsToTxn => RequestKind::AddPartitionsToTxn(add_partitions(v)),
         ApiKey::AddOffsetsToTxn => RequestKind::AddOffsetsToTxn(
             AddOffsetsToTxnRequest::default()
-                .with_transactional_id(text("txn").into())
+                .with_transactional_id(str_bytes("txn").into())
                 .with_producer_id(77.into())
                 .with_producer_epoch(2)
-                .with_group_id(text("group").into()),
+                .with_group_id(str_bytes("group").into()),
         ),
         ApiKey::EndTxn => RequestKind::EndTxn(
             EndTxnRequest::default()
-                .with_transactional_id(text("txn").into())
+                .with_transactional_id(str_bytes("txn").into())
                 .with_producer_id(77.into())
                 .with_producer_epoch(2)
                 .with_committed(true),
@@ -197,9 +197,9 @@ fn body(key: ApiKey, v: i16) -> RequestKind {
 fn describe_acls() -> DescribeAclsRequest {
     DescribeAclsRequest::default()
         .with_resource_type_filter(2)
-        .with_resource_name_filter(Some(text("foo")))
+        .with_resource_name_filter(Some(str_bytes("foo")))
         .with_pattern_type_filter(4)
-        .with_principal_filter(Some(text("User:alice")))
+        .with_principal_filter(Some(str_bytes("User:alice")))
         .with_host_filter(None)
         .with_operation(3)
         .with_permission_type(1)
@@ -214,9 +214,9 @@ fn describe_cluster(v: i16) -> DescribeClusterRequest {
 
 fn api_versions(v: i16) -> ApiVersionsRequest {
     let request = ApiVersionsRequest::default()
-        .with_client_software_name(text(if v >= 3 { "rust" } else { "" }))
-        .with_client_software_version(text(if v >= 3 { "1.0" } else { "" }));
-    if v >= 5 { request.with_intended_node(Some(text("cluster")), 3) } else { request }
+        .with_client_software_name(str_bytes(if v >= 3 { "rust" } else { "" }))
+        .with_client_software_version(str_bytes(if v >= 3 { "1.0" } else { "" }));
+    if v >= 5 { request.with_intended_node(Some(str_bytes("cluster")), 3) } else { request }
 }
 
 fn offset_delete() -> OffsetDeleteRequest {
@@ -224,15 +224,15 @@ fn offset_delete() -> OffsetDeleteRequest {
     let topic = OffsetDeleteRequestTopic::default()
         .with_name(topic("foo"))
         .with_partitions(vec![partition.clone(), partition]);
-    OffsetDeleteRequest::default().with_group_id(text("group").into()).with_topics(vec![topic])
+    OffsetDeleteRequest::default().with_group_id(str_bytes("group").into()).with_topics(vec![topic])
 }
 
 fn list_transactions(v: i16) -> ListTransactionsRequest {
     ListTransactionsRequest::default()
-        .with_state_filters(vec![text("Ongoing")])
+        .with_state_filters(vec![str_bytes("Ongoing")])
         .with_producer_id_filters(vec![77.into(), 78.into()])
         .with_duration_filter(if v >= 1 { 1_000 } else { -1 })
-        .with_transactional_id_pattern((v >= 2).then(|| text("t.*")))
+        .with_transactional_id_pattern((v >= 2).then(|| str_bytes("t.*")))
 }
 
 fn produce(v: i16) -> ProduceRequest {
@@ -247,7 +247,7 @@ fn produce(v: i16) -> ProduceRequest {
         if v >= 13 { data.with_topic_id(ID) } else { data.with_name(topic(name)) }
     };
     ProduceRequest::default()
-        .with_transactional_id(Some(text("txn").into()))
+        .with_transactional_id(Some(str_bytes("txn").into()))
         .with_acks(-1)
         .with_timeout_ms(30_000)
         .with_topic_data(vec![data("foo"), data("bar")])
@@ -303,11 +303,11 @@ pub(crate) fn fetch(v: i16) -> FetchRequest {
         ]);
     }
     if v >= 11 {
-        request = request.with_rack_id(text("rack"));
+        request = request.with_rack_id(str_bytes("rack"));
     }
     if v >= 12 {
         request = request
-            .with_cluster_id(Some(text("cluster")))
+            .with_cluster_id(Some(str_bytes("cluster")))
             .with_unknown_tagged_field(20, Bytes::from_static(b"later"));
     }
     if v >= 15 {
@@ -357,12 +357,12 @@ fn offset_commit(v: i16) -> OffsetCommitRequest {
         .with_partition_index(1)
         .with_committed_offset(12)
         .with_committed_leader_epoch(if v >= 6 { 3 } else { -1 })
-        .with_committed_metadata(Some(text("metadata")));
+        .with_committed_metadata(Some(str_bytes("metadata")));
     OffsetCommitRequest::default()
-        .with_group_id(text("group").into())
+        .with_group_id(str_bytes("group").into())
         .with_generation_id_or_member_epoch(4)
-        .with_member_id(text("member"))
-        .with_group_instance_id((v >= 7).then(|| text("instance")))
+        .with_member_id(str_bytes("member"))
+        .with_group_instance_id((v >= 7).then(|| str_bytes("instance")))
         .with_retention_time_ms(if v <= 4 { 1_000 } else { -1 })
         .with_topics(vec![
             OffsetCommitRequestTopic::default()
@@ -376,8 +376,8 @@ fn offset_fetch(v: i16) -> OffsetFetchRequest {
     let request = OffsetFetchRequest::default().with_require_stable(v >= 7);
     if v >= 8 {
         let group = OffsetFetchRequestGroup::default()
-            .with_group_id(text("group").into())
-            .with_member_id((v >= 9).then(|| text("member")))
+            .with_group_id(str_bytes("group").into())
+            .with_member_id((v >= 9).then(|| str_bytes("member")))
             .with_member_epoch(if v >= 9 { 4 } else { -1 })
             .with_topics(Some(vec![
                 OffsetFetchRequestTopics::default()
@@ -387,7 +387,7 @@ fn offset_fetch(v: i16) -> OffsetFetchRequest {
             ]));
         return request.with_groups(vec![group.clone(), group.with_topics(None)]);
     }
-    request.with_group_id(text("group").into()).with_topics(Some(vec![
+    request.with_group_id(str_bytes("group").into()).with_topics(Some(vec![
         OffsetFetchRequestTopic::default()
             .with_name(topic("foo"))
             .with_partition_indexes(vec![1, 2, 3]),
@@ -397,50 +397,50 @@ fn offset_fetch(v: i16) -> OffsetFetchRequest {
 fn find_coordinator(v: i16) -> FindCoordinatorRequest {
     let request = FindCoordinatorRequest::default().with_key_type(i8::from(v >= 1));
     if v >= 4 {
-        request.with_coordinator_keys(vec![text("one"), text("two")])
+        request.with_coordinator_keys(vec![str_bytes("one"), str_bytes("two")])
     } else {
-        request.with_key(text("one"))
+        request.with_key(str_bytes("one"))
     }
 }
 
 fn join_group(v: i16) -> JoinGroupRequest {
     let protocol = JoinGroupRequestProtocol::default()
-        .with_name(text("range"))
+        .with_name(str_bytes("range"))
         .with_metadata(Bytes::from_static(b"subscription"));
     JoinGroupRequest::default()
-        .with_group_id(text("group").into())
+        .with_group_id(str_bytes("group").into())
         .with_session_timeout_ms(10_000)
         .with_rebalance_timeout_ms(if v >= 1 { 20_000 } else { -1 })
-        .with_member_id(text("member"))
-        .with_group_instance_id((v >= 5).then(|| text("instance")))
-        .with_protocol_type(text("consumer"))
+        .with_member_id(str_bytes("member"))
+        .with_group_instance_id((v >= 5).then(|| str_bytes("instance")))
+        .with_protocol_type(str_bytes("consumer"))
         .with_protocols(vec![protocol.clone(), protocol])
-        .with_reason((v >= 8).then(|| text("reason")))
+        .with_reason((v >= 8).then(|| str_bytes("reason")))
 }
 
 fn leave_group(v: i16) -> LeaveGroupRequest {
-    let request = LeaveGroupRequest::default().with_group_id(text("group").into());
+    let request = LeaveGroupRequest::default().with_group_id(str_bytes("group").into());
     if v <= 2 {
-        return request.with_member_id(text("member"));
+        return request.with_member_id(str_bytes("member"));
     }
     let member = MemberIdentity::default()
-        .with_member_id(text("member"))
-        .with_group_instance_id(Some(text("instance")))
-        .with_reason((v >= 5).then(|| text("reason")));
+        .with_member_id(str_bytes("member"))
+        .with_group_instance_id(Some(str_bytes("instance")))
+        .with_reason((v >= 5).then(|| str_bytes("reason")));
     request.with_members(vec![member.clone(), member.with_group_instance_id(None)])
 }
 
 fn sync_group(v: i16) -> SyncGroupRequest {
     SyncGroupRequest::default()
-        .with_group_id(text("group").into())
+        .with_group_id(str_bytes("group").into())
         .with_generation_id(4)
-        .with_member_id(text("member"))
-        .with_group_instance_id((v >= 3).then(|| text("instance")))
-        .with_protocol_type((v >= 5).then(|| text("consumer")))
-        .with_protocol_name((v >= 5).then(|| text("range")))
+        .with_member_id(str_bytes("member"))
+        .with_group_instance_id((v >= 3).then(|| str_bytes("instance")))
+        .with_protocol_type((v >= 5).then(|| str_bytes("consumer")))
+        .with_protocol_name((v >= 5).then(|| str_bytes("range")))
         .with_assignments(vec![
             SyncGroupRequestAssignment::default()
-                .with_member_id(text("member"))
+                .with_member_id(str_bytes("member"))
                 .with_assignment(Bytes::from_static(b"assignment")),
         ])
 }
@@ -452,7 +452,7 @@ fn create_topics() -> CreateTopicsRequest {
             .with_broker_ids(vec![1.into(), 2.into()])
     };
     let config =
-        |value| CreatableTopicConfig::default().with_name(text("cleanup.policy")).with_value(value);
+        |value| CreatableTopicConfig::default().with_name(str_bytes("cleanup.policy")).with_value(value);
     CreateTopicsRequest::default().with_timeout_ms(1_000).with_validate_only(true).with_topics(
         vec![
             CreatableTopic::default()
@@ -460,7 +460,7 @@ fn create_topics() -> CreateTopicsRequest {
                 .with_num_partitions(-1)
                 .with_replication_factor(-1)
                 .with_assignments(vec![assignment(0), assignment(1)])
-                .with_configs(vec![config(Some(text("compact"))), config(None)]),
+                .with_configs(vec![config(Some(str_bytes("compact"))), config(None)]),
         ],
     )
 }
@@ -483,7 +483,7 @@ fn add_partitions(v: i16) -> AddPartitionsToTxnRequest {
     if v >= 4 {
         request.with_transactions(vec![
             AddPartitionsToTxnTransaction::default()
-                .with_transactional_id(text("txn").into())
+                .with_transactional_id(str_bytes("txn").into())
                 .with_producer_id(77.into())
                 .with_producer_epoch(2)
                 .with_verify_only(true)
@@ -491,7 +491,7 @@ fn add_partitions(v: i16) -> AddPartitionsToTxnRequest {
         ])
     } else {
         request
-            .with_v3_and_below_transactional_id(text("txn").into())
+            .with_v3_and_below_transactional_id(str_bytes("txn").into())
             .with_v3_and_below_producer_id(77.into())
             .with_v3_and_below_producer_epoch(2)
             .with_v3_and_below_topics(topics)
@@ -503,17 +503,17 @@ fn txn_offset_commit(v: i16) -> TxnOffsetCommitRequest {
         .with_partition_index(1)
         .with_committed_offset(12)
         .with_committed_leader_epoch(if v >= 2 { 3 } else { -1 })
-        .with_committed_metadata(Some(text("metadata")));
+        .with_committed_metadata(Some(str_bytes("metadata")));
     let committed =
         TxnOffsetCommitRequestTopic::default().with_partitions(vec![partition.clone(), partition]);
     TxnOffsetCommitRequest::default()
-        .with_transactional_id(text("txn").into())
-        .with_group_id(text("group").into())
+        .with_transactional_id(str_bytes("txn").into())
+        .with_group_id(str_bytes("group").into())
         .with_producer_id(77.into())
         .with_producer_epoch(2)
         .with_generation_id(if v >= 3 { 4 } else { -1 })
-        .with_member_id(text(if v >= 3 { "member" } else { "" }))
-        .with_group_instance_id((v >= 3).then(|| text("instance")))
+        .with_member_id(str_bytes(if v >= 3 { "member" } else { "" }))
+        .with_group_instance_id((v >= 3).then(|| str_bytes("instance")))
         .with_topics(vec![if v >= 6 {
             committed.with_topic_id(ID)
         } else {
@@ -539,15 +539,15 @@ fn create_partitions() -> CreatePartitionsRequest {
 
 fn heartbeat(v: i16) -> ConsumerGroupHeartbeatRequest {
     ConsumerGroupHeartbeatRequest::default()
-        .with_group_id(text("group").into())
-        .with_member_id(text("member"))
+        .with_group_id(str_bytes("group").into())
+        .with_member_id(str_bytes("member"))
         .with_member_epoch(3)
-        .with_instance_id(Some(text("instance")))
-        .with_rack_id(Some(text("rack")))
+        .with_instance_id(Some(str_bytes("instance")))
+        .with_rack_id(Some(str_bytes("rack")))
         .with_rebalance_timeout_ms(1_000)
         .with_subscribed_topic_names(Some(vec![topic("foo"), topic("bar")]))
-        .with_subscribed_topic_regex((v >= 1).then(|| text("f.*")))
-        .with_server_assignor(Some(text("uniform")))
+        .with_subscribed_topic_regex((v >= 1).then(|| str_bytes("f.*")))
+        .with_server_assignor(Some(str_bytes("uniform")))
         .with_topic_partitions(Some(vec![
             TopicPartitions::default().with_topic_id(ID).with_partitions(vec![1, 2]),
         ]))
@@ -569,7 +569,7 @@ fn write_txn_markers(v: i16) -> WriteTxnMarkersRequest {
 
 fn update_features(v: i16) -> UpdateFeaturesRequest {
     let update = FeatureUpdateKey::default()
-        .with_feature(text("kraft.version"))
+        .with_feature(str_bytes("kraft.version"))
         .with_max_version_level(1)
         .with_allow_downgrade(v == 0)
         .with_upgrade_type(if v >= 1 { 3 } else { 1 });

@@ -35,7 +35,7 @@ fn every_api_and_version_decodes_to_what_was_encoded() {
 
 /// An ordinary request is decoded directly from the received bytes, without a rewritten copy.
 #[test]
-fn an_ordinary_request_takes_no_memory_but_that_of_its_types() {
+fn an_ordinary_request_allocates_no_more_than_kafka_protocol_does() {
     for (key, version) in filled::apis() {
         let (header, body) = filled::request(key, version);
         let bytes = filled::encode(&header, &body);
@@ -87,7 +87,7 @@ fn a_request_cut_short_anywhere_is_refused() {
 }
 
 #[test]
-fn damage_at_any_byte_takes_no_more_memory_than_promised() {
+fn corruption_at_any_byte_stays_within_the_memory_bound() {
     const DAMAGE: &[&[u8]] = &[
         &[0x7f, 0xff, 0xff, 0xff],
         &[0xff, 0xff, 0xff, 0xff],
@@ -131,7 +131,7 @@ fn damage_at_any_byte_takes_no_more_memory_than_promised() {
 }
 
 #[test]
-fn the_smallest_request_that_made_decoders_ask_for_two_hundred_gigabytes() {
+fn a_tiny_fetch_request_with_a_huge_topic_count_is_rejected() {
     // Fetch version 4, no client id, 2147483647 topics.
     let header = [0, 1, 0, 4, 0, 0, 0, 7, 0xff, 0xff];
     let fields = [0xff, 0xff, 0xff, 0xff, 0, 0, 1, 0xf4, 0, 0, 0, 1, 0, 16, 0, 0, 0];

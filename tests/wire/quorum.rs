@@ -179,7 +179,7 @@ fn a_replica_that_does_not_lead_returns_an_error_at_each_version() {
 }
 
 #[test]
-fn other_partitions_than_that_of_the_metadata_are_unknown() {
+fn partitions_other_than_the_metadata_partition_are_unknown() {
     let mut more = describe();
     more.topics[0].partitions.push(PartitionData::default().with_partition_index(1));
     let mut other = describe();

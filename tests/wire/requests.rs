@@ -134,7 +134,7 @@ fn a_request_without_partitions_allocates_nothing() {
     assert_eq!(memory.count_total, 0);
 }
 
-fn wish(partition: i32) -> PartitionRequest {
+fn partition_request(partition: i32) -> PartitionRequest {
     PartitionRequest {
         partition,
         params: FetchParams {
@@ -152,8 +152,8 @@ fn a_request_names_topics_as_its_version_does() {
     for version in 4..=18 {
         let message = FetchRequest::default();
         let mut builder = RequestBuilder::new(version, FetchMetadata::INITIAL, message);
-        builder.fetch(ID, "foo", [wish(3), wish(1)]);
-        builder.fetch(ID, "bar", [wish(0)]);
+        builder.fetch(ID, "foo", [partition_request(3), partition_request(1)]);
+        builder.fetch(ID, "bar", [partition_request(0)]);
         builder.forget(ID, "old", [7, 2]);
         let message = builder.finish();
         message
@@ -194,13 +194,13 @@ fn the_broker_decodes_what_the_fetcher_requests() {
         let metadata = FetchMetadata::new_incremental(55);
         let message = FetchRequest::default();
         let mut builder = RequestBuilder::new(version, metadata, message).replica(2, 6);
-        builder.fetch(ID, "foo", [wish(4)]);
+        builder.fetch(ID, "foo", [partition_request(4)]);
         let message = builder.finish();
         assert_eq!(replica_id(&message, version), 2);
         with_request(&message, version, FetchSender::default(), |request| {
             let expected = if version < 7 { FetchMetadata::LEGACY } else { metadata };
             assert_eq!(request.metadata, expected);
-            let mut requested = wish(4);
+            let mut requested = partition_request(4);
             if version < 12 {
                 requested.params.last_fetched_epoch = None;
             }

@@ -58,7 +58,7 @@ fn layout(response: &FetchResponse) -> Vec<(u128, &str, Vec<i32>)> {
 }
 
 #[test]
-fn partitions_side_by_side_share_a_topic_and_the_order_stays() {
+fn adjacent_partitions_share_a_topic_entry_and_keep_their_order() {
     for version in 4..=18 {
         let mut response = ResponseBuilder::new(version, ErrorCode::None, 0, 0);
         for (id, name, partition) in [
@@ -90,7 +90,7 @@ fn partitions_under_the_all_zero_id_are_grouped_by_it() {
 }
 
 #[test]
-fn what_a_version_does_not_carry_is_left_out() {
+fn fields_that_a_version_lacks_are_omitted() {
     let records = Bytes::from_static(b"records");
     for version in 4..=18 {
         let mut response =

@@ -29,7 +29,7 @@ fn name(id: TopicId) -> Option<TopicName> {
     }
 }
 
-fn wish(partition: i32) -> PartitionRequest {
+fn partition_request(partition: i32) -> PartitionRequest {
     PartitionRequest {
         partition,
         params: FetchParams {
@@ -139,9 +139,9 @@ fn session_responses_have_the_size_that_the_cache_computes() {
         let mut broker = Broker::new();
         let message = FetchRequest::default();
         let mut request = RequestBuilder::new(version, FetchMetadata::INITIAL, message.clone());
-        request.fetch(FOO, "foo", [wish(1), wish(0)]);
-        request.fetch(BAR, "bar", [wish(0)]);
-        request.fetch(FOO, "foo", [wish(2)]);
+        request.fetch(FOO, "foo", [partition_request(1), partition_request(0)]);
+        request.fetch(BAR, "bar", [partition_request(0)]);
+        request.fetch(FOO, "foo", [partition_request(2)]);
         let (kind, response) = broker.serve(&request.finish(), version);
         assert_eq!(partitions(&response), [vec![1, 0], vec![0], vec![2]]);
         if version < 7 {
@@ -176,7 +176,7 @@ fn a_fetcher_and_a_broker_keep_a_session_over_the_wire() {
         let mut round = |partition_requests: &[(TopicId, &str, i32)]| {
             let mut list = fetcher.wish();
             for (id, name, partition) in partition_requests {
-                list.add(*id, name, &wish(*partition));
+                list.add(*id, name, &partition_request(*partition));
             }
             let plan = list.build();
             let version = plan.version(latest);

@@ -95,7 +95,7 @@ fn forty_unknown_tagged_fields_are_accepted() {
 }
 
 #[test]
-fn a_peer_of_the_quorum_is_read_as_tolerantly() {
+fn quorum_responses_are_decoded_with_the_same_tolerance() {
     // A Vote response of version 1: no topics, a node at "caf\xe9", and one trailing byte.
     let bytes = b"\0\0\0\x07\0\0\0\x01\x01\0\x01\x02\0\0\0\x04\x05caf\xe9\x23\x84\0\0";
     let (header, ResponseKind::Vote(response)) =

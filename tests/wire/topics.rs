@@ -1,6 +1,6 @@
 //! Requests about the configs, the partitions and the files of topics, with every field in use.
 
-use crate::filled::{text, topic};
+use crate::filled::{str_bytes, topic};
 use kafka_protocol::messages::delete_records_request::{
     DeleteRecordsPartition, DeleteRecordsTopic,
 };
@@ -35,8 +35,8 @@ pub(crate) fn filled(key: ApiKey, v: i16) -> RequestKind {
 fn describe_configs(v: i16) -> DescribeConfigsRequest {
     let resource = DescribeConfigsResource::default()
         .with_resource_type(TOPIC)
-        .with_resource_name(text("foo"))
-        .with_configuration_keys(Some(vec![text("retention.ms"), text("segment.bytes")]));
+        .with_resource_name(str_bytes("foo"))
+        .with_configuration_keys(Some(vec![str_bytes("retention.ms"), str_bytes("segment.bytes")]));
     DescribeConfigsRequest::default()
         .with_resources(vec![resource.clone(), resource.with_configuration_keys(None)])
         .with_include_synonyms(true)
@@ -45,22 +45,22 @@ fn describe_configs(v: i16) -> DescribeConfigsRequest {
 
 fn alter_configs() -> AlterConfigsRequest {
     use alter_configs_request::{AlterConfigsResource, AlterableConfig};
-    let config = AlterableConfig::default().with_name(text("retention.ms"));
-    let configs = vec![config.clone().with_value(Some(text("1"))), config.with_value(None)];
+    let config = AlterableConfig::default().with_name(str_bytes("retention.ms"));
+    let configs = vec![config.clone().with_value(Some(str_bytes("1"))), config.with_value(None)];
     let resource = AlterConfigsResource::default()
         .with_resource_type(TOPIC)
-        .with_resource_name(text("foo"))
+        .with_resource_name(str_bytes("foo"))
         .with_configs(configs);
     AlterConfigsRequest::default().with_resources(vec![resource]).with_validate_only(true)
 }
 
 fn incremental_alter_configs() -> IncrementalAlterConfigsRequest {
     use incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
-    let config = AlterableConfig::default().with_name(text("retention.ms"));
-    let set = config.clone().with_value(Some(text("1")));
+    let config = AlterableConfig::default().with_name(str_bytes("retention.ms"));
+    let set = config.clone().with_value(Some(str_bytes("1")));
     let resource = AlterConfigsResource::default()
         .with_resource_type(TOPIC)
-        .with_resource_name(text("foo"))
+        .with_resource_name(str_bytes("foo"))
         .with_configs(vec![set, config.with_config_operation(1).with_value(None)]);
     IncrementalAlterConfigsRequest::default()
         .with_resources(vec![resource])

@@ -188,7 +188,7 @@ fn a_replicas_request_for_a_partition() {
 }
 
 #[test]
-fn a_request_that_forgets() {
+fn a_request_with_forgotten_topics() {
     let make = |version| {
         let mut builder = consumer(version, session(2));
         builder.forget(FOO, "foo", [0, 1]);

@@ -70,13 +70,13 @@ fn crash_at_every_step(start: impl Fn() -> Host, recover: impl Fn(&mut Host)) ->
     let mut host = start();
     let steps = core::iter::from_fn(|| host.step().then_some(())).count();
     for done in 0..=steps {
-        for (keeps_uncommitted, zombies_come_first) in
+        for (keeps_uncommitted, applies_zombies_first) in
             [(false, false), (false, true), (true, false), (true, true)]
         {
             let mut host = start();
             (0..done).for_each(|_| assert!(host.step()));
             host.crash(keeps_uncommitted);
-            if zombies_come_first {
+            if applies_zombies_first {
                 host.apply_zombies();
             }
             host.run_until_idle();
@@ -87,14 +87,14 @@ fn crash_at_every_step(start: impl Fn() -> Host, recover: impl Fn(&mut Host)) ->
     steps
 }
 
-fn begun(mut host: Host, begin: impl FnOnce(&mut Host) -> RequestId) -> Host {
+fn with_request(mut host: Host, begin: impl FnOnce(&mut Host) -> RequestId) -> Host {
     begin(&mut host);
     host
 }
 
 #[test]
 fn a_push_survives_a_crash_at_every_step() {
-    let start = || begun(joined(), |host| host.push(description()));
+    let start = || with_request(joined(), |host| host.push(description()));
     let steps = crash_at_every_step(start, |host| {
         let is_stored = host.stored() == [Some(EPOCH)];
         assert_eq!(host.heartbeat_response(0, 1).is_description_required, !is_stored);
@@ -111,7 +111,7 @@ fn a_push_survives_a_crash_at_every_step() {
 #[test]
 fn an_interrupted_push_is_cleaned_up_if_its_member_never_returns() {
     crash_at_every_step(
-        || begun(joined(), |host| host.push(description())),
+        || with_request(joined(), |host| host.push(description())),
         |host| {
             for _ in 0..3 {
                 host.wait(CLEANUP_MS);
@@ -124,7 +124,7 @@ fn an_interrupted_push_is_cleaned_up_if_its_member_never_returns() {
 
 #[test]
 fn a_deletion_survives_a_crash_at_every_step() {
-    let start = || begun(abandoned(), |host| host.delete(&[GROUP]));
+    let start = || with_request(abandoned(), |host| host.delete(&[GROUP]));
     let steps = crash_at_every_step(start, |host| {
         let exists = host.stored() != [None];
         let deletion = host.delete(&[GROUP]);
@@ -136,7 +136,7 @@ fn a_deletion_survives_a_crash_at_every_step() {
 
 #[test]
 fn a_conversion_survives_a_crash_at_every_step() {
-    let start = || begun(abandoned(), |host| host.classic_join(""));
+    let start = || with_request(abandoned(), |host| host.classic_join(""));
     let steps = crash_at_every_step(start, |host| {
         let join = host.classic_join("");
         host.run_until_idle();
@@ -149,7 +149,7 @@ fn a_conversion_survives_a_crash_at_every_step() {
 #[test]
 fn a_member_that_returns_during_an_interrupted_deletion_pushes_again() {
     crash_at_every_step(
-        || begun(abandoned(), |host| host.delete(&[GROUP])),
+        || with_request(abandoned(), |host| host.delete(&[GROUP])),
         |host| {
             if host.heartbeat_response(0, 1).is_description_required {
                 host.push(description());
@@ -163,7 +163,7 @@ fn a_member_that_returns_during_an_interrupted_deletion_pushes_again() {
 #[test]
 #[should_panic(expected = "a description is leaked")]
 fn the_invariants_find_a_plugin_that_ignores_tokens() {
-    let mut host = begun(joined(), |host| host.push(description()));
+    let mut host = with_request(joined(), |host| host.push(description()));
     host.commit();
     host.crash(true);
     host.heartbeat_response(-1, 1);
@@ -209,7 +209,7 @@ fn a_description_is_normalized_and_one_with_an_unknown_node_type_is_refused() {
 
 #[test]
 fn a_description_that_the_plugin_has_lost_is_requested_again() {
-    let mut host = begun(joined(), |host| host.push(description()));
+    let mut host = with_request(joined(), |host| host.push(description()));
     host.run_until_idle();
     let request = host.describe();
     host.fail(Ending::Failed(None));
@@ -247,7 +247,7 @@ fn a_group_stays_if_the_plugin_fails_to_delete_its_description() {
 #[test]
 fn a_barrier_that_is_not_written_fails_only_its_own_group() {
     let mut host = abandoned();
-    host.replica.disk.is_refusing = true;
+    host.replica.disk.fails_writes = true;
     let deletion = host.delete(&[GROUP, "gone"]);
     // As in Kafka, clients get this for the log's KAFKA_STORAGE_ERROR.
     let code = ErrorCode::NotCoordinator;
@@ -272,14 +272,14 @@ fn a_request_that_is_refused_anyway_keeps_the_description() {
 
 #[test]
 fn a_push_is_retriable_while_the_log_is_loaded() {
-    let mut host = begun(joined(), |host| host.push(description()));
+    let mut host = with_request(joined(), |host| host.push(description()));
     host.crash(true);
     let push = host.push(description());
     assert_eq!(code(&mut host, push), ErrorCode::CoordinatorLoadInProgress);
 }
 
 #[test]
-fn the_invariants_hold_whatever_overlaps_and_fails() {
+fn the_invariants_hold_under_random_overlaps_and_failures() {
     for seed in seeds(150) {
         println!("seed {seed}");
         let (mut host, mut random) = (joined(), SeededRandom::new(seed));
@@ -298,9 +298,9 @@ fn the_invariants_hold_whatever_overlaps_and_fails() {
                 19 => host.fail(Ending::Refused(None)),
                 20 => host.apply_zombies(),
                 21 => host.wait(CLEANUP_MS),
-                22 => host.replica.disk.is_refusing = true,
+                22 => host.replica.disk.fails_writes = true,
                 23 | 24 => {
-                    host.replica.disk.is_refusing = false;
+                    host.replica.disk.fails_writes = false;
                     host.commit();
                 }
                 step => {
@@ -312,7 +312,7 @@ fn the_invariants_hold_whatever_overlaps_and_fails() {
             }
         }
         // Without further requests the group expires, and its description is deleted.
-        host.replica.disk.is_refusing = false;
+        host.replica.disk.fails_writes = false;
         for _ in 0..4 {
             host.run_until_idle();
             host.wait(CLEANUP_MS);

@@ -134,7 +134,7 @@ pub(super) fn alter_partition_results(
 }
 
 impl Broker {
-    pub(super) fn plant_stale_epoch(&mut self, cx: &Context) {
+    pub(super) fn inject_stale_epoch(&mut self, cx: &Context) {
         if let Some(epoch) = self.lifecycle.registration().previous_epoch
             && cx.has(Bug::ImageOfEarlierIncarnationIsApplied)
         {

@@ -47,7 +47,7 @@ enum Shard {
     Transaction(Box<TransactionShard>),
 }
 
-struct Hosted {
+struct HostedShard {
     shard: Shard,
     leader_epoch: i32,
     /// When the log will be replayed. The delay simulates the load time.
@@ -59,7 +59,7 @@ struct Hosted {
 
 #[derive(Default)]
 pub(super) struct Coordinators {
-    shards: BTreeMap<TopicIdPartition, Hosted>,
+    shards: BTreeMap<TopicIdPartition, HostedShard>,
     /// The requests that are pending in the shards, with the member id if they are heartbeats.
     requests: BTreeMap<RequestId, (Call, String)>,
 }
@@ -118,7 +118,7 @@ impl Broker {
             Shard::Transaction(TransactionShard::new(config, leader_epoch).into())
         };
         let load_at = (self.logs[&id].end_offset() > 0).then(|| cx.after(0, cx.plan.latency_ms));
-        let hosted = Hosted { shard, leader_epoch, load_at, last_loaded: None, deadline: None };
+        let hosted = HostedShard { shard, leader_epoch, load_at, last_loaded: None, deadline: None };
         self.coordinators.shards.insert(id, hosted);
         self.poll_shard(id, cx);
     }
@@ -206,7 +206,7 @@ impl Broker {
         call: impl FnOnce(&mut GroupShard, &mut PartitionLog, &mut Storage, &mut GroupEnv<'_>) -> T,
     ) -> Result<T, ErrorCode> {
         let hosted = self.coordinators.shards.get_mut(&OFFSETS);
-        let Some((Hosted { shard: Shard::Group(shard), deadline, .. }, log)) =
+        let Some((HostedShard { shard: Shard::Group(shard), deadline, .. }, log)) =
             hosted.zip(self.logs.get_mut(&OFFSETS))
         else {
             return Err(ErrorCode::NotCoordinator);
@@ -230,7 +230,7 @@ impl Broker {
         ) -> T,
     ) -> Result<T, ErrorCode> {
         let hosted = self.coordinators.shards.get_mut(&id);
-        let Some((Hosted { shard: Shard::Transaction(shard), deadline, .. }, log)) =
+        let Some((HostedShard { shard: Shard::Transaction(shard), deadline, .. }, log)) =
             hosted.zip(self.logs.get_mut(&id))
         else {
             return Err(ErrorCode::NotCoordinator);

@@ -50,12 +50,12 @@ impl Producer {
         if self.call.take_if(|it| *it == call).is_none() {
             return;
         }
-        let mut most_ms = 100;
+        let mut max_ms = 100;
         match response {
             Ok(_) => {
                 self.sequence += self.batch.take().unwrap().1 as i32;
                 self.required -= self.required.min(1);
-                most_ms = if self.id.topic_id == INPUT { 600 } else { cx.plan.write_interval_ms };
+                max_ms = if self.id.topic_id == INPUT { 600 } else { cx.plan.write_interval_ms };
             }
             Err(ErrorCode::OutOfOrderSequenceNumber) => {
                 // As in Kafka, a replica that never had some deleted batches lacks their sequences.
@@ -75,7 +75,7 @@ impl Producer {
                 }
             }
         }
-        let at = cx.after(1, most_ms);
+        let at = cx.after(1, max_ms);
         cx.schedule(at, self.connection.node, Event::Timer);
     }
 

@@ -36,7 +36,7 @@ fn altered(original: &[u8], edits: &str) -> Vec<u8> {
 }
 
 /// Returns Kafka's re-encoding of `bytes`, or `None` if Kafka rejects them.
-fn written(bytes: &[u8], words: &[&str]) -> Option<Vec<u8>> {
+fn reencoded_by_kafka(bytes: &[u8], words: &[&str]) -> Option<Vec<u8>> {
     match words {
         ["!"] => None,
         ["="] => Some(bytes.to_vec()),
@@ -58,7 +58,7 @@ fn replay(
 ) {
     let mut found = Vec::new();
     let mut original = Vec::new();
-    let (mut taken, mut refused, mut wrong) = (0, 0, Vec::new());
+    let (mut accepted, mut refused, mut wrong) = (0, 0, Vec::new());
     for line in file.lines() {
         let words: Vec<_> = line.split(' ').collect();
         let (what, bytes, expected) = if let [key, version, hex] = words[..]
@@ -69,7 +69,7 @@ fn replay(
             ("as written", original.clone(), Some(original.clone()))
         } else {
             let bytes = altered(&original, words[0]);
-            let expected = written(&bytes, &words[1..]);
+            let expected = reencoded_by_kafka(&bytes, &words[1..]);
             (words[0], bytes, expected)
         };
         let (key, version) = *found.last().unwrap();
@@ -79,7 +79,7 @@ fn replay(
                 "{key} v{version} {what}\nof      {original:02x?}\nKafka   {expected:02x?}\nwritten {rewritten:02x?}"
             ));
         }
-        if expected.is_some() { taken += 1 } else { refused += 1 }
+        if expected.is_some() { accepted += 1 } else { refused += 1 }
     }
     assert!(
         wrong.is_empty(),
@@ -87,7 +87,7 @@ fn replay(
         wrong.len(),
         wrong[..wrong.len().min(20)].join("\n")
     );
-    assert!(taken > 1_000 && refused > 1_000, "{taken} {refused}");
+    assert!(accepted > 1_000 && refused > 1_000, "{accepted} {refused}");
     let known = ApiKey::iter().flat_map(|key| {
         versions(key as i16).into_iter().flatten().map(move |version| (key as i16, version))
     });
@@ -96,7 +96,7 @@ fn replay(
 }
 
 #[test]
-fn altered_requests_mean_what_they_mean_to_kafka() {
+fn altered_requests_are_decoded_as_in_kafka() {
     replay(REQUESTS, request_versions, |_, _, bytes| {
         let (header, body) = decode_request(bytes).map_err(|error| error.to_string())?;
         let mut out = BytesMut::new();
@@ -106,7 +106,7 @@ fn altered_requests_mean_what_they_mean_to_kafka() {
 }
 
 #[test]
-fn altered_responses_mean_what_they_mean_to_kafka() {
+fn altered_responses_are_decoded_as_in_kafka() {
     replay(RESPONSES, supported_response_versions, |api_key, api_version, bytes| {
         let (header, body) =
             decode_response(bytes, api_key, api_version).map_err(|error| error.to_string())?;

@@ -22,7 +22,7 @@ use kafka_protocol::messages::{
 };
 use requests::{
     add_offsets, add_partitions, codes, commit, consumer_join, end, fetch, init, join, markers,
-    of_groups, of_transactions, text, txn_commit,
+    group_requests, transaction_requests, str_bytes, txn_commit,
 };
 
 const OK: ErrorCode = ErrorCode::None;
@@ -99,7 +99,7 @@ fn a_request_with_many_groups_is_split_by_coordinator() {
         ["c", "a", "d"]
     );
 
-    let ids = ["a", "b", "c", "d", "a"].map(text).to_vec();
+    let ids = ["a", "b", "c", "d", "a"].map(str_bytes).to_vec();
     let described = host.serve(6, DescribeGroupsRequest::default().with_groups(ids.clone()));
     assert_eq!((codes(&described), host.calls), (vec![OK, OK, OK, elsewhere], 3));
     let deleted =
@@ -118,7 +118,7 @@ fn a_request_with_many_groups_is_split_by_coordinator() {
 fn members_join_with_their_client_id_and_address() {
     let mut host = Host::new();
     assert_eq!(serve!(host, JoinGroup, 3, join("g")).generation_id, 1);
-    let describe = DescribeGroupsRequest::default().with_groups(vec![text("g")]);
+    let describe = DescribeGroupsRequest::default().with_groups(vec![str_bytes("g")]);
     let described =
         serve!(host, DescribeGroups, 6, describe.with_include_authorized_operations(true));
     let member = &described.groups[0].members[0];
@@ -126,7 +126,7 @@ fn members_join_with_their_client_id_and_address() {
     assert_eq!(described.groups[0].authorized_operations, 3400);
 
     assert_eq!(serve!(host, ConsumerGroupHeartbeat, 1, consumer_join("h", "orders")).error_code, 0);
-    let by_regex = consumer_join("i", "orders").with_subscribed_topic_regex(Some(text("o.*")));
+    let by_regex = consumer_join("i", "orders").with_subscribed_topic_regex(Some(str_bytes("o.*")));
     assert_eq!(codes(&host.serve(1, by_regex)), [ErrorCode::InvalidRegularExpression]);
 }
 
@@ -134,11 +134,11 @@ fn members_join_with_their_client_id_and_address() {
 fn a_broker_without_the_coordinator_refuses_each_api() {
     let mut host = Host::new();
     host.transactions.clear();
-    for (version, request) in of_transactions() {
+    for (version, request) in transaction_requests() {
         assert_eq!(codes(&host.serve(version, request)), [ErrorCode::NotCoordinator]);
     }
     host.groups.clear();
-    for (version, request) in of_groups() {
+    for (version, request) in group_requests() {
         assert_eq!(codes(&host.serve(version, request)), [ErrorCode::NotCoordinator]);
     }
     assert_eq!(*serve!(host, InitProducerId, 5, init(None)).producer_id, 1_000);
@@ -148,7 +148,7 @@ fn a_broker_without_the_coordinator_refuses_each_api() {
 #[test]
 fn a_missing_or_empty_reply_is_no_success() {
     let host = Host::new();
-    for (version, request) in of_groups().into_iter().chain(of_transactions()) {
+    for (version, request) in group_requests().into_iter().chain(transaction_requests()) {
         for reply in [None, Some(OK)] {
             let mut exchange = host.exchange(version, request.clone());
             let (id, _) = exchange.next_call().unwrap();
@@ -187,12 +187,12 @@ fn an_unauthorized_request_reaches_no_coordinator() {
             assert_eq!((codes(&response), host.calls), (vec![code], 0), "{request:?}");
         }
     };
-    let mut requests = of_groups();
+    let mut requests = group_requests();
     requests.push((4, add_offsets("g", producer).into()));
     check(|_, it| it != Resource::Group("g"), requests, ErrorCode::GroupAuthorizationFailed);
 
     let code = ErrorCode::TransactionalIdAuthorizationFailed;
-    check(|_, it| it != Resource::TransactionalId("t"), of_transactions(), code);
+    check(|_, it| it != Resource::TransactionalId("t"), transaction_requests(), code);
     let two_phase = vec![(5, init(Some("t")).with_enable_2_pc(true).into())];
     check(|it, _| it != Operation::TwoPhaseCommit, two_phase, code);
 
@@ -231,7 +231,7 @@ fn responses_hide_what_the_client_may_not_describe() {
     assert_eq!(offsets(&mut host, "g"), [1]);
     let listed = serve!(host, ListGroups, 5, ListGroupsRequest::default());
     assert_eq!(listed.groups.iter().map(|it| it.group_id.as_str()).collect::<Vec<_>>(), ["g", "h"]);
-    let describe = ConsumerGroupDescribeRequest::default().with_group_ids(vec![text("h")]);
+    let describe = ConsumerGroupDescribeRequest::default().with_group_ids(vec![str_bytes("h")]);
     assert_eq!(codes(&host.serve(1, describe)), [ErrorCode::TopicAuthorizationFailed]);
     let listed = serve!(host, ListTransactions, 2, ListTransactionsRequest::default());
     assert_eq!(
@@ -239,7 +239,7 @@ fn responses_hide_what_the_client_may_not_describe() {
         ["t"]
     );
     let describe =
-        DescribeTransactionsRequest::default().with_transactional_ids(vec![text("t"); 2]);
+        DescribeTransactionsRequest::default().with_transactional_ids(vec![str_bytes("t"); 2]);
     let described = serve!(host, DescribeTransactions, 0, describe).transaction_states;
     let topics = described.iter().flat_map(|it| &it.topics);
     assert_eq!(topics.map(|it| it.topic.as_str()).collect::<Vec<_>>(), ["orders"]);
@@ -252,7 +252,7 @@ fn transactions_are_listed_by_the_hosts_patterns() {
         start_producer(&mut host, id);
     }
     let list =
-        |it| ListTransactionsRequest::default().with_transactional_id_pattern(Some(text(it)));
+        |it| ListTransactionsRequest::default().with_transactional_id_pattern(Some(str_bytes(it)));
     assert_eq!(serve!(host, ListTransactions, 2, list("pay.*")).transaction_states.len(), 2);
     assert_eq!(codes(&host.serve(2, list("("))), [ErrorCode::InvalidRegularExpression]);
 }
@@ -294,8 +294,8 @@ fn a_coordinator_is_the_leader_of_the_keys_partition() {
             })
         })
     };
-    let request = FindCoordinatorRequest::default().with_key(text("a"));
-    let found = find(6, request.clone().with_coordinator_keys(["a", "b", "c"].map(text).to_vec()));
+    let request = FindCoordinatorRequest::default().with_key(str_bytes("a"));
+    let found = find(6, request.clone().with_coordinator_keys(["a", "b", "c"].map(str_bytes).to_vec()));
     let found = found.coordinators.iter().map(|it| (it.error_code, *it.node_id, it.port));
     assert_eq!(found.collect::<Vec<_>>(), [(0, 7, 9092), (15, -1, -1), (30, -1, -1)]);
     assert_eq!(&*find(3, request.clone().with_key_type(1)).host, "__transaction_state");
@@ -343,7 +343,7 @@ fn a_batched_admission_gets_only_the_result_of_its_own_producer() {
     assert_eq!(results(Some(&response)), [stale, retry, OK, OK, ErrorCode::TransactionAbortable]);
     assert_eq!(results(None), [stale, retry, retry, retry, retry]);
 
-    let refusal = ErrorCode::ClusterAuthorizationFailed;
-    let refused = response.with_error_code(refusal.code());
-    assert_eq!(results(Some(&refused)), [stale, retry, refusal, refusal, refusal]);
+    let denied = ErrorCode::ClusterAuthorizationFailed;
+    let refused = response.with_error_code(denied.code());
+    assert_eq!(results(Some(&refused)), [stale, retry, denied, denied, denied]);
 }

@@ -6,16 +6,16 @@ use kafka_coordination::transaction::ProducerKey;
 use kafka_protocol::messages::*;
 use kafka_protocol::protocol::StrBytes;
 
-pub(super) fn text<T: From<StrBytes>>(text: &str) -> T {
-    StrBytes::from_string(text.to_owned()).into()
+pub(super) fn str_bytes<T: From<StrBytes>>(string: &str) -> T {
+    StrBytes::from_string(string.to_owned()).into()
 }
 
 pub(super) fn commit(group: &str, topic: &str, offset: i64) -> OffsetCommitRequest {
     use offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
     let partitions = vec![OffsetCommitRequestPartition::default().with_committed_offset(offset)];
     let topic =
-        OffsetCommitRequestTopic::default().with_name(text(topic)).with_partitions(partitions);
-    OffsetCommitRequest::default().with_group_id(text(group)).with_topics(vec![topic])
+        OffsetCommitRequestTopic::default().with_name(str_bytes(topic)).with_partitions(partitions);
+    OffsetCommitRequest::default().with_group_id(str_bytes(group)).with_topics(vec![topic])
 }
 
 /// A `TxnOffsetCommit` request of the transactional id `t`.
@@ -26,10 +26,10 @@ pub(super) fn txn_commit(
 ) -> TxnOffsetCommitRequest {
     use txn_offset_commit_request::{TxnOffsetCommitRequestPartition, TxnOffsetCommitRequestTopic};
     let partitions = vec![TxnOffsetCommitRequestPartition::default().with_committed_offset(offset)];
-    let topic = TxnOffsetCommitRequestTopic::default().with_name(text("orders"));
+    let topic = TxnOffsetCommitRequestTopic::default().with_name(str_bytes("orders"));
     TxnOffsetCommitRequest::default()
-        .with_transactional_id(text("t"))
-        .with_group_id(text(group))
+        .with_transactional_id(str_bytes("t"))
+        .with_group_id(str_bytes(group))
         .with_producer_id(producer.id.into())
         .with_producer_epoch(producer.epoch)
         .with_topics(vec![topic.with_partitions(partitions)])
@@ -38,23 +38,23 @@ pub(super) fn txn_commit(
 /// An `OffsetFetch` request (version 8 or later) for all offsets of these groups.
 pub(super) fn fetch(groups: &[&str]) -> OffsetFetchRequest {
     let group = offset_fetch_request::OffsetFetchRequestGroup::default().with_topics(None);
-    let groups = groups.iter().map(|id| group.clone().with_group_id(text(id)));
+    let groups = groups.iter().map(|id| group.clone().with_group_id(str_bytes(id)));
     OffsetFetchRequest::default().with_groups(groups.collect())
 }
 
 pub(super) fn init(id: Option<&str>) -> InitProducerIdRequest {
     let request = InitProducerIdRequest::default().with_transaction_timeout_ms(60_000);
-    request.with_transactional_id(id.map(text))
+    request.with_transactional_id(id.map(str_bytes))
 }
 
 pub(super) fn end(producer: ProducerKey, commit: bool) -> EndTxnRequest {
-    let request = EndTxnRequest::default().with_transactional_id(text("t")).with_committed(commit);
+    let request = EndTxnRequest::default().with_transactional_id(str_bytes("t")).with_committed(commit);
     request.with_producer_id(producer.id.into()).with_producer_epoch(producer.epoch)
 }
 
 pub(super) fn add_offsets(group: &str, producer: ProducerKey) -> AddOffsetsToTxnRequest {
-    let request = AddOffsetsToTxnRequest::default().with_transactional_id(text("t"));
-    let request = request.with_group_id(text(group));
+    let request = AddOffsetsToTxnRequest::default().with_transactional_id(str_bytes("t"));
+    let request = request.with_group_id(str_bytes(group));
     request.with_producer_id(producer.id.into()).with_producer_epoch(producer.epoch)
 }
 
@@ -63,16 +63,16 @@ pub(super) fn add_offsets(group: &str, producer: ProducerKey) -> AddOffsetsToTxn
 pub(super) fn add_partitions(producer: ProducerKey, topics: &[&str]) -> AddPartitionsToTxnRequest {
     use add_partitions_to_txn_request::{AddPartitionsToTxnTopic, AddPartitionsToTxnTransaction};
     let topic = AddPartitionsToTxnTopic::default().with_partitions(vec![0]);
-    let topics: Vec<_> = topics.iter().map(|name| topic.clone().with_name(text(name))).collect();
+    let topics: Vec<_> = topics.iter().map(|name| topic.clone().with_name(str_bytes(name))).collect();
     let transaction = AddPartitionsToTxnTransaction::default()
-        .with_transactional_id(text("t"))
+        .with_transactional_id(str_bytes("t"))
         .with_producer_id(producer.id.into())
         .with_producer_epoch(producer.epoch)
         .with_verify_only(true)
         .with_topics(topics.clone());
     AddPartitionsToTxnRequest::default()
         .with_transactions(vec![transaction])
-        .with_v3_and_below_transactional_id(text("t"))
+        .with_v3_and_below_transactional_id(str_bytes("t"))
         .with_v3_and_below_producer_id(producer.id.into())
         .with_v3_and_below_producer_epoch(producer.epoch)
         .with_v3_and_below_topics(topics)
@@ -80,34 +80,34 @@ pub(super) fn add_partitions(producer: ProducerKey, topics: &[&str]) -> AddParti
 
 pub(super) fn markers(topic: &str, partitions: &[i32]) -> WriteTxnMarkersRequest {
     use write_txn_markers_request::{WritableTxnMarker, WritableTxnMarkerTopic};
-    let topic = WritableTxnMarkerTopic::default().with_name(text(topic));
+    let topic = WritableTxnMarkerTopic::default().with_name(str_bytes(topic));
     let topics = vec![topic.with_partition_indexes(partitions.to_vec())];
     WriteTxnMarkersRequest::default()
         .with_markers(vec![WritableTxnMarker::default().with_topics(topics)])
 }
 
 pub(super) fn join(group: &str) -> JoinGroupRequest {
-    let protocol = join_group_request::JoinGroupRequestProtocol::default().with_name(text("range"));
+    let protocol = join_group_request::JoinGroupRequestProtocol::default().with_name(str_bytes("range"));
     JoinGroupRequest::default()
-        .with_group_id(text(group))
+        .with_group_id(str_bytes(group))
         .with_session_timeout_ms(30_000)
         .with_rebalance_timeout_ms(30_000)
-        .with_protocol_type(text("consumer"))
+        .with_protocol_type(str_bytes("consumer"))
         .with_protocols(vec![protocol])
 }
 
 pub(super) fn consumer_join(group: &str, topic: &str) -> ConsumerGroupHeartbeatRequest {
     ConsumerGroupHeartbeatRequest::default()
-        .with_group_id(text(group))
-        .with_member_id(text("member"))
+        .with_group_id(str_bytes(group))
+        .with_member_id(str_bytes("member"))
         .with_rebalance_timeout_ms(30_000)
-        .with_subscribed_topic_names(Some(vec![text(topic)]))
+        .with_subscribed_topic_names(Some(vec![str_bytes(topic)]))
         .with_topic_partitions(Some(Vec::new()))
 }
 
 /// A request of each API that names the group `g`, with a version.
-pub(super) fn of_groups() -> Vec<(i16, RequestKind)> {
-    let g = || text::<GroupId>("g");
+pub(super) fn group_requests() -> Vec<(i16, RequestKind)> {
+    let g = || str_bytes::<GroupId>("g");
     vec![
         (9, join("g").into()),
         (3, SyncGroupRequest::default().with_group_id(g()).into()),
@@ -125,7 +125,7 @@ pub(super) fn of_groups() -> Vec<(i16, RequestKind)> {
 }
 
 /// A client's request of each API that names the transactional id `t`.
-pub(super) fn of_transactions() -> Vec<(i16, RequestKind)> {
+pub(super) fn transaction_requests() -> Vec<(i16, RequestKind)> {
     let producer = ProducerKey::new(0, 0);
     vec![
         (5, init(Some("t")).into()),
@@ -133,7 +133,7 @@ pub(super) fn of_transactions() -> Vec<(i16, RequestKind)> {
         (4, add_offsets("g", producer).into()),
         (5, end(producer, true).into()),
         (5, txn_commit("g", producer, 1).into()),
-        (0, DescribeTransactionsRequest::default().with_transactional_ids(vec![text("t")]).into()),
+        (0, DescribeTransactionsRequest::default().with_transactional_ids(vec![str_bytes("t")]).into()),
     ]
 }
 

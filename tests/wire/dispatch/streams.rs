@@ -69,7 +69,7 @@ fn a_described_group_has_the_bytes_of_kafka() {
 }
 
 #[test]
-fn another_broker_refuses_as_kafka_does() {
+fn not_coordinator_responses_equal_kafkas() {
     let mut host = Host::new();
     host.groups.clear();
     for &api in StreamsApi::ALL {
@@ -79,7 +79,7 @@ fn another_broker_refuses_as_kafka_does() {
 }
 
 #[test]
-fn a_member_needs_the_group_and_all_topics_of_its_topology() {
+fn a_member_must_be_authorized_for_the_group_and_all_topics_of_its_topology() {
     let mut host = running();
     host.authorizer = |operation, _| operation != Operation::Read;
     assert_eq!(heartbeat(&mut host, 0, |_| {}), Err(ErrorCode::GroupAuthorizationFailed));
@@ -114,7 +114,7 @@ fn a_description_hides_what_the_client_may_not_see() {
 }
 
 #[test]
-fn internal_topics_are_created_only_with_the_right_to() {
+fn internal_topics_are_created_only_with_the_create_permission() {
     let mut host = Host::new();
     let join = |host: &mut Host| heartbeat(host, 0, |it| rename_changelog(it, "new")).unwrap();
     host.authorizer =

@@ -109,7 +109,7 @@ impl Host {
     }
 
     /// Calls the coordinator, and advances the clock until it responds.
-    pub(super) fn ask(
+    pub(super) fn call_and_wait(
         &mut self,
         call: impl FnOnce(&mut GroupCoordinator, RequestId, &mut GroupEnv<'_>),
     ) -> GroupAnswer {
@@ -144,14 +144,14 @@ impl Host {
     pub(super) fn serve(&mut self, request: RequestKind, version: i16) -> ResponseKind {
         match request {
             RequestKind::JoinGroup(request) => {
-                let response = self.ask(|groups, id, env| {
+                let response = self.call_and_wait(|groups, id, env| {
                     with_join_group(&request, version, CLIENT, |join| groups.join(id, join, env));
                 });
                 let GroupAnswer::Join(response) = response else { panic!("{response:?}") };
                 join_group_response(response, version).into()
             }
             RequestKind::SyncGroup(request) => {
-                let response = self.ask(|groups, id, env| {
+                let response = self.call_and_wait(|groups, id, env| {
                     with_sync_group(&request, version, |sync| groups.sync(id, sync, env)).unwrap();
                 });
                 let GroupAnswer::Sync(response) = response else { panic!("{response:?}") };
@@ -159,19 +159,19 @@ impl Host {
             }
             RequestKind::Heartbeat(request) => {
                 let response =
-                    self.ask(|groups, id, env| groups.heartbeat(id, &heartbeat(&request), env));
+                    self.call_and_wait(|groups, id, env| groups.heartbeat(id, &heartbeat(&request), env));
                 let GroupAnswer::Heartbeat(response) = response else { panic!("{response:?}") };
                 heartbeat_response(response).into()
             }
             RequestKind::LeaveGroup(request) => {
-                let response = self.ask(|groups, id, env| {
+                let response = self.call_and_wait(|groups, id, env| {
                     with_leave_group(&request, version, |leave| groups.leave(id, leave, env));
                 });
                 let GroupAnswer::Leave(response) = response else { panic!("{response:?}") };
                 leave_group_response(response, version).into()
             }
             RequestKind::ConsumerGroupHeartbeat(request) => {
-                let response = self.ask(|groups, id, env| {
+                let response = self.call_and_wait(|groups, id, env| {
                     with_consumer_heartbeat(
                         &request,
                         version,
@@ -188,7 +188,7 @@ impl Host {
                 consumer_heartbeat_response(&request.member_id, response).into()
             }
             RequestKind::DeleteGroups(request) => {
-                let response = self.ask(|groups, id, env| {
+                let response = self.call_and_wait(|groups, id, env| {
                     groups.delete_groups(id, &named_groups(&request.groups_names), env);
                 });
                 let GroupAnswer::Delete(results) = response else { panic!("{response:?}") };
@@ -205,7 +205,7 @@ impl Host {
             RequestKind::OffsetCommit(request) => {
                 match PendingCommit::new(request, version, &self.image, |_| true) {
                     Ok(pending) => {
-                        let result = self.ask(|groups, id, env| {
+                        let result = self.call_and_wait(|groups, id, env| {
                             pending.ask(|commit| groups.commit_offsets(id, commit, env));
                         });
                         let GroupAnswer::Offsets(OffsetsAnswer::Commit(result)) = result else {
@@ -219,7 +219,7 @@ impl Host {
             RequestKind::TxnOffsetCommit(request) => {
                 match PendingTxnCommit::new(request, version, &self.image, |_| true) {
                     Ok(pending) => {
-                        let result = self.ask(|groups, id, env| {
+                        let result = self.call_and_wait(|groups, id, env| {
                             pending.ask(|producer, commit| {
                                 groups.stage_offsets(id, producer, commit, env);
                             });
@@ -235,7 +235,7 @@ impl Host {
             RequestKind::OffsetFetch(request) => {
                 let groups = PendingFetch::each(request, version, &self.image, |_| true);
                 let groups = groups.into_iter().map(|pending| {
-                    let result = self.ask(|groups, id, env| {
+                    let result = self.call_and_wait(|groups, id, env| {
                         pending.ask(|fetch| groups.fetch_offsets(id, fetch, env));
                     });
                     let GroupAnswer::Offsets(OffsetsAnswer::Fetch(result)) = result else {
@@ -248,7 +248,7 @@ impl Host {
             RequestKind::OffsetDelete(request) => {
                 match PendingDelete::new(request, &self.image, |_| true) {
                     Ok(pending) => {
-                        let result = self.ask(|groups, id, env| {
+                        let result = self.call_and_wait(|groups, id, env| {
                             pending.ask(|group_id, partitions| {
                                 groups.delete_offsets(id, group_id, partitions, env);
                             });

@@ -44,7 +44,7 @@ fn responses_equal_kafkas() {
 }
 
 #[test]
-fn another_broker_refuses_what_kafka_refuses() {
+fn not_coordinator_responses_equal_kafkas() {
     for (key, version, bytes) in messages(KAFKA, "refused") {
         let request = kafka_request(key, version);
         let response = error_response(&request, version, ErrorCode::NotCoordinator).unwrap();
@@ -62,7 +62,7 @@ fn members_keep_their_coordinator_while_it_loads() {
 }
 
 #[test]
-fn other_requests_are_not_for_groups() {
+fn a_non_group_request_has_no_group_error_response() {
     let request = RequestKind::Metadata(MetadataRequest::default());
     assert_eq!(error_response(&request, 12, ErrorCode::NotCoordinator), None);
 }

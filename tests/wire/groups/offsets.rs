@@ -117,7 +117,7 @@ fn a_request_without_existing_topics_completes_at_once() {
 }
 
 #[test]
-fn topics_that_a_client_may_not_read_look_the_same_whether_they_exist() {
+fn unauthorized_topics_get_the_same_error_whether_or_not_they_exist() {
     let host = Host::new();
     let refused = ErrorCode::TopicAuthorizationFailed;
     let may_read = |topic: &str| topic == "orders";
@@ -182,10 +182,10 @@ fn no_commit_makes_a_group_that_cannot_be_listed() {
     // would reject the group id.
     let mut commit = commit_request(9).with_group_id(group_id.clone());
     commit.topics.drain(..2);
-    let mut staged = txn_request(5).with_group_id(group_id);
-    staged.topics.drain(..2);
+    let mut txn_commit = txn_request(5).with_group_id(group_id);
+    txn_commit.topics.drain(..2);
     let list = |host: &mut Host| encoded(16, 2, &host.serve(kafka_request(16, 2), 2));
-    for (key, version, request) in [(8, 9, commit.into()), (28, 5, staged.into())] {
+    for (key, version, request) in [(8, 9, commit.into()), (28, 5, txn_commit.into())] {
         let mut host = Host::new();
         let response = host.serve(garbled(key, version, &request), version);
         assert_eq!(list(&mut host), list(&mut Host::new()));
@@ -199,7 +199,7 @@ fn no_commit_makes_a_group_that_cannot_be_listed() {
 }
 
 #[test]
-fn old_producers_look_for_a_coordinator_that_is_being_loaded() {
+fn old_producers_get_coordinator_not_available_during_a_load() {
     for version in 0..=6 {
         let image = &Host::new().image;
         let pending =
@@ -256,7 +256,7 @@ fn a_new_topic_does_not_inherit_the_offsets_of_its_name() {
 }
 
 #[test]
-fn all_topics_are_null_or_named_by_ids_that_they_have() {
+fn null_topics_fetch_all_offsets_and_version_10_omits_deleted_topics() {
     let mut host = Host::new();
     for version in 2..=7 {
         let request = fetch_request(version).with_topics(None);
@@ -282,7 +282,7 @@ fn a_request_for_all_topics_returns_the_authorized_ones() {
             let request = fetch_request(version);
             let all = PendingFetch::each(request, version, &host.image, may_describe).remove(1);
             let response =
-                host.ask(|groups, id, env| all.ask(|it| groups.fetch_offsets(id, it, env)));
+                host.call_and_wait(|groups, id, env| all.ask(|it| groups.fetch_offsets(id, it, env)));
             let GroupAnswer::Offsets(OffsetsAnswer::Fetch(result)) = response else { panic!() };
             let group = all.response_for(result, &host.image, may_describe);
             assert_eq!((group.error_code, group.topics.len()), (0, count), "v{version}");
@@ -320,12 +320,12 @@ fn a_group_error_is_in_the_field_that_the_version_has() {
         let partitions = response.topics.iter().flat_map(|topic| &topic.partitions);
         let partitions: Vec<_> = partitions.map(|it| it.error_code).collect();
         let groups: Vec<_> = response.groups.iter().map(|it| it.error_code).collect();
-        let indexes = (partitions, response.error_code, groups);
+        let error_codes = (partitions, response.error_code, groups);
         let expected = match version {
             1 => (vec![code; 3], 0, vec![]),
             2..8 => (vec![], code, vec![]),
             _ => (vec![], 0, vec![code; 2]),
         };
-        assert_eq!(indexes, expected, "v{version}");
+        assert_eq!(error_codes, expected, "v{version}");
     }
 }

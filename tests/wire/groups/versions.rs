@@ -23,7 +23,7 @@ fn join_request(version: i16) -> JoinGroupRequest {
 }
 
 #[test]
-fn a_member_without_a_rebalance_timeout_has_that_of_its_session() {
+fn the_rebalance_timeout_defaults_to_the_session_timeout() {
     for version in 0..=9 {
         let expected = if version == 0 { 45_000 } else { 300_000 };
         with_join_group(&join_request(version), version, CLIENT, |join| {
@@ -34,7 +34,7 @@ fn a_member_without_a_rebalance_timeout_has_that_of_its_session() {
 }
 
 #[test]
-fn a_group_does_not_keep_the_requests_of_its_members() {
+fn protocol_metadata_and_assignments_are_copied_out_of_the_request() {
     let request = join_request(9);
     let own = request.protocols[0].metadata.as_ptr();
     let kept = with_join_group(&request, 9, CLIENT, |join| join.protocols[0].metadata.clone());
@@ -73,7 +73,7 @@ fn the_leader_receives_all_members() {
 }
 
 #[test]
-fn no_protocol_is_null_from_version_7_on() {
+fn a_missing_protocol_name_is_null_from_version_7_on() {
     for version in 0..=9 {
         let request =
             join_request(version).with_protocol_type(StrBytes::from_static_str("connect"));

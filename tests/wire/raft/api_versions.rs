@@ -13,7 +13,7 @@ use kafka_protocol::messages::ApiVersionsResponse;
 use kafka_protocol::protocol::Decodable;
 
 #[test]
-fn apis_and_levels_are_advertised_as_kafka_does() {
+fn apis_and_kraft_versions_are_advertised_as_kafka_does() {
     for (version, expected) in kafka::API_VERSIONS_RESPONSE {
         let apis = [(1, 4..=17), (18, 0..=5), (52, 0..=1)];
         let response = api_versions_response(apis, SupportedVersions::ALL, *version);
@@ -23,7 +23,7 @@ fn apis_and_levels_are_advertised_as_kafka_does() {
 }
 
 #[test]
-fn levels_from_1_on_are_advertised_from_version_3() {
+fn a_minimum_kraft_version_of_1_is_advertised_from_version_3() {
     let levels = SupportedVersions::new(1, 1).unwrap();
     for version in 0..=4 {
         let response = api_versions_response([], levels, version);
@@ -32,7 +32,7 @@ fn levels_from_1_on_are_advertised_from_version_3() {
 }
 
 #[test]
-fn the_latest_version_in_common_is_the_one_to_send_at() {
+fn requests_use_the_highest_common_version() {
     for (version, response) in kafka::API_VERSIONS_RESPONSE {
         let (error, peer) = PeerVersions::decode(preamble(18, *version), bytes(response)).unwrap();
         assert_eq!(error, ErrorCode::None);
@@ -47,7 +47,7 @@ fn the_latest_version_in_common_is_the_one_to_send_at() {
 }
 
 #[test]
-fn a_voter_advertises_the_levels_that_it_supports() {
+fn a_voter_advertises_its_supported_kraft_versions() {
     for (version, response) in kafka::API_VERSIONS_RESPONSE {
         let decoded = decode_answer(preamble(18, *version), bytes(response), &listener());
         let supported_versions = (*version == 4).then_some(SupportedVersions::ALL);

@@ -43,7 +43,7 @@ fn a_batch_that_came_from_a_leader_is_written_as_it_is() {
 }
 
 #[test]
-fn what_is_written_is_read_again() {
+fn encoded_batches_round_trip() {
     let written = encoded(&values());
     let batch = RecordBatch::read(&written).unwrap();
     let values: Vec<_> = batch.records().unwrap().map(|it| it.unwrap().value.unwrap()).collect();
@@ -63,7 +63,7 @@ fn values_of(count: usize) -> LogBatch {
 }
 
 #[test]
-fn a_batch_with_other_offsets_than_records_is_refused_and_nothing_written() {
+fn a_batch_whose_offsets_do_not_match_its_record_count_is_not_encoded() {
     let mut out = b"before".to_vec();
     for last_offset in [10, 12, i64::MIN, i64::MAX] {
         let refused = encode_log_batch(&LogBatch { last_offset, ..values() }, NOW, &mut out);

@@ -15,7 +15,7 @@ fn bounded(length: usize, decode: impl FnOnce()) {
 }
 
 /// Returns Kafka's requests of all versions. The first element, the API key, is always 0.
-fn messages() -> impl Iterator<Item = (i16, i16, Bytes)> {
+fn request_frames() -> impl Iterator<Item = (i16, i16, Bytes)> {
     let requests = [
         kafka::VOTE,
         kafka::BEGIN,
@@ -49,8 +49,8 @@ fn response_frames() -> impl Iterator<Item = (i16, i16, Bytes)> {
 }
 
 #[test]
-fn messages_that_are_cut_are_refused_and_what_follows_is_left_unread() {
-    for (_, version, message) in messages() {
+fn truncated_messages_are_rejected_and_trailing_bytes_are_ignored() {
+    for (_, version, message) in request_frames() {
         for end in 0..message.len() {
             assert!(Received::decode(message.slice(..end)).is_err(), "version {version}, {end}");
         }
@@ -80,7 +80,7 @@ fn messages_that_are_cut_are_refused_and_what_follows_is_left_unread() {
 
 #[test]
 fn no_byte_makes_decoding_take_more_than_the_bound() {
-    for (_, _, message) in messages() {
+    for (_, _, message) in request_frames() {
         for at in 8..message.len() {
             for byte in [0, 1, 0x7f, 0x80, 0xff] {
                 let mut message = message.to_vec();
@@ -109,7 +109,7 @@ fn no_byte_makes_decoding_take_more_than_the_bound() {
 
 /// A leader claims more endpoints than its response can hold.
 #[test]
-fn a_false_count_is_refused_before_any_allocation() {
+fn an_oversized_count_is_rejected_before_any_allocation() {
     // Error 0, no topics; one tagged field: 2147483647 node endpoints.
     let response = bytes("00000007000000010100058080808008");
     let refused = decode_answer(preamble(52, 1), response, &listener());

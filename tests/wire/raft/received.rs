@@ -128,7 +128,7 @@ fn snapshot_fetches_have_a_directory_from_version_1() {
 }
 
 #[test]
-fn requests_on_voters_are_what_their_handlers_take() {
+fn voter_change_requests_decode_to_the_inputs_of_their_handlers() {
     let cluster_id = Some("cluster");
     each(kafka::ADD, |version, requested| {
         let acknowledge = if version == 1 { Acknowledge::Appended } else { Acknowledge::Committed };
@@ -205,7 +205,7 @@ fn listener_names_are_upper_cased_and_a_blank_one_is_an_invalid_request() {
 }
 
 #[test]
-fn apis_of_others_are_refused_unread() {
+fn non_quorum_apis_are_rejected_before_decoding() {
     let metadata = bytes("0003000c0000000700");
     assert_eq!(Received::decode(metadata), Err(WireError::UnsupportedApi { api_key: 3 }));
 }

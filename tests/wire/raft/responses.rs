@@ -37,7 +37,7 @@ fn votes() {
 }
 
 #[test]
-fn messages_of_a_leader() {
+fn begin_and_end_quorum_epoch() {
     each(53, kafka::BEGUN, |version| {
         let response = response_with(ErrorCode::InvalidVoterKey, Some(3), (), version >= 1);
         Response::BeginQuorumEpoch(response)
@@ -132,7 +132,7 @@ fn a_batch_with_a_wrong_checksum_fails_the_response() {
 }
 
 #[test]
-fn parts_of_snapshots() {
+fn snapshot_chunks() {
     let part = |size, position, bytes| FetchedSnapshot {
         snapshot: if size > 0 { OffsetAndEpoch::new(100, 4) } else { OffsetAndEpoch::new(0, 0) },
         size,
@@ -184,7 +184,7 @@ fn a_response_to_another_request_is_refused() {
 }
 
 #[test]
-fn an_error_that_is_not_known_is_an_unknown_one() {
+fn an_undefined_error_code_becomes_unknown_server_error() {
     let (version, hex) = kafka::VOTE_OTHER_CLUSTER[0];
     let mut response = bytes(hex).to_vec();
     response[5..7].copy_from_slice(&[0x70, 0]);

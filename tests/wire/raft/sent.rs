@@ -57,7 +57,7 @@ fn a_pre_vote_cannot_be_sent_to_a_peer_that_lacks_it() {
 }
 
 #[test]
-fn messages_of_a_leader() {
+fn begin_and_end_quorum_epoch() {
     each(53, kafka::BEGIN, |_| {
         Request::BeginQuorumEpoch(BeginQuorumEpochRequest {
             voter: Some(B),

@@ -48,7 +48,7 @@ fn orders() -> TopicName {
 }
 
 /// The markers that a coordinator sends after it has loaded a prepared transaction.
-fn marks(
+fn pending_markers(
     producer: ProducerKey,
     state: TransactionState,
     version: TransactionVersion,
@@ -75,22 +75,22 @@ fn marks(
         transaction_version: TransactionVersion::V2,
         producer_id: &mut None,
     });
-    let mut marks = Vec::new();
+    let mut pending_markers = Vec::new();
     while let Some(effect) = coordinator.poll_effect() {
         let TransactionEffect::Mark { mark, marker, partition } = effect else { panic!() };
-        marks.push((mark, marker, partition));
+        pending_markers.push((mark, marker, partition));
     }
-    marks
+    pending_markers
 }
 
 /// The markers of `kafka.txt`, which come from two coordinators.
 fn batch() -> MarkerBatch<&'static str> {
     let (commit, abort) = (TransactionState::PrepareCommit, TransactionState::PrepareAbort);
     let mut batch = MarkerBatch::new();
-    for (mark, marker, partition) in marks(PRODUCER, commit, TransactionVersion::V2, 3, &[0, 1]) {
+    for (mark, marker, partition) in pending_markers(PRODUCER, commit, TransactionVersion::V2, 3, &[0, 1]) {
         batch.push("one", mark, marker, partition);
     }
-    for (mark, marker, partition) in marks(OTHER, abort, TransactionVersion::V0, 9, &[1]) {
+    for (mark, marker, partition) in pending_markers(OTHER, abort, TransactionVersion::V0, 9, &[1]) {
         batch.push("other", mark, marker, partition);
     }
     batch
@@ -139,7 +139,7 @@ fn client_requests_decode_to_what_kafka_has_written() {
 }
 
 #[test]
-fn a_client_has_both_parts_of_a_producer_or_none() {
+fn init_producer_id_needs_both_producer_id_and_epoch_or_neither() {
     let request = |id: i64, epoch| {
         InitProducerIdRequest::default()
             .with_transactional_id(None)
@@ -188,7 +188,7 @@ fn partitions_are_added_for_one_client_or_for_many() {
 }
 
 #[test]
-fn no_partition_is_added_beside_an_unknown_one() {
+fn no_partition_is_added_if_one_is_unknown() {
     let RequestKind::AddPartitionsToTxn(request) = kafka_request(24, 0) else { panic!() };
     let added = added_partitions(&request, 0).next().unwrap();
     let errors = added.check(|topic, partition| {
@@ -199,7 +199,7 @@ fn no_partition_is_added_beside_an_unknown_one() {
 }
 
 #[test]
-fn what_brokers_send_is_what_kafka_has_written() {
+fn inter_broker_requests_equal_kafkas() {
     let mut count = 0;
     for (key, version, bytes) in messages(KAFKA, "request") {
         let orders = orders();
@@ -237,7 +237,7 @@ fn what_brokers_send_is_what_kafka_has_written() {
 }
 
 #[test]
-fn responses_are_what_kafka_has_written() {
+fn responses_equal_kafkas() {
     let concurrent = Err(ErrorCode::ConcurrentTransactions);
     for (key, version, bytes) in messages(KAFKA, "response") {
         let response = match kafka_request(key, version) {
@@ -324,7 +324,7 @@ fn old_clients_receive_invalid_producer_epoch() {
 }
 
 #[test]
-fn a_list_has_the_filters_of_its_version() {
+fn list_transactions_has_the_filters_of_its_version() {
     for version in 0..=2 {
         let RequestKind::ListTransactions(request) = kafka_request(66, version) else { panic!() };
         let filters = ListFilters::new(&request);
@@ -344,7 +344,7 @@ fn kafka_response(key: i16, version: i16) -> ResponseKind {
 }
 
 #[test]
-fn a_partitions_leader_reads_what_the_coordinator_has_found() {
+fn a_partition_leader_decodes_the_results_of_add_partitions_to_txn() {
     for version in [4, 5] {
         let ResponseKind::AddPartitionsToTxn(response) = kafka_response(24, version) else {
             panic!()
@@ -363,7 +363,7 @@ fn a_partitions_leader_reads_what_the_coordinator_has_found() {
 }
 
 #[test]
-fn a_partitions_leader_finds_the_markers_of_a_request() {
+fn a_partition_leader_decodes_the_markers_of_write_txn_markers() {
     for version in [1, 2] {
         let RequestKind::WriteTxnMarkers(request) = kafka_request(27, version) else { panic!() };
         let found: Vec<_> = markers(&request).collect();
@@ -411,8 +411,8 @@ fn each_marker_gets_the_results_of_its_own_partitions() {
     let mut batch = MarkerBatch::new();
     assert!(batch.is_empty());
     for (coordinator, partition) in [("one", 0), ("other", 1)] {
-        let marks = marks(PRODUCER, commit, TransactionVersion::V2, 3, &[partition]);
-        for (mark, marker, partition) in marks {
+        let pending_markers = pending_markers(PRODUCER, commit, TransactionVersion::V2, 3, &[partition]);
+        for (mark, marker, partition) in pending_markers {
             batch.push(coordinator, mark, marker, partition);
         }
     }

@@ -28,9 +28,9 @@ pub(crate) fn heartbeat() -> Heartbeat<'static> {
     }
 }
 
-pub(crate) struct Least;
+pub(crate) struct ZeroRandom;
 
-impl Random for Least {
+impl Random for ZeroRandom {
     fn below(&mut self, _: NonZeroU32) -> u32 {
         0
     }
@@ -38,16 +38,16 @@ impl Random for Least {
 
 /// The group `g`, if it exists. Its records are committed immediately.
 #[derive(Clone, Copy)]
-pub(crate) struct One(pub(crate) Option<StreamsGroup>);
+pub(crate) struct SingleGroup(pub(crate) Option<StreamsGroup>);
 
-impl One {
+impl SingleGroup {
     pub(crate) fn new(stored: i32, life: Life) -> Self {
         let belief = Belief::from_record(stored, -1).unwrap();
         Self(Some(StreamsGroup { current: TopologyEpoch::new(3), belief, life }))
     }
 }
 
-impl Groups for One {
+impl Groups for SingleGroup {
     fn latest(&self, group_id: &str) -> Option<StreamsGroup> {
         self.0.filter(|_| group_id == "g")
     }
@@ -102,17 +102,17 @@ pub(crate) fn manager(fencing: Fencing, timeout_ms: Option<u32>) -> TopologyMana
 }
 
 /// Polls all effects, commits the writes, and returns the plugin calls and the responses.
-pub(crate) fn drain(manager: &mut TopologyManager, group: &mut One, now: Monotonic) -> Drained {
+pub(crate) fn drain(manager: &mut TopologyManager, group: &mut SingleGroup, now: Monotonic) -> Drained {
     let mut drained = Drained::default();
     while let Some(effect) = manager.poll_effect() {
         match effect {
             TopologyEffect::Write { operation, beliefs, .. } => {
                 group.0.as_mut().unwrap().belief = beliefs[0].belief;
                 manager.observe("g", group.0.as_ref());
-                manager.written(operation, Ok(()), group, &mut Least, now);
+                manager.written(operation, Ok(()), group, &mut ZeroRandom, now);
             }
             TopologyEffect::AwaitCommit { operation } => {
-                manager.written(operation, Ok(()), group, &mut Least, now);
+                manager.written(operation, Ok(()), group, &mut ZeroRandom, now);
             }
             TopologyEffect::Set { call, .. } => drained.sets.push(call),
             TopologyEffect::Delete(call) => drained.deletes.push(call),
