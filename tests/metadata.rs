@@ -1,4 +1,4 @@
-//! The image of the cluster against a plain model, and what its deltas cost.
+//! Tests `ClusterImage` against a reference model, and measures the allocations of its deltas.
 #![allow(
     clippy::unwrap_used,
     clippy::std_instead_of_alloc,
@@ -12,7 +12,7 @@ use kafka_coordination::metadata::{
 use proptest::prelude::*;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// One change, drawn from a world so small that changes often meet.
+/// One change. There are few ids and names, so that changes often affect the same topic or broker.
 #[derive(Clone, Debug)]
 enum Change {
     Create {
@@ -22,7 +22,7 @@ enum Change {
     Delete {
         id: u128,
     },
-    /// Adds the next partition, or, if `gap` is not 0, one that far from it.
+    /// Adds a partition whose index is the next free index plus `gap`.
     Add {
         id: u128,
         gap: i32,
@@ -66,7 +66,7 @@ struct ModelTopic {
     partitions: Vec<Vec<i32>>,
 }
 
-/// What an image is, without sharing.
+/// The reference model of an image, without structural sharing.
 #[derive(Clone, Debug, Default, PartialEq)]
 struct Model {
     offset: i64,
@@ -75,7 +75,7 @@ struct Model {
 }
 
 impl Model {
-    /// Makes the change if it is legal.
+    /// Applies the change. Returns `None` if it is invalid.
     fn change(&mut self, change: &Change, touched: &mut BTreeSet<u128>) -> Option<()> {
         let legal = |replicas: &[i32]| {
             let distinct: BTreeSet<_> = replicas.iter().collect();
@@ -131,9 +131,10 @@ impl Model {
     }
 }
 
-/// Runs the changes on the model, one by one, and writes them down as a delta.
+/// Applies the changes to the model one by one, and records them in a delta.
 ///
-/// Returns the model after them, and what they did, if they are all legal.
+/// Returns the delta and, if all changes are valid, the new model and the ids of the changed
+/// topics.
 fn run(
     model: &Model,
     offset: i64,
@@ -167,7 +168,7 @@ fn run(
     (delta, legal.then_some((next, touched)))
 }
 
-/// The image and the model agree on every query.
+/// Asserts that the image and the model agree on every query.
 fn assert_same(image: &ClusterImage, model: &Model) {
     assert_eq!(image.offset(), model.offset);
     assert_eq!(image.topic_count(), model.topics.len());
@@ -197,7 +198,7 @@ fn assert_same(image: &ClusterImage, model: &Model) {
     }
 }
 
-/// The changes are exactly the difference between the two models.
+/// Asserts that `changes` is exactly the difference between the two models.
 fn assert_difference(
     changes: &ImageChanges,
     before: &Model,
@@ -277,8 +278,8 @@ fn cloning_an_image_allocates_nothing() {
     assert_eq!(cost.count_total, 0);
 }
 
-/// Memory that one delta takes on an image of this many topics, while a reader holds the image
-/// before.
+/// Returns the bytes that one delta allocates on an image of `topics` topics, while a reader holds
+/// the previous image.
 fn bytes_for_a_delta(topics: u128) -> u64 {
     let mut image = cluster(topics);
     let (before, middle) = (image.clone(), TopicId::from_u128(topics / 2));

@@ -1,4 +1,4 @@
-//! CM-8 and the memory of a large image, by counted allocations.
+//! The memory of a large image and the cost of an update (CM-8), measured by counting allocations.
 
 use crate::large_cluster::{election, records, value};
 use crate::metadata_log::{batch, snapshot};

@@ -1,4 +1,5 @@
-//! The invariants CM-9 to CM-11 of the lifecycle, its config and its files.
+//! The broker lifecycle: invariants CM-9 to CM-11, config validation, `meta.properties` and the
+//! clean shutdown file.
 
 use crate::large_cluster::{records, topic_id, value};
 use crate::metadata_log::batch;
@@ -56,7 +57,7 @@ proptest! {
             }
             match input {
                 0..20 => {
-                    // Also a response to no request, and one of the wrong kind.
+                    // Includes responses to an unknown request id, and responses of the wrong API.
                     let request = in_flight.take_if(|_| input > 0).unwrap_or(RequestId(u64::MAX));
                     let result = if input < 4 { Err(ErrorCode::StaleBrokerEpoch) } else { Ok(number) };
                     lifecycle.handle_registration_response(request, result, now);

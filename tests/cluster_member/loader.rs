@@ -19,7 +19,8 @@ use std::collections::BTreeMap;
 
 const BROKER: i32 = 1;
 
-/// What happens next in a cluster so small that records often meet. Many of them are faults.
+/// The parameters of one generated record. The cluster is small, so that records often affect the
+/// same topic or broker. Many records cannot be applied, and are faults.
 type Step = (u8, u8, i32, Vec<i32>, i32);
 
 fn steps() -> impl Strategy<Value = Vec<Step>> {
@@ -27,7 +28,8 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
     prop::collection::vec(step, 1..80)
 }
 
-/// As a controller does, it never reuses a topic id, and never replaces a partition.
+/// Encodes one record per step. Like a controller, it never reuses a topic id and never replaces a
+/// partition.
 fn log(steps: &[Step]) -> Vec<Vec<u8>> {
     let elr =
         FeatureLevelRecord { name: "eligible.leader.replicas.version".into(), feature_level: 1 };
@@ -88,7 +90,8 @@ fn content(image: &ClusterImage) -> Vec<Vec<u8>> {
     image.snapshot_records().map(Result::unwrap).collect()
 }
 
-/// The model of transactions: how many of the records are visible, and those that take effect.
+/// Models metadata transactions. Returns the count of visible records, and the records that take
+/// effect.
 fn committed(values: &[Vec<u8>]) -> (usize, Vec<Vec<u8>>) {
     let (mut kept, mut open) = (Vec::new(), None);
     for (offset, value) in values.iter().enumerate() {
@@ -114,10 +117,11 @@ fn image_of(values: &[Vec<u8>]) -> ClusterImage {
     loader.publish().unwrap().image().clone()
 }
 
-/// For each replica of [`BROKER`]: whether it leads, its leader epoch and its partition epoch.
+/// For each replica on [`BROKER`]: whether it is the leader, its leader epoch and its partition
+/// epoch.
 type Replicas = BTreeMap<(TopicId, i32), (bool, i32, i32)>;
 
-/// Checks CM-6 on the way.
+/// Returns the replicas on [`BROKER`], and checks CM-6.
 fn replicas(image: &ClusterImage) -> Replicas {
     let mut replicas = Replicas::new();
     assert_eq!(image.topics().count(), image.topic_count(), "CM-6");

@@ -1,4 +1,4 @@
-//! The messages to the controller that have no vectors, and damaged responses.
+//! Requests to the controller that no conformance vector covers, and corrupted responses.
 
 use crate::large_cluster::{records, topic_id};
 use crate::metadata_log::batch;
@@ -23,7 +23,8 @@ use kafka_protocol::messages::{
 };
 use kafka_protocol::protocol::{Decodable as _, Encodable, HeaderVersion};
 
-/// A connection after `ApiVersions`, to a controller with one API up to this version.
+/// A connection that has completed `ApiVersions` with a controller that supports only `api_key`, up
+/// to `version`.
 fn connection(api_key: i16, version: i16) -> ControllerConnection {
     let mut connection = ControllerConnection::new("");
     let api = ApiVersion::default().with_api_key(api_key).with_max_version(version);
@@ -36,7 +37,8 @@ fn connection(api_key: i16, version: i16) -> ControllerConnection {
     connection
 }
 
-/// Decodes this response, after checking that no damage to it causes a panic or a large allocation.
+/// Decodes `response`, after checking that corrupted copies of it cause no panic and no large
+/// allocation.
 fn respond<T, R: Encodable + HeaderVersion>(call: &Call<T>, response: &R, version: i16) -> T {
     let id = i32::from_be_bytes(call.bytes()[4..8].try_into().unwrap());
     let mut bytes = BytesMut::new();

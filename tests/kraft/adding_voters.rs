@@ -10,7 +10,7 @@ use kafka_coordination::kraft::voter_changes::{
 use kafka_coordination::kraft::voters::{KRaftVersion, SupportedVersions};
 use kafka_coordination::{ErrorCode, Monotonic};
 
-/// A leader of {1, 2} that is fenced, and observer 3 caught up.
+/// The leader of voters 1 and 2, which has committed its epoch. Observer 3 has caught up.
 fn with_observer() -> Quorum {
     let mut quorum = Quorum::fenced([1, 2]);
     quorum.catch_up(key(3));
@@ -45,7 +45,7 @@ fn the_new_set_commits_its_own_addition() {
     quorum.catch_up(key(2));
     let request = quorum.add_key(key(2));
     let _ = quorum.probed(SUPPORTED);
-    // One of one was enough; one of two is not.
+    // The leader alone was a majority of the old voter set, but is not a majority of the new set.
     assert_eq!(quorum.code(request), None);
     quorum.catch_up(key(2));
     assert_eq!(quorum.code(request), Some(ErrorCode::None));
@@ -65,7 +65,7 @@ fn an_addition_that_is_not_committed_in_time_stays_in_the_log() {
     assert_eq!(quorum.voter_ids(), [1, 2, 3]);
     assert!(!quorum.is_pending());
 
-    // Until it is committed there is no other change.
+    // No other change is accepted until the `VotersRecord` is committed.
     let next = quorum.remove_key(key(2));
     assert_eq!(quorum.code(next), Some(ErrorCode::RequestTimedOut));
     quorum.catch_up(key(2));
@@ -110,7 +110,7 @@ fn a_probe_without_a_response_times_out() {
     let request = quorum.add_key(key(3));
     quorum.advance(i64::from(REQUEST_TIMEOUT_MS));
     assert_eq!(quorum.code(request), Some(ErrorCode::RequestTimedOut));
-    // The response that comes too late, and one that belongs to another addition, change nothing.
+    // A late probe response from the earlier addition changes nothing.
     let late = quorum.probes.pop().unwrap();
     let next = quorum.add_key(key(3));
     assert_eq!(quorum.probed_late(late.id, SUPPORTED), Connection::Free);
@@ -128,7 +128,7 @@ fn a_replica_must_have_fetched_within_an_hour_to_be_added() {
     let hour = 3_600_000;
     let tries = |ago: i64| {
         let mut quorum = with_observer();
-        // Caught up now, and behind a second later.
+        // The observer is caught up now, and lags a second later.
         quorum.now = quorum.now.saturating_add(1_000);
         quorum.append_data();
         quorum.fetch(key(3), quorum.end - 1);
@@ -215,7 +215,7 @@ fn stats_count_accepted_changes_by_their_outcome() {
     };
     let mut quorum = with_observer();
     quorum.add_key(key(3));
-    // This one is refused at once.
+    // The removal is rejected at once, so it is not counted.
     quorum.remove_key(key(2));
     assert_eq!(counted(&quorum), (true, 0, 0, 0));
     let _ = quorum.probed(ProbeOutcome::NotSent);

@@ -17,7 +17,7 @@ use kafka_coordination::{ErrorCode, RequestId, Timestamp};
 
 const LEVELS: Option<SupportedVersions> = Some(SupportedVersions::ALL);
 
-/// The leader of voters 1, 2 and 3, which have caught up, as has observer 4.
+/// The leader of voters 1, 2 and 3. The voters and observer 4 have caught up.
 fn leader() -> Host {
     let mut host = Host::unattached();
     host.elect(&[2]);
@@ -41,7 +41,7 @@ fn add(host: &mut Host, id: i32) -> RequestId {
     host.request_add_voter(id)
 }
 
-/// Voter `id` reports that endpoint.
+/// Sends `UpdateRaftVoter` from voter `id` with `endpoints`.
 fn update(host: &mut Host, id: i32, endpoints: Endpoints) -> RequestId {
     host.effects.clear();
     let request = UpdateVoter {
@@ -63,7 +63,7 @@ fn unreachable() -> Endpoints {
     Endpoints::new([Endpoint::new(LISTENER, "192.0.2.1", 9_000)])
 }
 
-/// The endpoints that were probed with `ApiVersions` since the last poll.
+/// The correlation id and destination node id of the first `ApiVersions` probe since the last poll.
 fn probe_sent(host: &Host) -> Option<(Correlation, i32)> {
     host.effects.iter().find_map(|effect| match effect {
         ReplicaEffect::Send { correlation, to, request: Request::ApiVersions } => {
@@ -73,7 +73,7 @@ fn probe_sent(host: &Host) -> Option<(Correlation, i32)> {
     })
 }
 
-/// The response to a change since the last poll.
+/// The result of the voter change `requested`, if it completed since the last poll.
 fn change_response(host: &Host, requested: RequestId) -> Option<&Result<(), ChangeError>> {
     host.effects.iter().find_map(|effect| match effect {
         ReplicaEffect::Reply { request, reply: Reply::VoterChange { result, .. } }
@@ -108,7 +108,7 @@ fn a_broker_does_not_become_a_voter() {
     const CONTROLLER: [i16; 6] = [1, 18, 52, 53, 54, 59];
     const BROKER: [i16; 6] = [0, 1, 3, 18, 55, 80];
     let summary = |api_keys: [i16; 6]| Response::api_versions(ErrorCode::None, LEVELS, api_keys);
-    // A host that does not report API keys behaves as before.
+    // If the host reports no API keys, the node is not checked for being a broker.
     let without_apis = Response::ApiVersions { error: ErrorCode::None, supported_versions: LEVELS };
     for (response, is_added) in
         [(summary(BROKER), false), (summary(CONTROLLER), true), (without_apis, true)]
@@ -142,8 +142,8 @@ fn a_voter_is_not_updated_to_where_a_broker_listens() {
     assert_eq!(host.replica.fatal(), None);
 }
 
-/// A voter of release 4.4 repeats its update every 2,000 ms, which is how long a change may be in
-/// progress.
+/// A voter of Kafka 4.4 retries `UpdateRaftVoter` every 2,000 ms, which is also the timeout of a
+/// voter change.
 #[test]
 fn a_voter_that_cannot_be_reached_keeps_out_no_other() {
     const STEP_MS: i64 = 50;
@@ -207,7 +207,7 @@ fn a_leader_upgrades_the_level_and_writes_the_voters() {
     assert_eq!(upgrade(UpgradeMode::ValidateOnly), Ok(true));
     assert_eq!(upgrade(UpgradeMode::Apply), Ok(true));
     assert_eq!(upgrade(UpgradeMode::Apply), Ok(false), "it is under way");
-    // It is reported at once, and takes effect in the log when it is appended.
+    // The new `kraft.version` is reported at once. The control log has it only after the append.
     assert_eq!(host.replica.kraft_version(), KRaftVersion::V1);
     assert_eq!(host.replica.control_log().kraft_version(), KRaftVersion::V0);
 

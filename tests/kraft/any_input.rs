@@ -11,8 +11,7 @@ proptest! {
     }
 }
 
-/// The addition of a voter waits for its `ApiVersions` response, and the clock goes back by 2^56
-/// ms.
+/// `AddRaftVoter` waits for an `ApiVersions` response while the clock goes back by 2^56 ms.
 #[test]
 fn waiting_requests_keep_waiting_when_the_clock_goes_back() {
     let bytes = b"\x39\xf6\xca\xca\x29\xca\xca\xe3\xe6\x00\x01\x38\xff\xff\xff\x71\x71\x94\x38\xff\x94\x4a\x94\x38";

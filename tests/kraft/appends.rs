@@ -1,4 +1,4 @@
-//! What a leader writes, when, and what happens to pending appends when it loses the leadership.
+//! Leader appends: batching, the linger time, and pending appends when the leadership is lost.
 
 use crate::host::{Host, config, static_storage, storage};
 use crate::peers::{Leave, fetch_of};
@@ -13,8 +13,7 @@ fn records(count: usize, bytes: usize) -> Vec<Bytes> {
     vec![Bytes::from(vec![7; bytes]); count]
 }
 
-/// The batches that were written since the last poll: first and last offset, and whether they are
-/// control batches.
+/// The base offset, last offset and control flag of each batch appended since the last poll.
 fn written(host: &mut Host) -> Vec<(i64, i64, bool)> {
     let effects = std::mem::take(&mut host.effects);
     let written = effects.into_iter().filter_map(|effect| match effect {
@@ -85,16 +84,16 @@ fn what_is_written_is_scheduled_and_full_or_has_waited() {
         (vec![Prepare, Wait(49), Schedule, Wait(1)], vec![(13, 13, false)]),
         (vec![Prepare, Wait(80), Schedule, Wait(0)], vec![(13, 13, false)]),
         // A full batch does not linger once it is scheduled, and is written together with the
-        // partial one.
+        // partial batch.
         (vec![Prepare, Prepare, Prepare, Wait(0)], vec![]),
         (
             vec![Prepare, Prepare, Prepare, Schedule, Wait(0)],
             vec![(13, 14, false), (15, 15, false)],
         ),
-        // A batch is held while one of its records is only prepared.
+        // A batch is not written while one of its records is prepared but not scheduled.
         (vec![Prepare, Schedule, Prepare, Wait(1_000)], vec![]),
         (vec![Prepare, Schedule, Prepare, Wait(50), Schedule, Wait(0)], vec![(13, 14, false)]),
-        // And so are those behind it.
+        // Nor are the batches after it.
         (vec![Prepare, Prepare, Prepare, Prepare, Wait(1_000)], vec![]),
     ] {
         let mut host = lingering();
@@ -113,8 +112,8 @@ fn what_is_written_is_scheduled_and_full_or_has_waited() {
 
 #[test]
 fn a_batch_is_as_large_as_it_may_be_to_the_byte() {
-    // 61 + 32 bytes, and 7 for attributes, timestamp, offset, key, length, headers and the size of
-    // them all.
+    // 61 bytes of batch header, 32 of value, and 7 of record overhead: length, attributes,
+    // timestamp delta, offset delta, key length, value length and header count.
     for (bytes, fits) in [(32, true), (33, false)] {
         let mut host = lingering();
         let prepared = host.replica.prepare_append(6, records(1, bytes), host.now);
@@ -166,7 +165,7 @@ fn what_was_not_written_is_gone_with_the_leadership() {
         assert_eq!((written(&mut host), host.replica.log().end_offset()), (vec![], 13));
         assert!(prepare(&mut host, 1).is_err());
         assert!(host.replica.schedule_append(host.now).is_err());
-        // When it leads again it writes on from where its log ends.
+        // After a re-election it appends at its log end offset.
         if state == Unattached {
             host.elect(&[2]);
             assert_eq!(host.replica.log().end_offset(), 14);
@@ -174,8 +173,8 @@ fn what_was_not_written_is_gone_with_the_leadership() {
     }
 }
 
-/// Records that are only prepared hold up control records behind them, too: what a leader writes is
-/// in order.
+/// A leader appends in order, so records that are prepared but not scheduled also block later
+/// control records.
 #[test]
 fn control_records_wait_for_what_is_prepared_before_them() {
     let unknown = ElectionState::with_unknown_leader(5, []);
@@ -237,7 +236,7 @@ fn batches_that_wait_are_bounded() {
     let now = host.now;
     let (limit, most) = (host.replica.config().max_batch_bytes, host.replica.config().max_batches);
     let mut prepare = || host.replica.prepare_append(6, records(1, limit - 100), now);
-    // One is open beside those that wait.
+    // One batch is open in addition to the `max_batches` completed batches.
     for _ in 0..=most {
         prepare().expect("there is room");
     }

@@ -24,7 +24,7 @@ enum Step {
     Update {
         replica: ReplicaKey,
     },
-    /// A response to the `probe`th probe that was sent, counted back.
+    /// A response to a probe. `probe` counts back from the latest probe.
     Probed {
         probe: usize,
         outcome: ProbeOutcome,
@@ -33,7 +33,7 @@ enum Step {
         replica: ReplicaKey,
         before_end: i64,
     },
-    /// What is queued is appended and flushed.
+    /// The queued batches are appended and flushed.
     Append,
     Wait {
         ms: i64,
@@ -68,7 +68,7 @@ fn step() -> impl Strategy<Value = Step> {
     ]
 }
 
-/// A quorum, and the requests that were made of it.
+/// A quorum, and the ids of the requests that it has received.
 struct Run {
     quorum: Quorum,
     requests: Vec<RequestId>,
@@ -108,14 +108,15 @@ impl Run {
         }
     }
 
-    /// The offset of the last voters, in the log or queued.
+    /// The offset of the latest `VotersRecord`, in the log or queued.
     fn last_written(&self) -> Option<i64> {
         let queued = self.quorum.queued.last().map(|queued| queued.base_offset);
         queued.or_else(|| self.quorum.log.voters_offset())
     }
 }
 
-/// Shows each step of random runs to the check that `check` makes for a run, and the end of a run.
+/// Runs random steps. `check` creates one checker per run, which is called after each step. At the
+/// end of a run, every request must have a response.
 fn after_each_step<C>(check: impl Fn() -> C)
 where
     C: FnMut(&Run, &Step) -> TestCaseResult,
@@ -128,7 +129,7 @@ where
             run.step(step);
             check(&run, step)?;
         }
-        // Each request gets exactly one response in the end, which the quorum checks.
+        // Resigning completes all requests. `Quorum` asserts that no request gets two responses.
         run.quorum.step_down();
         for request in &run.requests {
             prop_assert!(run.quorum.code(*request).is_some(), "{:?} has no response", request);
@@ -149,7 +150,7 @@ fn one_change_is_in_progress_and_voters_are_written_over_committed_ones() {
             prop_assert!(run.quorum.queued.len() <= 1);
             let now = run.last_written();
             if now != written {
-                // What was written before had been committed before this step.
+                // The previous `VotersRecord` was committed before this step.
                 prop_assert!(written < mark || written.is_none(), "{now:?} over {written:?}");
                 written = now;
             }
@@ -215,7 +216,7 @@ fn a_change_ends_by_its_deadline() {
         |run, _| {
             let deadline: Option<Monotonic> = run.quorum.changes.next_deadline();
             prop_assert_eq!(deadline.is_some(), run.quorum.is_pending());
-            // `Wait` hands the time on.
+            // `Wait` calls `handle_timeout`, so no deadline is in the past.
             prop_assert!(deadline.is_none_or(|deadline| deadline > run.quorum.now));
             Ok(())
         }

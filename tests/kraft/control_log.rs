@@ -1,4 +1,5 @@
-//! The voters according to a log, and which parts of it are read again.
+//! `ControlLog`: the voter sets in a log, and which offsets are re-read after a truncation or
+//! snapshot.
 
 use crate::quorum::{voter, voters};
 use kafka_coordination::Timestamp;
@@ -34,7 +35,7 @@ fn a_batch_that_is_not_the_next_is_refused() {
     assert_eq!(log, before);
 }
 
-// A deposed leader drops its uncommitted records, and those of the new leader take their place.
+// A deposed leader truncates its uncommitted records, and the new leader's records replace them.
 #[test]
 fn records_that_replace_truncated_ones_are_read() {
     let mut log = ControlLog::new(VoterSet::empty());
@@ -92,7 +93,7 @@ fn a_snapshot_before_the_start_of_the_log_is_read_once() {
     let snapshot = OffsetAndEpoch::new(5, 1);
     assert_eq!(log.next_read(Some(snapshot), 10, 20), NextRead::Snapshot(snapshot));
     log.load_snapshot(5, []).expect("it is valid");
-    // The records in between are nowhere: what the host reads at 10 is refused.
+    // Offsets 5 to 9 are in neither the snapshot nor the log, so the batch at 10 is rejected.
     assert_eq!(log.next_read(Some(snapshot), 10, 20), NextRead::Log { from: 5 });
     assert!(log.on_data(10, 19).is_err());
 }

@@ -1,4 +1,4 @@
-//! From the first pre-vote request to the leadership, or back.
+//! Elections, from the first pre-vote request until they are won or lost.
 
 use crate::host::{
     Host, config, endpoints, header, key, nothing_fetched, static_storage, storage, voter,
@@ -26,7 +26,7 @@ fn prospective() -> (Host, [Correlation; 2]) {
     (host, requested)
 }
 
-/// The same, which has voted for itself in epoch 6.
+/// A voter of three that has won the pre-vote and sent vote requests to 2 and 3 in epoch 6.
 fn candidate() -> (Host, [Correlation; 2]) {
     let (mut host, [two, _]) = prospective();
     host.respond(two, voted(true, 5));
@@ -35,7 +35,7 @@ fn candidate() -> (Host, [Correlation; 2]) {
     (host, requested)
 }
 
-/// Its requests to 2 and 3.
+/// Returns the correlation ids of the vote requests to 2 and 3.
 fn vote_requests(host: &mut Host, is_pre_vote: bool) -> [Correlation; 2] {
     host.effects.clear();
     host.tick();
@@ -96,7 +96,7 @@ fn a_vote_is_ignored_once_there_is_a_leader() {
     assert_eq!((election.leader_id(), election.voted_key()), (Some(3), Some(key(1))));
 }
 
-/// testClusterAuthorizationFailedInVote and its three relatives.
+/// testClusterAuthorizationFailedInVote, and Kafka's equivalents for the other three APIs.
 #[test]
 fn a_replica_that_is_not_authorised_stops() {
     let refused = ErrorCode::ClusterAuthorizationFailed;
@@ -127,7 +127,7 @@ fn a_replica_that_is_not_authorised_stops() {
     check(host, two, Response::Fetch(Answer::failed(refused)));
 }
 
-/// Votes are counted over the last voters in the log, committed or not.
+/// Votes are counted against the latest voter set in the log, committed or not.
 #[test]
 fn a_change_of_voters_that_is_not_committed_counts_in_an_election() {
     let mut disk = storage(&[1, 2, 3], &[(9, 4)], ElectionState::with_unknown_leader(5, []));
@@ -214,7 +214,7 @@ fn the_only_voter_leads_at_once_and_notifies_the_host_once_its_epoch_is_committe
     host.tick();
 }
 
-/// KAFKA-16926, and what Kafka terminates on: a leader without known endpoints.
+/// KAFKA-16926. Kafka terminates if the leader's endpoints are unknown.
 #[test]
 fn a_leader_without_endpoints_is_followed_once_its_endpoints_are_known() {
     let election = ElectionState::with_elected_leader(5, 4, None, []).expect("an id");
@@ -226,7 +226,7 @@ fn a_leader_without_endpoints_is_followed_once_its_endpoints_are_known() {
     let (correlation, to, _) = host.only_sent();
     assert!(to.id < 0, "it fetches from a bootstrap server, not {to:?}");
 
-    // It is that leader, and has nothing new.
+    // The bootstrap server is that leader, and has no new records.
     host.respond(correlation, fetched(4, 5, nothing_fetched(Some(10))));
     let EpochState::Follower(follower) = host.replica.inspect().state() else {
         panic!("{:?}", host.replica.inspect().state());
@@ -248,7 +248,7 @@ fn a_leader_that_is_named_without_endpoints_does_not_end_the_epochs_votes() {
     host.execute_effects();
     let state = host.replica.inspect().state();
     assert_eq!((state.kind(), state.leader_id()), (Unattached, Some(9)));
-    // An epoch that has a leader has no vote left to give.
+    // No vote is granted in an epoch that has a leader.
     assert!(!host.replica.inspect().state().can_grant_vote(key(2), true, false));
     let id = host.request_id();
     let request = BeginQuorumEpochRequest { leader_endpoints: endpoints(9), ..request };
@@ -298,7 +298,7 @@ fn a_candidate_that_shuts_down_continues_and_does_not_spin() {
     assert!(wakes < 100, "{wakes}");
 }
 
-/// There is no offset for the record that starts an epoch.
+/// No offset is left for the `LeaderChange` record that starts an epoch.
 #[test]
 fn no_replica_leads_at_the_maximum_offset() {
     for last_offset in [i64::MAX - 1, i64::MAX - 2] {

@@ -1,5 +1,5 @@
-//! Fetches, as a leader serves them, at once or delayed. It leads epoch 6 from offset 10 on, and
-//! its log ends at 13.
+//! How a leader serves fetches, immediately or delayed. The leader's epoch 6 starts at offset 10,
+//! and its log end offset is 13.
 
 use crate::host::{Host, config, header, key, storage};
 use crate::peers::Leave;
@@ -91,7 +91,8 @@ fn state(host: &Host, id: i32) -> Option<&ReplicaState> {
     }
 }
 
-/// Sends a vote request of a later epoch, which is not granted.
+/// Sends a vote request for `epoch` from a candidate with a shorter log. Returns whether the
+/// replica has voted.
 fn refused_vote(host: &mut Host, epoch: i32) -> bool {
     host.effects.clear();
     host.handle_vote_request(&VoteRequest {
@@ -127,8 +128,8 @@ fn a_fetch_completes_at_once_if_there_is_something_new() {
     }
 }
 
-/// A replica in a later epoch cannot go back. The leader moves to that epoch once it has refused
-/// the replica for a fetch timeout, unless it cannot serve that log.
+/// A replica cannot return to an earlier epoch. After rejecting its fetches for one fetch timeout,
+/// the leader moves past the replica's epoch, unless it cannot serve the replica's log.
 #[test]
 fn a_leader_follows_a_replica_to_a_later_epoch() {
     for (log_end, expected) in [((13, 6), 10), ((4, 4), 10), ((14, 6), 6), ((9, 7), 6)] {
@@ -151,7 +152,7 @@ fn a_replica_waits_although_peers_would_wait_for_days() {
     for _ in 0..10_000 {
         assert_eq!(fetch(&mut host, (13, 6), 6, i32::MAX, Unsupported), []);
     }
-    // One of the others completes instead.
+    // The limit of delayed fetches is reached, so an earlier fetch completes instead.
     let answered = fetch(&mut host, (13, 6), 6, 500, Unsupported);
     assert_eq!(reported(&answered), (ErrorCode::None, false, None, Some(13)));
     host.after(499);
@@ -179,7 +180,7 @@ fn fetches_of_every_version_count_and_later_versions_get_the_leaders_endpoint() 
     }
 }
 
-/// KAFKA-16535: within a batch a replica has what is before it.
+/// KAFKA-16535: a fetch offset inside a batch acknowledges only the earlier batches.
 /// testDescribeQuorumNonMonotonicFollowerFetch.
 #[test]
 fn a_fetch_from_within_a_batch_counts_up_to_its_start() {
@@ -205,8 +206,8 @@ fn a_fetch_from_within_a_batch_counts_up_to_its_start() {
 #[test]
 fn a_fetcher_that_needs_deleted_records_is_sent_to_the_snapshot() {
     let snapshot = Some(OffsetAndEpoch::new(5, 2));
-    // Ten records of epoch 3 from 5 on: what is before them is in the snapshot alone, or in the log
-    // as well.
+    // Ten records of epoch 3 start at offset 5. The earlier records are only in the snapshot or,
+    // with `starts_at_0`, also in the log.
     let leader = |starts_at_0: bool| {
         let unknown = ElectionState::with_unknown_leader(5, []);
         let mut disk: Storage = storage(&[1, 2, 3], &[(4, 2), (14, 3)], unknown);
@@ -259,7 +260,7 @@ fn the_bootstrap_checkpoint_is_never_handed_out() {
     assert_eq!((response.body.snapshot, response.body.records.is_some()), (None, true));
 }
 
-/// The leader's endpoint is that of the listener which received the request.
+/// The response has the leader's endpoint for the listener that received the request.
 #[test]
 fn the_leader_is_named_where_the_sender_reaches_it() {
     let mut config = config();
@@ -284,7 +285,8 @@ fn the_leader_is_named_where_the_sender_reaches_it() {
     }
 }
 
-/// KIP-1166: a fetch at the end of the log waits, unless more is committed than its sender knows.
+/// KIP-1166: a fetch at the log end offset is delayed, unless the leader's high watermark is above
+/// the high watermark in the request.
 #[test]
 fn a_delayed_fetch_completes_on_a_new_high_watermark_if_its_version_supports_that() {
     // No replica knows a high watermark.
@@ -346,8 +348,9 @@ fn delayed_fetches_complete_in_order_of_arrival() {
     assert_eq!(host.replies(), [], "none gets a second response");
 }
 
-/// testPurgatoryFetchCompletedByFollowerTransition, KAFKA-10677. Kafka lets them wait when it only
-/// sees a later epoch, and then responds as if it still led.
+/// testPurgatoryFetchCompletedByFollowerTransition, KAFKA-10677. If Kafka's leader only learns of a
+/// later epoch, it leaves the fetches in the purgatory and later responds as if it were still the
+/// leader.
 #[test]
 fn delayed_fetches_fail_when_the_leadership_ends() {
     let leave: [(Leave, Option<i32>, i32); 3] = [

@@ -42,7 +42,8 @@ pub(super) fn diverging(offset: i64, epoch: i32) -> FetchedRecords<Vec<LogBatch>
     FetchedRecords { diverging, ..nothing_fetched(None) }
 }
 
-/// The fetch that is sent now, and its destination.
+/// Ticks, and returns the correlation id, destination, log end and high watermark of the fetch that
+/// is sent.
 pub(super) fn next_fetch(host: &mut Host) -> (Correlation, Node, (i64, i32), KnownHighWatermark) {
     host.effects.clear();
     host.tick();
@@ -133,8 +134,7 @@ fn a_control_batch_that_contradicts_its_offsets_is_not_appended() {
     assert_eq!(host.replica.fatal(), None);
 }
 
-/// testFollowerLogReconciliation: a log with the ends of two leaderships that no other replica has,
-/// beside a leader's.
+/// testFollowerLogReconciliation: the follower's log diverges from the leader's in two epochs.
 #[test]
 fn a_log_becomes_that_of_the_leader() {
     let own = [(2, 1), (5, 2), (8, 4), (9, 4)];
@@ -164,8 +164,8 @@ fn a_log_becomes_that_of_the_leader() {
     });
 }
 
-/// KAFKA-10706: a replica that led and wrote nothing has an empty epoch at the end of its log,
-/// which has to be truncated.
+/// KAFKA-10706: a former leader that wrote nothing has an empty epoch at the end of its log, which
+/// must be truncated.
 #[test]
 fn an_epoch_without_records_is_truncated_too() {
     let mut disk = storage(&[1, 2, 3], &[(9, 4)], led_by(2));
@@ -178,7 +178,8 @@ fn an_epoch_without_records_is_truncated_too() {
     assert_eq!(next_fetch(&mut host).2, (10, 4), "it does not ask the same again");
 }
 
-/// Kafka does not read the records that replace truncated ones until it restarts.
+/// After a truncation, Kafka does not read the control records at the truncated offsets until it
+/// restarts.
 #[test]
 fn voters_in_records_that_replace_truncated_ones_count() {
     let with_four = ControlRecord::Voters(VoterSet::new([1, 2, 3, 4].map(voter)));
@@ -277,7 +278,7 @@ fn fetches_ask_for_as_much_as_is_configured() {
     assert_eq!(fetch.leader_epoch, 5);
 }
 
-/// A leader that is named with an epoch that is over is not followed.
+/// The leader in a response from an earlier epoch is not followed.
 #[test]
 fn responses_of_an_earlier_epoch_are_ignored() {
     let mut host = Host::follower();
@@ -288,7 +289,7 @@ fn responses_of_an_earlier_epoch_are_ignored() {
     assert_eq!(host.replica.log().end_offset(), 10);
 }
 
-/// Kafka lets a timeout that is due take effect before a response that waits.
+/// Kafka handles an expired timeout before a queued response.
 #[test]
 fn a_response_that_is_handled_before_the_timeout_prevents_it() {
     for answered in [true, false] {
@@ -320,7 +321,7 @@ fn records_are_acknowledged_once_they_are_durable() {
         }
     }
     assert_eq!(flush, Some(13));
-    // The flush takes its time, and nothing is acknowledged meanwhile.
+    // No fetch acknowledges the records until the flush completes.
     host.tick();
     assert_eq!(host.sent(), []);
     host.replica.flushed(13, &mut Least, host.now);
@@ -382,7 +383,7 @@ fn a_leader_that_would_truncate_committed_records_stops_the_replica() {
     host.respond(correlation, fetched(2, 5, diverging(7, 4)));
     let expected = Fatal::Diverged { offset: 7, high_watermark: 10 };
     assert_eq!(host.replica.fatal(), Some(&expected));
-    // It does nothing more, under any input.
+    // After the fatal error the replica emits no more effects.
     host.effects.clear();
     host.after(100_000);
     assert_eq!(host.effects, []);

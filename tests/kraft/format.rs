@@ -134,7 +134,7 @@ fn bootstrap_servers_have_ids_below_minus_one() {
     assert_eq!("[::1]:1".parse(), Ok(Address { host: "::1".into(), port: 1 }));
 }
 
-/// A node with one listener for controllers, and one for brokers, as far as it is one of them.
+/// A node with a controller listener, a broker listener or both, depending on its roles.
 fn node(roles: ProcessRoles) -> NodeConfig {
     let controller = roles.has_controller().then(|| Endpoint::new("CONTROLLER", "", 9_093));
     let broker = (roles != ProcessRoles::Controller).then(|| Endpoint::new("PLAIN", "b", 9_092));
@@ -201,7 +201,7 @@ fn controller_listeners_belong_to_controllers() {
     unnamed.controller_listener_names.clear();
     assert_eq!(unnamed.check(), Err(NodeConfigError::NoControllerListenerNames));
 
-    // Listeners are upper-cased and the names of controller listeners are not.
+    // Listener names are upper-cased, but `controller.listener.names` is not.
     let mut lower = node(ProcessRoles::Combined);
     lower.controller_listener_names = vec!["controller".into()];
     let error = NodeConfigError::ControllerListenerMissing { name: "controller".into() };
@@ -235,7 +235,7 @@ fn the_wildcard_address_is_never_advertised() {
         Endpoint::new("CONTROLLER", "0.0.0.0", 9_093),
         Endpoint::new("PLAIN", "0.0.0.0", 9_092),
     ];
-    // A controller's missing options get defaults; a broker has to set them.
+    // A controller listener that is not advertised gets a default. A broker listener must be set.
     let listener = ListenerName::new("PLAIN");
     assert_eq!(node.check(), Err(NodeConfigError::NonRoutable { listener }));
 }
@@ -305,7 +305,7 @@ fn a_standalone_controller_is_its_only_voter() {
     assert_eq!(plan.kraft_version, KRaftVersion::V1);
     assert_ne!(plan.directories[1].id, meta.id);
 
-    // At its first start it knows itself as the voter, below every record of the log.
+    // At its first start it reads itself as the voter at offset -1, before every record of the log.
     let mut log = ControlLog::new(kafka_coordination::kraft::voters::VoterSet::empty());
     let header = plan.checkpoint(Timestamp::from_millis(1));
     log.load_snapshot(0, header.to_records().unwrap()).unwrap();

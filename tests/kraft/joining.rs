@@ -1,5 +1,5 @@
-//! The requests of a follower other than fetches, and when it sends them. The period is two fetch
-//! timeouts, 4000 ms.
+//! Auto-join and `UpdateRaftVoter`: when a follower sends requests other than fetches. The period
+//! is two fetch timeouts, 4000 ms.
 
 use crate::host::{Host, config, endpoints, key, nothing_fetched, static_storage, storage, voter};
 use crate::peers::{fetched, led_by};
@@ -26,8 +26,8 @@ fn following(config: ReplicaConfig, mut storage: Storage) -> Host {
     host
 }
 
-/// The leader serves fetches for this long. Returns the other requests, each with its time in
-/// milliseconds.
+/// Serves the follower's fetches for `ms` milliseconds, and responds to other requests with
+/// `response`. Returns those requests, each with its time in milliseconds.
 pub(crate) fn requests_within(
     host: &mut Host,
     ms: i64,
@@ -138,7 +138,8 @@ fn a_voter_whose_update_is_refused_retries() {
     assert_eq!(host.replica.fatal(), None);
 }
 
-/// KIP-1186, KAFKA-19078: its old directory is removed first, and then it is added.
+/// KIP-1186, KAFKA-19078: the voter with the old directory id is removed first, then the new one is
+/// added.
 #[test]
 fn a_controller_with_a_new_disk_replaces_its_old_voter_entry() {
     let old = ReplicaKey { directory_id: DirectoryId::from_u128(0xdead), ..key(1) };
@@ -157,7 +158,7 @@ fn a_controller_with_a_new_disk_replaces_its_old_voter_entry() {
         requests_within(&mut host, PERIOD_MS, &removed),
         [(PERIOD_MS, Request::RemoveVoter(old))]
     );
-    // The records are the result of its request.
+    // The fetched `VotersRecord` is the result of the `RemoveRaftVoter` request.
     let (correlation, ..) = host.only_sent();
     let rest = ControlRecord::Voters(VoterSet::new([2, 3].map(voter)));
     let content =
@@ -175,7 +176,7 @@ fn a_controller_with_a_new_disk_replaces_its_old_voter_entry() {
     assert!(*first <= PERIOD_MS);
 }
 
-/// At level 0 no replica joins.
+/// At `kraft.version` 0 there is no auto-join.
 #[test]
 fn voters_of_the_configuration_are_not_joined() {
     let mut config = config();
@@ -186,7 +187,7 @@ fn voters_of_the_configuration_are_not_joined() {
     assert_eq!(requests_within(&mut host, 3 * PERIOD_MS, &added), []);
 }
 
-/// KAFKA-16534, KAFKA-17751, KAFKA-19605: nor does it wake for it.
+/// KAFKA-16534, KAFKA-17751, KAFKA-19605. The voter also does not wake up for an update.
 #[test]
 fn a_voter_whose_entry_is_current_sends_no_update() {
     let mut host = start(config(), disk(&[1, 2, 3]));
@@ -226,7 +227,7 @@ fn an_update_waits_for_the_fetch_that_is_on_its_way_and_is_as_good_as_one() {
     assert!(matches!(host.only_sent().2, Request::Fetch(_)));
 }
 
-/// testFollowerSendsUpdateVoter, KAFKA-16538: once, for each leader.
+/// testFollowerSendsUpdateVoter, KAFKA-16538.
 #[test]
 fn a_static_voter_sends_its_update_to_each_leader_once() {
     for error in [ErrorCode::None, ErrorCode::UnsupportedVersion] {
@@ -271,7 +272,7 @@ fn a_change_after_the_period_is_sent_after_the_next() {
     assert!(matches!(requested[..], [(PERIOD_MS, Request::UpdateVoter(_))]), "{requested:?}");
 }
 
-/// A request to join that gets an expected response is repeated one period after the response.
+/// After an expected response, `AddRaftVoter` is retried one period after that response.
 #[test]
 fn a_replica_waits_for_the_result_of_its_request_to_join() {
     for (error, wait_ms) in [

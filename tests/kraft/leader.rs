@@ -1,4 +1,4 @@
-//! What a leader keeps of its replicas.
+//! The leader's replica states: check quorum, the high watermark and `DescribeQuorum`.
 
 use crate::quorum::{LEADER, Quorum, key, on_disk, voters};
 use kafka_coordination::kraft::DescribeVersion;
@@ -16,7 +16,7 @@ fn check_quorum_spares_an_only_voter_only_if_that_is_the_leader() {
     quorum.advance(1_000);
     quorum.remove_key(key(1));
     assert_eq!(quorum.voter_ids(), [2]);
-    // Kafka looks at the number of voters, and this leader would continue without any.
+    // Kafka checks only the voter count, so this leader would stay without any fetch.
     assert_eq!(quorum.leader.check_quorum_remaining_ms(quorum.now), 2_000);
     quorum.fetch(key(2), 3);
     assert_eq!(quorum.leader.check_quorum_remaining_ms(quorum.now), 3_000);
@@ -53,7 +53,7 @@ fn what_is_not_flushed_does_not_count() {
     assert_eq!(leader.flushed(6), Err(LeaderError::EndOffsetWentBack { from: 7, to: 6 }));
     assert_eq!(leader.flushed(9), Ok(Some(9)));
 
-    // Followers commit without the leader's disk.
+    // A majority of followers commits records that the leader has not flushed.
     let mut quorum = Quorum::new([1, 2, 3]);
     let leader = &mut quorum.leader;
     leader.appended(9, &voters([1, 2, 3])).unwrap();
@@ -128,7 +128,7 @@ fn times_before_a_clock_that_starts_now_are_described_as_never() {
     assert_eq!(reported.voters[0].last_fetch_timestamp, 7);
 }
 
-/// Kafka treats times up to 0 as never.
+/// Kafka treats a timestamp of 0 or less as "never fetched".
 #[test]
 fn a_clock_that_starts_at_0_is_as_good_as_any() {
     let mut quorum = Quorum::new([1, 2, 3]);

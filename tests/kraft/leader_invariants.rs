@@ -17,14 +17,14 @@ const CASES: u32 = 300;
 
 const START: i64 = 10;
 
-/// What happens to a leader.
+/// An input to the leader.
 #[derive(Clone, Debug)]
 enum Step {
-    /// Appends this many records, with these voters.
+    /// Appends `records` records, and optionally changes the voter set.
     Append { records: i64, voters: Option<Vec<ReplicaKey>> },
-    /// Flushes all but this many records.
+    /// Flushes all except the last `but` records.
     Flush { but: i64 },
-    /// A replica fetches from this many records before the end.
+    /// A replica fetches from `before_end` records before the log end offset.
     Fetch { replica: ReplicaKey, before_end: i64 },
     /// A replica fetches a snapshot.
     Snapshot { replica: ReplicaKey },
@@ -33,7 +33,7 @@ enum Step {
 }
 
 fn replica() -> impl Strategy<Value = ReplicaKey> {
-    // The leader is always on its first disk.
+    // The leader always has its first directory id.
     (1..7, 1..3_u32).prop_map(|(id, disk)| on_disk(id, if id == LEADER { 1 } else { disk }))
 }
 
@@ -103,7 +103,7 @@ impl Run {
             }
             Step::Fetch { replica, before_end } => {
                 let offset = (self.end - before_end).max(0);
-                // The leader itself is refused.
+                // A fetch with the leader's own id is rejected.
                 self.leader.fetched(*replica, offset, self.now).unwrap_or(None)
             }
             Step::Snapshot { replica } => {
@@ -118,7 +118,7 @@ impl Run {
     }
 }
 
-/// Shows each step of random runs to the check that `check` makes for a run.
+/// Runs random steps. `check` creates one checker per run, which is called after each step.
 fn after_each_step<C>(check: impl Fn(&Run) -> C)
 where
     C: FnMut(&Run, &Step) -> TestCaseResult,
@@ -158,7 +158,7 @@ fn the_high_watermark_never_goes_back_and_lies_within_the_own_epoch() {
     });
 }
 
-/// What is known of replicas by a model that remembers each replica's last offset.
+/// A reference model of the high watermark, computed from each replica's last fetch offset.
 #[derive(Default)]
 struct Model {
     ends: BTreeMap<ReplicaKey, i64>,
@@ -285,7 +285,7 @@ fn successors_are_the_other_voters_by_how_far_they_fetched() {
             prop_assert_eq!(&named, &others);
             prop_assert_eq!(named.len(), successors.len());
             let end = |key: &ReplicaKey| run.leader.replica(key).unwrap().end_offset();
-            // None is the least.
+            // `None` sorts before every offset.
             prop_assert!(successors.iter().map(end).is_sorted_by(|one, next| one >= next));
             Ok(())
         }

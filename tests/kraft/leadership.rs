@@ -1,4 +1,4 @@
-//! How a leader keeps its leadership.
+//! How a leader keeps its leadership: `BeginQuorumEpoch` and check quorum.
 
 use crate::host::{Host, header, key};
 use crate::peers::{fetch_of, peer_response};
@@ -11,7 +11,7 @@ use kafka_coordination::kraft::message::{
     FetchSnapshotRequest, KnownHighWatermark, RemoveVoter, Request, Response,
 };
 
-/// The leader of three, which all have acknowledged.
+/// The leader of three voters, which have all acknowledged its epoch.
 fn known() -> Host {
     let mut host = Host::unattached();
     host.elect(&[2]);
@@ -19,7 +19,7 @@ fn known() -> Host {
     host
 }
 
-/// The voters to which it has sent `BeginQuorumEpoch`; all respond.
+/// Responds to all sent `BeginQuorumEpoch` requests. Returns the ids of their destinations.
 fn acknowledge(host: &mut Host) -> Vec<i32> {
     let begun = host.sent().into_iter().map(|(correlation, to, request)| {
         assert!(matches!(request, Request::BeginQuorumEpoch(_)), "{request:?}");
@@ -62,8 +62,7 @@ fn a_leader_has_a_deadline_for_requests_that_it_must_repeat() {
     assert_eq!(host.replica.next_deadline(), Some(host.now.saturating_add(1_000)));
 }
 
-/// Replicas whose fetches are delayed at the leader, and which are silent meanwhile, get
-/// `BeginQuorumEpoch`.
+/// A replica sends nothing while its fetch is delayed at the leader, so it gets `BeginQuorumEpoch`.
 #[test]
 fn an_expiring_delayed_fetch_does_not_count_for_check_quorum() {
     let mut host = known();
@@ -107,7 +106,7 @@ fn a_leader_that_no_majority_fetches_from_resigns() {
     assert_eq!(host.kind(), (Resigned, 6));
 }
 
-/// A fetch from a diverged log does not show what the replica has.
+/// A fetch from a diverged log does not show which records the replica has.
 #[test]
 fn a_redirected_fetch_does_not_count_as_a_fetch() {
     let mut host = known();

@@ -7,7 +7,7 @@ const fn end(offset: i64, epoch: i32) -> OffsetAndEpoch {
     OffsetAndEpoch::new(offset, epoch)
 }
 
-/// A log of batches, each by its last offset and its epoch.
+/// Appends batches, each given as its last offset and its epoch.
 fn log(mut log: LogIndex, batches: &[(i64, i32)]) -> LogIndex {
     for (last_offset, epoch) in batches {
         log.append(*last_offset, *epoch);
@@ -20,7 +20,7 @@ fn with_snapshot(mut log: LogIndex, snapshot: OffsetAndEpoch) -> LogIndex {
     log
 }
 
-/// The same, with nothing before the snapshot.
+/// Adds the snapshot and deletes the log before it.
 fn from_snapshot(log: LogIndex, snapshot: OffsetAndEpoch) -> LogIndex {
     let mut log = with_snapshot(log, snapshot);
     log.set_high_watermark(snapshot.offset);
@@ -116,7 +116,7 @@ fn a_snapshot_that_is_ahead_of_the_log_replaces_it() {
         (end(10, 3), false),
         (end(7, 3), false),
         (end(9, 2), false),
-        // What the log has of epoch 3 was never committed then.
+        // The log's records of epoch 3 cannot have been committed.
         (end(10, 2), true),
         (end(99, 2), true),
         (end(11, 3), true),
@@ -150,7 +150,7 @@ fn the_latest_snapshot_is_known() {
     );
 }
 
-/// After a start only the snapshots show what is committed.
+/// After a restart, only the snapshots show which offsets are committed.
 #[test]
 fn the_log_is_not_truncated_below_a_snapshot() {
     let mut log = with_snapshot(log(LogIndex::new(), &[(4, 1), (9, 3)]), end(5, 1));

@@ -1,15 +1,15 @@
 //! The metadata quorum, by subject.
 //!
-//! | What | Where |
+//! | Subject | Modules |
 //! |---|---|
-//! | one replica, fed by hand | `startup`, `elections`, `votes`, `following`, `peer_requests`, `snapshots`, `state_machine`, `requests`, `joining`, `no_timeouts`, `monitoring` |
-//! | one that leads | `leadership`, `appends`, `fetches`, `administration`, `resignation` |
-//! | changes of voters, without a replica | `adding_voters`, `removing_voters`, `updating_voters`, `refused_changes`, `new_leaders`, `upgrade`, `leader` |
-//! | what is written | `voters`, `control_log`, `log_index`, `records`, `format` |
-//! | what holds whatever comes | `voter_invariants`, `leader_invariants`, `change_invariants`, `any_input` |
+//! | one replica, with scripted inputs | `startup`, `elections`, `votes`, `following`, `peer_requests`, `snapshots`, `state_machine`, `requests`, `joining`, `no_timeouts`, `monitoring` |
+//! | one leader | `leadership`, `appends`, `fetches`, `administration`, `resignation` |
+//! | voter changes, without a `Replica` | `adding_voters`, `removing_voters`, `updating_voters`, `refused_changes`, `new_leaders`, `upgrade`, `leader` |
+//! | persistent state and formats | `voters`, `control_log`, `log_index`, `records`, `format` |
+//! | invariants under random input | `voter_invariants`, `leader_invariants`, `change_invariants`, `any_input` |
 //!
-//! What Kafka does in the same place is in the vectors of the program `conformance`, and is not
-//! repeated here. Names such as `testLeaderGracefulShutdown` are those of Kafka's own tests.
+//! The vectors of the `conformance` test program compare the crate with Kafka, and are not repeated
+//! here. Names such as `testLeaderGracefulShutdown` refer to Kafka's own tests.
 
 #![allow(
     clippy::expect_used,

@@ -1,9 +1,9 @@
-//! What a new leader finds in its log, and writes.
+//! Voter changes across a leader change.
 
 use crate::quorum::{Quorum, SUPPORTED, key, log, voter, voters};
 use kafka_coordination::ErrorCode;
 
-// A change of an earlier leader, never committed: NuRaft PR 67, raft-rs issue 221.
+// An uncommitted voter change of an earlier leader: NuRaft PR 67, raft-rs issue 221.
 #[test]
 fn a_new_leader_inherits_an_uncommitted_change() {
     let log = log(&[(2, voters([1, 2, 3])), (21, voters([1, 2, 3, 4]))]);
@@ -12,10 +12,10 @@ fn a_new_leader_inherits_an_uncommitted_change() {
     for request in [quorum.add_key(key(5)), quorum.remove_key(key(4))] {
         assert_eq!(quorum.code(request), Some(ErrorCode::RequestTimedOut));
     }
-    // Two of four, counting over the old three would do.
+    // Two of four voters are not a majority, although they would be a majority of the old three.
     quorum.fetch(key(1), 23);
     assert_eq!(quorum.leader.high_watermark(), None);
-    // Three of four have 22, which is not above the start of the epoch.
+    // Three of four have reached offset 22, which is not above the epoch start offset.
     quorum.fetch(key(2), 22);
     assert_eq!(quorum.leader.high_watermark(), None);
     quorum.fetch(key(4), 23);

@@ -5,7 +5,7 @@ use kafka_coordination::ErrorCode;
 use kafka_coordination::kraft::message::{Answer, PartitionAnswer, Request, Response};
 use kafka_coordination::kraft::{ElectionState, ReplicaConfig, ReplicaRole};
 
-/// Calls in one moment that are enough for everything that is due.
+/// The number of calls at one instant after which a replica counts as spinning.
 const CALLS: usize = 20;
 
 /// Every combination of a replica's timeouts, from zero up.
@@ -30,7 +30,7 @@ fn short_timeouts() -> impl Iterator<Item = ReplicaConfig> {
     })
 }
 
-/// Every vote is granted.
+/// Grants every vote request that was sent.
 fn grant(host: &mut Host) {
     for (correlation, _, request) in host.sent() {
         let Request::Vote(vote) = request else { continue };

@@ -1,5 +1,5 @@
-//! Which peer gets a request when, and which responses count. A request takes up to 30 s, and a
-//! connection backs off for 100 ms.
+//! Which peer gets a request when, and which responses are accepted. The request timeout is 30 s,
+//! and the retry backoff is 100 ms.
 
 use crate::following::next_fetch;
 use crate::host::{Host, config, header, node, nothing_fetched, static_storage, storage};
@@ -30,14 +30,14 @@ fn broken() -> Response {
     Response::Failed(ErrorCode::BrokerNotAvailable)
 }
 
-/// The only request that goes out now, and its destination.
+/// Ticks, and returns the correlation id and destination of the only request that is sent.
 fn only_request(host: &mut Host) -> (Correlation, i32) {
     host.tick();
     let (correlation, to, _) = host.only_sent();
     (correlation, to.id)
 }
 
-/// Nothing goes out now, and something may in `ms` milliseconds.
+/// Asserts that no request is sent now, and that the next deadline is in `ms` milliseconds.
 fn waits(host: &mut Host, ms: i64) {
     host.tick();
     assert_eq!(host.sent(), []);
@@ -101,7 +101,8 @@ fn no_bootstrap_server_is_tried_during_a_fetch_from_the_leader() {
     assert_eq!(to, 2);
     waits(&mut host, 30_000);
     host.now = host.now.saturating_add(30_000);
-    // The request has timed out: the next goes to another node, and then one to this node again.
+    // The request has timed out. The next fetch goes to a bootstrap server, then to the leader
+    // again.
     let (second, to) = only_request(&mut host);
     assert_eq!(to, -2);
     host.respond(first, fetched(2, 5, nothing_fetched(Some(9))));
@@ -161,7 +162,7 @@ fn an_observer_alternates_between_its_leader_and_a_bootstrap_server() {
     assert_eq!((host.kind(), host.leader_id()), ((Follower, 5), Some(2)));
 }
 
-/// KAFKA-19354: Kafka's stayed with the bootstrap servers.
+/// KAFKA-19354: Kafka's observer kept fetching from the bootstrap servers.
 #[test]
 fn an_observer_that_finds_its_leader_again_fetches_from_it_regardless_of_its_timer() {
     let mut host = with(led_by(2), &[2, 3]);
@@ -178,7 +179,7 @@ fn an_observer_that_finds_its_leader_again_fetches_from_it_regardless_of_its_tim
     assert_eq!(host.only_sent().1, node(2));
 }
 
-/// Timers on which an observer does not act do not wake it: Kafka's spins.
+/// An observer is not woken by timers that it does not act on. Kafka's observer spins.
 #[test]
 fn an_observer_that_waits_for_a_response_does_not_spin() {
     let unknown = ElectionState::with_unknown_leader(5, []);

@@ -10,7 +10,7 @@ use kafka_coordination::kraft::message::{
 };
 use kafka_coordination::kraft::{ElectionState, ReplicaEffect, ReplicaRole, Reply};
 
-/// A peer's response for the partition, which names this leader.
+/// A peer's response for the metadata partition, with `leader_id` as the current leader.
 pub(crate) fn peer_response<T>(
     error: ErrorCode,
     leader_id: Option<i32>,
@@ -37,12 +37,12 @@ pub(crate) fn not_leader(leader_id: Option<i32>, epoch: i32) -> Response {
     fetch_failed(ErrorCode::NotLeaderOrFollower, leader_id, epoch)
 }
 
-/// The response to a fetch that is refused.
+/// A fetch response with a partition-level error.
 pub(crate) fn fetch_failed(error: ErrorCode, leader_id: Option<i32>, epoch: i32) -> Response {
     Response::Fetch(peer_response(error, leader_id, epoch, nothing_fetched(None)))
 }
 
-/// The fetch of a replica whose log ends there.
+/// The fetch request of replica `id`. `log_end` is the fetch offset and the last fetched epoch.
 pub(crate) fn fetch_of(id: i32, log_end: (i64, i32), leader_epoch: i32) -> FetchRecordsRequest {
     FetchRecordsRequest {
         replica: key(id),
@@ -54,11 +54,11 @@ pub(crate) fn fetch_of(id: i32, log_end: (i64, i32), leader_epoch: i32) -> Fetch
     }
 }
 
-/// What makes a replica leave its state.
+/// An input that causes a state transition.
 pub(crate) type Leave = fn(&mut Host);
 
 impl Host {
-    /// In what state the replica is, and in which epoch.
+    /// The replica's role and epoch.
     pub(crate) fn kind(&self) -> (ReplicaRole, i32) {
         (self.replica.role(), self.replica.epoch())
     }
@@ -85,7 +85,7 @@ impl Host {
         reported.collect()
     }
 
-    /// What the state machine was given since the last poll.
+    /// The offset ranges that were delivered to the state machine since the last poll.
     pub(crate) fn delivered(&self) -> Vec<(i64, i64)> {
         let delivered = self.effects.iter().filter_map(|effect| match effect {
             ReplicaEffect::Deliver { from, to } => Some((*from, *to)),
@@ -123,7 +123,7 @@ impl Host {
         }
     }
 
-    /// Whether replica `id`, whose log ends there, gets the vote.
+    /// Sends a vote request from replica `id`. Returns whether the vote is granted.
     pub(crate) fn grants(
         &mut self,
         id: i32,
@@ -196,7 +196,7 @@ impl Host {
         self.serve_within(request, request.log_end.offset)
     }
 
-    /// The same, if the batch that contains the fetch offset starts at `base`.
+    /// Like [`serve`](Self::serve), but the batch that contains the fetch offset starts at `base`.
     pub(crate) fn serve_within(&mut self, request: &FetchRecordsRequest, base: i64) -> Vec<Reply> {
         self.effects.clear();
         let id = self.request_id();
@@ -235,7 +235,7 @@ impl Host {
         host
     }
 
-    /// Makes the follower fetch from its leader, which responds with this.
+    /// Makes the follower fetch from its leader, which responds with `body`.
     pub(crate) fn fetch(&mut self, leader_id: i32, body: FetchedRecords<Vec<LogBatch>>) {
         let epoch = self.replica.epoch();
         self.effects.clear();
@@ -252,12 +252,12 @@ pub(crate) fn with(election: ElectionState, voters: &[i32]) -> Host {
     Host::start(config(), storage(voters, &[(9, 4)], election))
 }
 
-/// What is on the disk of a replica that knows of this leader of epoch 5.
+/// The election state of a replica whose leader in epoch 5 is `leader_id`.
 pub(crate) fn led_by(leader_id: i32) -> ElectionState {
     ElectionState::with_elected_leader(5, leader_id, None, []).expect("an id")
 }
 
-/// What is on the disk of a replica that has voted for this one in epoch 5.
+/// The election state of a replica that has voted for `id` in epoch 5.
 pub(crate) fn voted_for(id: i32) -> ElectionState {
     ElectionState::with_voted_candidate(5, key(id), []).expect("an id")
 }

@@ -41,7 +41,7 @@ pub(crate) fn endpoints(id: i32) -> Endpoints {
     Endpoints::new([Endpoint::new(listener(), format!("host-{id}"), port)])
 }
 
-/// A voter with a directory id, which supports both levels.
+/// A voter with a directory id, which supports `kraft.version` 0 and 1.
 pub(crate) fn voter(id: i32) -> VoterNode {
     VoterNode { key: key(id), endpoints: endpoints(id), supported_versions: SupportedVersions::ALL }
 }
@@ -50,7 +50,7 @@ pub(crate) fn voters(ids: impl IntoIterator<Item = i32>) -> VoterSet {
     ids.into_iter().map(voter).collect()
 }
 
-/// Voters as a configuration has them.
+/// A static voter set, as configured by `controller.quorum.voters`.
 pub(crate) fn static_voters(ids: impl IntoIterator<Item = i32>) -> VoterSet {
     let addresses = ids.into_iter().map(|id| {
         let endpoint = endpoints(id).get(&listener()).unwrap().clone();
@@ -59,7 +59,7 @@ pub(crate) fn static_voters(ids: impl IntoIterator<Item = i32>) -> VoterSet {
     VoterSet::from_addresses(&listener(), addresses)
 }
 
-/// A probe that waits for its response.
+/// An `ApiVersions` probe that awaits its response.
 #[derive(Clone, Debug)]
 pub(crate) struct Probe {
     pub(crate) id: ProbeId,
@@ -87,26 +87,26 @@ pub(crate) struct Quorum {
     pub(crate) changes: VoterChanges,
     pub(crate) now: Monotonic,
     pub(crate) log: ControlLog,
-    /// Where the log ends.
+    /// The log end offset.
     pub(crate) end: i64,
-    /// Where the next record goes that is queued.
+    /// The offset of the next record to be queued.
     next_offset: i64,
     pub(crate) queued: Vec<Queued>,
     pub(crate) probes: Vec<Probe>,
-    /// Whether what is queued stays so until [`append`](Self::append) is called.
+    /// Whether queued batches stay queued until [`append`](Self::append) is called.
     pub(crate) holds_back: bool,
     responses: BTreeMap<u64, Answer>,
     requests: u64,
 }
 
 impl Quorum {
-    /// A leader at level 1 whose log holds these voters at offset 2, committed; its epoch starts at
-    /// 3.
+    /// A leader at `kraft.version` 1 whose log has these voters, committed, at offset 2. Its epoch
+    /// starts at offset 3.
     pub(crate) fn new(ids: impl IntoIterator<Item = i32>) -> Self {
         Self::elected(voter(LEADER), log(&[(2, voters(ids))]))
     }
 
-    /// A leader at level 0 whose voters are the configured ones; its epoch starts at 0.
+    /// A leader at `kraft.version` 0 with static voters. Its epoch starts at offset 0.
     pub(crate) fn of_static(ids: impl IntoIterator<Item = i32>) -> Self {
         let mut log = ControlLog::new(static_voters(ids));
         log.next_read(None, 0, 0);
@@ -148,14 +148,14 @@ impl Quorum {
         quorum
     }
 
-    /// As [`new`](Self::new), and all voters have fetched all.
+    /// Like [`new`](Self::new), and all voters have caught up, so the epoch is committed.
     pub(crate) fn fenced(ids: impl IntoIterator<Item = i32>) -> Self {
         let mut quorum = Self::new(ids);
         quorum.everyone_fetches();
         quorum
     }
 
-    /// As [`of_static`](Self::of_static), and all voters have fetched all.
+    /// Like [`of_static`](Self::of_static), and all voters have caught up.
     pub(crate) fn static_fenced(ids: impl IntoIterator<Item = i32>) -> Self {
         let mut quorum = Self::of_static(ids);
         quorum.everyone_fetches();
@@ -226,7 +226,7 @@ impl Quorum {
         connection
     }
 
-    /// Time passes.
+    /// Advances the clock, and handles timeouts.
     pub(crate) fn advance(&mut self, ms: i64) {
         self.now = self.now.saturating_add(ms);
         self.changes.handle_timeout(&self.leader, self.now);
@@ -274,7 +274,7 @@ impl Quorum {
         self.queued.push(queued);
     }
 
-    /// Appends what is queued, and flushes it.
+    /// Appends and flushes the queued batches.
     pub(crate) fn append(&mut self) {
         for queued in std::mem::take(&mut self.queued) {
             self.log.on_control_batch(queued.base_offset, &queued.records).unwrap();
@@ -282,7 +282,7 @@ impl Quorum {
         self.appended();
     }
 
-    /// Appends a record of data, and flushes it.
+    /// Appends and flushes one data record.
     pub(crate) fn append_data(&mut self) {
         assert!(self.queued.is_empty());
         self.log.on_data(self.end, self.end).unwrap();
@@ -315,7 +315,7 @@ impl Quorum {
         &self.responses[&request.0]
     }
 
-    /// The ids of the last voters in the log.
+    /// The ids of the latest voter set in the log.
     pub(crate) fn voter_ids(&self) -> Vec<i32> {
         self.log.voters().ids().collect()
     }
@@ -330,8 +330,8 @@ impl Quorum {
     }
 }
 
-/// The state of a log that has the level 1 at offset 0 and voters at these offsets, the last one at
-/// its end; offset -1 is the bootstrap checkpoint.
+/// The control log with `kraft.version` 1 at offset 0 and these voter sets at their offsets. The
+/// log ends after the last set. Offset -1 is the bootstrap checkpoint.
 pub(crate) fn log(sets: &[(i64, VoterSet)]) -> ControlLog {
     let mut log = ControlLog::new(VoterSet::empty());
     let level = ControlRecord::KRaftVersion(KRaftVersion::V1);
@@ -358,7 +358,8 @@ pub(crate) fn add_voter(replica: ReplicaKey) -> AddVoter<'static> {
     }
 }
 
-/// A request of a replica at its usual endpoint that supports both levels.
+/// The `UpdateRaftVoter` request of a replica at its usual endpoint that supports `kraft.version` 0
+/// and 1.
 pub(crate) fn update_voter(replica: ReplicaKey) -> UpdateVoter<'static> {
     UpdateVoter {
         cluster_id: Some(CLUSTER),
@@ -371,5 +372,5 @@ pub(crate) fn update_voter(replica: ReplicaKey) -> UpdateVoter<'static> {
     }
 }
 
-/// A voter that responds to a probe with both levels.
+/// The probe outcome for a voter that supports `kraft.version` 0 and 1.
 pub(crate) const SUPPORTED: ProbeOutcome = ProbeOutcome::Supports(Some(SupportedVersions::ALL));

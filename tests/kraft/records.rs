@@ -91,7 +91,7 @@ fn every_prefix_of_a_value_is_refused() {
         assert!(LeaderChangeMessage::decode(1, &mut &value[..end]).is_err(), "{end}");
     }
     assert_eq!(LeaderChangeMessage::decode(1, &mut value.as_slice()), Ok(message.clone()));
-    // Logs hold version 0, which has no place for directories.
+    // Logs contain version 0, which has no directory ids.
     assert_eq!(message.encode(0, &mut value), Err(EncodeError::DirectoryId { id: 1 }));
     assert_eq!(message.encode(2, &mut value), Err(EncodeError::Version { version: 2 }));
 }
@@ -99,7 +99,7 @@ fn every_prefix_of_a_value_is_refused() {
 // Kafka allocates for a count before it checks that the elements can follow.
 #[test]
 fn a_huge_count_takes_no_memory() {
-    // 2147483646 voters; as many endpoints of the first; voters of a leader change.
+    // Counts of 2147483646: voters, endpoints of the first voter, and voters of a leader change.
     let counts = bytes("0000ffffffff07");
     let mut endpoints = bytes("000002");
     endpoints.extend([0; 4 + 16]);
@@ -118,7 +118,7 @@ fn a_huge_count_takes_no_memory() {
     });
     assert_eq!(measured.bytes_total, 0);
 
-    // A batch that claims 2147483647 records, with its checksum put right.
+    // A batch that claims 2147483647 records, with a recomputed checksum.
     let mut claims = batch(0, 1, 1, &[leader_change()]);
     claims[57..61].copy_from_slice(&i32::MAX.to_be_bytes());
     let checksum = crc32c::crc32c(&claims[21..]);
@@ -167,7 +167,7 @@ fn strings_are_bounded_and_utf_8() {
     longest.encode(&mut out).unwrap();
     assert!(VotersRecord::decode(&mut out.as_slice()).is_ok());
 
-    // The host, one byte long, of a voter with a name of one byte.
+    // Corrupt the one-byte host of a voter whose listener name has one byte.
     let mut out = Vec::new();
     record("h").encode(&mut out).unwrap();
     let at = 2 + 1 + 4 + 16 + 1 + 2 + 1;
@@ -180,7 +180,8 @@ fn strings_are_bounded_and_utf_8() {
     assert_eq!(error, Err(RecordError::Null { field: "host" }));
 }
 
-// A set is read in one pass, and a record first and its set from it in two.
+// `VoterSet::decode` takes one pass. It must agree with `VotersRecord::decode` followed by
+// `to_voter_set`.
 #[test]
 fn a_voter_set_equals_its_record() {
     let mut written = Vec::new();
@@ -201,7 +202,7 @@ fn a_voter_set_equals_its_record() {
 
 #[test]
 fn a_number_of_more_than_five_bytes_is_refused() {
-    // Padded with zeros it may be, up to five.
+    // A varint may be padded with zeros to five bytes.
     let padded = bytes("0000818080800000");
     assert_eq!(VotersRecord::decode(&mut padded.as_slice()).map(|it| it.voters().count()), Ok(0));
     let error = VotersRecord::decode(&mut bytes("000081808080800000").as_slice()).map(|_| ());
@@ -275,7 +276,7 @@ fn an_ipv6_voter_stands_in_the_record_as_java_writes_its_address() {
     assert_eq!(hosts, ["1.2.3.4", "fe80:0:0:0:0:0:0:1"]);
 }
 
-/// A batch of data, byte by byte as the format has it.
+/// Compares a data batch with the record batch format, byte by byte.
 #[test]
 fn a_batch_of_data_has_no_keys_and_one_time() {
     let mut out = vec![7];

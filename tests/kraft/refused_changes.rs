@@ -1,4 +1,4 @@
-//! Changes of voters that are refused before anything is done, in which order.
+//! Voter changes that are rejected up front, and the order of the checks.
 
 use crate::quorum::{
     CLUSTER, EPOCH, LEADER, Quorum, SUPPORTED, add_voter, key, listener, on_disk, update_voter,
@@ -73,7 +73,7 @@ fn a_replica_that_does_not_lead_changes_nothing() {
             assert_eq!(refused.map_err(|error| error.code()), Err(code));
         }
     }
-    // An update is fenced by its epoch first, and the cluster counts before both.
+    // An update's epoch is checked before the receiver's role, and the cluster id before both.
     let receiver = receiver(ReceiverRole::Other);
     let code = |update| admit_update(&update, &receiver).unwrap_err().code();
     let update =
@@ -203,7 +203,7 @@ fn a_voter_is_not_added_twice() {
     assert!(quorum.probes.is_empty());
 }
 
-/// Refusals of KAFKA-16537.
+/// The error cases of KAFKA-16537.
 #[test]
 fn only_a_voter_is_removed_and_not_the_last() {
     let not_found = Some(ErrorCode::VoterNotFound);
@@ -244,7 +244,7 @@ fn the_first_error_is_returned() {
     situation.log.offset = Some(9);
     assert_eq!(codes(&situation).code(), ErrorCode::DuplicateVoter);
 
-    // An update checks neither level nor voters before the voter is probed.
+    // An update checks neither `kraft.version` nor the voter set before the voter is probed.
     situation.log = log;
     let none = Endpoints::empty();
     let code =

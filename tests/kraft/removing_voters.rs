@@ -3,7 +3,7 @@
 use crate::quorum::{Quorum, REQUEST_TIMEOUT_MS, key};
 use kafka_coordination::ErrorCode;
 
-/// Kafka's leader continues forever then.
+/// Kafka's leader never resigns in this case.
 #[test]
 fn a_leader_resigns_when_its_removal_is_committed_late() {
     let mut quorum = Quorum::fenced([1, 2]);
@@ -25,8 +25,8 @@ fn a_leader_that_resigns_responds_and_the_voter_stays_removed() {
     assert_eq!(quorum.voter_ids(), [1, 2]);
 }
 
-/// The log's voters do not include a record that is queued behind data which is held back. Kafka
-/// accepts another change then, and writes voters that differ in two.
+/// The log's voter set does not include a `VotersRecord` that is queued after unscheduled data.
+/// Kafka then accepts another change, and writes consecutive voter sets that differ by two voters.
 #[test]
 fn a_record_that_is_queued_and_timed_out_holds_up_the_next_change() {
     let mut quorum = Quorum::fenced([1, 2, 3, 4]);

@@ -1,4 +1,4 @@
-//! Requests and responses that are meant for others, or contradict what is known. Kafka terminates
+//! Requests and responses that are misaddressed or contradict the replica's state. Kafka terminates
 //! on some of them.
 
 use crate::host::{Host, config, endpoints, header, key, node, nothing_fetched, storage};
@@ -79,7 +79,7 @@ fn error_of<T>(response: &Answer<T>) -> ErrorCode {
     response.partition.as_ref().map_or(response.error, |partition| partition.error)
 }
 
-/// testVoteRequestClusterIdValidation and the same of the others.
+/// testVoteRequestClusterIdValidation, and Kafka's equivalents for the other APIs.
 #[test]
 fn a_request_is_for_this_cluster_or_for_any() {
     let of = |cluster_id| errors(&RequestHeader { cluster_id, ..header() });
@@ -128,7 +128,7 @@ fn the_preferred_successor_gets_the_pre_votes_of_the_others() {
     first.tick();
     for (correlation, to, request) in first.sent() {
         let Request::Vote(vote) = request else { continue };
-        // Replicas 3, 4 and 5 are the same but for their ids; the leader has resigned and grants.
+        // Replicas 3, 4 and 5 differ only in their ids. The resigned leader also grants.
         let vote = VoteRequest { voter: Some(key(3)), ..vote };
         let granted = other.vote(&vote).body;
         assert!(granted, "by {}", to.id);
@@ -137,7 +137,7 @@ fn the_preferred_successor_gets_the_pre_votes_of_the_others() {
     assert_eq!(first.kind(), (Candidate, 6));
 }
 
-/// Kafka terminates on the end of an epoch, if it has no id.
+/// Kafka terminates on `EndQuorumEpoch` if the replica has no id.
 #[test]
 fn a_replica_without_id_follows_leaders_like_others() {
     let mut config = config();
@@ -242,7 +242,7 @@ fn a_replica_without_id_has_no_vote_to_give() {
     );
 }
 
-/// It led with the disk that it has lost.
+/// The replica was the leader before it lost its disk.
 #[test]
 fn a_replica_that_is_wrongly_named_as_leader_knows_no_leader() {
     for epoch in [5, 7] {

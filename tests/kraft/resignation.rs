@@ -1,4 +1,4 @@
-//! Leaders that resign, and replicas that leave.
+//! Leader resignation and graceful shutdown.
 
 use crate::host::{Host, config, endpoints, key, storage};
 use crate::peers::{fetch_of, peer_response, voted_for, with};
@@ -22,7 +22,7 @@ fn resigned() -> Host {
     host
 }
 
-/// Whether the shutdown is over, and how.
+/// Whether the shutdown was graceful; `None` if it has not completed.
 fn completed(host: &Host) -> Option<bool> {
     host.effects.iter().find_map(|effect| match effect {
         ReplicaEffect::ShutdownCompleted { is_graceful } => Some(*is_graceful),
@@ -30,11 +30,11 @@ fn completed(host: &Host) -> Option<bool> {
     })
 }
 
-/// The voters to which it has sent `EndQuorumEpoch`, and its preferred successors.
+/// The destination and preferred successors of each sent `EndQuorumEpoch`.
 fn ends(host: &Host) -> Vec<(i32, Vec<i32>)> {
     let ends = host.requests().into_iter().filter_map(|(to, request)| match request {
         Request::EndQuorumEpoch(end) => {
-            // Kafka omits this, so a replica with no other source for it cannot follow.
+            // Kafka omits the endpoints, so a replica that does not know them cannot follow.
             assert_eq!(end.leader_endpoints, endpoints(1));
             Some((to, end.preferred_candidates.iter().map(|key| key.id).collect()))
         }

@@ -159,14 +159,14 @@ fn a_snapshot_is_made_of_what_is_committed_with_its_epoch() {
     let mut host = Host::follower();
     host.fetch(2, nothing_fetched(Some(8)));
     check(host, &[(5, 4), (8, 4)], &[(9, 4), (8, 5), (8, 3)]);
-    // Nor of what the log has no more.
+    // No snapshot can be created of deleted records.
     let (mut host, snapshot) = leader();
     assert!(host.replica.delete_before(snapshot));
     check(host, &[], &[(10, 4), (12, 6), (13, 6)]);
 }
 
-/// testFetchResponseWithSnapshotId, testFetchSnapshotResponsePartialData: each part keeps the
-/// leader.
+/// testFetchResponseWithSnapshotId, testFetchSnapshotResponsePartialData: each chunk resets the
+/// fetch timeout.
 #[test]
 fn a_snapshot_response_resets_the_fetch_timeout() {
     let (mut host, correlation) = downloading();
@@ -253,7 +253,7 @@ fn a_snapshot_that_is_there_is_not_fetched() {
     assert!(matches!(request, Request::Fetch(_)) && to == 2, "{request:?}");
 }
 
-/// What a log starts with is as good as its records, and is committed.
+/// The snapshot at the log start offset is committed, and stands for the records before it.
 #[test]
 fn a_snapshot_older_than_that_at_the_start_of_an_empty_log_is_not_fetched() {
     for older in
@@ -368,8 +368,8 @@ fn a_snapshot_that_is_not_ahead_of_the_log_is_not_loaded() {
     }
 }
 
-/// The follower has led epoch 4, in which nothing was committed. The earlier leader, which leads
-/// again, has the committed records only in a snapshot. Kafka terminates on this.
+/// The follower was the leader of epoch 4, in which nothing was committed. The earlier leader is
+/// re-elected, and has the committed records only in a snapshot. Kafka terminates on this.
 #[test]
 fn a_longer_snapshot_of_an_earlier_epoch_replaces_uncommitted_records() {
     let mut host = Host::follower();
@@ -392,8 +392,8 @@ fn a_longer_snapshot_of_an_earlier_epoch_replaces_uncommitted_records() {
     assert_eq!(host.replica.log(), &LogIndex::after_snapshot(snapshot));
 }
 
-/// While the leader did not respond, records were fetched from another server. What was
-/// acknowledged since then is kept.
+/// While the leader did not respond, records were fetched from a bootstrap server. The records that
+/// were acknowledged since then are kept.
 #[test]
 fn a_snapshot_that_the_log_has_overtaken_is_dropped() {
     let (mut host, correlation) = downloading();

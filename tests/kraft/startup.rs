@@ -1,4 +1,4 @@
-//! Replicas that start: from what is on their disk, and what they do first.
+//! Startup: the initial state that a replica recovers from its disk, and its first actions.
 
 use crate::host::{Host, config, key, node, static_storage, storage, voter};
 use crate::random::Least;
@@ -121,8 +121,8 @@ fn a_replica_that_voted_for_itself_and_was_removed_follows_the_leader() {
     }
 }
 
-/// openraft 2091: it does not start an election, and a candidate that needs its vote does not get
-/// it.
+/// openraft 2091: the former leader starts no election, and rejects a candidate whose log lacks the
+/// removal.
 #[test]
 fn a_leader_that_crashed_after_writing_its_removal_is_no_voter() {
     let election = ElectionState::with_elected_leader(5, 1, None, []).expect("an id");
@@ -136,13 +136,13 @@ fn a_leader_that_crashed_after_writing_its_removal_is_no_voter() {
     host.after(100_000);
     assert_eq!(host.kind(), (Unattached, 6));
     assert!(host.replica.is_observer());
-    // The other one lacks the record, which is therefore not committed.
+    // Replica 2 lacks the `VotersRecord`, which is therefore not committed.
     assert!(!host.grants(2, 7, (50, 5), false));
     assert_eq!(host.replica.log().high_watermark(), 0);
     assert!(host.grants(2, 8, (51, 5), false));
 }
 
-/// A host with an empty disk has nothing to read, and need not report that.
+/// A host with an empty disk need not call `ControlLog::next_read`.
 #[test]
 fn an_empty_log_that_was_never_read_is_as_good_as_one_that_was() {
     let election = None;
@@ -151,7 +151,7 @@ fn an_empty_log_that_was_never_read_is_as_good_as_one_that_was() {
     assert_eq!(host.kind(), (Unattached, 0));
     assert_eq!(host.replica.control_log().next_offset(), 0);
 
-    // One with records has to be read.
+    // A log with records must be read first.
     let mut disk = static_storage(&[1, 2, 3], &[(9, 4)], unknown(5));
     disk.control = ControlLog::new(VoterSet::empty());
     let started = Replica::start(config(), disk, &mut Least, Monotonic::from_millis(0));

@@ -1,4 +1,4 @@
-//! What is delivered to the state machine, and how a replica reports what it waits for.
+//! Delivery to the state machine, and `Replica::waits_for`.
 
 use crate::host::{Host, config, nothing_fetched, static_storage, storage};
 use crate::peers::{fetch_of, led_by, voted, with};
@@ -17,7 +17,7 @@ fn loaded(host: &Host) -> Vec<OffsetAndEpoch> {
     loaded.collect()
 }
 
-/// A follower of 2 that lets its state machine take its time.
+/// A follower of 2 whose state machine applies records only when `catch_up` is called.
 fn slow_follower() -> Host {
     let mut host = Host::follower();
     host.is_slow = true;
@@ -54,7 +54,7 @@ fn a_leader_is_notified_of_its_leadership_once_it_has_applied_earlier_records() 
         }
         assert_eq!(host.delivered(), [(0, end)]);
         assert_eq!(host.leader_changes(), []);
-        // Up to the start of the epoch is not enough.
+        // Applying up to the epoch start offset is not enough.
         host.catch_up(start);
         assert_eq!(host.leader_changes(), []);
         host.catch_up(end);
@@ -101,7 +101,8 @@ fn committed_records_are_delivered_from_the_start() {
     assert_eq!(host.delivered(), []);
 }
 
-/// A slow state machine does not hold up replication, and is given all at once what came meanwhile.
+/// A slow state machine does not block replication. Its next delivery covers all records that were
+/// committed meanwhile.
 #[test]
 fn a_state_machine_gets_one_delivery_at_a_time() {
     let mut host = slow_follower();
@@ -114,7 +115,7 @@ fn a_state_machine_gets_one_delivery_at_a_time() {
     host.effects.clear();
     host.catch_up(4);
     assert_eq!(host.delivered(), [(4, 9)]);
-    // What it has had it is not given again.
+    // Applied records are not delivered again.
     host.effects.clear();
     host.catch_up(9);
     assert_eq!(host.delivered(), []);
@@ -225,7 +226,7 @@ fn uncommitted_records_are_not_delivered() {
     assert_eq!(host.delivered(), [(0, 13)]);
 }
 
-/// Kafka's continues by one record then, and loses the others of the batch.
+/// In this case Kafka advances by one record, and loses the rest of the batch.
 #[test]
 fn a_delivery_that_was_not_applied_is_repeated() {
     let mut host = slow_follower();
@@ -265,7 +266,7 @@ fn committed_records_are_delivered_by_new_and_resigned_leaders_too() {
     assert_eq!((host.delivered(), host.leader_changes()), (vec![(9, 13)], vec![]));
 }
 
-/// A host that swallows `LoadSnapshot` commits records and never delivers them.
+/// If a host ignores `LoadSnapshot`, records are committed but never delivered.
 #[test]
 fn a_replica_reports_the_delivery_that_it_waits_for() {
     let disk = storage(&[1], &[], ElectionState::with_unknown_leader(0, []));

@@ -55,7 +55,7 @@ fn an_update_that_changes_nothing_is_written_as_well() {
 #[test]
 fn an_update_counts_for_check_quorum() {
     let mut quorum = Quorum::fenced([1, 2, 3]);
-    // The last fetches are 1500 ms ago, half of what is allowed.
+    // The last fetches were 1500 ms ago, half of the check-quorum timeout.
     quorum.advance(1_500);
     assert_eq!(quorum.leader.check_quorum_remaining_ms(quorum.now), 1_500);
     quorum.update(&update_voter(key(2)));
@@ -108,7 +108,7 @@ fn a_non_voter_is_probed_first_and_then_refused() {
     }
 }
 
-/// Kafka writes the record, and its process ends.
+/// Kafka writes the record, and then terminates.
 #[test]
 fn the_leader_is_not_updated_by_a_request() {
     let mut quorum = Quorum::fenced([1, 2, 3]);

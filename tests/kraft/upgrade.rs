@@ -1,4 +1,4 @@
-//! From the voters of the configuration to voters in the log (KAFKA-16538).
+//! The upgrade from static voters (`kraft.version` 0) to voters in the log (KAFKA-16538).
 
 use crate::quorum::{EPOCH, LEADER, Quorum, SUPPORTED, key, on_disk, update_voter, voter, voters};
 use crate::seed::cases;
@@ -42,7 +42,7 @@ const CASES: u32 = 300;
 
 #[derive(Clone, Debug)]
 enum Step {
-    /// A replica is elected that has what is not committed, or has not.
+    /// A new leader is elected. It has the uncommitted records if `has_all` is set.
     Elect {
         has_all: bool,
     },
@@ -64,9 +64,9 @@ enum Step {
     Fetch {
         id: i32,
     },
-    /// What is queued is appended and flushed.
+    /// The queued batches are appended and flushed.
     Append,
-    /// Every replica makes a snapshot of what is committed.
+    /// Every replica creates a snapshot of the committed records.
     Snapshot,
 }
 
@@ -86,7 +86,7 @@ fn step() -> impl Strategy<Value = Step> {
     ]
 }
 
-/// Takes a step, with the log committed up to there.
+/// Applies one step, and updates the committed offset.
 fn run(mut quorum: Quorum, committed: &mut i64, step: &Step) -> Quorum {
     quorum.holds_back = true;
     match step {
@@ -151,7 +151,7 @@ fn voters_are_collected_and_then_written_with_the_level() {
     let level = ControlRecord::KRaftVersion(KRaftVersion::V1);
     assert_eq!(quorum.queued[0].records, [level, ControlRecord::Voters(voters([1, 2, 3]))]);
 
-    // Until the batch is in the log.
+    // The upgrade is in progress until the batch is in the log.
     assert_eq!(quorum.upgrade(EPOCH, UpgradeMode::Apply), Ok(false));
     let pending = quorum.queued.clone();
     quorum.queued.clear();
@@ -162,7 +162,7 @@ fn voters_are_collected_and_then_written_with_the_level() {
     let request = quorum.add_key(key(4));
     assert_eq!(quorum.code(request), Some(ErrorCode::UnsupportedVersion));
 
-    // In force, and then committed.
+    // The upgrade takes effect with the append, and is then committed.
     quorum.queued = pending;
     quorum.append();
     assert_eq!(quorum.log.kraft_version(), KRaftVersion::V1);
@@ -245,7 +245,7 @@ proptest! {
             });
             let levels: Vec<_> = written.chain(queued).collect();
             prop_assert!(levels.is_sorted(), "{:?} after {:?}", levels, step);
-            // What is committed stays, whichever replica leads.
+            // A committed `kraft.version` survives every leader change.
             prop_assert!(quorum.log.kraft_version() >= level);
             if committed > 0 {
                 level = quorum.log.kraft_version_at(committed - 1).unwrap();

@@ -131,7 +131,7 @@ proptest! {
     }
 }
 
-/// What is done to a history.
+/// An operation on a `LogHistory`.
 #[derive(Clone, Debug)]
 enum Step {
     Add { offset: i64 },
@@ -230,7 +230,7 @@ fn batch() -> impl Strategy<Value = Batch> {
     ]
 }
 
-/// What a snapshot holds.
+/// Generates the control records of a snapshot.
 fn snapshot() -> impl Strategy<Value = Vec<ControlRecord>> {
     let version = prop::option::of(Just(ControlRecord::KRaftVersion(KRaftVersion::V1)));
     let ids = prop::option::of(prop::collection::vec(1..6_i32, 1..4));
@@ -243,7 +243,7 @@ fn snapshot() -> impl Strategy<Value = Vec<ControlRecord>> {
     })
 }
 
-/// A log, and snapshots by their end.
+/// A log, and its snapshots by end offset.
 #[derive(Clone, Debug, Default)]
 struct Log {
     start: i64,
@@ -256,13 +256,13 @@ impl Log {
         self.start + self.batches.iter().map(Batch::records).sum::<i64>()
     }
 
-    /// Drops whole batches so that none has the offset; returns the end.
+    /// Removes whole batches until the log ends at or before `offset`. Returns the new end offset.
     fn truncate(&mut self, offset: i64) -> i64 {
         while self.end() > offset && self.batches.pop().is_some() {}
         self.end()
     }
 
-    /// Has the state machine read up to an end.
+    /// Feeds `machine` the snapshot and batches that it asks for, up to offset `end`.
     fn read(&self, machine: &mut ControlLog, end: i64) {
         let latest = self.snapshots.last_key_value();
         let latest = latest.map(|(&end, _)| OffsetAndEpoch::new(end, i32::from(end > 0)));
@@ -293,7 +293,7 @@ impl Log {
         }
     }
 
-    /// A machine that reads all of it at once.
+    /// Returns a new `ControlLog` that has read the whole log.
     fn fresh(&self) -> ControlLog {
         let mut machine = ControlLog::new(voters([9]));
         self.read(&mut machine, self.end());
@@ -301,7 +301,7 @@ impl Log {
     }
 }
 
-/// What happens to a log.
+/// An operation on the log.
 #[derive(Clone, Debug)]
 enum Event {
     Append(Vec<Batch>),

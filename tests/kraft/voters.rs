@@ -10,12 +10,12 @@ use rand_pcg::Pcg64;
 use rand_pcg::rand_core::SeedableRng;
 use std::collections::HashSet;
 
-/// The sets of these two sizes with this many voters in common.
+/// Returns voter sets of sizes `a` and `b` that share `common` voters.
 fn with_common(a: i32, b: i32, common: i32) -> (VoterSet, VoterSet) {
     (voters(0..a), voters((a - common)..(a - common + b)))
 }
 
-/// Whether there are majorities of both sets without a voter in common, tried one by one.
+/// Whether every majority of `a` overlaps every majority of `b`, checked by brute force.
 fn tried(a: &VoterSet, b: &VoterSet) -> bool {
     let majorities = |set: &VoterSet| {
         let keys: Vec<_> = set.keys().collect();
@@ -63,7 +63,7 @@ fn new_directory_ids_are_random_uuids_that_no_command_takes_for_an_option() {
 
 #[test]
 fn a_broken_generator_still_gives_a_directory_id() {
-    /// Draws what makes an id start with `-`.
+    /// Always generates the bits that make an id start with `-`.
     struct Dashes;
     impl kafka_coordination::Random for Dashes {
         fn below(&mut self, bound: core::num::NonZeroU32) -> u32 {

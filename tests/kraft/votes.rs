@@ -1,4 +1,4 @@
-//! Requests for votes and pre-votes (KIP-996), and what is done with them.
+//! Handling of vote and pre-vote requests (KIP-996).
 
 use crate::host::{Host, config, key, nothing_fetched, storage};
 use crate::peers::fetch_of;
@@ -61,7 +61,7 @@ fn pre_votes_delay_no_election() {
     host.after(1);
     assert_eq!(host.kind(), (ReplicaRole::Prospective, 5));
 
-    // A vote does.
+    // A granted vote does reset the election timeout.
     let mut host = Host::unattached();
     host.after(600);
     assert!(host.grants(2, 5, (10, 4), false));
@@ -78,7 +78,7 @@ fn pre_votes_are_granted_after_the_leader_has_resigned() {
     let mut host = Host::start(config(), storage(&[1, 2, 3, 4, 5], &[(9, 4)], election));
     host.fetch(2, nothing_fetched(None));
     assert!(!host.grants(3, 5, (10, 4), true), "it has fetched");
-    // Not from a replica that does not lead, and not for an epoch that is over.
+    // `EndQuorumEpoch` is ignored from a non-leader, and for an earlier epoch.
     ended(&mut host, 4, 5);
     ended(&mut host, 2, 4);
     assert!(!host.grants(3, 5, (10, 4), true));
@@ -86,7 +86,7 @@ fn pre_votes_are_granted_after_the_leader_has_resigned() {
     ended(&mut host, 2, 5);
     assert!(host.grants(3, 5, (10, 4), true));
     assert!(!host.grants(3, 5, (9, 4), true));
-    // It is the second of four: an eighth of the most.
+    // As the second of four successors, it waits an eighth of the maximum election backoff.
     host.after(124);
     assert_eq!(host.kind(), (ReplicaRole::Follower, 5));
 
@@ -95,8 +95,8 @@ fn pre_votes_are_granted_after_the_leader_has_resigned() {
     assert!(!host.grants(4, 6, (10, 4), true), "the new leader is defended");
 }
 
-/// A replica that was made a voter without knowing it decides whether another one is elected when
-/// the leader is gone.
+/// When the leader is gone, an election may need the pre-vote of a replica that does not yet know
+/// that it is a voter.
 #[test]
 fn an_observer_grants_pre_votes_after_its_fetch_timeout() {
     let election = ElectionState::with_elected_leader(5, 2, None, []).expect("an id");
@@ -111,7 +111,7 @@ fn an_observer_grants_pre_votes_after_its_fetch_timeout() {
     assert_eq!(host.kind(), (ReplicaRole::Follower, 5));
 }
 
-/// The response does not reveal that the vote of another directory would be granted.
+/// The response does not reveal whether the receiver would have granted the vote.
 #[test]
 fn a_pre_vote_meant_for_another_replica_is_refused() {
     let mut host = Host::unattached();

@@ -1,4 +1,4 @@
-//! Leaders that leave out a rule.
+//! Faulty leaders, each of which omits one safety rule.
 
 use crate::model::Fault;
 use crate::replica::{Change, Log, Replica, log};
@@ -9,7 +9,8 @@ use kafka_coordination::kraft::voter_changes::{
 use kafka_coordination::kraft::voters::SupportedVersions;
 
 impl Replica {
-    /// As [`change`](Self::change), decided by the crate's checks from facts that are wrong.
+    /// Like [`change`](Self::change), but passes the crate's checks a state that `fault` has
+    /// falsified.
     pub(crate) fn change_without(&mut self, fault: Fault, change: Change, committed: &Log) -> bool {
         let (mut offset, voters) = self.voters();
         let Some(leading) = &mut self.leading else { return false };
@@ -18,7 +19,7 @@ impl Replica {
         let mut high_watermark = leading.leader.high_watermark();
         match fault {
             Fault::ChangesBeforeItsFirstCommit => {
-                // What it knew as a follower, at best.
+                // The highest high watermark that it can have known as a follower.
                 let common = self.log.iter().zip(committed);
                 let common = common.take_while(|(one, other)| one == other).count();
                 let known = i64::try_from(common).unwrap();

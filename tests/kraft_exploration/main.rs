@@ -1,12 +1,12 @@
-//! A quorum whose voters change, explored completely within bounds.
+//! Bounded model checking of a quorum whose voters change.
 //!
-//! Each state that elections, fetches, changes of voters, timeouts and crashes lead to is visited,
-//! and is checked for what must hold in all of them. Leaders and their changes are the crate's own;
-//! logs, votes and fetches are a model.
+//! Every state that elections, fetches, voter changes, timeouts and crashes can reach is visited,
+//! and the invariants are checked in each. `Leader` and `VoterChanges` are the crate's own; logs,
+//! votes and fetches are modelled.
 //!
-//! The bounds are the number of replicas, of epochs that an election may start and of changes that
-//! a leader accepts. They bound the rest: a log has at most a first record, one for each election
-//! and one for each change; and a crash, or a partitioned leader, matters only if an election
+//! The bounds limit the replicas, the epochs that elections may start, and the voter changes that
+//! leaders accept. They also bound the rest: a log has at most an initial record, one record per
+//! election and one per change; and a crash, or a partitioned leader, matters only if an election
 //! follows. Every write is durable at once.
 
 #![allow(
@@ -30,12 +30,12 @@ use stateright::{Checker, HasDiscoveries, Model};
 use std::collections::BTreeSet;
 use std::io::Write;
 
-/// Visits all there is within the bounds: at least `recorded` states, or the model has lost
-/// something.
+/// Visits every state within the bounds. Fewer than `recorded` states means that the model has lost
+/// transitions.
 fn explore(bounds: Bounds, recorded: usize) {
     let checker = bounds.checker().threads(2).spawn_bfs().join();
     let states = checker.unique_state_count();
-    // Written past the test harness, which would keep the output of a passing test to itself.
+    // Written directly to stderr, because the test harness captures the output of a passing test.
     let mut out = std::io::stderr();
     writeln!(out, "exploration: {states} states within {bounds:?}").unwrap();
     assert!(checker.is_done());
@@ -43,7 +43,7 @@ fn explore(bounds: Bounds, recorded: usize) {
     assert!(states >= recorded, "{states} of {recorded} states");
 }
 
-/// The first invariant that a model violates if its leaders omit a rule.
+/// Returns the names of the invariants that are violated first when leaders omit a rule.
 fn broken(bounds: Bounds) -> BTreeSet<&'static str> {
     let checker = bounds.checker().threads(1).finish_when(HasDiscoveries::AnyFailures);
     let checker = checker.spawn_bfs().join();
@@ -76,7 +76,7 @@ fn three_replicas_three_changes_and_two_elections_meanwhile() {
     explore(Bounds { replicas: 3, voters: 3, epochs: 3, requests: 3, fault }, 16_428);
 }
 
-/// The mistake of the first description of one-at-a-time changes.
+/// The bug in Raft's original description of single-server membership changes.
 #[test]
 fn a_leader_that_changes_voters_before_its_first_commit_is_found() {
     let fault = Fault::ChangesBeforeItsFirstCommit;
@@ -91,7 +91,7 @@ fn a_leader_that_changes_uncommitted_voters_is_found() {
     assert!(broken.contains("a log has one uncommitted voters record"), "{broken:?}");
 }
 
-/// Kafka's leader does.
+/// Kafka's leader has this fault.
 #[test]
 fn a_leader_that_forgets_what_it_has_queued_is_found() {
     let fault = Fault::ForgetsQueuedRecords;

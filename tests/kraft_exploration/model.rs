@@ -1,11 +1,11 @@
-//! Everything that can happen to a quorum: elections, fetches, changes of voters, crashes.
+//! The model of a quorum and its actions: elections, fetches, voter changes and crashes.
 
 use crate::replica::{Change, Log, Replica};
 use crate::universe::{REPLICAS, voter_set};
 use stateright::{Model, Property};
 use std::hash::{Hash, Hasher};
 
-/// How far the model goes, and a rule that is left out of it.
+/// The bounds of the model, and the fault that is injected into it.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Bounds {
     /// Replicas: at most five.
@@ -19,13 +19,13 @@ pub(crate) struct Bounds {
     pub(crate) fault: Fault,
 }
 
-/// A rule that is left out, to see whether that is found.
+/// A safety rule that leaders omit, to verify that the model checker finds the violation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Fault {
     None,
     /// A leader changes voters before it has committed a record of its own epoch.
     ChangesBeforeItsFirstCommit,
-    /// A leader changes voters while the last ones are not committed.
+    /// A leader changes voters while the latest voter set is uncommitted.
     ChangesUncommittedVoters,
     /// A record that is queued when its change times out is no longer tracked.
     ForgetsQueuedRecords,
@@ -34,11 +34,11 @@ pub(crate) enum Fault {
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Quorum {
     pub(crate) replicas: Vec<Replica>,
-    /// The changes that were accepted.
+    /// The number of accepted voter changes.
     pub(crate) requests: u8,
-    /// What some leader has committed.
+    /// The longest log prefix that any leader has committed.
     pub(crate) committed: Log,
-    /// Whether something committed was lost.
+    /// Whether a committed record was lost.
     pub(crate) is_broken: bool,
 }
 
@@ -47,11 +47,11 @@ pub(crate) enum Action {
     /// A candidate is elected by these voters. The previous leader, here or in an older epoch, has
     /// crashed or resigns, and forgets all but its log.
     Elect { candidate: usize, granting: u8 },
-    /// A replica fetches all that it lacks; the leader learns what it had.
+    /// A replica fetches all records that it lacks, and the leader learns its new end offset.
     Fetch { replica: usize, leader: usize },
     /// A leader accepts a change, and a new voter has caught up with it.
     Change { leader: usize, change: Change },
-    /// A leader writes what is queued.
+    /// A leader appends its queued `VotersRecord`.
     Write { leader: usize },
     /// A leader's change times out.
     Expire { leader: usize },
@@ -62,7 +62,7 @@ impl Quorum {
         self.replicas.iter().enumerate().filter(|(_, replica)| replica.leading.is_some())
     }
 
-    /// Notes what is committed, and whether it fits what was.
+    /// Extends the committed prefix, and flags a commit that conflicts with it.
     fn note_commits(&mut self) {
         for replica in &self.replicas {
             let Some(leading) = &replica.leading else { continue };
@@ -98,8 +98,8 @@ impl Model for Bounds {
         for (leader, replica) in state.leaders() {
             let leading = replica.leading.as_ref().unwrap();
             if leading.queued.is_some() {
-                // Later than this it makes no difference: the record itself holds up the next
-                // change.
+                // A timeout after the append makes no difference: the uncommitted record blocks the
+                // next change.
                 actions.extend([Action::Expire { leader }, Action::Write { leader }]);
             }
             let (_, voters) = replica.voters();
@@ -165,7 +165,7 @@ impl Model for Bounds {
 }
 
 impl Bounds {
-    /// Every majority that may elect a candidate, no larger than it must be.
+    /// Adds an `Elect` action for every minimal majority that may elect `candidate`.
     fn elections(&self, state: &Quorum, candidate: usize, actions: &mut Vec<Action>) {
         let replica = &state.replicas[candidate];
         let (_, voters) = replica.voters();
@@ -196,7 +196,7 @@ impl Bounds {
     }
 }
 
-/// The first epoch in which these can all vote; a candidate that names an earlier one tries again.
+/// The first epoch in which all of `granting` can vote. A candidate in an earlier epoch retries.
 fn next_epoch(state: &Quorum, granting: u8) -> u8 {
     members(granting).map(|id| state.replicas[id].epoch + 1).max().unwrap()
 }
@@ -205,12 +205,12 @@ fn members(bits: u8) -> impl Iterator<Item = usize> {
     (0..REPLICAS).filter(move |id| bits >> id & 1 == 1)
 }
 
-/// A replica truncates what differs from the leader's log, appends what it lacks, and reports its
-/// end. Returns whether anything changes.
+/// A replica truncates its diverging records, appends the records that it lacks, and reports its
+/// end offset. Returns whether anything changes.
 ///
-/// A real replica reports it with its next fetch. That a leader may know less than it does here
-/// takes no step away, as it only has to wait longer, and one that is replaced meanwhile has
-/// committed less.
+/// A real replica reports its end offset only with its next fetch, so a real leader may know less.
+/// The model loses no behaviour by this: such a leader only waits longer, and has committed less if
+/// it is replaced meanwhile.
 fn fetch(replicas: &mut [Replica], replica: usize, leader: usize) -> bool {
     let (epoch, log, end) =
         (replicas[leader].epoch, replicas[leader].log.clone(), replicas[leader].end());
@@ -230,9 +230,9 @@ fn fetch(replicas: &mut [Replica], replica: usize, leader: usize) -> bool {
     is_changed || known != Some(end)
 }
 
-/// Hashes only what affects later steps, and is invariant under permutations of replicas that were
-/// alike at the start. State on which a leader does not decide, such as its check-quorum interval,
-/// is omitted.
+/// Hashes only the state that affects later steps, and is invariant under permutations of replicas
+/// with the same initial role. State that no leader decision depends on, such as the check-quorum
+/// interval, is omitted.
 impl Hash for Quorum {
     fn hash<H: Hasher>(&self, state: &mut H) {
         crate::symmetry::least(self).hash(state);

@@ -1,10 +1,10 @@
-//! What holds in every state, and what is reached in some.
+//! The invariants (`always`) and reachability properties (`sometimes`) of the model.
 
 use crate::model::{Bounds, Quorum};
 use crate::universe::voter_set;
 use stateright::{Expectation, Property};
 
-/// The names of what holds in every state.
+/// The names of the invariants.
 pub(crate) fn always() -> Vec<&'static str> {
     let always = all().into_iter().filter(|property| property.expectation == Expectation::Always);
     always.map(|property| property.name).collect()
@@ -56,8 +56,9 @@ fn one_leader(state: &Quorum) -> bool {
     (1..epochs.len()).all(|index| !epochs[..index].contains(&epochs[index]))
 }
 
-/// Voters that follow each other in a log, and those by which the newest leader commits beside the
-/// last committed ones.
+/// Whether majorities overlap between consecutive voter sets in each log, and between the latest
+/// committed voter set and the voter set of the newest leader, once that leader has a high
+/// watermark.
 fn majorities_overlap(state: &Quorum) -> bool {
     let overlap = |one: u8, other: u8| {
         one == other || voter_set(one).has_overlapping_majority(&voter_set(other))

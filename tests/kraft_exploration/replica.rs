@@ -1,4 +1,5 @@
-//! A replica of the model: its log, its epoch and, if it leads, the crate's own leader and changes.
+//! A replica of the model: its log, its epoch and, on a leader, the crate's `Leader` and
+//! `VoterChanges`.
 
 use crate::universe::{endpoints, key, listener, voter, voter_set};
 use kafka_coordination::Monotonic;
@@ -14,7 +15,7 @@ use kafka_coordination::kraft::voters::{KRaftVersion, SupportedVersions, VoterSe
 const NOW: Monotonic = Monotonic::from_millis(0);
 const LATER: Monotonic = Monotonic::from_millis(1 << 40);
 
-/// A record: the leader from here on, or the voters, as one bit per replica.
+/// A `LeaderChange` record, or a `VotersRecord` with one bit per replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Entry {
     pub(crate) epoch: u8,
@@ -34,11 +35,11 @@ pub(crate) struct Replica {
 pub(crate) struct Leading {
     pub(crate) leader: Leader,
     pub(crate) changes: VoterChanges,
-    /// Voters that are queued for the log.
+    /// The voter set of a `VotersRecord` that is queued for the log.
     pub(crate) queued: Option<u8>,
 }
 
-/// A request to a leader.
+/// A voter change request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Change {
     Add(usize),
@@ -54,13 +55,14 @@ impl Replica {
         i64::try_from(self.log.len()).unwrap()
     }
 
-    /// The last voters in the log, and where they are.
+    /// The offset and the voter set of the latest `VotersRecord` in the log.
     pub(crate) fn voters(&self) -> (i64, u8) {
         let index = self.log.iter().rposition(|entry| entry.voters.is_some()).unwrap();
         (i64::try_from(index).unwrap(), self.log[index].voters.unwrap())
     }
 
-    /// Whether a candidate with this log may have this replica's vote.
+    /// Whether the candidate's log is at least as up to date as this replica's, which a vote
+    /// requires.
     pub(crate) fn is_behind_or_level(&self, candidate: &Log) -> bool {
         let last = |log: &Log| (log.last().unwrap().epoch, log.len());
         last(candidate) >= last(&self.log)
@@ -98,7 +100,7 @@ impl Replica {
         appended.or(flushed).is_some()
     }
 
-    /// A replica fetched from here: it has everything below `offset`.
+    /// Handles a fetch from `replica`, which has all records below `offset`.
     pub(crate) fn fetched(&mut self, replica: usize, offset: i64) {
         let Some(leading) = &mut self.leading else { return };
         if leading.leader.fetched(key(replica), offset, NOW).unwrap().is_some() {
@@ -106,12 +108,12 @@ impl Replica {
         }
     }
 
-    /// Up to where this leader knows a replica to have its log.
+    /// The log end offset of `replica`, as this leader knows it.
     pub(crate) fn known_end(&self, replica: usize) -> Option<i64> {
         self.leading.as_ref()?.leader.replica(&key(replica))?.end_offset()
     }
 
-    /// Reports the high watermark to the changes.
+    /// Reports the high watermark to `VoterChanges`.
     fn report_high_watermark(&mut self) {
         let (offset, voters) = self.voters();
         let (set, Some(leading)) = (voter_set(voters), &mut self.leading) else { return };
@@ -119,7 +121,7 @@ impl Replica {
         while leading.changes.poll_effect().is_some() {}
     }
 
-    /// Starts a change, whose voter responds at once. Returns whether a record was queued.
+    /// Starts a voter change, whose probe succeeds at once. Returns whether a record was queued.
     pub(crate) fn change(&mut self, change: Change) -> bool {
         let (offset, voters) = self.voters();
         let (end, set) = (self.end(), voter_set(voters));
@@ -164,7 +166,7 @@ impl Replica {
         is_queued
     }
 
-    /// Appends what is queued.
+    /// Appends the queued `VotersRecord`, if there is one.
     pub(crate) fn write(&mut self) {
         let queued = self.leading.as_mut().and_then(|leading| leading.queued.take());
         if let Some(voters) = queued {

@@ -1,4 +1,4 @@
-//! The five replicas.
+//! The keys, endpoints and voter sets of the five replicas.
 
 use kafka_coordination::kraft::voters::{
     Endpoint, Endpoints, ListenerName, ReplicaKey, SupportedVersions, VoterNode, VoterSet,
@@ -7,7 +7,7 @@ use std::sync::LazyLock;
 
 pub(crate) const REPLICAS: usize = 5;
 
-/// Every voter set there is, by its bits.
+/// All voter sets, indexed by their bit mask.
 static VOTER_SETS: LazyLock<Vec<VoterSet>> = LazyLock::new(|| {
     let set = |bits: usize| (0..REPLICAS).filter(|id| bits >> id & 1 == 1).map(voter).collect();
     (0..1 << REPLICAS).map(set).collect()

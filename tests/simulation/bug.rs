@@ -12,7 +12,7 @@ use kafka_coordination::kraft::voter_changes::majority_end_offset;
 use kafka_coordination::kraft::voters::{VoterNode, VoterSet};
 use kafka_coordination::kraft::{Correlation, ReplicaEffect, ReplicaRole};
 
-/// A request, as a faulty replica interprets it.
+/// Rewrites a request to how a faulty replica interprets it.
 pub(crate) fn request(fault: Fault, node: &Node, request: &mut Request) {
     let replica = node.replica.as_ref().expect("it is up");
     let log_end = replica.log().end();
@@ -44,7 +44,8 @@ pub(crate) fn request(fault: Fault, node: &Node, request: &mut Request) {
     }
 }
 
-/// What a leader that counts replicas, and not records of its own epoch, thinks is committed.
+/// The high watermark of a leader that only counts replicas, without requiring a committed record
+/// of its own epoch.
 pub(crate) fn counted(node: &Node) -> Option<i64> {
     let EpochState::Leader(leader) = node.replica.as_ref()?.inspect().state() else { return None };
     if leader.high_watermark().is_some() {
@@ -55,7 +56,7 @@ pub(crate) fn counted(node: &Node) -> Option<i64> {
     majority_end_offset(&mut ends).filter(|end| *end > 0)
 }
 
-/// A stale response, which a faulty replica treats as the response to its current request.
+/// Rewrites a stale response so that a faulty replica accepts it for its current request.
 pub(crate) fn late(
     fault: Fault,
     node: &Node,
@@ -89,7 +90,7 @@ pub(crate) fn late(
     }
 }
 
-/// A vote request: for this node, or for any.
+/// The correlation id of an in-flight vote request to `node`, or to any node if it is `None`.
 fn vote_to(in_flight: &InFlightRequests, node: Option<usize>) -> Option<Correlation> {
     let asks = |request: &Request| match request {
         Request::Vote(vote) => {
@@ -101,7 +102,7 @@ fn vote_to(in_flight: &InFlightRequests, node: Option<usize>) -> Option<Correlat
     in_flight.iter().find(|(_, request)| asks(request)).map(|(correlation, _)| correlation)
 }
 
-/// A second voter for which a granted vote is counted.
+/// If `response` grants a vote, returns another in-flight vote request for which to count it too.
 pub(crate) fn other_vote(node: &Node, response: &Response) -> Option<Correlation> {
     let state = node.replica.as_ref()?.inspect().state();
     let Response::Vote(result) = response else { return None };
@@ -112,7 +113,7 @@ pub(crate) fn other_vote(node: &Node, response: &Response) -> Option<Correlation
     vote_to(&node.in_flight, None)
 }
 
-/// A leader's records, as seen by a replica that has already read up to this offset.
+/// Hides the control records of fetched batches below `node.unread_below` from the replica.
 pub(crate) fn hide_records(node: &mut Node, response: &mut Response) {
     let Response::Fetch(result) = response else { return };
     let Some(partition) = &mut result.partition else { return };
@@ -129,7 +130,7 @@ pub(crate) fn hide_records(node: &mut Node, response: &mut Response) {
     }
 }
 
-/// An effect, as a faulty node executes it.
+/// Rewrites an effect to how a faulty node executes it.
 pub(crate) fn effect(
     fault: Fault,
     node: &mut Node,
@@ -162,7 +163,7 @@ pub(crate) fn effect(
     }
 }
 
-/// The batch with another node among the voters that it names.
+/// Adds one more voter to each `VotersRecord` of the batch that has several voters.
 fn with_two_voters(batch: LogBatch, others: &[VoterNode]) -> LogBatch {
     let BatchContent::Control(records) = batch.content else { return batch };
     let more = |voters: &VoterSet| {

@@ -1,11 +1,12 @@
-//! The cases of a message and of a start, by what they mean for the epoch and its leader.
+//! Coverage cases for messages and for startup, classified by their effect on the epoch and its
+//! leader.
 
-/// The initial state of a replica, and why. The first case that fits applies.
+/// The reason for a replica's initial state. The first matching case applies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum First {
-    /// The log is of a later epoch than what was persisted.
+    /// The log's last epoch is later than the epoch of the election state.
     OfLog,
-    /// It led.
+    /// It was the leader.
     Led,
     /// It followed a leader whose endpoints are known.
     Followed,
@@ -13,9 +14,9 @@ pub(crate) enum First {
     FollowedLeader,
     /// It was a candidate.
     WasCandidate,
-    /// It voted for another, or is no voter any more.
+    /// It voted for another replica, or is no longer a voter.
     Voted,
-    /// It knows nothing of the epoch.
+    /// It has neither a leader nor a vote in the epoch.
     Plain,
 }
 
@@ -28,7 +29,7 @@ pub(crate) enum Row {
     NoPartition,
     /// A peer does not support pre-votes.
     NoPreVotes,
-    /// The leader's endpoints are those of the voters, as the response has none.
+    /// The response has no leader endpoints, so they are taken from the voter set.
     EndpointsOfVoters,
     /// An older epoch.
     OldEpoch,
@@ -69,19 +70,19 @@ pub(crate) enum Sender {
     Request,
 }
 
-/// What a message means for the state. No seed has a message that contradicts the state; see
-/// `tests/kraft/requests.rs` for those.
+/// The effect of a message on the state. No seed generates a message that contradicts the state;
+/// `tests/kraft/requests.rs` tests such messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum MessageEffect {
-    /// Newer, with a leader.
+    /// A newer epoch, with a leader.
     NewLeader,
-    /// Newer, with a leader that cannot be found.
+    /// A newer epoch, with a leader whose endpoints are unknown.
     NewLeaderSomewhere,
-    /// Newer, without a leader.
+    /// A newer epoch, without a leader.
     NewEpoch,
     /// The epoch's leader becomes known.
     Leader,
-    /// The epoch's leader becomes known by its id.
+    /// The epoch's leader becomes known, but not its endpoints.
     LeaderSomewhere,
     /// More of the leader's endpoints become known.
     Endpoints,

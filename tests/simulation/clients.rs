@@ -41,7 +41,7 @@ impl Cluster {
         self.execute_effects(index)
     }
 
-    /// Adds or removes a voter, or raises the level of `kraft.version`.
+    /// Adds or removes a voter, or upgrades `kraft.version`.
     pub(crate) fn administrator(&mut self) -> Result<(), String> {
         self.events.push(self.now + self.plan.change_every, Event::Change);
         let Some(index) = self.leader().filter(|_| !self.is_healed) else { return Ok(()) };
@@ -52,7 +52,7 @@ impl Cluster {
         if !replica.kraft_version().is_reconfiguration_supported() {
             if self.plan.home == VoterSource::ConfigurationAtFirst {
                 let epoch = replica.epoch();
-                // It is refused until every voter has sent `UpdateRaftVoter`.
+                // The upgrade is rejected until every voter has sent `UpdateRaftVoter`.
                 let level = KRaftVersion::LATEST;
                 let upgrade =
                     replica.upgrade_kraft_version(epoch, level, UpgradeMode::Apply, clock);
@@ -114,7 +114,7 @@ impl Cluster {
         self.execute_effects(index)
     }
 
-    /// A node makes a snapshot of what its state machine has, and may delete what is before it.
+    /// A random node creates a snapshot of its state machine, and may delete the log before it.
     pub(crate) fn snapshot(&mut self) -> Result<(), String> {
         self.events.push(self.now + self.plan.snapshot_every, Event::Snapshot);
         let index = self.rng.below(self.nodes.len());

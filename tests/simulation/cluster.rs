@@ -25,8 +25,8 @@ use std::fmt::Write;
 /// many rounds.
 const ELECTION: i64 = 60_000;
 
-/// The extra milliseconds for a cluster that an operator has repaired, or that has much to catch up
-/// on.
+/// The extra milliseconds for a cluster that an operator has repaired, or that has a long log to
+/// replicate.
 const RECOVERY: i64 = 20_000;
 /// The maximum number of such extensions.
 const MORE_TIME: u32 = 10;
@@ -35,7 +35,7 @@ const MORE_TIME: u32 = 10;
 #[derive(Default)]
 pub(crate) struct Report {
     pub(crate) commits: u64,
-    /// Milliseconds from the end of the faults to that of the run.
+    /// Milliseconds from the end of the faults to the end of the run.
     pub(crate) recovery: i64,
     /// Milliseconds from the end of the faults until a node was seen to lead.
     pub(crate) election: Option<i64>,
@@ -61,10 +61,10 @@ pub(crate) struct Cluster {
     pub(crate) next_value: u64,
     /// The input that a replica is handling.
     pub(crate) cause: Cause,
-    /// The client's last value when the faults were over.
+    /// The last value that the client sent before the faults ended.
     pub(crate) last_value_before: Option<u64>,
-    /// The end of the first batch that is known to be committed of those that were appended after
-    /// the faults.
+    /// The end offset of the first batch that was appended after the faults and is known to be
+    /// committed.
     goal: Option<i64>,
     has_led_since: bool,
     pub(crate) seen: Report,
@@ -146,7 +146,7 @@ impl Cluster {
         self.fault.filter(|_| node == self.faulty)
     }
 
-    /// Runs events up to this time, or until the cluster has made progress after the faults.
+    /// Runs events up to time `end`, or until the cluster has made progress after the faults.
     pub(crate) fn run_until(&mut self, end: i64) -> Result<(), String> {
         while let Some((at, event)) = self.events.pop(end) {
             self.now = at;
@@ -219,8 +219,7 @@ impl Cluster {
         )
     }
 
-    /// Records a higher commit. The cluster has recovered once it commits records that were sent
-    /// after the faults.
+    /// Sets `goal` once a record that was sent after the faults is committed.
     pub(crate) fn look_for_goal(&mut self) {
         if let Some(last) = self.last_value_before.filter(|_| self.goal.is_none()) {
             self.goal = self.safety.committed_after(last);
@@ -231,8 +230,7 @@ impl Cluster {
         self.have_made_progress(&[])
     }
 
-    /// Whether, after the faults, every node except these has something that was appended after
-    /// them.
+    /// Whether every node that is not in `except` has a high watermark of at least `goal`.
     fn have_made_progress(&self, except: &[usize]) -> bool {
         let Some(goal) = self.goal else { return false };
         self.nodes.iter().filter(|node| !except.contains(&node.index)).all(|node| {
@@ -240,19 +238,19 @@ impl Cluster {
         })
     }
 
-    /// How far each node knows the log to be committed.
+    /// The high watermark of each node; -1 if the node is down.
     fn reached(&self) -> Vec<i64> {
         let reached = |node: &Node| node.replica.as_ref().map(|it| it.log().high_watermark());
         self.nodes.iter().map(|node| reached(node).unwrap_or(-1)).collect()
     }
 
-    /// Whether every node that is behind the goal has gained on it.
+    /// Whether the high watermark of every node has reached `goal` or has advanced.
     fn makes_progress(&self, before: &[i64], now: &[i64]) -> bool {
         let goal = self.goal.unwrap_or(i64::MAX);
         before.iter().zip(now).all(|(before, now)| *now >= goal || now > before)
     }
 
-    /// The nodes that consider themselves leaders, by ascending epoch.
+    /// The index of the leader with the highest epoch, if any node considers itself the leader.
     pub(crate) fn leader(&self) -> Option<usize> {
         let leads = |node: &&Node| {
             let replica = node.replica.as_ref();
@@ -262,7 +260,7 @@ impl Cluster {
         self.nodes.iter().filter(leads).max_by_key(latest).map(|node| node.index)
     }
 
-    /// When the faults are over, a leader is found in time.
+    /// Checks that a leader is elected within [`ELECTION`] after the faults end.
     fn check_leader(&mut self) -> Result<(), String> {
         self.has_led_since |= self.leader().is_some();
         if self.is_healed && self.has_led_since {
@@ -331,7 +329,7 @@ fn new_node(index: usize, voters: &VoterSet, plan: &Plan, rng: &mut Rng) -> Node
     let mut config = config(index, plan.nodes, plan.listeners);
     config.auto_join = plan.auto_join;
     config.append_linger_ms = rng.number(30);
-    // If the run has nodes that behave like Kafka, half of those with current versions do.
+    // If the run has nodes with old versions, half of the other nodes also behave like Kafka.
     let release = match rng.number(1_000) {
         draw if draw < plan.old && plan.home == VoterSource::Configuration => {
             Release::WithoutDirectories

@@ -1,4 +1,4 @@
-//! What all seeds together have to cover: every transition, and every case of a message.
+//! The coverage that all seeds together must reach: every transition, and every message case.
 
 use crate::cases::{First, MessageEffect, Row, Sender};
 use crate::transitions::State;
@@ -13,15 +13,15 @@ use std::fmt;
 pub(crate) enum Epochs {
     Same,
     Higher,
-    /// It is the next one.
+    /// The epoch increases by exactly one.
     Next,
 }
 
-/// What a transition does.
+/// The target of a transition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Target {
     State(ReplicaRole, Epochs),
-    /// Stays, and has voted.
+    /// The replica keeps its role, and records a vote.
     AddsVote,
     /// To `Unattached` in the same epoch, whose leader becomes known by its id alone.
     ///
@@ -37,11 +37,10 @@ const fn cell(from: ReplicaRole, to: ReplicaRole, epochs: Epochs) -> Cell {
     Cell(from, Target::State(to, epochs))
 }
 
-/// Every transition that may be made; what is not here is an error.
+/// All legal transitions. Any other transition is an error.
 ///
-/// Not in the table, though a state's own guards would let it pass, is `Resigned` to `Follower` in
-/// the same epoch: a replica has resigned from an epoch that it led itself, and an epoch has one
-/// leader.
+/// `Resigned` to `Follower` in the same epoch is omitted, although the state's own guards allow it:
+/// the replica was the leader of that epoch, and an epoch has one leader.
 const CELLS: [Cell; 29] = [
     cell(Unattached, Unattached, Epochs::Higher),
     Cell(Unattached, Target::AddsVote),
@@ -87,7 +86,7 @@ const OBSERVERS: [Cell; 8] = [
 ];
 
 impl Cell {
-    /// The cell of a transition; none if it must not be made.
+    /// The cell of a transition; `None` if the transition is illegal.
     pub(crate) fn of(from: State, to: State) -> Option<Self> {
         let learns = from.leader.is_none() && to.leader.is_some();
         let into = match to.epoch - from.epoch {
@@ -108,7 +107,7 @@ impl Cell {
         matches!(self.1, Target::AddsVote)
     }
 
-    /// Whether it brings a follower more endpoints of its leader.
+    /// Whether the transition only gives a follower more endpoints of its leader.
     pub(crate) fn is_about_endpoints(self) -> bool {
         self == cell(Follower, Follower, Epochs::Same)
     }
@@ -251,8 +250,8 @@ fn items() -> impl Iterator<Item = Item> {
 /// - The epoch's leader becomes known only by its id: a replica that knows the leader has its
 ///   endpoints or finds them among the voters, and one that does not know the voters fetches from
 ///   replicas that do.
-/// - A log of a later epoch than the election state beside it: a host does not lose the one and
-///   keep the other.
+/// - The log has a later epoch than the election state: a host does not lose its election state and
+///   keep its log.
 const DIRECTED: [Item; 8] = [
     Item::Transition(Cell(Unattached, Target::LearnsLeader)),
     Item::Transition(Cell(Prospective, Target::LearnsLeader)),
@@ -264,7 +263,7 @@ const DIRECTED: [Item; 8] = [
     Item::Start(First::OfLog),
 ];
 
-/// Requests come from a leader, and name it.
+/// Whether `sender` can have this effect. Requests come from a leader, so they always name one.
 fn is_possible(sender: Sender, maybe: MessageEffect) -> bool {
     sender == Sender::Answer || maybe != MessageEffect::NewEpoch
 }

@@ -20,7 +20,7 @@ use kafka_coordination::kraft::{Correlation, ReplicaRole};
 /// The sender of all messages.
 const PEER: usize = 1;
 
-/// A leader that no voter set names.
+/// A leader id that is in no voter set.
 const UNKNOWN_LEADER: i32 = 99;
 
 struct Scenario {
@@ -44,7 +44,7 @@ impl Scenario {
         self.cluster.nodes[self.node].state.epoch
     }
 
-    /// The id of a request in flight.
+    /// The correlation id of a request in flight.
     fn in_flight_id(&self) -> Correlation {
         let mut in_flight = self.cluster.nodes[self.node].in_flight.iter();
         in_flight.next().map(|(correlation, _)| correlation).expect("it has a request in flight")
@@ -55,14 +55,14 @@ impl Scenario {
         self.cluster.request(PEER, self.node, 0, correlation, request).expect("it is valid");
     }
 
-    /// A `BeginQuorumEpoch` without the leader's endpoints.
+    /// Receives a `BeginQuorumEpoch` without the leader's endpoints.
     fn begin(&mut self, epoch: i32) {
         let (leader_id, leader_endpoints) = (UNKNOWN_LEADER, Endpoints::empty());
         let begin = BeginQuorumEpochRequest { voter: None, leader_id, epoch, leader_endpoints };
         self.receive(Request::BeginQuorumEpoch(begin));
     }
 
-    /// A vote request of a candidate whose log is too short.
+    /// Receives a vote request from a candidate with an empty log.
     fn request_vote(&mut self, epoch: i32) {
         let vote = VoteRequest {
             voter: None,
@@ -133,7 +133,7 @@ fn unknown_voters() -> Vec<Scenario> {
     all
 }
 
-/// A node whose election state is lost, and its log is not.
+/// A node that has lost its election state but kept its log.
 fn lost_election_state() -> Scenario {
     let mut cluster = Cluster::with(Plan::fault_free(), Rng::new(1), None, false);
     let node = &mut cluster.nodes[0];

@@ -1,4 +1,4 @@
-//! What a node keeps over a crash.
+//! A node's storage, which survives a crash.
 
 use crate::fault::Fault;
 use kafka_coordination::kraft::log::{ControlLog, ControlRecord, LogIndex, OffsetAndEpoch};
@@ -7,24 +7,24 @@ use kafka_coordination::kraft::voters::{ReplicaKey, VoterSet};
 use kafka_coordination::kraft::{ElectionState, Persist, Storage};
 use std::collections::BTreeMap;
 
-/// A snapshot: its control records and the state machine's value.
+/// A snapshot: its control records and the state machine's digest.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Snapshot {
     pub(crate) control: Vec<ControlRecord>,
     pub(crate) digest: u64,
 }
 
-/// A disk. A crash loses what was not flushed.
+/// A disk. A crash may lose unflushed batches.
 #[derive(Clone, Debug)]
 pub(crate) struct Disk {
-    /// The voters of the configuration.
+    /// The static voters, from `controller.quorum.voters`.
     static_voters: VoterSet,
     /// The replica that owns the disk.
     own_key: ReplicaKey,
-    /// As it is read from its file.
+    /// The election state, after a round trip through the `quorum-state` file format.
     election: Option<ElectionState>,
     pub(crate) log: Vec<LogBatch>,
-    /// Batches of the log that are durable.
+    /// The number of durable batches in `log`.
     flushed: usize,
     start_offset: i64,
     pub(crate) snapshots: BTreeMap<OffsetAndEpoch, Snapshot>,
@@ -115,14 +115,14 @@ impl Disk {
         self.log.len() - self.flushed
     }
 
-    /// A crash loses this many batches.
+    /// Drops the last `batches` batches, as a crash does.
     pub(crate) fn lose(&mut self, batches: usize) {
         let kept = self.log.len() - batches;
         self.log.truncate(kept);
         self.flushed = kept;
     }
 
-    /// The log starts at the end of this snapshot, which is ahead of it.
+    /// Clears the log and restarts it at the end offset of `snapshot`, which is ahead of the log.
     pub(crate) fn restart_at(&mut self, snapshot: OffsetAndEpoch) {
         self.log.clear();
         self.flushed = 0;
@@ -130,7 +130,7 @@ impl Disk {
         self.snapshots.retain(|id, _| *id >= snapshot);
     }
 
-    /// Takes over the log and the snapshots of another disk. The election state stays.
+    /// Copies the log and the snapshots of another disk, but not its election state.
     pub(crate) fn copy_log(&mut self, other: &Self) {
         self.log.clone_from(&other.log);
         self.snapshots.clone_from(&other.snapshots);
@@ -151,7 +151,7 @@ impl Disk {
         self.log.get(index).filter(|batch| batch.base_offset <= offset)
     }
 
-    /// Whether a batch ends there, and in which epoch.
+    /// The epoch of the batch that ends at `end_offset`, if there is one.
     pub(crate) fn epoch_of_end(&self, end_offset: i64) -> Option<i32> {
         let batch = self.log.iter().find(|batch| batch.last_offset + 1 == end_offset)?;
         Some(batch.epoch)

@@ -4,10 +4,10 @@ use kafka_coordination::kraft::Correlation;
 use kafka_coordination::kraft::message::{Request, Response};
 use std::collections::BTreeMap;
 
-/// What happens.
+/// A simulation event.
 #[derive(Clone, Debug)]
 pub(crate) enum Event {
-    /// A node's deadline may have come.
+    /// A node's deadline may be due.
     Wake { node: usize },
     /// A request arrives.
     Request { from: usize, to: usize, incarnation: u64, correlation: Correlation, request: Request },
@@ -19,11 +19,11 @@ pub(crate) enum Event {
         correlation: Correlation,
         response: Response,
     },
-    /// A node's log is durable up to here.
+    /// A node's log is durable up to `end_offset`.
     Flushed { node: usize, incarnation: u64, end_offset: i64 },
     /// A node that was down starts.
     Start { node: usize },
-    /// The faults of the plan.
+    /// A random fault is injected.
     Fault,
     /// The client appends.
     Append,
@@ -35,7 +35,7 @@ pub(crate) enum Event {
     Heal,
 }
 
-/// Events by their time in milliseconds; those of one time in the order in which they were made.
+/// The event queue, ordered by time in milliseconds and then by insertion.
 #[derive(Debug, Default)]
 pub(crate) struct Events {
     /// Boxed, since the map moves its entries around.
@@ -49,7 +49,7 @@ impl Events {
         self.queue.insert((at, self.made), Box::new(event));
     }
 
-    /// The next event, if it happens up to this time.
+    /// Removes the next event, if it is due at or before `until`.
     pub(crate) fn pop(&mut self, until: i64) -> Option<(i64, Event)> {
         let next = self.queue.first_entry().filter(|next| next.key().0 <= until)?;
         let ((at, _), event) = next.remove_entry();

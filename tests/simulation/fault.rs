@@ -1,4 +1,4 @@
-//! Faults that are planted in one node, to see that the simulation finds them.
+//! Bugs that are planted in one node, to verify that the simulation detects them.
 //!
 //! The crate has no hooks for them. A fault in a rule of the crate is injected between replica and
 //! host: a message, an effect or an input is rewritten to what a replica without that rule would
@@ -14,15 +14,15 @@ pub(crate) enum Fault {
     FalseFlush,
     /// The log is not truncated when it has to be.
     NotTruncated,
-    /// The last voters in the log are overlooked at the start.
+    /// The latest `VotersRecord` in the log is skipped at startup.
     StaleVoters,
     /// The last batch of the log is gone after a restart, though it was durable.
     LosesLastBatch,
-    /// A snapshot is taken, and the log before it kept.
+    /// A fetched snapshot is installed, but the old log is kept.
     SnapshotKeepsLog,
 
-    // Faults of votes.
-    /// Every vote that is refused is granted.
+    // Voting faults.
+    /// Every rejected vote is reported as granted.
     AlwaysGrants,
     /// Votes are granted to shorter logs.
     GrantsToShorterLogs,
@@ -33,27 +33,27 @@ pub(crate) enum Fault {
     /// A leader that restarts is a candidate in the epoch that it led.
     LeadsAgain,
 
-    // Faults of commits.
+    // Commit faults.
     /// Followers receive too high a high watermark.
     HighWatermarkAhead,
     /// A fetch is counted with a later offset.
     FetchCountsForMore,
-    /// What an observer has fetched counts.
+    /// An observer's fetch counts towards the high watermark.
     ObserversCount,
-    /// What a voter has fetched counts, though it has lost its disk since.
+    /// A fetch from a voter's replacement disk, which has another directory id, counts for that
+    /// voter.
     OtherDirectoryCounts,
     /// A leader commits records of earlier epochs before one of its own.
     CommitsByCount,
     /// A log is truncated below the high watermark.
     TruncatesCommitted,
-    /// The state machine is given more than what is committed.
+    /// Uncommitted records are delivered to the state machine.
     DeliversUncommitted,
 
     // Other faults.
-    /// A response to an earlier request counts.
+    /// A stale fetch response is accepted.
     TakesLateRecords,
-    /// After a truncation control records are not read where the log was read before (as Kafka
-    /// does).
+    /// After a truncation, control records at the truncated offsets are not re-read (as in Kafka).
     OverlooksVoters,
     /// A change adds a second voter that was not requested.
     TwoVotersAtOnce,

@@ -85,7 +85,8 @@ impl Cluster {
         Err(format!("node {index} does not come to rest"))
     }
 
-    /// The replica is idle: polling it again changes nothing before its deadline.
+    /// Checks that polling an idle replica changes nothing before its deadline, and schedules its
+    /// wake-up.
     fn rest(&mut self, index: usize) -> Result<(), String> {
         let asks = self.rng.happens(100);
         let (now, node) = (self.now, &mut self.nodes[index]);

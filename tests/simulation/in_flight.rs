@@ -25,7 +25,7 @@ pub(crate) enum Expectation {
     No,
 }
 
-/// By the id of the destination.
+/// The in-flight requests, by the node id of their destination.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct InFlightRequests(BTreeMap<i32, InFlight>);
 
@@ -34,8 +34,9 @@ const fn is_fetch(request: &Request) -> bool {
 }
 
 impl InFlightRequests {
-    /// Records a sent request. No other is in flight to the same node, and no other fetch to any
-    /// node. A probe is abandoned when its voter change is preempted.
+    /// Records a sent request. Fails if another request is in flight to the same node, or a second
+    /// fetch to any node. Probes are exempt: a probe is abandoned when its voter change is
+    /// preempted.
     pub(crate) fn sent(
         &mut self,
         to: i32,
@@ -80,7 +81,7 @@ impl InFlightRequests {
         self.0.values().map(|in_flight| (in_flight.correlation, &in_flight.request))
     }
 
-    /// The replica has changed its role: it waits for nothing.
+    /// Forgets all requests, as the replica does when its role changes.
     pub(crate) fn forget(&mut self) {
         self.0.clear();
     }

@@ -63,8 +63,8 @@ impl Cluster {
         self.safety.check_kept(&self.nodes)
     }
 
-    /// A node loses its disk, and gets another one. The voters can do without it, and no other
-    /// change is in progress.
+    /// Replaces a node's disk with an empty one. Does nothing if a disk was already lost, or if the
+    /// node is in a voter set of fewer than three.
     pub(crate) fn wipe(&mut self, index: usize) -> Result<(), String> {
         let key = self.nodes[index].key();
         let can_be_spared = |node: &Node| {

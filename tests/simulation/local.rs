@@ -1,8 +1,9 @@
 //! The invariants of a single replica, and of its transitions.
 //!
-//! - What is in memory is durable, and epochs, leaders, votes and high watermarks do not go back.
-//! - Each state is complete: a follower has its leader's endpoints, and a leader has no high
-//!   watermark before its epoch.
+//! - The election state in memory is durable. Epochs, leaders, votes and high watermarks do not go
+//!   back.
+//! - Each state is complete: a follower has its leader's endpoints, and a leader's high watermark
+//!   is above its epoch start offset.
 //! - Only a voter starts an election.
 //! - The log matches its index, and no batch is of a later epoch than the replica.
 //! - Only responses of its leader reset a follower's fetch timeout.
@@ -18,10 +19,10 @@ use kafka_coordination::kraft::message::{Answer, Request, Response};
 use kafka_coordination::kraft::voters::Endpoints;
 use kafka_coordination::kraft::{ElectionState, Replica, ReplicaRole};
 
-/// The inputs of the replica since its last check.
+/// The kind of input that the replica has handled since its last check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Cause {
-    /// Whether an input may reset a follower's fetch timeout.
+    /// An input that may reset a follower's fetch timeout.
     LeaderResponds,
     Other,
 }
@@ -48,7 +49,7 @@ pub(crate) fn show(node: &Node, replica: &Replica, clock: Monotonic) -> Observed
     }
 }
 
-/// What may not happen from one moment to the next.
+/// Checks the change between two consecutive observations.
 pub(crate) fn check_step(node: &Node, now: &Observed, cause: Cause) -> Result<(), String> {
     let (index, Some(before)) = (node.index, &node.observed) else { return Ok(()) };
     let (old, new) = (before.state, now.state);
@@ -79,7 +80,7 @@ pub(crate) fn check_step(node: &Node, now: &Observed, cause: Cause) -> Result<()
     Ok(())
 }
 
-/// The epoch and the vote in a request are durable.
+/// Checks that the epoch and the vote in a request are durable.
 pub(crate) fn check_request(node: &Node, request: &Request) -> Result<(), String> {
     let (epoch, is_vote) = match request {
         Request::Vote(vote) => (vote.epoch, !vote.is_pre_vote),
@@ -98,7 +99,7 @@ pub(crate) fn check_request(node: &Node, request: &Request) -> Result<(), String
     Err(format!("node {} sends {request:?}, and {disk:?} is durable", node.index))
 }
 
-/// The epoch, the leader and the vote in a response are durable.
+/// Checks that the epoch, the leader and the vote in a response are durable.
 pub(crate) fn check_response(
     node: &Node,
     safety: &Safety,
@@ -119,7 +120,7 @@ pub(crate) fn check_response(
     };
     let (index, disk) = (node.index, node.disk.election());
     let durable = disk.map(|disk| (disk.epoch(), disk.leader_id()));
-    // For an epoch that has ended since, it only has to name no leader.
+    // A response for an epoch that has since ended is valid if it names no leader.
     let is_over = |(epoch, leader): (i32, Option<i32>)| {
         leader.is_none() && durable.is_some_and(|(now, _)| epoch < now)
     };
@@ -145,7 +146,7 @@ pub(crate) fn check_response(
     Ok(())
 }
 
-/// What holds at any moment.
+/// Checks the invariants that always hold.
 pub(crate) fn check(node: &Node, safety: &mut Safety, is_persisting: bool) -> Result<(), String> {
     let Some(replica) = &node.replica else { return Ok(()) };
     let index = node.index;
@@ -204,7 +205,7 @@ fn check_log(node: &Node, replica: &Replica) -> Result<(), String> {
     Ok(())
 }
 
-/// The state machine is notified of the leader.
+/// Checks a leader change notification to the state machine.
 pub(crate) fn check_leader_change(
     node: &Node,
     leader: Option<i32>,
@@ -230,7 +231,7 @@ pub(crate) fn check_leader_change(
     Ok(())
 }
 
-/// What holds when the replica has nothing to do at this moment.
+/// Checks the invariants of an idle replica.
 pub(crate) fn check_idle(node: &Node, replica: &Replica, clock: Monotonic) -> Result<(), String> {
     let index = node.index;
     for (id, pending_requests) in &node.pending_requests {
@@ -258,7 +259,7 @@ pub(crate) fn check_idle(node: &Node, replica: &Replica, clock: Monotonic) -> Re
     Ok(())
 }
 
-/// A replica's view of its log equals a fresh read of its disk. Expensive.
+/// Checks that a replica's view of its log equals a fresh read of its disk. Expensive.
 pub(crate) fn check_log_view(node: &Node) -> Result<(), String> {
     let Some(replica) = &node.replica else { return Ok(()) };
     let index = node.index;
@@ -268,7 +269,7 @@ pub(crate) fn check_log_view(node: &Node) -> Result<(), String> {
     }
     let scratch = node.disk.control_log(None);
     let control_log = replica.control_log();
-    // Before the latest snapshot they may know more, or less.
+    // The two histories may differ before the latest snapshot.
     let from = node.disk.snapshots.keys().map(|id| id.offset - 1).max().unwrap_or(-1);
     let entries = [&scratch, control_log].into_iter().flat_map(|log| {
         let voters = log.voter_sets().map(|(offset, _)| offset);
@@ -293,8 +294,8 @@ pub(crate) fn check_log_view(node: &Node) -> Result<(), String> {
     Ok(())
 }
 
-/// Whether what is durable is what is in memory. Voters are no part of it, nor is the directory of
-/// a vote in a file of an older version.
+/// Whether the durable election state equals the state in memory. Ignores the voters, and the voted
+/// directory id if the file's version has none.
 fn is_same(disk: &ElectionState, state: &EpochState) -> bool {
     let is_vote_same = match (disk.voted_key(), state.voted_key()) {
         (Some(disk), Some(memory)) => disk.matches(&memory),

@@ -6,12 +6,12 @@
 //! everything in [`coverage`].
 //!
 //! - `SIMULATION_SEEDS=100000` runs this many seeds instead of the default.
-//! - `SIMULATION_FIRST_SEED=5000` starts at that seed, instead of one that follows from
-//!   `PROPTEST_RNG_SEED`, or 0.
-//! - `SIMULATION_SEED=17` runs that one and prints its trace.
+//! - `SIMULATION_FIRST_SEED=5000` starts at that seed. The default is derived from
+//!   `PROPTEST_RNG_SEED`, or is 0.
+//! - `SIMULATION_SEED=17` runs only that seed and prints its trace.
 //!
-//! A seed that fails does not end the run: each is named when it fails, and the first one is
-//! explained at the end.
+//! A failing seed does not end the test: each is printed when it fails, and the first is reported
+//! in detail at the end.
 
 #![allow(
     clippy::expect_used,
@@ -65,14 +65,14 @@ const SEEDS_TO_COVER: u64 = 2_000;
 /// standard deviations of a run of [`SEEDS_TO_COVER`] above that.
 const STUCK_PER_THOUSAND: u64 = 63;
 
-/// Percentiles of the milliseconds until the other clusters have a leader after the faults. They
-/// take about 1,500 and 3,800.
+/// Percentiles and their bounds, for the milliseconds until a cluster that is not stuck has a
+/// leader after the faults. The measured values are about 1,500 and 3,800.
 const ELECTIONS: [(usize, i64); 2] = [(90, 2_200), (99, 5_000)];
 
-/// Seeds among which a planted fault has to be found.
+/// The number of seeds within which a planted fault must be found.
 const SEEDS_TO_FIND: u64 = 2_000;
 
-/// Lines of the trace that a failure shows.
+/// The number of trace lines that a failure shows.
 const TRACE: usize = 80;
 
 fn number(variable: &str) -> Option<u64> {
@@ -91,7 +91,8 @@ fn run(seed: u64, fault: Option<Fault>, is_traced: bool) -> (Result<Report, Stri
     (result.map(|()| cluster.into_report()), trace)
 }
 
-/// The report of a failed seed: the error, the end of the trace, and the command for all of it.
+/// The report of a failed seed: the error, the end of the trace, and the command that prints the
+/// whole trace.
 fn failure_report(seed: u64, failure: &str) -> String {
     // Equal seeds give equal runs, so the trace is made on demand.
     let (_, trace) = run(seed, None, true);

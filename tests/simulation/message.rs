@@ -1,4 +1,4 @@
-//! Requests on their way into a replica, and its responses on their way back.
+//! Passes requests to a replica, and converts its replies to responses.
 
 use crate::bug::counted;
 use crate::disk::control_records;
@@ -17,10 +17,12 @@ use kafka_coordination::kraft::message::{
 use kafka_coordination::kraft::voters::{Endpoints, ListenerName, ReplicaKey};
 use kafka_coordination::kraft::{ChangeError, Reply};
 
-/// The bytes of every snapshot: what is in one, the cluster knows by its id.
+/// The size of every snapshot in bytes. The bytes are dummies: the cluster looks up the content by
+/// snapshot id.
 pub(crate) const SNAPSHOT_SIZE: usize = 2_500;
 
-/// Passes a request to a replica. Returns the response if the host rejects the request itself.
+/// Passes a request to a replica. Returns the response if the host handles the request itself
+/// (`ApiVersions`).
 pub(crate) fn deliver(
     node: &mut Node,
     id: RequestId,
@@ -48,7 +50,8 @@ pub(crate) fn deliver(
         Request::Vote(vote) => {
             let mut vote = vote.clone();
             if defends_leader && vote.is_pre_vote && vote.epoch == replica.epoch() {
-                // It refuses the pre-vote. The crate always does if the sender's log is shorter.
+                // Kafka rejects this pre-vote. An empty candidate log makes the crate reject it
+                // too.
                 vote.log_end = OffsetAndEpoch::new(0, 0);
             }
             replica.handle_vote(id, &header, &vote, random, clock);
@@ -64,8 +67,8 @@ pub(crate) fn deliver(
             let base = node.disk.batch_at(offset).map_or(offset, |batch| batch.base_offset);
             let mut fetch = fetch.clone();
             if is_kafkas && fetch.leader_epoch > replica.epoch() {
-                // It refuses this and does no more. So does a leader of the crate, if the log is
-                // ahead of its own.
+                // Kafka only rejects this fetch, and keeps its epoch. The crate's leader does the
+                // same if the fetcher's log is ahead of its own.
                 fetch.log_end = OffsetAndEpoch::new(i64::MAX, fetch.leader_epoch);
             }
             replica.handle_fetch(id, &header, &fetch, base, random, clock);
@@ -110,7 +113,8 @@ pub(crate) fn deliver(
     None
 }
 
-/// A request in a version that both sides support; `None` if that version cannot express it.
+/// Converts a request to a version that both sides support; `None` if that version cannot express
+/// it.
 pub(crate) fn downgraded(request: Request, release: Release) -> Option<Request> {
     let nameless = |key: ReplicaKey| ReplicaKey::without_directory(key.id);
     Some(match (release, request) {
@@ -123,7 +127,7 @@ pub(crate) fn downgraded(request: Request, release: Release) -> Option<Request> 
             }
             Request::Fetch(fetch)
         }
-        // As Kafka's replicas, though the version has the field.
+        // Kafka omits the leader's endpoints, although the version has the field.
         (Release::WithoutPreVotes, Request::EndQuorumEpoch(mut end)) => {
             end.leader_endpoints = Endpoints::empty();
             Request::EndQuorumEpoch(end)
@@ -150,7 +154,7 @@ pub(crate) fn downgraded(request: Request, release: Release) -> Option<Request> 
     })
 }
 
-/// A response that rejects the request for an unrelated reason.
+/// Injects a random top-level or partition-level error into a response.
 pub(crate) fn refuse(response: &mut Response, rng: &mut Rng) {
     const REASONS: [ErrorCode; 5] = [
         ErrorCode::InvalidRequest,
@@ -201,7 +205,7 @@ fn code(result: &Result<(), ChangeError>) -> ErrorCode {
     result.as_ref().map_or_else(ChangeError::code, |()| ErrorCode::None)
 }
 
-/// The response that a reply becomes; what it carries is read now.
+/// Converts a reply to a response, reading its records or snapshot bytes now.
 pub(crate) fn response(
     node: &Node,
     request: &Request,
@@ -220,7 +224,7 @@ pub(crate) fn response(
         Reply::BeginQuorumEpoch(response) => Response::BeginQuorumEpoch(response),
         Reply::EndQuorumEpoch(response) => Response::EndQuorumEpoch(response),
         Reply::Fetch(response) => Response::Fetch(with_body(response, |body| {
-            // A response has room for some batches.
+            // A response holds at most one to four batches.
             let capacity = 1 + rng.below(4);
             let records = body.records.map_or_else(Vec::new, |read| {
                 let log = node.disk.log.iter().filter(|batch| batch.last_offset >= read.from);
@@ -260,7 +264,7 @@ pub(crate) fn response(
     }
 }
 
-/// What a request is about, for the trace.
+/// Summarises a request for the trace.
 pub(crate) fn summary(request: &Request) -> String {
     match request {
         Request::Vote(vote) => {

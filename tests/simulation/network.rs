@@ -43,7 +43,7 @@ impl Cluster {
         }
     }
 
-    /// When a message arrives: never, once or twice.
+    /// The arrival times of a message: none if it is lost, two if it is duplicated.
     fn arrivals(&mut self, from: usize, to: usize) -> Vec<i64> {
         let plan = &self.plan;
         if self.is_healed {

@@ -14,7 +14,7 @@ use kafka_coordination::kraft::{Correlation, QuorumConfig, Replica, ReplicaConfi
 use rand_pcg::Pcg64Mcg;
 use std::collections::BTreeMap;
 
-/// The listener by which nodes talk to each other.
+/// The controller listener, on which nodes connect to each other.
 pub(crate) const LISTENER: &str = "CONTROLLER";
 
 /// A request that awaits a replica's response.
@@ -22,13 +22,13 @@ pub(crate) const LISTENER: &str = "CONTROLLER";
 pub(crate) struct PendingRequest {
     /// The sender, its incarnation and the correlation id; `None` for the administrator.
     pub(crate) sender: Option<(usize, u64, Correlation)>,
-    /// The request; `None` for a change of voters.
+    /// The request; `None` for the administrator's voter change.
     pub(crate) request: Option<Request>,
-    /// The replica's time at which it came.
+    /// The arrival time, on the replica's clock.
     pub(crate) since: Monotonic,
 }
 
-/// What the state machine of a node has.
+/// The state machine of a node.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Machine {
     /// The next offset that it needs.
@@ -47,7 +47,7 @@ pub(crate) struct Observed {
     pub(crate) generation: u64,
     pub(crate) voted: Option<ReplicaKey>,
     pub(crate) endpoints: usize,
-    /// What is known to be committed, by the state and by the log.
+    /// The high watermarks of the epoch state and of the log.
     pub(crate) high_watermark: Option<i64>,
     pub(crate) log_high_watermark: i64,
     pub(crate) is_observer: bool,
@@ -74,33 +74,33 @@ pub(crate) struct Node {
     pub(crate) release: Release,
     pub(crate) config: ReplicaConfig,
     pub(crate) disk: Disk,
-    /// The key under which it has lost a disk, and how far that was durable.
+    /// The replica key and the flushed end offset of the disk that the node has lost.
     pub(crate) lost: Option<(ReplicaKey, i64)>,
     pub(crate) replica: Option<Replica>,
-    /// Counts its starts.
+    /// The number of times that the node has started.
     pub(crate) incarnation: u64,
     pub(crate) random: Pcg64Mcg,
     /// The drift of its clock in parts per million, and its origin.
     pub(crate) skew: i64,
     pub(crate) origin: i64,
-    /// Nothing reaches it before that.
+    /// Wake-ups and messages are delayed until this time.
     pub(crate) paused_until: i64,
     pub(crate) pending_requests: BTreeMap<RequestId, PendingRequest>,
     pub(crate) in_flight: InFlightRequests,
     pub(crate) machine: Machine,
-    /// Offsets that were handed out together: from the first one to the last.
+    /// The first and last offset of each `prepare_append` call whose records are not appended yet.
     pub(crate) prepared: Vec<(i64, i64)>,
-    /// The bytes of a snapshot that came so far.
+    /// The number of snapshot bytes received so far.
     pub(crate) received: usize,
     /// Its next deadline.
     pub(crate) wake_at: Option<i64>,
-    /// The state after the transitions of this incarnation, and their number.
+    /// The state after the transitions of this incarnation, and the count of transitions.
     pub(crate) state: State,
     pub(crate) generation: u64,
     /// `None` before the first check of this incarnation.
     pub(crate) observed: Option<Observed>,
-    /// For a faulty node: the batches that are partly hidden from its replica, and the offset up to
-    /// which they are.
+    /// For a faulty node: the batches whose control records are hidden from its replica, and the
+    /// offset below which they are hidden.
     pub(crate) unread: BTreeMap<i64, LogBatch>,
     pub(crate) unread_below: i64,
 }
@@ -115,7 +115,7 @@ pub(crate) fn id(index: usize) -> i32 {
     i32::try_from(index).expect("few nodes") + 1
 }
 
-/// The first key of a node.
+/// The replica key of a node on its first disk.
 pub(crate) fn key(index: usize) -> ReplicaKey {
     ReplicaKey::new(id(index), directory(index, 0))
 }
@@ -134,7 +134,7 @@ pub(crate) fn voter(index: usize, listeners: usize) -> VoterNode {
     }
 }
 
-/// The voter as it is configured.
+/// The node as a static voter.
 pub(crate) fn static_voter(index: usize) -> VoterNode {
     VoterNode {
         key: ReplicaKey::without_directory(id(index)),
@@ -143,7 +143,7 @@ pub(crate) fn static_voter(index: usize) -> VoterNode {
     }
 }
 
-/// The node at an address.
+/// The index of the node at an address.
 pub(crate) fn index_of(address: &Address) -> usize {
     address.host.as_str()[1..].parse().expect("addresses are made here")
 }
@@ -170,12 +170,12 @@ pub(crate) fn config(index: usize, nodes: usize, listeners: usize) -> ReplicaCon
 }
 
 impl Node {
-    /// Its clock at this time.
+    /// The node's clock at simulation time `now`.
     pub(crate) fn clock(&self, now: i64) -> Monotonic {
         Monotonic::from_millis(self.origin + now + now * self.skew / 1_000_000)
     }
 
-    /// The first time at which its clock shows this value.
+    /// The first simulation time at which the node's clock shows `clock`.
     pub(crate) fn time(&self, clock: Monotonic, now: i64) -> i64 {
         let wait = clock.millis_since(self.clock(now));
         now + (wait * 1_000_000).div_euclid(1_000_000 + self.skew).max(i64::from(wait > 0))
@@ -185,13 +185,13 @@ impl Node {
         id(self.index)
     }
 
-    /// Whether it has Kafka's rules.
+    /// Whether the node behaves like Kafka where the crate deviates.
     pub(crate) fn is_kafkas(&self) -> bool {
         self.release != Release::New
     }
 
-    /// Whether it refuses pre-votes of its epoch, whatever has become of the leader: one of Kafka's
-    /// does from its first fetch on.
+    /// Whether the node rejects pre-votes in its epoch even if the leader is gone. Kafka's follower
+    /// does so after its first fetch.
     pub(crate) fn defends_leader(&self) -> bool {
         let state = self.replica.as_ref().map(|replica| replica.inspect().state());
         self.is_kafkas()

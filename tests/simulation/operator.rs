@@ -15,7 +15,7 @@ impl Cluster {
         }
     }
 
-    /// One of the voters that a node has left gets the log of that node.
+    /// Copies the log of the node that removed itself to one of the remaining voters.
     fn copy_log(&mut self, removed: usize) -> Result<(), String> {
         let log = self.nodes[removed].disk.clone();
         let control = log.control_log(None);

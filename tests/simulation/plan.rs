@@ -2,36 +2,36 @@
 
 use crate::rng::Rng;
 
-/// Where the voters are.
+/// Where the voter set comes from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum VoterSource {
-    /// In the log, at level 1 of `kraft.version`.
+    /// The log (`kraft.version` 1).
     Log,
-    /// In the configuration, at level 0.
+    /// The static configuration (`kraft.version` 0).
     Configuration,
-    /// In the configuration until the level is raised.
+    /// The static configuration, until `kraft.version` is upgraded.
     ConfigurationAtFirst,
 }
 
 impl VoterSource {
-    /// Whether they are those of the configuration at first.
+    /// Whether the cluster starts with static voters.
     pub(crate) fn is_static(self) -> bool {
         self != Self::Log
     }
 }
 
-/// The kinds of faults of a run and how often they come.
+/// The cluster size, and the kinds and rates of faults of a run.
 #[derive(Clone, Debug)]
 pub(crate) struct Plan {
     pub(crate) nodes: usize,
     pub(crate) voters: usize,
     pub(crate) home: VoterSource,
-    /// Endpoints of a node, and how many of them the first voters are known by.
+    /// The number of listeners of a node, and how many of them are in the initial voter set.
     pub(crate) listeners: usize,
     pub(crate) listeners_known: usize,
-    /// Whether nodes that are no voters at first know of none.
+    /// Whether the initial observers start without a bootstrap checkpoint, and so know no voters.
     pub(crate) unknown_voters: bool,
-    /// Whether nodes that are no voters add themselves.
+    /// Whether observers add themselves as voters.
     pub(crate) auto_join: bool,
     /// Whether a node loses its disk and restarts with another one.
     pub(crate) wipes: bool,
@@ -55,9 +55,9 @@ pub(crate) struct Plan {
     pub(crate) append_every: i64,
     pub(crate) change_every: i64,
     pub(crate) snapshot_every: i64,
-    /// When the faults are over.
+    /// The time at which the faults end.
     pub(crate) healed_at: i64,
-    /// When the cluster has to have made progress.
+    /// The time by which the cluster must have made progress.
     pub(crate) ends_at: i64,
 }
 
@@ -102,7 +102,7 @@ impl Plan {
         }
     }
 
-    /// Three voters and an observer in a world without faults.
+    /// Three voters and an observer, without faults.
     pub(crate) fn fault_free() -> Self {
         Self {
             nodes: 4,

@@ -1,8 +1,9 @@
 //! The expected effect of a message on the epoch and the leader, derived from the receiver's public
 //! state.
 //!
-//! This is a second implementation of the table of common response handling. Its cases count for
-//! coverage, and the replica's transitions are checked against it.
+//! This is a second implementation of the common response handling (Kafka's
+//! `maybeHandleCommonResponse`). Its cases count for coverage, and the replica's transitions are
+//! checked against it.
 
 use crate::cases::{MessageEffect, Row, Sender};
 use crate::node::{LISTENER, Node};
@@ -13,25 +14,25 @@ use kafka_coordination::kraft::ReplicaRole::{Candidate, Follower, Prospective, U
 use kafka_coordination::kraft::message::{Answer, Request, Response};
 use kafka_coordination::kraft::voters::{Endpoints, ListenerName};
 
-/// What the replica has to do, first of all.
+/// The first transition that the replica must make.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Forecast {
     /// It stays in its state.
     Stays,
     /// It enters this state.
     Enters(State),
-    /// What it does depends on more than the epoch and its leader.
+    /// The transition depends on more than the epoch and its leader, so it is not checked.
     Open,
 }
 
-/// What a message means.
+/// The coverage cases of a message, and its expected transition.
 #[derive(Debug)]
 pub(crate) struct Prediction {
     pub(crate) rows: Vec<Row>,
     pub(crate) forecast: Forecast,
 }
 
-/// What is known of the leader before the message.
+/// The receiver's state before the message.
 struct Known<'a> {
     replica: &'a Replica,
     local_id: i32,
@@ -209,7 +210,7 @@ pub(crate) fn of_request(node: &Node, request: &Request) -> Prediction {
 }
 
 impl Forecast {
-    /// Whether a replica has done what it had to, given the states that it entered.
+    /// Whether the states that a replica entered match the expected transition.
     pub(crate) fn is_met(self, entered: &[State]) -> bool {
         match self {
             Self::Stays => entered.is_empty(),

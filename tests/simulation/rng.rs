@@ -1,4 +1,4 @@
-//! The world's randomness.
+//! The simulation's random number generator.
 
 use kafka_coordination::Random;
 use rand_pcg::Pcg64Mcg;

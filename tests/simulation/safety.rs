@@ -2,12 +2,12 @@
 //!
 //! - One leader per epoch; one vote per replica and epoch, across restarts; a leader has the votes
 //!   of a majority.
-//! - Two logs that have one batch in common are the same up to there.
+//! - Log matching: two logs that share a batch are identical up to that batch.
 //! - A committed record is durable on a majority of the voters, stays committed, and is the same
 //!   everywhere. Every later leader has it, and so does some voter as long as the cluster lives.
-//! - Voters that follow each other in the committed log differ in one, and the level of
-//!   `kraft.version` does not go down.
-//! - State machines all come to the same state, and so do snapshots.
+//! - Consecutive voter sets in the committed log differ by at most one voter, and `kraft.version`
+//!   never decreases.
+//! - All state machines and snapshots have the same state at the same offset.
 
 use crate::disk::{Snapshot, control_records};
 use crate::node::Node;
@@ -32,19 +32,19 @@ pub(crate) struct Safety {
     pub(crate) committed: Vec<LogBatch>,
     /// For each committed batch, the epoch of its commit.
     committed_in: Vec<i32>,
-    /// The state machine's value at the end of each committed batch.
+    /// The state machine's digest at the end of each committed batch.
     digests: BTreeMap<i64, u64>,
     snapshots: BTreeMap<OffsetAndEpoch, Snapshot>,
     voters: VoterSet,
     version: KRaftVersion,
 }
 
-/// Whether two keys mean one replica. Older versions have no directory id.
+/// Whether two keys identify the same replica. Older versions have no directory id.
 fn is_one(one: &ReplicaKey, other: &ReplicaKey) -> bool {
     one.matches(other) || other.matches(one)
 }
 
-/// How many voters come or go; where directories are not known, by their ids.
+/// The number of voters added or removed. Keys without a directory id are compared by node id.
 fn difference(one: &VoterSet, other: &VoterSet) -> usize {
     let lacks = |set: &VoterSet, key: &ReplicaKey| !set.keys().any(|voter| is_one(&voter, key));
     let removed = one.keys().filter(|key| lacks(other, key));
@@ -68,7 +68,7 @@ fn is_same(one: &LogBatch, other: &LogBatch) -> bool {
         && control_records(one) == control_records(other)
 }
 
-/// The state machine's value after a batch.
+/// The state machine's digest after a batch.
 pub(crate) fn digest(state: u64, batch: &LogBatch) -> u64 {
     let values = values(batch);
     let offset = batch.base_offset.to_be_bytes();
@@ -77,7 +77,7 @@ pub(crate) fn digest(state: u64, batch: &LogBatch) -> u64 {
 }
 
 impl Safety {
-    /// Of a cluster with these first voters.
+    /// Creates the empty history of a cluster with these initial voters.
     pub(crate) fn new(voters: VoterSet) -> Self {
         Self { voters, ..Self::default() }
     }
@@ -86,15 +86,15 @@ impl Safety {
         self.committed.last().map_or(0, |batch| batch.last_offset + 1)
     }
 
-    /// The end of the last committed batch with records, if the client sent them after this value:
-    /// its values grow.
+    /// The end offset of the last committed data batch, if the client sent it after `value`. The
+    /// client's values increase.
     pub(crate) fn committed_after(&self, value: u64) -> Option<i64> {
         let batch = self.committed.iter().rev().find(|batch| control_records(batch).is_none())?;
         let last = *values(batch).last_chunk()?;
         (u64::from_be_bytes(last) > value).then_some(batch.last_offset + 1)
     }
 
-    /// A replica has made this election state durable.
+    /// Checks and records an election state that a replica has persisted.
     pub(crate) fn persisted(&mut self, node: &Node, persist: &Persist) -> Result<(), String> {
         let (index, election) = (node.index, &persist.election);
         let (epoch, leader, voted) = (election.epoch(), election.leader_id(), election.voted_key());
@@ -126,7 +126,7 @@ impl Safety {
         leader.map_or(Ok(()), |leader| self.led_by(epoch, leader))
     }
 
-    /// A vote is granted: it is durable.
+    /// Checks that a granted vote is durable.
     pub(crate) fn granted(
         &self,
         node: &Node,
@@ -154,8 +154,8 @@ impl Safety {
         Err(format!("epoch {epoch} is led by {known} and by {leader}"))
     }
 
-    /// A replica was elected: by a majority, and it has everything that was committed in earlier
-    /// epochs. A vote may come so late that there are later ones.
+    /// Checks that a new leader has the votes of a majority, and all records committed in earlier
+    /// epochs. A vote may arrive so late that later epochs already exist.
     pub(crate) fn elected(&self, node: &Node) -> Result<(), String> {
         let replica = node.replica.as_ref().expect("it is up");
         let EpochState::Leader(leader) = replica.inspect().state() else { return Ok(()) };
@@ -191,7 +191,7 @@ impl Safety {
         Ok(())
     }
 
-    /// A replica has appended a batch to its log.
+    /// Checks log matching for the batch that a replica has just appended.
     pub(crate) fn appended(&mut self, node: &Node) -> Result<(), String> {
         let mut log = node.disk.log.iter().rev();
         let (Some(batch), last) = (log.next(), log.next()) else { return Ok(()) };
@@ -213,8 +213,8 @@ impl Safety {
         Err(format!("the log of node {} is another one up to {offset} in {epoch}", node.index))
     }
 
-    /// A leader counts its log as committed up to here: a majority of its voters has made it
-    /// durable.
+    /// Checks that a majority of a leader's voters has flushed the log up to its high watermark
+    /// `offset`.
     pub(crate) fn counted(nodes: &[Node], node: &Node, offset: i64) -> Result<(), String> {
         let replica = node.replica.as_ref().expect("it is up");
         let EpochState::Leader(leader) = replica.inspect().state() else { return Ok(()) };
@@ -235,7 +235,7 @@ impl Safety {
         Err(format!("leader {} counts {offset}, which {have} voters have", node.index))
     }
 
-    /// What is committed is not lost: a voter has it.
+    /// Checks that some voter still has the last committed batch.
     pub(crate) fn check_kept(&self, nodes: &[Node]) -> Result<(), String> {
         let end = self.committed();
         let Some(last) = self.committed.last() else { return Ok(()) };
@@ -250,7 +250,8 @@ impl Safety {
         Err(format!("no voter of {:?} has {last:?}, which is committed", self.voters))
     }
 
-    /// A replica reports this high watermark. Returns how many records are newly committed.
+    /// Checks and records a replica's high watermark. Returns the number of newly committed
+    /// records.
     pub(crate) fn committed_at(&mut self, node: &Node, offset: i64) -> Result<u64, String> {
         let index = node.index;
         let epoch = node.replica.as_ref().expect("it is up").epoch();
@@ -302,7 +303,7 @@ impl Safety {
                 ControlRecord::Voters(voters) => {
                     let change = difference(&self.voters, voters);
                     let overlaps = self.voters.has_overlapping_majority(voters);
-                    // Voters that get their directories are the same ones.
+                    // A static voter that gains a directory id is still the same voter.
                     if change > 1 || change == 1 && !overlaps {
                         return Err(format!("{voters:?} follows {:?}", self.voters));
                     }
@@ -324,7 +325,7 @@ impl Safety {
         Ok(())
     }
 
-    /// The state machine of a node is at `offset`.
+    /// Checks a node's state machine against the committed log.
     pub(crate) fn applied(&self, node: &Node) -> Result<(), String> {
         let (offset, state) = (node.machine.next_offset, node.machine.digest);
         match self.digests.get(&offset) {
@@ -339,7 +340,7 @@ impl Safety {
         }
     }
 
-    /// A snapshot was made, which is the same whoever makes it.
+    /// Records a new snapshot, and checks that it equals any other snapshot with the same id.
     pub(crate) fn snapshot_made(
         &mut self,
         id: OffsetAndEpoch,

@@ -1,31 +1,31 @@
 //! The ways in which a fully connected cluster can be stuck.
 //!
-//! A leader that wrote its own removal and crashed before enough replicas had it is no voter
-//! according to its own log, so it starts no election. It votes like every replica, but not for a
-//! shorter log than its own, and all others are shorter. If they need its vote, no leader is
-//! elected.
+//! A leader that wrote its own removal and crashed before enough replicas had the record is not a
+//! voter according to its own log, so it starts no election. It votes like every replica, but not
+//! for a shorter log than its own, and all other logs are shorter. If the others need its vote, no
+//! leader is elected.
 //!
-//! Or a leader is permanently gone after it has made one of Kafka's replicas a voter, which does
-//! not know that. That replica stays an observer: it starts no election, and grants no pre-vote
-//! because it has fetched from that leader (KIP-996). An observer of the crate grants pre-votes
-//! after a fetch timeout.
+//! Or a leader is permanently gone after it has added a Kafka replica as a voter, and that replica
+//! has not fetched the `VotersRecord`. The replica stays an observer: it starts no election, and
+//! grants no pre-vote because it has fetched from that leader (KIP-996). The crate's observer
+//! grants pre-votes after a fetch timeout.
 //!
-//! Or one of Kafka's replicas leads while others are in later epochs: a removed voter that does not
-//! know of its removal starts elections, and raises the epoch of those that get its requests. If
-//! none of them is among the leader's voters, the leader never learns these epochs, and refuses
-//! their fetches. A leader of the crate moves to a later epoch then.
+//! Or a Kafka replica is the leader while other replicas are in later epochs: a removed voter that
+//! does not know of its removal starts elections, and raises the epoch of the replicas that get its
+//! requests. If none of them is among the leader's voters, the leader never learns these epochs,
+//! and rejects their fetches. The crate's leader moves to a later epoch in this case.
 
 use crate::node::Node;
 use kafka_coordination::kraft::log::OffsetAndEpoch;
 use kafka_coordination::kraft::voters::{ReplicaKey, VoterSet};
 use kafka_coordination::kraft::{Replica, ReplicaRole};
 
-/// A replica, with what counts for elections.
+/// The state of a replica that matters in elections.
 struct Candidacy<'a> {
     index: usize,
     key: ReplicaKey,
     end: OffsetAndEpoch,
-    /// The last voters in its log, and those before them.
+    /// The latest voter set in its log, and the previous voter set.
     voters: &'a VoterSet,
     before: Option<&'a VoterSet>,
     /// Whether it rejects pre-votes indefinitely.
@@ -46,8 +46,8 @@ impl<'a> Candidacy<'a> {
         self.voters.is_voter(&self.key)
     }
 
-    /// Whether these voters would elect it: a majority of them is there, with logs that are no
-    /// longer than its own.
+    /// Whether `voters` would elect this replica: a majority of them is in `all`, with logs that
+    /// are no longer than its own.
     fn is_electable_by(&self, voters: &VoterSet, all: &[Self]) -> bool {
         let grants = |other: &&Self| voters.is_voter(&other.key) && other.end <= self.end;
         voters.is_voter(&self.key) && all.iter().filter(grants).count() >= voters.majority()
@@ -66,10 +66,11 @@ impl<'a> Candidacy<'a> {
 pub(crate) enum Stuck {
     /// No leader can be elected, because this node has removed itself.
     Removed(usize),
-    /// No leader can be elected, because these nodes of Kafka's reject pre-votes although their
-    /// leader is gone.
+    /// No leader can be elected, because these Kafka nodes reject pre-votes although their leader
+    /// is gone.
     Defended(Vec<usize>),
-    /// These nodes are in later epochs than the leader, one of Kafka's, which does not learn that.
+    /// These nodes are in later epochs than the leader, a Kafka node that never learns of those
+    /// epochs.
     LeftBehind(Vec<usize>),
 }
 

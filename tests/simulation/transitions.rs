@@ -1,7 +1,8 @@
 //! The transitions of replicas, as they report them.
 //!
-//! One call may make several. The states before and after it are public, the steps between are not:
-//! they are read from the crate's `tracing` events, and checked against the public state.
+//! One call may make several transitions. The states before and after the call are public. The
+//! intermediate states are read from the crate's `tracing` events, and checked against the public
+//! state.
 
 use kafka_coordination::kraft::ReplicaRole;
 use kafka_coordination::kraft::inside::EpochState;
@@ -21,7 +22,7 @@ pub(crate) struct State {
 }
 
 impl State {
-    /// What a replica shows of its state.
+    /// Extracts the role, epoch and leader.
     pub(crate) const fn of(state: &EpochState) -> Self {
         Self { kind: state.kind(), epoch: state.epoch(), leader: state.leader_id() }
     }
@@ -106,7 +107,7 @@ pub(crate) fn listen() {
     let _ = take();
 }
 
-/// The transitions since the last time.
+/// Returns the transitions since the last call.
 pub(crate) fn take() -> Vec<State> {
     ENTERED.with_borrow_mut(std::mem::take)
 }

@@ -5,7 +5,7 @@ use crate::event::Event;
 use crate::local::check_log_view;
 use std::collections::BTreeSet;
 
-/// Milliseconds by which a host may be late.
+/// The maximum delay in milliseconds before a host polls a replica that is shutting down.
 const LATE: u32 = 5;
 
 impl Cluster {

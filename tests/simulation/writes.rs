@@ -87,7 +87,8 @@ impl Cluster {
         self.safety.applied(&self.nodes[index])
     }
 
-    /// The state machine loads a snapshot: one that leads never does.
+    /// Loads a snapshot into the state machine. Fails if the state machine was already notified of
+    /// its leadership.
     pub(crate) fn load(&mut self, index: usize, id: OffsetAndEpoch) -> Result<(), String> {
         let (now, node) = (self.now, &mut self.nodes[index]);
         let replica = node.replica.as_ref().expect("it is up");

@@ -124,7 +124,7 @@ impl Host<'_> {
         self.sent.push((correlation, request, now, role));
     }
 
-    /// The state in a response is durable.
+    /// Checks that the epoch and the leader in a response are durable.
     pub(super) fn check_reply(&self, reply: &Reply) {
         fn claimed<T>(response: &Answer<T>) -> Option<(i32, Option<i32>)> {
             response.partition.as_ref().map(|partition| (partition.epoch, partition.leader_id))
@@ -163,7 +163,7 @@ impl Host<'_> {
         let state_now = state.election();
         let summary = |it: &ElectionState| (it.epoch(), it.leader_id(), it.voted_key());
         let is_same = summary(durable) == summary(&state_now);
-        // Of a resigned leader that starts again the file may have a vote.
+        // The election state file of a leader that restarts as resigned may contain a vote.
         assert!(
             is_same || matches!(state, EpochState::Resigned(_)),
             "what is durable is another state: {state_now:?}"
@@ -208,7 +208,7 @@ impl Host<'_> {
             let disk = self.disk.end_offset();
             assert_eq!(log.end_offset(), disk, "{log:?} {:?}", self.disk.snapshots.keys());
         }
-        // Before anything is read the next offset is one before the log's.
+        // Before anything is read, the control log's next offset is -1.
         assert_eq!(
             replica.control_log().next_offset().max(0),
             log.end_offset(),
@@ -235,8 +235,8 @@ impl Host<'_> {
         self.observed = now;
     }
 
-    /// Every request that waits gets its response in time. If the clock has gone back, what waits
-    /// does so until it is again where it was.
+    /// Advances time, and checks that every pending request gets its response. If the clock has
+    /// gone back, it is first restored, because deadlines do not move back with it.
     pub(super) fn run_until_idle(&mut self) {
         self.now = self.now.max(self.latest);
         for _ in 0..4 {

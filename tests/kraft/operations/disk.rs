@@ -1,4 +1,4 @@
-//! What a host keeps over a crash.
+//! The host's storage, which survives a crash.
 
 use kafka_coordination::kraft::log::{ControlLog, ControlRecord, LogIndex, OffsetAndEpoch};
 use kafka_coordination::kraft::message::{BatchContent, LogBatch};
@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 pub(super) struct Disk {
     pub(super) election: Option<ElectionState>,
     pub(super) log: Vec<LogBatch>,
-    /// Up to where it is durable.
+    /// The offset below which the log is durable.
     pub(super) flushed: i64,
     pub(super) snapshots: BTreeMap<OffsetAndEpoch, Vec<ControlRecord>>,
     pub(super) start_offset: i64,
@@ -51,7 +51,8 @@ impl Disk {
         OffsetAndEpoch::new(self.end_offset(), epoch)
     }
 
-    /// A log that ends before the latest snapshot starts at its end.
+    /// Recovers the storage. A log that ends before the latest snapshot restarts at the snapshot's
+    /// end offset.
     pub(super) fn open(&mut self) -> Storage {
         let latest = self.snapshots.last_key_value().map(|(id, _)| *id);
         if let Some(latest) = latest.filter(|latest| *latest > self.end()) {

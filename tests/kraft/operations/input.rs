@@ -1,4 +1,4 @@
-//! Values drawn from the input bytes.
+//! Generates values from the input bytes.
 
 use super::LISTENER;
 use kafka_coordination::kraft::log::{ControlRecord, LeaderChange};
@@ -9,7 +9,7 @@ use kafka_coordination::kraft::voters::{
 use kafka_coordination::{ErrorCode, Random};
 use std::num::NonZeroU32;
 
-/// Numbers from the input bytes; 0 when they are exhausted.
+/// The remaining input bytes. Yields 0 when they are exhausted.
 pub(super) struct Input<'a>(pub(super) &'a [u8]);
 
 impl Input<'_> {
@@ -23,7 +23,7 @@ impl Input<'_> {
         self.byte() & 1 == 1
     }
 
-    /// Below `bound`, which is small.
+    /// Returns an index below `bound`, which must be small.
     pub(super) fn below(&mut self, bound: usize) -> usize {
         usize::from(self.byte()) % bound.max(1)
     }
@@ -36,7 +36,7 @@ impl Input<'_> {
         self.byte() > 215
     }
 
-    /// Near `base` in most cases, or any.
+    /// Returns a value that is usually near `base`, and sometimes extreme or arbitrary.
     pub(super) fn near(&mut self, base: i64) -> i64 {
         match self.byte() {
             255 => i64::from_be_bytes(std::array::from_fn(|_| self.byte())),

@@ -102,7 +102,7 @@ impl Host<'_> {
     }
 
     pub(super) fn respond(&mut self) {
-        // Some get two responses, or a late one.
+        // Some requests get two responses, or a late response.
         let is_late = self.input.is_rare();
         let (sent, late) = (&mut self.sent, &mut self.late);
         let from = if is_late { &mut *late } else { sent };

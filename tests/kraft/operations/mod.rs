@@ -1,6 +1,6 @@
-//! Arbitrary inputs to one replica, made of any bytes: peers with arbitrary responses, a slow host,
-//! a clock that goes backwards, crashes. The replica guarantees what can be checked on it alone:
-//! nothing panics, the state in each message is durable, no decision is rolled back, the log
+//! Arbitrary inputs to one replica, decoded from bytes: peers with arbitrary responses, a slow
+//! host, a clock that goes backwards, crashes. The invariants of a single replica are checked:
+//! nothing panics, the state in each message is durable, no vote or commit is rolled back, the log
 //! matches its index, every request gets one response, and an idle replica has a deadline.
 
 mod checks;
@@ -28,10 +28,10 @@ use std::collections::{BTreeSet, VecDeque};
 
 const LISTENER: &str = "CONTROLLER";
 
-/// Calls in one moment that are enough for everything that is due.
+/// The number of calls at one instant after which a replica counts as spinning.
 const CALLS: usize = 20;
 
-/// What a replica waits for.
+/// The completion of a host operation that the replica waits for.
 #[derive(Debug)]
 enum Outcome {
     Flushed(i64),
@@ -49,7 +49,7 @@ struct Observed {
     generation: u64,
 }
 
-/// A request of the replica, with when it was sent and the role in which.
+/// A request of the replica, with its send time and the replica's state generation at that time.
 type Sent = (Correlation, Request, Monotonic, u64);
 
 struct Host<'a> {
@@ -57,12 +57,12 @@ struct Host<'a> {
     config: ReplicaConfig,
     replica: Replica,
     now: Monotonic,
-    /// Where the clock was before it went back.
+    /// The latest time before the clock went back.
     latest: Monotonic,
     disk: Disk,
     outcomes: VecDeque<Outcome>,
     sent: Vec<Sent>,
-    /// Those that it does not wait for any more.
+    /// Sent requests whose responses the replica no longer expects.
     late: Vec<Sent>,
     waiting: BTreeSet<RequestId>,
     next_request: u64,
@@ -73,7 +73,7 @@ struct Host<'a> {
     is_over: bool,
 }
 
-/// Feeds a replica the inputs that the bytes encode, and then only time.
+/// Feeds a replica the inputs that `bytes` encodes, then advances time until it is idle.
 pub(crate) fn follow(bytes: &[u8]) {
     let mut host = Host::new(Input(bytes));
     host.execute_effects();
@@ -188,7 +188,7 @@ impl<'a> Host<'a> {
         self.tick();
     }
 
-    /// Does what is due, until there is nothing.
+    /// Calls `handle_timeout` until no deadline is due.
     fn tick(&mut self) {
         for call in 0.. {
             self.replica.handle_timeout(&mut self.input, self.now);
@@ -295,7 +295,7 @@ impl<'a> Host<'a> {
         }
     }
 
-    /// The state machine makes a snapshot at the end of a batch, and what is before one may go.
+    /// Creates a snapshot at the end of a batch, or deletes the log before the latest snapshot.
     pub(super) fn snapshot(&mut self) {
         if self.outcomes.iter().any(|outcome| !matches!(outcome, Outcome::Applied(_))) {
             return;
