@@ -232,7 +232,7 @@ fn assert_difference(
 
 proptest! {
     #[test]
-    fn an_image_is_what_a_plain_model_is(
+    fn an_image_matches_the_reference_model(
         deltas in prop::collection::vec((-1_i64..4, prop::collection::vec(change(), 0..6)), 1..30)
     ) {
         let mut image = ClusterImage::new();

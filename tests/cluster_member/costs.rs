@@ -37,7 +37,7 @@ fn assert_cheap_updates(loader: &mut MetadataLoader, topic: u32, partition: i32)
 }
 
 #[test]
-fn cm_8_100_000_partitions_take_12_mb_and_an_update_costs_what_changed() {
+fn cm_8_100_000_partitions_take_12_mb_and_an_update_allocates_only_for_changes() {
     let mut loader = MetadataLoader::new();
     let bytes = load(&mut loader, 1_000, 100);
     assert!(bytes <= 12_000_000, "{bytes} bytes");

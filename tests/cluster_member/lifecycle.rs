@@ -136,7 +136,7 @@ fn an_image_shows_unsupported_features_misplaced_replicas_and_missing_directorie
 }
 
 #[test]
-fn the_files_are_those_of_kafka() {
+fn meta_properties_and_the_clean_shutdown_file_have_kafkas_format() {
     let file = "#\n#Thu Jan 01 00:00:00 UTC 2026\nnode.id=2\nversion=1\ncluster.id=q1Sh\n";
     let mut meta = MetaProperties::parse(file).unwrap();
     assert_eq!((meta.verify("q1Sh", 2), meta.directory_id), (Ok(()), None));

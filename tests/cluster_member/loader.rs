@@ -304,7 +304,7 @@ fn coordinators_stay_when_an_internal_topic_grows() {
 }
 
 #[test]
-fn records_without_a_log_are_one_batch_at_a_rising_offset() {
+fn load_records_applies_one_batch_at_an_increasing_offset() {
     let (topic_id, replicas) = (topic_id(0), (&[BROKER]).into());
     let topic = MetadataRecord::from(TopicRecord { name: "a".into(), topic_id });
     let partition = PartitionRecord { topic_id, replicas, leader: BROKER, ..Default::default() };

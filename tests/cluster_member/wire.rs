@@ -77,7 +77,7 @@ fn an_internal_topic_is_created_in_every_version() {
 }
 
 #[test]
-fn assignments_are_grouped_and_the_refused_ones_are_returned() {
+fn directory_assignments_are_grouped_and_failed_ones_are_returned() {
     let assignments = [(101, 1, 0), (100, 0, 0), (101, 1, 1)].map(|(directory, topic, index)| {
         DirectoryAssignment {
             directory: LogDirectoryId::from_u128(directory),

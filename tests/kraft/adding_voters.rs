@@ -12,7 +12,7 @@ use kafka_coordination::{ErrorCode, Monotonic};
 
 /// The leader of voters 1 and 2, which has committed its epoch. Observer 3 has caught up.
 fn with_observer() -> Quorum {
-    let mut quorum = Quorum::fenced([1, 2]);
+    let mut quorum = Quorum::caught_up([1, 2]);
     quorum.catch_up(key(3));
     quorum
 }
@@ -40,8 +40,8 @@ fn a_new_voter_is_probed_counts_from_its_append_on_and_is_acknowledged_when_comm
 }
 
 #[test]
-fn the_new_set_commits_its_own_addition() {
-    let mut quorum = Quorum::fenced([1]);
+fn an_addition_is_committed_by_a_majority_of_the_new_voter_set() {
+    let mut quorum = Quorum::caught_up([1]);
     quorum.catch_up(key(2));
     let request = quorum.add_key(key(2));
     let _ = quorum.probed(SUPPORTED);
@@ -142,7 +142,7 @@ fn a_replica_must_have_fetched_within_an_hour_to_be_added() {
 }
 
 #[test]
-fn another_disk_of_the_replica_does_not_count_as_caught_up() {
+fn a_replica_with_another_directory_id_does_not_count_as_caught_up() {
     let mut quorum = with_observer();
     let request = quorum.add_key(on_disk(3, 2));
     let _ = quorum.probed(SUPPORTED);
@@ -150,7 +150,7 @@ fn another_disk_of_the_replica_does_not_count_as_caught_up() {
 }
 
 #[test]
-fn how_far_behind_a_new_voter_may_be_can_be_set() {
+fn the_maximum_lag_of_a_new_voter_is_configurable() {
     let added = |lag_max: Option<u64>| {
         let mut quorum = with_observer();
         let config = ChangeConfig::new("cluster", listener());
@@ -170,8 +170,8 @@ fn how_far_behind_a_new_voter_may_be_can_be_set() {
 }
 
 #[test]
-fn a_removed_voter_may_come_back_and_the_leaders_own_id_does_not_catch_up() {
-    let mut quorum = Quorum::fenced([1, 2, 3]);
+fn a_removed_voter_can_be_added_again_but_a_removed_leader_cannot_add_itself() {
+    let mut quorum = Quorum::caught_up([1, 2, 3]);
     quorum.remove_key(key(3));
     quorum.catch_up(key(2));
     quorum.catch_up(key(3));
@@ -190,20 +190,20 @@ fn a_removed_voter_may_come_back_and_the_leaders_own_id_does_not_catch_up() {
 }
 
 #[test]
-fn a_leader_that_resigns_responds_and_the_voters_are_those_of_the_log() {
+fn resigning_fails_a_pending_addition_and_keeps_the_voter_set() {
     let mut quorum = with_observer();
     let request = quorum.add_key(key(3));
-    quorum.step_down();
+    quorum.resign();
     assert_eq!(quorum.code(request), Some(ErrorCode::NotLeaderOrFollower));
     assert_eq!(quorum.voter_ids(), [1, 2]);
     assert_eq!(quorum.log.kraft_version(), KRaftVersion::V1);
     // Resigning twice sends no response twice.
-    quorum.step_down();
+    quorum.resign();
 
     let mut quorum = with_observer();
     let request = quorum.add(&AddVoter { acknowledge: Acknowledge::Appended, ..add_voter(key(3)) });
     let _ = quorum.probed(SUPPORTED);
-    quorum.step_down();
+    quorum.resign();
     assert_eq!(quorum.code(request), Some(ErrorCode::None));
 }
 

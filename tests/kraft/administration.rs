@@ -2,7 +2,7 @@
 //! `DescribeQuorum`.
 
 use crate::host::{Host, LISTENER, config, endpoints, key, voter};
-use crate::peers::{fetch_of, peer_response};
+use crate::peers::{fetch_request, peer_response};
 use crate::random::Least;
 use kafka_coordination::kraft::log::{ControlLog, ControlRecord, LogIndex, NextRead};
 use kafka_coordination::kraft::message::{BatchContent, Request, Response, UpdateVoter};
@@ -15,7 +15,7 @@ use kafka_coordination::kraft::{
 };
 use kafka_coordination::{ErrorCode, RequestId, Timestamp};
 
-const LEVELS: Option<SupportedVersions> = Some(SupportedVersions::ALL);
+const KRAFT_VERSIONS: Option<SupportedVersions> = Some(SupportedVersions::ALL);
 
 /// The leader of voters 1, 2 and 3. The voters and observer 4 have caught up.
 fn leader() -> Host {
@@ -25,14 +25,14 @@ fn leader() -> Host {
         let acknowledgement = peer_response(ErrorCode::None, Some(1), 6, ());
         host.respond(correlation, Response::BeginQuorumEpoch(acknowledgement));
     }
-    everyone_fetches(&mut host);
+    catch_up_all(&mut host);
     host
 }
 
-fn everyone_fetches(host: &mut Host) {
+fn catch_up_all(host: &mut Host) {
     let end = host.replica.log().end();
     for id in [2, 3, 4] {
-        host.serve(&fetch_of(id, (end.offset, end.epoch), end.epoch));
+        host.serve(&fetch_request(id, (end.offset, end.epoch), end.epoch));
     }
 }
 
@@ -46,7 +46,7 @@ fn update(host: &mut Host, id: i32, endpoints: Endpoints) -> RequestId {
     host.effects.clear();
     let request = UpdateVoter {
         cluster_id: None,
-        leader_epoch: host.kind().1,
+        leader_epoch: host.role_and_epoch().1,
         voter: key(id),
         endpoints,
         min_version: 0,
@@ -107,9 +107,9 @@ fn static_leader() -> Host {
 fn a_broker_does_not_become_a_voter() {
     const CONTROLLER: [i16; 6] = [1, 18, 52, 53, 54, 59];
     const BROKER: [i16; 6] = [0, 1, 3, 18, 55, 80];
-    let summary = |api_keys: [i16; 6]| Response::api_versions(ErrorCode::None, LEVELS, api_keys);
+    let summary = |api_keys: [i16; 6]| Response::api_versions(ErrorCode::None, KRAFT_VERSIONS, api_keys);
     // If the host reports no API keys, the node is not checked for being a broker.
-    let without_apis = Response::ApiVersions { error: ErrorCode::None, supported_versions: LEVELS };
+    let without_apis = Response::ApiVersions { error: ErrorCode::None, supported_versions: KRAFT_VERSIONS };
     for (response, is_added) in
         [(summary(BROKER), false), (summary(CONTROLLER), true), (without_apis, true)]
     {
@@ -128,7 +128,7 @@ fn a_broker_does_not_become_a_voter() {
 }
 
 #[test]
-fn a_voter_is_not_updated_to_where_a_broker_listens() {
+fn a_voter_is_not_updated_to_the_endpoint_of_a_broker() {
     let mut host = leader();
     let before = host.replica.control_log().voters().clone();
     let request = update(&mut host, 2, endpoints(7));
@@ -145,7 +145,7 @@ fn a_voter_is_not_updated_to_where_a_broker_listens() {
 /// A voter of Kafka 4.4 retries `UpdateRaftVoter` every 2,000 ms, which is also the timeout of a
 /// voter change.
 #[test]
-fn a_voter_that_cannot_be_reached_keeps_out_no_other() {
+fn updates_of_an_unreachable_voter_do_not_starve_an_addition() {
     const STEP_MS: i64 = 50;
     for first_try in (0..2_000).step_by(250) {
         let mut host = leader();
@@ -160,12 +160,12 @@ fn a_voter_that_cannot_be_reached_keeps_out_no_other() {
                 add(&mut host, 4);
                 if let Some((correlation, 4)) = probe_sent(&host) {
                     let error = ErrorCode::None;
-                    let supports = Response::ApiVersions { error, supported_versions: LEVELS };
+                    let supports = Response::ApiVersions { error, supported_versions: KRAFT_VERSIONS };
                     host.respond(correlation, supports);
                 }
             }
             host.after(STEP_MS);
-            everyone_fetches(&mut host);
+            catch_up_all(&mut host);
         }
         assert!((1..=2).contains(&tries), "{tries} tries, the first one after {first_try} ms");
         assert_eq!(voter_ids(&host), [1, 2, 3, 4]);
@@ -186,7 +186,7 @@ fn a_leader_describes_its_quorum() {
 }
 
 #[test]
-fn a_replica_that_does_not_lead_describes_nothing_and_upgrades_nothing() {
+fn a_non_leader_rejects_describe_quorum_and_upgrades() {
     let mut host = Host::follower();
     host.effects.clear();
     let now = host.now;
@@ -198,7 +198,7 @@ fn a_replica_that_does_not_lead_describes_nothing_and_upgrades_nothing() {
 }
 
 #[test]
-fn a_leader_upgrades_the_level_and_writes_the_voters() {
+fn a_leader_upgrades_kraft_version_and_writes_the_voters() {
     let mut host = static_leader();
     assert_eq!(host.replica.kraft_version(), KRaftVersion::V0);
     let epoch = host.replica.epoch();

@@ -1,7 +1,7 @@
 //! Leader appends: batching, the linger time, and pending appends when the leadership is lost.
 
 use crate::host::{Host, config, static_storage, storage};
-use crate::peers::{Leave, fetch_of};
+use crate::peers::{Transition, fetch_request};
 use crate::random::Least;
 use bytes::Bytes;
 use kafka_coordination::kraft::ReplicaRole::{Follower, Resigned, Unattached};
@@ -45,7 +45,7 @@ fn prepare(host: &mut Host, count: usize) -> Result<i64, ReplicaAppendError> {
 /// testChannelWokenUpIfLingerTimeoutReachedWithoutAppend,
 /// testChannelWokenUpIfLingerTimeoutReachedDuringAppend.
 #[test]
-fn records_are_due_50_ms_after_the_first_of_them() {
+fn the_linger_time_starts_with_the_first_record() {
     let mut host = lingering();
     assert_eq!(host.replica.next_deadline(), None, "there is nothing to write");
     host.after(1_000);
@@ -68,7 +68,7 @@ fn records_are_due_50_ms_after_the_first_of_them() {
 
 /// KAFKA-17304.
 #[test]
-fn what_is_written_is_scheduled_and_full_or_has_waited() {
+fn a_batch_is_written_once_it_is_scheduled_and_is_full_or_has_lingered() {
     enum Step {
         Prepare,
         Schedule,
@@ -111,7 +111,7 @@ fn what_is_written_is_scheduled_and_full_or_has_waited() {
 }
 
 #[test]
-fn a_batch_is_as_large_as_it_may_be_to_the_byte() {
+fn max_batch_bytes_is_enforced_exactly() {
     // 61 bytes of batch header, 32 of value, and 7 of record overhead: length, attributes,
     // timestamp delta, offset delta, key length, value length and header count.
     for (bytes, fits) in [(32, true), (33, false)] {
@@ -126,20 +126,20 @@ fn a_batch_is_as_large_as_it_may_be_to_the_byte() {
 
 /// testListenerCommitCallbackAfterLeaderWrite.
 #[test]
-fn a_leader_of_two_commits_what_the_other_has_and_reports_it_once() {
+fn a_leader_of_two_commits_replicated_records_and_delivers_them_once() {
     let unknown = ElectionState::with_unknown_leader(5, []);
     let mut host = Host::start(config(), storage(&[1, 2], &[(9, 4)], unknown));
     host.elect(&[2]);
-    host.serve(&fetch_of(2, (13, 6), 6));
+    host.serve(&fetch_request(2, (13, 6), 6));
     host.tick();
     prepare(&mut host, 2).expect("it leads");
     host.replica.schedule_append(host.now).expect("it leads");
     host.effects.clear();
     host.tick();
     assert_eq!(host.delivered(), []);
-    host.serve(&fetch_of(2, (15, 6), 6));
+    host.serve(&fetch_request(2, (15, 6), 6));
     assert_eq!(host.delivered(), [(13, 15)]);
-    host.serve(&fetch_of(2, (15, 6), 6));
+    host.serve(&fetch_request(2, (15, 6), 6));
     host.tick();
     assert_eq!(host.delivered(), []);
 }
@@ -147,9 +147,9 @@ fn a_leader_of_two_commits_what_the_other_has_and_reports_it_once() {
 /// testAccumulatorClearedAfterBecomingFollower, testAccumulatorClearedAfterBecomingUnattached,
 /// testAccumulatorClearedAfterBecomingVoted.
 #[test]
-fn what_was_not_written_is_gone_with_the_leadership() {
-    let leave: [(_, Leave); 4] = [
-        (Follower, |host| _ = host.begun(2, 7)),
+fn pending_appends_are_dropped_when_the_leadership_ends() {
+    let leave: [(_, Transition); 4] = [
+        (Follower, |host| _ = host.begin_quorum_epoch(2, 7)),
         (Unattached, |host| assert!(!host.grants(2, 7, (9, 4), false))),
         (Unattached, |host| assert!(host.grants(2, 7, (13, 6), false))),
         (Resigned, |host| host.replica.resign(6, host.now).expect("it leads")),
@@ -161,7 +161,7 @@ fn what_was_not_written_is_gone_with_the_leadership() {
         leave(&mut host);
         host.effects.clear();
         host.tick();
-        assert_eq!(host.kind().0, state);
+        assert_eq!(host.role_and_epoch().0, state);
         assert_eq!((written(&mut host), host.replica.log().end_offset()), (vec![], 13));
         assert!(prepare(&mut host, 1).is_err());
         assert!(host.replica.schedule_append(host.now).is_err());
@@ -176,7 +176,7 @@ fn what_was_not_written_is_gone_with_the_leadership() {
 /// A leader appends in order, so records that are prepared but not scheduled also block later
 /// control records.
 #[test]
-fn control_records_wait_for_what_is_prepared_before_them() {
+fn control_records_wait_for_earlier_prepared_records() {
     let unknown = ElectionState::with_unknown_leader(5, []);
     let disk = static_storage(&[1], &[(9, 4)], unknown);
     let mut host = Host::start(config(), disk);
@@ -214,7 +214,7 @@ fn unflushed_records_of_the_only_voter_are_not_committed() {
 }
 
 #[test]
-fn appends_that_cannot_be_taken_change_nothing() {
+fn rejected_appends_change_nothing() {
     let mut host = Host::only_leader();
     let now = host.now;
     let limit = host.replica.config().max_batch_bytes;
@@ -230,7 +230,7 @@ fn appends_that_cannot_be_taken_change_nothing() {
 }
 
 #[test]
-fn batches_that_wait_are_bounded() {
+fn pending_batches_are_bounded_by_max_batches() {
     let mut host = Host::only_leader();
     host.effects.clear();
     let now = host.now;
@@ -247,7 +247,7 @@ fn batches_that_wait_are_bounded() {
 }
 
 #[test]
-fn a_follower_takes_no_appends() {
+fn a_follower_rejects_appends() {
     let mut host = Host::follower();
     let refused = ReplicaAppendError::NotLeader { epoch: 5 };
     assert_eq!(host.replica.prepare_append(5, records(1, 1), host.now), Err(refused));

@@ -77,7 +77,7 @@ struct Run {
 impl Run {
     fn step(&mut self, step: &Step) {
         let quorum = &mut self.quorum;
-        quorum.holds_back = true;
+        quorum.defers_appends = true;
         match step {
             Step::Add { replica, acknowledge } => {
                 let acknowledge = *acknowledge;
@@ -123,14 +123,14 @@ where
 {
     let mut runner = TestRunner::new(cases(CASES));
     let result = runner.run(&prop::collection::vec(step(), 1..80), |steps| {
-        let mut run = Run { quorum: Quorum::fenced([1, 2, 3]), requests: Vec::new() };
+        let mut run = Run { quorum: Quorum::caught_up([1, 2, 3]), requests: Vec::new() };
         let mut check = check();
         for step in &steps {
             run.step(step);
             check(&run, step)?;
         }
         // Resigning completes all requests. `Quorum` asserts that no request gets two responses.
-        run.quorum.step_down();
+        run.quorum.resign();
         for request in &run.requests {
             prop_assert!(run.quorum.code(*request).is_some(), "{:?} has no response", request);
         }
@@ -142,7 +142,7 @@ where
 }
 
 #[test]
-fn one_change_is_in_progress_and_voters_are_written_over_committed_ones() {
+fn a_voters_record_is_written_only_after_the_previous_one_is_committed() {
     after_each_step(|| {
         let mut written = None;
         let mut mark = None;
@@ -175,7 +175,7 @@ fn each_request_gets_one_response() {
 }
 
 #[test]
-fn voters_that_follow_each_other_differ_in_one_and_their_majorities_overlap() {
+fn consecutive_voter_sets_differ_by_one_voter_and_their_majorities_overlap() {
     after_each_step(|| {
         |run, step| {
             let Step::Append = step else { return Ok(()) };
@@ -193,7 +193,7 @@ fn voters_that_follow_each_other_differ_in_one_and_their_majorities_overlap() {
 }
 
 #[test]
-fn a_leader_that_the_committed_voters_leave_out_is_to_resign() {
+fn a_leader_outside_the_committed_voter_set_requests_resignation() {
     after_each_step(|| {
         |run, _| {
             let Quorum { leader, log, .. } = &run.quorum;
@@ -231,7 +231,7 @@ fn the_runs_change_voters() {
     let steps = prop::collection::vec(step(), 80);
     for _ in 0..100 {
         let steps = steps.new_tree(&mut runner).unwrap().current();
-        let mut run = Run { quorum: Quorum::fenced([1, 2, 3]), requests: Vec::new() };
+        let mut run = Run { quorum: Quorum::caught_up([1, 2, 3]), requests: Vec::new() };
         for step in &steps {
             run.step(step);
         }

@@ -22,7 +22,7 @@ fn voters_record(ids: impl IntoIterator<Item = i32>) -> ControlRecord {
 }
 
 #[test]
-fn a_batch_that_is_not_the_next_is_refused() {
+fn a_batch_at_an_unexpected_offset_is_rejected() {
     let mut log = ControlLog::new(VoterSet::empty());
     log.on_data(0, 4).unwrap();
     let before = log.clone();
@@ -51,7 +51,7 @@ fn records_that_replace_truncated_ones_are_read() {
 
 // KRaftControlRecordStateMachine trims at the snapshot's end, and loses the voters just before it.
 #[test]
-fn a_snapshot_keeps_the_voters_that_it_must_hold() {
+fn trimming_at_a_snapshot_keeps_the_voter_set_for_its_header() {
     let mut log = ControlLog::new(VoterSet::empty());
     log.on_control_batch(0, &[version(), voters_record([1])]).unwrap();
     log.on_control_batch(2, &[voters_record([1, 2])]).unwrap();
@@ -99,7 +99,7 @@ fn a_snapshot_before_the_start_of_the_log_is_read_once() {
 }
 
 #[test]
-fn no_truncation_takes_the_bootstrap_checkpoint_away() {
+fn truncation_keeps_the_bootstrap_checkpoint() {
     for end_offset in [0, -1, i64::MIN] {
         let mut log = ControlLog::new(VoterSet::empty());
         log.load_snapshot(0, [version(), voters_record(1..=3)]).unwrap();

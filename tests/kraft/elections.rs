@@ -21,7 +21,7 @@ use kafka_coordination::{ErrorCode, Monotonic};
 fn prospective() -> (Host, [Correlation; 2]) {
     let mut host = Host::unattached();
     host.after(1_000);
-    assert_eq!(host.kind(), (Prospective, 5));
+    assert_eq!(host.role_and_epoch(), (Prospective, 5));
     let requested = vote_requests(&mut host, true);
     (host, requested)
 }
@@ -30,7 +30,7 @@ fn prospective() -> (Host, [Correlation; 2]) {
 fn candidate() -> (Host, [Correlation; 2]) {
     let (mut host, [two, _]) = prospective();
     host.respond(two, voted(true, 5));
-    assert_eq!(host.kind(), (Candidate, 6));
+    assert_eq!(host.role_and_epoch(), (Candidate, 6));
     let requested = vote_requests(&mut host, false);
     (host, requested)
 }
@@ -40,7 +40,7 @@ fn vote_requests(host: &mut Host, is_pre_vote: bool) -> [Correlation; 2] {
     host.effects.clear();
     host.tick();
     let requested = host.sent();
-    let epoch = host.kind().1;
+    let epoch = host.role_and_epoch().1;
     let [(two, to_two, Request::Vote(one)), (three, to_three, Request::Vote(other))] =
         &requested[..]
     else {
@@ -72,7 +72,7 @@ fn a_leader_first_writes_its_voters_and_granting_voters() {
     ] {
         let mut host = Host::start(config(), disk);
         host.elect(&[2]);
-        assert_eq!((host.kind(), host.leader_id()), ((Leader, 6), Some(1)));
+        assert_eq!((host.role_and_epoch(), host.leader_id()), ((Leader, 6), Some(1)));
         let [BatchContent::Control(records)] = &written(&host)[..] else {
             panic!("{:?}", host.effects)
         };
@@ -86,12 +86,12 @@ fn a_leader_first_writes_its_voters_and_granting_voters() {
 #[test]
 fn a_vote_is_ignored_once_there_is_a_leader() {
     let (mut host, [two, three]) = candidate();
-    host.begun(3, 6);
-    assert_eq!((host.kind(), host.leader_id()), ((Follower, 6), Some(3)));
+    host.begin_quorum_epoch(3, 6);
+    assert_eq!((host.role_and_epoch(), host.leader_id()), ((Follower, 6), Some(3)));
     for late in [two, three] {
         host.respond(late, voted(true, 6));
     }
-    assert_eq!((host.kind(), host.leader_id()), ((Follower, 6), Some(3)));
+    assert_eq!((host.role_and_epoch(), host.leader_id()), ((Follower, 6), Some(3)));
     let election = host.replica.inspect().state().election();
     assert_eq!((election.leader_id(), election.voted_key()), (Some(3), Some(key(1))));
 }
@@ -116,7 +116,7 @@ fn a_replica_that_is_not_authorised_stops() {
     let mut host = Host::leader();
     host.replica.resign(6, host.now).expect("it leads");
     host.tick();
-    assert_eq!(host.kind(), (Resigned, 6));
+    assert_eq!(host.role_and_epoch(), (Resigned, 6));
     host.tick();
     let two = host.sent()[0].0;
     check(host, two, Response::EndQuorumEpoch(Answer::failed(refused)));
@@ -140,9 +140,9 @@ fn a_change_of_voters_that_is_not_committed_counts_in_an_election() {
     let requested: Vec<_> = host.sent().into_iter().map(|(it, to, _)| (it, to.id)).collect();
     assert_eq!(requested.iter().map(|(_, id)| *id).collect::<Vec<_>>(), [2, 3, 4]);
     host.respond(requested[0].0, voted(true, 5));
-    assert_eq!(host.kind(), (Prospective, 5), "two of four");
+    assert_eq!(host.role_and_epoch(), (Prospective, 5), "two of four");
     host.respond(requested[2].0, voted(true, 5));
-    assert_eq!(host.kind(), (Candidate, 6));
+    assert_eq!(host.role_and_epoch(), (Candidate, 6));
 }
 
 #[test]
@@ -157,7 +157,7 @@ fn a_voter_without_known_endpoints_gets_no_request() {
     let disk = storage(&[1, 2, 3], &[(9, 4)], ElectionState::with_unknown_leader(5, []));
     let mut host = Host::start(config(), Storage { control, ..disk });
     host.elect(&[2]);
-    assert_eq!(host.kind(), (Leader, 6));
+    assert_eq!(host.role_and_epoch(), (Leader, 6));
     // Kafka terminates on each of the three occasions on which it would send this voter a request.
     host.replica.resign(6, host.now).expect("it leads");
     host.tick();
@@ -171,10 +171,10 @@ fn a_voter_without_known_endpoints_gets_no_request() {
 fn a_vote_of_another_epoch_is_ignored() {
     let (mut host, [two, _]) = candidate();
     host.respond(two, voted(true, 5));
-    assert_eq!(host.kind(), (Candidate, 6));
+    assert_eq!(host.role_and_epoch(), (Candidate, 6));
     let (mut host, [two, _]) = candidate();
     host.respond(two, voted(true, 7));
-    assert_eq!(host.kind(), (Unattached, 7));
+    assert_eq!(host.role_and_epoch(), (Unattached, 7));
 }
 
 /// Kafka retries at once, repeatedly, until the election is over.
@@ -184,7 +184,7 @@ fn a_vote_request_with_an_invalid_voter_key_is_retried_after_a_backoff() {
     host.respond(two, Response::Vote(peer_response(ErrorCode::InvalidVoterKey, None, 6, false)));
     host.tick();
     host.after(19);
-    assert_eq!((host.sent(), host.kind()), (Vec::new(), (Candidate, 6)));
+    assert_eq!((host.sent(), host.role_and_epoch()), (Vec::new(), (Candidate, 6)));
     host.after(1);
     let (_, to, request) = host.only_sent();
     assert!(to.id == 2 && matches!(request, Request::Vote(_)), "{request:?}");
@@ -235,7 +235,7 @@ fn a_leader_without_endpoints_is_followed_once_its_endpoints_are_known() {
 }
 
 #[test]
-fn a_leader_that_is_named_without_endpoints_does_not_end_the_epochs_votes() {
+fn a_leader_without_endpoints_leaves_the_replica_unattached_and_rejecting_votes() {
     let mut host = Host::unattached();
     let id = host.request_id();
     let request = BeginQuorumEpochRequest {
@@ -258,7 +258,7 @@ fn a_leader_that_is_named_without_endpoints_does_not_end_the_epochs_votes() {
 }
 
 #[test]
-fn calling_early_or_twice_is_harmless() {
+fn an_early_or_repeated_handle_timeout_is_harmless() {
     let mut host = Host::unattached();
     host.tick();
     host.effects.clear();
@@ -275,7 +275,7 @@ fn calling_early_or_twice_is_harmless() {
 fn a_candidate_that_shuts_down_continues_and_does_not_spin() {
     let mut host = Host::unattached();
     host.after(1_000);
-    assert_eq!(host.kind(), (Prospective, 5));
+    assert_eq!(host.role_and_epoch(), (Prospective, 5));
     host.replica.shut_down(60_000, host.now);
     host.after(1_000);
     host.effects.clear();
@@ -305,7 +305,7 @@ fn no_replica_leads_at_the_maximum_offset() {
         let election = ElectionState::with_unknown_leader(5, []);
         let mut host = Host::start(config(), storage(&[1], &[(last_offset, 4)], election));
         host.tick();
-        let (kind, _) = host.kind();
+        let (kind, _) = host.role_and_epoch();
         let is_written = host.replica.log().end_offset() == i64::MAX
             && host.effects.iter().any(|effect| matches!(effect, ReplicaEffect::Append(_)));
         assert!(kind == Resigned || is_written, "{kind:?} {:?}", host.replica.log());

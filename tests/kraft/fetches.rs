@@ -2,8 +2,8 @@
 //! and its log end offset is 13.
 
 use crate::host::{Host, config, header, key, storage};
-use crate::peers::Leave;
-use crate::peers::fetch_of;
+use crate::peers::Transition;
+use crate::peers::fetch_request;
 use crate::random::Least;
 use bytes::Bytes;
 use kafka_coordination::ErrorCode;
@@ -78,7 +78,7 @@ pub(super) fn immediate_response(host: &mut Host, request: &FetchRecordsRequest)
 }
 
 pub(super) fn append(host: &mut Host, count: usize) {
-    let (epoch, records) = (host.kind().1, vec![Bytes::from_static(b"record"); count]);
+    let (epoch, records) = (host.role_and_epoch().1, vec![Bytes::from_static(b"record"); count]);
     host.replica.prepare_append(epoch, records, host.now).expect("it leads");
     host.replica.schedule_append(host.now).expect("it leads");
     host.tick();
@@ -93,7 +93,7 @@ fn state(host: &Host, id: i32) -> Option<&ReplicaState> {
 
 /// Sends a vote request for `epoch` from a candidate with a shorter log. Returns whether the
 /// replica has voted.
-fn refused_vote(host: &mut Host, epoch: i32) -> bool {
+fn votes_for_shorter_log(host: &mut Host, epoch: i32) -> bool {
     host.effects.clear();
     host.handle_vote_request(&VoteRequest {
         voter: Some(key(1)),
@@ -107,14 +107,14 @@ fn refused_vote(host: &mut Host, epoch: i32) -> bool {
 
 #[test]
 fn a_fetch_completes_at_once_if_there_is_something_new() {
-    let parts = OffsetAndEpoch::new(13, 6);
+    let diverging = OffsetAndEpoch::new(13, 6);
     for (log_end, leader_epoch, max_wait_ms, high_watermark, expected) in [
         ((13, 6), 6, 500, At(12), (ErrorCode::None, false, None, Some(13))),
         ((13, 6), 6, 500, Unknown, (ErrorCode::None, false, None, Some(13))),
         ((13, 6), 6, 0, Unsupported, (ErrorCode::None, false, None, Some(13))),
         ((11, 6), 6, 500, Unsupported, (ErrorCode::None, true, None, Some(13))),
         ((0, 0), 6, 500, Unsupported, (ErrorCode::None, true, None, Some(13))),
-        ((15, 6), 6, 500, Unsupported, (ErrorCode::None, false, Some(parts), Some(13))),
+        ((15, 6), 6, 500, Unsupported, (ErrorCode::None, false, Some(diverging), Some(13))),
         ((13, 7), 6, 500, Unsupported, (ErrorCode::InvalidRequest, false, None, None)),
         ((-1, 6), 6, 500, Unsupported, (ErrorCode::InvalidRequest, false, None, None)),
         ((13, 6), 6, -1, Unsupported, (ErrorCode::InvalidRequest, false, None, None)),
@@ -131,23 +131,23 @@ fn a_fetch_completes_at_once_if_there_is_something_new() {
 /// A replica cannot return to an earlier epoch. After rejecting its fetches for one fetch timeout,
 /// the leader moves past the replica's epoch, unless it cannot serve the replica's log.
 #[test]
-fn a_leader_follows_a_replica_to_a_later_epoch() {
+fn a_leader_moves_past_the_later_epoch_of_a_fetcher() {
     for (log_end, expected) in [((13, 6), 10), ((4, 4), 10), ((14, 6), 6), ((9, 7), 6)] {
         let mut host = Host::only_leader();
         for ms in [0, 1_000, 999] {
             host.after(ms);
             let replies = fetch(&mut host, log_end, 9, 500, Unsupported);
             assert_eq!(reported(&replies), (ErrorCode::UnknownLeaderEpoch, false, None, None));
-            assert_eq!(host.kind(), (ReplicaRole::Leader, 6), "an election may be under way");
+            assert_eq!(host.role_and_epoch(), (ReplicaRole::Leader, 6), "an election may be under way");
         }
         host.after(1);
         fetch(&mut host, log_end, 9, 500, Unsupported);
-        assert_eq!(host.kind(), (ReplicaRole::Leader, expected), "{log_end:?}");
+        assert_eq!(host.role_and_epoch(), (ReplicaRole::Leader, expected), "{log_end:?}");
     }
 }
 
 #[test]
-fn a_replica_waits_although_peers_would_wait_for_days() {
+fn a_fetch_is_still_delayed_after_10_000_fetches_with_the_maximum_wait() {
     let mut host = Host::only_leader();
     for _ in 0..10_000 {
         assert_eq!(fetch(&mut host, (13, 6), 6, i32::MAX, Unsupported), []);
@@ -169,7 +169,7 @@ fn fetches_of_every_version_count_and_later_versions_get_the_leaders_endpoint() 
         host.effects.clear();
         let id = host.request_id();
         let header = RequestHeader { version, ..header() };
-        let mut request = fetch_of(2, (13, 6), 6);
+        let mut request = fetch_request(2, (13, 6), 6);
         request.max_wait_ms = 0;
         host.replica.handle_fetch(id, &header, &request, 13, &mut Least, host.now);
         host.execute_effects();
@@ -186,12 +186,12 @@ fn fetches_of_every_version_count_and_later_versions_get_the_leaders_endpoint() 
 fn a_fetch_from_within_a_batch_counts_up_to_its_start() {
     let mut host = Host::leader();
     append(&mut host, 2);
-    host.serve(&fetch_of(2, (15, 6), 6));
+    host.serve(&fetch_request(2, (15, 6), 6));
     assert_eq!(host.replica.log().high_watermark(), 15);
     let caught_up = state(&host, 2).and_then(ReplicaState::last_caught_up);
     assert_eq!(caught_up, Some(host.now));
     host.now = host.now.saturating_add(10);
-    let replies = host.serve_within(&fetch_of(2, (14, 6), 6), 13);
+    let replies = host.serve_within(&fetch_request(2, (14, 6), 6), 13);
     let response = served(&replies[0]);
     let read = response.body.records.expect("records are read from the batch on that holds it");
     assert_eq!(read.from, 14);
@@ -238,7 +238,7 @@ fn a_fetcher_that_needs_deleted_records_is_sent_to_the_snapshot() {
     ] {
         let mut host = leader(starts_at_0);
         let response =
-            immediate_response(&mut host, &fetch_of(2, log_end, 6)).expect("there is a response");
+            immediate_response(&mut host, &fetch_request(2, log_end, 6)).expect("there is a response");
         assert_eq!(response.error, ErrorCode::None);
         let body = response.body;
         let reported = (body.diverging, body.snapshot, body.records.is_some());
@@ -246,23 +246,23 @@ fn a_fetcher_that_needs_deleted_records_is_sent_to_the_snapshot() {
         assert_eq!(body.log_start_offset, if starts_at_0 { 0 } else { 5 });
     }
     // testFetchRequestWithLargerLastFetchedEpoch.
-    let response = immediate_response(&mut leader(false), &fetch_of(2, (15, 7), 6));
+    let response = immediate_response(&mut leader(false), &fetch_request(2, (15, 7), 6));
     assert_eq!(response.map(|response| response.error), Some(ErrorCode::InvalidRequest));
 }
 
 /// testBootstrapCheckpointIsNotReturnedOnFetch.
 #[test]
-fn the_bootstrap_checkpoint_is_never_handed_out() {
+fn the_bootstrap_checkpoint_is_never_returned_by_a_fetch() {
     let mut host = Host::leader();
     assert_eq!(host.replica.log().latest_snapshot(), Some(OffsetAndEpoch::BOOTSTRAP));
     let response =
-        immediate_response(&mut host, &fetch_of(2, (0, 0), 6)).expect("there are records");
+        immediate_response(&mut host, &fetch_request(2, (0, 0), 6)).expect("there are records");
     assert_eq!((response.body.snapshot, response.body.records.is_some()), (None, true));
 }
 
 /// The response has the leader's endpoint for the listener that received the request.
 #[test]
-fn the_leader_is_named_where_the_sender_reaches_it() {
+fn a_fetch_response_has_the_leaders_endpoint_for_the_requests_listener() {
     let mut config = config();
     let other = Endpoint::new("OTHER", "outside", 9_001);
     config.quorum.local_endpoints =
@@ -275,7 +275,7 @@ fn the_leader_is_named_where_the_sender_reaches_it() {
     {
         let header = RequestHeader { listener: ListenerName::new(listener), ..header() };
         host.effects.clear();
-        let (id, request) = (host.request_id(), fetch_of(2, (10, 4), 6));
+        let (id, request) = (host.request_id(), fetch_request(2, (10, 4), 6));
         host.replica.handle_fetch(id, &header, &request, 10, &mut Least, host.now);
         host.execute_effects();
         let Reply::Fetch(response) = host.reply() else { panic!("{:?}", host.effects) };
@@ -292,11 +292,11 @@ fn a_delayed_fetch_completes_on_a_new_high_watermark_if_its_version_supports_tha
     // No replica knows a high watermark.
     for known in [Unknown, Unsupported] {
         let mut host = Host::leader();
-        let mut by_observer = fetch_of(7, (13, 6), 6);
+        let mut by_observer = fetch_request(7, (13, 6), 6);
         by_observer.high_watermark = known;
         assert_eq!(immediate_response(&mut host, &by_observer), None);
         // Then 13 is committed, and all delayed fetches complete.
-        let replies = host.serve(&fetch_of(2, (13, 6), 6));
+        let replies = host.serve(&fetch_request(2, (13, 6), 6));
         assert_eq!(replies.len(), 2, "{replies:?}");
         for reply in replies {
             let response = served(&reply);
@@ -318,9 +318,9 @@ fn a_delayed_fetch_completes_on_a_new_high_watermark_if_its_version_supports_tha
 /// testPurgatoryFetchSatisfiedByWrite, testPurgatoryFetchTimeout.
 #[test]
 fn delayed_fetches_complete_in_order_of_arrival() {
-    let waiting = |id| FetchRecordsRequest { high_watermark: At(13), ..fetch_of(id, (13, 6), 6) };
+    let waiting = |id| FetchRecordsRequest { high_watermark: At(13), ..fetch_request(id, (13, 6), 6) };
     let mut host = Host::leader();
-    host.serve(&fetch_of(2, (13, 6), 6));
+    host.serve(&fetch_request(2, (13, 6), 6));
     let mut ids = Vec::new();
     for id in [8, 7, 9, 3] {
         assert_eq!(immediate_response(&mut host, &waiting(id)), None);
@@ -353,9 +353,9 @@ fn delayed_fetches_complete_in_order_of_arrival() {
 /// leader.
 #[test]
 fn delayed_fetches_fail_when_the_leadership_ends() {
-    let leave: [(Leave, Option<i32>, i32); 3] = [
-        (|host| _ = host.begun(2, 7), Some(2), 7),
-        (|host| assert!(!refused_vote(host, 7)), None, 7),
+    let leave: [(Transition, Option<i32>, i32); 3] = [
+        (|host| _ = host.begin_quorum_epoch(2, 7), Some(2), 7),
+        (|host| assert!(!votes_for_shorter_log(host, 7)), None, 7),
         (
             |host| {
                 host.replica.resign(6, host.now).expect("it leads");
@@ -367,9 +367,9 @@ fn delayed_fetches_fail_when_the_leadership_ends() {
     ];
     for (leave, leader_id, epoch) in leave {
         let mut host = Host::leader();
-        let mut waiting = fetch_of(3, (13, 6), 6);
+        let mut waiting = fetch_request(3, (13, 6), 6);
         waiting.high_watermark = Unsupported;
-        host.serve(&fetch_of(2, (13, 6), 6));
+        host.serve(&fetch_request(2, (13, 6), 6));
         assert_eq!(immediate_response(&mut host, &waiting), None);
         leave(&mut host);
         let replies = host.effects.iter().filter_map(|effect| match effect {

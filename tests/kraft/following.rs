@@ -1,7 +1,7 @@
 //! What a follower fetches, and how it handles the responses.
 
 use crate::host::{Host, config, key, nothing_fetched, storage, voter};
-use crate::peers::Leave;
+use crate::peers::Transition;
 use crate::peers::{fetch_failed, fetched, led_by, not_leader, peer_response, voted};
 use crate::random::Least;
 use bytes::Bytes;
@@ -115,7 +115,7 @@ fn a_high_watermark_is_applied_without_records_and_sent_with_the_next_fetch() {
 
 /// KAFKA-18723.
 #[test]
-fn records_are_taken_up_to_the_first_of_a_later_epoch() {
+fn batches_are_appended_up_to_the_first_of_a_later_epoch() {
     let mut host = Host::follower();
     host.fetch(2, records(vec![batch(10, 11, 5), batch(12, 12, 6), batch(13, 13, 5)], 10));
     assert_eq!(host.replica.log().end(), OffsetAndEpoch::new(12, 5));
@@ -136,7 +136,7 @@ fn a_control_batch_that_contradicts_its_offsets_is_not_appended() {
 
 /// testFollowerLogReconciliation: the follower's log diverges from the leader's in two epochs.
 #[test]
-fn a_log_becomes_that_of_the_leader() {
+fn a_diverged_log_is_reconciled_with_the_leaders() {
     let own = [(2, 1), (5, 2), (8, 4), (9, 4)];
     let mut leader = LogIndex::new();
     for (last_offset, epoch) in [(2, 1), (3, 2), (6, 3), (9, 5)] {
@@ -202,21 +202,21 @@ fn voters_in_records_that_replace_truncated_ones_count() {
 /// testFetchResponseIgnoredAfterBecomingCandidate,
 /// testFetchResponseIgnoredAfterBecomingFollowerOfDifferentLeader.
 #[test]
-fn records_of_a_leader_that_is_followed_no_more_are_not_taken() {
-    let leave: [Leave; 3] = [
+fn records_from_a_former_leader_are_ignored() {
+    let leave: [Transition; 3] = [
         |host| host.after(2_000),
-        |host| _ = host.begun(3, 6),
+        |host| _ = host.begin_quorum_epoch(3, 6),
         |host| assert!(host.grants(3, 6, (10, 4), false)),
     ];
     for (leave, state) in leave.into_iter().zip([Prospective, Follower, Unattached]) {
         let mut host = Host::follower();
         let (correlation, ..) = next_fetch(&mut host);
         leave(&mut host);
-        let kind = host.kind();
+        let kind = host.role_and_epoch();
         assert_eq!(kind.0, state);
         host.effects.clear();
         host.respond(correlation, fetched(2, 5, records(vec![batch(10, 12, 5)], 13)));
-        assert_eq!((host.replica.log().end_offset(), host.kind()), (10, kind));
+        assert_eq!((host.replica.log().end_offset(), host.role_and_epoch()), (10, kind));
         assert_eq!(host.effects, []);
     }
 }
@@ -265,7 +265,7 @@ fn each_response_makes_progress_or_backs_off_the_connection() {
 
 /// KIP-1219.
 #[test]
-fn fetches_ask_for_as_much_as_is_configured() {
+fn fetches_use_the_configured_max_bytes_and_max_wait() {
     let mut config = config();
     config.fetch_max_bytes = 12_345;
     config.fetch_max_wait_ms = 77;
@@ -285,7 +285,7 @@ fn responses_of_an_earlier_epoch_are_ignored() {
     let (correlation, ..) = next_fetch(&mut host);
     let body = records(vec![batch(10, 12, 4)], 13);
     host.respond(correlation, Response::Fetch(peer_response(ErrorCode::None, Some(3), 4, body)));
-    assert_eq!((host.kind(), host.leader_id()), ((Follower, 5), Some(2)));
+    assert_eq!((host.role_and_epoch(), host.leader_id()), ((Follower, 5), Some(2)));
     assert_eq!(host.replica.log().end_offset(), 10);
 }
 
@@ -300,7 +300,7 @@ fn a_response_that_is_handled_before_the_timeout_prevents_it() {
             host.respond(correlation, fetched(2, 5, nothing_fetched(None)));
         }
         host.tick();
-        assert_eq!(host.kind(), (if answered { Follower } else { Prospective }, 5));
+        assert_eq!(host.role_and_epoch(), (if answered { Follower } else { Prospective }, 5));
     }
 }
 
@@ -331,7 +331,7 @@ fn records_are_acknowledged_once_they_are_durable() {
 }
 
 #[test]
-fn batches_that_do_not_continue_the_log_are_not_taken() {
+fn batches_that_do_not_continue_the_log_are_not_appended() {
     for wrong in [
         batch(11, 12, 5),
         batch(9, 12, 5),
@@ -481,7 +481,7 @@ fn the_high_watermark_does_not_fall_with_a_new_leader() {
     host.replica.resign(6, host.now).expect("it leads");
     host.tick();
     assert_eq!(host.replica.role(), Resigned);
-    host.begun(2, 7);
+    host.begin_quorum_epoch(2, 7);
     host.fetch(2, nothing_fetched(Some(5)));
     assert_eq!(host.replica.inspect().state().high_watermark(), Some(5));
     assert_eq!(host.replica.log().high_watermark(), 9);

@@ -23,7 +23,7 @@ fn voter(string: &str) -> Result<DynamicVoter, ParseVoterError> {
     string.replace("DIR", DIRECTORY).parse()
 }
 
-fn first_voters(string: &str) -> Result<DynamicVoters, ParseVotersError> {
+fn initial_voters(string: &str) -> Result<DynamicVoters, ParseVotersError> {
     string.replace("DIR", DIRECTORY).parse()
 }
 
@@ -80,17 +80,17 @@ fn each_mistake_in_a_voter_has_its_error() {
 }
 
 #[test]
-fn first_voters_are_separated_by_commas() {
-    let voters = first_voters("2@b:1:DIR, ,1@a:1:DIR").unwrap_err();
+fn initial_voters_are_separated_by_commas() {
+    let voters = initial_voters("2@b:1:DIR, ,1@a:1:DIR").unwrap_err();
     assert_eq!(voters, ParseVotersError::Voter(ParseVoterError::NoAt), "a space is no voter");
-    let voters = first_voters(" 2@b:1:DIR,,1@a:1:DIR, ").unwrap();
+    let voters = initial_voters(" 2@b:1:DIR,,1@a:1:DIR, ").unwrap();
     assert_eq!(voters.iter().map(DynamicVoter::node_id).collect::<Vec<_>>(), [1, 2]);
     assert_eq!(voters.to_string(), format!("1@a:1:{DIRECTORY},2@b:1:{DIRECTORY}"));
     assert_eq!(voters.to_voter_set(&listener()).ids().collect::<Vec<_>>(), [1, 2]);
     for none in ["", " ", ",", ",,"] {
-        assert_eq!(first_voters(none), Err(ParseVotersError::NoVoters), "{none:?}");
+        assert_eq!(initial_voters(none), Err(ParseVotersError::NoVoters), "{none:?}");
     }
-    let twice = first_voters("1@a:1:DIR,1@b:2:DIR");
+    let twice = initial_voters("1@a:1:DIR,1@b:2:DIR");
     assert_eq!(twice, Err(ParseVotersError::DuplicateNodeId { node_id: 1 }));
 }
 
@@ -161,7 +161,7 @@ const ROLES: [ProcessRoles; 3] =
     [ProcessRoles::Broker, ProcessRoles::Controller, ProcessRoles::Combined];
 
 #[test]
-fn a_configuration_that_fits_together_is_accepted() {
+fn a_consistent_configuration_is_accepted() {
     for roles in ROLES {
         assert_eq!(node(roles).check(), Ok(()), "{roles:?}");
         assert_eq!(with_static_voters(roles).check(), Ok(()), "{roles:?}");
@@ -171,7 +171,7 @@ fn a_configuration_that_fits_together_is_accepted() {
 }
 
 #[test]
-fn the_quorum_is_found_by_voters_or_by_servers() {
+fn a_node_needs_roles_and_static_voters_or_bootstrap_servers() {
     for roles in ROLES {
         let node = NodeConfig { bootstrap_servers: BootstrapServers::default(), ..node(roles) };
         assert_eq!(node.check(), Err(NodeConfigError::NoQuorum));
@@ -242,7 +242,7 @@ fn the_wildcard_address_is_never_advertised() {
 
 // KAFKA-20380.
 #[test]
-fn a_controller_that_listens_everywhere_is_at_its_address_among_the_static_voters() {
+fn a_controller_on_the_wildcard_address_advertises_its_static_voter_address() {
     let everywhere = |mut node: NodeConfig| {
         node.listeners = vec![
             Endpoint::new("CONTROLLER", "0.0.0.0", 9_093),
@@ -313,7 +313,7 @@ fn a_standalone_controller_is_its_only_voter() {
 }
 
 #[test]
-fn one_of_the_first_voters_takes_the_directory_id_of_the_list() {
+fn an_initial_controller_gets_its_listed_directory_id() {
     for kraft_version in [None, Some(1)] {
         let node = node(ProcessRoles::Combined);
         let request = FormatRequest { kraft_version, ..request(&node, controllers()) };
@@ -327,7 +327,7 @@ fn one_of_the_first_voters_takes_the_directory_id_of_the_list() {
 }
 
 #[test]
-fn a_controller_that_is_none_of_the_first_voters_knows_them_all_the_same() {
+fn a_controller_outside_the_initial_voters_still_gets_their_voter_set() {
     let node = NodeConfig { node_id: 7, ..node(ProcessRoles::Controller) };
     let plan = plan(&request(&node, controllers())).unwrap();
     let meta = plan.checkpoint_directory().unwrap();
@@ -336,7 +336,7 @@ fn a_controller_that_is_none_of_the_first_voters_knows_them_all_the_same() {
 }
 
 #[test]
-fn a_controller_without_first_voters_knows_the_level_alone() {
+fn without_initial_controllers_the_checkpoint_has_only_kraft_version() {
     let node = node(ProcessRoles::Controller);
     let plan = plan(&request(&node, InitialQuorum::NoControllers)).unwrap();
     assert_eq!(plan.checkpoint_directory().map(|it| it.kind), Some(DirectoryKind::StaticMetadata));
@@ -345,7 +345,7 @@ fn a_controller_without_first_voters_knows_the_level_alone() {
 }
 
 #[test]
-fn static_voters_are_level_zero_and_have_no_voters_in_the_checkpoint() {
+fn static_voters_mean_kraft_version_0_and_no_voters_in_the_checkpoint() {
     let node = with_static_voters(ProcessRoles::Controller);
     for quorum in [InitialQuorum::Unspecified, InitialQuorum::NoControllers] {
         let plan = plan(&request(&node, quorum)).unwrap();
@@ -356,7 +356,7 @@ fn static_voters_are_level_zero_and_have_no_voters_in_the_checkpoint() {
 
 // KAFKA-19489: two sets of voters could form.
 #[test]
-fn static_voters_and_first_voters_exclude_each_other() {
+fn static_voters_and_initial_voters_exclude_each_other() {
     let node = with_static_voters(ProcessRoles::Controller);
     for quorum in [InitialQuorum::Standalone, controllers()] {
         assert_eq!(plan(&request(&node, quorum)), Err(FormatError::StaticVoters));
@@ -409,7 +409,7 @@ fn mandatory_options_are_required() {
 }
 
 #[test]
-fn the_level_fits_the_kind_of_quorum() {
+fn kraft_version_must_match_a_static_or_dynamic_quorum() {
     let (dynamic, fixed) =
         (node(ProcessRoles::Controller), with_static_voters(ProcessRoles::Controller));
     for (node, level, error) in [
@@ -425,7 +425,7 @@ fn the_level_fits_the_kind_of_quorum() {
 }
 
 #[test]
-fn formatted_directories_are_left_alone_or_refused() {
+fn formatted_directories_are_ignored_or_rejected() {
     let node = node(ProcessRoles::Controller);
     let mut request = request(&node, controllers());
     request.directories[0].is_formatted = true;

@@ -38,7 +38,7 @@ pub(crate) fn requests_within(
     for step in 1..=ms / STEP_MS {
         host.after(STEP_MS);
         for _ in 0..2 {
-            let (leader_id, epoch) = (host.leader_id().expect("it is known"), host.kind().1);
+            let (leader_id, epoch) = (host.leader_id().expect("it is known"), host.role_and_epoch().1);
             for (correlation, to, request) in host.sent() {
                 assert_eq!(to.id, leader_id);
                 if matches!(request, Request::Fetch(_)) {
@@ -90,7 +90,7 @@ fn moved() -> ReplicaConfig {
 
 /// KIP-853, KIP-1186.
 #[test]
-fn a_controller_adds_itself_to_the_voters_again_and_again() {
+fn auto_join_retries_add_voter_every_period() {
     let (config, storage) = joining(&[2, 3]);
     let mut host = following(config, storage);
     let requested =
@@ -126,7 +126,7 @@ fn a_replica_that_may_not_join_only_fetches() {
 }
 
 #[test]
-fn a_voter_whose_update_is_refused_retries() {
+fn a_rejected_update_is_not_fatal() {
     let mut control = ControlLog::new(VoterSet::new([1, 2, 3].map(voter)));
     assert_eq!(control.next_read(None, 0, 0), NextRead::Nothing);
     let storage = Storage { election: None, log: LogIndex::new(), control };
@@ -178,7 +178,7 @@ fn a_controller_with_a_new_disk_replaces_its_old_voter_entry() {
 
 /// At `kraft.version` 0 there is no auto-join.
 #[test]
-fn voters_of_the_configuration_are_not_joined() {
+fn a_static_quorum_is_not_auto_joined() {
     let mut config = config();
     config.auto_join = true;
     let disk = static_storage(&[2, 3], &[(9, 4)], led_by(2));
@@ -197,7 +197,7 @@ fn a_voter_whose_entry_is_current_sends_no_update() {
 
 /// testFollowerSendsUpdateVoterWhenDifferent.
 #[test]
-fn an_update_waits_for_the_fetch_that_is_on_its_way_and_is_as_good_as_one() {
+fn an_update_waits_for_the_in_flight_fetch_and_resets_the_fetch_timeout() {
     let mut config = moved();
     config.request_timeout_ms = 10_000;
     let mut host = start(config.clone(), disk(&[1, 2, 3]));
@@ -234,7 +234,7 @@ fn a_static_voter_sends_its_update_to_each_leader_once() {
         let mut host = start(config(), static_disk());
         let requested = requests_within(&mut host, 3 * PERIOD_MS, &updated(error, 2, 5));
         assert!(matches!(requested[..], [(PERIOD_MS, Request::UpdateVoter(_))]), "{requested:?}");
-        host.begun(3, 6);
+        host.begin_quorum_epoch(3, 6);
         host.effects.clear();
         let requested = requests_within(&mut host, 3 * PERIOD_MS, &updated(error, 3, 6));
         assert!(matches!(requested[..], [(PERIOD_MS, Request::UpdateVoter(_))]), "{requested:?}");
@@ -243,12 +243,12 @@ fn a_static_voter_sends_its_update_to_each_leader_once() {
 
 /// testUpdateVoterResponseCausesEpochChange.
 #[test]
-fn an_update_response_that_names_another_leader_makes_its_follower() {
+fn a_voter_follows_the_new_leader_in_an_update_response() {
     let mut host = start(moved(), disk(&[1, 2, 3]));
     let requested =
         requests_within(&mut host, PERIOD_MS, &updated(ErrorCode::NotLeaderOrFollower, 3, 6));
     assert!(matches!(requested[..], [(PERIOD_MS, Request::UpdateVoter(_))]), "{requested:?}");
-    assert_eq!((host.kind(), host.leader_id()), ((Follower, 6), Some(3)));
+    assert_eq!((host.role_and_epoch(), host.leader_id()), ((Follower, 6), Some(3)));
     host.tick();
     let (_, to, request) = host.only_sent();
     assert!(to.id == 3 && matches!(request, Request::Fetch(_)), "{to:?}, {request:?}");

@@ -7,12 +7,12 @@ use kafka_coordination::kraft::voters::{KRaftVersion, ReplicaKey};
 use kafka_coordination::{ErrorCode, Monotonic, Timestamp};
 
 #[test]
-fn check_quorum_spares_an_only_voter_only_if_that_is_the_leader() {
+fn check_quorum_is_skipped_only_if_the_leader_is_the_only_voter() {
     let quorum = Quorum::new([1]);
     assert_eq!(quorum.leader.check_quorum_remaining_ms(quorum.now), i64::MAX);
     assert_eq!(quorum.leader.next_deadline(), None);
 
-    let mut quorum = Quorum::fenced([1, 2]);
+    let mut quorum = Quorum::caught_up([1, 2]);
     quorum.advance(1_000);
     quorum.remove_key(key(1));
     assert_eq!(quorum.voter_ids(), [2]);
@@ -27,7 +27,7 @@ fn check_quorum_spares_an_only_voter_only_if_that_is_the_leader() {
 /// The same rule as etcd PR 10864, for fetches.
 #[test]
 fn the_fetch_of_a_voter_that_is_removed_does_not_count_later() {
-    let mut quorum = Quorum::fenced([1, 2, 3, 4, 5]);
+    let mut quorum = Quorum::caught_up([1, 2, 3, 4, 5]);
     quorum.advance(200);
     quorum.fetch(key(2), 3);
     quorum.advance(100);
@@ -41,7 +41,7 @@ fn the_fetch_of_a_voter_that_is_removed_does_not_count_later() {
 }
 
 #[test]
-fn what_is_not_flushed_does_not_count() {
+fn unflushed_records_of_the_leader_do_not_count_for_the_high_watermark() {
     let mut quorum = Quorum::new([1]);
     let leader = &mut quorum.leader;
     assert_eq!(leader.high_watermark(), Some(4));
@@ -63,7 +63,7 @@ fn what_is_not_flushed_does_not_count() {
 
 #[test]
 fn a_refused_call_changes_nothing() {
-    let mut quorum = Quorum::fenced([1, 2, 3]);
+    let mut quorum = Quorum::caught_up([1, 2, 3]);
     let before = quorum.leader.clone();
     let (leader, now) = (&mut quorum.leader, quorum.now);
     let itself = leader.fetched(key(LEADER), 3, now).unwrap_err();
@@ -80,8 +80,8 @@ fn a_refused_call_changes_nothing() {
 
 /// KAFKA-17604, KAFKA-16953.
 #[test]
-fn a_quorum_is_described_as_the_version_has_it() {
-    let mut quorum = Quorum::fenced([1, 2]);
+fn describe_quorum_has_the_fields_of_its_version() {
+    let mut quorum = Quorum::caught_up([1, 2]);
     quorum.catch_up(key(3));
     quorum.advance(250);
     let timestamp = Timestamp::from_millis(1_800_000_000_000);
@@ -110,7 +110,7 @@ fn a_quorum_is_described_as_the_version_has_it() {
     assert!(v2.observers.is_empty());
 
     // A voter that is removed has no endpoints any more, and is an observer.
-    quorum.everyone_fetches();
+    quorum.catch_up_all();
     quorum.remove_key(key(2));
     let v2 = quorum.leader.describe_quorum(DescribeVersion::V2, now, timestamp);
     assert_eq!(v2.nodes.iter().map(|node| node.node_id).collect::<Vec<_>>(), [1, 3]);
@@ -119,7 +119,7 @@ fn a_quorum_is_described_as_the_version_has_it() {
 }
 
 #[test]
-fn times_before_a_clock_that_starts_now_are_described_as_never() {
+fn describe_quorum_reports_minus_one_for_a_voter_that_never_fetched() {
     let quorum = Quorum::new([1, 2]);
     let (now, timestamp) = (quorum.now, Timestamp::from_millis(7));
     let reported = quorum.leader.describe_quorum(DescribeVersion::V2, now, timestamp);
@@ -130,7 +130,7 @@ fn times_before_a_clock_that_starts_now_are_described_as_never() {
 
 /// Kafka treats a timestamp of 0 or less as "never fetched".
 #[test]
-fn a_clock_that_starts_at_0_is_as_good_as_any() {
+fn a_fetch_at_time_0_counts_as_a_fetch() {
     let mut quorum = Quorum::new([1, 2, 3]);
     let now = Monotonic::from_millis(0);
     let election = Election {

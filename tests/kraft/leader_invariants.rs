@@ -198,7 +198,7 @@ impl Model {
 }
 
 #[test]
-fn the_high_watermark_is_the_middle_of_a_sorted_list() {
+fn the_high_watermark_is_the_median_end_offset() {
     after_each_step(|run| {
         let mut model = Model { voters: run.voters.keys().collect(), ..Model::default() };
         move |run, step| {
@@ -210,7 +210,7 @@ fn the_high_watermark_is_the_middle_of_a_sorted_list() {
 }
 
 #[test]
-fn the_selection_is_the_middle_of_a_sorted_list() {
+fn majority_end_offset_is_the_median() {
     let mut runner = TestRunner::new(cases(CASES));
     let ends = prop::collection::vec(-1..8_i64, 1..40);
     let result = runner.run(&ends, |mut ends| {
@@ -224,7 +224,7 @@ fn the_selection_is_the_middle_of_a_sorted_list() {
 }
 
 #[test]
-fn a_majority_has_what_a_fetch_commits() {
+fn a_majority_has_the_records_that_a_fetch_commits() {
     after_each_step(|_| {
         |run, step| {
             let (Some(mark), Step::Fetch { .. }) = (run.moved, step) else { return Ok(()) };
@@ -241,7 +241,7 @@ fn a_majority_has_what_a_fetch_commits() {
 }
 
 #[test]
-fn the_voters_are_those_of_the_log_and_no_observers() {
+fn voter_states_match_the_logs_voter_set_and_exclude_observers() {
     after_each_step(|_| {
         |run, _| {
             let voters: Vec<_> = run.leader.voter_states().map(ReplicaState::key).collect();
@@ -275,7 +275,7 @@ fn the_fetched_voters_exclude_the_leader_and_are_fewer_than_a_majority() {
 }
 
 #[test]
-fn successors_are_the_other_voters_by_how_far_they_fetched() {
+fn preferred_successors_are_the_other_voters_by_descending_end_offset() {
     after_each_step(|_| {
         |run, _| {
             let successors = run.leader.preferred_successors();

@@ -1,7 +1,7 @@
 //! How a leader keeps its leadership: `BeginQuorumEpoch` and check quorum.
 
 use crate::host::{Host, header, key};
-use crate::peers::{fetch_of, peer_response};
+use crate::peers::{fetch_request, peer_response};
 use crate::random::Least;
 use kafka_coordination::ErrorCode;
 use kafka_coordination::kraft::ReplicaRole::{Leader, Resigned};
@@ -12,7 +12,7 @@ use kafka_coordination::kraft::message::{
 };
 
 /// The leader of three voters, which have all acknowledged its epoch.
-fn known() -> Host {
+fn acknowledged_leader() -> Host {
     let mut host = Host::unattached();
     host.elect(&[2]);
     acknowledge(&mut host);
@@ -37,14 +37,14 @@ fn acknowledge(host: &mut Host) -> Vec<i32> {
 /// KAFKA-16926, testBeginQuorumEpochHeartbeat.
 #[test]
 fn a_voter_that_does_not_fetch_gets_begin_quorum_epoch_every_half_fetch_timeout() {
-    let mut host = known();
+    let mut host = acknowledged_leader();
     assert_eq!(host.replica.next_deadline(), Some(host.now.saturating_add(1_000)));
     host.after(500);
     assert!(acknowledge(&mut host).is_empty());
     host.after(500);
     assert_eq!(acknowledge(&mut host), [2, 3]);
     host.after(500);
-    host.serve(&fetch_of(2, (13, 6), 6));
+    host.serve(&fetch_request(2, (13, 6), 6));
     host.effects.clear();
     host.after(500);
     assert_eq!(acknowledge(&mut host), [3]);
@@ -65,9 +65,9 @@ fn a_leader_has_a_deadline_for_requests_that_it_must_repeat() {
 /// A replica sends nothing while its fetch is delayed at the leader, so it gets `BeginQuorumEpoch`.
 #[test]
 fn an_expiring_delayed_fetch_does_not_count_for_check_quorum() {
-    let mut host = known();
-    host.serve(&fetch_of(2, (13, 6), 6));
-    let mut waiting = fetch_of(2, (13, 6), 6);
+    let mut host = acknowledged_leader();
+    host.serve(&fetch_request(2, (13, 6), 6));
+    let mut waiting = fetch_request(2, (13, 6), 6);
     waiting.high_watermark = KnownHighWatermark::At(13);
     assert_eq!(host.serve(&waiting), []);
     host.after(500);
@@ -81,51 +81,51 @@ fn an_expiring_delayed_fetch_does_not_count_for_check_quorum() {
 #[test]
 fn a_leader_that_no_majority_fetches_from_resigns() {
     let fetches = |by: &[i32]| {
-        let mut host = known();
+        let mut host = acknowledged_leader();
         for _ in 0..5 {
             host.after(500);
             for id in by {
-                host.serve(&fetch_of(*id, (13, 6), 6));
+                host.serve(&fetch_request(*id, (13, 6), 6));
             }
         }
         host.after(499);
-        assert_eq!(host.kind(), (Leader, 6));
+        assert_eq!(host.role_and_epoch(), (Leader, 6));
         host.after(1);
-        host.kind().0
+        host.role_and_epoch().0
     };
     assert_eq!(fetches(&[]), Resigned);
     assert_eq!(fetches(&[7, 8]), Resigned, "observers do not count");
     assert_eq!(fetches(&[3]), Leader);
 
-    let mut host = known();
+    let mut host = acknowledged_leader();
     host.after(2_999);
-    host.serve(&fetch_of(2, (13, 6), 6));
+    host.serve(&fetch_request(2, (13, 6), 6));
     host.after(2_999);
-    assert_eq!(host.kind(), (Leader, 6));
+    assert_eq!(host.role_and_epoch(), (Leader, 6));
     host.after(1);
-    assert_eq!(host.kind(), (Resigned, 6));
+    assert_eq!(host.role_and_epoch(), (Resigned, 6));
 }
 
 /// A fetch from a diverged log does not show which records the replica has.
 #[test]
-fn a_redirected_fetch_does_not_count_as_a_fetch() {
-    let mut host = known();
+fn a_diverging_fetch_does_not_count_for_check_quorum() {
+    let mut host = acknowledged_leader();
     for _ in 0..6 {
         host.after(500);
-        let replies = host.serve(&fetch_of(2, (99, 6), 6));
+        let replies = host.serve(&fetch_request(2, (99, 6), 6));
         let [Reply::Fetch(response)] = &replies[..] else { panic!("{replies:?}") };
         let diverging = response.partition.as_ref().and_then(|it| it.body.diverging);
-        assert_eq!(diverging, (host.kind().0 == Leader).then_some(OffsetAndEpoch::new(13, 6)));
+        assert_eq!(diverging, (host.role_and_epoch().0 == Leader).then_some(OffsetAndEpoch::new(13, 6)));
     }
-    assert_eq!(host.kind(), (Resigned, 6));
+    assert_eq!(host.role_and_epoch(), (Resigned, 6));
 }
 
 /// testLeaderShouldResignLeadershipIfNotGetFetchSnapshotRequestFromMajorityVoters.
 #[test]
 fn a_snapshot_fetch_counts_for_check_quorum() {
     let run = |by: Option<i32>| {
-        let mut host = known();
-        host.serve(&fetch_of(2, (13, 6), 6));
+        let mut host = acknowledged_leader();
+        host.serve(&fetch_request(2, (13, 6), 6));
         let snapshot = OffsetAndEpoch::new(13, 6);
         assert!(host.replica.snapshot_made(snapshot));
         for _ in 0..6 {
@@ -145,7 +145,7 @@ fn a_snapshot_fetch_counts_for_check_quorum() {
             host.execute_effects();
         }
         host.tick();
-        host.kind().0
+        host.role_and_epoch().0
     };
     assert_eq!(run(None), Resigned);
     assert_eq!(run(Some(7)), Resigned, "an observer does not count");
@@ -158,7 +158,7 @@ fn a_voter_that_is_removed_may_still_respond() {
     let mut host = Host::unattached();
     host.elect(&[2]);
     let begun = host.sent();
-    host.serve(&fetch_of(2, (13, 6), 6));
+    host.serve(&fetch_request(2, (13, 6), 6));
     let id = host.request_id();
     let request = RemoveVoter { cluster_id: None, voter: key(3) };
     host.replica.handle_remove_voter(id, &request, &mut Least, host.now);
@@ -169,5 +169,5 @@ fn a_voter_that_is_removed_may_still_respond() {
     assert_eq!(to.id, 3);
     let response = peer_response(ErrorCode::None, Some(1), 6, ());
     host.respond(*three, Response::BeginQuorumEpoch(response));
-    assert_eq!((host.kind(), host.replica.fatal()), ((Leader, 6), None));
+    assert_eq!((host.role_and_epoch(), host.replica.fatal()), ((Leader, 6), None));
 }

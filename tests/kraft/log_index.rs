@@ -98,7 +98,7 @@ fn the_log_before_a_snapshot_is_deleted_if_it_is_committed() {
 
 /// KAFKA-12460.
 #[test]
-fn what_is_committed_stays_so() {
+fn the_high_watermark_never_decreases_and_blocks_truncation() {
     let mut log = log(LogIndex::new(), &[(4, 1), (9, 3)]);
     log.set_high_watermark(8);
     log.set_high_watermark(3);

@@ -2,9 +2,9 @@
 //!
 //! | Subject | Modules |
 //! |---|---|
-//! | one replica, with scripted inputs | `startup`, `elections`, `votes`, `following`, `peer_requests`, `snapshots`, `state_machine`, `requests`, `joining`, `no_timeouts`, `monitoring` |
+//! | one replica, with scripted inputs | `startup`, `elections`, `votes`, `following`, `peer_requests`, `snapshots`, `state_machine`, `requests`, `joining`, `zero_timeouts`, `monitoring` |
 //! | one leader | `leadership`, `appends`, `fetches`, `administration`, `resignation` |
-//! | voter changes, without a `Replica` | `adding_voters`, `removing_voters`, `updating_voters`, `refused_changes`, `new_leaders`, `upgrade`, `leader` |
+//! | voter changes, without a `Replica` | `adding_voters`, `removing_voters`, `updating_voters`, `rejected_changes`, `new_leaders`, `upgrade`, `leader` |
 //! | persistent state and formats | `voters`, `control_log`, `log_index`, `records`, `format` |
 //! | invariants under random input | `voter_invariants`, `leader_invariants`, `change_invariants`, `any_input` |
 //!
@@ -45,14 +45,14 @@ mod leadership;
 mod log_index;
 mod monitoring;
 mod new_leaders;
-mod no_timeouts;
+mod zero_timeouts;
 mod operations;
 mod peer_requests;
 mod peers;
 mod quorum;
 #[cfg(feature = "std")]
 mod records;
-mod refused_changes;
+mod rejected_changes;
 mod removing_voters;
 mod requests;
 mod resignation;

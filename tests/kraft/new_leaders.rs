@@ -43,10 +43,10 @@ fn an_inherited_change_can_be_reverted() {
 
 #[test]
 fn a_new_epoch_starts_with_no_change_in_progress() {
-    let mut quorum = Quorum::fenced([1, 2]);
+    let mut quorum = Quorum::caught_up([1, 2]);
     quorum.catch_up(key(3));
     let request = quorum.add_key(key(3));
-    quorum.step_down();
+    quorum.resign();
     assert_eq!(quorum.code(request), Some(ErrorCode::NotLeaderOrFollower));
     let next = Quorum::elected(voter(1), quorum.log.clone());
     assert_eq!(next.leader.voter_states().len(), 2);

@@ -3,7 +3,7 @@
 
 use crate::following::next_fetch;
 use crate::host::{Host, config, header, node, nothing_fetched, static_storage, storage};
-use crate::peers::{fetched, led_by, not_leader, with};
+use crate::peers::{fetched, led_by, not_leader, start_with};
 use crate::random::Least;
 use kafka_coordination::ErrorCode;
 use kafka_coordination::kraft::ReplicaRole::Follower;
@@ -38,7 +38,7 @@ fn only_request(host: &mut Host) -> (Correlation, i32) {
 }
 
 /// Asserts that no request is sent now, and that the next deadline is in `ms` milliseconds.
-fn waits(host: &mut Host, ms: i64) {
+fn assert_idle_for(host: &mut Host, ms: i64) {
     host.tick();
     assert_eq!(host.sent(), []);
     assert_eq!(host.replica.next_deadline(), Some(host.now.saturating_add(ms)));
@@ -53,13 +53,13 @@ fn bootstrap_servers_are_tried_in_turn_each_after_its_backoff() {
     let mut host = unattached(2);
     let (first, to) = only_request(&mut host);
     assert_eq!(to, -2);
-    waits(&mut host, 30_000);
+    assert_idle_for(&mut host, 30_000);
     host.respond(first, broken());
     let (second, to) = only_request(&mut host);
     assert_eq!(to, -3);
     host.after(99);
     host.respond(second, broken());
-    waits(&mut host, 1);
+    assert_idle_for(&mut host, 1);
     host.now = host.now.saturating_add(1);
     assert_eq!(only_request(&mut host).1, -2);
 }
@@ -69,13 +69,13 @@ fn a_request_times_out_after_30_s_and_its_late_response_is_ignored() {
     let mut host = unattached(1);
     let (first, _) = only_request(&mut host);
     host.now = host.now.saturating_add(29_999);
-    waits(&mut host, 1);
+    assert_idle_for(&mut host, 1);
     host.now = host.now.saturating_add(1);
     let (second, to) = only_request(&mut host);
     assert_eq!(to, -2);
     host.respond(first, not_leader(Some(3), 6));
     assert_eq!(host.leader_id(), None);
-    waits(&mut host, 30_000);
+    assert_idle_for(&mut host, 30_000);
     host.respond(second, not_leader(Some(3), 6));
     assert_eq!(host.leader_id(), Some(3));
 }
@@ -87,7 +87,7 @@ fn a_response_counts_once() {
     host.respond(first, broken());
     host.respond(first, not_leader(Some(3), 6));
     assert_eq!(host.leader_id(), None);
-    waits(&mut host, 100);
+    assert_idle_for(&mut host, 100);
     host.respond(first, broken());
     host.now = host.now.saturating_add(100);
     assert_eq!(only_request(&mut host).1, -2, "the rest was not made longer");
@@ -99,7 +99,7 @@ fn no_bootstrap_server_is_tried_during_a_fetch_from_the_leader() {
     let mut host = observer(1, election);
     let (first, to) = only_request(&mut host);
     assert_eq!(to, 2);
-    waits(&mut host, 30_000);
+    assert_idle_for(&mut host, 30_000);
     host.now = host.now.saturating_add(30_000);
     // The request has timed out. The next fetch goes to a bootstrap server, then to the leader
     // again.
@@ -128,12 +128,12 @@ fn a_successful_response_allows_the_next_request_at_once() {
 
 /// A response without progress is followed by a backoff. Kafka retries immediately.
 #[test]
-fn a_useless_response_backs_off_the_connection() {
+fn a_response_without_progress_backs_off_the_connection() {
     for response in [not_leader(None, 5), not_leader(None, 4), not_leader(Some(3), 4)] {
         let mut host = unattached(1);
         let (first, _) = only_request(&mut host);
         host.respond(first, response);
-        waits(&mut host, 100);
+        assert_idle_for(&mut host, 100);
     }
 }
 
@@ -159,13 +159,13 @@ fn an_observer_alternates_between_its_leader_and_a_bootstrap_server() {
     assert_eq!(requested, [2, -2, 2, -2]);
     // The bootstrap server's late response is ignored.
     host.respond(correlations[1], not_leader(Some(3), 7));
-    assert_eq!((host.kind(), host.leader_id()), ((Follower, 5), Some(2)));
+    assert_eq!((host.role_and_epoch(), host.leader_id()), ((Follower, 5), Some(2)));
 }
 
 /// KAFKA-19354: Kafka's observer kept fetching from the bootstrap servers.
 #[test]
 fn an_observer_that_finds_its_leader_again_fetches_from_it_regardless_of_its_timer() {
-    let mut host = with(led_by(2), &[2, 3]);
+    let mut host = start_with(led_by(2), &[2, 3]);
     let (correlation, ..) = next_fetch(&mut host);
     host.respond(correlation, Response::Failed(ErrorCode::BrokerNotAvailable));
     host.after(10_000);
@@ -183,7 +183,7 @@ fn an_observer_that_finds_its_leader_again_fetches_from_it_regardless_of_its_tim
 #[test]
 fn an_observer_that_waits_for_a_response_does_not_spin() {
     let unknown = ElectionState::with_unknown_leader(5, []);
-    for mut host in [with(unknown, &[2, 3]), with(led_by(2), &[2, 3])] {
+    for mut host in [start_with(unknown, &[2, 3]), start_with(led_by(2), &[2, 3])] {
         for _ in 0..20 {
             host.tick();
             let due = host.replica.next_deadline().expect("the request has an end");
@@ -197,7 +197,7 @@ fn an_observer_that_waits_for_a_response_does_not_spin() {
 
 /// KAFKA-16842, testObserverDiscoversLeaderWithUnknownVoters.
 #[test]
-fn an_observer_that_knows_of_no_voters_follows_whom_a_bootstrap_server_names() {
+fn an_observer_without_voters_discovers_the_leader_from_a_bootstrap_server() {
     let mut host = Host::start(config(), static_storage(&[], &[], unknown(0)));
     host.tick();
     let (correlation, to, request) = host.only_sent();
@@ -205,7 +205,7 @@ fn an_observer_that_knows_of_no_voters_follows_whom_a_bootstrap_server_names() {
     let Request::Fetch(fetch) = request else { panic!("{request:?}") };
     assert_eq!((fetch.leader_epoch, fetch.log_end), (0, OffsetAndEpoch::new(0, 0)));
     host.respond(correlation, not_leader(Some(3), 4));
-    assert_eq!((host.kind(), host.leader_id()), ((Follower, 4), Some(3)));
+    assert_eq!((host.role_and_epoch(), host.leader_id()), ((Follower, 4), Some(3)));
     host.tick();
     let (_, to, _) = host.only_sent();
     assert_eq!(to, node(3), "its endpoint is in the response, not among the voters");
@@ -238,7 +238,7 @@ fn a_replica_that_cannot_reach_its_leader_keeps_fetching_from_others() {
         let id = host.request_id();
         host.replica.handle_begin_quorum_epoch(id, &header(), &request, &mut Least, host.now);
         host.execute_effects();
-        assert_eq!(host.kind(), (Follower, 6));
+        assert_eq!(host.role_and_epoch(), (Follower, 6));
         host.effects.clear();
         host.tick();
         for _ in 0..20 {

@@ -43,7 +43,7 @@ pub(crate) fn fetch_failed(error: ErrorCode, leader_id: Option<i32>, epoch: i32)
 }
 
 /// The fetch request of replica `id`. `log_end` is the fetch offset and the last fetched epoch.
-pub(crate) fn fetch_of(id: i32, log_end: (i64, i32), leader_epoch: i32) -> FetchRecordsRequest {
+pub(crate) fn fetch_request(id: i32, log_end: (i64, i32), leader_epoch: i32) -> FetchRecordsRequest {
     FetchRecordsRequest {
         replica: key(id),
         leader_epoch,
@@ -55,11 +55,11 @@ pub(crate) fn fetch_of(id: i32, log_end: (i64, i32), leader_epoch: i32) -> Fetch
 }
 
 /// An input that causes a state transition.
-pub(crate) type Leave = fn(&mut Host);
+pub(crate) type Transition = fn(&mut Host);
 
 impl Host {
     /// The replica's role and epoch.
-    pub(crate) fn kind(&self) -> (ReplicaRole, i32) {
+    pub(crate) fn role_and_epoch(&self) -> (ReplicaRole, i32) {
         (self.replica.role(), self.replica.epoch())
     }
 
@@ -143,8 +143,8 @@ impl Host {
     }
 
     /// Replica `leader_id` sends `BeginQuorumEpoch`.
-    pub(crate) fn begun(&mut self, leader_id: i32, epoch: i32) -> PartitionAnswer<()> {
-        self.begun_by(&BeginQuorumEpochRequest {
+    pub(crate) fn begin_quorum_epoch(&mut self, leader_id: i32, epoch: i32) -> PartitionAnswer<()> {
+        self.begin_quorum_epoch_with(&BeginQuorumEpochRequest {
             voter: Some(key(1)),
             leader_id,
             epoch,
@@ -152,7 +152,7 @@ impl Host {
         })
     }
 
-    pub(crate) fn begun_by(&mut self, request: &BeginQuorumEpochRequest) -> PartitionAnswer<()> {
+    pub(crate) fn begin_quorum_epoch_with(&mut self, request: &BeginQuorumEpochRequest) -> PartitionAnswer<()> {
         self.effects.clear();
         let id = self.request_id();
         self.replica.handle_begin_quorum_epoch(id, &header(), request, &mut Least, self.now);
@@ -167,7 +167,7 @@ impl Host {
     }
 
     /// Replica `leader_id` sends `EndQuorumEpoch` with these preferred successors.
-    pub(crate) fn ended(
+    pub(crate) fn end_quorum_epoch(
         &mut self,
         leader_id: i32,
         epoch: i32,
@@ -214,16 +214,16 @@ impl Host {
     pub(crate) fn elect(&mut self, voters: &[i32]) {
         self.after(1_000);
         for role in [ReplicaRole::Prospective, ReplicaRole::Candidate] {
-            assert_eq!(self.kind().0, role);
+            assert_eq!(self.role_and_epoch().0, role);
             self.tick();
-            let epoch = self.kind().1;
+            let epoch = self.role_and_epoch().1;
             for (correlation, to, _) in self.sent() {
-                if self.kind().0 == role && voters.contains(&to.id) {
+                if self.role_and_epoch().0 == role && voters.contains(&to.id) {
                     self.respond(correlation, voted(true, epoch));
                 }
             }
         }
-        assert_eq!(self.kind().0, ReplicaRole::Leader);
+        assert_eq!(self.role_and_epoch().0, ReplicaRole::Leader);
         self.tick();
     }
 
@@ -248,7 +248,7 @@ impl Host {
 
 /// Replica 1 with ten records of epoch 4, which starts with this election state in a quorum of
 /// these voters.
-pub(crate) fn with(election: ElectionState, voters: &[i32]) -> Host {
+pub(crate) fn start_with(election: ElectionState, voters: &[i32]) -> Host {
     Host::start(config(), storage(voters, &[(9, 4)], election))
 }
 

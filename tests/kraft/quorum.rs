@@ -94,7 +94,7 @@ pub(crate) struct Quorum {
     pub(crate) queued: Vec<Queued>,
     pub(crate) probes: Vec<Probe>,
     /// Whether queued batches stay queued until [`append`](Self::append) is called.
-    pub(crate) holds_back: bool,
+    pub(crate) defers_appends: bool,
     responses: BTreeMap<u64, Answer>,
     requests: u64,
 }
@@ -137,7 +137,7 @@ impl Quorum {
             next_offset: log.next_offset(),
             queued: Vec::new(),
             probes: Vec::new(),
-            holds_back: false,
+            defers_appends: false,
             responses: BTreeMap::new(),
             requests: 0,
             log,
@@ -149,20 +149,20 @@ impl Quorum {
     }
 
     /// Like [`new`](Self::new), and all voters have caught up, so the epoch is committed.
-    pub(crate) fn fenced(ids: impl IntoIterator<Item = i32>) -> Self {
+    pub(crate) fn caught_up(ids: impl IntoIterator<Item = i32>) -> Self {
         let mut quorum = Self::new(ids);
-        quorum.everyone_fetches();
+        quorum.catch_up_all();
         quorum
     }
 
     /// Like [`of_static`](Self::of_static), and all voters have caught up.
-    pub(crate) fn static_fenced(ids: impl IntoIterator<Item = i32>) -> Self {
+    pub(crate) fn static_caught_up(ids: impl IntoIterator<Item = i32>) -> Self {
         let mut quorum = Self::of_static(ids);
-        quorum.everyone_fetches();
+        quorum.catch_up_all();
         quorum
     }
 
-    pub(crate) fn everyone_fetches(&mut self) {
+    pub(crate) fn catch_up_all(&mut self) {
         let others: Vec<_> = self.leader.voters().keys().filter(|key| key.id != LEADER).collect();
         for other in others {
             self.fetch(other, self.end);
@@ -234,7 +234,7 @@ impl Quorum {
     }
 
     /// The leader resigns.
-    pub(crate) fn step_down(&mut self) {
+    pub(crate) fn resign(&mut self) {
         self.changes.close(&self.leader);
         self.queued.clear();
         self.execute_effects();
@@ -243,7 +243,7 @@ impl Quorum {
     /// Executes all effects, including the append.
     fn run(&mut self) {
         self.execute_effects();
-        if !self.holds_back {
+        if !self.defers_appends {
             self.append();
         }
     }

@@ -36,7 +36,7 @@ fn batch(base_offset: i64, epoch: i32, at: i64, records: &[ControlRecord]) -> Ve
 }
 
 #[test]
-fn a_snapshot_has_voters_from_level_one_on() {
+fn a_snapshot_has_voters_only_from_kraft_version_1() {
     let now = Timestamp::from_millis(1);
     let header = |kraft_version, voters| SnapshotHeader {
         last_contained_log_timestamp: now,
@@ -201,7 +201,7 @@ fn a_voter_set_equals_its_record() {
 }
 
 #[test]
-fn a_number_of_more_than_five_bytes_is_refused() {
+fn a_varint_of_more_than_five_bytes_is_rejected() {
     // A varint may be padded with zeros to five bytes.
     let padded = bytes("0000818080800000");
     assert_eq!(VotersRecord::decode(&mut padded.as_slice()).map(|it| it.voters().count()), Ok(0));
@@ -231,7 +231,7 @@ fn a_well_formed_record_may_be_invalid() {
 }
 
 #[test]
-fn of_voters_with_one_id_the_last_stays() {
+fn the_last_voter_with_a_duplicate_id_wins() {
     let voter = |directory, host| RecordVoter {
         key: ReplicaKey::from_wire(1, directory),
         endpoints: vec![RecordEndpoint { name: "c", host, port: 1 }].into_iter(),
@@ -266,7 +266,7 @@ fn a_batch_that_cannot_be_written_leaves_nothing() {
 }
 
 #[test]
-fn an_ipv6_voter_stands_in_the_record_as_java_writes_its_address() {
+fn an_ipv6_host_is_formatted_as_in_java() {
     let parsed: DynamicVoters = "1@[::ffff:1.2.3.4]:1:AAAAAAAAAAcAAAAAAAAAZQ,\
                                  2@[fe80::1]:1:AAAAAAAAAAcAAAAAAAAAyQ"
         .parse()
@@ -278,7 +278,7 @@ fn an_ipv6_voter_stands_in_the_record_as_java_writes_its_address() {
 
 /// Compares a data batch with the record batch format, byte by byte.
 #[test]
-fn a_batch_of_data_has_no_keys_and_one_time() {
+fn a_data_batch_has_null_keys_and_one_timestamp() {
     let mut out = vec![7];
     let now = Timestamp::from_millis(1_000);
     encode_data_batch(40, 5, now, ["ab", "c"], &mut out).unwrap();
@@ -301,7 +301,7 @@ fn a_batch_of_data_has_no_keys_and_one_time() {
 }
 
 #[test]
-fn a_batch_of_no_data_is_not_written() {
+fn an_empty_data_batch_is_not_written() {
     let mut out = vec![7];
     let none: [&[u8]; 0] = [];
     assert!(encode_data_batch(0, 1, Timestamp::from_millis(0), none, &mut out).is_err());

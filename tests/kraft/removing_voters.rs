@@ -6,7 +6,7 @@ use kafka_coordination::ErrorCode;
 /// Kafka's leader never resigns in this case.
 #[test]
 fn a_leader_resigns_when_its_removal_is_committed_late() {
-    let mut quorum = Quorum::fenced([1, 2]);
+    let mut quorum = Quorum::caught_up([1, 2]);
     let request = quorum.remove_key(key(1));
     quorum.advance(i64::from(REQUEST_TIMEOUT_MS));
     assert_eq!(quorum.code(request), Some(ErrorCode::RequestTimedOut));
@@ -18,9 +18,9 @@ fn a_leader_resigns_when_its_removal_is_committed_late() {
 
 #[test]
 fn a_leader_that_resigns_responds_and_the_voter_stays_removed() {
-    let mut quorum = Quorum::fenced([1, 2, 3]);
+    let mut quorum = Quorum::caught_up([1, 2, 3]);
     let request = quorum.remove_key(key(3));
-    quorum.step_down();
+    quorum.resign();
     assert_eq!(quorum.code(request), Some(ErrorCode::NotLeaderOrFollower));
     assert_eq!(quorum.voter_ids(), [1, 2]);
 }
@@ -28,9 +28,9 @@ fn a_leader_that_resigns_responds_and_the_voter_stays_removed() {
 /// The log's voter set does not include a `VotersRecord` that is queued after unscheduled data.
 /// Kafka then accepts another change, and writes consecutive voter sets that differ by two voters.
 #[test]
-fn a_record_that_is_queued_and_timed_out_holds_up_the_next_change() {
-    let mut quorum = Quorum::fenced([1, 2, 3, 4]);
-    quorum.holds_back = true;
+fn a_queued_record_blocks_the_next_change_after_its_timeout() {
+    let mut quorum = Quorum::caught_up([1, 2, 3, 4]);
+    quorum.defers_appends = true;
     let request = quorum.remove_key(key(4));
     quorum.advance(i64::from(REQUEST_TIMEOUT_MS));
     assert_eq!(quorum.code(request), Some(ErrorCode::RequestTimedOut));
@@ -40,7 +40,7 @@ fn a_record_that_is_queued_and_timed_out_holds_up_the_next_change() {
     assert_eq!(quorum.queued.len(), 1);
 
     quorum.append();
-    quorum.holds_back = false;
+    quorum.defers_appends = false;
     assert_eq!(quorum.voter_ids(), [1, 2, 3]);
     quorum.catch_up(key(2));
     let next = quorum.remove_key(key(3));

@@ -2,7 +2,7 @@
 //! on some of them.
 
 use crate::host::{Host, config, endpoints, header, key, node, nothing_fetched, storage};
-use crate::peers::{fetch_of, voted};
+use crate::peers::{fetch_request, voted};
 use crate::random::Least;
 use kafka_coordination::ErrorCode;
 use kafka_coordination::kraft::ReplicaRole::{Candidate, Follower, Prospective, Unattached};
@@ -34,7 +34,7 @@ fn errors(header: &RequestHeader<'_>) -> Vec<ErrorCode> {
         preferred_candidates: vec![key(1)],
         leader_endpoints: endpoints(3),
     };
-    let fetch = fetch_of(3, (10, 4), 5);
+    let fetch = fetch_request(3, (10, 4), 5);
     let snapshot = FetchSnapshotRequest {
         replica: key(3),
         leader_epoch: 5,
@@ -57,7 +57,7 @@ fn errors(header: &RequestHeader<'_>) -> Vec<ErrorCode> {
             _ => replica.handle_fetch_snapshot(id, header, &snapshot, Some(9), random, now),
         }
         host.execute_effects();
-        let (error, is_looked_at) = match host.reply() {
+        let (error, has_partition) = match host.reply() {
             Reply::Vote(response) => (response.error, response.partition.is_some()),
             Reply::BeginQuorumEpoch(response) | Reply::EndQuorumEpoch(response) => {
                 (response.error, response.partition.is_some())
@@ -66,7 +66,7 @@ fn errors(header: &RequestHeader<'_>) -> Vec<ErrorCode> {
             Reply::FetchSnapshot(response) => (response.error, response.partition.is_some()),
             reply => panic!("{reply:?}"),
         };
-        assert_eq!(is_looked_at, error.is_none(), "{request}");
+        assert_eq!(has_partition, error.is_none(), "{request}");
         if !error.is_none() {
             assert!(host.persisted().is_empty());
         }
@@ -81,7 +81,7 @@ fn error_of<T>(response: &Answer<T>) -> ErrorCode {
 
 /// testVoteRequestClusterIdValidation, and Kafka's equivalents for the other APIs.
 #[test]
-fn a_request_is_for_this_cluster_or_for_any() {
+fn the_cluster_id_of_a_request_must_match_or_be_null() {
     let of = |cluster_id| errors(&RequestHeader { cluster_id, ..header() });
     assert_eq!(of(None), [ErrorCode::None; 6]);
     assert_eq!(of(Some("cluster")), [ErrorCode::None; 6]);
@@ -100,9 +100,9 @@ fn a_request_is_about_the_metadata_partition() {
 fn begin_quorum_epoch_does_not_reset_the_fetch_timeout() {
     let mut host = Host::follower();
     host.after(1_999);
-    host.begun(2, 5);
+    host.begin_quorum_epoch(2, 5);
     host.after(1);
-    assert_eq!(host.kind(), (Prospective, 5));
+    assert_eq!(host.role_and_epoch(), (Prospective, 5));
 }
 
 /// KAFKA-20895: among five voters the preferred successor needs two pre-votes, and Kafka's
@@ -122,8 +122,8 @@ fn the_preferred_successor_gets_the_pre_votes_of_the_others() {
         host
     });
     let [mut first, mut other] = followers;
-    first.ended(2, 5, &[1, 3, 4, 5]);
-    other.ended(2, 5, &[1, 3, 4, 5]);
+    first.end_quorum_epoch(2, 5, &[1, 3, 4, 5]);
+    other.end_quorum_epoch(2, 5, &[1, 3, 4, 5]);
     first.tick();
     first.tick();
     for (correlation, to, request) in first.sent() {
@@ -134,7 +134,7 @@ fn the_preferred_successor_gets_the_pre_votes_of_the_others() {
         assert!(granted, "by {}", to.id);
         first.respond(correlation, voted(granted, 5));
     }
-    assert_eq!(first.kind(), (Candidate, 6));
+    assert_eq!(first.role_and_epoch(), (Candidate, 6));
 }
 
 /// Kafka terminates on `EndQuorumEpoch` if the replica has no id.
@@ -144,16 +144,16 @@ fn a_replica_without_id_follows_leaders_like_others() {
     config.quorum.local_id = None;
     let unknown = ElectionState::with_unknown_leader(5, []);
     let mut host = Host::start(config, storage(&[2, 3], &[(9, 4)], unknown));
-    host.begun_by(&BeginQuorumEpochRequest {
+    host.begin_quorum_epoch_with(&BeginQuorumEpochRequest {
         voter: None,
         leader_id: 2,
         epoch: 6,
         leader_endpoints: endpoints(2),
     });
-    assert_eq!((host.kind(), host.leader_id()), ((Follower, 6), Some(2)));
-    assert_eq!(host.ended(2, 6, &[3, 4]).error, ErrorCode::None);
+    assert_eq!((host.role_and_epoch(), host.leader_id()), ((Follower, 6), Some(2)));
+    assert_eq!(host.end_quorum_epoch(2, 6, &[3, 4]).error, ErrorCode::None);
     host.after(10_000);
-    assert_eq!((host.kind(), host.replica.fatal()), ((Follower, 6), None));
+    assert_eq!((host.role_and_epoch(), host.replica.fatal()), ((Follower, 6), None));
 }
 
 #[test]
@@ -220,7 +220,7 @@ fn a_vote_request_of_the_receivers_own_id_is_rejected() {
 }
 
 #[test]
-fn a_replica_without_id_has_no_vote_to_give() {
+fn a_replica_without_id_grants_no_vote() {
     let mut config = config();
     config.quorum.local_id = None;
     let election = ElectionState::with_unknown_leader(5, []);

@@ -1,7 +1,7 @@
 //! Leader resignation and graceful shutdown.
 
 use crate::host::{Host, config, endpoints, key, storage};
-use crate::peers::{fetch_of, peer_response, voted_for, with};
+use crate::peers::{fetch_request, peer_response, voted_for, start_with};
 use crate::random::Least;
 use kafka_coordination::ErrorCode;
 use kafka_coordination::kraft::ReplicaRole::{
@@ -18,7 +18,7 @@ fn resigned() -> Host {
     host.elect(&[2]);
     host.replica.resign(6, host.now).expect("it leads");
     host.tick();
-    assert_eq!((host.kind(), host.leader_id()), ((Resigned, 6), Some(1)));
+    assert_eq!((host.role_and_epoch(), host.leader_id()), ((Resigned, 6), Some(1)));
     host
 }
 
@@ -31,7 +31,7 @@ fn completed(host: &Host) -> Option<bool> {
 }
 
 /// The destination and preferred successors of each sent `EndQuorumEpoch`.
-fn ends(host: &Host) -> Vec<(i32, Vec<i32>)> {
+fn sent_end_quorum_epochs(host: &Host) -> Vec<(i32, Vec<i32>)> {
     let ends = host.requests().into_iter().filter_map(|(to, request)| match request {
         Request::EndQuorumEpoch(end) => {
             // Kafka omits the endpoints, so a replica that does not know them cannot follow.
@@ -47,15 +47,15 @@ fn ends(host: &Host) -> Vec<(i32, Vec<i32>)> {
 #[test]
 fn a_delayed_fetch_fails_while_the_leader_is_still_named() {
     let mut host = Host::leader();
-    host.serve(&fetch_of(2, (13, 6), 6));
+    host.serve(&fetch_request(2, (13, 6), 6));
     let waiting = FetchRecordsRequest {
         high_watermark: KnownHighWatermark::At(13),
-        ..fetch_of(2, (13, 6), 6)
+        ..fetch_request(2, (13, 6), 6)
     };
     assert_eq!(host.serve(&waiting), []);
     host.replica.resign(6, host.now).expect("it leads");
     host.tick();
-    assert_eq!(host.kind(), (Resigned, 6));
+    assert_eq!(host.role_and_epoch(), (Resigned, 6));
     let Reply::Fetch(response) = host.reply() else { panic!("{:?}", host.effects) };
     let partition = response.partition.as_ref().expect("it is about the partition");
     assert_eq!(partition.error, ErrorCode::NotLeaderOrFollower);
@@ -99,7 +99,7 @@ fn only_the_leader_of_an_epoch_resigns_from_it() {
     let future = ResignError::FutureEpoch { epoch: 7, current: 6 };
     assert_eq!(host.replica.resign(7, host.now), Err(future));
     host.tick();
-    assert_eq!(host.kind(), (Leader, 6));
+    assert_eq!(host.role_and_epoch(), (Leader, 6));
 
     let mut without_id = config();
     without_id.quorum.local_id = None;
@@ -115,29 +115,29 @@ fn only_the_leader_of_an_epoch_resigns_from_it() {
 
 /// testLeaderGracefulShutdown, testLeaderGracefulShutdownTimeout.
 #[test]
-fn a_leader_that_leaves_waits_until_another_one_leads() {
+fn a_leader_that_shuts_down_waits_for_a_new_leader() {
     let leaving = || {
         let mut host = Host::leader();
         host.replica.shut_down(5_000, host.now);
         host.tick();
-        assert_eq!((host.kind(), completed(&host)), ((Resigned, 6), None));
+        assert_eq!((host.role_and_epoch(), completed(&host)), ((Resigned, 6), None));
         host.effects.clear();
         host.tick();
-        assert_eq!(ends(&host).len(), 2);
+        assert_eq!(sent_end_quorum_epochs(&host).len(), 2);
         host
     };
     let mut host = leaving();
     assert!(host.grants(2, 7, (13, 6), false));
     host.tick();
     assert_eq!(completed(&host), None);
-    host.begun(2, 7);
+    host.begin_quorum_epoch(2, 7);
     host.tick();
     assert_eq!(completed(&host), Some(true));
 
     let mut host = leaving();
     host.after(4_999);
     // It stays in its epoch, and sends `EndQuorumEpoch`.
-    assert_eq!((host.kind(), completed(&host)), ((Resigned, 6), None));
+    assert_eq!((host.role_and_epoch(), completed(&host)), ((Resigned, 6), None));
     host.after(1);
     assert_eq!(completed(&host), Some(false));
 }
@@ -150,20 +150,20 @@ fn a_replica_that_is_not_needed_shuts_down_at_once() {
     let observer = Host::start(config(), storage(&[2, 3], &[(9, 4)], observer));
     for mut host in [Host::follower(), observer, Host::only_leader()] {
         host.effects.clear();
-        let before = host.kind();
+        let before = host.role_and_epoch();
         host.replica.shut_down(5_000, host.now);
         host.tick();
         assert_eq!(completed(&host), Some(true));
-        assert_eq!((host.kind(), host.requests()), (before, Vec::new()));
+        assert_eq!((host.role_and_epoch(), host.requests()), (before, Vec::new()));
     }
 }
 
 #[test]
-fn a_voter_that_knows_of_no_leader_leaves_when_one_is_found_or_its_time_is_over() {
+fn a_voter_without_a_leader_shuts_down_on_finding_one_or_on_timeout() {
     for state in [Unattached, Prospective, Candidate] {
         let leaving = || {
             let mut host = match state {
-                Candidate => with(voted_for(1), &[1, 2, 3]),
+                Candidate => start_with(voted_for(1), &[1, 2, 3]),
                 _ => Host::unattached(),
             };
             if state == Prospective {
@@ -172,7 +172,7 @@ fn a_voter_that_knows_of_no_leader_leaves_when_one_is_found_or_its_time_is_over(
             host.replica.shut_down(5_000, host.now);
             host.effects.clear();
             host.after(4_999);
-            assert_eq!((host.kind(), completed(&host)), ((state, 5), None));
+            assert_eq!((host.role_and_epoch(), completed(&host)), ((state, 5), None));
             host
         };
         let mut host = leaving();
@@ -181,7 +181,7 @@ fn a_voter_that_knows_of_no_leader_leaves_when_one_is_found_or_its_time_is_over(
         assert_eq!(host.replica.next_deadline(), None);
 
         let mut host = leaving();
-        host.begun(3, 5);
+        host.begin_quorum_epoch(3, 5);
         host.tick();
         assert_eq!(completed(&host), Some(true));
     }
@@ -191,27 +191,27 @@ fn a_voter_that_knows_of_no_leader_leaves_when_one_is_found_or_its_time_is_over(
 #[test]
 fn a_removed_leader_resigns_and_becomes_an_observer() {
     let mut host = Host::leader();
-    host.serve(&fetch_of(2, (13, 6), 6));
+    host.serve(&fetch_request(2, (13, 6), 6));
     let id = host.request_id();
     let request = RemoveVoter { cluster_id: None, voter: key(1) };
     host.replica.handle_remove_voter(id, &request, &mut Least, host.now);
     host.execute_effects();
     host.tick();
-    assert_eq!((host.kind(), host.replica.log().end_offset()), ((Leader, 6), 14));
+    assert_eq!((host.role_and_epoch(), host.replica.log().end_offset()), ((Leader, 6), 14));
     assert!(host.replica.is_observer());
-    host.serve(&fetch_of(2, (14, 6), 6));
-    assert_eq!(host.kind(), (Leader, 6), "both are needed: it does not count itself");
-    host.serve(&fetch_of(3, (14, 6), 6));
+    host.serve(&fetch_request(2, (14, 6), 6));
+    assert_eq!(host.role_and_epoch(), (Leader, 6), "both are needed: it does not count itself");
+    host.serve(&fetch_request(3, (14, 6), 6));
     assert_eq!(host.replica.next_deadline(), Some(host.now), "there is something to do at once");
     host.tick();
-    assert_eq!(host.kind(), (Resigned, 6));
+    assert_eq!(host.role_and_epoch(), (Resigned, 6));
     assert_eq!(host.replica.resign(6, host.now), Ok(()));
     host.effects.clear();
     host.tick();
-    assert_eq!(ends(&host), [(2, vec![2, 3]), (3, vec![2, 3])]);
+    assert_eq!(sent_end_quorum_epochs(&host), [(2, vec![2, 3]), (3, vec![2, 3])]);
     host.after(1_000);
     for _ in 0..5 {
-        assert_eq!(host.kind(), (Unattached, 7));
+        assert_eq!(host.role_and_epoch(), (Unattached, 7));
         host.after(1_000);
     }
 }
@@ -220,7 +220,7 @@ fn a_removed_leader_resigns_and_becomes_an_observer() {
 fn a_leader_that_shuts_down_serves_no_fetch() {
     let mut host = Host::leader();
     host.replica.shut_down(5_000, host.now);
-    let replies = host.serve(&fetch_of(2, (10, 4), 6));
+    let replies = host.serve(&fetch_request(2, (10, 4), 6));
     let [Reply::Fetch(response)] = &replies[..] else { panic!("{replies:?}") };
     let partition = response.partition.as_ref().expect("it is about the partition");
     assert_eq!((partition.error, partition.leader_id), (ErrorCode::BrokerNotAvailable, Some(1)));
@@ -233,7 +233,7 @@ fn the_only_voter_fails_waiting_requests_when_it_shuts_down() {
     let request = FetchRecordsRequest {
         max_wait_ms: 500,
         high_watermark: KnownHighWatermark::At(end.offset),
-        ..fetch_of(2, (end.offset, end.epoch), 6)
+        ..fetch_request(2, (end.offset, end.epoch), 6)
     };
     assert_eq!(host.serve(&request), []);
     let request = AddVoter {

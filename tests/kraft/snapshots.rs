@@ -1,7 +1,7 @@
 //! Snapshots: created, served, and fetched chunk by chunk.
 
 use crate::host::{Host, config, header, key, node, nothing_fetched, storage, voter};
-use crate::peers::{fetch_of, fetched, led_by, peer_response, with};
+use crate::peers::{fetch_request, fetched, led_by, peer_response, start_with};
 use crate::random::Least;
 use bytes::Bytes;
 use kafka_coordination::ErrorCode;
@@ -20,7 +20,7 @@ const SNAPSHOT: OffsetAndEpoch = OffsetAndEpoch::new(50, 5);
 /// The leader of three in epoch 6, which has a snapshot of 100 bytes at 13.
 fn leader() -> (Host, OffsetAndEpoch) {
     let mut host = Host::leader();
-    host.serve(&fetch_of(2, (13, 6), 6));
+    host.serve(&fetch_request(2, (13, 6), 6));
     let snapshot = OffsetAndEpoch::new(13, 6);
     assert!(host.replica.snapshot_made(snapshot));
     (host, snapshot)
@@ -62,7 +62,7 @@ fn next(host: &mut Host) -> (Correlation, i32, Request) {
     (correlation, to.id, request)
 }
 
-fn part(
+fn chunk_response(
     error: ErrorCode,
     leader_id: Option<i32>,
     epoch: i32,
@@ -73,7 +73,7 @@ fn part(
     Response::FetchSnapshot(peer_response(error, leader_id, epoch, body))
 }
 
-fn remaining(host: &Host) -> i64 {
+fn remaining_fetch_ms(host: &Host) -> i64 {
     match host.replica.inspect().state() {
         EpochState::Follower(follower) => follower.remaining_fetch_ms(host.now),
         state => panic!("{state:?}"),
@@ -112,7 +112,7 @@ fn a_chunk_that_cannot_be_served_is_refused() {
         assert_eq!(response.body.bytes, None);
     }
     // testFetchSnapshotRequestAsFollower.
-    let mut host = with(led_by(2), &[1, 2, 3]);
+    let mut host = start_with(led_by(2), &[1, 2, 3]);
     let request = FetchSnapshotRequest { leader_epoch: 5, ..at(0) };
     let response = serve(&mut host, &request);
     assert_eq!((response.error, response.leader_id), (ErrorCode::NotLeaderOrFollower, Some(2)));
@@ -139,7 +139,7 @@ fn chunks_of_any_size_make_up_the_snapshot() {
 /// testCreateSnapshotAsLeaderWithInvalidSnapshotId,
 /// testCreateSnapshotAsFollowerWithInvalidSnapshotId.
 #[test]
-fn a_snapshot_is_made_of_what_is_committed_with_its_epoch() {
+fn a_snapshot_id_must_be_a_committed_offset_with_its_epoch() {
     let check = |mut host: Host, allowed: &[(i64, i32)], refused: &[(i64, i32)]| {
         for (offset, epoch) in refused {
             let snapshot = OffsetAndEpoch::new(*offset, *epoch);
@@ -154,7 +154,7 @@ fn a_snapshot_is_made_of_what_is_committed_with_its_epoch() {
     // Nothing is known to be committed.
     check(Host::leader(), &[], &[(1, 4), (10, 4), (13, 6), (14, 6), (0, 0)]);
     let mut host = Host::leader();
-    host.serve(&fetch_of(2, (13, 6), 6));
+    host.serve(&fetch_request(2, (13, 6), 6));
     check(host, &[(4, 4), (10, 4), (13, 6)], &[(14, 6), (13, 7), (13, 4), (12, 4), (9, 3)]);
     let mut host = Host::follower();
     host.fetch(2, nothing_fetched(Some(8)));
@@ -170,10 +170,10 @@ fn a_snapshot_is_made_of_what_is_committed_with_its_epoch() {
 #[test]
 fn a_snapshot_response_resets_the_fetch_timeout() {
     let (mut host, correlation) = downloading();
-    assert_eq!(remaining(&host), 2_000);
+    assert_eq!(remaining_fetch_ms(&host), 2_000);
     host.now = host.now.saturating_add(1_500);
-    host.respond(correlation, part(ErrorCode::None, Some(2), 5, SNAPSHOT));
-    assert_eq!(remaining(&host), 2_000);
+    host.respond(correlation, chunk_response(ErrorCode::None, Some(2), 5, SNAPSHOT));
+    assert_eq!(remaining_fetch_ms(&host), 2_000);
     let (_, to, request) = next(&mut host);
     assert_eq!(to, 2);
     let Request::FetchSnapshot(fetch) = request else { panic!("{request:?}") };
@@ -191,9 +191,9 @@ fn a_snapshot_that_is_not_found_is_dropped_and_the_leader_is_kept() {
     ] {
         let (mut host, correlation) = downloading();
         host.now = host.now.saturating_add(1_500);
-        host.respond(correlation, part(error, Some(2), 5, snapshot));
+        host.respond(correlation, chunk_response(error, Some(2), 5, snapshot));
         assert!(host.effects.contains(&ReplicaEffect::DropSnapshot));
-        assert_eq!(remaining(&host), 2_000);
+        assert_eq!(remaining_fetch_ms(&host), 2_000);
         let (_, to, request) = next(&mut host);
         assert!(matches!(request, Request::Fetch(_)) && to == 2, "{request:?}");
     }
@@ -205,8 +205,8 @@ fn a_snapshot_of_a_former_leader_is_dropped() {
     for error in [ErrorCode::NotLeaderOrFollower, ErrorCode::FencedLeaderEpoch] {
         for (leader_id, kind) in [(None, Unattached), (Some(3), Follower)] {
             let (mut host, correlation) = downloading();
-            host.respond(correlation, part(error, leader_id, 6, SNAPSHOT));
-            assert_eq!((host.kind(), host.leader_id()), ((kind, 6), leader_id));
+            host.respond(correlation, chunk_response(error, leader_id, 6, SNAPSHOT));
+            assert_eq!((host.role_and_epoch(), host.leader_id()), ((kind, 6), leader_id));
             assert!(host.effects.contains(&ReplicaEffect::DropSnapshot));
             let (_, _, request) = next(&mut host);
             assert!(matches!(request, Request::Fetch(_)), "{request:?}");
@@ -221,8 +221,8 @@ fn a_chunk_is_requested_again_if_the_leader_does_not_know_the_epoch_yet() {
         let epoch = if error == ErrorCode::UnknownLeaderEpoch { 4 } else { 5 };
         let (mut host, correlation) = downloading();
         host.now = host.now.saturating_add(500);
-        host.respond(correlation, part(error, Some(2), epoch, SNAPSHOT));
-        assert_eq!(remaining(&host), 1_500);
+        host.respond(correlation, chunk_response(error, Some(2), epoch, SNAPSHOT));
+        assert_eq!(remaining_fetch_ms(&host), 1_500);
         host.now = host.now.saturating_add(20);
         let (_, to, request) = next(&mut host);
         assert!(matches!(request, Request::FetchSnapshot(_)) && to == 2, "{request:?}");
@@ -234,9 +234,9 @@ fn a_chunk_is_requested_again_if_the_leader_does_not_know_the_epoch_yet() {
 fn a_chunk_that_arrives_after_the_fetch_timeout_is_ignored() {
     let (mut host, correlation) = downloading();
     host.after(2_000);
-    assert_eq!(host.kind(), (Prospective, 5));
+    assert_eq!(host.role_and_epoch(), (Prospective, 5));
     host.effects.clear();
-    host.respond(correlation, part(ErrorCode::None, Some(2), 5, SNAPSHOT));
+    host.respond(correlation, chunk_response(ErrorCode::None, Some(2), 5, SNAPSHOT));
     assert_eq!(
         (host.effects.len(), host.replica.log().latest_snapshot()),
         (0, Some(OffsetAndEpoch::BOOTSTRAP))
@@ -245,7 +245,7 @@ fn a_chunk_that_arrives_after_the_fetch_timeout_is_ignored() {
 
 /// testFollowerDoesNotRequestLeaderBootstrapSnapshot.
 #[test]
-fn a_snapshot_that_is_there_is_not_fetched() {
+fn an_existing_snapshot_is_not_fetched() {
     let mut host = Host::follower();
     let bootstrap = Some(OffsetAndEpoch::BOOTSTRAP);
     host.fetch(2, FetchedRecords { snapshot: bootstrap, ..nothing_fetched(None) });
@@ -255,7 +255,7 @@ fn a_snapshot_that_is_there_is_not_fetched() {
 
 /// The snapshot at the log start offset is committed, and stands for the records before it.
 #[test]
-fn a_snapshot_older_than_that_at_the_start_of_an_empty_log_is_not_fetched() {
+fn a_snapshot_below_the_log_start_offset_is_not_fetched() {
     for older in
         [OffsetAndEpoch::new(50, 3), OffsetAndEpoch::new(50, 4), OffsetAndEpoch::new(50, 5)]
     {
@@ -269,7 +269,7 @@ fn a_snapshot_older_than_that_at_the_start_of_an_empty_log_is_not_fetched() {
 }
 
 #[test]
-fn a_snapshot_is_fetched_with_as_much_as_is_configured_at_a_time() {
+fn fetch_snapshot_uses_the_configured_max_bytes() {
     let mut config = config();
     config.fetch_snapshot_max_bytes = 777;
     let election = ElectionState::with_elected_leader(5, 2, None, []).expect("an id");
@@ -413,7 +413,7 @@ fn a_snapshot_that_the_log_has_overtaken_is_dropped() {
 }
 
 #[test]
-fn a_snapshot_is_installed_although_its_leader_is_followed_no_more() {
+fn a_snapshot_installation_completes_after_an_epoch_change() {
     let mut host = Host::follower();
     host.fetch(2, nothing_fetched(Some(5)));
     host.fetch(2, FetchedRecords { snapshot: Some(SNAPSHOT), ..nothing_fetched(Some(5)) });

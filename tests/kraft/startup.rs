@@ -27,7 +27,7 @@ fn the_only_voter_leads_epoch_1_before_anything_is_written() {
     {
         disk.election = None;
         let mut host = Host::start(config(), disk);
-        assert_eq!(host.kind(), (Leader, 1));
+        assert_eq!(host.role_and_epoch(), (Leader, 1));
         assert_eq!(host.replica.log().end_offset(), 0);
         host.tick();
         assert_eq!(host.replica.log().end_offset(), written);
@@ -39,7 +39,7 @@ fn the_only_voter_leads_epoch_1_before_anything_is_written() {
 #[test]
 fn a_leader_that_restarts_ends_its_epoch_and_starts_an_election() {
     let mut host = Host::start(config(), storage(&[1, 2, 3], &[(9, 5)], led_by(1, 5)));
-    assert_eq!(host.kind(), (Resigned, 5));
+    assert_eq!(host.role_and_epoch(), (Resigned, 5));
     let refused = host.replica.prepare_append(5, vec![bytes::Bytes::new()], host.now);
     assert_eq!(refused, Err(ReplicaAppendError::NotLeader { epoch: 5 }));
     host.tick();
@@ -54,13 +54,13 @@ fn a_leader_that_restarts_ends_its_epoch_and_starts_an_election() {
     }
 
     host.after(1_000);
-    assert_eq!(host.kind(), (Unattached, 6));
+    assert_eq!(host.role_and_epoch(), (Unattached, 6));
     assert_eq!(host.replica.next_deadline(), Some(host.now), "it has waited already");
     host.tick();
-    assert_eq!(host.kind(), (Prospective, 6));
+    assert_eq!(host.role_and_epoch(), (Prospective, 6));
     // No peer responds: the replica stays in its epoch, and waits again.
     host.after(1_000);
-    assert_eq!((host.kind(), host.leader_id()), ((Unattached, 6), None));
+    assert_eq!((host.role_and_epoch(), host.leader_id()), ((Unattached, 6), None));
 }
 
 /// KAFKA-17067, testUnattachedAsObserverDoesNotBecomeCandidateAfterElectionTimeout.
@@ -69,12 +69,12 @@ fn an_observer_never_asks_for_votes() {
     let mut host = Host::start(config(), storage(&[2, 3], &[(9, 4)], unknown(5)));
     for _ in 0..10 {
         host.after(1_000);
-        assert_eq!(host.kind(), (Unattached, 5));
+        assert_eq!(host.role_and_epoch(), (Unattached, 5));
     }
     let mut host = Host::start(config(), storage(&[2, 3], &[(9, 4)], led_by(2, 5)));
     for _ in 0..10 {
         host.after(2_000);
-        assert_eq!(host.kind(), (Follower, 5));
+        assert_eq!(host.role_and_epoch(), (Follower, 5));
         let requested = host.requests();
         assert!(matches!(requested[..], [(_, Request::Fetch(_))]), "{requested:?}");
         host.effects.clear();
@@ -115,7 +115,7 @@ fn a_replica_that_voted_for_itself_and_was_removed_follows_the_leader() {
         let election = ElectionState::with_elected_leader(7, 2, Some(key(1)), []).expect("ids");
         let mut host = Host::start(config(), storage(voters, &[(9, 4)], election));
         let expected = if endpoints_known { Follower } else { Unattached };
-        assert_eq!(host.kind(), (expected, 7));
+        assert_eq!(host.role_and_epoch(), (expected, 7));
         assert_eq!(host.replica.leader_id(), Some(2));
         assert!(!host.grants(3, 7, (10, 4), false));
     }
@@ -132,9 +132,9 @@ fn a_leader_that_crashed_after_writing_its_removal_is_no_voter() {
     disk.log.append(50, 5);
     let mut host = Host::start(config(), disk);
     host.after(1_000);
-    assert_eq!(host.kind(), (Unattached, 6));
+    assert_eq!(host.role_and_epoch(), (Unattached, 6));
     host.after(100_000);
-    assert_eq!(host.kind(), (Unattached, 6));
+    assert_eq!(host.role_and_epoch(), (Unattached, 6));
     assert!(host.replica.is_observer());
     // Replica 2 lacks the `VotersRecord`, which is therefore not committed.
     assert!(!host.grants(2, 7, (50, 5), false));
@@ -144,11 +144,11 @@ fn a_leader_that_crashed_after_writing_its_removal_is_no_voter() {
 
 /// A host with an empty disk need not call `ControlLog::next_read`.
 #[test]
-fn an_empty_log_that_was_never_read_is_as_good_as_one_that_was() {
+fn an_empty_log_need_not_be_read_before_the_start() {
     let election = None;
     let control = ControlLog::new(VoterSet::new([1, 2, 3].map(voter)));
     let host = Host::start(config(), Storage { election, log: LogIndex::new(), control });
-    assert_eq!(host.kind(), (Unattached, 0));
+    assert_eq!(host.role_and_epoch(), (Unattached, 0));
     assert_eq!(host.replica.control_log().next_offset(), 0);
 
     // A log with records must be read first.

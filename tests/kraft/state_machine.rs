@@ -1,7 +1,7 @@
 //! Delivery to the state machine, and `Replica::waits_for`.
 
 use crate::host::{Host, config, nothing_fetched, static_storage, storage};
-use crate::peers::{fetch_of, led_by, voted, with};
+use crate::peers::{fetch_request, led_by, voted, start_with};
 use crate::random::Least;
 use bytes::Bytes;
 use kafka_coordination::kraft::ReplicaRole::{Candidate, Follower, Leader, Resigned, Unattached};
@@ -42,9 +42,9 @@ fn a_leader_is_notified_of_its_leadership_once_it_has_applied_earlier_records() 
         let mut host = Host::start(config(), disk);
         host.is_slow = true;
         host.elect(&[2]);
-        assert_eq!(host.kind(), (Leader, 6));
+        assert_eq!(host.role_and_epoch(), (Leader, 6));
         let end = host.replica.log().end_offset();
-        host.serve(&fetch_of(2, (end, 6), 6));
+        host.serve(&fetch_request(2, (end, 6), 6));
         assert_eq!(host.replica.log().high_watermark(), end);
         host.tick();
         let loads = loaded(&host);
@@ -73,18 +73,18 @@ fn a_state_machine_is_first_notified_of_the_current_leader_but_not_of_a_resigned
     for (election, reported) in
         [(unknown, vec![(None, 5)]), (led_by(2), vec![(Some(2), 5)]), (led_by(1), vec![])]
     {
-        let mut host = with(election, &[1, 2, 3]);
+        let mut host = start_with(election, &[1, 2, 3]);
         host.tick();
         assert_eq!(host.leader_changes(), reported);
         host.tick();
         assert_eq!(host.leader_changes(), reported);
     }
-    let mut host = with(led_by(1), &[1, 2, 3]);
+    let mut host = start_with(led_by(1), &[1, 2, 3]);
     host.tick();
-    assert_eq!(host.kind(), (Resigned, 5));
+    assert_eq!(host.role_and_epoch(), (Resigned, 5));
     host.after(1_000);
-    assert_eq!((host.kind(), host.leader_changes()), ((Unattached, 6), vec![(None, 6)]));
-    host.begun(2, 6);
+    assert_eq!((host.role_and_epoch(), host.leader_changes()), ((Unattached, 6), vec![(None, 6)]));
+    host.begin_quorum_epoch(2, 6);
     assert_eq!(host.leader_changes(), [(Some(2), 6)]);
 }
 
@@ -132,7 +132,7 @@ fn committed_records_are_delivered_without_a_leader_too() {
     };
     let mut host = busy();
     assert!(host.grants(3, 6, (10, 4), false));
-    assert_eq!(host.kind(), (Unattached, 6));
+    assert_eq!(host.role_and_epoch(), (Unattached, 6));
     host.effects.clear();
     host.catch_up(4);
     assert_eq!(host.delivered(), [(4, 9)]);
@@ -143,7 +143,7 @@ fn committed_records_are_delivered_without_a_leader_too() {
     host.tick();
     let two = host.sent()[0].0;
     host.respond(two, voted(true, 5));
-    assert_eq!(host.kind(), (Candidate, 6));
+    assert_eq!(host.role_and_epoch(), (Candidate, 6));
     host.effects.clear();
     host.catch_up(4);
     assert_eq!(host.delivered(), [(4, 9)]);
@@ -169,7 +169,7 @@ fn a_state_machine_starts_with_the_snapshot_and_continues_with_records() {
     let mut host = Host::start(config(), disk(ElectionState::with_unknown_leader(5, [])));
     host.elect(&[2]);
     let end = host.replica.log().end_offset();
-    host.serve(&fetch_of(2, (end, 6), 6));
+    host.serve(&fetch_request(2, (end, 6), 6));
     assert_eq!((loaded(&host), host.delivered()), (vec![snapshot], vec![(5, end)]));
 }
 
@@ -183,7 +183,7 @@ fn the_bootstrap_checkpoint_is_loaded_before_any_record() {
     let first = host.effects.iter().position(|it| matches!(it, ReplicaEffect::LoadSnapshot(_)));
     let second = host.effects.iter().position(|it| matches!(it, ReplicaEffect::Deliver { .. }));
     assert!(first < second);
-    assert_eq!(host.kind(), (Follower, 5));
+    assert_eq!(host.role_and_epoch(), (Follower, 5));
 }
 
 /// testListenerRenotified.
@@ -222,7 +222,7 @@ fn uncommitted_records_are_not_delivered() {
     host.replica.schedule_append(host.now).expect("it leads");
     host.tick();
     assert_eq!(host.replica.log().end_offset(), 14);
-    host.serve(&fetch_of(2, (13, 6), 6));
+    host.serve(&fetch_request(2, (13, 6), 6));
     assert_eq!(host.delivered(), [(0, 13)]);
 }
 
@@ -249,16 +249,16 @@ fn committed_records_are_delivered_by_new_and_resigned_leaders_too() {
     host.fetch(2, nothing_fetched(Some(9)));
     host.after(1_000);
     host.elect(&[2]);
-    assert_eq!((host.kind(), host.replica.inspect().state().high_watermark()), ((Leader, 6), None));
+    assert_eq!((host.role_and_epoch(), host.replica.inspect().state().high_watermark()), ((Leader, 6), None));
     host.effects.clear();
     host.catch_up(4);
     assert_eq!(host.delivered(), [(4, 9)]);
 
-    host.serve(&fetch_of(2, (13, 6), 6));
+    host.serve(&fetch_request(2, (13, 6), 6));
     host.replica.resign(6, host.now).expect("it leads");
     host.tick();
     assert_eq!(
-        (host.kind(), host.replica.inspect().state().high_watermark()),
+        (host.role_and_epoch(), host.replica.inspect().state().high_watermark()),
         ((Resigned, 6), None)
     );
     host.effects.clear();

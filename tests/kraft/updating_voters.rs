@@ -19,7 +19,7 @@ fn moved() -> Endpoints {
 
 #[test]
 fn an_updated_voter_is_probed_at_its_new_endpoint_and_acknowledged_before_the_commit() {
-    let mut quorum = Quorum::fenced([1, 2, 3]);
+    let mut quorum = Quorum::caught_up([1, 2, 3]);
     let update = UpdateVoter { endpoints: moved(), ..update_voter(key(2)) };
     let request = quorum.update(&update);
     assert_eq!(quorum.probes[0].voter_id, 2);
@@ -45,7 +45,7 @@ fn an_updated_voter_is_probed_at_its_new_endpoint_and_acknowledged_before_the_co
 
 #[test]
 fn an_update_that_changes_nothing_is_written_as_well() {
-    let mut quorum = Quorum::fenced([1, 2, 3]);
+    let mut quorum = Quorum::caught_up([1, 2, 3]);
     let before = quorum.end;
     quorum.update(&update_voter(key(2)));
     let _ = quorum.probed(SUPPORTED);
@@ -54,7 +54,7 @@ fn an_update_that_changes_nothing_is_written_as_well() {
 
 #[test]
 fn an_update_counts_for_check_quorum() {
-    let mut quorum = Quorum::fenced([1, 2, 3]);
+    let mut quorum = Quorum::caught_up([1, 2, 3]);
     // The last fetches were 1500 ms ago, half of the check-quorum timeout.
     quorum.advance(1_500);
     assert_eq!(quorum.leader.check_quorum_remaining_ms(quorum.now), 1_500);
@@ -67,7 +67,7 @@ fn an_update_counts_for_check_quorum() {
 
 #[test]
 fn an_update_that_is_refused_does_not_count_for_check_quorum() {
-    let mut quorum = Quorum::fenced([1, 2, 3]);
+    let mut quorum = Quorum::caught_up([1, 2, 3]);
     quorum.advance(1_500);
     quorum.update(&update_voter(on_disk(2, 7)));
     let _ = quorum.probed(SUPPORTED);
@@ -75,8 +75,8 @@ fn an_update_that_is_refused_does_not_count_for_check_quorum() {
 }
 
 #[test]
-fn a_voter_that_does_not_support_the_level_is_not_updated() {
-    let mut quorum = Quorum::fenced([1, 2, 3]);
+fn a_voter_that_does_not_support_the_kraft_version_is_not_updated() {
+    let mut quorum = Quorum::caught_up([1, 2, 3]);
     let request = quorum.update(&UpdateVoter { max_version: 0, ..update_voter(key(2)) });
     let _ = quorum.probed(ProbeOutcome::Supports(Some(SupportedVersions::ONLY_V0)));
     assert!(matches!(
@@ -88,7 +88,7 @@ fn a_voter_that_does_not_support_the_level_is_not_updated() {
 
 #[test]
 fn an_endpoint_that_does_not_respond_is_not_written() {
-    let mut quorum = Quorum::fenced([1, 2, 3]);
+    let mut quorum = Quorum::caught_up([1, 2, 3]);
     let before = quorum.log.clone();
     let request = quorum.update(&UpdateVoter { endpoints: moved(), ..update_voter(key(2)) });
     quorum.advance(i64::from(REQUEST_TIMEOUT_MS));
@@ -100,7 +100,7 @@ fn an_endpoint_that_does_not_respond_is_not_written() {
 #[test]
 fn a_non_voter_is_probed_first_and_then_refused() {
     for replica in [on_disk(2, 7), key(4)] {
-        let mut quorum = Quorum::fenced([1, 2, 3]);
+        let mut quorum = Quorum::caught_up([1, 2, 3]);
         let request = quorum.update(&update_voter(replica));
         assert_eq!(quorum.code(request), None);
         let _ = quorum.probed(SUPPORTED);
@@ -111,7 +111,7 @@ fn a_non_voter_is_probed_first_and_then_refused() {
 /// Kafka writes the record, and then terminates.
 #[test]
 fn the_leader_is_not_updated_by_a_request() {
-    let mut quorum = Quorum::fenced([1, 2, 3]);
+    let mut quorum = Quorum::caught_up([1, 2, 3]);
     for replica in [key(1), on_disk(1, 9)] {
         let request = quorum.update(&update_voter(replica));
         assert_eq!(quorum.code(request), Some(ErrorCode::InvalidRequest));
@@ -121,7 +121,7 @@ fn the_leader_is_not_updated_by_a_request() {
 
 #[test]
 fn an_update_waits_for_the_last_change_to_be_committed() {
-    let mut quorum = Quorum::fenced([1, 2, 3]);
+    let mut quorum = Quorum::caught_up([1, 2, 3]);
     quorum.remove_key(key(3));
     quorum.advance(i64::from(REQUEST_TIMEOUT_MS));
     let request = quorum.update(&update_voter(key(2)));
@@ -135,7 +135,7 @@ fn an_update_waits_for_the_last_change_to_be_committed() {
 
 #[test]
 fn an_acknowledged_update_that_is_not_committed_in_time_ends() {
-    let mut quorum = Quorum::fenced([1, 2, 3]);
+    let mut quorum = Quorum::caught_up([1, 2, 3]);
     let request = quorum.update(&update_voter(key(2)));
     let _ = quorum.probed(SUPPORTED);
     quorum.advance(i64::from(REQUEST_TIMEOUT_MS));
@@ -145,9 +145,9 @@ fn an_acknowledged_update_that_is_not_committed_in_time_ends() {
 
 #[test]
 fn a_leader_that_resigns_names_itself_in_the_response() {
-    let mut quorum = Quorum::fenced([1, 2, 3]);
+    let mut quorum = Quorum::caught_up([1, 2, 3]);
     let request = quorum.update(&update_voter(key(2)));
-    quorum.step_down();
+    quorum.resign();
     assert_eq!(quorum.code(request), Some(ErrorCode::NotLeaderOrFollower));
     let leader = quorum.response_to(request).leader.clone().unwrap();
     assert_eq!((leader.id, leader.epoch), (LEADER, crate::quorum::EPOCH));
@@ -155,8 +155,8 @@ fn a_leader_that_resigns_names_itself_in_the_response() {
 }
 
 #[test]
-fn the_leaders_endpoint_is_that_of_the_requests_listener() {
-    let mut quorum = Quorum::fenced([1, 2, 3]);
+fn the_leaders_endpoint_is_chosen_by_the_requests_listener() {
+    let mut quorum = Quorum::caught_up([1, 2, 3]);
     let elsewhere = ListenerName::new("ELSEWHERE");
     let request = quorum.update(&UpdateVoter {
         listener: elsewhere,
@@ -168,7 +168,7 @@ fn the_leaders_endpoint_is_that_of_the_requests_listener() {
 
 #[test]
 fn an_update_whose_voter_does_not_respond_blocks_one_addition() {
-    let mut quorum = Quorum::fenced([1, 2, 3]);
+    let mut quorum = Quorum::caught_up([1, 2, 3]);
     quorum.catch_up(key(4));
     let update = quorum.update(&update_voter(key(2)));
     let add = quorum.add_key(key(4));
@@ -192,8 +192,8 @@ fn an_update_whose_voter_does_not_respond_blocks_one_addition() {
 }
 
 #[test]
-fn updates_that_follow_each_other_keep_out_one_removal() {
-    let mut quorum = Quorum::fenced([1, 2, 3]);
+fn consecutive_updates_block_only_one_removal() {
+    let mut quorum = Quorum::caught_up([1, 2, 3]);
     quorum.update(&update_voter(key(2)));
     let refused = quorum.remove_key(key(3));
     assert_eq!(quorum.code(refused), Some(ErrorCode::RequestTimedOut));
@@ -206,10 +206,10 @@ fn updates_that_follow_each_other_keep_out_one_removal() {
 #[test]
 fn only_a_replicas_own_request_is_preempted_and_only_during_its_probe() {
     let join = AddVoter { acknowledge: Acknowledge::Appended, ..add_voter(key(4)) };
-    for (add, has_response, gives_way) in
+    for (add, has_response, is_preempted) in
         [(join.clone(), false, true), (join, true, false), (add_voter(key(4)), false, false)]
     {
-        let mut quorum = Quorum::fenced([1, 2, 3]);
+        let mut quorum = Quorum::caught_up([1, 2, 3]);
         quorum.catch_up(key(4));
         quorum.add(&add);
         if has_response {
@@ -218,6 +218,6 @@ fn only_a_replicas_own_request_is_preempted_and_only_during_its_probe() {
         quorum.remove_key(key(3));
         quorum.advance(1);
         quorum.remove_key(key(3));
-        assert_eq!(!quorum.voter_ids().contains(&3), gives_way, "{add:?}, {has_response}");
+        assert_eq!(!quorum.voter_ids().contains(&3), is_preempted, "{add:?}, {has_response}");
     }
 }

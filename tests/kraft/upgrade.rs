@@ -28,7 +28,7 @@ impl Quorum {
     }
 
     /// A voter sends `UpdateRaftVoter`, and gets its response at once.
-    fn collect(&mut self, id: i32) {
+    fn collect_update(&mut self, id: i32) {
         let end = self.end;
         let request = self.update(&update_voter(key(id)));
         let _ = self.probed(SUPPORTED);
@@ -88,7 +88,7 @@ fn step() -> impl Strategy<Value = Step> {
 
 /// Applies one step, and updates the committed offset.
 fn run(mut quorum: Quorum, committed: &mut i64, step: &Step) -> Quorum {
-    quorum.holds_back = true;
+    quorum.defers_appends = true;
     match step {
         Step::Elect { has_all } => {
             let mut log = quorum.log.clone();
@@ -134,13 +134,13 @@ fn run(mut quorum: Quorum, committed: &mut i64, step: &Step) -> Quorum {
 }
 
 #[test]
-fn voters_are_collected_and_then_written_with_the_level() {
-    let mut quorum = Quorum::static_fenced([1, 2, 3]);
+fn voter_updates_are_collected_and_then_written_with_kraft_version() {
+    let mut quorum = Quorum::static_caught_up([1, 2, 3]);
     let unknown = |id| Err(UpgradeError::LevelUnsupported { id, level: KRaftVersion::V1 });
     assert_eq!(quorum.upgrade(EPOCH, UpgradeMode::Apply), unknown(2));
-    quorum.collect(2);
+    quorum.collect_update(2);
     assert_eq!(quorum.upgrade(EPOCH, UpgradeMode::Apply), unknown(3));
-    quorum.collect(3);
+    quorum.collect_update(3);
     assert_eq!(quorum.upgrade(EPOCH, UpgradeMode::ValidateOnly), Ok(true));
     assert!(quorum.queued.is_empty());
     assert_eq!(quorum.leader.requested_version(), None);
@@ -187,9 +187,9 @@ fn voters_are_collected_and_then_written_with_the_level() {
 }
 
 #[test]
-fn at_level_0_another_disk_replaces_the_first() {
-    let mut quorum = Quorum::static_fenced([1, 2]);
-    quorum.collect(2);
+fn at_kraft_version_0_an_update_replaces_the_directory_id() {
+    let mut quorum = Quorum::static_caught_up([1, 2]);
+    quorum.collect_update(2);
     let request = quorum.update(&update_voter(on_disk(2, 5)));
     let _ = quorum.probed(SUPPORTED);
     assert_eq!(quorum.code(request), Some(ErrorCode::None));
@@ -205,8 +205,8 @@ fn at_level_0_another_disk_replaces_the_first() {
 
 #[test]
 fn an_update_whose_voter_responds_after_the_upgrade_is_refused() {
-    let mut quorum = Quorum::static_fenced([1, 2]);
-    quorum.collect(2);
+    let mut quorum = Quorum::static_caught_up([1, 2]);
+    quorum.collect_update(2);
     let request = quorum.update(&update_voter(on_disk(2, 5)));
     assert_eq!(quorum.upgrade(EPOCH, UpgradeMode::Apply), Ok(true));
     let queued = std::mem::take(&mut quorum.queued);
@@ -218,9 +218,9 @@ fn an_update_whose_voter_responds_after_the_upgrade_is_refused() {
 }
 
 #[test]
-fn what_is_collected_is_lost_with_the_epoch() {
-    let mut quorum = Quorum::static_fenced([1, 2]);
-    quorum.collect(2);
+fn collected_voter_updates_are_lost_with_the_epoch() {
+    let mut quorum = Quorum::static_caught_up([1, 2]);
+    quorum.collect_update(2);
     let next = Quorum::elected(voter(1), quorum.log.clone());
     let collected = next.leader.volatile_voters().unwrap();
     assert_eq!(collected.get(2).unwrap().key.directory_id, None);
@@ -230,10 +230,10 @@ proptest! {
     #![proptest_config(cases(CASES))]
 
     #[test]
-    fn the_level_of_kraft_version_never_goes_down_along_a_log(
+    fn kraft_version_never_decreases_along_a_log(
         steps in prop::collection::vec(step(), 1..80),
     ) {
-        let mut quorum = Quorum::static_fenced([1, 2, 3]);
+        let mut quorum = Quorum::static_caught_up([1, 2, 3]);
         let (mut committed, mut level) = (0, KRaftVersion::V0);
         for step in &steps {
             quorum = run(quorum, &mut committed, step);

@@ -69,7 +69,7 @@ proptest! {
     }
 
     #[test]
-    fn an_addition_adds_one_a_removal_leaves_one_and_an_update_keeps_the_ids(
+    fn additions_and_removals_change_the_size_by_one_and_updates_keep_the_ids(
         set in voter_set(),
         voter in node(),
     ) {
@@ -108,7 +108,7 @@ proptest! {
     }
 
     #[test]
-    fn a_voter_has_the_id_of_one_and_an_only_voter_is_alone(
+    fn is_voter_and_is_only_voter_agree_with_the_ids(
         set in voter_set(),
         key in replica(),
     ) {
@@ -152,7 +152,7 @@ proptest! {
     #![proptest_config(cases(CASES))]
 
     #[test]
-    fn a_history_is_a_list_that_is_searched_from_its_end(
+    fn log_history_matches_a_naive_list(
         steps in prop::collection::vec(step(), 0..40),
     ) {
         let mut history = LogHistory::new();
@@ -185,7 +185,7 @@ proptest! {
     }
 
     #[test]
-    fn trimming_changes_nothing_from_there_on(
+    fn truncating_old_entries_keeps_the_values_from_the_start_offset_on(
         offsets in prop::collection::btree_set(-1..40_i64, 0..10),
         start in -2..42_i64,
     ) {
@@ -356,7 +356,7 @@ proptest! {
     }
 
     #[test]
-    fn a_log_that_is_read_in_pieces_is_known_as_one_read_at_once(
+    fn reading_a_log_incrementally_equals_reading_it_at_once(
         bootstrap in prop::option::of(snapshot()),
         batches in prop::collection::vec(batch(), 0..12),
     ) {
@@ -373,7 +373,7 @@ proptest! {
     }
 
     #[test]
-    fn the_voters_before_an_offset_are_those_of_the_records_before_it(
+    fn voters_at_an_offset_are_the_latest_voters_record_up_to_it(
         batches in prop::collection::vec(batch(), 0..12),
     ) {
         let log = Log { batches, ..Log::default() };

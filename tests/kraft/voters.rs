@@ -16,7 +16,7 @@ fn with_common(a: i32, b: i32, common: i32) -> (VoterSet, VoterSet) {
 }
 
 /// Whether every majority of `a` overlaps every majority of `b`, checked by brute force.
-fn tried(a: &VoterSet, b: &VoterSet) -> bool {
+fn all_majorities_overlap(a: &VoterSet, b: &VoterSet) -> bool {
     let majorities = |set: &VoterSet| {
         let keys: Vec<_> = set.keys().collect();
         let subsets = (0_u32..1 << keys.len()).map(move |bits| {
@@ -49,7 +49,7 @@ fn a_directory_id_is_read_as_kafka_reads_it() {
 }
 
 #[test]
-fn new_directory_ids_are_random_uuids_that_no_command_takes_for_an_option() {
+fn new_directory_ids_are_random_uuids_that_do_not_start_with_a_dash() {
     let mut random = Pcg64::seed_from_u64(7);
     let ids: HashSet<_> = (0..1_000).map(|_| DirectoryId::random(&mut random)).collect();
     assert_eq!(ids.len(), 1_000);
@@ -74,7 +74,7 @@ fn a_broken_generator_still_gives_a_directory_id() {
 }
 
 #[test]
-fn hosts_differ_by_their_letters_but_not_by_their_case() {
+fn hosts_are_compared_as_case_insensitive_strings() {
     let at = |host: &str| Endpoints::new([Endpoint::new(listener(), host, 1)]);
     assert_eq!(at("Host-1.Example"), at("host-1.example"));
     assert_ne!(at("localhost"), at("127.0.0.1"));
@@ -82,7 +82,7 @@ fn hosts_differ_by_their_letters_but_not_by_their_case() {
 }
 
 #[test]
-fn adding_refuses_an_id_that_is_there() {
+fn adding_rejects_a_duplicate_id() {
     let three = voters([1, 2, 3]);
     let other_disk = VoterNode { key: on_disk(2, 9), ..voter(2) };
     for again in [voter(2), other_disk] {
@@ -121,12 +121,12 @@ fn supported_versions_are_a_range_from_zero_on() {
 }
 
 #[test]
-fn the_count_of_overlaps_is_what_trying_all_majorities_finds() {
+fn has_overlapping_majority_matches_brute_force() {
     for a in 1..=5 {
         for b in 1..=5 {
             for common in 0..=a.min(b) {
                 let (before, after) = with_common(a, b, common);
-                let found = tried(&before, &after);
+                let found = all_majorities_overlap(&before, &after);
                 assert_eq!(before.has_overlapping_majority(&after), found, "{a} {b} {common}");
             }
         }

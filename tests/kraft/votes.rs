@@ -1,15 +1,15 @@
 //! Handling of vote and pre-vote requests (KIP-996).
 
 use crate::host::{Host, config, key, nothing_fetched, storage};
-use crate::peers::fetch_of;
+use crate::peers::fetch_request;
 use kafka_coordination::ErrorCode;
 use kafka_coordination::kraft::log::OffsetAndEpoch;
 use kafka_coordination::kraft::message::{FetchRecordsRequest, KnownHighWatermark, VoteRequest};
 use kafka_coordination::kraft::{ElectionState, ReplicaEffect, ReplicaRole};
 
 /// The leader sends `EndQuorumEpoch`; replica 1 is the second preferred successor.
-fn ended(host: &mut Host, leader_id: i32, epoch: i32) {
-    host.ended(leader_id, epoch, &[3, 1, 4, 5]);
+fn end_quorum_epoch(host: &mut Host, leader_id: i32, epoch: i32) {
+    host.end_quorum_epoch(leader_id, epoch, &[3, 1, 4, 5]);
 }
 
 /// An election costs each voter one fsync, and every message waits for it.
@@ -18,7 +18,7 @@ fn a_vote_of_a_later_epoch_is_made_durable_once() {
     let mut leader = Host::leader();
     leader.serve(&FetchRecordsRequest {
         high_watermark: KnownHighWatermark::Unsupported,
-        ..fetch_of(3, (13, 6), 6)
+        ..fetch_request(3, (13, 6), 6)
     });
     let request = VoteRequest {
         voter: Some(key(1)),
@@ -51,24 +51,24 @@ fn pre_votes_delay_no_election() {
         host.after(ms);
         assert!(host.grants(2, 5, (10, 4), true));
     }
-    assert_eq!(host.kind(), (ReplicaRole::Unattached, 5));
+    assert_eq!(host.role_and_epoch(), (ReplicaRole::Unattached, 5));
     host.after(1);
-    assert_eq!(host.kind(), (ReplicaRole::Prospective, 5));
+    assert_eq!(host.role_and_epoch(), (ReplicaRole::Prospective, 5));
 
     let mut host = Host::follower();
     host.after(1_999);
     assert!(host.grants(3, 5, (10, 4), true));
     host.after(1);
-    assert_eq!(host.kind(), (ReplicaRole::Prospective, 5));
+    assert_eq!(host.role_and_epoch(), (ReplicaRole::Prospective, 5));
 
     // A granted vote does reset the election timeout.
     let mut host = Host::unattached();
     host.after(600);
     assert!(host.grants(2, 5, (10, 4), false));
     host.after(999);
-    assert_eq!(host.kind(), (ReplicaRole::Unattached, 5));
+    assert_eq!(host.role_and_epoch(), (ReplicaRole::Unattached, 5));
     host.after(1);
-    assert_eq!(host.kind(), (ReplicaRole::Prospective, 5));
+    assert_eq!(host.role_and_epoch(), (ReplicaRole::Prospective, 5));
 }
 
 /// KAFKA-20895: a follower that had fetched rejected pre-votes although its leader had resigned.
@@ -79,18 +79,18 @@ fn pre_votes_are_granted_after_the_leader_has_resigned() {
     host.fetch(2, nothing_fetched(None));
     assert!(!host.grants(3, 5, (10, 4), true), "it has fetched");
     // `EndQuorumEpoch` is ignored from a non-leader, and for an earlier epoch.
-    ended(&mut host, 4, 5);
-    ended(&mut host, 2, 4);
+    end_quorum_epoch(&mut host, 4, 5);
+    end_quorum_epoch(&mut host, 2, 4);
     assert!(!host.grants(3, 5, (10, 4), true));
 
-    ended(&mut host, 2, 5);
+    end_quorum_epoch(&mut host, 2, 5);
     assert!(host.grants(3, 5, (10, 4), true));
     assert!(!host.grants(3, 5, (9, 4), true));
     // As the second of four successors, it waits an eighth of the maximum election backoff.
     host.after(124);
-    assert_eq!(host.kind(), (ReplicaRole::Follower, 5));
+    assert_eq!(host.role_and_epoch(), (ReplicaRole::Follower, 5));
 
-    host.begun(3, 6);
+    host.begin_quorum_epoch(3, 6);
     host.fetch(3, nothing_fetched(None));
     assert!(!host.grants(4, 6, (10, 4), true), "the new leader is defended");
 }
@@ -108,7 +108,7 @@ fn an_observer_grants_pre_votes_after_its_fetch_timeout() {
     assert!(host.grants(3, 5, (10, 4), true));
     assert!(!host.grants(3, 5, (9, 4), true));
     assert!(!host.grants(3, 5, (10, 4), false), "this epoch has its leader");
-    assert_eq!(host.kind(), (ReplicaRole::Follower, 5));
+    assert_eq!(host.role_and_epoch(), (ReplicaRole::Follower, 5));
 }
 
 /// The response does not reveal whether the receiver would have granted the vote.

@@ -44,7 +44,7 @@ fn explore(bounds: Bounds, recorded: usize) {
 }
 
 /// Returns the names of the invariants that are violated first when leaders omit a rule.
-fn broken(bounds: Bounds) -> BTreeSet<&'static str> {
+fn violated_invariants(bounds: Bounds) -> BTreeSet<&'static str> {
     let checker = bounds.checker().threads(1).finish_when(HasDiscoveries::AnyFailures);
     let checker = checker.spawn_bfs().join();
     let always = properties::always();
@@ -80,21 +80,21 @@ fn three_replicas_three_changes_and_two_elections_meanwhile() {
 #[test]
 fn a_leader_that_changes_voters_before_its_first_commit_is_found() {
     let fault = Fault::ChangesBeforeItsFirstCommit;
-    let broken = broken(Bounds { replicas: 4, voters: 4, epochs: 3, requests: 2, fault });
+    let broken = violated_invariants(Bounds { replicas: 4, voters: 4, epochs: 3, requests: 2, fault });
     assert!(broken.contains("what is committed stays"), "{broken:?}");
 }
 
 #[test]
 fn a_leader_that_changes_uncommitted_voters_is_found() {
     let fault = Fault::ChangesUncommittedVoters;
-    let broken = broken(Bounds { replicas: 4, voters: 3, epochs: 2, requests: 2, fault });
+    let broken = violated_invariants(Bounds { replicas: 4, voters: 3, epochs: 2, requests: 2, fault });
     assert!(broken.contains("a log has one uncommitted voters record"), "{broken:?}");
 }
 
 /// Kafka's leader has this fault.
 #[test]
-fn a_leader_that_forgets_what_it_has_queued_is_found() {
+fn a_leader_that_forgets_its_queued_record_is_found() {
     let fault = Fault::ForgetsQueuedRecords;
-    let broken = broken(Bounds { replicas: 4, voters: 3, epochs: 2, requests: 2, fault });
+    let broken = violated_invariants(Bounds { replicas: 4, voters: 3, epochs: 2, requests: 2, fault });
     assert!(broken.contains("a log has one uncommitted voters record"), "{broken:?}");
 }

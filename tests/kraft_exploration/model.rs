@@ -39,7 +39,7 @@ pub(crate) struct Quorum {
     /// The longest log prefix that any leader has committed.
     pub(crate) committed: Log,
     /// Whether a committed record was lost.
-    pub(crate) is_broken: bool,
+    pub(crate) has_lost_commit: bool,
 }
 
 #[derive(Clone, Debug, PartialEq)]
@@ -63,13 +63,13 @@ impl Quorum {
     }
 
     /// Extends the committed prefix, and flags a commit that conflicts with it.
-    fn note_commits(&mut self) {
+    fn record_commits(&mut self) {
         for replica in &self.replicas {
             let Some(leading) = &replica.leading else { continue };
             let Some(mark) = leading.leader.high_watermark() else { continue };
             let committed = &replica.log[..usize::try_from(mark).unwrap()];
             let common = committed.len().min(self.committed.len());
-            self.is_broken |= committed[..common] != self.committed[..common];
+            self.has_lost_commit |= committed[..common] != self.committed[..common];
             if committed.len() > self.committed.len() {
                 self.committed = committed.to_vec();
             }
@@ -87,7 +87,7 @@ impl Model for Bounds {
             committed: replica.log.clone(),
             replicas: vec![replica; self.replicas],
             requests: 0,
-            is_broken: false,
+            has_lost_commit: false,
         }]
     }
 
@@ -129,7 +129,7 @@ impl Model for Bounds {
                     state.replicas[id].leading = None;
                 }
                 let candidate_log = &state.replicas[candidate].log;
-                state.is_broken |= !candidate_log.starts_with(&state.committed);
+                state.has_lost_commit |= !candidate_log.starts_with(&state.committed);
                 state.replicas[candidate].lead(candidate, epoch);
             }
             Action::Fetch { replica, leader } => {
@@ -155,7 +155,7 @@ impl Model for Bounds {
                 }
             }
         }
-        state.note_commits();
+        state.record_commits();
         Some(state)
     }
 
@@ -174,12 +174,12 @@ impl Bounds {
         }
         let majority = voter_set(voters).majority();
         for granting in 0..1_u8 << self.replicas {
-            let is_least = granting.count_ones() as usize == majority;
+            let is_minimal = granting.count_ones() as usize == majority;
             let of_voters = granting & !voters == 0 && granting >> candidate & 1 == 1;
-            if !is_least || !of_voters {
+            if !is_minimal || !of_voters {
                 continue;
             }
-            let grants = |id: usize| state.replicas[id].is_behind_or_level(&replica.log);
+            let grants = |id: usize| state.replicas[id].is_no_more_up_to_date_than(&replica.log);
             if next_epoch(state, granting) <= self.epochs && members(granting).all(grants) {
                 actions.push(Action::Elect { candidate, granting });
             }
@@ -235,6 +235,6 @@ fn fetch(replicas: &mut [Replica], replica: usize, leader: usize) -> bool {
 /// interval, is omitted.
 impl Hash for Quorum {
     fn hash<H: Hasher>(&self, state: &mut H) {
-        crate::symmetry::least(self).hash(state);
+        crate::symmetry::canonical_encoding(self).hash(state);
     }
 }

@@ -22,7 +22,7 @@ pub(crate) fn all() -> Vec<Property<Bounds>> {
             })
         }),
         Property::<Bounds>::always("majorities overlap", |_, state| majorities_overlap(state)),
-        Property::<Bounds>::always("what is committed stays", |_, state| !state.is_broken),
+        Property::<Bounds>::always("what is committed stays", |_, state| !state.has_lost_commit),
         Property::<Bounds>::sometimes("all changes are committed", |bounds, state| {
             let changes = state.committed.iter().filter(|entry| entry.voters.is_some());
             changes.count() == usize::from(bounds.requests) + 1

@@ -63,7 +63,7 @@ impl Replica {
 
     /// Whether the candidate's log is at least as up to date as this replica's, which a vote
     /// requires.
-    pub(crate) fn is_behind_or_level(&self, candidate: &Log) -> bool {
+    pub(crate) fn is_no_more_up_to_date_than(&self, candidate: &Log) -> bool {
         let last = |log: &Log| (log.last().unwrap().epoch, log.len());
         last(candidate) >= last(&self.log)
     }

@@ -14,7 +14,7 @@ static ORDERS: LazyLock<Vec<Vec<Vec<usize>>>> =
 
 /// The smallest encoding of a state under all permutations of the initial voters and of the initial
 /// observers that sort the replicas by their own state.
-pub(crate) fn least(state: &Quorum) -> Bytes {
+pub(crate) fn canonical_encoding(state: &Quorum) -> Bytes {
     let voters = state.committed[0].voters.unwrap().count_ones() as usize;
     let replicas = state.replicas.iter().enumerate();
     let signatures: Vec<_> = replicas.map(|(id, replica)| signature(id, replica)).collect();
@@ -76,7 +76,7 @@ fn encode(state: &Quorum, permutation: &[usize]) -> Bytes {
         names[id] = name;
     }
     let mut out = Vec::with_capacity(128);
-    out.extend([state.requests, u8::from(state.is_broken)]);
+    out.extend([state.requests, u8::from(state.has_lost_commit)]);
     entries(&state.committed, &names, &mut out);
     for &id in permutation {
         replica(&state.replicas[id], permutation, &names, &mut out);

@@ -46,7 +46,7 @@ pub(crate) fn request(fault: Fault, node: &Node, request: &mut Request) {
 
 /// The high watermark of a leader that only counts replicas, without requiring a committed record
 /// of its own epoch.
-pub(crate) fn counted(node: &Node) -> Option<i64> {
+pub(crate) fn high_watermark_by_count(node: &Node) -> Option<i64> {
     let EpochState::Leader(leader) = node.replica.as_ref()?.inspect().state() else { return None };
     if leader.high_watermark().is_some() {
         return None;

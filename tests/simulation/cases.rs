@@ -3,15 +3,15 @@
 
 /// The reason for a replica's initial state. The first matching case applies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(crate) enum First {
+pub(crate) enum StartCase {
     /// The log's last epoch is later than the epoch of the election state.
-    OfLog,
+    LogEpochAhead,
     /// It was the leader.
     Led,
     /// It followed a leader whose endpoints are known.
     Followed,
     /// It followed a leader whose endpoints are unknown.
-    FollowedLeader,
+    FollowedWithoutEndpoints,
     /// It was a candidate.
     WasCandidate,
     /// It voted for another replica, or is no longer a voter.
@@ -22,7 +22,7 @@ pub(crate) enum First {
 
 /// A case of the epoch and the leader in a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(crate) enum Row {
+pub(crate) enum MessageCase {
     /// No response for the partition: the peer is unreachable.
     Unavailable,
     /// No response for the partition, for another reason.
@@ -65,7 +65,7 @@ pub(crate) enum Row {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Sender {
     /// A response.
-    Answer,
+    Response,
     /// `BeginQuorumEpoch` or `EndQuorumEpoch`.
     Request,
 }
@@ -77,13 +77,13 @@ pub(crate) enum MessageEffect {
     /// A newer epoch, with a leader.
     NewLeader,
     /// A newer epoch, with a leader whose endpoints are unknown.
-    NewLeaderSomewhere,
+    NewLeaderWithoutEndpoints,
     /// A newer epoch, without a leader.
     NewEpoch,
     /// The epoch's leader becomes known.
     Leader,
     /// The epoch's leader becomes known, but not its endpoints.
-    LeaderSomewhere,
+    LeaderWithoutEndpoints,
     /// More of the leader's endpoints become known.
     Endpoints,
     /// Nothing new.

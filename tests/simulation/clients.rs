@@ -50,13 +50,13 @@ impl Cluster {
         let replica = node.replica.as_mut().expect("it leads");
         let voters = replica.control_log().voters().clone();
         if !replica.kraft_version().is_reconfiguration_supported() {
-            if self.plan.home == VoterSource::ConfigurationAtFirst {
+            if self.plan.voter_source == VoterSource::ConfigurationAtFirst {
                 let epoch = replica.epoch();
                 // The upgrade is rejected until every voter has sent `UpdateRaftVoter`.
                 let level = KRaftVersion::LATEST;
                 let upgrade =
                     replica.upgrade_kraft_version(epoch, level, UpgradeMode::Apply, clock);
-                self.note(|_| format!("change  at {index} of kraft.version: {upgrade:?}"));
+                self.trace_event(|_| format!("change  at {index} of kraft.version: {upgrade:?}"));
                 return self.execute_effects(index);
             }
             return Ok(());
@@ -110,7 +110,7 @@ impl Cluster {
             (Change::Add(_), None) => return Ok(()),
         };
         let what = if added.is_some() { "added" } else { "removed" };
-        self.note(|_| format!("change  at {index}: {voter} is to be {what}"));
+        self.trace_event(|_| format!("change  at {index}: {voter} is to be {what}"));
         self.execute_effects(index)
     }
 
@@ -141,7 +141,7 @@ impl Cluster {
         if deletes && replica.delete_before(id) {
             node.disk.delete_before(id);
         }
-        self.note(|_| format!("log     node {index} makes snapshot {id}, deletes: {deletes}"));
+        self.trace_event(|_| format!("log     node {index} makes snapshot {id}, deletes: {deletes}"));
         Ok(())
     }
 }

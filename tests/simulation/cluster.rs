@@ -5,7 +5,7 @@ use crate::disk::{Disk, Snapshot};
 use crate::event::{Event, Events};
 use crate::fault::Fault;
 use crate::in_flight::InFlightRequests;
-use crate::local::{Cause, check_log_view};
+use crate::replica_invariants::{Cause, check_log_view};
 use crate::node::{Machine, Node, Release, config, key, static_voter, voter};
 use crate::plan::{Plan, VoterSource};
 use crate::rng::Rng;
@@ -29,7 +29,7 @@ const ELECTION: i64 = 60_000;
 /// replicate.
 const RECOVERY: i64 = 20_000;
 /// The maximum number of such extensions.
-const MORE_TIME: u32 = 10;
+const MAX_EXTENSIONS: u32 = 10;
 
 /// The results of a run.
 #[derive(Default)]
@@ -67,7 +67,7 @@ pub(crate) struct Cluster {
     /// committed.
     goal: Option<i64>,
     has_led_since: bool,
-    pub(crate) seen: Report,
+    pub(crate) report: Report,
     trace: Option<Vec<String>>,
 }
 
@@ -81,7 +81,7 @@ impl Cluster {
     pub(crate) fn with(plan: Plan, mut rng: Rng, fault: Option<Fault>, is_traced: bool) -> Self {
         transitions::listen();
         let indexes = 0..plan.voters;
-        let voters: VoterSet = if plan.home.is_static() {
+        let voters: VoterSet = if plan.voter_source.is_static() {
             indexes.map(static_voter).collect()
         } else {
             indexes.map(|index| voter(index, plan.listeners_known)).collect()
@@ -106,7 +106,7 @@ impl Cluster {
             last_value_before: None,
             goal: None,
             has_led_since: false,
-            seen: Report::default(),
+            report: Report::default(),
             trace: is_traced.then(Vec::new),
         };
         for node in 0..cluster.nodes.len() {
@@ -123,7 +123,7 @@ impl Cluster {
     }
 
     pub(crate) fn into_report(self) -> Report {
-        self.seen
+        self.report
     }
 
     /// The trace, oldest event first.
@@ -135,7 +135,7 @@ impl Cluster {
         string
     }
 
-    pub(crate) fn note(&mut self, line: impl FnOnce(&Self) -> String) {
+    pub(crate) fn trace_event(&mut self, line: impl FnOnce(&Self) -> String) {
         if self.trace.is_some() {
             let line = format!("{:>6} {}", self.now, line(self));
             self.trace.get_or_insert_default().push(line);
@@ -165,20 +165,20 @@ impl Cluster {
         for node in self.nodes.iter().filter(|_| !has_faulty_log_view) {
             check_log_view(node)?;
         }
-        self.safety.check_kept(&self.nodes)?;
-        self.seen.recovery = self.now - self.plan.healed_at;
+        self.safety.check_committed_retained(&self.nodes)?;
+        self.report.recovery = self.now - self.plan.healed_at;
         // Repairing one stuck state may uncover another. A replica with a long log to fetch gets
         // more time as long as it makes progress.
         let mut before: Option<Vec<i64>> = None;
-        for _ in 0..MORE_TIME {
+        for _ in 0..MAX_EXTENSIONS {
             if self.has_made_progress() {
                 return Ok(());
             }
-            let reached = self.reached();
+            let reached = self.high_watermarks();
             if let Some(stuck) = self.why_stuck() {
-                self.seen.is_stuck = true;
-                self.note(|_| format!("stuck   {stuck:?}"));
-                self.operate(stuck)?;
+                self.report.is_stuck = true;
+                self.trace_event(|_| format!("stuck   {stuck:?}"));
+                self.repair(stuck)?;
             } else if self.has_led_since
                 && before.is_some_and(|before| !self.makes_progress(&before, &reached))
             {
@@ -197,7 +197,7 @@ impl Cluster {
     /// Why the cluster is stuck, if it is.
     fn why_stuck(&self) -> Option<Stuck> {
         why_stuck(&self.nodes).filter(|stuck| match stuck {
-            Stuck::Removed(_) | Stuck::Defended(_) => true,
+            Stuck::Removed(_) | Stuck::PreVotesRejected(_) => true,
             Stuck::LeftBehind(nodes) => self.have_made_progress(nodes),
         })
     }
@@ -220,7 +220,7 @@ impl Cluster {
     }
 
     /// Sets `goal` once a record that was sent after the faults is committed.
-    pub(crate) fn look_for_goal(&mut self) {
+    pub(crate) fn update_goal(&mut self) {
         if let Some(last) = self.last_value_before.filter(|_| self.goal.is_none()) {
             self.goal = self.safety.committed_after(last);
         }
@@ -239,7 +239,7 @@ impl Cluster {
     }
 
     /// The high watermark of each node; -1 if the node is down.
-    fn reached(&self) -> Vec<i64> {
+    fn high_watermarks(&self) -> Vec<i64> {
         let reached = |node: &Node| node.replica.as_ref().map(|it| it.log().high_watermark());
         self.nodes.iter().map(|node| reached(node).unwrap_or(-1)).collect()
     }
@@ -264,7 +264,7 @@ impl Cluster {
     fn check_leader(&mut self) -> Result<(), String> {
         self.has_led_since |= self.leader().is_some();
         if self.is_healed && self.has_led_since {
-            self.seen.election.get_or_insert(self.now - self.plan.healed_at);
+            self.report.election.get_or_insert(self.now - self.plan.healed_at);
         }
         let is_late = self.now - self.plan.healed_at > ELECTION;
         if self.is_healed && is_late && !self.has_led_since && why_stuck(&self.nodes).is_none() {
@@ -318,9 +318,9 @@ impl Cluster {
 }
 
 fn new_node(index: usize, voters: &VoterSet, plan: &Plan, rng: &mut Rng) -> Node {
-    let static_voters = if plan.home.is_static() { voters.clone() } else { VoterSet::empty() };
+    let static_voters = if plan.voter_source.is_static() { voters.clone() } else { VoterSet::empty() };
     let mut disk = Disk::new(key(index), static_voters);
-    if !plan.home.is_static() && (index < plan.voters || !plan.unknown_voters) {
+    if !plan.voter_source.is_static() && (index < plan.voters || !plan.unknown_voters) {
         let version = ControlRecord::KRaftVersion(KRaftVersion::LATEST);
         let control = vec![version, ControlRecord::Voters(voters.clone())];
         disk.snapshots.insert(OffsetAndEpoch::BOOTSTRAP, Snapshot { control, digest: 0 });
@@ -331,7 +331,7 @@ fn new_node(index: usize, voters: &VoterSet, plan: &Plan, rng: &mut Rng) -> Node
     config.append_linger_ms = rng.number(30);
     // If the run has nodes with old versions, half of the other nodes also behave like Kafka.
     let release = match rng.number(1_000) {
-        draw if draw < plan.old && plan.home == VoterSource::Configuration => {
+        draw if draw < plan.old && plan.voter_source == VoterSource::Configuration => {
             Release::WithoutDirectories
         }
         draw if draw < plan.old => Release::WithoutPreVotes,

@@ -1,6 +1,6 @@
 //! The coverage that all seeds together must reach: every transition, and every message case.
 
-use crate::cases::{First, MessageEffect, Row, Sender};
+use crate::cases::{StartCase, MessageEffect, MessageCase, Sender};
 use crate::transitions::State;
 use kafka_coordination::kraft::ReplicaRole::{
     self, Candidate, Follower, Leader, Prospective, Resigned, Unattached,
@@ -123,44 +123,44 @@ impl fmt::Display for Cell {
     }
 }
 
-const ROWS: [Row; 17] = [
-    Row::Unavailable,
-    Row::NoPartition,
-    Row::NoPreVotes,
-    Row::EndpointsOfVoters,
-    Row::OldEpoch,
-    Row::UnknownLeaderEpoch,
-    Row::NewEpoch,
-    Row::Fenced,
-    Row::NotLeader,
-    Row::NamesLeader,
-    Row::FailsAndNamesLeader,
-    Row::LocatesLeader,
-    Row::BrokerNotAvailable,
-    Row::InvalidVoterKey,
-    Row::InvalidRequest,
-    Row::Success,
-    Row::OtherError,
+const MESSAGE_CASES: [MessageCase; 17] = [
+    MessageCase::Unavailable,
+    MessageCase::NoPartition,
+    MessageCase::NoPreVotes,
+    MessageCase::EndpointsOfVoters,
+    MessageCase::OldEpoch,
+    MessageCase::UnknownLeaderEpoch,
+    MessageCase::NewEpoch,
+    MessageCase::Fenced,
+    MessageCase::NotLeader,
+    MessageCase::NamesLeader,
+    MessageCase::FailsAndNamesLeader,
+    MessageCase::LocatesLeader,
+    MessageCase::BrokerNotAvailable,
+    MessageCase::InvalidVoterKey,
+    MessageCase::InvalidRequest,
+    MessageCase::Success,
+    MessageCase::OtherError,
 ];
 
-const MAYBES: [MessageEffect; 7] = [
+const MESSAGE_EFFECTS: [MessageEffect; 7] = [
     MessageEffect::NewLeader,
-    MessageEffect::NewLeaderSomewhere,
+    MessageEffect::NewLeaderWithoutEndpoints,
     MessageEffect::NewEpoch,
     MessageEffect::Leader,
-    MessageEffect::LeaderSomewhere,
+    MessageEffect::LeaderWithoutEndpoints,
     MessageEffect::Endpoints,
     MessageEffect::Nothing,
 ];
 
-const FIRSTS: [First; 7] = [
-    First::OfLog,
-    First::Led,
-    First::Followed,
-    First::FollowedLeader,
-    First::WasCandidate,
-    First::Voted,
-    First::Plain,
+const START_CASES: [StartCase; 7] = [
+    StartCase::LogEpochAhead,
+    StartCase::Led,
+    StartCase::Followed,
+    StartCase::FollowedWithoutEndpoints,
+    StartCase::WasCandidate,
+    StartCase::Voted,
+    StartCase::Plain,
 ];
 
 /// A coverage point.
@@ -168,8 +168,8 @@ const FIRSTS: [First; 7] = [
 enum Item {
     Transition(Cell),
     OfObserver(Cell),
-    Message(Row),
-    Start(First),
+    Message(MessageCase),
+    Start(StartCase),
 }
 
 impl fmt::Display for Item {
@@ -177,7 +177,7 @@ impl fmt::Display for Item {
         match self {
             Self::Transition(cell) => cell.fmt(f),
             Self::OfObserver(cell) => write!(f, "observer: {cell}"),
-            Self::Message(row) => write!(f, "message: {row:?}"),
+            Self::Message(case) => write!(f, "message: {case:?}"),
             Self::Start(first) => write!(f, "start: {first:?}"),
         }
     }
@@ -195,11 +195,11 @@ impl Coverage {
         }
     }
 
-    pub(crate) fn message(&mut self, row: Row) {
-        self.count(Item::Message(row), 1);
+    pub(crate) fn message(&mut self, case: MessageCase) {
+        self.count(Item::Message(case), 1);
     }
 
-    pub(crate) fn start(&mut self, first: First) {
+    pub(crate) fn start(&mut self, first: StartCase) {
         self.count(Item::Start(first), 1);
     }
 
@@ -213,36 +213,36 @@ impl Coverage {
         }
     }
 
-    fn seen(&self, item: Item) -> u64 {
+    fn hits(&self, item: Item) -> u64 {
         self.0.get(&item).copied().unwrap_or(0)
     }
 
     /// All coverage points, with their hit counts.
     pub(crate) fn all(&self) -> Vec<(String, u64)> {
-        items().map(|item| (item.to_string(), self.seen(item))).collect()
+        items().map(|item| (item.to_string(), self.hits(item))).collect()
     }
 
     /// The points that seeds should have covered, and have not.
     pub(crate) fn missed(&self) -> Vec<String> {
-        let missed = items().filter(|item| !DIRECTED.contains(item) && self.seen(*item) == 0);
+        let missed = items().filter(|item| !DIRECTED.contains(item) && self.hits(*item) == 0);
         missed.map(|item| item.to_string()).collect()
     }
 
     /// The points that directed scenarios should have covered, and have not.
-    pub(crate) fn missed_on_purpose(&self) -> Vec<String> {
-        let missed = DIRECTED.iter().filter(|item| self.seen(**item) == 0);
+    pub(crate) fn missed_directed(&self) -> Vec<String> {
+        let missed = DIRECTED.iter().filter(|item| self.hits(**item) == 0);
         missed.map(ToString::to_string).collect()
     }
 }
 
 fn items() -> impl Iterator<Item = Item> {
     let cells = CELLS.map(Item::Transition).into_iter().chain(OBSERVERS.map(Item::OfObserver));
-    let maybes = [Sender::Answer, Sender::Request].into_iter().flat_map(|sender| {
-        let cases = MAYBES.into_iter().filter(move |maybe| is_possible(sender, *maybe));
-        cases.map(move |maybe| Row::MessageEffect(sender, maybe))
+    let effects = [Sender::Response, Sender::Request].into_iter().flat_map(|sender| {
+        let cases = MESSAGE_EFFECTS.into_iter().filter(move |effect| is_possible(sender, *effect));
+        cases.map(move |effect| MessageCase::MessageEffect(sender, effect))
     });
-    let rows = ROWS.into_iter().chain(maybes).map(Item::Message);
-    cells.chain(rows).chain(FIRSTS.map(Item::Start))
+    let cases = MESSAGE_CASES.into_iter().chain(effects).map(Item::Message);
+    cells.chain(cases).chain(START_CASES.map(Item::Start))
 }
 
 /// The points that correct clusters do not reach. Directed scenarios cover them.
@@ -257,13 +257,13 @@ const DIRECTED: [Item; 8] = [
     Item::Transition(Cell(Prospective, Target::LearnsLeader)),
     Item::Transition(Cell(Candidate, Target::LearnsLeader)),
     Item::OfObserver(Cell(Unattached, Target::LearnsLeader)),
-    Item::Message(Row::MessageEffect(Sender::Answer, MessageEffect::LeaderSomewhere)),
-    Item::Message(Row::MessageEffect(Sender::Request, MessageEffect::LeaderSomewhere)),
-    Item::Message(Row::MessageEffect(Sender::Request, MessageEffect::NewLeaderSomewhere)),
-    Item::Start(First::OfLog),
+    Item::Message(MessageCase::MessageEffect(Sender::Response, MessageEffect::LeaderWithoutEndpoints)),
+    Item::Message(MessageCase::MessageEffect(Sender::Request, MessageEffect::LeaderWithoutEndpoints)),
+    Item::Message(MessageCase::MessageEffect(Sender::Request, MessageEffect::NewLeaderWithoutEndpoints)),
+    Item::Start(StartCase::LogEpochAhead),
 ];
 
 /// Whether `sender` can have this effect. Requests come from a leader, so they always name one.
-fn is_possible(sender: Sender, maybe: MessageEffect) -> bool {
-    sender == Sender::Answer || maybe != MessageEffect::NewEpoch
+fn is_possible(sender: Sender, effect: MessageEffect) -> bool {
+    sender == Sender::Response || effect != MessageEffect::NewEpoch
 }

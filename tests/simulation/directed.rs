@@ -186,6 +186,6 @@ fn directed_scenarios_cover_what_no_seed_reaches() {
     for scenario in unknown_voters().into_iter().chain([lost_election_state()]) {
         coverage.add(scenario.coverage());
     }
-    let missed = coverage.missed_on_purpose();
+    let missed = coverage.missed_directed();
     assert!(missed.is_empty(), "nothing comes by {missed:#?}");
 }

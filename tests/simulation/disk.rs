@@ -72,8 +72,8 @@ impl Disk {
             return Some(stored);
         }
         let voters = stored.voters().iter().copied();
-        let stood = ElectionState::with_voted_candidate(stored.epoch(), self.own_key, voters);
-        Some(stood.expect("an id"))
+        let candidate = ElectionState::with_voted_candidate(stored.epoch(), self.own_key, voters);
+        Some(candidate.expect("an id"))
     }
 
     pub(crate) fn end_offset(&self) -> i64 {

@@ -5,10 +5,10 @@ use crate::cluster::Cluster;
 use crate::coverage::Cell;
 use crate::event::Event;
 use crate::fault::Fault;
-use crate::local::{
-    check, check_idle, check_leader_change, check_request, check_response, check_step, show,
+use crate::replica_invariants::{
+    check, check_idle, check_leader_change, check_request, check_response, check_step, observable_state,
 };
-use crate::message::{refuse, response};
+use crate::message::{inject_error, response};
 use crate::node::{index_of, voter};
 use crate::safety::Safety;
 use crate::transitions::{self, State};
@@ -47,7 +47,7 @@ impl Cluster {
             if !cell.is_vote() {
                 node.in_flight.forget();
             }
-            self.seen.coverage.transition(cell, is_observer && was_observer);
+            self.report.coverage.transition(cell, is_observer && was_observer);
             if to.kind == ReplicaRole::Leader {
                 node.prepared.clear();
             }
@@ -68,7 +68,7 @@ impl Cluster {
             while let Some(effect) =
                 self.nodes[index].replica.as_mut().and_then(Replica::poll_effect)
             {
-                self.carry_out(index, effect)?;
+                self.execute_effect(index, effect)?;
             }
             self.check_node(index)?;
             let keeps_leading = self.fault_of(index) == Some(Fault::RemovedLeaderStays)
@@ -78,7 +78,7 @@ impl Cluster {
             let Some(replica) = &mut node.replica else { return Ok(()) };
             let deadline = replica.next_deadline();
             if deadline.is_none_or(|deadline| deadline > clock) || keeps_leading {
-                return self.rest(index);
+                return self.on_idle(index);
             }
             replica.handle_timeout(&mut node.random, clock);
         }
@@ -87,7 +87,7 @@ impl Cluster {
 
     /// Checks that polling an idle replica changes nothing before its deadline, and schedules its
     /// wake-up.
-    fn rest(&mut self, index: usize) -> Result<(), String> {
+    fn on_idle(&mut self, index: usize) -> Result<(), String> {
         let asks = self.rng.happens(100);
         let (now, node) = (self.now, &mut self.nodes[index]);
         let clock = node.clock(now);
@@ -132,7 +132,7 @@ impl Cluster {
         let node = &self.nodes[index];
         check(node, &mut self.safety, is_persisting)?;
         let Some(replica) = &node.replica else { return Ok(()) };
-        let observed = show(node, replica, node.clock(now));
+        let observed = observable_state(node, replica, node.clock(now));
         check_step(node, &observed, self.cause)?;
         let state = observed.state;
         let before = self.nodes[index].observed.replace(observed);
@@ -142,11 +142,11 @@ impl Cluster {
         if state.kind == ReplicaRole::Leader {
             self.safety.elected(&self.nodes[index])?;
         }
-        self.note(|cluster| format!("state   {}", cluster.describe(index)));
+        self.trace_event(|cluster| format!("state   {}", cluster.describe(index)));
         Ok(())
     }
 
-    pub(crate) fn carry_out(&mut self, index: usize, effect: ReplicaEffect) -> Result<(), String> {
+    pub(crate) fn execute_effect(&mut self, index: usize, effect: ReplicaEffect) -> Result<(), String> {
         let fault = self.fault_of(index);
         let fails = !self.is_healed && self.rng.happens(self.plan.disk_errors);
         let is_write = matches!(
@@ -157,7 +157,7 @@ impl Cluster {
                 | ReplicaEffect::Truncate { .. }
         );
         if fails && is_write {
-            self.note(|_| format!("disk    error at node {index}"));
+            self.trace_event(|_| format!("disk    error at node {index}"));
             return self.crash(index);
         }
         let effect = match fault {
@@ -203,9 +203,9 @@ impl Cluster {
             }
             ReplicaEffect::Truncate { end_offset } => self.truncate(index, end_offset)?,
             ReplicaEffect::HighWatermark(offset) => {
-                Safety::counted(&self.nodes, &self.nodes[index], offset)?;
-                self.seen.commits += self.safety.committed_at(&self.nodes[index], offset)?;
-                self.look_for_goal();
+                Safety::check_majority_flushed(&self.nodes, &self.nodes[index], offset)?;
+                self.report.commits += self.safety.committed_at(&self.nodes[index], offset)?;
+                self.update_goal();
             }
             ReplicaEffect::OpenSnapshot(_) | ReplicaEffect::DropSnapshot => {
                 self.nodes[index].received = 0;
@@ -241,7 +241,7 @@ impl Cluster {
             check_response(&self.nodes[index], &self.safety, &request, &result)?;
         }
         if !self.is_healed && self.rng.happens(self.plan.refused) {
-            refuse(&mut result, &mut self.rng);
+            inject_error(&mut result, &mut self.rng);
         }
         self.respond(index, from, incarnation, correlation, &result);
         Ok(())

@@ -1,13 +1,13 @@
 //! The inputs of a replica: time, messages, I/O results, starts and crashes.
 
 use crate::bug;
-use crate::cases::First;
+use crate::cases::StartCase;
 use crate::cluster::Cluster;
 use crate::disk::Disk;
 use crate::event::Event;
 use crate::fault::Fault;
 use crate::in_flight::{Expectation, InFlightRequests};
-use crate::local::Cause;
+use crate::replica_invariants::Cause;
 use crate::message::deliver;
 use crate::node::{Machine, Node, PendingRequest, directory};
 use crate::prediction::{self, Prediction};
@@ -40,8 +40,8 @@ impl Cluster {
         // The start itself may make transitions.
         (node.state, node.generation, node.observed) = (state, 0, None);
         node.replica = Some(replica);
-        self.seen.coverage.start(first);
-        self.note(|cluster| format!("start   {}", cluster.describe(index)));
+        self.report.coverage.start(first);
+        self.trace_event(|cluster| format!("start   {}", cluster.describe(index)));
         self.execute_effects(index)
     }
 
@@ -59,8 +59,8 @@ impl Cluster {
         let down = rng.millis(3_000);
         let at = if self.is_healed { self.now } else { self.now + down };
         self.events.push(at, Event::Start { node: index });
-        self.note(|_| format!("crash   node {index}, {lost} batches lost"));
-        self.safety.check_kept(&self.nodes)
+        self.trace_event(|_| format!("crash   node {index}, {lost} batches lost"));
+        self.safety.check_committed_retained(&self.nodes)
     }
 
     /// Replaces a node's disk with an empty one. Does nothing if a disk was already lost, or if the
@@ -81,8 +81,8 @@ impl Cluster {
         node.lost = Some((key, node.disk.flushed_end()));
         node.config.quorum.local_directory_id = directory(index, 1);
         node.disk = Disk::new(node.key(), VoterSet::empty());
-        self.note(|_| format!("disk    node {index} has another one"));
-        self.safety.check_kept(&self.nodes)
+        self.trace_event(|_| format!("disk    node {index} has another one"));
+        self.safety.check_committed_retained(&self.nodes)
     }
 
     pub(crate) fn wake(&mut self, index: usize) -> Result<(), String> {
@@ -137,9 +137,9 @@ impl Cluster {
         }
         self.check_prediction(to, &prediction)?;
         if fault == Some(Fault::CommitsByCount)
-            && let Some(offset) = bug::counted(&self.nodes[to])
+            && let Some(offset) = bug::high_watermark_by_count(&self.nodes[to])
         {
-            self.carry_out(to, ReplicaEffect::HighWatermark(offset))?;
+            self.execute_effect(to, ReplicaEffect::HighWatermark(offset))?;
         }
         self.execute_effects(to)
     }
@@ -173,26 +173,26 @@ impl Cluster {
             Expectation::Yes(request) => {
                 let prediction = prediction::of_response(node, &request, &response);
                 let again = response.clone();
-                node.take(correlation, response, clock);
+                node.handle_response(correlation, response, clock);
                 self.check_prediction(to, &prediction)?;
                 let node = &mut self.nodes[to];
                 if fault == Some(Fault::CountsVotesTwice)
                     && let Some(other) = bug::other_vote(node, &again)
                 {
                     let _ = node.in_flight.record_response(other, clock, timeout_ms);
-                    node.take(other, again, clock);
+                    node.handle_response(other, again, clock);
                 }
             }
-            Expectation::Perhaps => node.take(correlation, response, clock),
+            Expectation::Perhaps => node.handle_response(correlation, response, clock),
             Expectation::No => {
                 let before = node.replica.as_ref().and_then(Replica::next_deadline);
                 let bug = fault.and_then(|fault| bug::late(fault, node, from, &response));
                 if let Some((correlation, response)) = bug {
                     let _ = node.in_flight.record_response(correlation, clock, timeout_ms);
-                    node.take(correlation, response, clock);
+                    node.handle_response(correlation, response, clock);
                     return self.execute_effects(to);
                 }
-                node.take(correlation, response, clock);
+                node.handle_response(correlation, response, clock);
                 let replica = node.replica.as_mut().expect("it is up");
                 let entered = transitions::take();
                 let is_moved = replica.next_deadline() != before || !entered.is_empty();
@@ -206,9 +206,9 @@ impl Cluster {
 
     /// Checks a replica's state after it has handled a message.
     fn check_prediction(&mut self, index: usize, prediction: &Prediction) -> Result<(), String> {
-        prediction.rows.iter().for_each(|row| self.seen.coverage.message(*row));
+        prediction.cases.iter().for_each(|case| self.report.coverage.message(*case));
         let entered = self.observe(index)?;
-        if prediction.forecast.is_met(&entered) {
+        if prediction.expected.is_met(&entered) {
             return Ok(());
         }
         Err(format!("node {index} enters {entered:?}, but {prediction:?}"))
@@ -238,14 +238,14 @@ impl Cluster {
 }
 
 impl Node {
-    fn take(&mut self, correlation: Correlation, response: Response, clock: Monotonic) {
+    fn handle_response(&mut self, correlation: Correlation, response: Response, clock: Monotonic) {
         let replica = self.replica.as_mut().expect("it is up");
         replica.handle_response(correlation, response, &mut self.random, clock);
     }
 }
 
 /// The expected initial state of a replica, from its disk.
-fn first_state(node: &Node, storage: &Storage) -> (First, State) {
+fn first_state(node: &Node, storage: &Storage) -> (StartCase, State) {
     let epoch_of_log = storage.log.last_fetched_epoch();
     let stored = storage.election.as_ref();
     let epoch = stored.map_or(0, ElectionState::epoch);
@@ -254,18 +254,18 @@ fn first_state(node: &Node, storage: &Storage) -> (First, State) {
     let (key, voters) = (node.key(), storage.control.voters());
     let state = |kind, leader| State { kind, epoch, leader };
     if epoch < epoch_of_log {
-        return (First::OfLog, State { epoch: epoch_of_log, ..state(Unattached, None) });
+        return (StartCase::LogEpochAhead, State { epoch: epoch_of_log, ..state(Unattached, None) });
     }
     match (leader, voted) {
-        (Some(leader), _) if leader == key.id => (First::Led, state(Resigned, Some(leader))),
+        (Some(leader), _) if leader == key.id => (StartCase::Led, state(Resigned, Some(leader))),
         (Some(leader), _) if voters.endpoints(leader).is_empty() => {
-            (First::FollowedLeader, state(Unattached, Some(leader)))
+            (StartCase::FollowedWithoutEndpoints, state(Unattached, Some(leader)))
         }
-        (Some(leader), _) => (First::Followed, state(Follower, Some(leader))),
+        (Some(leader), _) => (StartCase::Followed, state(Follower, Some(leader))),
         (None, Some(voted)) if voted.matches(&key) && voters.is_voter(&key) => {
-            (First::WasCandidate, state(Candidate, None))
+            (StartCase::WasCandidate, state(Candidate, None))
         }
-        (None, Some(_)) => (First::Voted, state(Unattached, None)),
-        (None, None) => (First::Plain, state(Unattached, None)),
+        (None, Some(_)) => (StartCase::Voted, state(Unattached, None)),
+        (None, None) => (StartCase::Plain, state(Unattached, None)),
     }
 }

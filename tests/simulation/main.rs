@@ -1,9 +1,9 @@
 //! Whole clusters of replicas on a virtual clock, network and disk, under faults of all kinds.
 //!
 //! One seed is one run: equal seeds give equal runs. After every event the invariants of [`safety`]
-//! and [`local`] are checked. After the faults the cluster has to make progress within a bound, in
-//! the cases of [`stuck`] with the help of an [`operator`]. All seeds together have to cover
-//! everything in [`coverage`].
+//! and [`replica_invariants`] are checked. After the faults the cluster has to make progress within
+//! a bound, in the cases of [`stuck`] with the help of an [`operator`]. All seeds together have to
+//! cover everything in [`coverage`].
 //!
 //! - `SIMULATION_SEEDS=100000` runs this many seeds instead of the default.
 //! - `SIMULATION_FIRST_SEED=5000` starts at that seed. The default is derived from
@@ -34,7 +34,7 @@ mod fault;
 mod host;
 mod in_flight;
 mod inputs;
-mod local;
+mod replica_invariants;
 mod message;
 mod network;
 mod node;
@@ -47,7 +47,7 @@ mod safety;
 mod seed;
 mod stuck;
 mod transitions;
-mod world;
+mod fault_injection;
 mod writes;
 
 use cluster::{Cluster, Report};
@@ -121,14 +121,14 @@ fn clusters_keep_their_invariants() {
     let mut failures = Vec::new();
     for seed in first..first + seeds {
         match run(seed, None, false).0 {
-            Ok(seen) => {
-                commits += seen.commits;
-                stuck += u64::from(seen.is_stuck);
-                if !seen.is_stuck {
-                    recovery = recovery.max(seen.recovery);
-                    elections.extend(seen.election);
+            Ok(report) => {
+                commits += report.commits;
+                stuck += u64::from(report.is_stuck);
+                if !report.is_stuck {
+                    recovery = recovery.max(report.recovery);
+                    elections.extend(report.election);
                 }
-                coverage.add(seen.coverage);
+                coverage.add(report.coverage);
             }
             Err(failure) => {
                 let what = failure.lines().next().unwrap_or_default();
@@ -224,9 +224,9 @@ planted! {
     finds_an_observer_that_counts: ObserversCount at 6,
     finds_a_fetch_of_another_directory_that_counts: OtherDirectoryCounts at 56,
     finds_a_commit_of_an_earlier_epoch_by_count: CommitsByCount at 4,
-    finds_a_truncation_of_what_is_committed: TruncatesCommitted at 38,
-    finds_a_delivery_of_what_is_not_committed: DeliversUncommitted at 3,
-    finds_records_that_are_taken_late: TakesLateRecords at 313,
+    finds_a_truncation_of_committed_records: TruncatesCommitted at 38,
+    finds_a_delivery_of_uncommitted_records: DeliversUncommitted at 3,
+    finds_an_accepted_stale_fetch_response: TakesLateRecords at 313,
     finds_voters_that_are_overlooked_after_a_truncation: OverlooksVoters at 15,
     finds_a_change_of_two_voters_at_once: TwoVotersAtOnce at 8,
     finds_a_removed_leader_that_stays: RemovedLeaderStays at 8,

@@ -1,6 +1,6 @@
 //! Passes requests to a replica, and converts its replies to responses.
 
-use crate::bug::counted;
+use crate::bug::high_watermark_by_count;
 use crate::disk::control_records;
 use crate::fault::Fault;
 use crate::node::{LISTENER, Node, Release};
@@ -43,13 +43,13 @@ pub(crate) fn deliver(
         },
         listener: listener.clone(),
     };
-    let (is_kafkas, defends_leader) = (node.is_kafkas(), node.defends_leader());
+    let (behaves_like_kafka, rejects_pre_votes) = (node.behaves_like_kafka(), node.rejects_pre_votes());
     let random = &mut node.random;
     let replica = node.replica.as_mut().expect("it is up");
     match request {
         Request::Vote(vote) => {
             let mut vote = vote.clone();
-            if defends_leader && vote.is_pre_vote && vote.epoch == replica.epoch() {
+            if rejects_pre_votes && vote.is_pre_vote && vote.epoch == replica.epoch() {
                 // Kafka rejects this pre-vote. An empty candidate log makes the crate reject it
                 // too.
                 vote.log_end = OffsetAndEpoch::new(0, 0);
@@ -66,7 +66,7 @@ pub(crate) fn deliver(
             let offset = fetch.log_end.offset;
             let base = node.disk.batch_at(offset).map_or(offset, |batch| batch.base_offset);
             let mut fetch = fetch.clone();
-            if is_kafkas && fetch.leader_epoch > replica.epoch() {
+            if behaves_like_kafka && fetch.leader_epoch > replica.epoch() {
                 // Kafka only rejects this fetch, and keeps its epoch. The crate's leader does the
                 // same if the fetcher's log is ahead of its own.
                 fetch.log_end = OffsetAndEpoch::new(i64::MAX, fetch.leader_epoch);
@@ -116,14 +116,14 @@ pub(crate) fn deliver(
 /// Converts a request to a version that both sides support; `None` if that version cannot express
 /// it.
 pub(crate) fn downgraded(request: Request, release: Release) -> Option<Request> {
-    let nameless = |key: ReplicaKey| ReplicaKey::without_directory(key.id);
+    let without_directory_id = |key: ReplicaKey| ReplicaKey::without_directory(key.id);
     Some(match (release, request) {
         (Release::New | Release::Kafka, request) => request,
         (_, Request::Vote(vote)) if vote.is_pre_vote => return None,
         (_, Request::Fetch(mut fetch)) => {
             fetch.high_watermark = KnownHighWatermark::Unsupported;
             if release == Release::WithoutDirectories {
-                fetch.replica = nameless(fetch.replica);
+                fetch.replica = without_directory_id(fetch.replica);
             }
             Request::Fetch(fetch)
         }
@@ -134,7 +134,7 @@ pub(crate) fn downgraded(request: Request, release: Release) -> Option<Request> 
         }
         (Release::WithoutPreVotes, request) => request,
         (Release::WithoutDirectories, Request::Vote(mut vote)) => {
-            (vote.voter, vote.candidate) = (None, nameless(vote.candidate));
+            (vote.voter, vote.candidate) = (None, without_directory_id(vote.candidate));
             Request::Vote(vote)
         }
         (Release::WithoutDirectories, Request::BeginQuorumEpoch(mut begin)) => {
@@ -143,11 +143,11 @@ pub(crate) fn downgraded(request: Request, release: Release) -> Option<Request> 
         }
         (Release::WithoutDirectories, Request::EndQuorumEpoch(mut end)) => {
             end.leader_endpoints = Endpoints::empty();
-            end.preferred_candidates.iter_mut().for_each(|key| *key = nameless(*key));
+            end.preferred_candidates.iter_mut().for_each(|key| *key = without_directory_id(*key));
             Request::EndQuorumEpoch(end)
         }
         (Release::WithoutDirectories, Request::FetchSnapshot(mut fetch)) => {
-            fetch.replica = nameless(fetch.replica);
+            fetch.replica = without_directory_id(fetch.replica);
             Request::FetchSnapshot(fetch)
         }
         (Release::WithoutDirectories, _) => return None,
@@ -155,7 +155,7 @@ pub(crate) fn downgraded(request: Request, release: Release) -> Option<Request> 
 }
 
 /// Injects a random top-level or partition-level error into a response.
-pub(crate) fn refuse(response: &mut Response, rng: &mut Rng) {
+pub(crate) fn inject_error(response: &mut Response, rng: &mut Rng) {
     const REASONS: [ErrorCode; 5] = [
         ErrorCode::InvalidRequest,
         ErrorCode::BrokerNotAvailable,
@@ -232,7 +232,7 @@ pub(crate) fn response(
             });
             let mut high_watermark = body.high_watermark;
             if fault == Some(Fault::CommitsByCount) {
-                high_watermark = high_watermark.or_else(|| counted(node));
+                high_watermark = high_watermark.or_else(|| high_watermark_by_count(node));
             }
             if fault == Some(Fault::HighWatermarkAhead) && high_watermark.is_some() {
                 high_watermark = Some(node.disk.end_offset());

@@ -15,7 +15,7 @@ impl Cluster {
         correlation: Correlation,
         request: Request,
     ) {
-        self.note(|_| format!("send    {from} -> {to}: {}", summary(&request)));
+        self.trace_event(|_| format!("send    {from} -> {to}: {}", summary(&request)));
         let incarnation = self.nodes[from].incarnation;
         let release = self.nodes[from].release.min(self.nodes[to].release);
         let Some(request) = downgraded(request, release) else {
@@ -52,7 +52,7 @@ impl Cluster {
         if self.cut.contains(&(from, to)) || self.rng.happens(plan.lost) {
             return Vec::new();
         }
-        let times = if self.rng.happens(plan.doubled) { 2 } else { 1 };
+        let times = if self.rng.happens(plan.duplicated) { 2 } else { 1 };
         let mut at = || {
             let factor = if self.rng.happens(50) { 20 } else { 1 };
             self.now + 1 + self.rng.millis(plan.delay) * factor

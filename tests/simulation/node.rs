@@ -186,15 +186,15 @@ impl Node {
     }
 
     /// Whether the node behaves like Kafka where the crate deviates.
-    pub(crate) fn is_kafkas(&self) -> bool {
+    pub(crate) fn behaves_like_kafka(&self) -> bool {
         self.release != Release::New
     }
 
     /// Whether the node rejects pre-votes in its epoch even if the leader is gone. Kafka's follower
     /// does so after its first fetch.
-    pub(crate) fn defends_leader(&self) -> bool {
+    pub(crate) fn rejects_pre_votes(&self) -> bool {
         let state = self.replica.as_ref().map(|replica| replica.inspect().state());
-        self.is_kafkas()
+        self.behaves_like_kafka()
             && matches!(state, Some(EpochState::Follower(state)) if state.has_fetched_from_leader())
     }
 

@@ -7,11 +7,11 @@ use crate::stuck::Stuck;
 use kafka_coordination::kraft::voters::VoterSet;
 
 impl Cluster {
-    pub(crate) fn operate(&mut self, stuck: Stuck) -> Result<(), String> {
+    pub(crate) fn repair(&mut self, stuck: Stuck) -> Result<(), String> {
         match stuck {
             Stuck::Removed(removed) => self.copy_log(removed),
             Stuck::LeftBehind(nodes) => self.replace_disks(&nodes),
-            Stuck::Defended(nodes) => nodes.into_iter().try_for_each(|node| self.crash(node)),
+            Stuck::PreVotesRejected(nodes) => nodes.into_iter().try_for_each(|node| self.crash(node)),
         }
     }
 
@@ -23,7 +23,7 @@ impl Cluster {
         let voter = voter.ok_or_else(|| format!("node {removed} has left no voter"))?.index;
         self.crash(voter)?;
         self.nodes[voter].disk.copy_log(&log);
-        self.note(|_| format!("disk    node {voter} has the log of node {removed}"));
+        self.trace_event(|_| format!("disk    node {voter} has the log of node {removed}"));
         Ok(())
     }
 
@@ -34,7 +34,7 @@ impl Cluster {
             let node = &mut self.nodes[index];
             node.config.quorum.local_directory_id = directory(index, 2);
             node.disk = Disk::new(node.key(), VoterSet::empty());
-            self.note(|_| format!("disk    node {index} has another one"));
+            self.trace_event(|_| format!("disk    node {index} has another one"));
         }
         Ok(())
     }

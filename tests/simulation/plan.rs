@@ -25,7 +25,7 @@ impl VoterSource {
 pub(crate) struct Plan {
     pub(crate) nodes: usize,
     pub(crate) voters: usize,
-    pub(crate) home: VoterSource,
+    pub(crate) voter_source: VoterSource,
     /// The number of listeners of a node, and how many of them are in the initial voter set.
     pub(crate) listeners: usize,
     pub(crate) listeners_known: usize,
@@ -41,7 +41,7 @@ pub(crate) struct Plan {
     pub(crate) fault_every: i64,
     /// Lost and duplicated messages, per 1,000.
     pub(crate) lost: u32,
-    pub(crate) doubled: u32,
+    pub(crate) duplicated: u32,
     /// Responses that are replaced by an error, per 1,000.
     pub(crate) refused: u32,
     /// The maximum latency of a message in milliseconds; one in twenty takes twenty times that.
@@ -75,7 +75,7 @@ impl Plan {
         Self {
             nodes,
             voters,
-            home: match is_static {
+            voter_source: match is_static {
                 true if up_to(2) > 0 => VoterSource::ConfigurationAtFirst,
                 true => VoterSource::Configuration,
                 false => VoterSource::Log,
@@ -86,7 +86,7 @@ impl Plan {
             wipes,
             old: if up_to(3) == 3 { up_to(700) } else { 0 },
             lost: up_to(150),
-            doubled: up_to(100),
+            duplicated: up_to(100),
             refused: if up_to(2) == 2 { up_to(30) } else { 0 },
             disk_errors: up_to(3),
             skew: up_to(50_000),
@@ -107,7 +107,7 @@ impl Plan {
         Self {
             nodes: 4,
             voters: 3,
-            home: VoterSource::Log,
+            voter_source: VoterSource::Log,
             listeners: 1,
             listeners_known: 1,
             unknown_voters: false,
@@ -116,7 +116,7 @@ impl Plan {
             old: 0,
             fault_every: i64::MAX,
             lost: 0,
-            doubled: 0,
+            duplicated: 0,
             refused: 0,
             delay: 1,
             flush: 0,

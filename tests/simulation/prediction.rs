@@ -5,7 +5,7 @@
 //! `maybeHandleCommonResponse`). Its cases count for coverage, and the replica's transitions are
 //! checked against it.
 
-use crate::cases::{MessageEffect, Row, Sender};
+use crate::cases::{MessageEffect, MessageCase, Sender};
 use crate::node::{LISTENER, Node};
 use crate::transitions::State;
 use kafka_coordination::ErrorCode;
@@ -16,7 +16,7 @@ use kafka_coordination::kraft::voters::{Endpoints, ListenerName};
 
 /// The first transition that the replica must make.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Forecast {
+pub(crate) enum ExpectedTransition {
     /// It stays in its state.
     Stays,
     /// It enters this state.
@@ -28,8 +28,8 @@ pub(crate) enum Forecast {
 /// The coverage cases of a message, and its expected transition.
 #[derive(Debug)]
 pub(crate) struct Prediction {
-    pub(crate) rows: Vec<Row>,
-    pub(crate) forecast: Forecast,
+    pub(crate) cases: Vec<MessageCase>,
+    pub(crate) expected: ExpectedTransition,
 }
 
 /// The receiver's state before the message.
@@ -57,27 +57,27 @@ impl<'a> Known<'a> {
     }
 
     /// The transition for a message whose epoch is not older than the state.
-    fn maybe(
+    fn message_effect(
         &self,
         leader: Option<i32>,
         epoch: i32,
         endpoints: usize,
-    ) -> (MessageEffect, Forecast) {
-        let enters = |kind| Forecast::Enters(State { kind, epoch, leader });
+    ) -> (MessageEffect, ExpectedTransition) {
+        let enters = |kind| ExpectedTransition::Enters(State { kind, epoch, leader });
         if epoch > self.state.epoch {
             return match leader {
                 Some(_) if endpoints > 0 => (MessageEffect::NewLeader, enters(Follower)),
-                Some(_) => (MessageEffect::NewLeaderSomewhere, enters(Unattached)),
+                Some(_) => (MessageEffect::NewLeaderWithoutEndpoints, enters(Unattached)),
                 None => (MessageEffect::NewEpoch, enters(Unattached)),
             };
         }
         match (leader, self.state.leader) {
             (Some(_), None) if endpoints > 0 => (MessageEffect::Leader, enters(Follower)),
-            (Some(_), None) => (MessageEffect::LeaderSomewhere, enters(Unattached)),
+            (Some(_), None) => (MessageEffect::LeaderWithoutEndpoints, enters(Unattached)),
             (Some(named), Some(known)) if named == known && endpoints > self.endpoints => {
                 (MessageEffect::Endpoints, enters(Follower))
             }
-            _ => (MessageEffect::Nothing, Forecast::Stays),
+            _ => (MessageEffect::Nothing, ExpectedTransition::Stays),
         }
     }
 
@@ -86,57 +86,57 @@ impl<'a> Known<'a> {
         let leader = leader.filter(|leader| *leader != self.local_id);
         let of_voters = leader.map_or(0, |leader| self.of_voters(leader));
         let endpoints = if sent == 0 { of_voters } else { sent };
-        let mut rows = Vec::new();
+        let mut cases = Vec::new();
         if sent == 0 && of_voters > 0 {
-            rows.push(Row::EndpointsOfVoters);
+            cases.push(MessageCase::EndpointsOfVoters);
         }
         let of_error = match error {
-            ErrorCode::UnknownLeaderEpoch => Some(Row::UnknownLeaderEpoch),
-            ErrorCode::FencedLeaderEpoch => Some(Row::Fenced),
-            ErrorCode::NotLeaderOrFollower => Some(Row::NotLeader),
+            ErrorCode::UnknownLeaderEpoch => Some(MessageCase::UnknownLeaderEpoch),
+            ErrorCode::FencedLeaderEpoch => Some(MessageCase::Fenced),
+            ErrorCode::NotLeaderOrFollower => Some(MessageCase::NotLeader),
             _ => None,
         };
-        rows.extend(of_error);
+        cases.extend(of_error);
         if epoch < self.state.epoch {
-            rows.push(Row::OldEpoch);
-            return Prediction { rows, forecast: Forecast::Stays };
+            cases.push(MessageCase::OldEpoch);
+            return Prediction { cases, expected: ExpectedTransition::Stays };
         }
-        if of_error == Some(Row::UnknownLeaderEpoch) {
-            return Prediction { rows, forecast: Forecast::Stays };
+        if of_error == Some(MessageCase::UnknownLeaderEpoch) {
+            return Prediction { cases, expected: ExpectedTransition::Stays };
         }
         if epoch > self.state.epoch {
-            rows.push(Row::NewEpoch);
+            cases.push(MessageCase::NewEpoch);
         }
         if epoch > self.state.epoch || of_error.is_some() {
-            let (maybe, forecast) = self.maybe(leader, epoch, endpoints);
-            rows.push(Row::MessageEffect(Sender::Answer, maybe));
-            return Prediction { rows, forecast };
+            let (effect, expected) = self.message_effect(leader, epoch, endpoints);
+            cases.push(MessageCase::MessageEffect(Sender::Response, effect));
+            return Prediction { cases, expected };
         }
-        let mut means = |row, forecast| {
-            rows.push(row);
-            Prediction { rows: std::mem::take(&mut rows), forecast }
+        let mut means = |case, expected| {
+            cases.push(case);
+            Prediction { cases: std::mem::take(&mut cases), expected }
         };
         let follows = State { kind: Follower, epoch, leader };
-        let is_somewhere = endpoints == 0;
-        let row = if error.is_none() { Row::NamesLeader } else { Row::FailsAndNamesLeader };
+        let lacks_endpoints = endpoints == 0;
+        let case = if error.is_none() { MessageCase::NamesLeader } else { MessageCase::FailsAndNamesLeader };
         match (leader, self.state.leader) {
-            (Some(_), None) if is_somewhere => {
-                return means(row, Forecast::Enters(State { kind: Unattached, ..follows }));
+            (Some(_), None) if lacks_endpoints => {
+                return means(case, ExpectedTransition::Enters(State { kind: Unattached, ..follows }));
             }
-            (Some(_), None) => return means(row, Forecast::Enters(follows)),
+            (Some(_), None) => return means(case, ExpectedTransition::Enters(follows)),
             (Some(named), Some(known))
-                if named == known && self.state.kind == Unattached && !is_somewhere =>
+                if named == known && self.state.kind == Unattached && !lacks_endpoints =>
             {
-                return means(Row::LocatesLeader, Forecast::Enters(follows));
+                return means(MessageCase::LocatesLeader, ExpectedTransition::Enters(follows));
             }
             _ => {}
         }
         match error {
-            ErrorCode::BrokerNotAvailable => means(Row::BrokerNotAvailable, Forecast::Stays),
-            ErrorCode::InvalidVoterKey => means(Row::InvalidVoterKey, Forecast::Stays),
-            ErrorCode::InvalidRequest => means(Row::InvalidRequest, Forecast::Stays),
-            ErrorCode::None => means(Row::Success, Forecast::Open),
-            _ => means(Row::OtherError, Forecast::Open),
+            ErrorCode::BrokerNotAvailable => means(MessageCase::BrokerNotAvailable, ExpectedTransition::Stays),
+            ErrorCode::InvalidVoterKey => means(MessageCase::InvalidVoterKey, ExpectedTransition::Stays),
+            ErrorCode::InvalidRequest => means(MessageCase::InvalidRequest, ExpectedTransition::Stays),
+            ErrorCode::None => means(MessageCase::Success, ExpectedTransition::Open),
+            _ => means(MessageCase::OtherError, ExpectedTransition::Open),
         }
     }
 
@@ -145,7 +145,7 @@ impl<'a> Known<'a> {
             return Self::without_partition(response.error);
         }
         let Some(partition) = &response.partition else {
-            return Prediction { rows: Vec::new(), forecast: Forecast::Stays };
+            return Prediction { cases: Vec::new(), expected: ExpectedTransition::Stays };
         };
         let sent = partition.leader_id.map_or_else(Endpoints::empty, |leader| {
             let nodes = response.nodes.iter().map(|node| (node.id, node.host.as_str(), node.port));
@@ -156,23 +156,23 @@ impl<'a> Known<'a> {
 
     fn without_partition(error: ErrorCode) -> Prediction {
         let is_there = error != ErrorCode::BrokerNotAvailable;
-        let row = if is_there { Row::NoPartition } else { Row::Unavailable };
-        Prediction { rows: vec![row], forecast: Forecast::Stays }
+        let case = if is_there { MessageCase::NoPartition } else { MessageCase::Unavailable };
+        Prediction { cases: vec![case], expected: ExpectedTransition::Stays }
     }
 }
 
 /// The expected effect of the response to a request in flight.
 pub(crate) fn of_response(node: &Node, request: &Request, response: &Response) -> Prediction {
     let known = Known::new(node);
-    let open = Prediction { rows: Vec::new(), forecast: Forecast::Open };
+    let open = Prediction { cases: Vec::new(), expected: ExpectedTransition::Open };
     match response {
         _ if matches!(request, Request::ApiVersions) => open,
         Response::Failed(error) | Response::Vote(Answer { error, .. })
             if *error == ErrorCode::UnsupportedVersion && known.state.kind == Prospective =>
         {
             let epoch = known.state.epoch + 1;
-            let stands = State { kind: Candidate, epoch, leader: None };
-            Prediction { rows: vec![Row::NoPreVotes], forecast: Forecast::Enters(stands) }
+            let candidate = State { kind: Candidate, epoch, leader: None };
+            Prediction { cases: vec![MessageCase::NoPreVotes], expected: ExpectedTransition::Enters(candidate) }
         }
         Response::Failed(error) => Known::without_partition(*error),
         Response::Vote(result) => known.for_response(result),
@@ -196,20 +196,20 @@ pub(crate) fn of_request(node: &Node, request: &Request) -> Prediction {
             (begin.leader_id, begin.epoch, begin.leader_endpoints.len())
         }
         Request::EndQuorumEpoch(end) => (end.leader_id, end.epoch, end.leader_endpoints.len()),
-        _ => return Prediction { rows: Vec::new(), forecast: Forecast::Open },
+        _ => return Prediction { cases: Vec::new(), expected: ExpectedTransition::Open },
     };
     let is_another = epoch == known.state.epoch
         && known.state.leader.is_some_and(|known| known != leader)
         || leader == known.local_id;
     if epoch < known.state.epoch || is_another {
-        return Prediction { rows: Vec::new(), forecast: Forecast::Stays };
+        return Prediction { cases: Vec::new(), expected: ExpectedTransition::Stays };
     }
     let endpoints = if sent == 0 { known.of_voters(leader) } else { sent };
-    let (maybe, forecast) = known.maybe(Some(leader), epoch, endpoints);
-    Prediction { rows: vec![Row::MessageEffect(Sender::Request, maybe)], forecast }
+    let (effect, expected) = known.message_effect(Some(leader), epoch, endpoints);
+    Prediction { cases: vec![MessageCase::MessageEffect(Sender::Request, effect)], expected }
 }
 
-impl Forecast {
+impl ExpectedTransition {
     /// Whether the states that a replica entered match the expected transition.
     pub(crate) fn is_met(self, entered: &[State]) -> bool {
         match self {

@@ -40,16 +40,16 @@ pub(crate) struct Safety {
 }
 
 /// Whether two keys identify the same replica. Older versions have no directory id.
-fn is_one(one: &ReplicaKey, other: &ReplicaKey) -> bool {
+fn is_same_replica(one: &ReplicaKey, other: &ReplicaKey) -> bool {
     one.matches(other) || other.matches(one)
 }
 
 /// The number of voters added or removed. Keys without a directory id are compared by node id.
 fn difference(one: &VoterSet, other: &VoterSet) -> usize {
-    let lacks = |set: &VoterSet, key: &ReplicaKey| !set.keys().any(|voter| is_one(&voter, key));
+    let lacks = |set: &VoterSet, key: &ReplicaKey| !set.keys().any(|voter| is_same_replica(&voter, key));
     let removed = one.keys().filter(|key| lacks(other, key));
-    let comes = other.keys().filter(|key| lacks(one, key));
-    removed.count() + comes.count()
+    let added = other.keys().filter(|key| lacks(one, key));
+    removed.count() + added.count()
 }
 
 /// The values of a batch, joined.
@@ -119,7 +119,7 @@ impl Safety {
         let own = (leader == Some(node.id())).then(|| node.key());
         if let Some(key) = voted.or(own) {
             let known = self.votes.entry((node.key(), epoch)).or_insert(key);
-            if !is_one(known, &key) {
+            if !is_same_replica(known, &key) {
                 return Err(format!("node {index} votes for {known} and {key} in epoch {epoch}"));
             }
         }
@@ -136,7 +136,7 @@ impl Safety {
         let vote = self.votes.get(&(node.key(), epoch));
         let on_disk = node.disk.election().filter(|election| election.epoch() == epoch);
         let on_disk = on_disk.and_then(ElectionState::voted_key);
-        if [vote, on_disk.as_ref()].iter().all(|vote| vote.is_some_and(|it| is_one(it, candidate)))
+        if [vote, on_disk.as_ref()].iter().all(|vote| vote.is_some_and(|it| is_same_replica(it, candidate)))
         {
             return Ok(());
         }
@@ -162,7 +162,7 @@ impl Safety {
         let (index, epoch) = (node.index, leader.epoch());
         let has_voted = |id: &i32| {
             let mut votes = self.votes.iter().filter(|((voter, _), _)| voter.id == *id);
-            votes.any(|((_, given), vote)| *given == epoch && is_one(vote, &node.key()))
+            votes.any(|((_, given), vote)| *given == epoch && is_same_replica(vote, &node.key()))
         };
         let votes = leader.granting_voters();
         if let Some(id) = votes.iter().find(|id| !has_voted(id)) {
@@ -215,7 +215,7 @@ impl Safety {
 
     /// Checks that a majority of a leader's voters has flushed the log up to its high watermark
     /// `offset`.
-    pub(crate) fn counted(nodes: &[Node], node: &Node, offset: i64) -> Result<(), String> {
+    pub(crate) fn check_majority_flushed(nodes: &[Node], node: &Node, offset: i64) -> Result<(), String> {
         let replica = node.replica.as_ref().expect("it is up");
         let EpochState::Leader(leader) = replica.inspect().state() else { return Ok(()) };
         if offset <= leader.epoch_start_offset() {
@@ -236,7 +236,7 @@ impl Safety {
     }
 
     /// Checks that some voter still has the last committed batch.
-    pub(crate) fn check_kept(&self, nodes: &[Node]) -> Result<(), String> {
+    pub(crate) fn check_committed_retained(&self, nodes: &[Node]) -> Result<(), String> {
         let end = self.committed();
         let Some(last) = self.committed.last() else { return Ok(()) };
         let has = |node: &Node| {

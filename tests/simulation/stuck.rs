@@ -29,7 +29,7 @@ struct Candidacy<'a> {
     voters: &'a VoterSet,
     before: Option<&'a VoterSet>,
     /// Whether it rejects pre-votes indefinitely.
-    defends: bool,
+    rejects_pre_votes: bool,
 }
 
 impl<'a> Candidacy<'a> {
@@ -38,8 +38,8 @@ impl<'a> Candidacy<'a> {
         let sets: Vec<_> = control.voter_sets().map(|(_, voters)| voters).collect();
         let before = sets.len().checked_sub(2).map(|index| sets[index]);
         let (index, key, end) = (node.index, node.key(), replica.log().end());
-        let defends = !node.is_voter() && node.defends_leader();
-        Self { index, key, end, voters: control.voters(), before, defends }
+        let rejects_pre_votes = !node.is_voter() && node.rejects_pre_votes();
+        Self { index, key, end, voters: control.voters(), before, rejects_pre_votes }
     }
 
     fn is_voter(&self) -> bool {
@@ -68,7 +68,7 @@ pub(crate) enum Stuck {
     Removed(usize),
     /// No leader can be elected, because these Kafka nodes reject pre-votes although their leader
     /// is gone.
-    Defended(Vec<usize>),
+    PreVotesRejected(Vec<usize>),
     /// These nodes are in later epochs than the leader, a Kafka node that never learns of those
     /// epochs.
     LeftBehind(Vec<usize>),
@@ -81,7 +81,7 @@ pub(crate) fn why_stuck(nodes: &[Node]) -> Option<Stuck> {
     let replicas = replicas?;
     let leads = |(_, replica): &&(&Node, &Replica)| replica.role() == ReplicaRole::Leader;
     match replicas.iter().filter(leads).max_by_key(|(_, replica)| replica.epoch()) {
-        Some((node, leader)) if node.is_kafkas() => {
+        Some((node, leader)) if node.behaves_like_kafka() => {
             left_behind(leader, &replicas).map(Stuck::LeftBehind)
         }
         Some(_) => None,
@@ -97,9 +97,9 @@ fn without_leader(replicas: &[(&Node, &Replica)]) -> Option<Stuck> {
     let is_elected =
         |all: &[Candidacy<'_>]| all.iter().any(|it| it.is_electable_by(it.voters, all));
     if is_elected(&all) {
-        let (defending, others): (Vec<_>, Vec<_>) = all.into_iter().partition(|it| it.defends);
-        let is_defended = !is_elected(&others);
-        return is_defended.then(|| Stuck::Defended(defending.iter().map(|it| it.index).collect()));
+        let (rejecting, others): (Vec<_>, Vec<_>) = all.into_iter().partition(|it| it.rejects_pre_votes);
+        let is_blocked = !is_elected(&others);
+        return is_blocked.then(|| Stuck::PreVotesRejected(rejecting.iter().map(|it| it.index).collect()));
     }
     let removed =
         all.iter().filter(|it| it.is_kept_out_by_its_removal(&all)).max_by_key(|it| it.end)?;
@@ -113,10 +113,10 @@ fn without_leader(replicas: &[(&Node, &Replica)]) -> Option<Stuck> {
 fn left_behind(leader: &Replica, replicas: &[(&Node, &Replica)]) -> Option<Vec<usize>> {
     let is_later = |replica: &Replica| replica.epoch() > leader.epoch();
     let later: Vec<_> = replicas.iter().filter(|(_, replica)| is_later(replica)).collect();
-    let is_one = |key: &ReplicaKey| later.iter().any(|(node, _)| node.key() == *key);
-    let learns_epoch = leader.control_log().voters().keys().any(|voter| is_one(&voter));
+    let is_in_later_epoch = |key: &ReplicaKey| later.iter().any(|(node, _)| node.key() == *key);
+    let learns_epoch = leader.control_log().voters().keys().any(|voter| is_in_later_epoch(&voter));
     let contacts_others = |(node, replica): &&(&Node, &Replica)| {
-        node.is_voter() && !replica.control_log().voters().keys().all(|voter| is_one(&voter))
+        node.is_voter() && !replica.control_log().voters().keys().all(|voter| is_in_later_epoch(&voter))
     };
     let is_permanent = !later.is_empty() && !learns_epoch && !later.iter().any(contacts_others);
     is_permanent.then(|| later.iter().map(|(node, _)| node.index).collect())

@@ -3,7 +3,7 @@
 use crate::cluster::Cluster;
 use crate::disk::control_records;
 use crate::fault::Fault;
-use crate::local::check_log_view;
+use crate::replica_invariants::check_log_view;
 use crate::message::SNAPSHOT_SIZE;
 use crate::safety::digest;
 use kafka_coordination::kraft::log::OffsetAndEpoch;
@@ -58,7 +58,7 @@ impl Cluster {
         };
         let replica = node.replica.as_mut().expect("it is up");
         replica.truncated(end_offset, &mut node.random, clock);
-        self.note(|_| format!("log     node {index} cut off at {end_offset}"));
+        self.trace_event(|_| format!("log     node {index} cut off at {end_offset}"));
         self.check_voter_history(index)
     }
 
@@ -123,7 +123,7 @@ impl Cluster {
         let clock = node.clock(now);
         let replica = node.replica.as_mut().expect("it is up");
         replica.snapshot_installed(id, control, &mut node.random, clock);
-        self.note(|_| format!("log     node {index} starts at snapshot {id}"));
+        self.trace_event(|_| format!("log     node {index} starts at snapshot {id}"));
         self.check_voter_history(index)
     }
 }

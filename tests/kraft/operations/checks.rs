@@ -14,11 +14,11 @@ impl Host<'_> {
         for count in 0.. {
             let Some(effect) = self.replica.poll_effect() else { return };
             assert!(count < most, "too many effects at once");
-            self.act(effect);
+            self.execute_effect(effect);
         }
     }
 
-    pub(super) fn act(&mut self, effect: ReplicaEffect) {
+    pub(super) fn execute_effect(&mut self, effect: ReplicaEffect) {
         match effect {
             ReplicaEffect::Persist(persist) => {
                 let before = self.disk.election.as_ref().map_or(0, ElectionState::epoch);
@@ -241,7 +241,7 @@ impl Host<'_> {
         self.now = self.now.max(self.latest);
         for _ in 0..4 {
             while !self.outcomes.is_empty() && !self.is_over {
-                self.report();
+                self.complete_operation();
                 self.execute_effects();
                 self.check();
             }

@@ -32,7 +32,7 @@ impl Input<'_> {
         self.byte() > 240
     }
 
-    pub(super) fn is_odd(&mut self) -> bool {
+    pub(super) fn is_uncommon(&mut self) -> bool {
         self.byte() > 215
     }
 
@@ -49,12 +49,12 @@ impl Input<'_> {
     }
 
     #[allow(clippy::cast_possible_truncation, reason = "any number will do")]
-    pub(super) fn short(&mut self, base: i32) -> i32 {
+    pub(super) fn near_i32(&mut self, base: i32) -> i32 {
         self.near(base.into()) as i32
     }
 
     pub(super) fn id(&mut self) -> i32 {
-        if self.is_rare() { self.short(-1) } else { 1 + i32::from(self.byte() % 4) }
+        if self.is_rare() { self.near_i32(-1) } else { 1 + i32::from(self.byte() % 4) }
     }
 
     pub(super) fn directory(&mut self, id: i32) -> Option<DirectoryId> {

@@ -54,8 +54,8 @@ impl Host<'_> {
                     replica: sender,
                     leader_epoch: epoch,
                     log_end,
-                    max_wait_ms: self.input.short(500),
-                    max_bytes: self.input.short(1),
+                    max_wait_ms: self.input.near_i32(500),
+                    max_bytes: self.input.near_i32(1),
                     high_watermark: match self.input.below(3) {
                         0 => KnownHighWatermark::Unsupported,
                         1 => KnownHighWatermark::Unknown,
@@ -77,7 +77,7 @@ impl Host<'_> {
                     leader_epoch: epoch,
                     snapshot: known.unwrap_or(OffsetAndEpoch::BOOTSTRAP),
                     position: self.input.near(0),
-                    max_bytes: self.input.short(10),
+                    max_bytes: self.input.near_i32(10),
                 };
                 let (random, now) = (&mut self.input, self.now);
                 self.replica.handle_fetch_snapshot(id, &header, &request, Some(9), random, now);
@@ -174,7 +174,7 @@ impl Host<'_> {
             base_offset = last_offset.saturating_add(1);
             let bytes = Bytes::new();
             let content = BatchContent::Encoded { bytes, control };
-            LogBatch { base_offset: base, last_offset, epoch: self.input.short(epoch), content }
+            LogBatch { base_offset: base, last_offset, epoch: self.input.near_i32(epoch), content }
         });
         let records = records.collect();
         FetchedRecords {
@@ -184,8 +184,8 @@ impl Host<'_> {
                 if self.input.flag() { self.input.near(known) } else { self.input.near(end) }
             }),
             log_start_offset: self.input.near(0),
-            diverging: self.input.is_odd().then(|| self.log_end()),
-            snapshot: self.input.is_odd().then(|| {
+            diverging: self.input.is_uncommon().then(|| self.log_end()),
+            snapshot: self.input.is_uncommon().then(|| {
                 let ahead = self.log_end();
                 OffsetAndEpoch::new(ahead.offset.saturating_add(9), ahead.epoch)
             }),

@@ -145,12 +145,12 @@ impl<'a> Host<'a> {
 
     fn epoch(&mut self) -> i32 {
         let epoch = self.replica.epoch();
-        self.input.short(epoch)
+        self.input.near_i32(epoch)
     }
 
     fn log_end(&mut self) -> OffsetAndEpoch {
         let end = self.replica.log().end();
-        OffsetAndEpoch::new(self.input.near(end.offset), self.input.short(end.epoch))
+        OffsetAndEpoch::new(self.input.near(end.offset), self.input.near_i32(end.epoch))
     }
 
     fn request(&mut self) -> RequestId {
@@ -163,10 +163,10 @@ impl<'a> Host<'a> {
         match self.input.below(32) {
             0..6 => self.receive_request(),
             6..14 => self.respond(),
-            14..18 => self.report(),
+            14..18 => self.complete_operation(),
             18..20 => self.append(),
             20 => self.change(),
-            21 => self.administer(),
+            21 => self.admin_operation(),
             22 => self.snapshot(),
             23 if self.input.is_rare() => self.crash(),
             24 if self.input.is_rare() => {
@@ -209,7 +209,7 @@ impl<'a> Host<'a> {
     }
 
     /// Completes the oldest operation that the replica waits for.
-    pub(super) fn report(&mut self) {
+    pub(super) fn complete_operation(&mut self) {
         let (random, now) = (&mut self.input, self.now);
         match self.outcomes.pop_front() {
             None => {}
@@ -279,7 +279,7 @@ impl<'a> Host<'a> {
         }
     }
 
-    pub(super) fn administer(&mut self) {
+    pub(super) fn admin_operation(&mut self) {
         let epoch = self.epoch();
         match self.input.below(4) {
             0 => drop(self.replica.resign(epoch, self.now)),

@@ -2,7 +2,7 @@
 
 use crate::cluster::Cluster;
 use crate::event::Event;
-use crate::local::check_log_view;
+use crate::replica_invariants::check_log_view;
 use std::collections::BTreeSet;
 
 /// The maximum delay in milliseconds before a host polls a replica that is shutting down.
@@ -22,21 +22,21 @@ impl Cluster {
             2 => {
                 let until = self.now + self.rng.millis(4_000);
                 self.nodes[index].paused_until = until;
-                self.note(|_| format!("pause   node {index} until {until}"));
+                self.trace_event(|_| format!("pause   node {index} until {until}"));
             }
-            3 => self.split(),
+            3 => self.partition_network(),
             4 => {
                 let other = self.rng.below(self.nodes.len());
                 self.cut.insert((index, other));
-                self.note(|_| format!("network cut {index} -> {other}"));
+                self.trace_event(|_| format!("network cut {index} -> {other}"));
             }
             5 | 6 => {
                 self.cut.clear();
-                self.note(|_| String::from("network whole"));
+                self.trace_event(|_| String::from("network whole"));
             }
             7 if self.plan.wipes => self.wipe(index)?,
             8 => self.resign()?,
-            _ => self.leave(index),
+            _ => self.shut_down(index),
         }
         if self.fault.is_none() && self.rng.happens(200) {
             self.nodes.iter().try_for_each(check_log_view)?;
@@ -45,7 +45,7 @@ impl Cluster {
     }
 
     /// Partitions about half of the nodes from the others.
-    fn split(&mut self) {
+    fn partition_network(&mut self) {
         let half: BTreeSet<_> = (0..self.nodes.len()).filter(|_| self.rng.happens(500)).collect();
         for one in 0..self.nodes.len() {
             for other in 0..self.nodes.len() {
@@ -54,7 +54,7 @@ impl Cluster {
                 }
             }
         }
-        self.note(|_| format!("network split off {half:?}"));
+        self.trace_event(|_| format!("network split off {half:?}"));
     }
 
     /// A leader resigns.
@@ -65,12 +65,12 @@ impl Cluster {
         let replica = node.replica.as_mut().expect("it leads");
         let epoch = replica.epoch();
         replica.resign(epoch, clock).map_err(|error| format!("leader {index}: {error}"))?;
-        self.note(|_| format!("resign  node {index} from {epoch}"));
+        self.trace_event(|_| format!("resign  node {index} from {epoch}"));
         self.execute_effects(index)
     }
 
     /// A node shuts down. Its host polls it a little late.
-    fn leave(&mut self, index: usize) {
+    fn shut_down(&mut self, index: usize) {
         let at = self.now + self.rng.millis(LATE);
         let (now, node) = (self.now, &mut self.nodes[index]);
         let clock = node.clock(now);
@@ -78,14 +78,14 @@ impl Cluster {
         replica.shut_down(3_000, clock);
         node.wake_at = Some(at);
         self.events.push(at, Event::Wake { node: index });
-        self.note(|_| format!("leave   node {index}"));
+        self.trace_event(|_| format!("leave   node {index}"));
     }
 
     pub(crate) fn heal(&mut self) -> Result<(), String> {
         self.is_healed = true;
         self.cut.clear();
         self.last_value_before = Some(self.next_value);
-        self.note(|_| String::from("healed"));
+        self.trace_event(|_| String::from("healed"));
         for index in 0..self.nodes.len() {
             self.nodes[index].paused_until = 0;
             if self.nodes[index].replica.is_none() {

@@ -28,7 +28,7 @@ pub(crate) enum Cause {
 }
 
 /// The observable state of a replica.
-pub(crate) fn show(node: &Node, replica: &Replica, clock: Monotonic) -> Observed {
+pub(crate) fn observable_state(node: &Node, replica: &Replica, clock: Monotonic) -> Observed {
     let state = replica.inspect().state();
     let fetch_deadline = match state {
         EpochState::Follower(follower) => {
@@ -212,10 +212,10 @@ pub(crate) fn check_leader_change(
     epoch: i32,
 ) -> Result<(), String> {
     let (index, Machine { next_offset, leader: last, .. }) = (node.index, node.machine);
-    let is_news = last.is_none_or(|(last_leader, last_epoch)| {
+    let is_new = last.is_none_or(|(last_leader, last_epoch)| {
         epoch > last_epoch || epoch == last_epoch && last_leader.is_none() && leader.is_some()
     });
-    if !is_news {
+    if !is_new {
         return Err(format!("node {index} is notified of {leader:?} in {epoch} late"));
     }
     let replica = node.replica.as_ref().expect("it is up");

@@ -42,7 +42,7 @@ fn grant(host: &mut Host) {
 }
 
 /// Runs the timers for some time. Returns the roles that the replica had.
-fn live(mut host: Host, is_elected: bool) -> Vec<ReplicaRole> {
+fn run_timers(mut host: Host, is_elected: bool) -> Vec<ReplicaRole> {
     let mut kinds = Vec::new();
     for _ in 0..50 {
         let mut calls = 0;
@@ -73,7 +73,7 @@ fn replicas_with_zero_timeouts_do_not_spin_in_any_role() {
             ] {
                 for is_elected in [false, true] {
                     let storage = storage(voters, &[(9, 4)], election.clone());
-                    live(Host::start(config.clone(), storage), is_elected);
+                    run_timers(Host::start(config.clone(), storage), is_elected);
                 }
             }
         }
@@ -88,7 +88,7 @@ fn a_leader_with_a_zero_fetch_timeout_announces_itself_and_does_not_spin() {
         config.quorum.fetch_timeout_ms = fetch_timeout_ms;
         let election = ElectionState::with_unknown_leader(5, []);
         let host = Host::start(config, storage(&[1, 2, 3], &[(9, 4)], election));
-        let kinds = live(host, true);
+        let kinds = run_timers(host, true);
         assert!(kinds.contains(&ReplicaRole::Leader), "{fetch_timeout_ms}: {kinds:?}");
     }
 }

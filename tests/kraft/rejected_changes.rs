@@ -27,21 +27,21 @@ fn remove(cluster_id: Option<&str>) -> RemoveVoter<'_> {
 }
 
 #[test]
-fn a_request_names_this_cluster_or_none() {
+fn a_cluster_id_must_match_or_be_null() {
     let inconsistent = Some(ErrorCode::InconsistentClusterId);
     for (cluster_id, refused) in
         [(None, false), (Some(CLUSTER), false), (Some(""), true), (Some("other"), true)]
     {
-        let mut quorum = Quorum::fenced([1, 2, 3]);
+        let mut quorum = Quorum::caught_up([1, 2, 3]);
         let request = quorum.add(&AddVoter { cluster_id, ..add_voter(key(4)) });
         assert_eq!(quorum.code(request), inconsistent.filter(|_| refused), "{cluster_id:?}");
 
-        let mut quorum = Quorum::fenced([1, 2, 3]);
+        let mut quorum = Quorum::caught_up([1, 2, 3]);
         let request = quorum.remove(&remove(cluster_id));
         assert_eq!(quorum.code(request), inconsistent.filter(|_| refused), "{cluster_id:?}");
         assert_eq!(quorum.voter_ids().len(), if refused { 3 } else { 2 });
 
-        let mut quorum = Quorum::fenced([1, 2, 3]);
+        let mut quorum = Quorum::caught_up([1, 2, 3]);
         let request = quorum.update(&UpdateVoter { cluster_id, ..update_voter(key(2)) });
         assert_eq!(quorum.code(request), inconsistent.filter(|_| refused), "{cluster_id:?}");
         if refused {
@@ -86,8 +86,8 @@ fn a_replica_that_does_not_lead_changes_nothing() {
 }
 
 #[test]
-fn a_leader_that_shuts_down_takes_no_request() {
-    let mut quorum = Quorum::fenced([1, 2]);
+fn a_leader_that_shuts_down_rejects_voter_changes() {
+    let mut quorum = Quorum::caught_up([1, 2]);
     quorum.changes.shut_down();
     for request in
         [quorum.add_key(key(3)), quorum.remove_key(key(2)), quorum.update(&update_voter(key(2)))]
@@ -97,8 +97,8 @@ fn a_leader_that_shuts_down_takes_no_request() {
 }
 
 #[test]
-fn an_update_names_the_epoch() {
-    let mut quorum = Quorum::fenced([1, 2]);
+fn an_update_must_have_the_current_leader_epoch() {
+    let mut quorum = Quorum::caught_up([1, 2]);
     for (leader_epoch, code) in [
         (-1, ErrorCode::FencedLeaderEpoch),
         (EPOCH - 1, ErrorCode::FencedLeaderEpoch),
@@ -113,7 +113,7 @@ fn an_update_names_the_epoch() {
 fn a_voter_has_an_id_and_a_directory() {
     for voter in [ReplicaKey::without_directory(3), on_disk(3, 1), ReplicaKey::from_wire(-1, 7)] {
         let is_valid = voter == key(3);
-        let mut quorum = Quorum::fenced([1, 2, 3]);
+        let mut quorum = Quorum::caught_up([1, 2, 3]);
         let endpoints = crate::quorum::endpoints(3);
         let add = AddVoter { voter, endpoints: endpoints.clone(), ..add_voter(key(3)) };
         let update = UpdateVoter { voter, endpoints, ..update_voter(key(3)) };
@@ -130,7 +130,7 @@ fn a_voter_has_an_id_and_a_directory() {
 
 #[test]
 fn a_voter_has_the_listener_of_the_quorum() {
-    let mut quorum = Quorum::fenced([1, 2]);
+    let mut quorum = Quorum::caught_up([1, 2]);
     let request = quorum.add(&AddVoter { endpoints: elsewhere(), ..add_voter(key(3)) });
     assert_eq!(quorum.code(request), INVALID_REQUEST);
     for endpoints in [elsewhere(), Endpoints::empty()] {
@@ -140,8 +140,8 @@ fn a_voter_has_the_listener_of_the_quorum() {
 }
 
 #[test]
-fn an_update_has_a_range_of_levels() {
-    let mut quorum = Quorum::fenced([1, 2]);
+fn an_update_must_have_a_valid_kraft_version_range() {
+    let mut quorum = Quorum::caught_up([1, 2]);
     for (min_version, max_version) in [(-1, 1), (0, -1), (1, 0)] {
         let update = UpdateVoter { min_version, max_version, ..update_voter(key(2)) };
         let request = quorum.update(&update);
@@ -151,7 +151,7 @@ fn an_update_has_a_range_of_levels() {
 }
 
 #[test]
-fn a_leader_commits_a_record_of_its_own_first() {
+fn a_leader_rejects_voter_changes_until_it_has_committed_its_epoch() {
     let mut quorum = Quorum::new([1, 2]);
     quorum.catch_up(key(3));
     for request in
@@ -163,8 +163,8 @@ fn a_leader_commits_a_record_of_its_own_first() {
 }
 
 #[test]
-fn at_level_0_voters_are_neither_added_nor_removed() {
-    let mut quorum = Quorum::static_fenced([1, 2]);
+fn at_kraft_version_0_voters_are_neither_added_nor_removed() {
+    let mut quorum = Quorum::static_caught_up([1, 2]);
     quorum.catch_up(key(3));
     for request in [quorum.add_key(key(3)), quorum.remove_key(key(2))] {
         assert_eq!(quorum.code(request), Some(ErrorCode::UnsupportedVersion));
@@ -173,11 +173,11 @@ fn at_level_0_voters_are_neither_added_nor_removed() {
 
 #[test]
 fn two_changes_are_never_in_progress() {
-    let mut begin_add = Quorum::fenced([1, 2, 3]);
+    let mut begin_add = Quorum::caught_up([1, 2, 3]);
     begin_add.add_key(key(4));
-    let mut begin_remove = Quorum::fenced([1, 2, 3]);
+    let mut begin_remove = Quorum::caught_up([1, 2, 3]);
     begin_remove.remove_key(key(2));
-    let mut begin_update = Quorum::fenced([1, 2, 3]);
+    let mut begin_update = Quorum::caught_up([1, 2, 3]);
     begin_update.update(&update_voter(key(2)));
     for mut quorum in [begin_add, begin_remove, begin_update] {
         for request in [
@@ -194,7 +194,7 @@ fn two_changes_are_never_in_progress() {
 
 #[test]
 fn a_voter_is_not_added_twice() {
-    let mut quorum = Quorum::fenced([1, 2]);
+    let mut quorum = Quorum::caught_up([1, 2]);
     for voter in [key(2), on_disk(2, 9)] {
         quorum.catch_up(voter);
         let request = quorum.add_key(voter);
@@ -207,13 +207,13 @@ fn a_voter_is_not_added_twice() {
 #[test]
 fn only_a_voter_is_removed_and_not_the_last() {
     let not_found = Some(ErrorCode::VoterNotFound);
-    let mut quorum = Quorum::fenced([1, 2]);
+    let mut quorum = Quorum::caught_up([1, 2]);
     for voter in [on_disk(2, 9), key(3)] {
         let request = quorum.remove_key(voter);
         assert_eq!(quorum.code(request), not_found);
     }
     assert_eq!(quorum.voter_ids(), [1, 2]);
-    let mut quorum = Quorum::fenced([1]);
+    let mut quorum = Quorum::caught_up([1]);
     let request = quorum.remove_key(key(1));
     assert_eq!((quorum.code(request), quorum.voter_ids()), (not_found, vec![1]));
 }
@@ -255,8 +255,8 @@ fn the_first_error_is_returned() {
 }
 
 #[test]
-fn a_refusal_does_not_disturb_the_change_in_progress() {
-    let mut quorum = Quorum::fenced([1, 2]);
+fn a_rejected_request_does_not_affect_the_change_in_progress() {
+    let mut quorum = Quorum::caught_up([1, 2]);
     quorum.catch_up(key(3));
     let add = quorum.add_key(key(3));
     quorum.remove_key(key(2));
