@@ -72,7 +72,8 @@ async fn fetch(broker: &Arc<Broker>, request: wire::FetchRequest) -> wire::Fetch
         let params = FetchParams::new(it.offset, it.max_bytes);
         (id, name, PartitionRequest { partition: it.index, params })
     });
-    let forgotten = flatten_topics(&request.forgotten).map(|(id, name, &partition)| (id, name, partition));
+    let forgotten =
+        flatten_topics(&request.forgotten).map(|(id, name, &partition)| (id, name, partition));
     let (context, partitions) = head.with_lists(to_read, forgotten, |request| {
         let (cache, _) = &mut *broker.sessions();
         let context = cache.begin(request, &broker.names, broker.clock.monotonic());
@@ -124,7 +125,12 @@ impl Broker {
         self.sessions.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    async fn read(&self, topic: Option<TopicName>, index: i32, offset: i64) -> wire::FetchedPartition {
+    async fn read(
+        &self,
+        topic: Option<TopicName>,
+        index: i32,
+        offset: i64,
+    ) -> wire::FetchedPartition {
         // Stands in for a disk read.
         tokio::task::yield_now().await;
         let Some(topic) = topic else { return failed(index, ErrorCode::UnknownTopicId) };

@@ -42,7 +42,9 @@ impl<T> Slab<T> {
             if self.slots.is_empty() {
                 // Many slabs only ever hold one entry, as for groups with one member.
                 self.slots.reserve_exact(1);
-            } else if self.slots.len() == self.slots.capacity() && self.slots.len() >= DOUBLING_LIMIT {
+            } else if self.slots.len() == self.slots.capacity()
+                && self.slots.len() >= DOUBLING_LIMIT
+            {
                 // Doubling would leave up to half of the capacity unused.
                 self.slots.reserve_exact(self.slots.len() / 8);
             }

@@ -124,7 +124,13 @@ impl Baseline {
             let Log { high_watermark, start_offset: log_start_offset, records } =
                 logs[slot as usize];
             let is_included = false;
-            self.found.push(ReadResult { slot, records, high_watermark, log_start_offset, is_included });
+            self.found.push(ReadResult {
+                slot,
+                records,
+                high_watermark,
+                log_start_offset,
+                is_included,
+            });
             slot = entry.next;
         }
         self.select_partitions();
@@ -137,7 +143,13 @@ impl Baseline {
             let Some(slot) = self.slot(partition) else { continue };
             let &Log { high_watermark, start_offset: log_start_offset, records } = log;
             let is_included = false;
-            self.found.push(ReadResult { slot, records, high_watermark, log_start_offset, is_included });
+            self.found.push(ReadResult {
+                slot,
+                records,
+                high_watermark,
+                log_start_offset,
+                is_included,
+            });
         }
         self.select_partitions();
     }

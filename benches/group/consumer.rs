@@ -16,7 +16,7 @@ use std::hint::black_box;
 use std::sync::Arc;
 
 use crate::classic::{Host, group_id, member_id};
-use crate::offsets::{Commits, Topics, MULTI_PARTITION_GROUPS, parts};
+use crate::offsets::{Commits, MULTI_PARTITION_GROUPS, Topics, parts};
 use crate::ratio::{is_measuring, paired};
 use crate::table::Table;
 
@@ -176,7 +176,8 @@ pub(crate) fn bench(criterion: &mut Criterion) {
         );
         let mut baseline = CommitBaseline::new(&epochs);
         for (size, name) in commits {
-            let (offsets, used) = (&*parts(size), if size == 1 { count } else { MULTI_PARTITION_GROUPS });
+            let (offsets, used) =
+                (&*parts(size), if size == 1 { count } else { MULTI_PARTITION_GROUPS });
             let request = |group: usize| {
                 let ((group_id, member_id), epoch) = (&ids[group], epochs[group]);
                 let caller = Caller { version: 9, member_id, instance_id: None, epoch };

@@ -30,10 +30,14 @@ pub(crate) fn paired(
     mut case: impl FnMut(),
 ) {
     if is_measuring(name) {
-        let (baseline_iterations, case_iterations) = (iterations(&mut baseline), iterations(&mut case));
+        let (baseline_iterations, case_iterations) =
+            (iterations(&mut baseline), iterations(&mut case));
         let mut rounds: Vec<_> = (0..ROUNDS)
             .map(|_| {
-                (nanoseconds(&mut baseline, baseline_iterations), nanoseconds(&mut case, case_iterations))
+                (
+                    nanoseconds(&mut baseline, baseline_iterations),
+                    nanoseconds(&mut case, case_iterations),
+                )
             })
             .collect();
         let ratio = median(&mut rounds, |(baseline, case)| case / baseline);

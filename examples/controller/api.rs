@@ -47,8 +47,9 @@ pub(crate) fn versions() -> impl Iterator<Item = (i16, RangeInclusive<i16>)> {
 pub(crate) fn decode(frame: Bytes) -> Result<Decoded, WireError> {
     let preamble = Preamble::read(&frame)?;
     let Preamble { api_key, api_version: version, .. } = preamble;
-    let is_other =
-        OTHER_APIS.iter().any(|(key, versions)| *key as i16 == api_key && versions.contains(&version));
+    let is_other = OTHER_APIS
+        .iter()
+        .any(|(key, versions)| *key as i16 == api_key && versions.contains(&version));
     // Replicas name the topic only by its id. A request by name reads the state machine of this
     // node.
     let is_read = api_key == ApiKey::Fetch as i16 && version < FETCH_BY_ID;

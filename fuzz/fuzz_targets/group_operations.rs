@@ -133,15 +133,19 @@ fn streams_heartbeat(
         members.into_iter().find(|it| (id, &*it.member_id) == (sender.group_id, sender.member_id))
     });
     let (known, any) = (known.map_or(0, |member| member.epoch), input.number() as i32);
-    let member_epoch = input.choose(&[0, 0, known, known, known, known.saturating_sub(1), -1, -2, any]);
+    let member_epoch =
+        input.choose(&[0, 0, known, known, known, known.saturating_sub(1), -1, -2, any]);
     let lists: [&[(&str, &[i32])]; 4] = [&[], &[("0", &[0])], &[("0", &[1, 0])], &[("0", &[any])]];
     let has_report = member_epoch == 0 || input.choose(&[false, true]);
     let mut list =
         || has_report.then(|| if member_epoch == 0 { lists[0] } else { input.choose(&lists) });
     let (active_tasks, standby_tasks, warmup_tasks) =
         (list(), list(), has_report.then_some(lists[0]));
-    let offsets =
-        [TaskOffset { subtopology: "0", partition: input.choose(&[0, any]), offset: input.number() }];
+    let offsets = [TaskOffset {
+        subtopology: "0",
+        partition: input.choose(&[0, any]),
+        offset: input.number(),
+    }];
     let heartbeat = StreamsHeartbeat {
         member_epoch,
         endpoint_epoch: input.number() as i32,

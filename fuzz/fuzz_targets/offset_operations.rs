@@ -169,7 +169,11 @@ fn run(mut input: Input<'_>) {
     assert_eq!(visible(&offsets), visible(&copy));
 }
 
-fn execute_effects(offsets: &mut Offsets, in_flight: &mut Option<GroupWrite>, waiting: &mut BTreeSet<u64>) {
+fn execute_effects(
+    offsets: &mut Offsets,
+    in_flight: &mut Option<GroupWrite>,
+    waiting: &mut BTreeSet<u64>,
+) {
     while let Some(effect) = offsets.poll_effect() {
         match effect {
             OffsetsEffect::Append(write) => {

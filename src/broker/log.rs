@@ -6,7 +6,7 @@ use core::ops::Range;
 use thiserror::Error;
 
 use super::admission::Admitted;
-use super::batch::{EncodedBatch, LogBatch, LogError, EncodedHeader};
+use super::batch::{EncodedBatch, EncodedHeader, LogBatch, LogError};
 use super::validation::ValidBatch;
 use crate::codec::{RecordBatch, RecordBatchError};
 use crate::error_code::ErrorCode;
@@ -438,7 +438,8 @@ impl PartitionLog {
         now: Timestamp,
         store: impl FnOnce(&LogBatch<'_>) -> Result<(), ErrorCode>,
     ) -> Result<Appended, LogError> {
-        encoded.set_offset_and_epoch(self.end_offset, self.leader_epoch.ok_or(LogError::NotLeader)?);
+        encoded
+            .set_offset_and_epoch(self.end_offset, self.leader_epoch.ok_or(LogError::NotLeader)?);
         let header = &encoded.fields;
         let pushed = ProducerBatch {
             producer_id: header.producer_id,

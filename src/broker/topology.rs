@@ -117,7 +117,8 @@ impl GroupShard {
             && let Some(group) = CoordinatorGroups(&self.coordinator).latest(group_id)
             && group.current.is_some_and(|epoch| group.belief.stored.wants_push(epoch))
         {
-            let heartbeat = Intercepted::Heartbeat { group_id: group_id.into(), version, member_epoch };
+            let heartbeat =
+                Intercepted::Heartbeat { group_id: group_id.into(), version, member_epoch };
             self.descriptions.intercepted.insert(request, heartbeat);
         }
     }
@@ -127,7 +128,9 @@ impl GroupShard {
     pub fn join(&mut self, request: RequestId, join: &JoinGroup<'_>, env: &mut GroupEnv<'_>) {
         let group = CoordinatorGroups(&self.coordinator).latest(join.group_id);
         if group.is_some_and(|group| group.wants_cleanup()) {
-            self.descriptions.intercepted.insert(request, Intercepted::Join(OwnedJoin::new(join).into()));
+            self.descriptions
+                .intercepted
+                .insert(request, Intercepted::Join(OwnedJoin::new(join).into()));
         }
         self.coordinator.join(request, join, env);
     }
@@ -228,8 +231,12 @@ impl GroupShard {
                 GetEnding::Failed
             }
         };
-        let status =
-            descriptions.manager.described(&group_id, epoch, ending, &CoordinatorGroups(coordinator));
+        let status = descriptions.manager.described(
+            &group_id,
+            epoch,
+            ending,
+            &CoordinatorGroups(coordinator),
+        );
         group.topology_description = result.unwrap_or_default();
         group.topology_description_status = status.code();
         descriptions.respond_to_describe(request, Ok(group));
@@ -303,10 +310,12 @@ impl Descriptions {
             }
             match groups.poll_description_event() {
                 Some(DescriptionEvent::Changed { group_id }) => {
-                    self.manager.observe(&group_id, CoordinatorGroups(groups).latest(&group_id).as_ref());
+                    self.manager
+                        .observe(&group_id, CoordinatorGroups(groups).latest(&group_id).as_ref());
                 }
                 Some(DescriptionEvent::Written { tag, result }) => {
-                    let (operation, groups) = (OperationId::from_number(tag), CoordinatorGroups(groups));
+                    let (operation, groups) =
+                        (OperationId::from_number(tag), CoordinatorGroups(groups));
                     self.manager.written(operation, result, &groups, env.random, env.now);
                 }
                 None => return,
@@ -394,7 +403,8 @@ impl Descriptions {
             (Some(Intercepted::Join(join)), GroupResponse::JoinGroup(first))
                 if first.result == Err(ClassicGroupError::Rebalancing) =>
             {
-                match self.manager.classic_join(&join.group_id, &CoordinatorGroups(groups), env.now) {
+                match self.manager.classic_join(&join.group_id, &CoordinatorGroups(groups), env.now)
+                {
                     ClassicJoin::Refused => return Some(response),
                     // The group has changed while the response waited for a commit.
                     ClassicJoin::Admitted => join.with(|join| groups.join(request, join, env)),
@@ -417,7 +427,8 @@ impl Descriptions {
             }
             (None, GroupResponse::DeleteGroups(first)) if first.iter().any(is_blocked) => {
                 let blocked = first.iter().filter(|it| is_blocked(it)).map(|(id, _)| &**id);
-                let operation = self.manager.delete_groups(blocked, &CoordinatorGroups(groups), env.now);
+                let operation =
+                    self.manager.delete_groups(blocked, &CoordinatorGroups(groups), env.now);
                 self.waiting
                     .insert(operation, (request, Waiting::Deletion(core::mem::take(first))));
                 return None;

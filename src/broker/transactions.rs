@@ -127,7 +127,8 @@ impl TransactionShard {
                         self.encoder.finish(BatchHeader::new(timestamp)).and_then(|it| {
                             log.append_records(it, Origin::Coordinator, None, timestamp, &mut store)
                         });
-                    let result = appended.map(|it| it.offsets.start).map_err(|it| append_error_code(&it));
+                    let result =
+                        appended.map(|it| it.offsets.start).map_err(|it| append_error_code(&it));
                     self.coordinator.appended_at(write, result, env);
                 }
                 TransactionEffect::Answer { request, answer } => {

@@ -3,7 +3,7 @@
 use alloc::borrow::Cow;
 use alloc::vec::Vec;
 
-use super::batch::{LogError, RecordError, EncodedHeader};
+use super::batch::{EncodedHeader, LogError, RecordError};
 use crate::codec::{BatchHeader, Compression, HEADER, Record, RecordBatch, Records, TimestampType};
 use crate::error_code::ErrorCode;
 use crate::producer::TransactionSupport;

@@ -358,7 +358,8 @@ impl PartitionTable {
                 }
                 // Partitions of one topic may differ in whether its name is known.
                 if !self.topics.is_same(current_topic, topic) {
-                    bytes += self.topic_size(*sizes, topic) + sizes.extra_length_bytes(partitions - before);
+                    bytes += self.topic_size(*sizes, topic)
+                        + sizes.extra_length_bytes(partitions - before);
                     before = partitions;
                     topics += 1;
                 }

@@ -162,8 +162,11 @@ impl<'a> OffsetCommitValue<'a> {
         let reader = &mut reader;
         let version = super::read_version(reader, highest)?;
         let offset = reader.int64("offset")?;
-        let leader_epoch =
-            if version >= WITH_LEADER_EPOCH { reader.int32("leader epoch")? } else { NO_LEADER_EPOCH };
+        let leader_epoch = if version >= WITH_LEADER_EPOCH {
+            reader.int32("leader epoch")?
+        } else {
+            NO_LEADER_EPOCH
+        };
         let metadata = Text::read(reader, version == FLEXIBLE, "metadata")?;
         let commit_time = Timestamp::from_millis(reader.int64("commit time")?);
         let expires = if version == EXPIRING { reader.int64("expiry time")? } else { NO_TIME };
@@ -203,7 +206,8 @@ impl OffsetNumbers {
         place[..4].copy_from_slice(&self.partition.to_be_bytes());
         place[6..14].copy_from_slice(&self.offset.to_be_bytes());
         if version >= WITH_LEADER_EPOCH {
-            place[14..].copy_from_slice(&self.leader_epoch.unwrap_or(NO_LEADER_EPOCH).to_be_bytes());
+            place[14..]
+                .copy_from_slice(&self.leader_epoch.unwrap_or(NO_LEADER_EPOCH).to_be_bytes());
         }
     }
 }

@@ -71,7 +71,8 @@ impl ClusterImage {
 
             MetadataRecord::Config(config) => {
                 let kind = ConfigResourceType(config.resource_type);
-                let (resource, value) = (to_arc_str(config.resource_name), config.value.0.map(to_arc_str));
+                let (resource, value) =
+                    (to_arc_str(config.resource_name), config.value.0.map(to_arc_str));
                 self.state.configs.set(kind, &resource, to_arc_str(config.name), value);
                 dirty.configs.insert((kind, resource));
             }

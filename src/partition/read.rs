@@ -169,10 +169,12 @@ impl ReplicaManager {
         key: PartitionKey,
         fetch: &ConsumerFetch<'_>,
     ) -> Result<FetchRead, PartitionError> {
-        let partition = self.checked_partition(key, fetch.current_leader_epoch, fetch.rack.is_none())?;
+        let partition =
+            self.checked_partition(key, fetch.current_leader_epoch, fetch.rack.is_none())?;
         let selects = self.cx.config.replica_selector == ReplicaSelector::RackAware;
         let rack = fetch.rack.filter(|rack| selects && partition.is_leader() && !rack.is_empty());
-        let preferred = rack.and_then(|rack| self.select_read_replica(rack, partition, fetch.fetch_offset));
+        let preferred =
+            rack.and_then(|rack| self.select_read_replica(rack, partition, fetch.fetch_offset));
         let data = if let Some(replica_id) = preferred {
             FetchData::PreferredReadReplica(replica_id)
         } else {
@@ -234,7 +236,10 @@ impl ReplicaManager {
         current_leader_epoch: Option<i32>,
         leader_epoch: i32,
     ) -> Result<Option<OffsetAndEpoch>, PartitionError> {
-        Ok(self.checked_partition(key, current_leader_epoch, true)?.log.end_offset_for(leader_epoch))
+        Ok(self
+            .checked_partition(key, current_leader_epoch, true)?
+            .log
+            .end_offset_for(leader_epoch))
     }
 
     fn checked_partition(
@@ -255,7 +260,10 @@ impl ReplicaManager {
     /// `offset`. Returns `None` if the leader is in that rack.
     fn select_read_replica(&self, rack: &str, partition: &Partition, offset: i64) -> Option<i32> {
         let brokers = &self.cx.brokers;
-        if brokers.find(self.cx.broker_id).is_some_and(|own| brokers.get(own).is_alive_in_rack(rack)) {
+        if brokers
+            .find(self.cx.broker_id)
+            .is_some_and(|own| brokers.get(own).is_alive_in_rack(rack))
+        {
             return None;
         }
         let candidates = partition.followers().iter().filter(|it| {

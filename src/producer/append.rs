@@ -210,7 +210,8 @@ impl PackedBatch {
 
     #[inline]
     pub(super) fn batch(&self) -> ProducerBatch {
-        let (sequence_or_epoch, timestamp) = (self.sequence_or_epoch, Timestamp::from_millis(self.timestamp));
+        let (sequence_or_epoch, timestamp) =
+            (self.sequence_or_epoch, Timestamp::from_millis(self.timestamp));
         let data = |is_transactional| Content::Data {
             base_sequence: sequence_or_epoch,
             max_timestamp: timestamp,
@@ -224,9 +225,11 @@ impl PackedBatch {
             content: match self.kind {
                 Kind::Plain => data(false),
                 Kind::Transactional => data(true),
-                Kind::Marker(kind) => {
-                    Content::Marker(EndMarker { kind, coordinator_epoch: sequence_or_epoch, timestamp })
-                }
+                Kind::Marker(kind) => Content::Marker(EndMarker {
+                    kind,
+                    coordinator_epoch: sequence_or_epoch,
+                    timestamp,
+                }),
                 Kind::Emptied => Content::EmptiedMarker { max_timestamp: timestamp },
             },
             position: self.position,

@@ -144,7 +144,10 @@ pub fn judge(
 ///
 /// Valid only while no verification of the producer is pending.
 #[inline]
-pub(super) fn judge_fast_path(entry: &ProducerEntry, batch: &ProducerBatch) -> Option<ProducerVerdict> {
+pub(super) fn judge_fast_path(
+    entry: &ProducerEntry,
+    batch: &ProducerBatch,
+) -> Option<ProducerVerdict> {
     let Content::Data { base_sequence, is_transactional, .. } = batch.content else { return None };
     let epoch = entry.epoch();
     if epoch < 0 || epoch != batch.producer_epoch || base_sequence < 0 {

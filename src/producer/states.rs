@@ -8,7 +8,7 @@ use core::mem;
 use thiserror::Error;
 use tracing::info;
 
-use super::append::{Append, HeldAppend, Stage, Staged, PackedBatch};
+use super::append::{Append, HeldAppend, PackedBatch, Stage, Staged};
 use super::batch::{Origin, ProducerBatch};
 use super::config::{ExpiryTime, ProducerConfig};
 use super::entry::{ProducerEntry, TransactionChange};
@@ -488,7 +488,11 @@ fn log_rejection(batch: &ProducerBatch, error: &ProducerAppendError) {
 
 /// The timestamp from which a producer's age is counted, or `NEVER` while a transaction is open.
 #[inline]
-pub(super) fn expiry_timestamp(config: &ProducerConfig, entry: &ProducerEntry, now: Timestamp) -> i64 {
+pub(super) fn expiry_timestamp(
+    config: &ProducerConfig,
+    entry: &ProducerEntry,
+    now: Timestamp,
+) -> i64 {
     if entry.current_transaction().is_some() {
         return NEVER;
     }

@@ -318,7 +318,8 @@ impl Operation {
             }
             _ => &[],
         };
-        let unlocked_early = groups.iter().enumerate().filter(|(_, it)| it.progress == Progress::Deleted);
+        let unlocked_early =
+            groups.iter().enumerate().filter(|(_, it)| it.progress == Progress::Deleted);
         unlocked_early.map(|(index, it)| (index, &it.group_id))
     }
 

@@ -299,7 +299,9 @@ impl TopologyManager {
             if !operation.is_lost {
                 manager.busy.extend(operation.held().into_iter().map(|group_id| (group_id, *id)));
                 let unlocked_early = operation.unlocked_early();
-                manager.unlocked_early.extend(unlocked_early.map(|(at, group_id)| (group_id.clone(), (*id, at))));
+                manager
+                    .unlocked_early
+                    .extend(unlocked_early.map(|(at, group_id)| (group_id.clone(), (*id, at))));
             }
             manager.operations.insert(*id, operation.clone());
         }

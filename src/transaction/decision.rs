@@ -322,7 +322,8 @@ fn decide_end_with_new_epoch(
         // No partition was added. The client cannot know that, and gets a bumped epoch.
         (Empty | CompleteCommit | CompleteAbort, false) if is_current => {
             let started = env.time;
-            let values = TransactionValues { started, ..prepared_with_bump(current, PrepareAbort, env)? };
+            let values =
+                TransactionValues { started, ..prepared_with_bump(current, PrepareAbort, env)? };
             Ok(TransactionDecision::Write(change(current, values, PartitionChange::Keep)))
         }
         (PrepareCommit, true) | (PrepareAbort, false) => Err(TransactionError::Concurrent),

@@ -165,7 +165,8 @@ impl ExpirationOrder {
     fn start_expiration(&mut self, time: Timestamp) {
         let last = self.bucket(time);
         if self.pending.is_empty() {
-            while let Some(first) = self.buckets.first_entry().filter(|first| *first.key() <= last) {
+            while let Some(first) = self.buckets.first_entry().filter(|first| *first.key() <= last)
+            {
                 let (bucket, ids) = first.remove_entry();
                 self.pending.push_back((bucket, ids.into_iter()));
             }
@@ -243,7 +244,9 @@ impl TransactionCoordinator {
             Some(limit) if limit <= env.time => match self.abort(id, None, env) {
                 Ok(()) => self.counters.timed_out += 1,
                 // The client would have no producer id to continue with.
-                Err(_) => self.schedule_timeout(id, env.now.saturating_add(PRODUCER_ID_BACKOFF_MS), env),
+                Err(_) => {
+                    self.schedule_timeout(id, env.now.saturating_add(PRODUCER_ID_BACKOFF_MS), env)
+                }
             },
             _ => self.schedule_timeout(id, env.now, env),
         }
@@ -256,7 +259,8 @@ impl TransactionCoordinator {
         self.expiration_order.start_expiration(limit);
         for _ in 0..EXPIRATION_CHUNK {
             let Some((bucket, id)) = self.expiration_order.next_to_check() else { break };
-            let Some(metadata) = self.ids.get_mut(id).filter(|it| it.expiration_bucket == bucket) else {
+            let Some(metadata) = self.ids.get_mut(id).filter(|it| it.expiration_bucket == bucket)
+            else {
                 continue;
             };
             // The id stays in a bucket until its tombstone is committed.

@@ -48,11 +48,15 @@ pub(super) struct ExtraField {
 pub(super) const FIRST_PRIVATE_TAG: u32 = 0x7fff_fff0;
 
 pub(super) const TOPIC_ID: ExtraField = ExtraField { tag: FIRST_PRIVATE_TAG, default: &[0; 16] };
-pub(super) const TRANSACTION_VERSION: ExtraField = ExtraField { tag: FIRST_PRIVATE_TAG + 1, default: &[0] };
+pub(super) const TRANSACTION_VERSION: ExtraField =
+    ExtraField { tag: FIRST_PRIVATE_TAG + 1, default: &[0] };
 pub(super) const CLUSTER_ID: ExtraField = ExtraField { tag: FIRST_PRIVATE_TAG + 2, default: &[0] };
-pub(super) const NODE_ID: ExtraField = ExtraField { tag: FIRST_PRIVATE_TAG + 3, default: &[0xff; 4] };
-pub(super) const ERROR_MESSAGE: ExtraField = ExtraField { tag: FIRST_PRIVATE_TAG + 4, default: &[0] };
-pub(super) const ACK_WHEN_COMMITTED: ExtraField = ExtraField { tag: FIRST_PRIVATE_TAG + 5, default: &[1] };
+pub(super) const NODE_ID: ExtraField =
+    ExtraField { tag: FIRST_PRIVATE_TAG + 3, default: &[0xff; 4] };
+pub(super) const ERROR_MESSAGE: ExtraField =
+    ExtraField { tag: FIRST_PRIVATE_TAG + 4, default: &[0] };
+pub(super) const ACK_WHEN_COMMITTED: ExtraField =
+    ExtraField { tag: FIRST_PRIVATE_TAG + 5, default: &[1] };
 pub(super) const IS_CORDONED: ExtraField = ExtraField { tag: FIRST_PRIVATE_TAG + 6, default: &[0] };
 
 /// The unknown tagged fields of a structure.

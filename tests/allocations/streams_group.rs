@@ -61,7 +61,8 @@ fn assert_estimate(what: &str, host: Host) {
     for groups in [host.groups, reloaded.groups] {
         let estimate = groups.stats().bytes;
         let freed = allocation_counter::measure(|| drop(groups));
-        let heap = freed.bytes_current.unsigned_abs() + ALLOCATOR_OVERHEAD * freed.count_current.unsigned_abs();
+        let heap = freed.bytes_current.unsigned_abs()
+            + ALLOCATOR_OVERHEAD * freed.count_current.unsigned_abs();
         assert!((heap..5 * heap).contains(&estimate), "{what}: {estimate} bytes for {heap}");
     }
 }

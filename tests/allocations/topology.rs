@@ -130,7 +130,11 @@ fn a_cleanup_visits_only_eligible_groups() {
     }
     manager.observe("left", Some(&group(Life::Empty, stored)));
     assert_eq!(manager.uncleaned_count(), 1);
-    assert_eq!(manager.start_cleanup(&UniformGroups(stored), at(0)), Cleanup::Idle, "it has offsets");
+    assert_eq!(
+        manager.start_cleanup(&UniformGroups(stored), at(0)),
+        Cleanup::Idle,
+        "it has offsets"
+    );
 }
 
 #[test]

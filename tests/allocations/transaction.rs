@@ -173,6 +173,9 @@ fn bytes_per_id(count: i64) -> [u64; 2] {
 fn a_transactional_id_takes_little_memory() {
     for (count, limit) in [(1_000, [150, 185]), (100_000, [180, 210])] {
         let bytes = bytes_per_id(count);
-        assert!(bytes.iter().zip(&limit).all(|(bytes, limit)| bytes <= limit), "{bytes:?} of {count}");
+        assert!(
+            bytes.iter().zip(&limit).all(|(bytes, limit)| bytes <= limit),
+            "{bytes:?} of {count}"
+        );
     }
 }

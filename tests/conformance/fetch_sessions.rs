@@ -310,7 +310,11 @@ impl<'a> Replay<'a> {
         Ok(cache.export())
     }
 
-    fn update_expected_state(&mut self, state: &Fields<'_>, actual: &CacheState) -> Result<(), String> {
+    fn update_expected_state(
+        &mut self,
+        state: &Fields<'_>,
+        actual: &CacheState,
+    ) -> Result<(), String> {
         self.totals =
             (state.integer("sessions")?, state.integer("partitions")?, state.integer("evictions")?);
         let live: Vec<&str> = state.list("live")?.iter().filter_map(Value::as_str).collect();

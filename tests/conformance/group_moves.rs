@@ -29,7 +29,8 @@ use serde_json::{Map, Value, json};
 use std::collections::BTreeSet;
 use std::mem::take;
 use values::{
-    classic_value, consumer_member_value, remove_duplicates, sort_member_records, mixed_response, without_defaults,
+    classic_value, consumer_member_value, mixed_response, remove_duplicates, sort_member_records,
+    without_defaults,
 };
 
 /// Vectors of a shard with all group types, of the embedded consumer protocol, and of the mapping

@@ -454,13 +454,22 @@ impl<'a> Replay<'a> {
                             GroupWriteKind::Plain => None,
                             GroupWriteKind::Transactional { producer_id, .. } => Some(producer_id),
                             GroupWriteKind::Marker { producer_id, commit, .. } => {
-                                entries.push(self.take_expected_entry(&Entry::Marker { producer_id, commit })?);
+                                entries.push(
+                                    self.take_expected_entry(&Entry::Marker {
+                                        producer_id,
+                                        commit,
+                                    })?,
+                                );
                                 None
                             }
                         };
                         for (key, value) in write.records() {
                             let (key, value) = (hex(key), value.map(hex));
-                            entries.push(self.take_expected_entry(&Entry::Record { producer_id, key, value })?);
+                            entries.push(self.take_expected_entry(&Entry::Record {
+                                producer_id,
+                                key,
+                                value,
+                            })?);
                         }
                         same("a write while one is out", &false, &self.out.is_some())?;
                         self.out = Some((write.id(), entries));

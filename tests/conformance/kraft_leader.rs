@@ -140,7 +140,8 @@ impl Replay {
         }
         let Some(first) = alternatives.first() else { return Ok(()) };
         let actual = comparable(&actual);
-        let fits = |expected: &Value| without_expired_observers(expected, expired, &actual) == actual;
+        let fits =
+            |expected: &Value| without_expired_observers(expected, expired, &actual) == actual;
         if !alternatives.iter().map(comparable).any(|expected| fits(&expected)) {
             return same("answer", &comparable(first), &actual);
         }

@@ -163,7 +163,8 @@ impl Replica {
         // Kafka may rewrite a file with its voters in another order, so files are compared by
         // content.
         let parse_file = |file: &Option<String>| file.as_deref().map(file_members).transpose();
-        let expected = file.map_or_else(|| parse_file(&before), |file| Ok(Some(normalised(file))))?;
+        let expected =
+            file.map_or_else(|| parse_file(&before), |file| Ok(Some(normalised(file))))?;
         same("file", &expected, &parse_file(&self.file)?)?;
         let state = state.map(normalised).filter(|state| !state.is_null());
         same("state", &state, &actual_state)

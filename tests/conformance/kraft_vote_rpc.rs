@@ -232,7 +232,8 @@ impl Last {
         let outputs = host.take_outputs();
         let sent: Vec<_> = list("sent").iter().map(messages::normalised_message).collect();
         same("sent", &sent, &outputs.sent)?;
-        let mut responses: Vec<_> = list("responses").iter().map(messages::normalised_message).collect();
+        let mut responses: Vec<_> =
+            list("responses").iter().map(messages::normalised_message).collect();
         responses.sort_by_key(|response| response["to_request"].as_i64());
         same("responses", &responses, &outputs.responses)?;
         same("leader_changes", &list("leader_changes"), &outputs.leader_changes)?;

@@ -66,7 +66,8 @@ fn read(scenario: &Fields<'_>) -> Result<Outcome, String> {
     expect.find("reason");
     match expect.string("error")? {
         "NONE" => {
-            let expected: Vec<_> = expect.list("producers")?.iter().map(parse_large_integers).collect();
+            let expected: Vec<_> =
+                expect.list("producers")?.iter().map(parse_large_integers).collect();
             expect.all_read()?;
             match Snapshot::parse(&bytes) {
                 Err(error) if may_refuse => {

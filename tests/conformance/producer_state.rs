@@ -138,12 +138,7 @@ impl Replay {
     }
 
     /// Runs a step that the log initiates: truncation, snapshots and file operations.
-    fn log_step(
-        &mut self,
-        op: &str,
-        step: &Fields<'_>,
-        expect: &Fields<'_>,
-    ) -> Result<(), String> {
+    fn log_step(&mut self, op: &str, step: &Fields<'_>, expect: &Fields<'_>) -> Result<(), String> {
         match op {
             "update_map_end_offset" => self.states.set_map_end_offset(step.integer("offset")?),
             "log_start_offset_incremented" => self.states.on_log_start(step.integer("offset")?),
@@ -308,7 +303,8 @@ impl Replay {
         expect.find("reason");
         let expected =
             expect.find("error").and_then(Value::as_str).map_or(Ok(ErrorCode::None), error_code)?;
-        let actual_error = started.as_ref().map_or_else(VerificationError::code, |_| ErrorCode::None);
+        let actual_error =
+            started.as_ref().map_or_else(VerificationError::code, |_| ErrorCode::None);
         same("error", &expected, &actual_error)?;
         match started {
             Ok(guard) => self.same_guard(expect.integer("guard")?, guard),
@@ -488,7 +484,9 @@ pub(crate) fn parse_large_integers(value: &Value) -> Value {
     match value {
         Value::String(string) => string.parse::<i64>().map_or_else(|_| value.clone(), Value::from),
         Value::Array(list) => list.iter().map(parse_large_integers).collect(),
-        Value::Object(map) => map.iter().map(|(key, value)| (key.clone(), parse_large_integers(value))).collect(),
+        Value::Object(map) => {
+            map.iter().map(|(key, value)| (key.clone(), parse_large_integers(value))).collect()
+        }
         _ => value.clone(),
     }
 }

@@ -516,7 +516,10 @@ fn session_memory_is_bounded_by_a_multiple_of_the_request_bytes_and_matches_the_
             let counted = host.cache.stats().bytes - before;
             let counted = usize::try_from(counted).expect("some megabytes");
             let case = format!("{tracking:?}, version {version}, {per_topic} a topic, {is_grown}");
-            assert!(heap_bytes <= factor * request_bytes, "{case}: {heap_bytes} for {request_bytes}");
+            assert!(
+                heap_bytes <= factor * request_bytes,
+                "{case}: {heap_bytes} for {request_bytes}"
+            );
             assert!(heap_bytes <= counted, "{case}: {heap_bytes}, counted {counted}");
             assert!(counted <= heap_bytes * 6 / 5, "{case}: {heap_bytes}, counted {counted}");
         }

@@ -1,8 +1,8 @@
 //! Delayed fetches that are dropped, late or superseded, or whose session is removed.
 
 use crate::host::{
-    BAR, BY_NAME, Broker, FOO, MODES, ZAR, at, broker, drain_marks, fetch, superseded, mark, not_found,
-    one_shard, response_with, throttled,
+    BAR, BY_NAME, Broker, FOO, MODES, ZAR, at, broker, drain_marks, fetch, mark, not_found,
+    one_shard, response_with, superseded, throttled,
 };
 use kafka_coordination::fetch::{Change, FetchCache, FetchContext, PartitionRead};
 use kafka_coordination::{Monotonic, TopicId};

@@ -370,7 +370,11 @@ impl Broker {
     }
 
     /// Reads, and builds the response.
-    pub(crate) fn respond(&mut self, context: FetchContext, row: impl Fn(&str) -> ReadResult) -> Response {
+    pub(crate) fn respond(
+        &mut self,
+        context: FetchContext,
+        row: impl Fn(&str) -> ReadResult,
+    ) -> Response {
         let reads = self.read(&context, row);
         self.finish(context, reads)
     }
@@ -384,7 +388,11 @@ impl Broker {
     }
 
     /// Handles a fetch from request to response.
-    pub(crate) fn serve(&mut self, request: &Request, row: impl Fn(&str) -> ReadResult) -> Response {
+    pub(crate) fn serve(
+        &mut self,
+        request: &Request,
+        row: impl Fn(&str) -> ReadResult,
+    ) -> Response {
         let context = self.begin(request);
         self.respond(context, row)
     }

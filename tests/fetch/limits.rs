@@ -2,8 +2,8 @@
 //! partitions that each response repeats, and sessions per principal.
 
 use crate::host::{
-    BAR, Broker, FOO, MODES, ReadResult, ZAR, at, failed, fetch, not_found, one_shard, response_with,
-    stale, throttled,
+    BAR, Broker, FOO, MODES, ReadResult, ZAR, at, failed, fetch, not_found, one_shard,
+    response_with, stale, throttled,
 };
 use kafka_coordination::fetch::{CacheConfig, ConfigError, ContextKind, FetchCache};
 use kafka_coordination::{ErrorCode, TopicId};

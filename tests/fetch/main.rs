@@ -40,6 +40,7 @@
 
 mod allocations;
 mod decisions;
+mod delayed;
 mod fetcher;
 mod host;
 mod limits;
@@ -54,4 +55,3 @@ mod state;
 #[cfg(feature = "serde")]
 #[path = "../support/stored.rs"]
 mod stored;
-mod delayed;

@@ -2,8 +2,8 @@
 //! affect.
 
 use crate::host::{
-    BAR, Broker, FOO, Request, ZAR, at, broker, drain_marks, failed, fetch, superseded, mark,
-    response_with,
+    BAR, Broker, FOO, Request, ZAR, at, broker, drain_marks, failed, fetch, mark, response_with,
+    superseded,
 };
 use kafka_coordination::fetch::{Change, ChangeTracking, FetchContext, FetcherKind, Profile};
 use kafka_coordination::{ErrorCode, Monotonic, TopicId};

@@ -1,6 +1,6 @@
 //! How a host passes in a request, and gets the topics of the response.
 
-use crate::host::{ScriptedRandom, PARAMS, at};
+use crate::host::{PARAMS, ScriptedRandom, at};
 use core::cell::Cell;
 use kafka_coordination::fetch::{
     CacheConfig, FetchCache, FetchMetadata, FetchRequest, FetcherKind, PartitionRead,

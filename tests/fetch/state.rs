@@ -1,7 +1,7 @@
 //! Export and import of a cache's state, and the states that are rejected.
 
 use crate::host::{
-    BAR, Broker, FOO, Request, ReadResult, ZAR, at, failed, fetch, one_shard, response_with,
+    BAR, Broker, FOO, ReadResult, Request, ZAR, at, failed, fetch, one_shard, response_with,
 };
 use crate::seed::seeds;
 use kafka_coordination::ErrorCode;

@@ -99,7 +99,10 @@ fn a_refresh_requested_before_the_commit_is_still_due() {
 #[test]
 fn a_member_that_joins_and_leaves() {
     let mut it = Coordinator::with_orders();
-    assert_eq!((it.subscribe("g", &["orders"]), it.stored_hash("g")), (2, -6_423_155_369_827_150_768));
+    assert_eq!(
+        (it.subscribe("g", &["orders"]), it.stored_hash("g")),
+        (2, -6_423_155_369_827_150_768)
+    );
     assert_eq!(it.cached_hash("orders"), Some(it.topic_hash("orders")));
     assert!(!it.bumps("g"));
 

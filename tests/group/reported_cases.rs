@@ -218,7 +218,11 @@ fn epoch_and_hash_change_in_one_update() {
     it.change(|delta| _ = delta.add_partition(ORDERS, 3, &[1, 2]));
     let update = it.decide("g", GroupChange::Changed);
     assert_eq!((update.epoch(), update.metadata_hash().as_i64()), (11, -3_659_924_302_462_763_846));
-    assert_eq!((it.epoch("g"), it.stored_hash("g")), (10, ORDERS_GROUP), "nothing before it is written");
+    assert_eq!(
+        (it.epoch("g"), it.stored_hash("g")),
+        (10, ORDERS_GROUP),
+        "nothing before it is written"
+    );
     it.metadata("g").commit(update).unwrap();
     assert_eq!((it.epoch("g"), it.stored_hash("g")), (11, -3_659_924_302_462_763_846));
     assert!(!it.bumps("g"), "a member that changes its client id only");

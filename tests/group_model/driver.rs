@@ -89,7 +89,8 @@ impl Driver {
             Operation::Missed(changes) => {
                 let delta = delta(&self.image, changes);
                 self.image.apply(&delta).unwrap();
-                let to_refresh = self.subscriptions.refresh_all(&self.image).map(String::from).collect();
+                let to_refresh =
+                    self.subscriptions.refresh_all(&self.image).map(String::from).collect();
                 self.request_refreshes(to_refresh)
             }
             Operation::Subscribe { group, names, fails } => self.subscribe(group, names, *fails),

@@ -23,7 +23,10 @@ impl Host {
             let index = key_of(offset);
             let must_expire = self.is_due(kind, offset) && !is_used && !open.contains(&index);
             if must_expire == left.contains(&index) {
-                return Err(format!("{kind:?} at {}: {offset:?} must go: {must_expire}", self.time));
+                return Err(format!(
+                    "{kind:?} at {}: {offset:?} must go: {must_expire}",
+                    self.time
+                ));
             }
         }
         if before.staged != after.staged {

@@ -68,7 +68,8 @@ impl Model {
                         self.committed.insert(index, LoggedOffset::new(record, &value));
                     }
                     (Some(value), Some(producer_id)) => {
-                        self.staged.insert((*producer_id, index), LoggedOffset::new(record, &value));
+                        self.staged
+                            .insert((*producer_id, index), LoggedOffset::new(record, &value));
                     }
                 }
             }

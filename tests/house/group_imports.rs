@@ -53,7 +53,10 @@ fn group_submodules_have_no_import_cycle() {
         // Importing a re-export of `group` would hide which submodule the name comes from.
         let hidden = names.iter().find(|name| !imports.contains_key(*name));
         assert_eq!(hidden, None, "group::{part} must import this from its part");
-        assert!(!transitive_imports(&imports, part).contains(part.as_str()), "group::{part} imports itself");
+        assert!(
+            !transitive_imports(&imports, part).contains(part.as_str()),
+            "group::{part} imports itself"
+        );
     }
 }
 
@@ -64,7 +67,10 @@ fn shared_group_submodules_import_no_group_type() {
     assert!(transitive_imports(&imports, "offsets").contains("runtime"));
     for part in ["runtime", "modern", "offsets", "assignor"] {
         for group_type in ["classic", "consumer", "streams"] {
-            assert!(!transitive_imports(&imports, part).contains(group_type), "{part} imports {group_type}");
+            assert!(
+                !transitive_imports(&imports, part).contains(group_type),
+                "{part} imports {group_type}"
+            );
         }
     }
 }

@@ -107,7 +107,10 @@ fn epoch_states() {
     let within: BTreeSet<_> =
         within.map(|[from, to, _]| (from.to_string(), to.to_string())).collect();
     assert_eq!(REASONS.iter().map(pair).collect::<BTreeSet<_>>(), within);
-    assert_picture_is_current("epoch_states.svg", &draw("States within an epoch", &STATES, &REASONS, NOTE));
+    assert_picture_is_current(
+        "epoch_states.svg",
+        &draw("States within an epoch", &STATES, &REASONS, NOTE),
+    );
 }
 
 /// The states of a partition in a fetch session, from the table in the docs of their enum.

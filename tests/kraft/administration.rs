@@ -107,9 +107,11 @@ fn static_leader() -> Host {
 fn a_broker_does_not_become_a_voter() {
     const CONTROLLER: [i16; 6] = [1, 18, 52, 53, 54, 59];
     const BROKER: [i16; 6] = [0, 1, 3, 18, 55, 80];
-    let summary = |api_keys: [i16; 6]| Response::api_versions(ErrorCode::None, KRAFT_VERSIONS, api_keys);
+    let summary =
+        |api_keys: [i16; 6]| Response::api_versions(ErrorCode::None, KRAFT_VERSIONS, api_keys);
     // If the host reports no API keys, the node is not checked for being a broker.
-    let without_apis = Response::ApiVersions { error: ErrorCode::None, supported_versions: KRAFT_VERSIONS };
+    let without_apis =
+        Response::ApiVersions { error: ErrorCode::None, supported_versions: KRAFT_VERSIONS };
     for (response, is_added) in
         [(summary(BROKER), false), (summary(CONTROLLER), true), (without_apis, true)]
     {
@@ -160,7 +162,8 @@ fn updates_of_an_unreachable_voter_do_not_starve_an_addition() {
                 add(&mut host, 4);
                 if let Some((correlation, 4)) = probe_sent(&host) {
                     let error = ErrorCode::None;
-                    let supports = Response::ApiVersions { error, supported_versions: KRAFT_VERSIONS };
+                    let supports =
+                        Response::ApiVersions { error, supported_versions: KRAFT_VERSIONS };
                     host.respond(correlation, supports);
                 }
             }

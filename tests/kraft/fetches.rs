@@ -138,7 +138,11 @@ fn a_leader_moves_past_the_later_epoch_of_a_fetcher() {
             host.after(ms);
             let replies = fetch(&mut host, log_end, 9, 500, Unsupported);
             assert_eq!(reported(&replies), (ErrorCode::UnknownLeaderEpoch, false, None, None));
-            assert_eq!(host.role_and_epoch(), (ReplicaRole::Leader, 6), "an election may be under way");
+            assert_eq!(
+                host.role_and_epoch(),
+                (ReplicaRole::Leader, 6),
+                "an election may be under way"
+            );
         }
         host.after(1);
         fetch(&mut host, log_end, 9, 500, Unsupported);
@@ -237,8 +241,8 @@ fn a_fetcher_that_needs_deleted_records_is_sent_to_the_snapshot() {
         (false, (15, 3), (None, None, true)),
     ] {
         let mut host = leader(starts_at_0);
-        let response =
-            immediate_response(&mut host, &fetch_request(2, log_end, 6)).expect("there is a response");
+        let response = immediate_response(&mut host, &fetch_request(2, log_end, 6))
+            .expect("there is a response");
         assert_eq!(response.error, ErrorCode::None);
         let body = response.body;
         let reported = (body.diverging, body.snapshot, body.records.is_some());
@@ -318,7 +322,8 @@ fn a_delayed_fetch_completes_on_a_new_high_watermark_if_its_version_supports_tha
 /// testPurgatoryFetchSatisfiedByWrite, testPurgatoryFetchTimeout.
 #[test]
 fn delayed_fetches_complete_in_order_of_arrival() {
-    let waiting = |id| FetchRecordsRequest { high_watermark: At(13), ..fetch_request(id, (13, 6), 6) };
+    let waiting =
+        |id| FetchRecordsRequest { high_watermark: At(13), ..fetch_request(id, (13, 6), 6) };
     let mut host = Host::leader();
     host.serve(&fetch_request(2, (13, 6), 6));
     let mut ids = Vec::new();

@@ -38,7 +38,8 @@ pub(crate) fn requests_within(
     for step in 1..=ms / STEP_MS {
         host.after(STEP_MS);
         for _ in 0..2 {
-            let (leader_id, epoch) = (host.leader_id().expect("it is known"), host.role_and_epoch().1);
+            let (leader_id, epoch) =
+                (host.leader_id().expect("it is known"), host.role_and_epoch().1);
             for (correlation, to, request) in host.sent() {
                 assert_eq!(to.id, leader_id);
                 if matches!(request, Request::Fetch(_)) {

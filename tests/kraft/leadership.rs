@@ -115,7 +115,10 @@ fn a_diverging_fetch_does_not_count_for_check_quorum() {
         let replies = host.serve(&fetch_request(2, (99, 6), 6));
         let [Reply::Fetch(response)] = &replies[..] else { panic!("{replies:?}") };
         let diverging = response.partition.as_ref().and_then(|it| it.body.diverging);
-        assert_eq!(diverging, (host.role_and_epoch().0 == Leader).then_some(OffsetAndEpoch::new(13, 6)));
+        assert_eq!(
+            diverging,
+            (host.role_and_epoch().0 == Leader).then_some(OffsetAndEpoch::new(13, 6))
+        );
     }
     assert_eq!(host.role_and_epoch(), (Resigned, 6));
 }

@@ -43,7 +43,11 @@ pub(crate) fn fetch_failed(error: ErrorCode, leader_id: Option<i32>, epoch: i32)
 }
 
 /// The fetch request of replica `id`. `log_end` is the fetch offset and the last fetched epoch.
-pub(crate) fn fetch_request(id: i32, log_end: (i64, i32), leader_epoch: i32) -> FetchRecordsRequest {
+pub(crate) fn fetch_request(
+    id: i32,
+    log_end: (i64, i32),
+    leader_epoch: i32,
+) -> FetchRecordsRequest {
     FetchRecordsRequest {
         replica: key(id),
         leader_epoch,
@@ -152,7 +156,10 @@ impl Host {
         })
     }
 
-    pub(crate) fn begin_quorum_epoch_with(&mut self, request: &BeginQuorumEpochRequest) -> PartitionAnswer<()> {
+    pub(crate) fn begin_quorum_epoch_with(
+        &mut self,
+        request: &BeginQuorumEpochRequest,
+    ) -> PartitionAnswer<()> {
         self.effects.clear();
         let id = self.request_id();
         self.replica.handle_begin_quorum_epoch(id, &header(), request, &mut Least, self.now);

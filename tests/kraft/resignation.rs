@@ -1,7 +1,7 @@
 //! Leader resignation and graceful shutdown.
 
 use crate::host::{Host, config, endpoints, key, storage};
-use crate::peers::{fetch_request, peer_response, voted_for, start_with};
+use crate::peers::{fetch_request, peer_response, start_with, voted_for};
 use crate::random::Least;
 use kafka_coordination::ErrorCode;
 use kafka_coordination::kraft::ReplicaRole::{

@@ -1,7 +1,7 @@
 //! Delivery to the state machine, and `Replica::waits_for`.
 
 use crate::host::{Host, config, nothing_fetched, static_storage, storage};
-use crate::peers::{fetch_request, led_by, voted, start_with};
+use crate::peers::{fetch_request, led_by, start_with, voted};
 use crate::random::Least;
 use bytes::Bytes;
 use kafka_coordination::kraft::ReplicaRole::{Candidate, Follower, Leader, Resigned, Unattached};
@@ -249,7 +249,10 @@ fn committed_records_are_delivered_by_new_and_resigned_leaders_too() {
     host.fetch(2, nothing_fetched(Some(9)));
     host.after(1_000);
     host.elect(&[2]);
-    assert_eq!((host.role_and_epoch(), host.replica.inspect().state().high_watermark()), ((Leader, 6), None));
+    assert_eq!(
+        (host.role_and_epoch(), host.replica.inspect().state().high_watermark()),
+        ((Leader, 6), None)
+    );
     host.effects.clear();
     host.catch_up(4);
     assert_eq!(host.delivered(), [(4, 9)]);

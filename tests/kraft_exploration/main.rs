@@ -80,14 +80,16 @@ fn three_replicas_three_changes_and_two_elections_meanwhile() {
 #[test]
 fn a_leader_that_changes_voters_before_its_first_commit_is_found() {
     let fault = Fault::ChangesBeforeItsFirstCommit;
-    let broken = violated_invariants(Bounds { replicas: 4, voters: 4, epochs: 3, requests: 2, fault });
+    let broken =
+        violated_invariants(Bounds { replicas: 4, voters: 4, epochs: 3, requests: 2, fault });
     assert!(broken.contains("what is committed stays"), "{broken:?}");
 }
 
 #[test]
 fn a_leader_that_changes_uncommitted_voters_is_found() {
     let fault = Fault::ChangesUncommittedVoters;
-    let broken = violated_invariants(Bounds { replicas: 4, voters: 3, epochs: 2, requests: 2, fault });
+    let broken =
+        violated_invariants(Bounds { replicas: 4, voters: 3, epochs: 2, requests: 2, fault });
     assert!(broken.contains("a log has one uncommitted voters record"), "{broken:?}");
 }
 
@@ -95,6 +97,7 @@ fn a_leader_that_changes_uncommitted_voters_is_found() {
 #[test]
 fn a_leader_that_forgets_its_queued_record_is_found() {
     let fault = Fault::ForgetsQueuedRecords;
-    let broken = violated_invariants(Bounds { replicas: 4, voters: 3, epochs: 2, requests: 2, fault });
+    let broken =
+        violated_invariants(Bounds { replicas: 4, voters: 3, epochs: 2, requests: 2, fault });
     assert!(broken.contains("a log has one uncommitted voters record"), "{broken:?}");
 }

@@ -141,7 +141,9 @@ impl Cluster {
         if deletes && replica.delete_before(id) {
             node.disk.delete_before(id);
         }
-        self.trace_event(|_| format!("log     node {index} makes snapshot {id}, deletes: {deletes}"));
+        self.trace_event(|_| {
+            format!("log     node {index} makes snapshot {id}, deletes: {deletes}")
+        });
         Ok(())
     }
 }

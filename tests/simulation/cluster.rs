@@ -5,9 +5,9 @@ use crate::disk::{Disk, Snapshot};
 use crate::event::{Event, Events};
 use crate::fault::Fault;
 use crate::in_flight::InFlightRequests;
-use crate::replica_invariants::{Cause, check_log_view};
 use crate::node::{Machine, Node, Release, config, key, static_voter, voter};
 use crate::plan::{Plan, VoterSource};
+use crate::replica_invariants::{Cause, check_log_view};
 use crate::rng::Rng;
 use crate::safety::Safety;
 use crate::stuck::{Stuck, why_stuck};
@@ -318,7 +318,8 @@ impl Cluster {
 }
 
 fn new_node(index: usize, voters: &VoterSet, plan: &Plan, rng: &mut Rng) -> Node {
-    let static_voters = if plan.voter_source.is_static() { voters.clone() } else { VoterSet::empty() };
+    let static_voters =
+        if plan.voter_source.is_static() { voters.clone() } else { VoterSet::empty() };
     let mut disk = Disk::new(key(index), static_voters);
     if !plan.voter_source.is_static() && (index < plan.voters || !plan.unknown_voters) {
         let version = ControlRecord::KRaftVersion(KRaftVersion::LATEST);

@@ -1,6 +1,6 @@
 //! The coverage that all seeds together must reach: every transition, and every message case.
 
-use crate::cases::{StartCase, MessageEffect, MessageCase, Sender};
+use crate::cases::{MessageCase, MessageEffect, Sender, StartCase};
 use crate::transitions::State;
 use kafka_coordination::kraft::ReplicaRole::{
     self, Candidate, Follower, Leader, Prospective, Resigned, Unattached,
@@ -257,9 +257,18 @@ const DIRECTED: [Item; 8] = [
     Item::Transition(Cell(Prospective, Target::LearnsLeader)),
     Item::Transition(Cell(Candidate, Target::LearnsLeader)),
     Item::OfObserver(Cell(Unattached, Target::LearnsLeader)),
-    Item::Message(MessageCase::MessageEffect(Sender::Response, MessageEffect::LeaderWithoutEndpoints)),
-    Item::Message(MessageCase::MessageEffect(Sender::Request, MessageEffect::LeaderWithoutEndpoints)),
-    Item::Message(MessageCase::MessageEffect(Sender::Request, MessageEffect::NewLeaderWithoutEndpoints)),
+    Item::Message(MessageCase::MessageEffect(
+        Sender::Response,
+        MessageEffect::LeaderWithoutEndpoints,
+    )),
+    Item::Message(MessageCase::MessageEffect(
+        Sender::Request,
+        MessageEffect::LeaderWithoutEndpoints,
+    )),
+    Item::Message(MessageCase::MessageEffect(
+        Sender::Request,
+        MessageEffect::NewLeaderWithoutEndpoints,
+    )),
     Item::Start(StartCase::LogEpochAhead),
 ];
 

@@ -5,11 +5,12 @@ use crate::cluster::Cluster;
 use crate::coverage::Cell;
 use crate::event::Event;
 use crate::fault::Fault;
-use crate::replica_invariants::{
-    check, check_idle, check_leader_change, check_request, check_response, check_step, observable_state,
-};
 use crate::message::{inject_error, response};
 use crate::node::{index_of, voter};
+use crate::replica_invariants::{
+    check, check_idle, check_leader_change, check_request, check_response, check_step,
+    observable_state,
+};
 use crate::safety::Safety;
 use crate::transitions::{self, State};
 use kafka_coordination::RequestId;
@@ -146,7 +147,11 @@ impl Cluster {
         Ok(())
     }
 
-    pub(crate) fn execute_effect(&mut self, index: usize, effect: ReplicaEffect) -> Result<(), String> {
+    pub(crate) fn execute_effect(
+        &mut self,
+        index: usize,
+        effect: ReplicaEffect,
+    ) -> Result<(), String> {
         let fault = self.fault_of(index);
         let fails = !self.is_healed && self.rng.happens(self.plan.disk_errors);
         let is_write = matches!(

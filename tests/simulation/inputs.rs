@@ -7,10 +7,10 @@ use crate::disk::Disk;
 use crate::event::Event;
 use crate::fault::Fault;
 use crate::in_flight::{Expectation, InFlightRequests};
-use crate::replica_invariants::Cause;
 use crate::message::deliver;
 use crate::node::{Machine, Node, PendingRequest, directory};
 use crate::prediction::{self, Prediction};
+use crate::replica_invariants::Cause;
 use crate::transitions::{self, State};
 use kafka_coordination::RequestId;
 use kafka_coordination::kraft::ReplicaRole::{Candidate, Follower, Resigned, Unattached};
@@ -254,7 +254,10 @@ fn first_state(node: &Node, storage: &Storage) -> (StartCase, State) {
     let (key, voters) = (node.key(), storage.control.voters());
     let state = |kind, leader| State { kind, epoch, leader };
     if epoch < epoch_of_log {
-        return (StartCase::LogEpochAhead, State { epoch: epoch_of_log, ..state(Unattached, None) });
+        return (
+            StartCase::LogEpochAhead,
+            State { epoch: epoch_of_log, ..state(Unattached, None) },
+        );
     }
     match (leader, voted) {
         (Some(leader), _) if leader == key.id => (StartCase::Led, state(Resigned, Some(leader))),

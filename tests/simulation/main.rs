@@ -31,23 +31,23 @@ mod directed;
 mod disk;
 mod event;
 mod fault;
+mod fault_injection;
 mod host;
 mod in_flight;
 mod inputs;
-mod replica_invariants;
 mod message;
 mod network;
 mod node;
 mod operator;
 mod plan;
 mod prediction;
+mod replica_invariants;
 mod rng;
 mod safety;
 #[path = "../support/seed.rs"]
 mod seed;
 mod stuck;
 mod transitions;
-mod fault_injection;
 mod writes;
 
 use cluster::{Cluster, Report};

@@ -43,7 +43,8 @@ pub(crate) fn deliver(
         },
         listener: listener.clone(),
     };
-    let (behaves_like_kafka, rejects_pre_votes) = (node.behaves_like_kafka(), node.rejects_pre_votes());
+    let (behaves_like_kafka, rejects_pre_votes) =
+        (node.behaves_like_kafka(), node.rejects_pre_votes());
     let random = &mut node.random;
     let replica = node.replica.as_mut().expect("it is up");
     match request {

@@ -11,7 +11,9 @@ impl Cluster {
         match stuck {
             Stuck::Removed(removed) => self.copy_log(removed),
             Stuck::LeftBehind(nodes) => self.replace_disks(&nodes),
-            Stuck::PreVotesRejected(nodes) => nodes.into_iter().try_for_each(|node| self.crash(node)),
+            Stuck::PreVotesRejected(nodes) => {
+                nodes.into_iter().try_for_each(|node| self.crash(node))
+            }
         }
     }
 

@@ -5,7 +5,7 @@
 //! `maybeHandleCommonResponse`). Its cases count for coverage, and the replica's transitions are
 //! checked against it.
 
-use crate::cases::{MessageEffect, MessageCase, Sender};
+use crate::cases::{MessageCase, MessageEffect, Sender};
 use crate::node::{LISTENER, Node};
 use crate::transitions::State;
 use kafka_coordination::ErrorCode;
@@ -118,10 +118,17 @@ impl<'a> Known<'a> {
         };
         let follows = State { kind: Follower, epoch, leader };
         let lacks_endpoints = endpoints == 0;
-        let case = if error.is_none() { MessageCase::NamesLeader } else { MessageCase::FailsAndNamesLeader };
+        let case = if error.is_none() {
+            MessageCase::NamesLeader
+        } else {
+            MessageCase::FailsAndNamesLeader
+        };
         match (leader, self.state.leader) {
             (Some(_), None) if lacks_endpoints => {
-                return means(case, ExpectedTransition::Enters(State { kind: Unattached, ..follows }));
+                return means(
+                    case,
+                    ExpectedTransition::Enters(State { kind: Unattached, ..follows }),
+                );
             }
             (Some(_), None) => return means(case, ExpectedTransition::Enters(follows)),
             (Some(named), Some(known))
@@ -132,9 +139,15 @@ impl<'a> Known<'a> {
             _ => {}
         }
         match error {
-            ErrorCode::BrokerNotAvailable => means(MessageCase::BrokerNotAvailable, ExpectedTransition::Stays),
-            ErrorCode::InvalidVoterKey => means(MessageCase::InvalidVoterKey, ExpectedTransition::Stays),
-            ErrorCode::InvalidRequest => means(MessageCase::InvalidRequest, ExpectedTransition::Stays),
+            ErrorCode::BrokerNotAvailable => {
+                means(MessageCase::BrokerNotAvailable, ExpectedTransition::Stays)
+            }
+            ErrorCode::InvalidVoterKey => {
+                means(MessageCase::InvalidVoterKey, ExpectedTransition::Stays)
+            }
+            ErrorCode::InvalidRequest => {
+                means(MessageCase::InvalidRequest, ExpectedTransition::Stays)
+            }
             ErrorCode::None => means(MessageCase::Success, ExpectedTransition::Open),
             _ => means(MessageCase::OtherError, ExpectedTransition::Open),
         }
@@ -172,7 +185,10 @@ pub(crate) fn of_response(node: &Node, request: &Request, response: &Response) -
         {
             let epoch = known.state.epoch + 1;
             let candidate = State { kind: Candidate, epoch, leader: None };
-            Prediction { cases: vec![MessageCase::NoPreVotes], expected: ExpectedTransition::Enters(candidate) }
+            Prediction {
+                cases: vec![MessageCase::NoPreVotes],
+                expected: ExpectedTransition::Enters(candidate),
+            }
         }
         Response::Failed(error) => Known::without_partition(*error),
         Response::Vote(result) => known.for_response(result),

@@ -46,7 +46,8 @@ fn is_same_replica(one: &ReplicaKey, other: &ReplicaKey) -> bool {
 
 /// The number of voters added or removed. Keys without a directory id are compared by node id.
 fn difference(one: &VoterSet, other: &VoterSet) -> usize {
-    let lacks = |set: &VoterSet, key: &ReplicaKey| !set.keys().any(|voter| is_same_replica(&voter, key));
+    let lacks =
+        |set: &VoterSet, key: &ReplicaKey| !set.keys().any(|voter| is_same_replica(&voter, key));
     let removed = one.keys().filter(|key| lacks(other, key));
     let added = other.keys().filter(|key| lacks(one, key));
     removed.count() + added.count()
@@ -136,7 +137,9 @@ impl Safety {
         let vote = self.votes.get(&(node.key(), epoch));
         let on_disk = node.disk.election().filter(|election| election.epoch() == epoch);
         let on_disk = on_disk.and_then(ElectionState::voted_key);
-        if [vote, on_disk.as_ref()].iter().all(|vote| vote.is_some_and(|it| is_same_replica(it, candidate)))
+        if [vote, on_disk.as_ref()]
+            .iter()
+            .all(|vote| vote.is_some_and(|it| is_same_replica(it, candidate)))
         {
             return Ok(());
         }
@@ -215,7 +218,11 @@ impl Safety {
 
     /// Checks that a majority of a leader's voters has flushed the log up to its high watermark
     /// `offset`.
-    pub(crate) fn check_majority_flushed(nodes: &[Node], node: &Node, offset: i64) -> Result<(), String> {
+    pub(crate) fn check_majority_flushed(
+        nodes: &[Node],
+        node: &Node,
+        offset: i64,
+    ) -> Result<(), String> {
         let replica = node.replica.as_ref().expect("it is up");
         let EpochState::Leader(leader) = replica.inspect().state() else { return Ok(()) };
         if offset <= leader.epoch_start_offset() {

@@ -97,9 +97,11 @@ fn without_leader(replicas: &[(&Node, &Replica)]) -> Option<Stuck> {
     let is_elected =
         |all: &[Candidacy<'_>]| all.iter().any(|it| it.is_electable_by(it.voters, all));
     if is_elected(&all) {
-        let (rejecting, others): (Vec<_>, Vec<_>) = all.into_iter().partition(|it| it.rejects_pre_votes);
+        let (rejecting, others): (Vec<_>, Vec<_>) =
+            all.into_iter().partition(|it| it.rejects_pre_votes);
         let is_blocked = !is_elected(&others);
-        return is_blocked.then(|| Stuck::PreVotesRejected(rejecting.iter().map(|it| it.index).collect()));
+        return is_blocked
+            .then(|| Stuck::PreVotesRejected(rejecting.iter().map(|it| it.index).collect()));
     }
     let removed =
         all.iter().filter(|it| it.is_kept_out_by_its_removal(&all)).max_by_key(|it| it.end)?;
@@ -116,7 +118,8 @@ fn left_behind(leader: &Replica, replicas: &[(&Node, &Replica)]) -> Option<Vec<u
     let is_in_later_epoch = |key: &ReplicaKey| later.iter().any(|(node, _)| node.key() == *key);
     let learns_epoch = leader.control_log().voters().keys().any(|voter| is_in_later_epoch(&voter));
     let contacts_others = |(node, replica): &&(&Node, &Replica)| {
-        node.is_voter() && !replica.control_log().voters().keys().all(|voter| is_in_later_epoch(&voter))
+        node.is_voter()
+            && !replica.control_log().voters().keys().all(|voter| is_in_later_epoch(&voter))
     };
     let is_permanent = !later.is_empty() && !learns_epoch && !later.iter().any(contacts_others);
     is_permanent.then(|| later.iter().map(|(node, _)| node.index).collect())

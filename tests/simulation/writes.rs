@@ -3,8 +3,8 @@
 use crate::cluster::Cluster;
 use crate::disk::control_records;
 use crate::fault::Fault;
-use crate::replica_invariants::check_log_view;
 use crate::message::SNAPSHOT_SIZE;
+use crate::replica_invariants::check_log_view;
 use crate::safety::digest;
 use kafka_coordination::kraft::log::OffsetAndEpoch;
 use kafka_coordination::kraft::message::{BatchContent, LogBatch};

@@ -1,6 +1,6 @@
 //! Which groups a cleanup cycle considers, and which it keeps as candidates.
 
-use crate::fixtures::{ZeroRandom, SingleGroup, at, drain, manager};
+use crate::fixtures::{SingleGroup, ZeroRandom, at, drain, manager};
 use kafka_coordination::topology::{Cleanup, Ending, Fencing, Groups, Life, StreamsGroup};
 
 /// A group `g` that may have uncommitted records, or offsets.

@@ -1,7 +1,7 @@
 //! Deviations from Kafka, and why they hurt no client.
 
 use crate::driver::broker_of;
-use crate::fixtures::{ZeroRandom, SingleGroup, PUSH, at, drain, heartbeat, manager};
+use crate::fixtures::{PUSH, SingleGroup, ZeroRandom, at, drain, heartbeat, manager};
 use crate::streams_broker::{Behaviour, Broker, Event, Group, Response};
 use kafka_coordination::ErrorCode;
 use kafka_coordination::topology::{

@@ -102,7 +102,11 @@ pub(crate) fn manager(fencing: Fencing, timeout_ms: Option<u32>) -> TopologyMana
 }
 
 /// Polls all effects, commits the writes, and returns the plugin calls and the responses.
-pub(crate) fn drain(manager: &mut TopologyManager, group: &mut SingleGroup, now: Monotonic) -> Drained {
+pub(crate) fn drain(
+    manager: &mut TopologyManager,
+    group: &mut SingleGroup,
+    now: Monotonic,
+) -> Drained {
     let mut drained = Drained::default();
     while let Some(effect) = manager.poll_effect() {
         match effect {

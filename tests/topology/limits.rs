@@ -1,6 +1,8 @@
 //! Plugins that never return or cannot fence, and clocks that go back or reach their maximum.
 
-use crate::fixtures::{ZeroRandom, SingleGroup, PUSH, UniformGroups, at, drain, heartbeat, manager};
+use crate::fixtures::{
+    PUSH, SingleGroup, UniformGroups, ZeroRandom, at, drain, heartbeat, manager,
+};
 use kafka_coordination::ErrorCode;
 use kafka_coordination::topology::{
     Belief, ClassicJoin, Cleanup, Description, Ending, Fencing, Heartbeat, InMemoryPlugin, Life,

@@ -1,6 +1,6 @@
 //! What an operator sees of a manager: stats and config errors.
 
-use crate::fixtures::{ZeroRandom, SingleGroup, PUSH, at, drain, heartbeat, manager};
+use crate::fixtures::{PUSH, SingleGroup, ZeroRandom, at, drain, heartbeat, manager};
 use kafka_coordination::topology::{
     BackoffConfig, Fencing, Life, Plugin, TopologyConfig, TopologyConfigError,
 };

@@ -1,6 +1,6 @@
 //! Shards that are unloaded while an operation is in progress.
 
-use crate::fixtures::{ZeroRandom, SingleGroup, PUSH, UniformGroups, at, drain, manager};
+use crate::fixtures::{PUSH, SingleGroup, UniformGroups, ZeroRandom, at, drain, manager};
 use kafka_coordination::ErrorCode;
 use kafka_coordination::topology::{
     ClassicJoin, Cleanup, Ending, Fencing, Life, PushError, TopologyConfig, TopologyEffect,

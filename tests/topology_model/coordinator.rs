@@ -108,7 +108,12 @@ pub(crate) trait Coordinator: Clone + Debug {
     fn wait(&mut self) {}
     /// Hashes all state that determines future behavior. Operation ids and tokens are hashed as
     /// their ranks among the coordinator's own and the given `operations` and `tokens`.
-    fn hash_state(&self, operations: Vec<u64>, tokens: Vec<Token>, state: &mut impl Hasher) -> Ranks;
+    fn hash_state(
+        &self,
+        operations: Vec<u64>,
+        tokens: Vec<Token>,
+        state: &mut impl Hasher,
+    ) -> Ranks;
 }
 
 /// Maps operation ids and tokens to their ranks: they grow forever, and only their order matters.

@@ -33,7 +33,8 @@ fn a_host_that_ignores_may_remove_leaks() {
 #[test]
 fn a_host_that_does_not_wait_for_the_commit_leaks() {
     let fault = Fault::CommitNotAwaited;
-    let (broken, path) = find_violation(Budget { crashes: 1, has_zombies: true, ..RECREATION }, fault);
+    let (broken, path) =
+        find_violation(Budget { crashes: 1, has_zombies: true, ..RECREATION }, fault);
     assert!(broken.contains(&"TB-1: calls under way are covered"), "{broken:?}");
     assert!(path.contains(&Action::Push), "{path:?}");
 }

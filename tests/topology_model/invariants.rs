@@ -1,6 +1,6 @@
 //! The invariants that the model checker verifies.
 
-use crate::coordinator::{Coordinator, CallResult, Group};
+use crate::coordinator::{CallResult, Coordinator, Group};
 use crate::world::{Action, World};
 use kafka_coordination::topology::{Life, StoredEpoch};
 

@@ -1,7 +1,7 @@
 //! Kafka's rules: its decision tables, applied step by step, with no mutual exclusion between
 //! operations.
 
-use crate::coordinator::{Call, Coordinator, CallResult, Group, Effect, Ranks, View};
+use crate::coordinator::{Call, CallResult, Coordinator, Effect, Group, Ranks, View};
 use kafka_coordination::topology::{
     Caller, Mark, Token, TopologyEpoch, after_delete, after_refusal, after_set, mark,
 };
@@ -73,7 +73,9 @@ impl Kafka {
     fn finish(&mut self, operation: u64, kind: Kind, end: CallResult, view: View) {
         let group = view.latest.streams();
         let belief = match (group, kind, end) {
-            (Some(group), Kind::Push(epoch), CallResult::Done) => Some(after_set(group.belief, epoch)),
+            (Some(group), Kind::Push(epoch), CallResult::Done) => {
+                Some(after_set(group.belief, epoch))
+            }
             (Some(group), Kind::Push(epoch), _) => Some(after_refusal(group.belief, epoch)),
             (Some(group), _, _) => after_delete(group.belief),
             (None, Kind::Push(_), _) => return,
@@ -126,7 +128,8 @@ impl Coordinator for Kafka {
     }
 
     fn scheduled(&self) -> Vec<u64> {
-        let is_scheduled = |stage: &Stage| !matches!(stage, Stage::Marking | Stage::Calling | Stage::Finishing);
+        let is_scheduled =
+            |stage: &Stage| !matches!(stage, Stage::Marking | Stage::Calling | Stage::Finishing);
         let scheduled = self.operations.iter().filter(|(_, (_, stage))| is_scheduled(stage));
         scheduled.map(|(operation, _)| *operation).collect()
     }

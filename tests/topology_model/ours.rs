@@ -2,7 +2,7 @@
 //! `DeleteGroups` has to wait for the second group, whose delete call returns in a scheduled step
 //! and always fails.
 
-use crate::coordinator::{Call, Coordinator, CallResult, GROUP, Effect, Ranks, View};
+use crate::coordinator::{Call, CallResult, Coordinator, Effect, GROUP, Ranks, View};
 use kafka_coordination::topology::{
     BackoffConfig, Belief, ClassicJoin, DeleteCall, Description, Ending, Fencing, GetEnding,
     Groups, Life, OperationId, Plugin, PushRequest, SetCall, StoredEpoch, StreamsGroup, Token,
@@ -123,7 +123,8 @@ impl<const HAS_OTHER: bool, const FENCES: bool> Coordinator for Manager<HAS_OTHE
             topology_epoch: current.map_or(-1, TopologyEpoch::get),
             description: Description::WellFormed,
         };
-        let operation = self.manager.push(&push, &Snapshot::<HAS_OTHER>(view), &mut ZeroRandom, self.now);
+        let operation =
+            self.manager.push(&push, &Snapshot::<HAS_OTHER>(view), &mut ZeroRandom, self.now);
         self.operations.insert(operation.number(), operation);
     }
 

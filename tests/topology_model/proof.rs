@@ -2,7 +2,7 @@
 
 use crate::coordinator::Coordinator;
 use crate::invariants::{Invariant, always, safety};
-use crate::ours::{TwoGroups, OneGroup, Unfenced};
+use crate::ours::{OneGroup, TwoGroups, Unfenced};
 use crate::search::explore;
 use crate::world::Budget;
 
@@ -47,14 +47,7 @@ fn two_pushes_and_a_get_that_finds_nothing() {
 
 #[test]
 fn two_pushes_of_two_epochs_and_two_deletions() {
-    verify(Budget {
-        pushes: 2,
-        cleanups: 1,
-        deletes: 1,
-        advances: 1,
-        crashes: 0,
-        ..RECREATION
-    });
+    verify(Budget { pushes: 2, cleanups: 1, deletes: 1, advances: 1, crashes: 0, ..RECREATION });
 }
 
 #[test]

@@ -82,7 +82,8 @@ fn pushed() -> World<Kafka> {
 #[test]
 fn w1_a_set_that_took_effect_reports_a_transient_failure_after_a_delete() {
     let mut world = pushing();
-    let steps = [Leave, Commit, Cleanup, RunScheduled(1), Land(1), Land(0), Report(0, CallResult::Failed)];
+    let steps =
+        [Leave, Commit, Cleanup, RunScheduled(1), Land(1), Land(0), Report(0, CallResult::Failed)];
     take(&mut world, &steps);
     let finalized = run_steps(&mut world, &[Report(0, DONE), RunScheduled(1), Commit]);
     assert_eq!(finalized, Some(Violation::SoftLeak));
@@ -190,7 +191,10 @@ fn w8_a_delete_that_took_effect_reports_a_failure() {
     let mut world = pushing();
     take(&mut world, &[Land(0), Leave, Commit, Cleanup, RunScheduled(1)]);
     take(&mut world, &[Report(0, DONE), RunScheduled(0), Commit]);
-    assert_eq!(run_steps(&mut world, &[Land(0), Report(0, CallResult::Failed)]), Some(Violation::Loss));
+    assert_eq!(
+        run_steps(&mut world, &[Land(0), Report(0, CallResult::Failed)]),
+        Some(Violation::Loss)
+    );
 }
 
 /// Even without failures, Kafka's rules violate both safety invariants, which the manager keeps.

@@ -1,6 +1,6 @@
 //! The model: a log, a plugin, a coordinator between them, and all possible actions.
 
-use crate::coordinator::{Call, Coordinator, CallResult, Group, Effect, View};
+use crate::coordinator::{Call, CallResult, Coordinator, Effect, Group, View};
 use kafka_coordination::topology::{Belief, Life, StreamsGroup, Token, TopologyEpoch};
 use std::collections::VecDeque;
 use std::hash::{Hash, Hasher};
@@ -218,7 +218,10 @@ impl<C: Coordinator> World<C> {
             // abandoned without using the budget.
             allow(may_fail || self.is_new, Action::Report(at, CallResult::Failed));
             let is_set = flight.call.sets.is_some();
-            allow(may_fail && is_set && !flight.has_landed, Action::Report(at, CallResult::Refused));
+            allow(
+                may_fail && is_set && !flight.has_landed,
+                Action::Report(at, CallResult::Refused),
+            );
             let may_be_lost = may_fail && remaining.has_zombies && C::FENCES;
             allow(may_be_lost && !flight.has_landed, Action::Lose(at));
         }
@@ -428,7 +431,8 @@ impl<C: Coordinator> Hash for World<C> {
         let calls = self.in_flight.iter().map(|it| it.call).chain(self.zombies.iter().copied());
         let tokens = calls.map(|call| call.token).chain(self.fence);
         let ranks = self.coordinator.hash_state(operations.collect(), tokens.collect(), state);
-        (self.latest, self.committed, self.held, self.fails_next_append, self.remaining).hash(state);
+        (self.latest, self.committed, self.held, self.fails_next_append, self.remaining)
+            .hash(state);
         self.is_new.hash(state);
         for batch in &self.pending {
             batch.group.hash(state);

@@ -35,10 +35,10 @@ mod invariants;
 mod limits;
 mod partition;
 mod replication;
-#[cfg(feature = "serde")]
-mod serde_format;
 #[path = "../support/seed.rs"]
 mod seed;
+#[cfg(feature = "serde")]
+mod serde_format;
 #[cfg(feature = "serde")]
 #[path = "../support/stored.rs"]
 mod stored;

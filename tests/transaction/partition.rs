@@ -80,7 +80,8 @@ impl Partition {
         let coordinator_epoch = marker.coordinator_epoch;
         let content = Content::Marker(EndMarker { kind, coordinator_epoch, timestamp: now });
         let batch = self.batch(marker.producer, content);
-        let origin = if self.accepts_any_marker { Origin::Replication } else { Origin::Coordinator };
+        let origin =
+            if self.accepts_any_marker { Origin::Replication } else { Origin::Coordinator };
         let mut append =
             { self.states.begin(origin) }.with_transaction_version(marker.transaction_version);
         if let Err(error) = self.states.push(&mut append, &batch) {

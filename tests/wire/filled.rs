@@ -451,8 +451,9 @@ fn create_topics() -> CreateTopicsRequest {
             .with_partition_index(index)
             .with_broker_ids(vec![1.into(), 2.into()])
     };
-    let config =
-        |value| CreatableTopicConfig::default().with_name(str_bytes("cleanup.policy")).with_value(value);
+    let config = |value| {
+        CreatableTopicConfig::default().with_name(str_bytes("cleanup.policy")).with_value(value)
+    };
     CreateTopicsRequest::default().with_timeout_ms(1_000).with_validate_only(true).with_topics(
         vec![
             CreatableTopic::default()

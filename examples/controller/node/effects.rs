@@ -43,7 +43,9 @@ impl Node {
             ReplicaEffect::LeaderChanged { leader_id: None, epoch } => {
                 print_line(&format!("no leader in epoch {epoch}"));
             }
-            ReplicaEffect::ShutdownCompleted { is_graceful } => self.shutdown_result = Some(is_graceful),
+            ReplicaEffect::ShutdownCompleted { is_graceful } => {
+                self.shutdown_result = Some(is_graceful)
+            }
             // The epochs are read from the batches at startup, and the replica tracks the high
             // watermark.
             ReplicaEffect::StartEpoch { .. } | ReplicaEffect::HighWatermark(_) => {}

@@ -6,7 +6,7 @@ use crate::machine::Machine;
 use crate::peers::{Context, Peers};
 use crate::print_line;
 use crate::random::HostRandom;
-use crate::storage::{Disk, InitialVoters, Identity, Meta, Recovered};
+use crate::storage::{Disk, Identity, InitialVoters, Meta, Recovered};
 use kafka_coordination::kraft::message::Node as Address;
 use kafka_coordination::kraft::voters::{
     Endpoint, Endpoints, ListenerName, SupportedVersions, VoterSet,

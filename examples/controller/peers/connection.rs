@@ -1,7 +1,7 @@
 //! A connection to a peer: it connects on demand, negotiates versions first, and reconnects after a
 //! failure.
 
-use super::{DISCONNECTED, Context};
+use super::{Context, DISCONNECTED};
 use crate::client::Failure;
 use crate::frame;
 use crate::node::Input;

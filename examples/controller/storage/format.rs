@@ -69,8 +69,13 @@ pub(super) fn format(
     }
     // Kafka's cluster ids are 16 bytes in Base64. Characters that a properties file would have to
     // escape are refused.
-    if !cluster_id.chars().all(|character| character.is_ascii_alphanumeric() || "-_.".contains(character)) {
-        return Err(invalid_input("--cluster-id has other characters than letters, digits, - _ and ."));
+    if !cluster_id
+        .chars()
+        .all(|character| character.is_ascii_alphanumeric() || "-_.".contains(character))
+    {
+        return Err(invalid_input(
+            "--cluster-id has other characters than letters, digits, - _ and .",
+        ));
     }
     let path = root.to_string_lossy();
     let request = FormatRequest {

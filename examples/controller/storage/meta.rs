@@ -67,7 +67,8 @@ fn properties(content: &str) -> Result<HashMap<String, String>, String> {
             line.pop();
             line.push_str(lines.next().unwrap_or_default());
         }
-        let is_separator = |character: char| character.is_ascii_whitespace() || "=:".contains(character);
+        let is_separator =
+            |character: char| character.is_ascii_whitespace() || "=:".contains(character);
         let (key, rest) = unescape(&line, is_separator)?;
         let rest = rest.trim_ascii_start();
         let rest = rest.strip_prefix(['=', ':']).unwrap_or(rest).trim_ascii_start();

@@ -28,7 +28,7 @@ mod snapshots;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use format::{InitialVoters, Identity};
+pub(crate) use format::{Identity, InitialVoters};
 use kafka_coordination::kraft::Persist;
 use kafka_coordination::kraft::log::OffsetAndEpoch;
 use log::Log;

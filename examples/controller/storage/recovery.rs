@@ -7,7 +7,7 @@
 //!    The log is emptied and starts at the snapshot's end offset.
 //! 4. [`ControlLog::next_read`] returns the snapshot and the batches to read control records from.
 
-use super::format::{self, InitialVoters, Identity};
+use super::format::{self, Identity, InitialVoters};
 use super::log::Log;
 use super::meta::Meta;
 use super::snapshots::Snapshots;

@@ -2,7 +2,7 @@
 
 mod damage;
 
-use super::{Disk, InitialVoters, Identity, METADATA, Recovered};
+use super::{Disk, Identity, InitialVoters, METADATA, Recovered};
 use crate::random::HostRandom;
 use kafka_coordination::Timestamp;
 use kafka_coordination::kraft::format::InitialQuorum;
@@ -35,7 +35,11 @@ impl TempDir {
             advertised: Endpoint::new("CONTROLLER", "localhost", 9093),
         };
         let bootstrap = "localhost:9093".parse().unwrap();
-        let first = InitialVoters { quorum: InitialQuorum::Standalone, bootstrap, ..InitialVoters::default() };
+        let first = InitialVoters {
+            quorum: InitialQuorum::Standalone,
+            bootstrap,
+            ..InitialVoters::default()
+        };
         Disk::open(&self.0, &identity, &first, VoterSet::empty(), NOW, &mut HostRandom::new())
     }
 

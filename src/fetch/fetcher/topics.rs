@@ -234,7 +234,8 @@ impl KnownIds {
     pub(super) fn renumber(&mut self, generation: u32) {
         let built = self.built;
         for binding in self.ids.iter_mut().flat_map(|known| &mut known.bindings) {
-            binding.generation = if built != 0 && binding.generation == built { generation } else { 0 };
+            binding.generation =
+                if built != 0 && binding.generation == built { generation } else { 0 };
         }
         self.built = if built == 0 { 0 } else { generation };
     }

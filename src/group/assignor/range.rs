@@ -22,7 +22,9 @@ pub(super) fn assign(group: &GroupSpec<'_>) -> Result<GroupAssignment, AssignorE
     for (index, member) in order {
         let Some(size) = sizes.get_mut(index as usize) else { continue };
         for &topic in member.topics {
-            if let Some(range) = splitters.get_mut(topic as usize).and_then(RangeSplitter::next_range) {
+            if let Some(range) =
+                splitters.get_mut(topic as usize).and_then(RangeSplitter::next_range)
+            {
                 range.fill(index);
                 *size += range.len();
             }

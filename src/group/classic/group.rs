@@ -185,7 +185,8 @@ impl ClassicGroup {
         });
         let assignments = self.members.iter().map(|(_, _, member)| {
             let is_separate = |synced: &&Bytes| synced.as_ptr() != member.assignment.as_ptr();
-            let synced = member.synced_assignment.as_ref().filter(is_separate).map_or(0, Bytes::len);
+            let synced =
+                member.synced_assignment.as_ref().filter(is_separate).map_or(0, Bytes::len);
             let lengths = [member.assignment.len(), member.next_assignment.len(), synced];
             lengths.into_iter().map(heap::bytes).sum::<usize>()
         });

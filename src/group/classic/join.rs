@@ -214,7 +214,9 @@ impl ClassicGroupMut<'_> {
         join: &JoinGroup<'_>,
     ) -> Option<ClassicEvent> {
         let is_leader = self.group.is_leader(key);
-        let is_same = || self.group.members.member(key).is_some_and(|it| it.has_same_protocols(join.protocols));
+        let is_same = || {
+            self.group.members.member(key).is_some_and(|it| it.has_same_protocols(join.protocols))
+        };
         let is_unchanged = match self.group.state {
             ClassicGroupState::CompletingRebalance => is_same(),
             // The leader rejoins to trigger a rebalance, such as after a topic metadata change.
@@ -359,7 +361,10 @@ impl ClassicGroupMut<'_> {
             self.group.join_response(it.key, is_leader)
         } else {
             // Without `SkipAssignment`, the leader must not learn that it is the leader.
-            JoinAnswer { leader: it.former_leader.clone(), ..self.group.join_response(it.key, false) }
+            JoinAnswer {
+                leader: it.former_leader.clone(),
+                ..self.group.join_response(it.key, false)
+            }
         };
         response.skip_assignment = it.can_skip_assignment && is_leader;
         self.group.members.set_join(it.key, None);

@@ -445,7 +445,8 @@ impl Members {
         let member = self.slots.get_mut(key.0).and_then(|slot| slot.member.as_deref_mut());
         if let Some(member) = member {
             self.protocols.remove(&member.protocols);
-            if former.iter().any(|protocol| self.protocols.is_supported_by(&protocol.name, others)) {
+            if former.iter().any(|protocol| self.protocols.is_supported_by(&protocol.name, others))
+            {
                 self.bytes -= member.metadata_bytes();
                 member.protocols = former;
                 self.bytes += member.metadata_bytes();

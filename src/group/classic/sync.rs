@@ -136,7 +136,11 @@ impl ClassicGroupMut<'_> {
 
     /// Completes the write of a generation's assignments. If a later rebalance has begun, it
     /// already failed the awaiting requests. Returns whether the group became stable.
-    pub(super) fn complete_assignment(&mut self, generation: i32, result: Result<(), WriteFailure>) -> bool {
+    pub(super) fn complete_assignment(
+        &mut self,
+        generation: i32,
+        result: Result<(), WriteFailure>,
+    ) -> bool {
         let is_current = self.group.state == ClassicGroupState::CompletingRebalance
             && self.group.generation == generation;
         if !is_current {
@@ -190,7 +194,8 @@ impl ClassicGroupMut<'_> {
     fn fail_awaiting(&mut self, key: MemberKey, request: RequestId, code: ErrorCode) {
         let Some(member) = self.group.members.member(key) else { return };
         let error = ClassicGroupError::Coordinator { code };
-        let is_unanswered = |awaiting: &Awaiting| awaiting.request == request && !awaiting.has_response;
+        let is_unanswered =
+            |awaiting: &Awaiting| awaiting.request == request && !awaiting.has_response;
         let response = if let Some(mut awaiting) = member.join().filter(is_unanswered) {
             awaiting.has_response = true;
             self.group.members.set_join(key, Some(awaiting));

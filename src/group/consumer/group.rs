@@ -449,7 +449,11 @@ impl ConsumerGroup {
     }
 
     /// Whether a member subscribes to `topic`, by name or through its resolved regex.
-    pub(in crate::group) fn member_subscribes_to(&self, member: &MemberMetadata, topic: &str) -> bool {
+    pub(in crate::group) fn member_subscribes_to(
+        &self,
+        member: &MemberMetadata,
+        topic: &str,
+    ) -> bool {
         let is_in = |topics: &[TopicName]| {
             let order = |name: &TopicName| compare_names(name, topic);
             topics.binary_search_by(order).is_ok()

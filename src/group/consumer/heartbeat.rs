@@ -59,7 +59,9 @@ impl ConsumerGroupMut<'_> {
         let (group, max_size) = (&*self.group, self.context.config.modern.max_size);
         let sender = group.sender(heartbeat.member_id, heartbeat.instance_id, joins, max_size)?;
         if let Sender::Member(member) = sender {
-            group.check_epoch(member, heartbeat.member_epoch, |it| heartbeat.owns_only_assigned(it))?;
+            group.check_epoch(member, heartbeat.member_epoch, |it| {
+                heartbeat.owns_only_assigned(it)
+            })?;
         }
         if heartbeat.invalid_regex().is_some_and(|regex| group.regex_entry(regex).is_none()) {
             return Err(ConsumerGroupError::Expression);

@@ -119,7 +119,8 @@ fn advance(
         };
     }
     let waits = partitions_with(&[Transition::Unreleased]).next().is_some();
-    let assigned = if revoked.is_empty() && partitions_with(&[Transition::Gained]).next().is_none() {
+    let assigned = if revoked.is_empty() && partitions_with(&[Transition::Gained]).next().is_none()
+    {
         member.assigned.clone()
     } else {
         partitions_with(&[Transition::Kept, Transition::Gained]).collect()

@@ -231,7 +231,10 @@ impl ConsumerHeartbeat<'_> {
     }
 
     /// Whether the request has a list of owned partitions, and all of them are assigned.
-    pub(super) fn owns_only_assigned(&self, CurrentAssignment { assigned, .. }: &CurrentAssignment) -> bool {
+    pub(super) fn owns_only_assigned(
+        &self,
+        CurrentAssignment { assigned, .. }: &CurrentAssignment,
+    ) -> bool {
         let has_all = |&(topic, partitions): &(_, &[i32])| {
             let index = assigned.partition_point(|owned| owned.partition.topic_id < topic);
             assigned.get(index).is_some_and(|owned| owned.partition.topic_id == topic)

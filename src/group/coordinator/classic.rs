@@ -65,9 +65,9 @@ impl GroupCoordinator {
                 return self.join_consumer_group(request, key, join, env);
             }
             Ok(GroupLookup::Classic(key)) => self.check_join_limits(Some(key), join).map(|()| key),
-            Ok(GroupLookup::Other(found)) => {
-                self.check_join_limits(found, join).and_then(|()| self.create_classic_group(found, join, env))
-            }
+            Ok(GroupLookup::Other(found)) => self
+                .check_join_limits(found, join)
+                .and_then(|()| self.create_classic_group(found, join, env)),
             Err(error) => Err(error),
         };
         let joined = group.and_then(|key| {

@@ -333,7 +333,9 @@ impl GroupCoordinator {
             Some(Kind::Classic(_) | Kind::Consumer(_)) | None => true,
         };
         let journal = &mut self.runtime.journal;
-        if with_view(group, "", None, |view| journal.expire_offsets(id, view, may_delete_group, env.time)) {
+        if with_view(group, "", None, |view| {
+            journal.expire_offsets(id, view, may_delete_group, env.time)
+        }) {
             info!(group = %id, "deleted a group that is empty and has no offsets");
             if let Some(key) = key {
                 self.delete_group(key);

@@ -165,7 +165,9 @@ impl GroupCoordinator {
             warn!(group, "the log has refused the topics of regular expressions");
             backoff.resolution_failed(now);
         }
-        if (work.is_whole_group || work.is_assignment) && (is_oversized || work.records >= BACKOFF_MIN_RECORDS) {
+        if (work.is_whole_group || work.is_assignment)
+            && (is_oversized || work.records >= BACKOFF_MIN_RECORDS)
+        {
             warn!(group, is_oversized, "the log has refused an assignment or migration");
             backoff.rebalance_failed(now, is_oversized);
         }

@@ -260,8 +260,8 @@ pub fn may_commit<'a>(
     caller: &Caller<'_>,
     is_transactional: bool,
 ) -> Result<Permit<'a>, OffsetsError> {
-    let has_epochs =
-        caller.version >= if is_transactional { TXN_MEMBER_EPOCH_VERSION } else { MEMBER_EPOCH_VERSION };
+    let has_epochs = caller.version
+        >= if is_transactional { TXN_MEMBER_EPOCH_VERSION } else { MEMBER_EPOCH_VERSION };
     match group {
         None if caller.epoch < 0 => Ok(Permit::EVERYTHING),
         None if has_epochs => Err(OffsetsError::UnknownGroup),

@@ -132,7 +132,11 @@ impl OffsetStore {
         let mut all = InspectOffsets {
             groups: self.known().map(|group_id| group_id.to_str_lossy().into()).collect(),
             committed: committed.map(|(key, slot)| to_inspected(key, slot)).collect(),
-            staged: self.pending.iter().map(|(&(id, key), slot)| (id, to_inspected(key, slot))).collect(),
+            staged: self
+                .pending
+                .iter()
+                .map(|(&(id, key), slot)| (id, to_inspected(key, slot)))
+                .collect(),
         };
         sort(&mut all.groups);
         sort(&mut all.committed);

@@ -207,7 +207,8 @@ impl FormatRequest<'_> {
         let name = self.node.controller_listener_names.first().map(String::as_str);
         let listener = name.and_then(|name| ListenerName::normalised(name).ok());
         let listener = listener.ok_or(FormatError::NoControllerListenerName)?;
-        let is_listed = |path: &str| self.directories.iter().any(|directory| directory.path == path);
+        let is_listed =
+            |path: &str| self.directories.iter().any(|directory| directory.path == path);
         if let Some(path) = self.metadata_directory.filter(|path| !is_listed(path)) {
             return Err(FormatError::MetadataDirectory { path: path.into() });
         }

@@ -128,7 +128,9 @@ impl NodeConfig {
         let has_broker = !matches!(self.roles, Some(ProcessRoles::Controller));
         let explicit = !self.advertised_listeners.is_empty();
         let listeners = if explicit { &self.advertised_listeners } else { &self.listeners };
-        listeners.iter().filter(move |endpoint| has_broker && !self.is_controller_listener(endpoint))
+        listeners
+            .iter()
+            .filter(move |endpoint| has_broker && !self.is_controller_listener(endpoint))
     }
 
     fn check_broker(&self) -> Result<(), NodeConfigError> {

@@ -39,7 +39,8 @@ impl FromStr for Address {
         }
         let port = port.parse().map_err(|_| AddressError::Port { text: text.into() })?;
         let before = before.strip_suffix(']').unwrap_or(before);
-        let is_host_char = |letter: char| letter.is_ascii_alphanumeric() || "-%._:".contains(letter);
+        let is_host_char =
+            |letter: char| letter.is_ascii_alphanumeric() || "-%._:".contains(letter);
         // Everything up to the last character that is invalid in a host is a scheme, or the opening
         // bracket.
         let (_, host) = before.rsplit_once(|letter| !is_host_char(letter)).unwrap_or(("", before));

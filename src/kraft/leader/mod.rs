@@ -483,8 +483,9 @@ impl Leader {
     /// for half a fetch timeout, and so may not know the leader (KAFKA-16926).
     pub fn begin_quorum_targets(&self, now: Monotonic) -> impl Iterator<Item = &ReplicaState> {
         let period_ms = self.begin_quorum.period_ms;
-        self.voter_states()
-            .filter(move |state| state.key.id != self.id() && state.has_not_fetched_for(period_ms, now))
+        self.voter_states().filter(move |state| {
+            state.key.id != self.id() && state.has_not_fetched_for(period_ms, now)
+        })
     }
 
     /// Restarts the `BeginQuorumEpoch` timer after sending: it is due again in half a fetch

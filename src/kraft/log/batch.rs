@@ -139,7 +139,10 @@ fn parse_record(mut reader: Reader<'_>) -> Result<ControlMessage<'_>, BatchError
 }
 
 /// Reads a length-prefixed key or value, which must be neither null nor empty.
-fn read_key_or_value<'a>(reader: &mut Reader<'a>, field: &'static str) -> Result<&'a [u8], BatchError> {
+fn read_key_or_value<'a>(
+    reader: &mut Reader<'a>,
+    field: &'static str,
+) -> Result<&'a [u8], BatchError> {
     let size = reader.varint(field)?;
     match usize::try_from(size) {
         Ok(length @ 1..) => Ok(reader.take(length, field)?),

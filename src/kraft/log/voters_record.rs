@@ -184,7 +184,8 @@ fn read_endpoints(
     previous: Option<&Endpoints>,
 ) -> Result<Endpoints, InvalidVoter> {
     Endpoints::try_new(count, |index| {
-        let known = previous.and_then(|previous| previous.iter().nth(index)).map(|known| &known.listener);
+        let known =
+            previous.and_then(|previous| previous.iter().nth(index)).map(|known| &known.listener);
         let (listener, host, port) = read_endpoint(reader, |name| match known {
             Some(known) if known.as_str().as_bytes() == name => Ok(known.clone()),
             _ => Ok::<_, InvalidVoter>(ListenerName::normalised(utf8("name", name)?)?),

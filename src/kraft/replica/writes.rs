@@ -131,7 +131,10 @@ impl Accumulator {
             .is_none_or(|open| open.bytes.saturating_add(bytes) <= self.max_batch_bytes);
         let new_batch_bytes = BATCH_HEADER.saturating_add(encoded_size(0, &records));
         if new_batch_bytes > self.max_batch_bytes && (!fits || self.open.is_none()) {
-            return Err(ReplicaAppendError::TooLarge { bytes: new_batch_bytes, limit: self.max_batch_bytes });
+            return Err(ReplicaAppendError::TooLarge {
+                bytes: new_batch_bytes,
+                limit: self.max_batch_bytes,
+            });
         }
         if !fits {
             self.complete();
@@ -143,7 +146,13 @@ impl Accumulator {
                 open.records.extend(records);
                 open.bytes = open.bytes.saturating_add(bytes);
             }
-            None => self.open = Some(OpenBatch { base_offset: self.next_offset, records, bytes: new_batch_bytes }),
+            None => {
+                self.open = Some(OpenBatch {
+                    base_offset: self.next_offset,
+                    records,
+                    bytes: new_batch_bytes,
+                })
+            }
         }
         self.linger.get_or_insert_with(|| Timer::new(self.linger_ms, now));
         self.next_offset = next_offset;

@@ -128,7 +128,9 @@ pub fn internal_topic(kind: CoordinatorType, partitions: i32, replicas: i16) -> 
     };
     let configs = [("cleanup.policy", "compact"), ("segment.bytes", "104857600")];
     let configs = configs.iter().chain(own).map(|(name, value)| {
-        CreatableTopicConfig::default().with_name(str_bytes(name)).with_value(Some(str_bytes(value)))
+        CreatableTopicConfig::default()
+            .with_name(str_bytes(name))
+            .with_value(Some(str_bytes(value)))
     });
     CreatableTopic::default()
         .with_name(str_bytes(kind.topic()).into())

@@ -228,7 +228,9 @@ impl<'a> ClusterView<'a> {
         let mut remaining = request.response_partition_limit.min(self.partitions_max).max(1);
         for name in all.chain(distinct(requested().filter(|&name| name >= first_name))) {
             let cursor = |index| {
-                Cursor::default().with_topic_name(str_bytes(name).into()).with_partition_index(index)
+                Cursor::default()
+                    .with_topic_name(str_bytes(name).into())
+                    .with_partition_index(index)
             };
             if remaining == 0 {
                 return response.with_next_cursor(Some(cursor(0)));

@@ -77,7 +77,8 @@ impl IdsByPartition {
         results: impl IntoIterator<Item = Result<Vec<T>, ErrorCode>>,
         error_result: impl Fn(&str, ErrorCode) -> T,
     ) -> Vec<T> {
-        let mut merged: Vec<T> = self.unauthorized.iter().map(|it| error_result(&it.0, it.1)).collect();
+        let mut merged: Vec<T> =
+            self.unauthorized.iter().map(|it| error_result(&it.0, it.1)).collect();
         for ((_, ids), result) in self.by_partition.iter().zip(results) {
             match result {
                 Ok(results) => merged.extend(results),
@@ -156,7 +157,9 @@ pub(super) fn delete_groups(request: &DeleteGroupsRequest, context: &Context<'_>
         });
         let mut results = split
             .merge(results, |id, code| (id.into(), Err(DeleteGroupError::Coordinator { code })));
-        for (_, result) in results.iter_mut().filter(|_| context.version() < DELETION_FAILED_VERSION) {
+        for (_, result) in
+            results.iter_mut().filter(|_| context.version() < DELETION_FAILED_VERSION)
+        {
             if *result == Err(DeleteGroupError::DescriptionStored) {
                 *result =
                     Err(DeleteGroupError::Coordinator { code: ErrorCode::UnknownServerError });
@@ -230,7 +233,8 @@ pub(super) fn list_transactions(
     request: ListTransactionsRequest,
     context: &Context<'_>,
 ) -> Exchange {
-    let error_result = |code: ErrorCode| ListTransactionsResponse::default().with_error_code(code.code());
+    let error_result =
+        |code: ErrorCode| ListTransactionsResponse::default().with_error_code(code.code());
     let filters = ListFilters::new(&request);
     let compiled = match filters.pattern().map(context.compile_id_pattern) {
         Some(None) => return Exchange::done(error_result(ErrorCode::InvalidRegularExpression)),

@@ -15,8 +15,8 @@ use super::{Context, Exchange, GroupCall};
 use crate::error_code::ErrorCode;
 use crate::group::{ClassicGroupError, ConsumerGroupError, GroupResponse};
 use crate::wire::group::{
-    self, GroupClient, consumer_heartbeat_response, heartbeat_response, join_group_response,
-    leave_group_response, join_error_response, sync_group_response, with_consumer_heartbeat,
+    self, GroupClient, consumer_heartbeat_response, heartbeat_response, join_error_response,
+    join_group_response, leave_group_response, sync_group_response, with_consumer_heartbeat,
     with_join_group, with_leave_group, with_sync_group,
 };
 

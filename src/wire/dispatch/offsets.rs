@@ -53,9 +53,11 @@ pub(super) fn commit_in_transaction(
     let call = GroupCall::new(partition, move |shard, log, id, env| {
         match log.offset_commit_admission(commit.producer().into(), version, env.time) {
             Ok(None) => commit_txn_offsets(shard, id, &commit, None, env),
-            Ok(Some(admission)) => {
-                Some(Reply::continue_with(Call::Admission(AdmissionCall { admission, partition, commit })))
-            }
+            Ok(Some(admission)) => Some(Reply::continue_with(Call::Admission(AdmissionCall {
+                admission,
+                partition,
+                commit,
+            }))),
             Err(error) => Some(error.code().into()),
         }
     });

@@ -28,7 +28,9 @@ impl Exchange<StreamsResponse> {
         match request {
             StreamsRequest::Heartbeat(request) => heartbeat(*request, context),
             StreamsRequest::Describe(request) => describe(&request, context),
-            StreamsRequest::TopologyDescriptionUpdate(request) => update_description(request, context),
+            StreamsRequest::TopologyDescriptionUpdate(request) => {
+                update_description(request, context)
+            }
         }
     }
 }
@@ -139,7 +141,10 @@ fn described_group(group_id: String, reply: Reply, context: &Context<'_>) -> Des
     }
 }
 
-fn update_description(request: DescriptionUpdateRequest, context: &Context<'_>) -> Exchange<StreamsResponse> {
+fn update_description(
+    request: DescriptionUpdateRequest,
+    context: &Context<'_>,
+) -> Exchange<StreamsResponse> {
     let DescriptionUpdateRequest { group_id, member_id, topology_epoch, description } = request;
     let call = GroupCall::deferred(context.group_partition(&group_id), move |shard, id, env| {
         shard.push_topology_description(

@@ -299,8 +299,8 @@ fn txn_commit_response(
     code: impl Fn(usize) -> ErrorCode,
 ) -> TxnOffsetCommitResponse {
     let known = |code| {
-        let is_unknown =
-            version < LOAD_IN_PROGRESS_VERSION && code == ErrorCode::CoordinatorLoadInProgress.code();
+        let is_unknown = version < LOAD_IN_PROGRESS_VERSION
+            && code == ErrorCode::CoordinatorLoadInProgress.code();
         if is_unknown { ErrorCode::CoordinatorNotAvailable.code() } else { code }
     };
     let topics = topics.results(code).into_iter().map(|topic| {

@@ -60,7 +60,9 @@ pub fn error_response(
         RequestKind::TxnOffsetCommit(request) => {
             PendingTxnCommit::error_response(request.clone(), version, error).into()
         }
-        RequestKind::OffsetFetch(request) => fetch_error_response(request.clone(), version, error).into(),
+        RequestKind::OffsetFetch(request) => {
+            fetch_error_response(request.clone(), version, error).into()
+        }
         RequestKind::OffsetDelete(_) => PendingDelete::error_response(error).into(),
         RequestKind::DescribeGroups(request) => {
             let groups = request.groups.iter().map(|id| described_group(id, Err(classic), version));

@@ -132,9 +132,9 @@
 mod classic;
 mod commit;
 mod consumer;
+mod errors;
 mod fetch;
 mod listing;
-mod errors;
 mod requested_topics;
 
 pub(super) use classic::join_error_response;
@@ -146,8 +146,8 @@ pub use commit::{PendingCommit, PendingDelete, PendingTxnCommit};
 pub use consumer::{
     consumer_heartbeat_response, described_consumer_group, with_consumer_heartbeat,
 };
+pub use errors::error_response;
 pub use fetch::{PendingFetch, offset_fetch_response};
 pub use listing::{deleted_groups, described_group, listed_group, named_groups, with_group_filter};
-pub use errors::error_response;
 
 use super::str_bytes;

@@ -73,7 +73,11 @@ impl Message {
             is_flexible: self.is_flexible(version),
             api_key: self.api_key,
             version,
-            codec_version: if version < self.last_codec_version { version } else { self.last_codec_version },
+            codec_version: if version < self.last_codec_version {
+                version
+            } else {
+                self.last_codec_version
+            },
         }
     }
 
@@ -129,7 +133,15 @@ pub(super) struct Field {
 impl Field {
     /// An untagged field, at every version, never null.
     pub(super) const fn new(name: &'static str, kind: Kind) -> Self {
-        Self { name, kind, since: 0, until: i16::MAX, nullable_since: NEVER, tag: None, extra: None }
+        Self {
+            name,
+            kind,
+            since: 0,
+            until: i16::MAX,
+            nullable_since: NEVER,
+            tag: None,
+            extra: None,
+        }
     }
 
     /// A field in the section of tagged fields.

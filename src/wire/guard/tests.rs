@@ -89,7 +89,9 @@ impl Sparse {
             let first = self.next;
             if field.is_untagged(self.version) {
                 self.value(&field.kind);
-            } else if (0..8).any(|tag| self.has_tag(fields, tag, field)) && self.contains_target(field) {
+            } else if (0..8).any(|tag| self.has_tag(fields, tag, field))
+                && self.contains_target(field)
+            {
                 let outer = core::mem::take(&mut self.bytes);
                 self.value(&field.kind);
                 tagged.push((field, core::mem::replace(&mut self.bytes, outer)));

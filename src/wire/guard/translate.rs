@@ -5,7 +5,7 @@ use super::cursor::Cursor;
 use super::schema::{Field, Kind, Layout, with_tag};
 use super::utf8;
 use crate::wire::WireError;
-use crate::wire::fields::{FIRST_PRIVATE_TAG, ExtraField};
+use crate::wire::fields::{ExtraField, FIRST_PRIVATE_TAG};
 use alloc::borrow::Cow;
 use alloc::vec::Vec;
 use core::mem::{replace, take};

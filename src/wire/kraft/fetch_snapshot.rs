@@ -29,7 +29,8 @@ pub(super) fn parse_request<'m>(
     message: &'m Message,
     origin: &RequestOrigin<'_>,
 ) -> (RequestHeader<'m>, FetchSnapshotRequest) {
-    let metadata_partition = only_partition(message).filter(|(topic, it)| partition::is_metadata(topic, it.partition));
+    let metadata_partition =
+        only_partition(message).filter(|(topic, it)| partition::is_metadata(topic, it.partition));
     let header = origin.header(message.cluster_id.as_ref(), metadata_partition.is_some());
     let empty = RequestedPartition::default();
     let it = metadata_partition.map_or(&empty, |(_, partition)| partition);

@@ -118,7 +118,8 @@ impl Broker {
             Shard::Transaction(TransactionShard::new(config, leader_epoch).into())
         };
         let load_at = (self.logs[&id].end_offset() > 0).then(|| cx.after(0, cx.plan.latency_ms));
-        let hosted = HostedShard { shard, leader_epoch, load_at, last_loaded: None, deadline: None };
+        let hosted =
+            HostedShard { shard, leader_epoch, load_at, last_loaded: None, deadline: None };
         self.coordinators.shards.insert(id, hosted);
         self.poll_shard(id, cx);
     }

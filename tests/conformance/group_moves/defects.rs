@@ -219,7 +219,9 @@ impl<'a> Step<'a> {
             }
             // The vectors list the rebalance timer only if its member has partitions to revoke.
             "rebalance_timeout_of_failed_write" => {
-                self.is("advance") && self.steps.iter().any(has_failed_write) && self.has_member(|_| true)
+                self.is("advance")
+                    && self.steps.iter().any(has_failed_write)
+                    && self.has_member(|_| true)
             }
             "rebalance_timeout_of_absent_static_member" => {
                 self.is("advance") && self.has_member(|it| is_unrevoked(it) && it["epoch"] == -2)

@@ -149,7 +149,11 @@ impl Replay {
         let outputs = [
             ("answers", sorted(or_nothing(expected_responses)), sorted(Value::Array(responses))),
             ("writes", or_nothing(expected_writes), Value::Array(writes)),
-            ("markers", merge_markers(or_nothing(expected_markers)), merge_markers(Value::Array(sends))),
+            (
+                "markers",
+                merge_markers(or_nothing(expected_markers)),
+                merge_markers(Value::Array(sends)),
+            ),
             ("producer id left", json!(unused), json!(left)),
             ("entries", expected_entries, entries),
         ];
@@ -372,8 +376,9 @@ impl Replay {
         }
         let is_ready = |id: &str| ready.contains(&partition_of(id, self.partitions));
         let expected = self.entries.iter().filter(|(id, _)| is_ready(id));
-        let mut expected: BTreeMap<String, Value> =
-            expected.map(|(id, entry)| (id.clone(), transaction_records::with_defaults(entry))).collect();
+        let mut expected: BTreeMap<String, Value> = expected
+            .map(|(id, entry)| (id.clone(), transaction_records::with_defaults(entry)))
+            .collect();
         if expected.values().any(is_unwritten) {
             pins::deviate(UNWRITTEN_ID);
             expected.retain(|_, entry| !is_unwritten(entry));

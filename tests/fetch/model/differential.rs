@@ -1,8 +1,8 @@
 //! Differential testing: replays each step of a cache on the reference model, and compares them.
 
-use crate::model::driver::{Finished, Step, StepOutcome, CacheSnapshot, Visited, run};
+use crate::model::driver::{CacheSnapshot, Finished, Step, StepOutcome, Visited, run};
 use crate::model::operation::TimedOperation;
-use crate::model::reference::{Response, Context, Counts, Entry, Model, Setup};
+use crate::model::reference::{Context, Counts, Entry, Model, Response, Setup};
 use crate::model::request::Key;
 use kafka_coordination::Monotonic;
 use kafka_coordination::fetch::{

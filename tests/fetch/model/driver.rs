@@ -227,9 +227,9 @@ impl Driver {
         let session_id = match plan.session {
             SessionPlan::Zero => 0,
             SessionPlan::Live(_) => session.as_ref().map_or(0, |session| session.id),
-            SessionPlan::Issued(at) => {
-                usize::from(at).checked_rem(self.issued_ids.len()).map_or(0, |at| self.issued_ids[at])
-            }
+            SessionPlan::Issued(at) => usize::from(at)
+                .checked_rem(self.issued_ids.len())
+                .map_or(0, |at| self.issued_ids[at]),
             SessionPlan::Arbitrary(id) => id,
         };
         let expected = session.as_ref().map_or(0, |session| session.epoch);

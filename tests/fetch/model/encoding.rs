@@ -7,7 +7,12 @@ use kafka_coordination::TopicId;
 pub(crate) type ResponsePartition<'a> = (TopicId, Option<&'a str>, i32, &'a Reading);
 
 /// The body of a response without node endpoints.
-pub(crate) fn encode(version: i16, error: i16, session_id: i32, list: &[ResponsePartition<'_>]) -> Vec<u8> {
+pub(crate) fn encode(
+    version: i16,
+    error: i16,
+    session_id: i32,
+    list: &[ResponsePartition<'_>],
+) -> Vec<u8> {
     let mut body = Body { is_flexible: version >= 12, bytes: Vec::new() };
     body.put(&0_i32.to_be_bytes());
     if version >= 7 {

@@ -2,7 +2,7 @@
 
 use super::after_each_step;
 use crate::model::differential::keys;
-use crate::model::driver::{StepOutcome, CacheSnapshot};
+use crate::model::driver::{CacheSnapshot, StepOutcome};
 use crate::model::request::Key;
 use kafka_coordination::ErrorCode;
 use kafka_coordination::fetch::{

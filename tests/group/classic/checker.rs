@@ -21,7 +21,12 @@ pub(crate) struct Checker {
 
 impl Checker {
     /// Records the assignment in a leader's `SyncGroup` request.
-    pub(crate) fn record_leader_assignment(&mut self, group: &str, generation: i32, assigned: Assigned) {
+    pub(crate) fn record_leader_assignment(
+        &mut self,
+        group: &str,
+        generation: i32,
+        assigned: Assigned,
+    ) {
         self.sent.entry((group.into(), generation)).or_default().push(assigned);
     }
 

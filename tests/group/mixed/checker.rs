@@ -15,7 +15,11 @@ use std::collections::{BTreeMap, BTreeSet};
 const STATIC_LEAVE_EPOCH: i32 = -2;
 
 /// Checks the invariants that hold for each group at any time.
-pub(crate) fn check_state(coordinator: &mut GroupCoordinator, image: &ClusterImage, has_writes: bool) {
+pub(crate) fn check_state(
+    coordinator: &mut GroupCoordinator,
+    image: &ClusterImage,
+    has_writes: bool,
+) {
     let inspect = coordinator.inspect();
     for group in inspect.classic() {
         classic::checker::Checker::check_state(
@@ -50,7 +54,10 @@ fn check_member(member: &InspectedConsumerMember, assignment_epoch: i32, has_wri
     let has_left_temporarily = assignment.epoch == STATIC_LEAVE_EPOCH;
     assert!(assignment.epoch <= assignment_epoch, "GN-6: {member:?}");
     let is_unrevoked = assignment.state == MemberState::Unrevoked;
-    assert!(has_left_temporarily || is_unrevoked != assignment.pending.is_empty(), "GN-9: {member:?}");
+    assert!(
+        has_left_temporarily || is_unrevoked != assignment.pending.is_empty(),
+        "GN-9: {member:?}"
+    );
     assert!(has_expected_timers(member, has_writes), "GN-10, GM-13: {member:?}");
     for owned in assignment.owned() {
         assert!(owned.epoch <= assignment.epoch.max(0), "GN-15: {member:?}");
@@ -66,7 +73,8 @@ pub(crate) fn has_expected_timers(member: &InspectedConsumerMember, has_writes: 
     let is_joining = member.classic.is_some() && has_writes;
     let is_unrevoked = member.assignment.state == MemberState::Unrevoked;
     // A revoking classic member may have a join timeout instead of a rebalance timeout.
-    let expects_rebalance_timeout = is_unrevoked && (member.classic.is_none() || member.rebalance.is_some());
+    let expects_rebalance_timeout =
+        is_unrevoked && (member.classic.is_none() || member.rebalance.is_some());
     (member.session.is_some() || is_joining)
         && (member.assignment.epoch == STATIC_LEAVE_EPOCH
             || expects_rebalance_timeout == member.rebalance.is_some())
@@ -146,7 +154,10 @@ fn check_migration(before: &Snapshot, after: &Snapshot) {
 }
 
 /// Checks the transition of all groups during one call.
-pub(crate) fn check_transition(before: &BTreeMap<String, Snapshot>, after: &BTreeMap<String, Snapshot>) {
+pub(crate) fn check_transition(
+    before: &BTreeMap<String, Snapshot>,
+    after: &BTreeMap<String, Snapshot>,
+) {
     for (id, before) in before {
         let Some(after) = after.get(id) else { continue };
         check_migration(before, after);

@@ -104,7 +104,8 @@ impl Client {
     /// Drops the client's partitions and epoch, so that it rejoins.
     pub(crate) fn reset_membership(&mut self) {
         self.consumed.clear();
-        (self.pending_assignment, self.leader_image_offset, self.phase) = (None, None, Phase::NeedsJoin);
+        (self.pending_assignment, self.leader_image_offset, self.phase) =
+            (None, None, Phase::NeedsJoin);
         (self.epoch, self.sends_full_heartbeat, self.is_zombie) = (0, true, false);
     }
 
@@ -130,7 +131,8 @@ impl Client {
             Ok(response) => {
                 (self.epoch, self.sends_full_heartbeat) = (response.member_epoch, false);
                 if let Some(owned) = response.assignment {
-                    self.pending_assignment = Some(owned.iter().map(|owned| owned.partition).collect());
+                    self.pending_assignment =
+                        Some(owned.iter().map(|owned| owned.partition).collect());
                 }
             }
             Err(ConsumerGroupError::Unavailable { .. }) => self.sends_full_heartbeat = true,
@@ -160,7 +162,8 @@ impl Client {
                 // Unlike the Java client, this one notices metadata changes from while it was down.
                 // The docs of `group` describe that limitation.
                 let now = image.offset();
-                let assigned = if response.skip_assignment { assigned_at.unwrap_or(-1) } else { now };
+                let assigned =
+                    if response.skip_assignment { assigned_at.unwrap_or(-1) } else { now };
                 self.leader_image_offset = is_leader.then_some(assigned);
                 let others = response.members.into_iter();
                 let others = others.map(|member| (member.member_id.to_string(), member.metadata));

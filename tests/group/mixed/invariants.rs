@@ -167,8 +167,8 @@ proptest! {
 #[test]
 fn invariants_hold_in_rare_cases() {
     use Op::{
-        Act, Converge, Failover, Heartbeat, Leave, Pass, Replicated, Restart, RollingRestart, Subscribe,
-        Topic, Written,
+        Act, Converge, Failover, Heartbeat, Leave, Pass, Replicated, Restart, RollingRestart,
+        Subscribe, Topic, Written,
     };
     let cases: [&[Op]; 3] = [
         // A member reports its owned partitions before it has started to consume them, and the

@@ -12,7 +12,11 @@ const A: TopicId = TopicId::from_u128(1);
 
 /// Sends a heartbeat until it writes nothing, and then once more while allocations are counted.
 #[track_caller]
-fn assert_no_allocations(host: &mut Host, heartbeat: &ConsumerHeartbeat<'_>, error: Option<ErrorCode>) {
+fn assert_no_allocations(
+    host: &mut Host,
+    heartbeat: &ConsumerHeartbeat<'_>,
+    error: Option<ErrorCode>,
+) {
     host.consumer_heartbeat(heartbeat);
     host.consumer_heartbeat(heartbeat);
     let (mut effect, mut allocations) = (None, 0);
@@ -63,7 +67,11 @@ fn heartbeats_during_a_reconciliation_do_not_allocate() {
     let owned: &[(_, &[i32])] = &[(A, &[0, 1])];
     let holds = ConsumerHeartbeat { member_epoch: 2, owned: Some(owned), ..joining("m", &["a"]) };
     assert_no_allocations(&mut host, &holds, None);
-    assert_no_allocations(&mut host, &ConsumerHeartbeat { member_epoch: 3, ..joining("n", &["a"]) }, None);
+    assert_no_allocations(
+        &mut host,
+        &ConsumerHeartbeat { member_epoch: 3, ..joining("n", &["a"]) },
+        None,
+    );
 }
 
 #[test]

@@ -164,7 +164,9 @@ fn a_topic_that_grows_during_a_rolled_back_leave_of_its_last_subscriber_is_assig
             host.join("i", &["b"], &[]);
         }
         let leaves = ConsumerHeartbeat { member_epoch: -1, ..joining("m", &[]) };
-        let write = call_without_appending(&mut host, |it, env| it.consumer_heartbeat(REQUEST, &leaves, env));
+        let write = call_without_appending(&mut host, |it, env| {
+            it.consumer_heartbeat(REQUEST, &leaves, env)
+        });
         host.add_partition();
         fail_write(&mut host, write);
         host.consumer_heartbeat(&joining("m", &["a"]));
@@ -178,7 +180,8 @@ fn an_empty_group_expires_after_a_rolled_back_join() {
     let joins = joining("m", &["a"]);
     host.consumer_heartbeat(&joins);
     host.consumer_heartbeat(&ConsumerHeartbeat { member_epoch: -1, ..joins });
-    let write = call_without_appending(&mut host, |it, env| it.consumer_heartbeat(REQUEST, &joins, env));
+    let write =
+        call_without_appending(&mut host, |it, env| it.consumer_heartbeat(REQUEST, &joins, env));
     host.call(|it, env| it.inspect().sweep(env));
     fail_write(&mut host, write);
     host.advance(600_000);

@@ -1,6 +1,6 @@
 //! Static members that repeat a request, or restart.
 
-use super::classic_client::{Client, form_stable_group, call_without_appending};
+use super::classic_client::{Client, call_without_appending, form_stable_group};
 use super::host::{GROUP, Host, Partitions, REQUEST, joining, subscription};
 use kafka_coordination::ErrorCode;
 use kafka_coordination::group::{
@@ -123,7 +123,8 @@ fn a_member_id_that_was_received_survives_the_failure_of_its_write() {
     for is_refused in [true, false] {
         let (mut host, mut leader, _) = classic_group();
         let mut restarted = Client::new("j", &["a"]);
-        let write = call_without_appending(&mut host, |groups, env| restarted.send_join(groups, env));
+        let write =
+            call_without_appending(&mut host, |groups, env| restarted.send_join(groups, env));
         restarted.receive_own(&leader.join(&mut host));
         assert!(restarted.member_id.starts_with("j-"));
         if !is_refused {
@@ -165,7 +166,9 @@ fn a_session_counts_from_the_last_heartbeat_of_a_member_id_after_a_rollback() {
     host.consumer_heartbeat(&static_join("m"));
     host.advance(1_000);
     let leave = ConsumerHeartbeat { member_epoch: -1, ..static_join("m") };
-    let write = call_without_appending(&mut host, |groups, env| groups.consumer_heartbeat(REQUEST, &leave, env));
+    let write = call_without_appending(&mut host, |groups, env| {
+        groups.consumer_heartbeat(REQUEST, &leave, env)
+    });
     host.consumer_heartbeat(&static_join("m"));
     host.advance(30_000);
     host.call(|groups, env| groups.appended(write, Err(ErrorCode::NotEnoughReplicas), env));

@@ -1,6 +1,6 @@
 //! Batches written by the encoder of the `kafka-protocol` crate.
 
-use super::{read, fix_length_and_checksum};
+use super::{fix_length_and_checksum, read};
 use bytes::{Bytes, BytesMut};
 use kafka_coordination::Timestamp;
 use kafka_coordination::producer::RecordBatch;

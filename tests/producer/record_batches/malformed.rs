@@ -1,6 +1,6 @@
 //! Batches with wrong lengths and counts.
 
-use super::{altered, bytes, kafka, marker_record, read, fix_length_and_checksum, with_record};
+use super::{altered, bytes, fix_length_and_checksum, kafka, marker_record, read, with_record};
 use kafka_coordination::producer::{RecordBatch, RecordBatchError as Error};
 
 #[test]
@@ -95,7 +95,8 @@ fn invalid_header_fields_are_refused() {
     assert_eq!(read(&short), Err(Error::BatchLength { length: -1 }));
     // The record count matches the last offset delta, but the batch is too short for it.
     let many = altered(kafka::PLAIN, 23, &(i32::MAX - 1).to_be_bytes());
-    let many = fix_length_and_checksum([&many[..57], &i32::MAX.to_be_bytes(), &many[61..]].concat());
+    let many =
+        fix_length_and_checksum([&many[..57], &i32::MAX.to_be_bytes(), &many[61..]].concat());
     assert!(matches!(read(&many), Err(Error::Count { count: i32::MAX, bytes: 12, .. })));
 }
 
@@ -143,7 +144,9 @@ fn malformed_markers_are_refused() {
     let compressed = altered(kafka::COMMIT, 21, &[0, 0x31]);
     assert_eq!(read(&compressed), Err(Error::Compressed));
     let two = altered(kafka::COMMIT, 23, &1_i32.to_be_bytes());
-    let two = fix_length_and_checksum([&two[..57], &2_i32.to_be_bytes(), &two[61..], &two[61..]].concat());
+    let two = fix_length_and_checksum(
+        [&two[..57], &2_i32.to_be_bytes(), &two[61..], &two[61..]].concat(),
+    );
     assert_eq!(read(&two), Err(Error::Count { count: 2, last_offset_delta: 1, bytes: 34 }));
 }
 

@@ -1,6 +1,6 @@
 //! Reading and writing valid batches.
 
-use super::{altered, bytes, kafka, marker_record, read, fix_length_and_checksum, with_record};
+use super::{altered, bytes, fix_length_and_checksum, kafka, marker_record, read, with_record};
 use kafka_coordination::producer::{
     BatchHeader, Compression, RecordBatch, RecordBatchError as Error, TimestampType, encode_marker,
     encode_records,

@@ -21,8 +21,8 @@ use kafka_protocol::messages::{
     ListTransactionsRequest, MetadataRequest, RequestKind, ResponseKind,
 };
 use requests::{
-    add_offsets, add_partitions, codes, commit, consumer_join, end, fetch, init, join, markers,
-    group_requests, transaction_requests, str_bytes, txn_commit,
+    add_offsets, add_partitions, codes, commit, consumer_join, end, fetch, group_requests, init,
+    join, markers, str_bytes, transaction_requests, txn_commit,
 };
 
 const OK: ErrorCode = ErrorCode::None;
@@ -295,7 +295,8 @@ fn a_coordinator_is_the_leader_of_the_keys_partition() {
         })
     };
     let request = FindCoordinatorRequest::default().with_key(str_bytes("a"));
-    let found = find(6, request.clone().with_coordinator_keys(["a", "b", "c"].map(str_bytes).to_vec()));
+    let found =
+        find(6, request.clone().with_coordinator_keys(["a", "b", "c"].map(str_bytes).to_vec()));
     let found = found.coordinators.iter().map(|it| (it.error_code, *it.node_id, it.port));
     assert_eq!(found.collect::<Vec<_>>(), [(0, 7, 9092), (15, -1, -1), (30, -1, -1)]);
     assert_eq!(&*find(3, request.clone().with_key_type(1)).host, "__transaction_state");

@@ -48,7 +48,8 @@ pub(super) fn init(id: Option<&str>) -> InitProducerIdRequest {
 }
 
 pub(super) fn end(producer: ProducerKey, commit: bool) -> EndTxnRequest {
-    let request = EndTxnRequest::default().with_transactional_id(str_bytes("t")).with_committed(commit);
+    let request =
+        EndTxnRequest::default().with_transactional_id(str_bytes("t")).with_committed(commit);
     request.with_producer_id(producer.id.into()).with_producer_epoch(producer.epoch)
 }
 
@@ -63,7 +64,8 @@ pub(super) fn add_offsets(group: &str, producer: ProducerKey) -> AddOffsetsToTxn
 pub(super) fn add_partitions(producer: ProducerKey, topics: &[&str]) -> AddPartitionsToTxnRequest {
     use add_partitions_to_txn_request::{AddPartitionsToTxnTopic, AddPartitionsToTxnTransaction};
     let topic = AddPartitionsToTxnTopic::default().with_partitions(vec![0]);
-    let topics: Vec<_> = topics.iter().map(|name| topic.clone().with_name(str_bytes(name))).collect();
+    let topics: Vec<_> =
+        topics.iter().map(|name| topic.clone().with_name(str_bytes(name))).collect();
     let transaction = AddPartitionsToTxnTransaction::default()
         .with_transactional_id(str_bytes("t"))
         .with_producer_id(producer.id.into())
@@ -87,7 +89,8 @@ pub(super) fn markers(topic: &str, partitions: &[i32]) -> WriteTxnMarkersRequest
 }
 
 pub(super) fn join(group: &str) -> JoinGroupRequest {
-    let protocol = join_group_request::JoinGroupRequestProtocol::default().with_name(str_bytes("range"));
+    let protocol =
+        join_group_request::JoinGroupRequestProtocol::default().with_name(str_bytes("range"));
     JoinGroupRequest::default()
         .with_group_id(str_bytes(group))
         .with_session_timeout_ms(30_000)
@@ -133,7 +136,12 @@ pub(super) fn transaction_requests() -> Vec<(i16, RequestKind)> {
         (4, add_offsets("g", producer).into()),
         (5, end(producer, true).into()),
         (5, txn_commit("g", producer, 1).into()),
-        (0, DescribeTransactionsRequest::default().with_transactional_ids(vec![str_bytes("t")]).into()),
+        (
+            0,
+            DescribeTransactionsRequest::default()
+                .with_transactional_ids(vec![str_bytes("t")])
+                .into(),
+        ),
     ]
 }
 

@@ -158,8 +158,9 @@ impl Host {
                 sync_group_response(response).into()
             }
             RequestKind::Heartbeat(request) => {
-                let response =
-                    self.call_and_wait(|groups, id, env| groups.heartbeat(id, &heartbeat(&request), env));
+                let response = self.call_and_wait(|groups, id, env| {
+                    groups.heartbeat(id, &heartbeat(&request), env)
+                });
                 let GroupAnswer::Heartbeat(response) = response else { panic!("{response:?}") };
                 heartbeat_response(response).into()
             }

@@ -281,8 +281,8 @@ fn a_request_for_all_topics_returns_the_authorized_ones() {
             // All offsets of the group "simple" are requested, and it has an offset for "orders".
             let request = fetch_request(version);
             let all = PendingFetch::each(request, version, &host.image, may_describe).remove(1);
-            let response =
-                host.call_and_wait(|groups, id, env| all.ask(|it| groups.fetch_offsets(id, it, env)));
+            let response = host
+                .call_and_wait(|groups, id, env| all.ask(|it| groups.fetch_offsets(id, it, env)));
             let GroupAnswer::Offsets(OffsetsAnswer::Fetch(result)) = response else { panic!() };
             let group = all.response_for(result, &host.image, may_describe);
             assert_eq!((group.error_code, group.topics.len()), (0, count), "v{version}");

@@ -87,10 +87,13 @@ fn pending_markers(
 fn batch() -> MarkerBatch<&'static str> {
     let (commit, abort) = (TransactionState::PrepareCommit, TransactionState::PrepareAbort);
     let mut batch = MarkerBatch::new();
-    for (mark, marker, partition) in pending_markers(PRODUCER, commit, TransactionVersion::V2, 3, &[0, 1]) {
+    for (mark, marker, partition) in
+        pending_markers(PRODUCER, commit, TransactionVersion::V2, 3, &[0, 1])
+    {
         batch.push("one", mark, marker, partition);
     }
-    for (mark, marker, partition) in pending_markers(OTHER, abort, TransactionVersion::V0, 9, &[1]) {
+    for (mark, marker, partition) in pending_markers(OTHER, abort, TransactionVersion::V0, 9, &[1])
+    {
         batch.push("other", mark, marker, partition);
     }
     batch
@@ -411,7 +414,8 @@ fn each_marker_gets_the_results_of_its_own_partitions() {
     let mut batch = MarkerBatch::new();
     assert!(batch.is_empty());
     for (coordinator, partition) in [("one", 0), ("other", 1)] {
-        let pending_markers = pending_markers(PRODUCER, commit, TransactionVersion::V2, 3, &[partition]);
+        let pending_markers =
+            pending_markers(PRODUCER, commit, TransactionVersion::V2, 3, &[partition]);
         for (mark, marker, partition) in pending_markers {
             batch.push(coordinator, mark, marker, partition);
         }

@@ -2,7 +2,7 @@
 
 use super::{NOW, TempDir, append, snapshot};
 use crate::random::HostRandom;
-use crate::storage::{Disk, InitialVoters, Identity, METADATA, Recovered};
+use crate::storage::{Disk, Identity, InitialVoters, METADATA, Recovered};
 use kafka_coordination::kraft::format::InitialQuorum;
 use kafka_coordination::kraft::log::{OffsetAndEpoch, encode_snapshot_footer};
 use kafka_coordination::kraft::voters::{Endpoint, KRaftVersion, VoterSet};

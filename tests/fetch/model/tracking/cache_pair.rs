@@ -430,7 +430,8 @@ impl CachePair {
             let read = outcome.reading.at(slots.find(key.id, &key.name, key.partition)?);
             let revisit = outcome.revisit;
             let is_revisited = (revisit.is_withheld && disabled != Some(Rule::R1Withheld))
-                || (revisit.is_throttled && !matches!(disabled, Some(Rule::R1Withheld | Rule::E13)))
+                || (revisit.is_throttled
+                    && !matches!(disabled, Some(Rule::R1Withheld | Rule::E13)))
                 || (revisit.is_out_of_sync && disabled != Some(Rule::R6));
             Some((if is_revisited { read.with_revisit() } else { read }, outcome))
         });
@@ -560,7 +561,11 @@ impl CachePair {
     fn compare(&self) -> Difference {
         let (full, tracked) = (self.full.cache.export(), self.tracked.cache.export());
         let profiles_differ = self.disabled == Some(Rule::E10);
-        equal("state", &without_tracking_fields(&full, profiles_differ), &without_tracking_fields(&tracked, profiles_differ))?;
+        equal(
+            "state",
+            &without_tracking_fields(&full, profiles_differ),
+            &without_tracking_fields(&tracked, profiles_differ),
+        )?;
         if self.has_foreign_request || self.is_reimported() {
             return Ok(());
         }

@@ -3,6 +3,8 @@
 
 mod cache_pair;
 #[cfg(test)]
+mod disabled_rules;
+#[cfg(test)]
 mod equality;
 pub(crate) mod fetcher;
 mod log;
@@ -11,8 +13,6 @@ mod progress;
 mod quiet;
 mod read;
 mod rule;
-#[cfg(test)]
-mod disabled_rules;
 mod world;
 
 pub(crate) use cache_pair::CachePair;

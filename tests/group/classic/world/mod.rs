@@ -292,7 +292,8 @@ impl World {
         while let Some(due) = self.coordinator.next_deadline().filter(|due| due.as_millis() <= goal)
         {
             self.now = self.now.max(due.as_millis());
-            let renews_sessions = self.busy_since.is_some_and(|since| self.now >= since + COMMIT_TIMEOUT_MS);
+            let renews_sessions =
+                self.busy_since.is_some_and(|since| self.now >= since + COMMIT_TIMEOUT_MS);
             if renews_sessions {
                 self.uncertain.extend(GROUPS.map(str::to_owned));
             }

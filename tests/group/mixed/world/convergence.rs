@@ -64,8 +64,10 @@ impl World {
                 }
                 for partition in 0..topic.partition_count() {
                     let partition = TopicIdPartition::new(topic.id(), partition);
-                    let readers =
-                        members.iter().filter(|client| client.consumed.contains(&partition)).count();
+                    let readers = members
+                        .iter()
+                        .filter(|client| client.consumed.contains(&partition))
+                        .count();
                     assert_eq!(
                         readers,
                         usize::from(has_reader),

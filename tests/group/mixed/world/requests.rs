@@ -39,7 +39,8 @@ impl World {
         for partition in client.holds().filter(|_| !joins) {
             consumed.entry(partition.topic_id).or_default().push(partition.partition);
         }
-        let consumed: Vec<(TopicId, &[i32])> = consumed.iter().map(|(id, it)| (*id, &**it)).collect();
+        let consumed: Vec<(TopicId, &[i32])> =
+            consumed.iter().map(|(id, it)| (*id, &**it)).collect();
         let (topics, string) = SUBSCRIPTIONS[client.subscription];
         let heartbeat = ConsumerHeartbeat {
             group_id: group_of(client_index),
@@ -179,8 +180,9 @@ impl World {
             }
             return self.consumer_heartbeat(client_index, epoch, has_started_consuming);
         }
-        let metadata_changed = client.leader_image_offset.is_some_and(|offset| offset != self.image.offset())
-            || client.sent != client.topics(&self.image);
+        let metadata_changed =
+            client.leader_image_offset.is_some_and(|offset| offset != self.image.offset())
+                || client.sent != client.topics(&self.image);
         if client.phase == Phase::Synced && metadata_changed {
             client.phase = Phase::NeedsJoin;
         }

@@ -57,7 +57,8 @@ impl World {
         if client.is_stopped || client.in_flight.is_some() {
             return;
         }
-        let tasks = if self.fault == Fault::KeepsRunning { &client.assigned } else { &client.running };
+        let tasks =
+            if self.fault == Fault::KeepsRunning { &client.assigned } else { &client.running };
         let request = self.request_id();
         self.clients[index].in_flight = Some((request.0, tasks.clone()));
         self.clients[index].tasks_before_request =
