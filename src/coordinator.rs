@@ -44,7 +44,7 @@ pub(crate) enum Status {
 
 impl Status {
     /// Returns the error code for a request while the coordinator is loading or closed.
-    pub(crate) const fn serve(self) -> Result<(), ErrorCode> {
+    pub(crate) const fn check_available(self) -> Result<(), ErrorCode> {
         match self {
             Self::Ready => Ok(()),
             Self::Loading => Err(ErrorCode::CoordinatorLoadInProgress),

@@ -61,7 +61,7 @@ pub use consumer::{
 };
 pub use error::{GroupIdTooLong, GroupRecordError};
 pub use key::{GroupRecordKey, GroupRecordType};
-pub(crate) use offset::OffsetNumbers;
+pub(crate) use offset::PartitionFields;
 pub use offset::{OffsetCommitKey, OffsetCommitValue};
 pub use record::GroupRecord;
 pub use streams::{

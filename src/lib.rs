@@ -113,10 +113,10 @@ pub mod transaction;
 #[cfg_attr(docsrs, doc(cfg(feature = "wire")))]
 pub mod wire;
 
+mod base64_id;
 mod codec;
 mod coordinator;
 mod error_code;
-mod id_text;
 mod leader_epoch;
 #[cfg(feature = "cluster")]
 mod log_directory;

@@ -1,6 +1,6 @@
 //! The ids of a broker's log directories.
 
-use crate::id_text;
+use crate::base64_id;
 use crate::random::Random;
 use core::cmp::Ordering;
 use core::fmt;
@@ -41,13 +41,13 @@ impl LogDirectoryId {
 
     /// Generates an id: a random UUID whose string does not start with `-`.
     pub fn random(random: &mut (impl Random + ?Sized)) -> Self {
-        Self::from_u128(id_text::random(random).get())
+        Self::from_u128(base64_id::random(random).get())
     }
 
     /// Parses Kafka's form, 22 characters of URL-safe base64, with or without padding.
     pub fn parse(string: &str) -> Option<Self> {
         let characters = string.strip_suffix("==").unwrap_or(string).as_bytes();
-        Some(Self::from_u128(id_text::read(characters.try_into().ok()?).ok()?.bits))
+        Some(Self::from_u128(base64_id::read(characters.try_into().ok()?).ok()?.bits))
     }
 
     /// Whether Kafka reserves the id, so that no real directory can have it.
@@ -88,7 +88,7 @@ impl From<LogDirectoryId> for Uuid {
 /// Writes Kafka's form: 22 characters of URL-safe base64.
 impl fmt::Display for LogDirectoryId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.pad(core::str::from_utf8(&id_text::write(self.as_u128())).unwrap_or_default())
+        f.pad(core::str::from_utf8(&base64_id::write(self.as_u128())).unwrap_or_default())
     }
 }
 

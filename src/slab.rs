@@ -75,7 +75,7 @@ impl<T> Slab<T> {
     }
 
     /// The number of slots, including free slots. Every key is below it.
-    pub(crate) const fn numbers(&self) -> usize {
+    pub(crate) const fn slot_count(&self) -> usize {
         self.slots.len()
     }
 
@@ -220,7 +220,7 @@ impl<T: Named<N>, N: AsRef<[u8]> + ?Sized> Registry<T, N> {
     }
 
     /// Iterates over the keys and entries in key order.
-    pub(crate) fn numbered(&self) -> impl Iterator<Item = (u32, &T)> {
+    pub(crate) fn iter_with_keys(&self) -> impl Iterator<Item = (u32, &T)> {
         (0..).zip(&self.entries.slots).filter_map(|(key, slot)| Some((key, slot.as_ref()?)))
     }
 

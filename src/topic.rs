@@ -11,8 +11,8 @@ use foldhash::fast::FixedState;
 use thiserror::Error;
 use uuid::Uuid;
 
+use crate::base64_id;
 use crate::error_code::ErrorCode;
-use crate::id_text;
 
 /// A topic's unique id (KIP-516): two topics of one cluster never share it, even if one was deleted
 /// before the other was created under the same name.
@@ -35,7 +35,7 @@ impl TopicId {
     pub const ZERO: Self = Self(Uuid::nil());
 
     /// The length of an id's string form, in characters.
-    pub const TEXT_LEN: usize = id_text::LEN;
+    pub const TEXT_LEN: usize = base64_id::LEN;
 
     /// The id with these 128 bits, most significant half first.
     pub const fn from_u128(bits: u128) -> Self {
@@ -86,7 +86,7 @@ impl From<TopicId> for Uuid {
 /// Writes Kafka's form: [`TEXT_LEN`](Self::TEXT_LEN) characters of URL-safe base64.
 impl fmt::Display for TopicId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let text = id_text::write(self.as_u128());
+        let text = base64_id::write(self.as_u128());
         f.pad(core::str::from_utf8(&text).unwrap_or_default())
     }
 }
@@ -128,10 +128,12 @@ impl FromStr for TopicId {
         let characters = text.as_bytes().try_into();
         let characters =
             characters.map_err(|_| ParseTopicIdError::Length { length: text.len() })?;
-        let id =
-            id_text::read(characters).map_err(|id_text::WrongCharacter { byte, position }| {
-                ParseTopicIdError::Character { byte, position }
-            })?;
+        let id = base64_id::read(characters).map_err(
+            |base64_id::WrongCharacter { byte, position }| ParseTopicIdError::Character {
+                byte,
+                position,
+            },
+        )?;
         if id.beyond != 0 {
             return Err(ParseTopicIdError::TrailingBits);
         }

@@ -52,13 +52,13 @@ impl Broker {
         let (stored, node) = StoredMetadata::open(&args, store.as_ref())?;
         let cache = Arc::new(MetadataCache::new(node));
 
-        let producers = args.static_config().producers()?.with_hash_seed(random.draw());
+        let producers = args.static_config().producers()?.with_hash_seed(random.next_u64());
         let logs = Arc::new(LogManager::new(&limits, store.clone(), args.is_member(), producers));
         let mut config = args.static_config().replication();
         let room = i32::try_from(limits.pool / 2).unwrap_or(i32::MAX);
         config.replica_fetch_response_max_bytes = config.replica_fetch_response_max_bytes.min(room);
         let replication =
-            Replication::new(config, cache.node.id, random.draw(), clock.monotonic())?;
+            Replication::new(config, cache.node.id, random.next_u64(), clock.monotonic())?;
         let replicas =
             Replicas::new(replication, Sessions::new(args.sessions, limits.sessions)?, clock);
 

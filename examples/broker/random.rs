@@ -9,32 +9,32 @@ use std::num::NonZeroU32;
 #[derive(Debug)]
 pub(crate) struct HostRandom {
     key: RandomState,
-    drawn: u64,
+    counter: u64,
 }
 
 impl HostRandom {
     pub(crate) fn new() -> Self {
-        Self { key: RandomState::new(), drawn: 0 }
+        Self { key: RandomState::new(), counter: 0 }
     }
 
     /// 64 random bits.
-    pub(crate) fn draw(&mut self) -> u64 {
-        self.drawn += 1;
+    pub(crate) fn next_u64(&mut self) -> u64 {
+        self.counter += 1;
         let mut hasher = self.key.build_hasher();
-        hasher.write_u64(self.drawn);
+        hasher.write_u64(self.counter);
         hasher.finish()
     }
 
     /// 128 random bits.
     pub(crate) fn bits(&mut self) -> u128 {
-        u128::from(self.draw()) << 64 | u128::from(self.draw())
+        u128::from(self.next_u64()) << 64 | u128::from(self.next_u64())
     }
 }
 
 impl Random for HostRandom {
     fn below(&mut self, bound: NonZeroU32) -> u32 {
         // The bias is below one in 2^32, too small to matter here.
-        let below = self.draw() % u64::from(bound.get());
+        let below = self.next_u64() % u64::from(bound.get());
         u32::try_from(below).unwrap_or(0)
     }
 }

@@ -22,7 +22,7 @@ fuzz_target!(|input: &[u8]| {
         let setup = generate(&model::operation::setup(), &[*a, *b]);
         let strategy = model::operation::timed_operation();
         let operations: Vec<_> = chunks.map(|chunk| generate(&strategy, chunk)).collect();
-        model::differential::follow(&setup, &operations).map_err(|error| error.to_string())
+        model::differential::run_and_compare(&setup, &operations).map_err(|error| error.to_string())
     } else {
         let topics =
             if comparison % 3 == 1 { model::tracking::FEW } else { model::tracking::TOPICS.len() };

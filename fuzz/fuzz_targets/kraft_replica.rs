@@ -8,4 +8,4 @@ use libfuzzer_sys::fuzz_target;
 #[path = "../../tests/kraft/operations/mod.rs"]
 mod operations;
 
-fuzz_target!(|bytes: &[u8]| operations::follow(bytes));
+fuzz_target!(|bytes: &[u8]| operations::run_input(bytes));

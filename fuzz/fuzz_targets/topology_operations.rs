@@ -7,4 +7,4 @@ use libfuzzer_sys::fuzz_target;
 #[path = "../../tests/topology/operations.rs"]
 mod operations;
 
-fuzz_target!(|bytes: &[u8]| operations::follow(bytes));
+fuzz_target!(|bytes: &[u8]| operations::run_input(bytes));

@@ -6,7 +6,10 @@ use core::ops::Range;
 use thiserror::Error;
 
 use super::log::PartitionLog;
-use crate::codec::{BatchHeader, HEADER, RecordBatch, RecordBatchError, put_record, seal_header};
+use crate::codec::{
+    BATCH_HEADER_SIZE, BatchHeader, RecordBatch, RecordBatchError, put_record,
+    write_length_and_checksum,
+};
 use crate::error_code::ErrorCode;
 use crate::producer::{ProducerAppendError, VerificationError};
 
@@ -108,14 +111,14 @@ impl From<LogError> for ErrorCode {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct EncodedHeader {
     pub(super) fields: BatchHeader,
-    bytes: [u8; HEADER],
+    bytes: [u8; BATCH_HEADER_SIZE],
 }
 
 impl EncodedHeader {
     /// Encodes the header for these encoded records. O(bytes), for the checksum.
     pub(super) fn new(fields: BatchHeader, records: &[u8]) -> Self {
         let mut bytes = fields.to_bytes();
-        seal_header(&mut bytes, records);
+        write_length_and_checksum(&mut bytes, records);
         Self { fields, bytes }
     }
 
@@ -193,7 +196,7 @@ impl BatchEncoder {
     }
 
     pub(super) fn finish(&self, header: BatchHeader) -> Result<EncodedBatch<'_>, LogError> {
-        let (bytes, count) = (HEADER + self.records.len(), self.count);
+        let (bytes, count) = (BATCH_HEADER_SIZE + self.records.len(), self.count);
         if self.is_too_large || i32::try_from(bytes).is_err() {
             return Err(RecordBatchError::TooLarge { bytes }.into());
         }

@@ -4,7 +4,9 @@ use alloc::borrow::Cow;
 use alloc::vec::Vec;
 
 use super::batch::{EncodedHeader, LogError, RecordError};
-use crate::codec::{BatchHeader, Compression, HEADER, Record, RecordBatch, Records, TimestampType};
+use crate::codec::{
+    BATCH_HEADER_SIZE, BatchHeader, Compression, Record, RecordBatch, Records, TimestampType,
+};
 use crate::error_code::ErrorCode;
 use crate::producer::TransactionSupport;
 use crate::time::Timestamp;
@@ -32,7 +34,8 @@ pub(super) fn with_records<T>(
     if compression == Compression::None {
         return read(batch.records()?);
     }
-    let records = decompress(compression, batch.bytes().get(HEADER..).unwrap_or_default());
+    let records =
+        decompress(compression, batch.bytes().get(BATCH_HEADER_SIZE..).unwrap_or_default());
     read(batch.records_in(&records.ok_or(LogError::invalid("the records cannot be decompressed"))?))
 }
 
@@ -252,7 +255,7 @@ impl LogValidator {
         let mut records = Cow::Borrowed(records);
         if compression != sent_compression || !checked.has_consecutive_offsets {
             records = Cow::Owned(codec.encode(&batch, compression)?);
-            self.check_size(HEADER.saturating_add(records.len()))?;
+            self.check_size(BATCH_HEADER_SIZE.saturating_add(records.len()))?;
         }
         if fields != header.fields || matches!(records, Cow::Owned(_)) {
             header = EncodedHeader::new(fields, &records);

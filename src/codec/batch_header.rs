@@ -7,7 +7,7 @@ use super::writer::Fixed;
 use crate::time::Timestamp;
 
 /// The size of a batch header, in bytes.
-pub(crate) const HEADER: usize = 61;
+pub(crate) const BATCH_HEADER_SIZE: usize = 61;
 
 /// The position after the batch length field. The batch length counts from here.
 pub(super) const LENGTH_END: usize = 12;
@@ -123,7 +123,7 @@ impl BatchHeader {
         let (mut header, attributes) = Self::read_fields(batch)?;
         header.compression = compression(attributes)?;
         header.check_offsets(header.base_offset)?;
-        header.check_count(batch.len().saturating_sub(HEADER))?;
+        header.check_count(batch.len().saturating_sub(BATCH_HEADER_SIZE))?;
         Ok(header)
     }
 
@@ -187,7 +187,7 @@ impl BatchHeader {
     }
 
     /// Encodes the header. [`seal`] fills in the length and the CRC once the records are appended.
-    pub(crate) fn to_bytes(self) -> [u8; HEADER] {
+    pub(crate) fn to_bytes(self) -> [u8; BATCH_HEADER_SIZE] {
         let compression = match self.compression {
             Compression::None => 0,
             Compression::Gzip => 1,
@@ -232,13 +232,13 @@ const fn compression(attributes: i16) -> Result<Compression, RecordBatchError> {
 /// Fills in the length and the CRC. `batch` must be exactly one batch.
 pub(crate) fn seal(batch: &mut [u8]) {
     if let Some((header, records)) = batch.split_first_chunk_mut() {
-        seal_header(header, records);
+        write_length_and_checksum(header, records);
     }
 }
 
 /// Fills in the length and the CRC of the header of `records`.
-pub(crate) fn seal_header(header: &mut [u8; HEADER], records: &[u8]) {
-    let length = i32::try_from(HEADER - LENGTH_END + records.len()).unwrap_or(i32::MAX);
+pub(crate) fn write_length_and_checksum(header: &mut [u8; BATCH_HEADER_SIZE], records: &[u8]) {
+    let length = i32::try_from(BATCH_HEADER_SIZE - LENGTH_END + records.len()).unwrap_or(i32::MAX);
     put(header, LENGTH_END - 4, length.to_be_bytes());
     let checksum = crc32c(&[&header[CRC_COVERAGE_START..], records]);
     put(header, CHECKSUM, checksum.to_be_bytes());

@@ -2,7 +2,7 @@
 
 use alloc::vec::Vec;
 
-use super::batch_header::{BatchHeader, Compression, HEADER, seal};
+use super::batch_header::{BATCH_HEADER_SIZE, BatchHeader, Compression, seal};
 use super::record_batch::RecordBatchError;
 use super::writer::put_varint;
 
@@ -69,7 +69,7 @@ pub fn encode_records<'a>(
     header: BatchHeader,
     records: impl IntoIterator<Item = (&'a [u8], Option<&'a [u8]>)>,
 ) -> Result<Vec<u8>, RecordBatchError> {
-    let mut batch = Vec::from([0; HEADER]);
+    let mut batch = Vec::from([0; BATCH_HEADER_SIZE]);
     let mut count = 0;
     for (key, value) in records {
         let too_large = RecordBatchError::TooLarge {

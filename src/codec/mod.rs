@@ -24,8 +24,10 @@ pub use list::{Element, List, ListIter};
 pub use text::Text;
 pub use writer::TextTooLong;
 
+pub(crate) use batch_header::{
+    BATCH_HEADER_SIZE, MAGIC, checksums, seal, write_length_and_checksum,
+};
 pub use batch_header::{BatchHeader, Compression, TimestampType};
-pub(crate) use batch_header::{HEADER, MAGIC, checksums, seal, seal_header};
 pub(crate) use checksum::crc32c;
 pub(crate) use reader::{Malformed, Reader};
 pub(crate) use record_batch::split_first;

@@ -6,7 +6,7 @@
 use thiserror::Error;
 
 use super::batch_header::{
-    BatchHeader, Compression, HEADER, LENGTH_END, MAGIC, TimestampType, checksums,
+    BATCH_HEADER_SIZE, BatchHeader, Compression, LENGTH_END, MAGIC, TimestampType, checksums,
 };
 use super::reader::{Malformed, Reader};
 use crate::error_code::ErrorCode;
@@ -124,7 +124,7 @@ impl From<Malformed> for RecordBatchError {
 /// there.
 pub(crate) fn split_first(bytes: &[u8]) -> Result<(&[u8], &[u8]), RecordBatchError> {
     let available = bytes.len();
-    let incomplete = RecordBatchError::Incomplete { needed: HEADER, available };
+    let incomplete = RecordBatchError::Incomplete { needed: BATCH_HEADER_SIZE, available };
     let length = { bytes.get(LENGTH_END - 4..) }.and_then(<[u8]>::first_chunk).ok_or(incomplete)?;
     let length = i32::from_be_bytes(*length);
     if length < MIN_BATCH_LENGTHS.0 {
@@ -135,7 +135,7 @@ pub(crate) fn split_first(bytes: &[u8]) -> Result<(&[u8], &[u8]), RecordBatchErr
         return Err(RecordBatchError::Magic { magic });
     }
     let needed = usize::try_from(length).unwrap_or(usize::MAX).saturating_add(LENGTH_END);
-    if available < needed.min(HEADER) {
+    if available < needed.min(BATCH_HEADER_SIZE) {
         return Err(incomplete);
     }
     if length < MIN_BATCH_LENGTHS.1 {
@@ -240,7 +240,7 @@ impl<'a> RecordBatch<'a> {
         if self.header.compression != Compression::None {
             return Err(RecordBatchError::Compressed);
         }
-        Ok(self.records_in(self.bytes.get(HEADER..).unwrap_or_default()))
+        Ok(self.records_in(self.bytes.get(BATCH_HEADER_SIZE..).unwrap_or_default()))
     }
 
     /// Returns the batch with the timestamp type `CreateTime`, so that records keep their own

@@ -348,7 +348,7 @@ impl WatchIndex {
                 self.named -= usize::from(key.is_name());
             }
         }
-        if self.topics.is_empty() && self.watchers.numbers() > SPARE {
+        if self.topics.is_empty() && self.watchers.slot_count() > SPARE {
             *self = Self { hasher: self.hasher.clone(), ..Self::new(0) };
         }
     }

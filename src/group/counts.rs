@@ -45,4 +45,4 @@ impl<K: Ord> Counts<K> {
 }
 
 /// The largest group size for which debug builds recompute the indexes to check them.
-pub(super) const RECOUNTED_MAX: usize = 32;
+pub(super) const DEBUG_CHECK_MAX_MEMBERS: usize = 32;

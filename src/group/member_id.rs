@@ -3,12 +3,12 @@
 use core::num::NonZeroU32;
 use uuid::Uuid;
 
-use crate::id_text;
+use crate::base64_id;
 use crate::random::Random;
 use alloc::boxed::Box;
 
 /// A random UUID, version 4.
-pub(super) fn draw_uuid(random: &mut dyn Random) -> Uuid {
+pub(super) fn random_uuid(random: &mut dyn Random) -> Uuid {
     const HALF_WORD: NonZeroU32 = NonZeroU32::new(1 << 16).unwrap();
     let draws = (0..8).map(|_| u128::from(random.below(HALF_WORD)));
     let bits = draws.fold(0, |bits, draw| bits << 16 | draw);
@@ -17,9 +17,9 @@ pub(super) fn draw_uuid(random: &mut dyn Random) -> Uuid {
 
 /// Generates a member id as clients of `ConsumerGroupHeartbeat` version 1 do: 16 random bytes in
 /// URL-safe base64 that do not begin with `-`.
-pub(super) fn draw_member_id(random: &mut dyn Random) -> Box<str> {
+pub(super) fn generate_member_id(random: &mut dyn Random) -> Box<str> {
     let id = loop {
-        let id = id_text::write(draw_uuid(random).as_u128());
+        let id = base64_id::write(random_uuid(random).as_u128());
         if !id.starts_with(b"-") {
             break id;
         }

@@ -4,7 +4,7 @@ use crate::time::Timestamp;
 use thiserror::Error;
 
 /// The minimum interval between two regex resolutions of a group, in milliseconds.
-pub(super) const LEAST_INTERVAL_MS: i64 = 10_000;
+pub(super) const MIN_REFRESH_INTERVAL_MS: i64 = 10_000;
 
 /// The offset of the last image with new topics, one value for each shard of a group coordinator.
 /// Regular expressions that were resolved against an older image are out of date.
@@ -74,7 +74,7 @@ impl RegexRefresh {
     /// # Errors
     /// [`RegexRefreshError`].
     pub const fn with_interval_ms(self, interval_ms: i64) -> Result<Self, RegexRefreshError> {
-        if interval_ms < LEAST_INTERVAL_MS {
+        if interval_ms < MIN_REFRESH_INTERVAL_MS {
             return Err(RegexRefreshError { interval_ms });
         }
         Ok(Self { interval_ms })
@@ -92,7 +92,7 @@ impl RegexRefresh {
             return false;
         }
         let Some((offset, began)) = group.last_resolution else { return true };
-        if now <= began.saturating_add(LEAST_INTERVAL_MS) {
+        if now <= began.saturating_add(MIN_REFRESH_INTERVAL_MS) {
             return false;
         }
         group.has_new

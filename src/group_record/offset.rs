@@ -86,8 +86,8 @@ impl<'a> OffsetCommitValue<'a> {
 
     /// Returns the partition index, offset and leader epoch, which differ between a commit's
     /// records.
-    pub(crate) const fn numbers(&self, partition: i32) -> OffsetNumbers {
-        OffsetNumbers { partition, offset: self.offset, leader_epoch: self.leader_epoch }
+    pub(crate) const fn partition_fields(&self, partition: i32) -> PartitionFields {
+        PartitionFields { partition, offset: self.offset, leader_epoch: self.leader_epoch }
     }
 
     /// Returns the value as it is decoded after being [written](Self::version): a value with an
@@ -192,13 +192,13 @@ impl<'a> OffsetCommitValue<'a> {
 
 /// The fields that differ between the records of one commit.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct OffsetNumbers {
+pub(crate) struct PartitionFields {
     pub(crate) partition: i32,
     pub(crate) offset: i64,
     pub(crate) leader_epoch: Option<i32>,
 }
 
-impl OffsetNumbers {
+impl PartitionFields {
     /// Overwrites these fields in an encoded record. `place` spans the last 4 bytes of the key and
     /// the first 14 bytes of the value, which has this version.
     #[inline]

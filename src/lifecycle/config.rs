@@ -1,6 +1,6 @@
 //! A broker's registration, and the timeouts of its lifecycle.
 
-use crate::id_text;
+use crate::base64_id;
 use crate::log_directory::LogDirectoryId;
 use crate::metadata::features::{
     ELR_VERSION, KRAFT_VERSION, METADATA_VERSION, TRANSACTION_VERSION,
@@ -79,7 +79,7 @@ impl Registration {
         Self {
             broker_id,
             cluster_id: cluster_id.into(),
-            incarnation_id: Uuid::from_u128(id_text::random(random).get()),
+            incarnation_id: Uuid::from_u128(base64_id::random(random).get()),
             listeners: Vec::new(),
             features: kafka_features(),
             rack: None,

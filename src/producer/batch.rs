@@ -3,7 +3,7 @@
 use core::cmp::Ordering;
 
 use crate::codec::{
-    BatchHeader, Fixed, HEADER, Reader, Record, RecordBatch, RecordBatchError, seal,
+    BATCH_HEADER_SIZE, BatchHeader, Fixed, Reader, Record, RecordBatch, RecordBatchError, seal,
 };
 use crate::time::Timestamp;
 
@@ -244,7 +244,7 @@ impl RecordBatch<'_> {
     fn end_marker(&self) -> Result<Option<EndMarker>, RecordBatchError> {
         let &BatchHeader { count, last_offset_delta, .. } = self.header();
         if count > 1 {
-            let bytes = self.bytes().len().saturating_sub(HEADER);
+            let bytes = self.bytes().len().saturating_sub(BATCH_HEADER_SIZE);
             return Err(RecordBatchError::Count { count, last_offset_delta, bytes });
         }
         let mut records = self.records()?;
@@ -311,7 +311,7 @@ pub fn encode_marker(
     producer_id: i64,
     producer_epoch: i16,
     marker: EndMarker,
-) -> [u8; HEADER + MARKER_RECORD] {
+) -> [u8; BATCH_HEADER_SIZE + MARKER_RECORD] {
     let header = BatchHeader {
         base_offset,
         partition_leader_epoch,

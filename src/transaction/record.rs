@@ -8,7 +8,7 @@ use super::entry::{
     TransactionValues, is_same, sort_partitions,
 };
 use crate::codec::{
-    HEADER as BATCH_HEADER, Malformed, Reader, put_compact_count, put_compact_string, put_count,
+    BATCH_HEADER_SIZE, Malformed, Reader, put_compact_count, put_compact_string, put_count,
     put_string, put_tag, put_uvarint,
 };
 use crate::time::Timestamp;
@@ -142,7 +142,7 @@ pub(super) fn batch_bytes_bound(id: &str, partitions: [&[TopicPartition]; 2]) ->
         let name = partitions.first().map_or(0, |it| it.topic.len());
         TOPIC + name + size_of::<i32>() * partitions.len()
     });
-    BATCH_HEADER + RECORD + id.len() + bytes.sum::<usize>()
+    BATCH_HEADER_SIZE + RECORD + id.len() + bytes.sum::<usize>()
 }
 
 fn put_tagged_fields(values: &TransactionValues, out: &mut Vec<u8>) {

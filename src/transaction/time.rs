@@ -11,7 +11,7 @@ use super::entry::TransactionState;
 use super::request::{TransactionEnv, TransactionError};
 use super::slots::Key;
 use super::write::DeferredEvent;
-use crate::codec::HEADER as BATCH_HEADER;
+use crate::codec::BATCH_HEADER_SIZE;
 use crate::request_id::RequestId;
 use crate::time::{Monotonic, Timestamp};
 
@@ -255,7 +255,7 @@ impl TransactionCoordinator {
     /// Writes tombstones for the next chunk of unused ids. Returns whether the pass is finished.
     pub(super) fn expire(&mut self, env: &TransactionEnv<'_>) -> bool {
         let limit = env.time.saturating_add(self.config.expiration_ms.saturating_neg());
-        let (mut expired, mut bytes) = (Vec::new(), BATCH_HEADER);
+        let (mut expired, mut bytes) = (Vec::new(), BATCH_HEADER_SIZE);
         self.expiration_order.start_expiration(limit);
         for _ in 0..EXPIRATION_CHUNK {
             let Some((bucket, id)) = self.expiration_order.next_to_check() else { break };
@@ -273,7 +273,7 @@ impl TransactionCoordinator {
             let size = metadata.id.len() + TOMBSTONE_OVERHEAD;
             if bytes + size > self.config.batch_max_bytes && !expired.is_empty() {
                 self.write_tombstones(core::mem::take(&mut expired), env);
-                bytes = BATCH_HEADER;
+                bytes = BATCH_HEADER_SIZE;
             }
             bytes += size;
             expired.push(id);

@@ -1,7 +1,7 @@
 //! A KRaft leader under many requests: the cost of a request does not depend on the other requests.
 
 use crate::host::{Host, header, key};
-use crate::random::Least;
+use crate::random::ZeroRandom;
 use allocation_counter::measure;
 use kafka_coordination::ErrorCode;
 use kafka_coordination::kraft::ReplicaEffect;
@@ -22,7 +22,14 @@ fn send_delayed_fetch(host: &mut Host, id: i32, max_wait_ms: i32) {
         high_watermark: KnownHighWatermark::Unsupported,
     };
     let (request_id, now) = (host.request_id(), host.now);
-    host.replica.handle_fetch(request_id, &header(), &request, log_end.offset, &mut Least, now);
+    host.replica.handle_fetch(
+        request_id,
+        &header(),
+        &request,
+        log_end.offset,
+        &mut ZeroRandom,
+        now,
+    );
     host.execute_effects();
 }
 
@@ -30,7 +37,7 @@ fn send_delayed_fetch(host: &mut Host, id: i32, max_wait_ms: i32) {
 fn a_delayed_fetch_that_expires_costs_the_same_however_many_wait() {
     const EXPIRED: u64 = 50;
     for waiting in [100, 10_000] {
-        let mut host = Host::only_leader();
+        let mut host = Host::single_voter_leader();
         for id in 0..waiting {
             send_delayed_fetch(&mut host, 10 + id, 1_000 + id);
         }
@@ -45,7 +52,7 @@ fn a_delayed_fetch_that_expires_costs_the_same_however_many_wait() {
 
 #[test]
 fn adding_an_unreachable_voter_leaks_no_memory() {
-    let mut host = Host::only_leader();
+    let mut host = Host::single_voter_leader();
     let mut add_voters = |ids: core::ops::Range<i32>| {
         for id in ids {
             host.request_add_voter(id);

@@ -10,9 +10,9 @@ use kafka_coordination::{ErrorCode, Monotonic, Random};
 
 const EPOCH: i32 = 5;
 
-struct Least;
+struct ZeroRandom;
 
-impl Random for Least {
+impl Random for ZeroRandom {
     fn below(&mut self, _: NonZeroU32) -> u32 {
         0
     }
@@ -73,7 +73,7 @@ fn heartbeats_allocate_only_the_first_backoff_window_of_a_group() {
     let mut send_heartbeat = |stored_epochs, ms| {
         allocations(|| {
             for id in &ids {
-                manager.heartbeat(&heartbeat(id, stored_epochs), &all, &mut Least, at(ms));
+                manager.heartbeat(&heartbeat(id, stored_epochs), &all, &mut ZeroRandom, at(ms));
             }
         })
     };
@@ -106,7 +106,7 @@ fn a_backoff_window_takes_no_more_than_100_bytes() {
             let mut manager = manager();
             for id in &ids {
                 let requested = heartbeat(id, Belief::NEW);
-                manager.heartbeat(&requested, &UniformGroups(Belief::NEW), &mut Least, at(0));
+                manager.heartbeat(&requested, &UniformGroups(Belief::NEW), &mut ZeroRandom, at(0));
             }
             core::mem::forget(manager);
         });
@@ -146,10 +146,10 @@ fn a_completed_deletion_leaks_no_memory() {
             match effect {
                 TopologyEffect::AwaitCommit { operation }
                 | TopologyEffect::Write { operation, .. } => {
-                    manager.written(operation, Ok(()), &all, &mut Least, at(0));
+                    manager.written(operation, Ok(()), &all, &mut ZeroRandom, at(0));
                 }
                 TopologyEffect::Delete(call) => {
-                    manager.delete_ended(&call, Ending::Done, &all, &mut Least, at(0));
+                    manager.delete_ended(&call, Ending::Done, &all, &mut ZeroRandom, at(0));
                 }
                 other => assert!(matches!(other, TopologyEffect::DeleteGroups { .. }), "{other:?}"),
             }

@@ -258,7 +258,7 @@ fn a_stored_state_stays_readable() {
     (by_id.asked_by, by_id.quiet_at) = (FetcherKind::Follower, Some(Monotonic::from_millis(-5)));
     by_id.partitions[1].topic = None;
     by_name.partitions[0].params.leader_epoch = Some(4);
-    crate::stored::stays_readable(&state, include_str!("exported.json"));
+    crate::stored::assert_serde_format(&state, include_str!("exported.json"));
 
     let broken = include_str!("exported.json").replacen("\"epoch\": 1", "\"epoch\": 0", 1);
     let broken: CacheState = serde_json::from_str(&broken).unwrap();

@@ -280,9 +280,9 @@ fn an_older_image_is_not_cached() {
 fn stored_metadata_stays_readable() {
     let mut group = refreshed();
     group.load(4, MetadataHash::from_i64(-7));
-    crate::stored::stays_readable(&group.export(), include_str!("metadata.json"));
+    crate::stored::assert_serde_format(&group.export(), include_str!("metadata.json"));
     let new = GroupMetadata::new(1, MetadataHash::NONE).export();
     let string =
         r#"{"V1": {"epoch": 1, "metadata_hash": 0, "deadline": null, "is_refresh_lost": false}}"#;
-    crate::stored::stays_readable(&new, string);
+    crate::stored::assert_serde_format(&new, string);
 }

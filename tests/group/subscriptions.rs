@@ -81,5 +81,5 @@ fn stored_subscriptions_stay_readable() {
     it.subscribe("g", ["foo", "bar"]);
     it.subscribe("h", ["foo"]);
     let exported: Vec<_> = it.export().collect();
-    crate::stored::stays_readable(&exported, include_str!("subscriptions.json"));
+    crate::stored::assert_serde_format(&exported, include_str!("subscriptions.json"));
 }

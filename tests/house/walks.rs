@@ -151,7 +151,7 @@ fn a_joining_heartbeat_looks_its_group_up_once() {
             found.extend(LOOKUPS.iter().flat_map(|it| body.matches(it)).map(|_| name));
         }
     }
-    assert_eq!(found, ["group_to_join"]);
+    assert_eq!(found, ["get_or_create_consumer_group"]);
 }
 
 #[test]

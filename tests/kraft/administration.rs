@@ -3,7 +3,7 @@
 
 use crate::host::{Host, LISTENER, config, endpoints, key, voter};
 use crate::peers::{fetch_request, peer_response};
-use crate::random::Least;
+use crate::random::ZeroRandom;
 use kafka_coordination::kraft::log::{ControlLog, ControlRecord, LogIndex, NextRead};
 use kafka_coordination::kraft::message::{BatchContent, Request, Response, UpdateVoter};
 use kafka_coordination::kraft::voters::{
@@ -54,7 +54,7 @@ fn update(host: &mut Host, id: i32, endpoints: Endpoints) -> RequestId {
         listener: ListenerName::new(LISTENER),
     };
     let request_id = host.request_id();
-    host.replica.handle_update_voter(request_id, &request, &mut Least, host.now);
+    host.replica.handle_update_voter(request_id, &request, &mut ZeroRandom, host.now);
     host.execute_effects();
     request_id
 }
@@ -177,7 +177,7 @@ fn updates_of_an_unreachable_voter_do_not_starve_an_addition() {
 
 #[test]
 fn a_leader_describes_its_quorum() {
-    let host = Host::only_leader();
+    let host = Host::single_voter_leader();
     let now = host.now;
     let described = host.replica.describe_quorum(DescribeVersion::V2, now, WALL);
     let described = described.expect("it leads");
@@ -228,7 +228,7 @@ fn a_leader_upgrades_kraft_version_and_writes_the_voters() {
 
 #[test]
 fn a_late_probe_response_is_not_applied_to_the_next_voter() {
-    let mut host = Host::only_leader();
+    let mut host = Host::single_voter_leader();
     add(&mut host, 4);
     let (first, _) = probe_sent(&host).expect("it is probed");
     host.after(2_000);

@@ -2,7 +2,7 @@
 
 use crate::host::{Host, config, static_storage, storage};
 use crate::peers::{Transition, fetch_request};
-use crate::random::Least;
+use crate::random::ZeroRandom;
 use bytes::Bytes;
 use kafka_coordination::kraft::ReplicaRole::{Follower, Resigned, Unattached};
 use kafka_coordination::kraft::message::BatchContent;
@@ -200,7 +200,7 @@ fn unflushed_records_of_the_only_voter_are_not_committed() {
     prepare(&mut host, 1).expect("it leads");
     host.replica.schedule_append(host.now).expect("it leads");
     host.now = host.now.saturating_add(50);
-    host.replica.handle_timeout(&mut Least, host.now);
+    host.replica.handle_timeout(&mut ZeroRandom, host.now);
     let mut effects = Vec::new();
     while let Some(effect) = host.replica.poll_effect() {
         effects.push(effect);
@@ -208,14 +208,14 @@ fn unflushed_records_of_the_only_voter_are_not_committed() {
     assert!(effects.contains(&ReplicaEffect::Flush { end_offset: 14 }), "{effects:?}");
     assert!(!effects.contains(&ReplicaEffect::HighWatermark(14)), "{effects:?}");
     assert_eq!(host.replica.log().high_watermark(), 13);
-    host.replica.flushed(14, &mut Least, host.now);
+    host.replica.flushed(14, &mut ZeroRandom, host.now);
     host.execute_effects();
     assert!(host.effects.contains(&ReplicaEffect::HighWatermark(14)), "{:?}", host.effects);
 }
 
 #[test]
 fn rejected_appends_change_nothing() {
-    let mut host = Host::only_leader();
+    let mut host = Host::single_voter_leader();
     let now = host.now;
     let limit = host.replica.config().max_batch_bytes;
     let replica = &mut host.replica;
@@ -231,7 +231,7 @@ fn rejected_appends_change_nothing() {
 
 #[test]
 fn pending_batches_are_bounded_by_max_batches() {
-    let mut host = Host::only_leader();
+    let mut host = Host::single_voter_leader();
     host.effects.clear();
     let now = host.now;
     let (limit, most) = (host.replica.config().max_batch_bytes, host.replica.config().max_batches);

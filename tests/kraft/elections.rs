@@ -1,10 +1,10 @@
 //! Elections, from the first pre-vote request until they are won or lost.
 
 use crate::host::{
-    Host, config, endpoints, header, key, nothing_fetched, static_storage, storage, voter,
+    Host, config, empty_fetch_response, endpoints, header, key, static_storage, storage, voter,
 };
 use crate::peers::{fetched, peer_response, voted};
-use crate::random::Least;
+use crate::random::ZeroRandom;
 use kafka_coordination::kraft::ReplicaRole::{
     Candidate, Follower, Leader, Prospective, Resigned, Unattached,
 };
@@ -192,7 +192,7 @@ fn a_vote_request_with_an_invalid_voter_key_is_retried_after_a_backoff() {
 
 #[test]
 fn the_only_voter_leads_at_once_and_notifies_the_host_once_its_epoch_is_committed() {
-    let mut host = Host::only_leader();
+    let mut host = Host::single_voter_leader();
     let kinds = |effects: &[ReplicaEffect]| {
         let kinds = effects.iter().filter_map(|effect| match effect {
             ReplicaEffect::Append(batch) => {
@@ -227,7 +227,7 @@ fn a_leader_without_endpoints_is_followed_once_its_endpoints_are_known() {
     assert!(to.id < 0, "it fetches from a bootstrap server, not {to:?}");
 
     // The bootstrap server is that leader, and has no new records.
-    host.respond(correlation, fetched(4, 5, nothing_fetched(Some(10))));
+    host.respond(correlation, fetched(4, 5, empty_fetch_response(Some(10))));
     let EpochState::Follower(follower) = host.replica.inspect().state() else {
         panic!("{:?}", host.replica.inspect().state());
     };
@@ -244,7 +244,7 @@ fn a_leader_without_endpoints_leaves_the_replica_unattached_and_rejecting_votes(
         epoch: 5,
         leader_endpoints: Endpoints::empty(),
     };
-    host.replica.handle_begin_quorum_epoch(id, &header(), &request, &mut Least, host.now);
+    host.replica.handle_begin_quorum_epoch(id, &header(), &request, &mut ZeroRandom, host.now);
     host.execute_effects();
     let state = host.replica.inspect().state();
     assert_eq!((state.kind(), state.leader_id()), (Unattached, Some(9)));
@@ -252,7 +252,7 @@ fn a_leader_without_endpoints_leaves_the_replica_unattached_and_rejecting_votes(
     assert!(!host.replica.inspect().state().can_grant_vote(key(2), true, false));
     let id = host.request_id();
     let request = BeginQuorumEpochRequest { leader_endpoints: endpoints(9), ..request };
-    host.replica.handle_begin_quorum_epoch(id, &header(), &request, &mut Least, host.now);
+    host.replica.handle_begin_quorum_epoch(id, &header(), &request, &mut ZeroRandom, host.now);
     host.execute_effects();
     assert_eq!(host.replica.role(), Follower);
 }

@@ -4,7 +4,7 @@
 use crate::host::{Host, config, header, key, storage};
 use crate::peers::Transition;
 use crate::peers::fetch_request;
-use crate::random::Least;
+use crate::random::ZeroRandom;
 use bytes::Bytes;
 use kafka_coordination::ErrorCode;
 use kafka_coordination::kraft::inside::EpochState;
@@ -37,7 +37,7 @@ fn fetch_as(
         max_bytes: 1_000,
         high_watermark,
     };
-    let (random, now) = (&mut Least, host.now);
+    let (random, now) = (&mut ZeroRandom, host.now);
     host.replica.handle_fetch(id, header, &request, log_end.0, random, now);
     host.execute_effects();
     host.replies()
@@ -122,7 +122,7 @@ fn a_fetch_completes_at_once_if_there_is_something_new() {
         ((13, 4), 5, 500, Unsupported, (ErrorCode::FencedLeaderEpoch, false, None, None)),
         ((13, 6), 7, 500, Unsupported, (ErrorCode::UnknownLeaderEpoch, false, None, None)),
     ] {
-        let mut host = Host::only_leader();
+        let mut host = Host::single_voter_leader();
         let replies = fetch(&mut host, log_end, leader_epoch, max_wait_ms, high_watermark);
         assert_eq!(reported(&replies), expected, "{log_end:?} {leader_epoch} {max_wait_ms}");
     }
@@ -133,7 +133,7 @@ fn a_fetch_completes_at_once_if_there_is_something_new() {
 #[test]
 fn a_leader_moves_past_the_later_epoch_of_a_fetcher() {
     for (log_end, expected) in [((13, 6), 10), ((4, 4), 10), ((14, 6), 6), ((9, 7), 6)] {
-        let mut host = Host::only_leader();
+        let mut host = Host::single_voter_leader();
         for ms in [0, 1_000, 999] {
             host.after(ms);
             let replies = fetch(&mut host, log_end, 9, 500, Unsupported);
@@ -152,7 +152,7 @@ fn a_leader_moves_past_the_later_epoch_of_a_fetcher() {
 
 #[test]
 fn a_fetch_is_still_delayed_after_10_000_fetches_with_the_maximum_wait() {
-    let mut host = Host::only_leader();
+    let mut host = Host::single_voter_leader();
     for _ in 0..10_000 {
         assert_eq!(fetch(&mut host, (13, 6), 6, i32::MAX, Unsupported), []);
     }
@@ -175,7 +175,7 @@ fn fetches_of_every_version_count_and_later_versions_get_the_leaders_endpoint() 
         let header = RequestHeader { version, ..header() };
         let mut request = fetch_request(2, (13, 6), 6);
         request.max_wait_ms = 0;
-        host.replica.handle_fetch(id, &header, &request, 13, &mut Least, host.now);
+        host.replica.handle_fetch(id, &header, &request, 13, &mut ZeroRandom, host.now);
         host.execute_effects();
         let Reply::Fetch(response) = host.reply() else { panic!("{:?}", host.effects) };
         let ids: Vec<_> = response.nodes.iter().map(|node| node.id).collect();
@@ -280,7 +280,7 @@ fn a_fetch_response_has_the_leaders_endpoint_for_the_requests_listener() {
         let header = RequestHeader { listener: ListenerName::new(listener), ..header() };
         host.effects.clear();
         let (id, request) = (host.request_id(), fetch_request(2, (10, 4), 6));
-        host.replica.handle_fetch(id, &header, &request, 10, &mut Least, host.now);
+        host.replica.handle_fetch(id, &header, &request, 10, &mut ZeroRandom, host.now);
         host.execute_effects();
         let Reply::Fetch(response) = host.reply() else { panic!("{:?}", host.effects) };
         let hosts: Vec<_> = response.nodes.iter().map(|node| node.host.as_str()).collect();

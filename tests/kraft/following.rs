@@ -1,9 +1,9 @@
 //! What a follower fetches, and how it handles the responses.
 
-use crate::host::{Host, config, key, nothing_fetched, storage, voter};
+use crate::host::{Host, config, empty_fetch_response, key, storage, voter};
 use crate::peers::Transition;
 use crate::peers::{fetch_failed, fetched, led_by, not_leader, peer_response, voted};
-use crate::random::Least;
+use crate::random::ZeroRandom;
 use bytes::Bytes;
 use kafka_coordination::ErrorCode;
 use kafka_coordination::kraft::ReplicaRole::{Follower, Leader, Prospective, Resigned, Unattached};
@@ -34,12 +34,12 @@ pub(super) fn records(
     batches: Vec<LogBatch>,
     high_watermark: i64,
 ) -> FetchedRecords<Vec<LogBatch>> {
-    FetchedRecords { records: batches, ..nothing_fetched(Some(high_watermark)) }
+    FetchedRecords { records: batches, ..empty_fetch_response(Some(high_watermark)) }
 }
 
 pub(super) fn diverging(offset: i64, epoch: i32) -> FetchedRecords<Vec<LogBatch>> {
     let diverging = Some(OffsetAndEpoch::new(offset, epoch));
-    FetchedRecords { diverging, ..nothing_fetched(None) }
+    FetchedRecords { diverging, ..empty_fetch_response(None) }
 }
 
 /// Ticks, and returns the correlation id, destination, log end and high watermark of the fetch that
@@ -60,7 +60,7 @@ pub(super) fn truncate(host: &mut Host) -> i64 {
         _ => None,
     });
     let end = end.expect("the log is to be cut");
-    host.replica.truncated(end, &mut Least, host.now);
+    host.replica.truncated(end, &mut ZeroRandom, host.now);
     end
 }
 
@@ -102,12 +102,12 @@ fn a_high_watermark_is_applied_without_records_and_sent_with_the_next_fetch() {
     let mut host = Host::follower();
     let (correlation, _, _, known) = next_fetch(&mut host);
     assert_eq!(known, KnownHighWatermark::Unknown);
-    host.respond(correlation, fetched(2, 5, nothing_fetched(Some(4))));
+    host.respond(correlation, fetched(2, 5, empty_fetch_response(Some(4))));
     assert_eq!(host.delivered(), [(0, 4)]);
     let (correlation, _, _, known) = next_fetch(&mut host);
     assert_eq!(known, KnownHighWatermark::At(4));
     // A high watermark beyond the local log is capped at the log end offset.
-    host.respond(correlation, fetched(2, 5, nothing_fetched(Some(99))));
+    host.respond(correlation, fetched(2, 5, empty_fetch_response(Some(99))));
     assert_eq!(host.delivered(), [(4, 10)]);
     assert!(!flushes(&host), "nothing came");
     assert_eq!(next_fetch(&mut host).3, KnownHighWatermark::At(10));
@@ -227,7 +227,7 @@ fn each_response_makes_progress_or_backs_off_the_connection() {
     const LEFT: i64 = 1_000;
     let snapshot = |offset, epoch| FetchedRecords {
         snapshot: Some(OffsetAndEpoch::new(offset, epoch)),
-        ..nothing_fetched(None)
+        ..empty_fetch_response(None)
     };
     let ok = |body| fetched(2, 5, body);
     let failed = |error| fetch_failed(error, Some(2), 5);
@@ -235,7 +235,7 @@ fn each_response_makes_progress_or_backs_off_the_connection() {
     let bootstrap = Some((-2, 10));
     for (case, response, left, next) in [
         ("records", ok(records(vec![batch(10, 12, 5)], 10)), 2_000, leader(13)),
-        ("committed", ok(nothing_fetched(Some(10))), 2_000, leader(10)),
+        ("committed", ok(empty_fetch_response(Some(10))), 2_000, leader(10)),
         ("cut", ok(diverging(7, 4)), 2_000, leader(7)),
         ("snapshot that is there", ok(snapshot(0, 0)), 2_000, leader(10)),
         ("snapshot without epoch", ok(snapshot(50, -1)), LEFT, bootstrap),
@@ -297,7 +297,7 @@ fn a_response_that_is_handled_before_the_timeout_prevents_it() {
         let (correlation, ..) = next_fetch(&mut host);
         host.now = host.now.saturating_add(2_000);
         if answered {
-            host.respond(correlation, fetched(2, 5, nothing_fetched(None)));
+            host.respond(correlation, fetched(2, 5, empty_fetch_response(None)));
         }
         host.tick();
         assert_eq!(host.role_and_epoch(), (if answered { Follower } else { Prospective }, 5));
@@ -313,7 +313,7 @@ fn records_are_acknowledged_once_they_are_durable() {
     assert_eq!(fetch_offset(&request), 10);
 
     let response = fetched(2, 5, records(vec![batch(10, 12, 5)], 10));
-    host.replica.handle_response(correlation, response, &mut Least, host.now);
+    host.replica.handle_response(correlation, response, &mut ZeroRandom, host.now);
     let mut flush = None;
     while let Some(effect) = host.replica.poll_effect() {
         if let ReplicaEffect::Flush { end_offset } = effect {
@@ -324,7 +324,7 @@ fn records_are_acknowledged_once_they_are_durable() {
     // No fetch acknowledges the records until the flush completes.
     host.tick();
     assert_eq!(host.sent(), []);
-    host.replica.flushed(13, &mut Least, host.now);
+    host.replica.flushed(13, &mut ZeroRandom, host.now);
     host.tick();
     let (_, _, request) = host.only_sent();
     assert_eq!(fetch_offset(&request), 13);
@@ -365,7 +365,7 @@ fn a_diverging_log_is_truncated_before_the_next_fetch() {
     host.effects.clear();
     host.tick();
     assert_eq!(host.sent(), []);
-    host.replica.truncated(7, &mut Least, host.now);
+    host.replica.truncated(7, &mut ZeroRandom, host.now);
     host.tick();
     let (_, _, request) = host.only_sent();
     assert_eq!(fetch_offset(&request), 7);
@@ -377,7 +377,7 @@ fn a_leader_that_would_truncate_committed_records_stops_the_replica() {
     host.effects.clear();
     host.tick();
     let (correlation, ..) = host.only_sent();
-    host.respond(correlation, fetched(2, 5, nothing_fetched(Some(10))));
+    host.respond(correlation, fetched(2, 5, empty_fetch_response(Some(10))));
     host.tick();
     let (correlation, ..) = host.only_sent();
     host.respond(correlation, fetched(2, 5, diverging(7, 4)));
@@ -397,7 +397,7 @@ fn a_high_watermark_below_0_is_none() {
     host.effects.clear();
     host.tick();
     let (correlation, ..) = host.only_sent();
-    host.respond(correlation, fetched(2, 5, nothing_fetched(Some(-1))));
+    host.respond(correlation, fetched(2, 5, empty_fetch_response(Some(-1))));
     assert_eq!(host.replica.inspect().state().high_watermark(), None);
     assert_eq!(host.effects, []);
 }
@@ -416,7 +416,7 @@ fn no_election_starts_during_a_truncation() {
     host.after(2_000);
     assert_eq!(host.sent(), []);
     assert_eq!(host.replica.role(), Follower);
-    host.replica.truncated(7, &mut Least, host.now);
+    host.replica.truncated(7, &mut ZeroRandom, host.now);
     host.tick();
     host.tick();
     let votes = host.sent();
@@ -453,7 +453,7 @@ fn an_observer_that_is_a_voter_after_a_truncation_starts_an_election() {
         is_pre_vote: false,
     };
     host.handle_vote_request(&request);
-    host.replica.truncated(10, &mut Least, host.now);
+    host.replica.truncated(10, &mut ZeroRandom, host.now);
     host.tick();
     assert!(!host.replica.is_observer());
     host.after(999);
@@ -465,7 +465,7 @@ fn an_observer_that_is_a_voter_after_a_truncation_starts_an_election() {
 #[test]
 fn the_high_watermark_does_not_fall_with_a_new_leader() {
     let mut host = Host::follower();
-    host.fetch(2, nothing_fetched(Some(9)));
+    host.fetch(2, empty_fetch_response(Some(9)));
     assert!(host.effects.contains(&ReplicaEffect::HighWatermark(9)));
     // It leads, resigns, and follows another leader, which knows a lower high watermark.
     host.after(2_000);
@@ -482,7 +482,7 @@ fn the_high_watermark_does_not_fall_with_a_new_leader() {
     host.tick();
     assert_eq!(host.replica.role(), Resigned);
     host.begin_quorum_epoch(2, 7);
-    host.fetch(2, nothing_fetched(Some(5)));
+    host.fetch(2, empty_fetch_response(Some(5)));
     assert_eq!(host.replica.inspect().state().high_watermark(), Some(5));
     assert_eq!(host.replica.log().high_watermark(), 9);
     assert!(!host.effects.iter().any(|effect| matches!(effect, ReplicaEffect::HighWatermark(_))));

@@ -1,7 +1,9 @@
 //! Auto-join and `UpdateRaftVoter`: when a follower sends requests other than fetches. The period
 //! is two fetch timeouts, 4000 ms.
 
-use crate::host::{Host, config, endpoints, key, nothing_fetched, static_storage, storage, voter};
+use crate::host::{
+    Host, config, empty_fetch_response, endpoints, key, static_storage, storage, voter,
+};
 use crate::peers::{fetched, led_by};
 use bytes::Bytes;
 use kafka_coordination::ErrorCode;
@@ -43,7 +45,10 @@ pub(crate) fn requests_within(
             for (correlation, to, request) in host.sent() {
                 assert_eq!(to.id, leader_id);
                 if matches!(request, Request::Fetch(_)) {
-                    host.respond(correlation, fetched(leader_id, epoch, nothing_fetched(None)));
+                    host.respond(
+                        correlation,
+                        fetched(leader_id, epoch, empty_fetch_response(None)),
+                    );
                 } else {
                     requested.push((step * STEP_MS, request));
                     host.respond(correlation, response.clone());
@@ -165,7 +170,7 @@ fn a_controller_with_a_new_disk_replaces_its_old_voter_entry() {
     let content =
         BatchContent::Encoded { bytes: Bytes::from_static(b"batch"), control: Some(vec![rest]) };
     let records = vec![LogBatch { base_offset: 10, last_offset: 10, epoch: 5, content }];
-    let body = FetchedRecords { records, ..nothing_fetched(Some(11)) };
+    let body = FetchedRecords { records, ..empty_fetch_response(Some(11)) };
     host.respond(correlation, fetched(2, 5, body));
     let added = Response::AddVoter(ErrorCode::None);
     let requested = requests_within(&mut host, 2 * PERIOD_MS, &added);
@@ -206,14 +211,14 @@ fn an_update_waits_for_the_in_flight_fetch_and_resets_the_fetch_timeout() {
         host.tick();
         let (fetch, ..) = host.only_sent();
         host.after(ms);
-        host.respond(fetch, fetched(2, 5, nothing_fetched(None)));
+        host.respond(fetch, fetched(2, 5, empty_fetch_response(None)));
     }
     host.tick();
     let (fetch, ..) = host.only_sent();
     host.after(1_000);
     host.after(200);
     assert_eq!(host.sent(), [], "the period is over, and a fetch is on its way");
-    host.respond(fetch, fetched(2, 5, nothing_fetched(None)));
+    host.respond(fetch, fetched(2, 5, empty_fetch_response(None)));
     host.tick();
     let (update, to, request) = host.only_sent();
     let Request::UpdateVoter(requested) = request else { panic!("{request:?}") };
@@ -268,7 +273,7 @@ fn a_change_after_the_period_is_sent_after_the_next() {
         BatchContent::Encoded { bytes: Bytes::from_static(b"batch"), control: Some(vec![voters]) };
     let records = vec![LogBatch { base_offset: 10, last_offset: 10, epoch: 5, content }];
     let (fetch, ..) = host.only_sent();
-    host.respond(fetch, fetched(2, 5, FetchedRecords { records, ..nothing_fetched(None) }));
+    host.respond(fetch, fetched(2, 5, FetchedRecords { records, ..empty_fetch_response(None) }));
     let requested = requests_within(&mut host, PERIOD_MS, &response);
     assert!(matches!(requested[..], [(PERIOD_MS, Request::UpdateVoter(_))]), "{requested:?}");
 }
@@ -291,7 +296,7 @@ fn a_replica_waits_for_the_result_of_its_request_to_join() {
         assert_eq!(requests_within(&mut host, PERIOD_MS - 500, &response), []);
         let (fetch, ..) = host.only_sent();
         host.now = host.now.saturating_add(500);
-        host.respond(fetch, fetched(2, 5, nothing_fetched(None)));
+        host.respond(fetch, fetched(2, 5, empty_fetch_response(None)));
         host.tick();
         let (join, _, request) = host.only_sent();
         assert!(matches!(request, Request::AddVoter(_)), "{request:?}");

@@ -2,7 +2,7 @@
 
 use crate::host::{Host, header, key};
 use crate::peers::{fetch_request, peer_response};
-use crate::random::Least;
+use crate::random::ZeroRandom;
 use kafka_coordination::ErrorCode;
 use kafka_coordination::kraft::ReplicaRole::{Leader, Resigned};
 use kafka_coordination::kraft::Reply;
@@ -142,7 +142,7 @@ fn a_snapshot_fetch_counts_for_check_quorum() {
                 max_bytes: 10,
             };
             let (request_id, now) = (host.request_id(), host.now);
-            let random = &mut Least;
+            let random = &mut ZeroRandom;
             let replica = &mut host.replica;
             replica.handle_fetch_snapshot(request_id, &header(), &request, Some(99), random, now);
             host.execute_effects();
@@ -164,7 +164,7 @@ fn a_voter_that_is_removed_may_still_respond() {
     host.serve(&fetch_request(2, (13, 6), 6));
     let id = host.request_id();
     let request = RemoveVoter { cluster_id: None, voter: key(3) };
-    host.replica.handle_remove_voter(id, &request, &mut Least, host.now);
+    host.replica.handle_remove_voter(id, &request, &mut ZeroRandom, host.now);
     host.execute_effects();
     host.tick();
     assert_eq!(host.replica.latest_voters().voters.ids().collect::<Vec<_>>(), [1, 2]);

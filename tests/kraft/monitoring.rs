@@ -4,7 +4,7 @@ use crate::events::events;
 use crate::following::{control, diverging, records, truncate};
 use crate::host::{Host, config, key, voter};
 use crate::peers::fetch_request;
-use crate::random::Least;
+use crate::random::ZeroRandom;
 use kafka_coordination::kraft::log::ControlRecord;
 use kafka_coordination::kraft::message::RemoveVoter;
 use kafka_coordination::kraft::voter_changes::ChangeConfig;
@@ -60,7 +60,7 @@ fn a_leader_logs_the_voter_that_it_removes() {
     let request = RemoveVoter { cluster_id: None, voter: key(3) };
     let logged = info_events(|| {
         let id = host.request_id();
-        host.replica.handle_remove_voter(id, &request, &mut Least, host.now);
+        host.replica.handle_remove_voter(id, &request, &mut ZeroRandom, host.now);
         host.tick();
     });
     assert_eq!(logged, [format!("voters changed offset=13 voters=[{}, {}]", key(1), key(2))]);

@@ -2,9 +2,9 @@
 //! and the retry backoff is 100 ms.
 
 use crate::following::next_fetch;
-use crate::host::{Host, config, header, node, nothing_fetched, static_storage, storage};
+use crate::host::{Host, config, empty_fetch_response, header, node, static_storage, storage};
 use crate::peers::{fetched, led_by, not_leader, start_with};
-use crate::random::Least;
+use crate::random::ZeroRandom;
 use kafka_coordination::ErrorCode;
 use kafka_coordination::kraft::ReplicaRole::Follower;
 use kafka_coordination::kraft::log::OffsetAndEpoch;
@@ -105,12 +105,12 @@ fn no_bootstrap_server_is_tried_during_a_fetch_from_the_leader() {
     // again.
     let (second, to) = only_request(&mut host);
     assert_eq!(to, -2);
-    host.respond(first, fetched(2, 5, nothing_fetched(Some(9))));
+    host.respond(first, fetched(2, 5, empty_fetch_response(Some(9))));
     assert_eq!(host.replica.log().high_watermark(), 0, "it comes too late");
     host.respond(second, broken());
     let (third, to) = only_request(&mut host);
     assert_eq!(to, 2, "nothing rests it");
-    host.respond(third, fetched(2, 5, nothing_fetched(Some(9))));
+    host.respond(third, fetched(2, 5, empty_fetch_response(Some(9))));
     assert_eq!(host.replica.log().high_watermark(), 9);
 }
 
@@ -121,7 +121,7 @@ fn a_successful_response_allows_the_next_request_at_once() {
     for known in 1..=9 {
         let (correlation, to) = only_request(&mut host);
         assert_eq!(to, 2);
-        host.respond(correlation, fetched(2, 5, nothing_fetched(Some(known))));
+        host.respond(correlation, fetched(2, 5, empty_fetch_response(Some(known))));
         assert_eq!(host.replica.next_deadline(), Some(host.now));
     }
 }
@@ -236,7 +236,7 @@ fn a_replica_that_cannot_reach_its_leader_keeps_fetching_from_others() {
             leader_endpoints: Endpoints::new([Endpoint::new("OTHER", "h2", 9_000)]),
         };
         let id = host.request_id();
-        host.replica.handle_begin_quorum_epoch(id, &header(), &request, &mut Least, host.now);
+        host.replica.handle_begin_quorum_epoch(id, &header(), &request, &mut ZeroRandom, host.now);
         host.execute_effects();
         assert_eq!(host.role_and_epoch(), (Follower, 6));
         host.effects.clear();
@@ -244,7 +244,7 @@ fn a_replica_that_cannot_reach_its_leader_keeps_fetching_from_others() {
         for _ in 0..20 {
             let (correlation, to, request) = host.only_sent();
             assert!(to.id < 0 && matches!(request, Request::Fetch(_)), "{to:?}: {request:?}");
-            host.respond(correlation, fetched(2, 6, nothing_fetched(None)));
+            host.respond(correlation, fetched(2, 6, empty_fetch_response(None)));
             host.after(500);
         }
     }

@@ -1,7 +1,7 @@
 //! Shorthands for the requests and responses of a replica's peers.
 
-use crate::host::{Host, config, endpoints, header, key, node, nothing_fetched, storage};
-use crate::random::Least;
+use crate::host::{Host, config, empty_fetch_response, endpoints, header, key, node, storage};
+use crate::random::ZeroRandom;
 use kafka_coordination::ErrorCode;
 use kafka_coordination::kraft::log::OffsetAndEpoch;
 use kafka_coordination::kraft::message::{
@@ -39,7 +39,7 @@ pub(crate) fn not_leader(leader_id: Option<i32>, epoch: i32) -> Response {
 
 /// A fetch response with a partition-level error.
 pub(crate) fn fetch_failed(error: ErrorCode, leader_id: Option<i32>, epoch: i32) -> Response {
-    Response::Fetch(peer_response(error, leader_id, epoch, nothing_fetched(None)))
+    Response::Fetch(peer_response(error, leader_id, epoch, empty_fetch_response(None)))
 }
 
 /// The fetch request of replica `id`. `log_end` is the fetch offset and the last fetched epoch.
@@ -162,7 +162,7 @@ impl Host {
     ) -> PartitionAnswer<()> {
         self.effects.clear();
         let id = self.request_id();
-        self.replica.handle_begin_quorum_epoch(id, &header(), request, &mut Least, self.now);
+        self.replica.handle_begin_quorum_epoch(id, &header(), request, &mut ZeroRandom, self.now);
         self.execute_effects();
         let responses = self.effects.iter().filter_map(|effect| match effect {
             ReplicaEffect::Reply { reply: Reply::BeginQuorumEpoch(response), .. } => Some(response),
@@ -188,7 +188,7 @@ impl Host {
             leader_endpoints: endpoints(leader_id),
         };
         let id = self.request_id();
-        self.replica.handle_end_quorum_epoch(id, &header(), &request, &mut Least, self.now);
+        self.replica.handle_end_quorum_epoch(id, &header(), &request, &mut ZeroRandom, self.now);
         self.execute_effects();
         match self.reply() {
             Reply::EndQuorumEpoch(response) => {
@@ -207,7 +207,7 @@ impl Host {
     pub(crate) fn serve_within(&mut self, request: &FetchRecordsRequest, base: i64) -> Vec<Reply> {
         self.effects.clear();
         let id = self.request_id();
-        let (random, now) = (&mut Least, self.now);
+        let (random, now) = (&mut ZeroRandom, self.now);
         self.replica.handle_fetch(id, &header(), request, base, random, now);
         self.execute_effects();
         let replies = self.effects.iter().filter_map(|effect| match effect {

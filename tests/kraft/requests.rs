@@ -1,9 +1,9 @@
 //! Requests and responses that are misaddressed or contradict the replica's state. Kafka terminates
 //! on some of them.
 
-use crate::host::{Host, config, endpoints, header, key, node, nothing_fetched, storage};
+use crate::host::{Host, config, empty_fetch_response, endpoints, header, key, node, storage};
 use crate::peers::{fetch_request, voted};
-use crate::random::Least;
+use crate::random::ZeroRandom;
 use kafka_coordination::ErrorCode;
 use kafka_coordination::kraft::ReplicaRole::{Candidate, Follower, Prospective, Unattached};
 use kafka_coordination::kraft::log::OffsetAndEpoch;
@@ -47,7 +47,7 @@ fn errors(header: &RequestHeader<'_>) -> Vec<ErrorCode> {
         let mut host = Host::unattached();
         host.effects.clear();
         let id = host.request_id();
-        let (replica, random, now) = (&mut host.replica, &mut Least, host.now);
+        let (replica, random, now) = (&mut host.replica, &mut ZeroRandom, host.now);
         match request {
             0 => replica.handle_vote(id, header, &vote(false), random, now),
             1 => replica.handle_vote(id, header, &vote(true), random, now),
@@ -118,7 +118,7 @@ fn the_preferred_successor_gets_the_pre_votes_of_the_others() {
         config.quorum.local_id = Some(id);
         config.quorum.local_directory_id = key(id).directory_id.expect("it has one");
         let mut host = Host::start(config, disk());
-        host.fetch(2, nothing_fetched(None));
+        host.fetch(2, empty_fetch_response(None));
         host
     });
     let [mut first, mut other] = followers;
@@ -167,7 +167,7 @@ fn another_leader_of_the_same_epoch_is_rejected() {
         epoch: 5,
         leader_endpoints: endpoints(3),
     };
-    host.replica.handle_begin_quorum_epoch(id, &header(), &request, &mut Least, host.now);
+    host.replica.handle_begin_quorum_epoch(id, &header(), &request, &mut ZeroRandom, host.now);
     host.execute_effects();
     let replies = host.replies();
     assert!(
@@ -189,7 +189,7 @@ fn a_message_that_names_the_receiver_as_leader_is_rejected() {
         preferred_candidates: vec![key(1)],
         leader_endpoints: endpoints(1),
     };
-    host.replica.handle_end_quorum_epoch(id, &header(), &request, &mut Least, host.now);
+    host.replica.handle_end_quorum_epoch(id, &header(), &request, &mut ZeroRandom, host.now);
     host.execute_effects();
     let replies = host.replies();
     assert!(
@@ -250,7 +250,7 @@ fn a_replica_that_is_wrongly_named_as_leader_knows_no_leader() {
         host.effects.clear();
         host.tick();
         let (correlation, ..) = host.only_sent();
-        let body = nothing_fetched(None);
+        let body = empty_fetch_response(None);
         let (error, leader_id) = (ErrorCode::NotLeaderOrFollower, Some(1));
         let partition = PartitionAnswer { error, leader_id, epoch, body };
         let nodes = vec![node(1)];
@@ -265,7 +265,7 @@ fn a_replica_that_is_wrongly_named_as_leader_knows_no_leader() {
 
 #[test]
 fn a_snapshot_requested_by_the_leader_itself_or_beyond_its_end_is_refused() {
-    let mut host = Host::only_leader();
+    let mut host = Host::single_voter_leader();
     let end = host.replica.log().high_watermark();
     let snapshot = OffsetAndEpoch::new(end, 6);
     assert!(host.replica.snapshot_made(snapshot));
@@ -285,7 +285,7 @@ fn a_snapshot_requested_by_the_leader_itself_or_beyond_its_end_is_refused() {
             position,
             max_bytes: i32::MAX,
         };
-        let (random, now) = (&mut Least, host.now);
+        let (random, now) = (&mut ZeroRandom, host.now);
         host.replica.handle_fetch_snapshot(id, &header(), &request, Some(100), random, now);
         host.execute_effects();
         let replies = host.replies();
@@ -304,8 +304,12 @@ fn a_response_that_names_another_leader_of_the_same_epoch_is_ignored() {
         host.tick();
         let (correlation, to, _) = host.only_sent();
         assert_eq!(to, node(2));
-        let partition =
-            PartitionAnswer { error, leader_id: Some(3), epoch: 5, body: nothing_fetched(None) };
+        let partition = PartitionAnswer {
+            error,
+            leader_id: Some(3),
+            epoch: 5,
+            body: empty_fetch_response(None),
+        };
         let response =
             Answer { error: ErrorCode::None, partition: Some(partition), nodes: vec![node(3)] };
         host.respond(correlation, Response::Fetch(response));

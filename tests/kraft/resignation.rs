@@ -2,7 +2,7 @@
 
 use crate::host::{Host, config, endpoints, key, storage};
 use crate::peers::{fetch_request, peer_response, start_with, voted_for};
-use crate::random::Least;
+use crate::random::ZeroRandom;
 use kafka_coordination::ErrorCode;
 use kafka_coordination::kraft::ReplicaRole::{
     Candidate, Leader, Prospective, Resigned, Unattached,
@@ -148,7 +148,7 @@ fn a_leader_that_shuts_down_waits_for_a_new_leader() {
 fn a_replica_that_is_not_needed_shuts_down_at_once() {
     let observer = ElectionState::with_unknown_leader(5, []);
     let observer = Host::start(config(), storage(&[2, 3], &[(9, 4)], observer));
-    for mut host in [Host::follower(), observer, Host::only_leader()] {
+    for mut host in [Host::follower(), observer, Host::single_voter_leader()] {
         host.effects.clear();
         let before = host.role_and_epoch();
         host.replica.shut_down(5_000, host.now);
@@ -194,7 +194,7 @@ fn a_removed_leader_resigns_and_becomes_an_observer() {
     host.serve(&fetch_request(2, (13, 6), 6));
     let id = host.request_id();
     let request = RemoveVoter { cluster_id: None, voter: key(1) };
-    host.replica.handle_remove_voter(id, &request, &mut Least, host.now);
+    host.replica.handle_remove_voter(id, &request, &mut ZeroRandom, host.now);
     host.execute_effects();
     host.tick();
     assert_eq!((host.role_and_epoch(), host.replica.log().end_offset()), ((Leader, 6), 14));
@@ -228,7 +228,7 @@ fn a_leader_that_shuts_down_serves_no_fetch() {
 
 #[test]
 fn the_only_voter_fails_waiting_requests_when_it_shuts_down() {
-    let mut host = Host::only_leader();
+    let mut host = Host::single_voter_leader();
     let end = host.replica.log().end();
     let request = FetchRecordsRequest {
         max_wait_ms: 500,
@@ -243,7 +243,7 @@ fn the_only_voter_fails_waiting_requests_when_it_shuts_down() {
         acknowledge: Acknowledge::Committed,
     };
     let id = host.request_id();
-    host.replica.handle_add_voter(id, &request, &mut Least, host.now);
+    host.replica.handle_add_voter(id, &request, &mut ZeroRandom, host.now);
     host.execute_effects();
     assert!(matches!(host.only_sent().2, Request::ApiVersions));
     host.replica.shut_down(5_000, host.now);

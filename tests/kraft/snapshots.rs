@@ -1,8 +1,8 @@
 //! Snapshots: created, served, and fetched chunk by chunk.
 
-use crate::host::{Host, config, header, key, node, nothing_fetched, storage, voter};
+use crate::host::{Host, config, empty_fetch_response, header, key, node, storage, voter};
 use crate::peers::{fetch_request, fetched, led_by, peer_response, start_with};
-use crate::random::Least;
+use crate::random::ZeroRandom;
 use bytes::Bytes;
 use kafka_coordination::ErrorCode;
 use kafka_coordination::kraft::ReplicaRole::{Follower, Prospective, Unattached};
@@ -36,7 +36,7 @@ fn serve(
 ) -> PartitionAnswer<FetchedSnapshot<Option<ReadSnapshot>>> {
     host.effects.clear();
     let (id, now) = (host.request_id(), host.now);
-    host.replica.handle_fetch_snapshot(id, &header(), request, Some(100), &mut Least, now);
+    host.replica.handle_fetch_snapshot(id, &header(), request, Some(100), &mut ZeroRandom, now);
     host.execute_effects();
     match host.reply() {
         Reply::FetchSnapshot(response) => response.partition.clone().expect("it is looked at"),
@@ -48,7 +48,7 @@ fn serve(
 fn downloading() -> (Host, Correlation) {
     let mut host = Host::follower();
     host.now = host.now.saturating_add(1_000);
-    host.fetch(2, FetchedRecords { snapshot: Some(SNAPSHOT), ..nothing_fetched(None) });
+    host.fetch(2, FetchedRecords { snapshot: Some(SNAPSHOT), ..empty_fetch_response(None) });
     assert!(host.effects.contains(&ReplicaEffect::OpenSnapshot(SNAPSHOT)));
     let (correlation, _, request) = next(&mut host);
     assert!(matches!(request, Request::FetchSnapshot(fetch) if fetch.position == 0));
@@ -157,7 +157,7 @@ fn a_snapshot_id_must_be_a_committed_offset_with_its_epoch() {
     host.serve(&fetch_request(2, (13, 6), 6));
     check(host, &[(4, 4), (10, 4), (13, 6)], &[(14, 6), (13, 7), (13, 4), (12, 4), (9, 3)]);
     let mut host = Host::follower();
-    host.fetch(2, nothing_fetched(Some(8)));
+    host.fetch(2, empty_fetch_response(Some(8)));
     check(host, &[(5, 4), (8, 4)], &[(9, 4), (8, 5), (8, 3)]);
     // No snapshot can be created of deleted records.
     let (mut host, snapshot) = leader();
@@ -248,7 +248,7 @@ fn a_chunk_that_arrives_after_the_fetch_timeout_is_ignored() {
 fn an_existing_snapshot_is_not_fetched() {
     let mut host = Host::follower();
     let bootstrap = Some(OffsetAndEpoch::BOOTSTRAP);
-    host.fetch(2, FetchedRecords { snapshot: bootstrap, ..nothing_fetched(None) });
+    host.fetch(2, FetchedRecords { snapshot: bootstrap, ..empty_fetch_response(None) });
     let (_, to, request) = next(&mut host);
     assert!(matches!(request, Request::Fetch(_)) && to == 2, "{request:?}");
 }
@@ -263,7 +263,7 @@ fn a_snapshot_below_the_log_start_offset_is_not_fetched() {
         disk.log = LogIndex::after_snapshot(OffsetAndEpoch::new(60, 4));
         disk.control.on_data(0, 59).expect("it is the next one");
         let mut host = Host::start(config(), disk);
-        host.fetch(2, FetchedRecords { snapshot: Some(older), ..nothing_fetched(None) });
+        host.fetch(2, FetchedRecords { snapshot: Some(older), ..empty_fetch_response(None) });
         assert!(!host.effects.contains(&ReplicaEffect::OpenSnapshot(older)), "{older}");
     }
 }
@@ -274,7 +274,7 @@ fn fetch_snapshot_uses_the_configured_max_bytes() {
     config.fetch_snapshot_max_bytes = 777;
     let election = ElectionState::with_elected_leader(5, 2, None, []).expect("an id");
     let mut host = Host::start(config, storage(&[1, 2, 3], &[(9, 4)], election));
-    host.fetch(2, FetchedRecords { snapshot: Some(SNAPSHOT), ..nothing_fetched(None) });
+    host.fetch(2, FetchedRecords { snapshot: Some(SNAPSHOT), ..empty_fetch_response(None) });
     host.effects.clear();
     host.tick();
     let (_, to, request) = host.only_sent();
@@ -298,7 +298,7 @@ fn a_snapshot_replaces_the_log() {
 
     let four = VoterSet::new([1, 2, 3, 4].map(voter));
     let records = vec![ControlRecord::KRaftVersion(KRaftVersion::V1), ControlRecord::Voters(four)];
-    host.replica.snapshot_installed(SNAPSHOT, records, &mut Least, host.now);
+    host.replica.snapshot_installed(SNAPSHOT, records, &mut ZeroRandom, host.now);
     host.execute_effects();
     assert!(host.effects.contains(&ReplicaEffect::LoadSnapshot(SNAPSHOT)), "{:?}", host.effects);
     assert_eq!(host.replica.control_log().voters().len(), 4);
@@ -377,7 +377,7 @@ fn a_longer_snapshot_of_an_earlier_epoch_replaces_uncommitted_records() {
     host.tick();
     let (correlation, ..) = host.only_sent();
     let snapshot = OffsetAndEpoch::new(90, 3);
-    let body = FetchedRecords { snapshot: Some(snapshot), ..nothing_fetched(Some(95)) };
+    let body = FetchedRecords { snapshot: Some(snapshot), ..empty_fetch_response(Some(95)) };
     host.respond(correlation, fetched(2, 5, body));
     host.tick();
     let (correlation, ..) = host.only_sent();
@@ -387,7 +387,7 @@ fn a_longer_snapshot_of_an_earlier_epoch_replaces_uncommitted_records() {
         from_leader(FetchedSnapshot { snapshot, size: 3, position: 0, bytes }),
     );
     assert!(host.effects.contains(&ReplicaEffect::InstallSnapshot(snapshot)), "{:?}", host.effects);
-    host.replica.snapshot_installed(snapshot, Vec::new(), &mut Least, host.now);
+    host.replica.snapshot_installed(snapshot, Vec::new(), &mut ZeroRandom, host.now);
     host.execute_effects();
     assert_eq!(host.replica.log(), &LogIndex::after_snapshot(snapshot));
 }
@@ -403,7 +403,7 @@ fn a_snapshot_that_the_log_has_overtaken_is_dropped() {
     assert!(to.id < 0, "{to:?}");
     let content = BatchContent::Encoded { bytes: Bytes::new(), control: None };
     let batch = LogBatch { base_offset: 10, last_offset: 50, epoch: 5, content };
-    let body = FetchedRecords { records: vec![batch], ..nothing_fetched(Some(40)) };
+    let body = FetchedRecords { records: vec![batch], ..empty_fetch_response(Some(40)) };
     host.respond(correlation, fetched(2, 5, body));
     assert!(host.effects.contains(&ReplicaEffect::DropSnapshot), "{:?}", host.effects);
     host.effects.clear();
@@ -415,8 +415,8 @@ fn a_snapshot_that_the_log_has_overtaken_is_dropped() {
 #[test]
 fn a_snapshot_installation_completes_after_an_epoch_change() {
     let mut host = Host::follower();
-    host.fetch(2, nothing_fetched(Some(5)));
-    host.fetch(2, FetchedRecords { snapshot: Some(SNAPSHOT), ..nothing_fetched(Some(5)) });
+    host.fetch(2, empty_fetch_response(Some(5)));
+    host.fetch(2, FetchedRecords { snapshot: Some(SNAPSHOT), ..empty_fetch_response(Some(5)) });
     host.effects.clear();
     host.tick();
     let (correlation, ..) = host.only_sent();
@@ -438,7 +438,7 @@ fn a_snapshot_installation_completes_after_an_epoch_change() {
     host.handle_vote_request(&request);
     assert_eq!(host.replica.role(), Unattached);
     host.effects.clear();
-    host.replica.snapshot_installed(SNAPSHOT, Vec::new(), &mut Least, host.now);
+    host.replica.snapshot_installed(SNAPSHOT, Vec::new(), &mut ZeroRandom, host.now);
     host.tick();
     assert_eq!(host.replica.fatal(), None);
     assert!(host.effects.contains(&ReplicaEffect::LoadSnapshot(SNAPSHOT)), "{:?}", host.effects);

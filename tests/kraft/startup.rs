@@ -1,7 +1,7 @@
 //! Startup: the initial state that a replica recovers from its disk, and its first actions.
 
 use crate::host::{Host, config, key, node, static_storage, storage, voter};
-use crate::random::Least;
+use crate::random::ZeroRandom;
 use kafka_coordination::Monotonic;
 use kafka_coordination::kraft::ReplicaRole::{Follower, Leader, Prospective, Resigned, Unattached};
 use kafka_coordination::kraft::log::{ControlLog, ControlRecord, LogIndex};
@@ -99,7 +99,7 @@ fn a_replica_without_bootstrap_servers_or_voters_does_not_start() {
     config.bootstrap.clear();
     let now = Monotonic::from_millis(0);
     let disk = static_storage(&[], &[], unknown(0));
-    let started = Replica::start(config.clone(), disk, &mut Least, now);
+    let started = Replica::start(config.clone(), disk, &mut ZeroRandom, now);
     assert_eq!(started.err(), Some(StartReplicaError::NobodyToAsk));
     // Static voters serve as bootstrap servers, under their own ids.
     let disk = static_storage(&[2, 3], &[], unknown(0));
@@ -154,6 +154,6 @@ fn an_empty_log_need_not_be_read_before_the_start() {
     // A log with records must be read first.
     let mut disk = static_storage(&[1, 2, 3], &[(9, 4)], unknown(5));
     disk.control = ControlLog::new(VoterSet::empty());
-    let started = Replica::start(config(), disk, &mut Least, Monotonic::from_millis(0));
+    let started = Replica::start(config(), disk, &mut ZeroRandom, Monotonic::from_millis(0));
     assert!(started.is_err());
 }

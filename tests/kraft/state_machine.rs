@@ -1,8 +1,8 @@
 //! Delivery to the state machine, and `Replica::waits_for`.
 
-use crate::host::{Host, config, nothing_fetched, static_storage, storage};
+use crate::host::{Host, config, empty_fetch_response, static_storage, storage};
 use crate::peers::{fetch_request, led_by, start_with, voted};
-use crate::random::Least;
+use crate::random::ZeroRandom;
 use bytes::Bytes;
 use kafka_coordination::kraft::ReplicaRole::{Candidate, Follower, Leader, Resigned, Unattached};
 use kafka_coordination::kraft::log::{LogIndex, OffsetAndEpoch};
@@ -93,11 +93,11 @@ fn a_state_machine_is_first_notified_of_the_current_leader_but_not_of_a_resigned
 #[test]
 fn committed_records_are_delivered_from_the_start() {
     let mut host = Host::follower();
-    host.fetch(2, nothing_fetched(Some(4)));
+    host.fetch(2, empty_fetch_response(Some(4)));
     assert_eq!(host.delivered(), [(0, 4)]);
-    host.fetch(2, nothing_fetched(Some(7)));
+    host.fetch(2, empty_fetch_response(Some(7)));
     assert_eq!(host.delivered(), [(4, 7)]);
-    host.fetch(2, nothing_fetched(Some(7)));
+    host.fetch(2, empty_fetch_response(Some(7)));
     assert_eq!(host.delivered(), []);
 }
 
@@ -106,10 +106,10 @@ fn committed_records_are_delivered_from_the_start() {
 #[test]
 fn a_state_machine_gets_one_delivery_at_a_time() {
     let mut host = slow_follower();
-    host.fetch(2, nothing_fetched(Some(4)));
+    host.fetch(2, empty_fetch_response(Some(4)));
     assert_eq!(host.delivered(), [(0, 4)]);
     for known in 5..=9 {
-        host.fetch(2, nothing_fetched(Some(known)));
+        host.fetch(2, empty_fetch_response(Some(known)));
         assert_eq!(host.delivered(), []);
     }
     host.effects.clear();
@@ -126,8 +126,8 @@ fn a_state_machine_gets_one_delivery_at_a_time() {
 fn committed_records_are_delivered_without_a_leader_too() {
     let busy = || {
         let mut host = slow_follower();
-        host.fetch(2, nothing_fetched(Some(4)));
-        host.fetch(2, nothing_fetched(Some(9)));
+        host.fetch(2, empty_fetch_response(Some(4)));
+        host.fetch(2, empty_fetch_response(Some(9)));
         host
     };
     let mut host = busy();
@@ -161,9 +161,9 @@ fn a_state_machine_starts_with_the_snapshot_and_continues_with_records() {
         disk
     };
     let mut host = Host::start(config(), disk(led_by(2)));
-    host.fetch(2, nothing_fetched(None));
+    host.fetch(2, empty_fetch_response(None));
     assert_eq!((loaded(&host), host.delivered()), (vec![], vec![]), "nothing is known yet");
-    host.fetch(2, nothing_fetched(Some(8)));
+    host.fetch(2, empty_fetch_response(Some(8)));
     assert_eq!((loaded(&host), host.delivered()), (vec![snapshot], vec![(5, 8)]));
 
     let mut host = Host::start(config(), disk(ElectionState::with_unknown_leader(5, [])));
@@ -178,7 +178,7 @@ fn a_state_machine_starts_with_the_snapshot_and_continues_with_records() {
 #[test]
 fn the_bootstrap_checkpoint_is_loaded_before_any_record() {
     let mut host = Host::follower();
-    host.fetch(2, nothing_fetched(Some(4)));
+    host.fetch(2, empty_fetch_response(Some(4)));
     assert_eq!(loaded(&host), [OffsetAndEpoch::BOOTSTRAP]);
     let first = host.effects.iter().position(|it| matches!(it, ReplicaEffect::LoadSnapshot(_)));
     let second = host.effects.iter().position(|it| matches!(it, ReplicaEffect::Deliver { .. }));
@@ -190,9 +190,9 @@ fn the_bootstrap_checkpoint_is_loaded_before_any_record() {
 #[test]
 fn a_state_machine_that_is_behind_the_start_of_the_log_loads_the_snapshot() {
     let mut host = slow_follower();
-    host.fetch(2, nothing_fetched(Some(2)));
+    host.fetch(2, empty_fetch_response(Some(2)));
     assert_eq!(host.delivered(), [(0, 2)]);
-    host.fetch(2, nothing_fetched(Some(9)));
+    host.fetch(2, empty_fetch_response(Some(9)));
     let snapshot = OffsetAndEpoch::new(8, 4);
     assert!(host.replica.snapshot_made(snapshot));
     assert!(host.replica.delete_before(snapshot));
@@ -209,7 +209,7 @@ fn a_state_machine_that_reports_its_offset_gets_the_rest() {
     let mut host = Host::follower();
     host.is_slow = true;
     host.catch_up(7);
-    host.fetch(2, nothing_fetched(Some(9)));
+    host.fetch(2, empty_fetch_response(Some(9)));
     assert_eq!((loaded(&host), host.delivered()), (vec![], vec![(7, 9)]));
 }
 
@@ -230,7 +230,7 @@ fn uncommitted_records_are_not_delivered() {
 #[test]
 fn a_delivery_that_was_not_applied_is_repeated() {
     let mut host = slow_follower();
-    host.fetch(2, nothing_fetched(Some(4)));
+    host.fetch(2, empty_fetch_response(Some(4)));
     assert_eq!(host.delivered(), [(0, 4)]);
     host.effects.clear();
     host.catch_up(0);
@@ -245,8 +245,8 @@ fn a_delivery_that_was_not_applied_is_repeated() {
 #[test]
 fn committed_records_are_delivered_by_new_and_resigned_leaders_too() {
     let mut host = slow_follower();
-    host.fetch(2, nothing_fetched(Some(4)));
-    host.fetch(2, nothing_fetched(Some(9)));
+    host.fetch(2, empty_fetch_response(Some(4)));
+    host.fetch(2, empty_fetch_response(Some(9)));
     host.after(1_000);
     host.elect(&[2]);
     assert_eq!(
@@ -296,18 +296,18 @@ fn a_replica_reports_the_delivery_that_it_waits_for() {
 fn a_replica_reports_the_log_change_that_it_waits_for() {
     let mut host = Host::follower();
     let diverging = Some(OffsetAndEpoch::new(7, 4));
-    host.fetch(2, FetchedRecords { diverging, ..nothing_fetched(None) });
+    host.fetch(2, FetchedRecords { diverging, ..empty_fetch_response(None) });
     assert_eq!(waits_for(&host.replica), [ReplicaEffect::Truncate { end_offset: 7 }]);
-    host.replica.truncated(7, &mut Least, host.now);
+    host.replica.truncated(7, &mut ZeroRandom, host.now);
     assert_eq!(waits_for(&host.replica), []);
 
     // A leader that has written the start of its epoch, and whose disk is slow.
     let disk = storage(&[1], &[(9, 4)], ElectionState::with_unknown_leader(5, []));
     let mut replica = Host::start(config(), disk).replica;
-    replica.handle_timeout(&mut Least, host.now);
+    replica.handle_timeout(&mut ZeroRandom, host.now);
     let end_offset = replica.log().end_offset();
     let flush = ReplicaEffect::Flush { end_offset };
     assert!(waits_for(&replica).contains(&flush), "{:?}", waits_for(&replica));
-    replica.flushed(end_offset, &mut Least, host.now);
+    replica.flushed(end_offset, &mut ZeroRandom, host.now);
     assert!(!waits_for(&replica).contains(&flush));
 }

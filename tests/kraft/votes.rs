@@ -1,6 +1,6 @@
 //! Handling of vote and pre-vote requests (KIP-996).
 
-use crate::host::{Host, config, key, nothing_fetched, storage};
+use crate::host::{Host, config, empty_fetch_response, key, storage};
 use crate::peers::fetch_request;
 use kafka_coordination::ErrorCode;
 use kafka_coordination::kraft::log::OffsetAndEpoch;
@@ -76,7 +76,7 @@ fn pre_votes_delay_no_election() {
 fn pre_votes_are_granted_after_the_leader_has_resigned() {
     let election = ElectionState::with_elected_leader(5, 2, None, []).expect("an id");
     let mut host = Host::start(config(), storage(&[1, 2, 3, 4, 5], &[(9, 4)], election));
-    host.fetch(2, nothing_fetched(None));
+    host.fetch(2, empty_fetch_response(None));
     assert!(!host.grants(3, 5, (10, 4), true), "it has fetched");
     // `EndQuorumEpoch` is ignored from a non-leader, and for an earlier epoch.
     end_quorum_epoch(&mut host, 4, 5);
@@ -91,7 +91,7 @@ fn pre_votes_are_granted_after_the_leader_has_resigned() {
     assert_eq!(host.role_and_epoch(), (ReplicaRole::Follower, 5));
 
     host.begin_quorum_epoch(3, 6);
-    host.fetch(3, nothing_fetched(None));
+    host.fetch(3, empty_fetch_response(None));
     assert!(!host.grants(4, 6, (10, 4), true), "the new leader is defended");
 }
 
@@ -101,7 +101,7 @@ fn pre_votes_are_granted_after_the_leader_has_resigned() {
 fn an_observer_grants_pre_votes_after_its_fetch_timeout() {
     let election = ElectionState::with_elected_leader(5, 2, None, []).expect("an id");
     let mut host = Host::start(config(), storage(&[2, 3], &[(9, 4)], election));
-    host.fetch(2, nothing_fetched(None));
+    host.fetch(2, empty_fetch_response(None));
     host.after(1_999);
     assert!(!host.grants(3, 5, (10, 4), true));
     host.after(1);

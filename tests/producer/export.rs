@@ -122,5 +122,5 @@ fn a_state_is_rebuilt_from_stored_producer_entries() {
 fn a_stored_state_stays_readable() {
     let mut state = full();
     state.ongoing[0].position = Some(Position { segment_base_offset: 0, byte: 61 });
-    crate::stored::stays_readable(&state, include_str!("exported.json"));
+    crate::stored::assert_serde_format(&state, include_str!("exported.json"));
 }

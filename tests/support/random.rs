@@ -4,9 +4,9 @@ use core::num::NonZeroU32;
 use kafka_coordination::Random;
 
 /// Always returns 0, so a random timeout is the shortest.
-pub(crate) struct Least;
+pub(crate) struct ZeroRandom;
 
-impl Random for Least {
+impl Random for ZeroRandom {
     fn below(&mut self, _: NonZeroU32) -> u32 {
         0
     }

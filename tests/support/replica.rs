@@ -1,6 +1,6 @@
 //! A host that records a replica's effects, and executes the mandatory ones.
 
-use crate::random::Least;
+use crate::random::ZeroRandom;
 use kafka_coordination::Monotonic;
 use kafka_coordination::RequestId;
 use kafka_coordination::kraft::log::{ControlLog, ControlRecord, LogIndex, OffsetAndEpoch};
@@ -45,7 +45,9 @@ pub(crate) fn header() -> RequestHeader<'static> {
 }
 
 /// A leader's fetch response without records.
-pub(crate) const fn nothing_fetched(high_watermark: Option<i64>) -> FetchedRecords<Vec<LogBatch>> {
+pub(crate) const fn empty_fetch_response(
+    high_watermark: Option<i64>,
+) -> FetchedRecords<Vec<LogBatch>> {
     FetchedRecords {
         high_watermark,
         log_start_offset: 0,
@@ -116,7 +118,7 @@ pub(crate) fn static_storage(
 impl Host {
     pub(crate) fn start(config: ReplicaConfig, storage: Storage) -> Self {
         let now = Monotonic::from_millis(1_000);
-        let replica = Replica::start(config, storage, &mut Least, now).expect("it starts");
+        let replica = Replica::start(config, storage, &mut ZeroRandom, now).expect("it starts");
         let mut host = Self { replica, now, effects: Vec::new(), is_slow: false, next_request: 0 };
         host.execute_effects();
         host
@@ -142,7 +144,7 @@ impl Host {
     }
 
     /// The only voter, which leads epoch 6.
-    pub(crate) fn only_leader() -> Self {
+    pub(crate) fn single_voter_leader() -> Self {
         let election = ElectionState::with_unknown_leader(5, []);
         let mut host = Self::start(config(), storage(&[1], &[(9, 4)], election));
         host.tick();
@@ -151,7 +153,7 @@ impl Host {
 
     /// Runs the timers that are due.
     pub(crate) fn tick(&mut self) {
-        self.replica.handle_timeout(&mut Least, self.now);
+        self.replica.handle_timeout(&mut ZeroRandom, self.now);
         self.execute_effects();
     }
 
@@ -166,7 +168,7 @@ impl Host {
         while let Some(effect) = self.replica.poll_effect() {
             match &effect {
                 ReplicaEffect::Flush { end_offset } => {
-                    self.replica.flushed(*end_offset, &mut Least, self.now);
+                    self.replica.flushed(*end_offset, &mut ZeroRandom, self.now);
                 }
                 ReplicaEffect::Deliver { to, .. } if !self.is_slow => self.applied(*to),
                 ReplicaEffect::LoadSnapshot(id) if !self.is_slow => self.applied(id.offset),
@@ -177,7 +179,7 @@ impl Host {
     }
 
     fn applied(&mut self, next_offset: i64) {
-        self.replica.applied(next_offset, &mut Least, self.now);
+        self.replica.applied(next_offset, &mut ZeroRandom, self.now);
     }
 
     pub(crate) fn request_id(&mut self) -> RequestId {
@@ -188,7 +190,7 @@ impl Host {
     /// Handles a `Vote` request.
     pub(crate) fn handle_vote_request(&mut self, request: &VoteRequest) {
         let id = self.request_id();
-        self.replica.handle_vote(id, &header(), request, &mut Least, self.now);
+        self.replica.handle_vote(id, &header(), request, &mut ZeroRandom, self.now);
         self.execute_effects();
     }
 
@@ -201,7 +203,7 @@ impl Host {
             acknowledge: Acknowledge::Committed,
         };
         let request_id = self.request_id();
-        self.replica.handle_add_voter(request_id, &request, &mut Least, self.now);
+        self.replica.handle_add_voter(request_id, &request, &mut ZeroRandom, self.now);
         self.execute_effects();
         request_id
     }
@@ -238,7 +240,7 @@ impl Host {
         correlation: Correlation,
         response: kafka_coordination::kraft::message::Response,
     ) {
-        self.replica.handle_response(correlation, response, &mut Least, self.now);
+        self.replica.handle_response(correlation, response, &mut ZeroRandom, self.now);
         self.execute_effects();
     }
 }

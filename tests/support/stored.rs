@@ -7,7 +7,7 @@ use serde::de::DeserializeOwned;
 
 /// Checks that a state serializes to `string` and deserializes from it. Every release must read
 /// what earlier releases wrote, so never change the string.
-pub(crate) fn stays_readable<T: Serialize + DeserializeOwned + PartialEq + Debug>(
+pub(crate) fn assert_serde_format<T: Serialize + DeserializeOwned + PartialEq + Debug>(
     state: &T,
     string: &str,
 ) {

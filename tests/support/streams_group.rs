@@ -73,7 +73,7 @@ pub(crate) struct Host {
     pub(crate) log: Vec<Vec<Record>>,
     pub(crate) now: i64,
     /// Whether writes stay in flight until they are [released](Self::release).
-    pub(crate) is_holding: bool,
+    pub(crate) defers_appends: bool,
     held: Option<GroupWrite>,
 }
 
@@ -94,7 +94,7 @@ impl Host {
             image,
             log: Vec::new(),
             now: 1_000,
-            is_holding: false,
+            defers_appends: false,
             held: None,
         };
         host.call(GroupCoordinator::loaded);
@@ -115,7 +115,7 @@ impl Host {
         call(&mut self.groups, env);
         let mut last = None;
         loop {
-            if let Some(write) = self.held.take_if(|_| !self.is_holding) {
+            if let Some(write) = self.held.take_if(|_| !self.defers_appends) {
                 let records =
                     write.records().map(|(key, value)| (key.into(), value.map(Into::into)));
                 self.log.push(records.collect());
@@ -132,7 +132,7 @@ impl Host {
 
     /// Completes the write in flight with `result`.
     pub(crate) fn release(&mut self, result: Result<(), ErrorCode>) -> Option<GroupResponse> {
-        self.is_holding = false;
+        self.defers_appends = false;
         let refused = result.err().and_then(|code| Some((self.held.take()?.id(), code)));
         self.call(|groups, env| {
             if let Some((write, code)) = refused {

@@ -139,7 +139,7 @@ pub(crate) fn act(broker: &mut Broker, step_index: u32, step: &Step) {
                 broker.end_call(call, *ending);
             }
         }
-        Step::LandZombie(at) => broker.plugin.land_zombie(*at),
+        Step::LandZombie(at) => broker.plugin.apply_zombie_call(*at),
         Step::FailAppend(error) => broker.log.errors.push_back(*error),
         Step::CommitsAtOnce(at_once) => {
             broker.log.commits_at_once = *at_once;

@@ -33,7 +33,7 @@
 //! a few operations on one group.
 
 use crate::driver::{GROUPS, Step, act, broker, complete_all, steps};
-use crate::operations::follow;
+use crate::operations::run_input;
 use crate::seed::cases;
 use crate::streams_broker::{Behaviour, Broker, Event, Response};
 use kafka_coordination::topology::{
@@ -384,7 +384,7 @@ proptest! {
     /// Also with hosts that ignore the protocol, and from arbitrary imported states.
     #[test]
     fn tb_17_each_operation_gets_one_response(bytes in prop::collection::vec(any::<u8>(), 0..600)) {
-        follow(&bytes);
+        run_input(&bytes);
     }
 }
 

@@ -107,7 +107,7 @@ struct Host<'a> {
 }
 
 /// Runs the operations that the bytes encode, and then completes all of them.
-pub(crate) fn follow(bytes: &[u8]) {
+pub(crate) fn run_input(bytes: &[u8]) {
     let mut input = Input(bytes);
     let plugin = match input.below(8) {
         0 => Plugin::Absent,

@@ -127,7 +127,7 @@ fn the_highest_importable_counters_can_still_grow() {
 #[test]
 fn a_stored_state_stays_readable() {
     let (_, state) = state();
-    crate::stored::stays_readable(&state, include_str!("exported.json"));
+    crate::stored::assert_serde_format(&state, include_str!("exported.json"));
 }
 
 /// An `Operation` has no public constructor, so only the JSON shows how each of its steps is
@@ -137,7 +137,7 @@ fn a_stored_state_stays_readable() {
 fn each_step_of_an_operation_stays_readable() {
     let string = include_str!("operations.json");
     let operations: Vec<Operation> = serde_json::from_str(string).unwrap();
-    crate::stored::stays_readable(&operations, string);
+    crate::stored::assert_serde_format(&operations, string);
 }
 
 #[cfg(feature = "serde")]

@@ -1,6 +1,6 @@
 //! The `serde` format of `TransactionEntry`, for hosts that store entries in their own database.
 
-use crate::stored::stays_readable;
+use crate::stored::assert_serde_format;
 use kafka_coordination::transaction::{TransactionEntry, TransactionState};
 use kafka_coordination::{Timestamp, TopicPartition, TransactionVersion};
 
@@ -19,10 +19,10 @@ fn entry() -> TransactionEntry {
 
 #[test]
 fn a_stored_entry_stays_readable() {
-    stays_readable(&entry(), ROW);
+    assert_serde_format(&entry(), ROW);
     for number in 0..8 {
         let state = TransactionState::from_number(number).unwrap();
-        stays_readable(&state, &format!("{:?}", state.name()));
+        assert_serde_format(&state, &format!("{:?}", state.name()));
     }
 }
 

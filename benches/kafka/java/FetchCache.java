@@ -23,7 +23,7 @@ public class FetchCache {
     @Setup
     public void fill() {
         // Whenever a session is created, the stalest is old enough to be evicted.
-        host = new FetchHost(FetchHost.PARTITIONS_A_TOPIC, size, 1, size - 2);
+        host = new FetchHost(FetchHost.PARTITIONS_PER_TOPIC, size, 1, size - 2);
         next = new FetchMetadata[size];
         for (int session = 0; session < size; session++) {
             next[session] = host.fetch(FetchMetadata.INITIAL, host.wanted);

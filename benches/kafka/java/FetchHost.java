@@ -20,7 +20,7 @@ import org.apache.kafka.server.FetchSessionCacheShard;
 
 /** A broker that serves fetches. Its logs are an array, so that reading them is not measured. */
 final class FetchHost {
-    static final int PARTITIONS_A_TOPIC = 10;
+    static final int PARTITIONS_PER_TOPIC = 10;
     private static final short VERSION = 18;
 
     /** All partitions, as the full fetch of a client names them. */
@@ -39,11 +39,11 @@ final class FetchHost {
             .toList()));
         logs = new FetchResponseData.PartitionData[partitions];
         for (int partition = 0; partition < partitions; partition++) {
-            int topic = partition / PARTITIONS_A_TOPIC;
+            int topic = partition / PARTITIONS_PER_TOPIC;
             // The lower half is the topic's number, by which its logs are found.
             Uuid id = new Uuid((topic + 1) * 0x9e3779b97f4a7c15L, topic);
             String name = names.computeIfAbsent(id, Uuid::toString);
-            wanted.put(new TopicIdPartition(id, partition % PARTITIONS_A_TOPIC, name),
+            wanted.put(new TopicIdPartition(id, partition % PARTITIONS_PER_TOPIC, name),
                 new FetchRequest.PartitionData(id, 0, -1, 1 << 20, Optional.of(1)));
             logs[partition] = new FetchResponseData.PartitionData().setLogStartOffset(0).setRecords(MemoryRecords.EMPTY);
         }
@@ -61,7 +61,7 @@ final class FetchHost {
         LinkedHashMap<TopicIdPartition, FetchResponseData.PartitionData> read = new LinkedHashMap<>();
         context.foreachPartition((partition, request) -> {
             int topic = (int) partition.topicId().getLeastSignificantBits();
-            read.put(partition, logs[topic * PARTITIONS_A_TOPIC + partition.partition()]);
+            read.put(partition, logs[topic * PARTITIONS_PER_TOPIC + partition.partition()]);
         });
         responseSize = context.getResponseSize(read, VERSION);
         response = context.updateAndGenerateResponseData(read, List.of());

@@ -26,7 +26,7 @@ public class FetchSessions {
     public void open() {
         // The cache as a broker makes it by default.
         host = new FetchHost(size, 1_000, 8, 120_000);
-        var others = new FetchHost(FetchHost.PARTITIONS_A_TOPIC, 0, 1, 0).wanted;
+        var others = new FetchHost(FetchHost.PARTITIONS_PER_TOPIC, 0, 1, 0).wanted;
         for (int session = 0; session < 100; session++) {
             host.fetch(FetchMetadata.INITIAL, others);
         }

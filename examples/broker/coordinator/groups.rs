@@ -81,9 +81,9 @@ impl Coordinator for Groups {
         epoch: i32,
     ) -> Self {
         let mut random = HostRandom::new();
-        let config = shared.config.clone().with_hash_seed(random.draw());
+        let config = shared.config.clone().with_hash_seed(random.next_u64());
         let config = config.with_bytes_max(share(shared.bytes_max, partitions));
-        let topology = shared.topology.clone().with_hash_seed(random.draw());
+        let topology = shared.topology.clone().with_hash_seed(random.next_u64());
         let mut groups = Self {
             shard: GroupShard::with_topology(config, topology, epoch),
             image: image.clone(),

@@ -60,7 +60,7 @@ impl Coordinator for Transactions {
         partitions: u32,
         epoch: i32,
     ) -> Self {
-        let config = shared.config.clone().with_hash_seed(HostRandom::new().draw());
+        let config = shared.config.clone().with_hash_seed(HostRandom::new().next_u64());
         let config = config.with_bytes_max(share(shared.bytes_max, partitions));
         Self {
             shard: TransactionShard::new(config, epoch),

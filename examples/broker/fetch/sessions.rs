@@ -32,7 +32,7 @@ impl Sessions {
             .with_slots(max_sessions)?
             .with_cached_bytes_max(max_bytes as u64)
             .with_principal_sessions_max((max_sessions / 2).max(2))
-            .with_hash_seed(random.draw())
+            .with_hash_seed(random.next_u64())
             .with_change_tracking(ChangeTracking::On);
         Ok(Self {
             cache: Mutex::new(FetchCache::new(config)),

@@ -29,7 +29,7 @@ const CONTROLLER: i8 = 2;
 pub(crate) async fn run(nodes: &BootstrapServers, records: u64) -> Result<bool, Failure> {
     let nodes: Vec<Address> = nodes.iter().map(|(_, address)| address.clone()).collect();
     let start = Instant::now();
-    let run = Run::start(nodes.clone(), HostRandom::new().draw(), WRITERS);
+    let run = Run::start(nodes.clone(), HostRandom::new().next_u64(), WRITERS);
     let (mut last, mut since) = (0, Instant::now());
     while last < records && since.elapsed() < STALL_TIMEOUT {
         sleep(Duration::from_millis(50)).await;

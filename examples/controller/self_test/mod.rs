@@ -48,7 +48,7 @@ async fn scenario(cluster: &mut Cluster) -> Result<usize, Failure> {
     let (leader, _) = cluster.leader().await?;
     ok(format_args!("three nodes elect {leader}"));
 
-    let run = Run::start(cluster.addresses(), HostRandom::new().draw(), WRITERS);
+    let run = Run::start(cluster.addresses(), HostRandom::new().next_u64(), WRITERS);
     progress(&run).await?;
     ok("records are written");
     kill_each(cluster, &run, &first).await?;
@@ -79,7 +79,7 @@ async fn scenario(cluster: &mut Cluster) -> Result<usize, Failure> {
     cluster.has_voters(&left).await?;
     check_nodes(&cluster.addresses(), &logs, WAIT_TIMEOUT).await?;
     ok("all of it is there after all have ended and started again");
-    let run = Run::start(cluster.addresses(), HostRandom::new().draw(), WRITERS);
+    let run = Run::start(cluster.addresses(), HostRandom::new().next_u64(), WRITERS);
     progress(&run).await?;
     let logs = run.stop().await;
     let more = check_nodes(&cluster.addresses(), &logs, WAIT_TIMEOUT).await?;

@@ -14,7 +14,7 @@ use super::request::{ClassicGroupError, JoinAnswer, JoinGroup};
 use super::sync::ClassicEvent;
 use crate::codec::SHORT_STRING_MAX;
 use crate::error_code::ErrorCode;
-use crate::group::member_id::draw_uuid;
+use crate::group::member_id::random_uuid;
 use crate::group::runtime::MemberKey;
 use crate::random::Random;
 use crate::request_id::RequestId;
@@ -80,7 +80,7 @@ pub(in crate::group) const fn check_first_protocols(
 /// Generates a member id from the instance id or client id and a random UUID, so that no client can
 /// guess another member's id.
 fn generate_member_id(join: &JoinGroup<'_>, random: &mut dyn Random) -> Arc<str> {
-    format!("{}-{}", join.instance_id.unwrap_or(join.client_id), draw_uuid(random)).into()
+    format!("{}-{}", join.instance_id.unwrap_or(join.client_id), random_uuid(random)).into()
 }
 
 impl ClassicGroupMut<'_> {

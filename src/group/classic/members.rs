@@ -10,7 +10,7 @@ use hashbrown::HashMap;
 
 use super::protocols::{Protocol, ProtocolCounts};
 use super::request::{ClassicGroupError, GroupProtocol, JoinGroup};
-use crate::group::counts::{Counts, RECOUNTED_MAX};
+use crate::group::counts::{Counts, DEBUG_CHECK_MAX_MEMBERS};
 use crate::group::heap::{self, HeapSize};
 use crate::group::inline_string::{ClientHost, ClientId};
 use crate::group::runtime::{MemberKey, Timer};
@@ -202,7 +202,7 @@ impl Members {
         let count =
             |is_counted: fn(&Member) -> bool| self.iter().filter(|(.., it)| is_counted(it)).count();
         let timeouts = self.iter().map(|(.., member)| member.rebalance_timeout_ms);
-        self.slots.len() > RECOUNTED_MAX
+        self.slots.len() > DEBUG_CHECK_MAX_MEMBERS
             || count(|_| true) == self.len()
                 && self.iter_pending().count() == self.pending()
                 && self.len() + self.pending() == self.slots.len()

@@ -14,7 +14,7 @@ use super::describe::ConsumerGroupState;
 use super::reconcile::{CurrentAssignment, OwnedPartition};
 use super::regex::{Resolutions, Resolver};
 use crate::group::classic::{ClassicConfig, Protocol, ProtocolCounts, protocols_bytes};
-use crate::group::counts::{Counts, RECOUNTED_MAX};
+use crate::group::counts::{Counts, DEBUG_CHECK_MAX_MEMBERS};
 use crate::group::heap::{self, HeapSize};
 use crate::group::inline_string::{ClientHost, ClientId};
 use crate::group::modern::{
@@ -218,17 +218,18 @@ impl GroupType for Consumer {
     fn apply(group: &mut ConsumerGroup, record: ConsumerRecord) -> ConsumerRecord {
         match record {
             ConsumerRecord::Epoch(value) => {
-                let had_epoch = mem::replace(&mut group.own.has_epoch, value.is_some());
+                let had_epoch = mem::replace(&mut group.specific.has_epoch, value.is_some());
                 let former = had_epoch.then(|| (group.epoch(), group.metadata.metadata_hash()));
                 let (epoch, hash) = value.unwrap_or((FIRST_EPOCH, MetadataHash::NONE));
                 group.metadata.load(epoch, hash);
                 ConsumerRecord::Epoch(former)
             }
-            ConsumerRecord::Legacy(is_present) => {
-                ConsumerRecord::Legacy(mem::replace(&mut group.own.has_legacy_record, is_present))
-            }
+            ConsumerRecord::Legacy(is_present) => ConsumerRecord::Legacy(mem::replace(
+                &mut group.specific.has_legacy_record,
+                is_present,
+            )),
             ConsumerRecord::Regex(regex, resolution) => {
-                let former = group.own.resolve(&regex, resolution);
+                let former = group.specific.resolve(&regex, resolution);
                 ConsumerRecord::Regex(regex, former)
             }
         }
@@ -255,11 +256,11 @@ impl GroupType for Consumer {
         }
     }
 
-    fn is_gone(group: &ConsumerGroup) -> bool {
-        !group.own.has_epoch
-            && !group.own.has_legacy_record
+    fn has_no_records(group: &ConsumerGroup) -> bool {
+        !group.specific.has_epoch
+            && !group.specific.has_legacy_record
             && !group.has_member_records()
-            && group.own.resolutions.max().is_none()
+            && group.specific.resolutions.max().is_none()
     }
 
     fn is_consistent(group: &ConsumerGroup) -> bool {
@@ -272,8 +273,11 @@ impl GroupType for Consumer {
             && metadata().filter_map(MemberMetadata::regex).all(has_regex)
             && group.members().all(|(_, member)| {
                 let (owned, topics) = (member.assignment().owned(), &member.metadata().topics);
-                owned.take(RECOUNTED_MAX).all(|owned| !group.is_free(owned.partition))
-                    && topics.iter().take(RECOUNTED_MAX).all(|it| group.is_subscribed_to(it))
+                owned.take(DEBUG_CHECK_MAX_MEMBERS).all(|owned| !group.is_free(owned.partition))
+                    && topics
+                        .iter()
+                        .take(DEBUG_CHECK_MAX_MEMBERS)
+                        .all(|it| group.is_subscribed_to(it))
             })
     }
 
@@ -414,13 +418,13 @@ impl Consumer {
 impl ConsumerGroup {
     /// How many of its members use the classic protocol.
     pub(in crate::group) const fn classic_members(&self) -> usize {
-        self.own.classic_members
+        self.specific.classic_members
     }
 
     /// Whether every member of the classic protocol supports a protocol of this name. O(1).
     pub(in crate::group) fn all_support(&self, protocol: &str) -> bool {
         let members = self.classic_members();
-        members == 0 || self.own.protocols.is_supported_by(protocol, members)
+        members == 0 || self.specific.protocols.is_supported_by(protocol, members)
     }
 
     /// Whether the group has a member of the consumer protocol that has not left temporarily. O(1).
@@ -430,22 +434,22 @@ impl ConsumerGroup {
 
     /// Whether no member owns a partition. O(1).
     pub(in crate::group) fn is_free(&self, partition: TopicIdPartition) -> bool {
-        !self.own.owners.contains_key(&partition)
+        !self.specific.owners.contains_key(&partition)
     }
 
     /// Whether a member subscribes to this topic, by name or through a resolved regex. O(log
     /// topics).
     pub(in crate::group) fn is_subscribed_to(&self, topic: &str) -> bool {
-        self.own.topics.of(topic) > 0
+        self.specific.topics.of(topic) > 0
     }
 
     pub(in crate::group) fn regex_entry(&self, regex: &str) -> Option<&RegexEntry> {
-        self.own.regex_entries.get(regex)
+        self.specific.regex_entries.get(regex)
     }
 
     /// All regexes, sorted by pattern.
     pub(super) fn regex_entries(&self) -> impl Iterator<Item = (&str, &RegexEntry)> {
-        self.own.regex_entries.iter().map(|(regex, entry)| (&**regex, entry))
+        self.specific.regex_entries.iter().map(|(regex, entry)| (&**regex, entry))
     }
 
     /// Whether a member subscribes to `topic`, by name or through its resolved regex.
@@ -463,7 +467,7 @@ impl ConsumerGroup {
 
     /// The topics that a member's regular expression matches, if it is resolved.
     pub(in crate::group) fn matches(&self, member: &MemberMetadata) -> Option<&[TopicName]> {
-        let entry = self.own.regex_entries.get(member.regex()?)?;
+        let entry = self.specific.regex_entries.get(member.regex()?)?;
         entry.resolution.as_ref().map(|resolution| &*resolution.topics)
     }
 
@@ -471,10 +475,10 @@ impl ConsumerGroup {
     /// [`resolve_if_due`](ModernGroupMut::resolve_if_due).
     pub(super) fn regexes(&self) -> GroupRegexes {
         GroupRegexes {
-            subscribed: self.own.subscribed_regexes,
-            resolved: self.own.resolutions.iter().map(|(_, count)| count as usize).sum(),
+            subscribed: self.specific.subscribed_regexes,
+            resolved: self.specific.resolutions.iter().map(|(_, count)| count as usize).sum(),
             // The earliest, if they differ.
-            last_resolution: self.own.resolutions.iter().next().map(|(&last, _)| last),
+            last_resolution: self.specific.resolutions.iter().next().map(|(&last, _)| last),
             has_new: false,
             is_running: false,
         }
@@ -487,7 +491,8 @@ impl ConsumerGroup {
 
     /// Whether all subscribed regexes are resolved.
     pub(in crate::group) fn knows_topics(&self) -> bool {
-        self.own.subscribed_regexes == 0 || self.regexes().resolved >= self.own.subscribed_regexes
+        self.specific.subscribed_regexes == 0
+            || self.regexes().resolved >= self.specific.subscribed_regexes
     }
 
     /// The quota usage that is added if a new or existing member gets this metadata.

@@ -17,10 +17,10 @@ use crate::codec::SHORT_STRING_MAX;
 use crate::group::assignor::{
     Assignor, AssignorError, GroupAssignment, GroupSpec, MemberSpec, Subscriptions, TopicSpec,
 };
-use crate::group::member_id::draw_member_id;
+use crate::group::member_id::generate_member_id;
 use crate::group::modern::{
-    Change, GroupType, JOIN, Member, MemberState, MetadataRecord, ModernError, Removal, Sender,
-    TargetRecord,
+    Change, GroupType, JOIN_EPOCH, Member, MemberState, MetadataRecord, ModernError, Removal,
+    Sender, TargetRecord,
 };
 use crate::group::name_order::compare_names;
 use crate::group::runtime::{MemberKey, RecordsSize};
@@ -55,7 +55,7 @@ impl ConsumerGroupMut<'_> {
         is_upgrade_unfinished: bool,
         random: &mut dyn Random,
     ) -> Result<ConsumerHeartbeatAnswer, ConsumerGroupError> {
-        let joins = heartbeat.member_epoch == JOIN;
+        let joins = heartbeat.member_epoch == JOIN_EPOCH;
         let (group, max_size) = (&*self.group, self.context.config.modern.max_size);
         let sender = group.sender(heartbeat.member_id, heartbeat.instance_id, joins, max_size)?;
         if let Sender::Member(member) = sender {
@@ -66,7 +66,7 @@ impl ConsumerGroupMut<'_> {
         if heartbeat.invalid_regex().is_some_and(|regex| group.regex_entry(regex).is_none()) {
             return Err(ConsumerGroupError::Expression);
         }
-        let new_member_id = heartbeat.member_id.is_empty().then(|| draw_member_id(random));
+        let new_member_id = heartbeat.member_id.is_empty().then(|| generate_member_id(random));
         let member_id = new_member_id.as_deref().unwrap_or(heartbeat.member_id);
 
         let compiles = heartbeat.expression.is_none_or(|regex| regex.compiles);
@@ -148,7 +148,7 @@ impl ConsumerGroupMut<'_> {
         }
         let member = key.or_else(|| self.group.find(member_id));
         let member = member.ok_or(ConsumerGroupError::NoMember)?;
-        if self.group.own.subscribed_regexes > 0
+        if self.group.specific.subscribed_regexes > 0
             && self.resolve_if_due(request, regexes)
             && self.group.has_stale_target(self.image, true)
         {
@@ -171,7 +171,7 @@ impl ConsumerGroupMut<'_> {
         }
         self.bump(reason)?;
         self.group.metadata.refreshed(self.now);
-        if self.group.own.has_legacy_record {
+        if self.group.specific.has_legacy_record {
             self.write(Change::Group(ConsumerRecord::Legacy(false)));
         }
         Ok(())
@@ -285,7 +285,7 @@ impl ConsumerGroupMut<'_> {
     ) -> Result<(), ConsumerGroupError> {
         let group = &*self.group;
         if !group.needs_target()
-            || self.is_assigned_recently()
+            || self.is_within_assignment_interval()
             || self.backoff.may_rebalance(self.now).is_err()
         {
             return Ok(());
@@ -295,7 +295,7 @@ impl ConsumerGroupMut<'_> {
         let input = Input::new(group, self.image);
         let partitions = input.topics.iter().filter_map(|topic| topic.partitions);
         let partitions = partitions.fold(0_usize, |sum, count| sum.saturating_add(count as usize));
-        let added = partitions.saturating_sub(group.own.peak_partitions);
+        let added = partitions.saturating_sub(group.specific.peak_partitions);
         let is_new = update.is_some_and(|it| it.is_new);
         if let Err(limit) = self.check_growth(added.saturating_mul(PARTITION_BYTES), is_new) {
             if update.is_some_and(|it| it.is_new || it.has_new_subscription) {
@@ -340,7 +340,7 @@ impl ConsumerGroup {
             (has_failed || self.matches(member.metadata()).is_some())
                 && topics.any(|topic| !self.member_subscribes_to(member.metadata(), topic.name()))
         };
-        self.own.subscribed_regexes > 0
+        self.specific.subscribed_regexes > 0
             && !self.needs_target()
             && self.members().any(|(_, member)| is_stale(member))
     }
@@ -455,7 +455,7 @@ struct Input<'g> {
 impl<'g> Input<'g> {
     fn new(group: &'g ConsumerGroup, image: &'g dyn MetadataImage) -> Self {
         let existing: Vec<_> =
-            group.own.topics().filter_map(|it| image.topic_by_name(it)).collect();
+            group.specific.topics().filter_map(|it| image.topic_by_name(it)).collect();
         let spec = |topic: &TopicView<'_>| TopicSpec {
             id: topic.id(),
             partitions: u32::try_from(topic.partition_count()).ok(),

@@ -4,7 +4,7 @@
 use alloc::vec::Vec;
 use core::iter;
 
-use crate::group::modern::{AWAY, AssignmentRecord, MemberState, UnknownMemberState};
+use crate::group::modern::{AssignmentRecord, MemberState, STATIC_LEAVE_EPOCH, UnknownMemberState};
 use crate::group::shared_list::SharedList;
 use crate::topic::{TopicId, TopicIdPartition};
 
@@ -265,9 +265,14 @@ impl AssignmentRecord for CurrentAssignment {
         Self { epoch: 0, former_epoch: 0, ..self.clone() }
     }
 
-    fn for_absence(&self) -> Self {
+    fn for_static_leave(&self) -> Self {
         let assigned = self.assigned.iter().map(|owned| OwnedPartition { epoch: 0, ..*owned });
-        Self { epoch: AWAY, assigned: assigned.collect(), pending: SharedList::EMPTY, ..*self }
+        Self {
+            epoch: STATIC_LEAVE_EPOCH,
+            assigned: assigned.collect(),
+            pending: SharedList::EMPTY,
+            ..*self
+        }
     }
 }
 

@@ -79,7 +79,7 @@ impl ConsumerGroupMut<'_> {
     /// Asks the host to resolve all regexes of the group, if a refresh is due. Returns whether this
     /// retries a failed resolution.
     pub(super) fn resolve_if_due(&mut self, request: RequestId, before: GroupRegexes) -> bool {
-        let subscribed = self.group.own.subscribed_regexes;
+        let subscribed = self.group.specific.subscribed_regexes;
         if !self.backoff.may_resolve(self.now) {
             return false;
         }

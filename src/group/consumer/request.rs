@@ -6,7 +6,7 @@ use thiserror::Error;
 use super::reconcile::{CurrentAssignment, OwnedPartition, OwnedReport, find};
 use crate::codec::SHORT_STRING_MAX;
 use crate::error_code::ErrorCode;
-use crate::group::modern::{AWAY, JOIN, LEAVE, ModernError, is_blank};
+use crate::group::modern::{JOIN_EPOCH, LEAVE_EPOCH, ModernError, STATIC_LEAVE_EPOCH, is_blank};
 use crate::group::runtime::GroupLimit;
 use crate::group::shared_list::SharedList;
 
@@ -188,7 +188,8 @@ impl ConsumerHeartbeat<'_> {
     /// can hold.
     pub(in crate::group) fn check(&self) -> Result<(), ConsumerGroupError> {
         let error = |field, fault| Err(ConsumerGroupError::Request { field, fault });
-        let needs_id = self.version >= 1 || self.member_epoch > JOIN || self.member_epoch == LEAVE;
+        let needs_id =
+            self.version >= 1 || self.member_epoch > JOIN_EPOCH || self.member_epoch == LEAVE_EPOCH;
         let not_blank = |field, string: Option<&str>| {
             if string.is_some_and(is_blank) { error(field, "can't be empty") } else { Ok(()) }
         };
@@ -196,7 +197,7 @@ impl ConsumerHeartbeat<'_> {
         not_blank("GroupId", Some(self.group_id))?;
         not_blank("InstanceId", self.instance_id)?;
         not_blank("RackId", self.rack_id)?;
-        if self.member_epoch == JOIN {
+        if self.member_epoch == JOIN_EPOCH {
             if self.rebalance_timeout_ms == -1 {
                 return error("RebalanceTimeoutMs", "must be provided by a member that joins");
             }
@@ -211,10 +212,10 @@ impl ConsumerHeartbeat<'_> {
                 );
             }
         }
-        if self.member_epoch < LEAVE && self.instance_id.is_none() {
+        if self.member_epoch < LEAVE_EPOCH && self.instance_id.is_none() {
             return error("InstanceId", "can't be null");
         }
-        if self.member_epoch < AWAY {
+        if self.member_epoch < STATIC_LEAVE_EPOCH {
             return error("MemberEpoch", "is invalid");
         }
         let expression = self.expression.map_or("", |expression| expression.text);

@@ -118,7 +118,7 @@ impl GroupCoordinator {
         &'a self,
         filter: &'a GroupFilter<'a>,
     ) -> Result<impl Iterator<Item = ListedGroup<'a>>, ErrorCode> {
-        self.runtime.serve()?;
+        self.runtime.check_available()?;
         // A filter may be long, and there are few states and types.
         let mut verdicts = BTreeMap::new();
         Ok(self.committed_groups().map(|group| group.listed()).filter(move |group| {
@@ -134,7 +134,7 @@ impl GroupCoordinator {
         group_ids: &[&str],
         env: &mut GroupEnv<'_>,
     ) {
-        if let Err(code) = self.runtime.serve() {
+        if let Err(code) = self.runtime.check_available() {
             let refused = Err(DeleteGroupError::Coordinator { code });
             let groups = group_ids.iter().map(|&id| (Box::from(id), refused)).collect();
             return self.respond(request, GroupResponse::DeleteGroups(groups));
@@ -181,7 +181,7 @@ impl GroupCoordinator {
             Kind::Consumer(group) => group.put_tombstones(id, &mut self.runtime.journal.records),
             Kind::Classic(_) => self.runtime.put_classic_tombstone(id),
             Kind::Streams(group) => {
-                group.own.end(&mut self.runtime.timers);
+                group.specific.end(&mut self.runtime.timers);
                 StreamsGroup::put_tombstones(id, &mut self.runtime.journal.records);
             }
             Kind::Unsupported(_) => {

@@ -236,7 +236,7 @@ impl GroupCoordinator {
     /// version 6 with no error code. [`Coordinator`](ClassicGroupError::Coordinator), if the
     /// coordinator is loading or closed.
     pub fn describe(&self, group_id: &str) -> Result<ClassicGroupView<'_>, ClassicGroupError> {
-        self.runtime.serve().map_err(|code| ClassicGroupError::Coordinator { code })?;
+        self.runtime.check_available().map_err(|code| ClassicGroupError::Coordinator { code })?;
         match self.committed_group(group_id) {
             Some(CommittedGroup { kind: Kind::Classic(group), .. }) => Ok(ClassicGroupView(group)),
             Some(_) => Err(ClassicGroupError::NotClassic),
@@ -249,7 +249,7 @@ impl GroupCoordinator {
         if group_id.is_empty() {
             return Err(ClassicGroupError::NoGroupId);
         }
-        self.runtime.serve().map_err(|code| ClassicGroupError::Coordinator { code })?;
+        self.runtime.check_available().map_err(|code| ClassicGroupError::Coordinator { code })?;
         Ok(match self.groups.find(group_id).map(|(key, group)| (key, &group.kind)) {
             Some((key, Kind::Classic(_))) => GroupLookup::Classic(key),
             Some((key, Kind::Consumer(group))) if !group.is_empty() => GroupLookup::Mixed(key),
@@ -445,7 +445,7 @@ impl GroupCoordinator {
             None if result.is_ok() => self.cancel_displaced_timer(group, &member_id, ended),
             None => {}
         }
-        self.respond(request, GroupResponse::from(response).after(result));
+        self.respond(request, GroupResponse::from(response).with_write_result(result));
     }
 
     /// Cancels a timer of a member that now exists only in the undo entry of an uncommitted removal

@@ -14,7 +14,7 @@ use crate::group::consumer::{
     Consumer, ConsumerGroupDescription, ConsumerGroupError, ConsumerHeartbeat,
     ConsumerHeartbeatAnswer, GroupSettings, ResolvedExpressions, Resolver,
 };
-use crate::group::modern::{JOIN, LEAVE, ModernError, Removal};
+use crate::group::modern::{JOIN_EPOCH, LEAVE_EPOCH, ModernError, Removal};
 use crate::group::runtime::{GroupEnv, GroupKey, MemberKey, Usage};
 use crate::metadata::MetadataImage;
 use crate::request_id::RequestId;
@@ -64,32 +64,32 @@ impl GroupCoordinator {
         heartbeat: &ConsumerHeartbeat<'_>,
         env: &mut GroupEnv<'_>,
     ) -> Result<ConsumerHeartbeatAnswer, ConsumerGroupError> {
-        self.runtime.serve().map_err(|code| ConsumerGroupError::Unavailable { code })?;
+        self.runtime.check_available().map_err(|code| ConsumerGroupError::Unavailable { code })?;
         heartbeat.check()?;
         let is_unknown = |name| self.config.consumer.assignors.iter().all(|it| &*it.name != name);
         if heartbeat.assignor.is_some_and(is_unknown) {
             return Err(ConsumerGroupError::Assignor);
         }
-        if heartbeat.member_epoch == JOIN {
+        if heartbeat.member_epoch == JOIN_EPOCH {
             // Even a retried join may write, so check the backlog of pending writes.
             self.quota().check(Usage::NONE)?;
         }
-        if heartbeat.member_epoch < JOIN {
+        if heartbeat.member_epoch < JOIN_EPOCH {
             return self.handle_leave(heartbeat, env);
         }
-        let (key, needs_target) = self.group_to_join(heartbeat, env)?;
+        let (key, needs_target) = self.get_or_create_consumer_group(heartbeat, env)?;
         let mut group = self.modern::<Consumer>(key, env).ok_or(ConsumerGroupError::NoGroup)?;
         group.heartbeat(request, heartbeat, needs_target, env.random)
     }
 
     /// Finds the consumer group of a heartbeat. A member that joins creates it, or upgrades a
     /// classic group. Also returns whether an upgrade has left the group in need of a new target.
-    fn group_to_join(
+    fn get_or_create_consumer_group(
         &mut self,
         heartbeat: &ConsumerHeartbeat<'_>,
         env: &GroupEnv<'_>,
     ) -> Result<(GroupKey, bool), ConsumerGroupError> {
-        let (id, joins) = (heartbeat.group_id, heartbeat.member_epoch == JOIN);
+        let (id, joins) = (heartbeat.group_id, heartbeat.member_epoch == JOIN_EPOCH);
         match self.groups.find(id).map(|(key, group)| (key, &group.kind)) {
             Some((key, Kind::Consumer(_))) => Ok((key, false)),
             // Deviation: a member whose removal has downgraded its group rejoins, like any other
@@ -141,7 +141,7 @@ impl GroupCoordinator {
         let handle = self.find_modern::<Consumer>(heartbeat.group_id, env);
         let mut handle = handle.ok_or(ConsumerGroupError::NoGroup)?;
         let member = handle.group.validate_member(heartbeat.member_id, heartbeat.instance_id)?;
-        if heartbeat.member_epoch == LEAVE {
+        if heartbeat.member_epoch == LEAVE_EPOCH {
             let key = handle.key;
             self.remove_consumers(key, &[member], Removal::Left, env)?;
         } else {
@@ -203,7 +203,7 @@ impl GroupCoordinator {
         env: &mut GroupEnv<'_>,
     ) {
         self.per_type.resolutions.running.remove(group_id);
-        if self.runtime.serve().is_err() {
+        if self.runtime.check_available().is_err() {
             return;
         }
         let Some(mut group) = self.find_modern::<Consumer>(group_id, env) else { return };
@@ -229,7 +229,7 @@ impl GroupCoordinator {
         group_id: &str,
         image: &dyn MetadataImage,
     ) -> Result<ConsumerGroupDescription, ConsumerGroupError> {
-        self.runtime.serve().map_err(|code| ConsumerGroupError::Unavailable { code })?;
+        self.runtime.check_available().map_err(|code| ConsumerGroupError::Unavailable { code })?;
         match self.committed_group(group_id) {
             Some(ref committed @ CommittedGroup { kind: Kind::Consumer(group), .. }) => {
                 Ok(group.before(committed.later()).description(&self.config.consumer, image))

@@ -144,7 +144,7 @@ impl InspectGroups<'_> {
 
     /// The buffered records that no `Append` has emitted yet.
     pub fn gathered_records(&self) -> Vec<(Vec<u8>, Option<Vec<u8>>)> {
-        let records = self.0.runtime.journal.gathered();
+        let records = self.0.runtime.journal.unpolled_records();
         records.map(|(key, value)| (key.into(), value.map(Into::into))).collect()
     }
 

@@ -316,7 +316,7 @@ impl GroupCoordinator {
                 !matches!(result, Ok(()) | Err(WriteFailure::TimedOut | WriteFailure::Closed));
             match event {
                 DeferredEvent::Respond(request, response) => {
-                    self.respond(request, response.after(result));
+                    self.respond(request, response.with_write_result(result));
                 }
                 DeferredEvent::Classic(group, it) => self.complete_classic(group, it, result, env),
                 DeferredEvent::ClassicMember(event) => {

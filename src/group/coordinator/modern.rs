@@ -75,11 +75,11 @@ impl Coordinated for Consumer {
         per_type: &'c mut PerType,
         effects: &'c mut VecDeque<GroupOutput>,
     ) -> (ModernSettings, ConsumerContext<'c>) {
-        let own = per_type.consumer_overrides.get(group_id).copied().unwrap_or_default();
+        let overrides = per_type.consumer_overrides.get(group_id).copied().unwrap_or_default();
         let settings = config.consumer.modern.with_overrides(
-            own.consumer_session_timeout_ms,
-            own.consumer_heartbeat_interval_ms,
-            own.consumer_assignment_interval_ms,
+            overrides.consumer_session_timeout_ms,
+            overrides.consumer_heartbeat_interval_ms,
+            overrides.consumer_assignment_interval_ms,
         );
         let context = ConsumerContext {
             config: &config.consumer,
@@ -202,10 +202,10 @@ impl GroupCoordinator {
         };
         if let Some(group) = self.groups.get_mut(key).and_then(|group| K::of_mut(&mut group.kind)) {
             group.apply(change);
-            if K::is_gone(group) {
+            if K::has_no_records(group) {
                 self.remove_group(key);
             } else if !self.runtime.is_loading() {
-                group.own.sync_subscription(id, &mut self.subscriptions, Unused::Dropped);
+                group.specific.sync_subscription(id, &mut self.subscriptions, Unused::Dropped);
             }
         }
     }

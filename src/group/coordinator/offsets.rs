@@ -171,7 +171,7 @@ impl GroupCoordinator {
     pub(super) fn delete_topics(&mut self, topics: &[ChangedTopic], env: &mut GroupEnv<'_>) {
         if self.runtime.is_loading() {
             self.deleted_topics.extend_from_slice(topics);
-        } else if self.runtime.serve().is_ok() {
+        } else if self.runtime.check_available().is_ok() {
             self.delete_offsets_of_topics(topics, false, env);
         }
     }
@@ -234,8 +234,8 @@ impl GroupCoordinator {
             (Some((key, Group { kind: Kind::Classic(group), .. })), false)
                 if group.changed == Some(NOT_LOADED) =>
             {
-                self.runtime.journal.store.forget(id.into());
-                self.runtime.journal.store.keep_all();
+                self.runtime.journal.store.mark_deleted(id.into());
+                self.runtime.journal.store.commit_all();
                 self.remove_group(key);
             }
             _ => {}
@@ -246,7 +246,7 @@ impl GroupCoordinator {
     /// the retention period of empty groups.
     pub(super) fn finish_offsets_load(&mut self, env: &GroupEnv<'_>) {
         self.runtime.journal.store.loaded();
-        let simple: Vec<Box<str>> = { self.runtime.journal.store.known() }
+        let simple: Vec<Box<str>> = { self.runtime.journal.store.group_ids() }
             .filter_map(Text::as_str)
             .filter(|id| self.groups.find(id).is_none())
             .map(Box::from)
@@ -284,7 +284,7 @@ impl GroupCoordinator {
             }
             with_view(Some(&group.kind), "", None, |view| {
                 if let Some(view) = view {
-                    self.runtime.journal.store.emptied((*group.id).into(), view);
+                    self.runtime.journal.store.schedule_if_empty((*group.id).into(), view);
                 }
             });
         }

@@ -93,7 +93,7 @@ impl From<ClassicResponse> for GroupResponse {
 
 impl GroupResponse {
     /// Returns this response if its write committed, else an error response of the same API.
-    pub(super) fn after(self, result: Result<(), WriteFailure>) -> Self {
+    pub(super) fn with_write_result(self, result: Result<(), WriteFailure>) -> Self {
         let Err(failure) = result else { return self };
         let code = failure.code();
         let classic = ClassicGroupError::Coordinator { code };

@@ -12,7 +12,7 @@ use super::table::{Group, Kind};
 use crate::group::consumer::{Consumer, ConsumerRecord};
 use crate::group::heap::{self, HeapSize};
 use crate::group::modern::{DroppedTimers, GroupType, ModernGroup, ModernUndo, UndoEntry};
-use crate::group::runtime::{GroupEnv, GroupKey, GroupWriteId, MemberKey, Refusal};
+use crate::group::runtime::{GroupEnv, GroupKey, GroupWriteId, MemberKey, Rollback};
 use crate::group::streams::Streams;
 use crate::group::subscriptions::Unused;
 use crate::sort::sort_by_key;
@@ -97,12 +97,12 @@ impl GroupCoordinator {
     pub(super) fn refused(
         &mut self,
         write: GroupWriteId,
-        refusal: Refusal<Undo>,
+        rollback: Rollback<Undo>,
         env: &GroupEnv<'_>,
     ) {
-        self.per_type.streams.queue_epoch_changes(refusal.undo.iter(), &self.groups);
-        let mut works = self.refused_work(&refusal.undo);
-        for dropped in self.roll_back_all(refusal.undo).into_iter().rev() {
+        self.per_type.streams.queue_epoch_changes(rollback.undo.iter(), &self.groups);
+        let mut works = self.refused_work(&rollback.undo);
+        for dropped in self.roll_back_all(rollback.undo).into_iter().rev() {
             let Some((key, group)) = self.groups.find_mut(&dropped.group) else { continue };
             match &mut group.kind {
                 Kind::Consumer(group) => {
@@ -115,7 +115,7 @@ impl GroupCoordinator {
             }
         }
         for (key, work) in &works {
-            self.back_off(*key, work, refusal.is_oversized, env.now);
+            self.back_off(*key, work, rollback.is_oversized, env.now);
         }
         self.complete_deferred(env);
         self.rolled_back.clear();
@@ -192,7 +192,7 @@ impl GroupCoordinator {
         let is_empty = |group: &&Group| K::of(&group.kind).is_some_and(ModernGroup::is_empty);
         if let Some(group) = self.groups.get(key).filter(is_empty) {
             // Offset expiration may have found a member in it, and stopped watching it.
-            self.runtime.journal.store.watch((*group.id).into(), None);
+            self.runtime.journal.store.schedule_empty_group((*group.id).into(), None);
         }
     }
 
@@ -211,10 +211,10 @@ impl GroupCoordinator {
             let Some(Group { id, kind, .. }) = self.groups.get_mut(key) else { continue };
             match kind {
                 Kind::Consumer(group) => {
-                    group.own.sync_subscription(id, &mut self.subscriptions, Unused::Kept);
+                    group.specific.sync_subscription(id, &mut self.subscriptions, Unused::Kept);
                 }
                 Kind::Streams(group) => {
-                    group.own.sync_subscription(id, &mut self.subscriptions, Unused::Kept);
+                    group.specific.sync_subscription(id, &mut self.subscriptions, Unused::Kept);
                 }
                 Kind::Classic(_) | Kind::Unsupported(_) => {}
             }

@@ -13,7 +13,7 @@ use super::rollback::{CommittedGroup, Undo};
 use super::table::{Group, GroupTable, Kind};
 use super::{DeferredEvent, GroupCoordinator};
 use crate::error_code::ErrorCode;
-use crate::group::modern::{GroupType, JOIN, ModernUndo};
+use crate::group::modern::{GroupType, JOIN_EPOCH, ModernUndo};
 use crate::group::runtime::{GroupEnv, GroupKey, Usage};
 use crate::group::streams::{
     DescriptionEpochs, DescriptionEvent, EffectiveConfig, Streams, StreamsGroup,
@@ -145,7 +145,7 @@ impl GroupCoordinator {
     /// closed.
     pub fn check_streams_available(&self) -> Result<(), StreamsGroupError> {
         self.config.streams.as_ref().ok_or(StreamsGroupError::Disabled)?;
-        self.runtime.serve().map_err(|code| StreamsGroupError::Unavailable { code })
+        self.runtime.check_available().map_err(|code| StreamsGroupError::Unavailable { code })
     }
 
     fn handle_streams_heartbeat(
@@ -155,7 +155,7 @@ impl GroupCoordinator {
     ) -> Result<StreamsHeartbeatResponse, StreamsGroupError> {
         self.check_streams_available()?;
         heartbeat.validate()?;
-        let (id, joins) = (heartbeat.group_id, heartbeat.member_epoch == JOIN);
+        let (id, joins) = (heartbeat.group_id, heartbeat.member_epoch == JOIN_EPOCH);
         if joins {
             // Even a retried join may write, so check the backlog of pending writes.
             self.quota().check(Usage::NONE)?;
@@ -177,7 +177,7 @@ impl GroupCoordinator {
         };
         let mut handle =
             self.modern::<Streams>(key, env).ok_or(StreamsGroupError::GroupNotFound)?;
-        if heartbeat.member_epoch < JOIN {
+        if heartbeat.member_epoch < JOIN_EPOCH {
             return handle.leave(heartbeat);
         }
         let mut response = handle.heartbeat(heartbeat)?;
@@ -254,7 +254,7 @@ impl GroupCoordinator {
         epochs: &[(&str, DescriptionEpochs)],
         env: &mut GroupEnv<'_>,
     ) {
-        if let Err(code) = self.runtime.serve() {
+        if let Err(code) = self.runtime.check_available() {
             return self.per_type.streams.queue_written(tag, Err(code));
         }
         for &(group_id, epochs) in epochs {

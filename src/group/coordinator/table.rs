@@ -75,8 +75,8 @@ impl Group {
     /// its id.
     pub(super) fn subscribe(&self, subscriptions: &mut Subscriptions) {
         match &self.kind {
-            Kind::Consumer(group) => subscriptions.subscribe(&self.id, group.own.topics()),
-            Kind::Streams(group) => subscriptions.subscribe(&self.id, group.own.topics()),
+            Kind::Consumer(group) => subscriptions.subscribe(&self.id, group.specific.topics()),
+            Kind::Streams(group) => subscriptions.subscribe(&self.id, group.specific.topics()),
             Kind::Classic(_) | Kind::Unsupported(_) => subscriptions.remove(&self.id),
         }
     }
@@ -176,7 +176,7 @@ impl GroupTable {
     }
 
     pub(super) fn iter(&self) -> impl Iterator<Item = (GroupKey, &Group)> {
-        self.groups.numbered().map(|(key, group)| (GroupKey(key), group))
+        self.groups.iter_with_keys().map(|(key, group)| (GroupKey(key), group))
     }
 
     /// Adds a group whose id is not taken. Returns its key.
@@ -208,7 +208,7 @@ impl GroupTable {
             (Kind::Streams(group), TimerKey::Member(_, member, timeout)) => {
                 group.timer(member, timeout)
             }
-            (Kind::Streams(group), TimerKey::Group(_)) => Some(&mut group.own.delay),
+            (Kind::Streams(group), TimerKey::Group(_)) => Some(&mut group.specific.delay),
             (Kind::Consumer(_) | Kind::Unsupported(_), _) => None,
         }
     }

@@ -150,7 +150,7 @@ impl Upgrade {
 /// Deviation: Kafka does not check this. If a static member causes the upgrade, an unfinished
 /// assignment stays the target.
 fn is_covered(group: &ConsumerGroup, image: &dyn MetadataImage) -> bool {
-    let topics = group.own.topics().filter_map(|name| image.topic_by_name(name));
+    let topics = group.specific.topics().filter_map(|name| image.topic_by_name(name));
     let partitions = topics.filter_map(|topic| usize::try_from(topic.partition_count()).ok());
     let read = group.members().flat_map(|(_, member)| {
         member.target().iter().filter(|it| {

@@ -16,7 +16,7 @@ use crate::group::consumer::{
     ClassicMetadata, ConsumerGroup, ConsumerGroupError, ConsumerGroupMut, ConsumerMember,
     MemberMetadata, MigrationPolicy,
 };
-use crate::group::member_id::draw_member_id;
+use crate::group::member_id::generate_member_id;
 use crate::group::modern::{MemberState, ModernError, Sender};
 use crate::group::protocol::{CONSUMER, Subscription};
 use crate::group::runtime::{Incarnation, MemberKey, TimeoutKind};
@@ -61,7 +61,7 @@ impl ConsumerGroupMut<'_> {
         if !fits {
             return Err(refused(ClassicGroupError::Protocols));
         }
-        let generated_id = join.member_id.is_empty().then(|| draw_member_id(random));
+        let generated_id = join.member_id.is_empty().then(|| generate_member_id(random));
         if let Some(id) = &generated_id
             && join.instance_id.is_none()
             && join.version >= MEMBER_ID_REQUIRED

@@ -6,9 +6,9 @@ use alloc::vec::Vec;
 use core::mem;
 
 use super::handle::MemberTimers;
-use super::members::{AWAY, MemberState};
+use super::members::{MemberState, STATIC_LEAVE_EPOCH};
 use super::{AssignmentRecord, GroupType, MetadataRecord, ModernError};
-use crate::group::counts::{Counts, RECOUNTED_MAX};
+use crate::group::counts::{Counts, DEBUG_CHECK_MAX_MEMBERS};
 use crate::group::group_metadata::GroupMetadata;
 use crate::group::heap::{self, HeapSize};
 use crate::group::inline_string::InlineString;
@@ -98,7 +98,7 @@ impl<K: GroupType> Named for Member<K> {
 #[derive(Clone, Copy)]
 struct MemberCounts {
     is_member: bool,
-    is_away: bool,
+    has_left_temporarily: bool,
     /// The member epoch, if the member is `Stable`.
     reconciled: Option<i32>,
 }
@@ -148,8 +148,8 @@ impl<K: GroupType> Member<K> {
     }
 
     /// Whether this is a static member that has left temporarily (epoch -2).
-    pub(in crate::group) fn is_away(&self) -> bool {
-        self.assignment().epoch() == AWAY
+    pub(in crate::group) fn has_left_temporarily(&self) -> bool {
+        self.assignment().epoch() == STATIC_LEAVE_EPOCH
     }
 
     /// A target assignment alone does not make a member.
@@ -162,7 +162,7 @@ impl<K: GroupType> Member<K> {
         let is_reconciled = is_member && assignment.state() == MemberState::Stable;
         MemberCounts {
             is_member,
-            is_away: self.is_away(),
+            has_left_temporarily: self.has_left_temporarily(),
             reconciled: is_reconciled.then(|| assignment.epoch()),
         }
     }
@@ -175,7 +175,7 @@ pub(in crate::group) struct ModernGroup<K: GroupType> {
     /// The group epoch and metadata hash, set by a [record](GroupType::Record) of the group type.
     pub(in crate::group) metadata: GroupMetadata,
     /// The state that is specific to the group type.
-    pub(in crate::group) own: K,
+    pub(in crate::group) specific: K,
     /// When the last member left, or when the group was loaded empty. Not persisted.
     pub(in crate::group) empty_since: Option<Timestamp>,
     assignment_epoch: i32,
@@ -199,7 +199,7 @@ impl<K: GroupType> HeapSize for ModernGroup<K> {
             + heap::array::<MemberKey>(self.order.capacity())
             + heap::tree::<(Box<str>, MemberKey)>(0)
             + self.member_bytes
-            + self.own.heap_size()
+            + self.specific.heap_size()
     }
 }
 
@@ -207,7 +207,7 @@ impl<K: GroupType> ModernGroup<K> {
     pub(in crate::group) fn new(hash_seed: u64) -> Self {
         Self {
             metadata: GroupMetadata::new(FIRST_EPOCH, MetadataHash::NONE),
-            own: K::new(hash_seed),
+            specific: K::new(hash_seed),
             empty_since: None,
             assignment_epoch: FIRST_EPOCH,
             assignment_time: Timestamp::default(),
@@ -317,10 +317,10 @@ impl<K: GroupType> ModernGroup<K> {
         let is_owner = |(id, &key): (&str, _)| {
             self.member(key).is_some_and(|it| it.metadata.instance_id() == Some(id))
         };
-        self.len() > RECOUNTED_MAX
+        self.len() > DEBUG_CHECK_MAX_MEMBERS
             || members().filter(|it| it.is_member()).count() == self.len()
                 && members().map(Member::id).is_sorted()
-                && members().filter(|it| it.is_away()).count() == self.away
+                && members().filter(|it| it.has_left_temporarily()).count() == self.away
                 && reconciled() == self.reconciled.of(&epoch) as usize
                 && self.instances.iter().all(|(id, key)| is_owner((id, key)))
                 && K::is_consistent(self)
@@ -426,18 +426,18 @@ impl<K: GroupType> ModernGroup<K> {
                 if let Some(id) = instance_id.filter(|&id| self.instances.get(id) != Some(&key)) {
                     self.instances.insert(id.into(), key);
                 }
-                self.own.metadata_changed(member, &former);
+                self.specific.metadata_changed(member, &former);
                 MemberField::Metadata(had_metadata.then(|| Box::new(former)))
             }
             MemberField::Target(target) => {
                 let former = mem::replace(&mut member.target, target);
-                self.own.target_changed(member, former.as_ref());
+                self.specific.target_changed(member, former.as_ref());
                 MemberField::Target(former)
             }
             MemberField::Assignment(current) => {
                 let former = mem::replace(&mut member.current, current);
                 let assignment = AssignmentState::or_blank(former.as_ref());
-                self.own.assignment_changed(member, assignment);
+                self.specific.assignment_changed(member, assignment);
                 MemberField::Assignment(former)
             }
         };
@@ -455,8 +455,8 @@ impl<K: GroupType> ModernGroup<K> {
         if let Some(epoch) = before.reconciled {
             self.reconciled.remove(&epoch);
         }
-        self.away += usize::from(now.is_away);
-        self.away -= usize::from(before.is_away);
+        self.away += usize::from(now.has_left_temporarily);
+        self.away -= usize::from(before.has_left_temporarily);
         if before.is_member == now.is_member {
             return;
         }

@@ -11,7 +11,7 @@ use super::members::MemberState;
 use super::rollback::ModernUndo;
 use super::{AssignmentRecord, GroupType, MetadataRecord, ModernError, TargetRecord};
 use crate::group::heap::HeapSize;
-use crate::group::regex::LEAST_INTERVAL_MS;
+use crate::group::regex::MIN_REFRESH_INTERVAL_MS;
 use crate::group::runtime::{
     GroupJournal, GroupKey, GroupLimit, GroupStats, Incarnation, MemberKey, Quota, RecordsSize,
     TimeoutKind, Timer, TimerKey, Timers, Usage,
@@ -97,7 +97,7 @@ impl<K: GroupType> ModernGroupMut<'_, K> {
 
     /// Registers the group's current topics in `Subscriptions`, which routes metadata changes.
     pub(in crate::group) fn sync_subscription(&mut self) {
-        self.group.own.sync_subscription(self.id, self.subscriptions, Unused::Dropped);
+        self.group.specific.sync_subscription(self.id, self.subscriptions, Unused::Dropped);
     }
 
     /// The hash of the topics that the group subscribes to now.
@@ -111,7 +111,7 @@ impl<K: GroupType> ModernGroupMut<'_, K> {
     ///
     /// Deviation: an assignment with a future timestamp counts as old. If the coordinator's clock
     /// is set back, Kafka computes no assignment until the clock has caught up.
-    pub(in crate::group) fn is_assigned_recently(&self) -> bool {
+    pub(in crate::group) fn is_within_assignment_interval(&self) -> bool {
         let made = self.group.assignment_time();
         let until = made.saturating_add(self.settings.assignment_interval_ms.into());
         made != Timestamp::default() && (made..until).contains(&self.time)
@@ -192,7 +192,9 @@ impl<K: GroupType> ModernGroupMut<'_, K> {
     /// Deviation: a static member that has left temporarily gets no rebalance timer. After a load
     /// Kafka may fence it long before its session expires.
     pub(in crate::group) fn sync_revocation_timer(&mut self, key: MemberKey, restarts: bool) {
-        let Some(member) = self.group.member(key).filter(|it| !it.is_away()) else { return };
+        let Some(member) = self.group.member(key).filter(|it| !it.has_left_temporarily()) else {
+            return;
+        };
         let (timers, assignment) = (&member.timers, member.assignment());
         let is_running = timers.rebalance.is_some() && timers.rebalance_epoch == assignment.epoch();
         if assignment.state() != MemberState::Unrevoked {
@@ -219,7 +221,7 @@ impl<K: GroupType> ModernGroupMut<'_, K> {
             if let Some(member) = self.group.member(key)
                 && member.metadata().is_classic()
                 && member.assignment().state() == MemberState::Unrevoked
-                && !member.is_away()
+                && !member.has_left_temporarily()
             {
                 let ms = member.metadata().rebalance_timeout_ms();
                 self.start_revocation_timer(key, member.assignment().epoch(), ms);
@@ -381,6 +383,6 @@ impl Backoff {
     }
 
     pub(in crate::group) fn resolution_failed(&mut self, now: Monotonic) {
-        self.resolution = Some(now.saturating_add(LEAST_INTERVAL_MS));
+        self.resolution = Some(now.saturating_add(MIN_REFRESH_INTERVAL_MS));
     }
 }

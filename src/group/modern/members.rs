@@ -13,12 +13,12 @@ use crate::sort::sort;
 use crate::time::Timestamp;
 
 /// The member epoch of a join request.
-pub(in crate::group) const JOIN: i32 = 0;
+pub(in crate::group) const JOIN_EPOCH: i32 = 0;
 /// The member epoch of a leave request.
-pub(in crate::group) const LEAVE: i32 = -1;
+pub(in crate::group) const LEAVE_EPOCH: i32 = -1;
 /// The member epoch of a static member that leaves temporarily, both in its request and until it
 /// rejoins. Kafka: `LEAVE_GROUP_STATIC_MEMBER_EPOCH`.
-pub(in crate::group) const AWAY: i32 = -2;
+pub(in crate::group) const STATIC_LEAVE_EPOCH: i32 = -2;
 
 /// Whether a string is empty after Java's `String.trim`.
 pub(in crate::group) fn is_blank(string: &str) -> bool {
@@ -124,9 +124,9 @@ impl<K: GroupType> ModernGroup<K> {
             (None, _) => by_id.ok_or(ModernError::UnknownMember),
             (Some(_), None) => Err(ModernError::UnknownMember),
             (Some(_), Some(owner)) if joins => {
-                let may_replace = self
-                    .member(owner)
-                    .is_some_and(|owner| owner.is_away() || owner.metadata().is_classic());
+                let may_replace = self.member(owner).is_some_and(|owner| {
+                    owner.has_left_temporarily() || owner.metadata().is_classic()
+                });
                 if may_replace {
                     Ok(Sender::Replaces(owner))
                 } else if by_id == Some(Sender::Member(owner)) {
@@ -195,7 +195,7 @@ impl<K: GroupType> ModernGroup<K> {
         let (assignment, current) = (member.assignment(), member.assignment().epoch());
         let is_former =
             received == assignment.former_epoch() || Some(received) == member.earlier_epoch();
-        if received == JOIN
+        if received == JOIN_EPOCH
             || received == current
             || received < current && is_former && fits(assignment)
         {
@@ -253,10 +253,11 @@ impl<K: GroupType> ModernGroupMut<'_, K> {
         key: MemberKey,
     ) -> Result<(), ModernError> {
         let member = self.group.member(key).ok_or(ModernError::UnknownMember)?;
-        if member.is_away() {
+        if member.has_left_temporarily() {
             self.quota().check(Usage::NONE).map_err(ModernError::Limit)?;
         }
-        let (id, assignment) = (Box::<str>::from(member.id()), member.assignment().for_absence());
+        let (id, assignment) =
+            (Box::<str>::from(member.id()), member.assignment().for_static_leave());
         self.write(Change::Assignment(&id, Some(assignment)));
         Ok(())
     }

@@ -15,7 +15,7 @@ pub use members::{MemberState, UnknownMemberState};
 pub(super) use config::{Bounded, ModernConfig, ModernSettings, NamedAssignor, config_names};
 pub(super) use group::{Change, FIRST_EPOCH, Member, ModernGroup, UndoEntry};
 pub(super) use handle::{Backoff, FiredTimer, ModernGroupMut};
-pub(super) use members::{AWAY, JOIN, LEAVE, Removal, Sender, is_blank};
+pub(super) use members::{JOIN_EPOCH, LEAVE_EPOCH, Removal, STATIC_LEAVE_EPOCH, Sender, is_blank};
 pub(super) use rollback::{DroppedTimers, ModernUndo};
 
 use core::fmt;
@@ -57,7 +57,7 @@ pub(super) trait GroupType: Clone + fmt::Debug + HeapSize {
     fn state(group: &ModernGroup<Self>) -> Self::State;
 
     /// Whether the log has no record of the group any more.
-    fn is_gone(group: &ModernGroup<Self>) -> bool;
+    fn has_no_records(group: &ModernGroup<Self>) -> bool;
 
     /// Whether the indexes agree with a recount of the members. It must not allocate.
     fn is_consistent(group: &ModernGroup<Self>) -> bool;
@@ -123,7 +123,7 @@ pub(super) trait AssignmentRecord: Clone + fmt::Debug + HeapSize + 'static {
 
     /// The assignment of a static member that has left temporarily: epoch -2, and nothing pending
     /// revocation.
-    fn for_absence(&self) -> Self;
+    fn for_static_leave(&self) -> Self;
 }
 
 /// The errors common to these group types. Each type converts them into its public error.

@@ -100,7 +100,7 @@ impl OffsetStore {
             let key =
                 OffsetCommitKey { group_id, topic: first.topic.into(), partition: first.partition };
             let value = value_of(first, time, expire_time);
-            let numbers = |it| value_of(it, time, expire_time).numbers(it.partition);
+            let numbers = |it| value_of(it, time, expire_time).partition_fields(it.partition);
             permit.partition(first).inspect_err(log)?;
             let names = run.len().saturating_mul(commit.group_id.len() + first.topic.len());
             room = room.checked_sub(names).ok_or(TOO_LARGE)?;
@@ -110,9 +110,9 @@ impl OffsetStore {
         }
         let is_written = commit.offsets.len() > refused.places.len();
         if let Some(ExpiryBase::Since(since)) = group.map(GroupView::expiry_base) {
-            self.watch(commit.group_id.into(), Some(since));
+            self.schedule_empty_group(commit.group_id.into(), Some(since));
         } else if !is_written {
-            self.watch(commit.group_id.into(), None);
+            self.schedule_empty_group(commit.group_id.into(), None);
         }
 
         let renews_session = producer_id.is_none()

@@ -127,10 +127,10 @@ impl OffsetStore {
                 expires: value.expire_time,
             }
         };
-        let slots = self.groups.numbered().flat_map(|(group, _)| self.slots(group, None));
+        let slots = self.groups.iter_with_keys().flat_map(|(group, _)| self.slots(group, None));
         let committed = slots.filter(|(_, slot)| !slot.is_vacant());
         let mut all = InspectOffsets {
-            groups: self.known().map(|group_id| group_id.to_str_lossy().into()).collect(),
+            groups: self.group_ids().map(|group_id| group_id.to_str_lossy().into()).collect(),
             committed: committed.map(|(key, slot)| to_inspected(key, slot)).collect(),
             staged: self
                 .pending

@@ -67,14 +67,14 @@ impl<U: HeapSize, T, E> Runtime<U, T, E, OffsetStore> {
 
     /// Returns an error if the partition is loading or closed.
     pub(in crate::group) fn serve_offsets(&self) -> Result<(), OffsetsError> {
-        self.serve().map_err(|code| OffsetsError::NotWritten { code })
+        self.check_available().map_err(|code| OffsetsError::NotWritten { code })
     }
 
     /// Replays the marker of a transaction.
     pub(in crate::group) fn replay_end(&mut self, producer_id: i64, is_committed: bool) {
         if self.is_replaying() {
             self.journal.store.end_transaction(producer_id, is_committed);
-            self.journal.store.keep_all();
+            self.journal.store.commit_all();
         }
     }
 
@@ -365,13 +365,13 @@ impl Offsets {
     /// order. `ListGroups` lists each one that the host does not have as an empty classic group
     /// without a protocol type. O(groups).
     pub fn groups(&self) -> impl Iterator<Item = Text<'_>> {
-        self.runtime.journal.store.known()
+        self.runtime.journal.store.group_ids()
     }
 
     /// Reports that a group of the host has become empty, or was loaded empty. If it has no
     /// offsets, the next expiration removes it. O(log groups).
     pub fn group_is_empty(&mut self, group_id: &str, group: &GroupView<'_>) {
-        self.runtime.journal.store.emptied(group_id.into(), group);
+        self.runtime.journal.store.schedule_if_empty(group_id.into(), group);
     }
 
     /// Returns the groups that may have expired offsets: call [`expire`](Self::expire) for each.
@@ -394,7 +394,7 @@ impl Offsets {
         _now: Monotonic,
         time: Timestamp,
     ) -> bool {
-        if self.runtime.serve().is_err() {
+        if self.runtime.check_available().is_err() {
             return false;
         }
         let (view, own_keys) = group.unzip();
@@ -411,7 +411,7 @@ impl Offsets {
     pub fn delete_topics(&mut self, topics: &[(&str, TopicId)], _now: Monotonic, time: Timestamp) {
         if self.runtime.is_loading() {
             self.deleted_topics.extend(topics.iter().map(|&(name, id)| (name.into(), id, time)));
-        } else if self.runtime.serve().is_ok() {
+        } else if self.runtime.check_available().is_ok() {
             self.runtime.journal.delete_topics(topics, true);
             self.runtime.journal.finish(GroupWriteKind::Plain, time);
         }

@@ -44,7 +44,7 @@ impl<U: HeapSize, T> Journal<U, T, OffsetStore> {
         }
         sort(&mut keys);
         self.delete_offsets(keys);
-        self.store.forget(group_id.into());
+        self.store.mark_deleted(group_id.into());
     }
 
     /// Deletes the expired offsets of a group. Returns whether the group is deleted too:
@@ -59,7 +59,7 @@ impl<U: HeapSize, T> Journal<U, T, OffsetStore> {
     ) -> bool {
         if group.is_none() && !self.store.knows(group_id) {
             // The group was deleted after it became due.
-            self.store.forget(group_id);
+            self.store.mark_deleted(group_id);
             return false;
         }
         let view = group.unwrap_or(&GroupView::SIMPLE);
@@ -67,12 +67,12 @@ impl<U: HeapSize, T> Journal<U, T, OffsetStore> {
         self.delete_offsets(keys);
         let is_deleted = is_last && may_delete_group && view.is_unused();
         if is_deleted {
-            self.store.forget(group_id);
+            self.store.mark_deleted(group_id);
         } else {
             if let Some(index) = self.store.find(group_id) {
                 self.store.reschedule_expiration(index);
             }
-            self.store.emptied(group_id, view);
+            self.store.schedule_if_empty(group_id, view);
         }
         is_deleted
     }
@@ -193,7 +193,7 @@ impl OffsetStore {
     }
 
     /// Schedules the expiration of a group, if it is empty. O(log groups).
-    pub(in crate::group) fn emptied(&mut self, group_id: Text<'_>, view: &GroupView<'_>) {
+    pub(in crate::group) fn schedule_if_empty(&mut self, group_id: Text<'_>, view: &GroupView<'_>) {
         let is_empty = match view {
             GroupView::Classic(group) => group.state == ClassicState::Empty,
             GroupView::Consumer(group) => group.empty_since.is_some(),
@@ -204,12 +204,12 @@ impl OffsetStore {
                 ExpiryBase::Since(since) => Some(since),
                 _ => None,
             };
-            self.watch(group_id, since);
+            self.schedule_empty_group(group_id, since);
         }
     }
 
     /// Marks a group as deleted. Its offsets are deleted separately.
-    pub(in crate::group) fn forget(&mut self, group_id: Text<'_>) {
+    pub(in crate::group) fn mark_deleted(&mut self, group_id: Text<'_>) {
         if let Some(index) = self.find(group_id) {
             self.set_known(index, false);
             self.reschedule_expiration(index);

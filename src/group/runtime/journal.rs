@@ -148,7 +148,7 @@ struct Deferred<T> {
 
 /// The rollback after a failed append.
 #[derive(Debug)]
-pub(crate) struct Refusal<U> {
+pub(crate) struct Rollback<U> {
     /// The entries to roll back, newest first. The store is rolled back already.
     pub(crate) undo: Vec<U>,
     /// The write exceeded the maximum batch size, so a retry would fail too.
@@ -382,7 +382,7 @@ impl<U: HeapSize, T, S: UndoLog> Journal<U, T, S> {
         &mut self,
         id: GroupWriteId,
         result: Result<i64, ErrorCode>,
-    ) -> Option<Refusal<U>> {
+    ) -> Option<Rollback<U>> {
         let write = self.writes.get_mut(self.appended);
         let write = write.filter(|write| self.is_in_flight && write.id == id.0)?;
         self.is_in_flight = false;
@@ -412,7 +412,7 @@ impl<U: HeapSize, T, S: UndoLog> Journal<U, T, S> {
             };
             (deferred.event, failure)
         }));
-        Some(Refusal { undo: self.roll_back(undo), is_oversized })
+        Some(Rollback { undo: self.roll_back(undo), is_oversized })
     }
 
     /// Advances the high watermark, which never decreases, and drops the undo entries below it.
@@ -465,7 +465,7 @@ impl<U: HeapSize, T, S: UndoLog> Journal<U, T, S> {
     }
 
     /// The records that the host has not polled yet, in order.
-    pub(crate) fn gathered(&self) -> impl Iterator<Item = (&[u8], Option<&[u8]>)> {
+    pub(crate) fn unpolled_records(&self) -> impl Iterator<Item = (&[u8], Option<&[u8]>)> {
         self.writes.iter().flat_map(|write| write.records.iter())
     }
 

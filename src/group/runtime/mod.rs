@@ -10,7 +10,7 @@ pub(crate) use journal::WriteFailure;
 pub use limits::{GroupLimit, GroupStats};
 pub use write::{GroupWrite, GroupWriteId, GroupWriteKind};
 
-pub(super) use journal::{Journal, Refusal, UndoLog};
+pub(super) use journal::{Journal, Rollback, UndoLog};
 pub(super) use limits::{Limits, Quota, Usage};
 pub(super) use timers::{Due, TimeoutKind, Timer, TimerKey, Timers};
 pub(super) use write::{Records, RecordsSize};
@@ -77,8 +77,8 @@ impl<U: HeapSize, T, E, S: UndoLog> Runtime<U, T, E, S> {
     ///
     /// # Errors
     /// `COORDINATOR_LOAD_IN_PROGRESS`, `NOT_COORDINATOR`.
-    pub(super) const fn serve(&self) -> Result<(), ErrorCode> {
-        self.status.serve()
+    pub(super) const fn check_available(&self) -> Result<(), ErrorCode> {
+        self.status.check_available()
     }
 
     pub(super) const fn is_loading(&self) -> bool {

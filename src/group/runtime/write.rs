@@ -2,10 +2,10 @@
 
 use alloc::vec::Vec;
 
-use crate::codec::HEADER as BATCH_HEADER;
+use crate::codec::BATCH_HEADER_SIZE;
 use crate::group::heap::{self, HeapSize};
 use crate::group_record::{
-    GroupRecord, OffsetCommitKey, OffsetCommitValue, OffsetNumbers, TextTooLong,
+    GroupRecord, OffsetCommitKey, OffsetCommitValue, PartitionFields, TextTooLong,
 };
 use crate::time::Timestamp;
 
@@ -73,7 +73,7 @@ impl RecordsSize {
         // Three lengths and an offset as varints, and a byte each for attributes, timestamp and
         // headers.
         const FRAMING: usize = 4 * 5 + 3;
-        BATCH_HEADER + self.bytes + self.count * (FRAMING - HEADER)
+        BATCH_HEADER_SIZE + self.bytes + self.count * (FRAMING - HEADER)
     }
 }
 
@@ -148,7 +148,7 @@ impl Records {
         &mut self,
         key: &OffsetCommitKey<'_>,
         value: &OffsetCommitValue<'_>,
-        others: impl Iterator<Item = OffsetNumbers>,
+        others: impl Iterator<Item = PartitionFields>,
     ) -> Result<(), TextTooLong> {
         let (start, mut key_end) = (self.bytes.len(), 0);
         let put_value = |out: &mut Vec<u8>| {

@@ -165,26 +165,30 @@ impl StreamsConfig {
     }
 
     /// The configs of a group with these overrides.
-    pub(in crate::group) fn with_overrides(&self, own: StreamsSettings) -> EffectiveConfig {
-        let rack_aware_tags = own.rack_aware_tags.unwrap_or_else(|| self.rack_aware_tags.clone());
+    pub(in crate::group) fn with_overrides(&self, overrides: StreamsSettings) -> EffectiveConfig {
+        let rack_aware_tags =
+            overrides.rack_aware_tags.unwrap_or_else(|| self.rack_aware_tags.clone());
         let config = |key: &str, value| AssignmentConfig { key: key.into(), value };
-        let standbys = self.standby_replicas.of(own.standby_replicas);
+        let standbys = self.standby_replicas.of(overrides.standby_replicas);
         let mut assignment = vec![config(STANDBY_REPLICAS, standbys.to_string())];
         if !rack_aware_tags.is_empty() {
             assignment.push(config(RACK_AWARE_TAGS, rack_aware_tags.join(",")));
         }
-        let chosen = self.assignors.iter().find(|it| Some(&*it.name) == own.assignor.as_deref());
+        let chosen =
+            self.assignors.iter().find(|it| Some(&*it.name) == overrides.assignor.as_deref());
         EffectiveConfig {
             modern: self.modern.with_overrides(
-                own.session_timeout_ms,
-                own.heartbeat_interval_ms,
-                own.assignment_interval_ms,
+                overrides.session_timeout_ms,
+                overrides.heartbeat_interval_ms,
+                overrides.assignment_interval_ms,
             ),
             max_size: self.modern.max_size,
-            initial_rebalance_delay_ms: { own.initial_rebalance_delay_ms }
+            initial_rebalance_delay_ms: { overrides.initial_rebalance_delay_ms }
                 .unwrap_or(self.initial_rebalance_delay_ms),
-            task_offset_interval_ms: self.task_offset_interval_ms.of(own.task_offset_interval_ms),
-            acceptable_recovery_lag: { own.acceptable_recovery_lag }
+            task_offset_interval_ms: self
+                .task_offset_interval_ms
+                .of(overrides.task_offset_interval_ms),
+            acceptable_recovery_lag: { overrides.acceptable_recovery_lag }
                 .map_or(self.acceptable_recovery_lag, |lag| lag.max(0)),
             rack_aware_tags,
             assignment,

@@ -133,7 +133,7 @@ impl StreamsGroup {
     }
 
     fn subtopologies(&self) -> Vec<Subtopology> {
-        let configuration = self.own.soft.configuration.as_ref();
+        let configuration = self.specific.soft.configuration.as_ref();
         let configured = configuration.and_then(|it| it.topology.as_ref().ok());
         let counts =
             configured.filter(|it| it.is_ready()).map_or(&[][..], |it| &it.internal_topics);
@@ -154,7 +154,8 @@ impl StreamsGroup {
             sort_by(&mut topics, |one, other| one.name.cmp(&other.name));
             topics
         };
-        let subtopologies = self.own.topology.iter().flat_map(|topology| by_id(&topology.value));
+        let subtopologies =
+            self.specific.topology.iter().flat_map(|topology| by_id(&topology.value));
         let described = subtopologies.map(|subtopology| Subtopology {
             id: subtopology.id.clone(),
             source_topics: names(&subtopology.source_topics),
@@ -168,7 +169,7 @@ impl StreamsGroup {
 
     fn describe_member(&self, member: &Member<Streams>) -> StreamsMemberDescription {
         let metadata = member.metadata().clone();
-        let offsets = self.own.soft.task_offsets(member.id()).cloned().unwrap_or_default();
+        let offsets = self.specific.soft.task_offsets(member.id()).cloned().unwrap_or_default();
         StreamsMemberDescription {
             member_id: member.id().into(),
             epoch: member.assignment().epoch,
@@ -217,7 +218,7 @@ impl InspectedStreamsGroup {
             session: member.timers.get(TimeoutKind::Session).map(Timer::at),
             rebalance: member.timers.get(TimeoutKind::Rebalance).map(Timer::at),
         });
-        let delay = group.own.delay.as_ref().map(Timer::at);
+        let delay = group.specific.delay.as_ref().map(Timer::at);
         Self { description: group.describe(config), delay, members: members.collect() }
     }
 }

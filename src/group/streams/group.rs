@@ -248,11 +248,11 @@ impl GroupType for Streams {
                         (it.epoch, MetadataHash::from_i64(it.metadata_hash))
                     });
                 group.metadata.load(epoch, hash);
-                GroupRecord::Metadata(mem::replace(&mut group.own.record, value))
+                GroupRecord::Metadata(mem::replace(&mut group.specific.record, value))
             }
             GroupRecord::Topology(topology) => {
-                (group.own.is_subscribed, group.own.soft.configuration) = (false, None);
-                GroupRecord::Topology(mem::replace(&mut group.own.topology, topology))
+                (group.specific.is_subscribed, group.specific.soft.configuration) = (false, None);
+                GroupRecord::Topology(mem::replace(&mut group.specific.topology, topology))
             }
         }
     }
@@ -266,7 +266,8 @@ impl GroupType for Streams {
     }
 
     fn state(group: &StreamsGroup) -> Summary {
-        let (record, topology) = (group.own.record.as_deref(), group.own.topology.as_deref());
+        let (record, topology) =
+            (group.specific.record.as_deref(), group.specific.topology.as_deref());
         let current = topology.map(|topology| topology.value.epoch);
         let state = if group.is_empty() {
             StreamsGroupState::Empty
@@ -287,17 +288,19 @@ impl GroupType for Streams {
         Summary { state, epochs: TopologyEpochs { current, description, is_empty } }
     }
 
-    fn is_gone(group: &StreamsGroup) -> bool {
-        group.own.record.is_none() && group.own.topology.is_none() && !group.has_member_records()
+    fn has_no_records(group: &StreamsGroup) -> bool {
+        group.specific.record.is_none()
+            && group.specific.topology.is_none()
+            && !group.has_member_records()
     }
 
     fn is_consistent(group: &StreamsGroup) -> bool {
         let members = || group.members().map(|(_, member)| member);
         let is_held =
-            |(role, task): (_, &Task)| group.own.holders.of(&(task.clone(), role, None)) > 0;
+            |(role, task): (_, &Task)| group.specific.holders.of(&(task.clone(), role, None)) > 0;
         // A target without a member counts too.
         members().filter(|it| it.assignment().assigned.tasks != *it.target()).count()
-            <= group.own.misaligned
+            <= group.specific.misaligned
             && members().all(|it| it.assignment().assigned.tasks.iter().take(32).all(is_held))
     }
 
@@ -350,7 +353,8 @@ impl GroupType for Streams {
 impl StreamsGroup {
     /// Whether its members read a topic. O(log topics).
     pub(in crate::group) fn reads(&self, topic: &str) -> bool {
-        !self.is_empty() && self.own.topology.as_ref().is_some_and(|it| it.reader(topic).is_some())
+        !self.is_empty()
+            && self.specific.topology.as_ref().is_some_and(|it| it.reader(topic).is_some())
     }
 
     /// Returns the assignment epoch of the member's active task that reads a partition. O(log
@@ -361,7 +365,7 @@ impl StreamsGroup {
         topic: &str,
         partition: i32,
     ) -> Option<i32> {
-        let subtopology = self.own.topology.as_ref()?.reader(topic)?;
+        let subtopology = self.specific.topology.as_ref()?.reader(topic)?;
         let assigned = member.assigned.epoch_of(subtopology, partition);
         assigned.or_else(|| member.pending.epoch_of(subtopology, partition))
     }
@@ -406,7 +410,7 @@ impl StreamsGroupMut<'_> {
     /// An entry for each member with an endpoint. O(1), and O(members and their partitions) after a
     /// change.
     pub(super) fn endpoints(&mut self) -> SharedList<EndpointPartitions> {
-        if let Some((list, _)) = &self.group.own.soft.endpoints.list {
+        if let Some((list, _)) = &self.group.specific.soft.endpoints.list {
             return list.clone();
         }
         let entries = self.group.members().filter_map(|(_, member)| {
@@ -423,7 +427,7 @@ impl StreamsGroupMut<'_> {
             heap::array::<(TopicName, Vec<i32>)>(4) + heap::array::<i32>(partitions.capacity())
         });
         let bytes = heap::array::<EndpointPartitions>(list.len()) + topics.sum::<usize>();
-        self.group.own.soft.endpoints.list = Some((list.clone(), bytes));
+        self.group.specific.soft.endpoints.list = Some((list.clone(), bytes));
         list
     }
 
@@ -434,7 +438,7 @@ impl StreamsGroupMut<'_> {
     fn input_partitions(&self, lists: &[&[Task]]) -> Vec<(TopicName, Vec<i32>)> {
         let mut topics = BTreeMap::<&TopicName, Vec<i32>>::new();
         for (subtopology, tasks) in lists.iter().flat_map(|tasks| Task::by_subtopology(tasks)) {
-            for topic in self.group.own.topology.iter().flat_map(|it| it.inputs(subtopology)) {
+            for topic in self.group.specific.topology.iter().flat_map(|it| it.inputs(subtopology)) {
                 let count = self.image.topic_by_name(topic).map_or(0, TopicView::partition_count);
                 let partitions =
                     tasks.iter().map(|task| task.partition).take_while(|&it| it < count);

@@ -19,7 +19,7 @@ use super::request::{
 };
 use super::tasks::{TaskReport, Tasks};
 use crate::group::heap::HeapSize;
-use crate::group::modern::{Change, GroupType, LEAVE, ModernError, Removal, Sender};
+use crate::group::modern::{Change, GroupType, LEAVE_EPOCH, ModernError, Removal, Sender};
 use crate::group::runtime::MemberKey;
 use crate::group::topic_hash::MetadataHash;
 use crate::group_record::{StreamsGroupMetadataValue, StreamsTopology};
@@ -60,11 +60,11 @@ impl StreamsGroupMut<'_> {
             check_report(report, configured)?;
         }
         let offsets = self.updated_task_offsets(request)?;
-        let replaced = offsets.map(|it| self.group.own.soft.set_task_offsets(id, Some(it)));
+        let replaced = offsets.map(|it| self.group.specific.soft.set_task_offsets(id, Some(it)));
         let progress =
             self.rebalance(update, state, configured, configuration.metadata_hash, report);
         if let Some(offsets) = replaced.filter(|_| progress.is_err()) {
-            self.group.own.soft.set_task_offsets(id, offsets);
+            self.group.specific.soft.set_task_offsets(id, offsets);
         }
         self.respond(request, update, progress?, configured)
     }
@@ -73,7 +73,7 @@ impl StreamsGroupMut<'_> {
     /// except timers. So it cannot shut the application down, and if no other heartbeat follows,
     /// the end of the initial delay assigns nothing.
     pub(in crate::group) fn forget_first_heartbeat(&mut self) {
-        self.group.own.soft = SoftState::default();
+        self.group.specific.soft = SoftState::default();
     }
 
     /// Stores the topology of a member that joins, or compares it with the group's.
@@ -86,7 +86,7 @@ impl StreamsGroupMut<'_> {
         if topology.epoch < 0 {
             return Err(TopologyError::Malformed("a negative epoch").into());
         }
-        if let Some(known) = &self.group.own.topology {
+        if let Some(known) = &self.group.specific.topology {
             let is_accepted = topology.epoch < known.value.epoch || known.is_same(topology);
             return if is_accepted { Ok(()) } else { Err(StreamsGroupError::TopologyUpdate) };
         }
@@ -102,19 +102,19 @@ impl StreamsGroupMut<'_> {
     /// Returns the configured topology for the current metadata image. O(1), unless a required
     /// topic has changed.
     fn configuration(&mut self) -> Result<Arc<Configuration>, StreamsGroupError> {
-        let known = self.group.own.soft.configuration.as_ref();
+        let known = self.group.specific.soft.configuration.as_ref();
         if let Some(known) = known.filter(|_| !self.group.metadata.has_expired(self.now)) {
             return Ok(Arc::clone(known));
         }
-        let topology = self.group.own.topology.as_ref().ok_or(StreamsGroupError::Failed)?;
+        let topology = self.group.specific.topology.as_ref().ok_or(StreamsGroupError::Failed)?;
         let partitions =
             |topic: &str| self.image.topic_by_name(topic).map(TopicView::partition_count);
         let topology = configure(&topology.value, partitions);
         let configuration =
             Arc::new(Configuration { topology, metadata_hash: self.metadata_hash() });
         self.group.metadata.refreshed(self.now);
-        self.group.own.soft.endpoints.invalidate();
-        self.group.own.soft.configuration = Some(Arc::clone(&configuration));
+        self.group.specific.soft.endpoints.invalidate();
+        self.group.specific.soft.configuration = Some(Arc::clone(&configuration));
         Ok(configuration)
     }
 
@@ -128,10 +128,10 @@ impl StreamsGroupMut<'_> {
         hash: MetadataHash,
         report: Option<TaskReport<'_>>,
     ) -> Result<Progress, StreamsGroupError> {
-        let (own, config) = (&self.group.own, self.context);
-        let topology = own.topology.as_ref().filter(|_| configured.is_ready());
+        let (specific, config) = (&self.group.specific, self.context);
+        let topology = specific.topology.as_ref().filter(|_| configured.is_ready());
         let validated = topology.map_or(-1, |topology| topology.value.epoch);
-        let record = own.record.as_deref();
+        let record = specific.record.as_deref();
         let configs = record.and_then(|record| record.last_assignment_configs.as_ref());
         let bump = if update.bump.is_some() {
             update.bump
@@ -146,7 +146,10 @@ impl StreamsGroupMut<'_> {
         // target.
         let realigns = bump.is_none()
             && state == StreamsGroupState::Stable
-            && self.group.member(update.member).is_some_and(|member| own.is_misaligned(member));
+            && self
+                .group
+                .member(update.member)
+                .is_some_and(|member| specific.is_misaligned(member));
         if let Some(reason) = bump.or_else(|| realigns.then_some("member differs from its target"))
         {
             self.bump_epoch(reason, |record| {
@@ -182,12 +185,12 @@ impl StreamsGroupMut<'_> {
     fn write_metadata(&mut self, change: impl FnOnce(&mut StreamsGroupMetadataValue)) {
         let new =
             || StreamsGroupMetadataValue::new(self.group.epoch(), MetadataHash::NONE.as_i64());
-        let mut record = self.group.own.record.clone().unwrap_or_else(|| Box::new(new()));
+        let mut record = self.group.specific.record.clone().unwrap_or_else(|| Box::new(new()));
         record.last_assignment_configs.get_or_insert_default();
         change(&mut record);
         self.write(Change::Group(GroupRecord::Metadata(Some(record))));
         if self.group.is_empty() {
-            self.group.own.soft.shutdown = None;
+            self.group.specific.soft.shutdown = None;
         }
     }
 
@@ -209,11 +212,12 @@ impl StreamsGroupMut<'_> {
     ) -> Result<bool, StreamsGroupError> {
         let (group, nothing) = (&*self.group, Tasks::EMPTY);
         let member = group.member(key).ok_or(StreamsGroupError::UnknownMember)?;
-        let tasks = if group.own.delay.is_some() { &nothing } else { member.target() };
+        let tasks = if group.specific.delay.is_some() { &nothing } else { member.target() };
         let target = TaskTarget { epoch: group.assignment_epoch(), tasks, owned };
         let process = LazyCell::new(|| Arc::from(&*member.metadata().process_id));
         let before = member.assignment();
-        let next = reconcile(before, &target, |role, task| group.own.holder(role, task, &process));
+        let next =
+            reconcile(before, &target, |role, task| group.specific.holder(role, task, &process));
         let Some(next) = next.map_err(|_| StreamsGroupError::UnknownState)? else {
             return Ok(false);
         };
@@ -256,9 +260,9 @@ impl StreamsGroupMut<'_> {
             ..StreamsHeartbeatResponse::default()
         };
         if update.has_new_endpoint || progress.has_new_tasks && metadata.user_endpoint.is_some() {
-            self.group.own.soft.endpoints.bump_epoch();
+            self.group.specific.soft.endpoints.bump_epoch();
         }
-        response.endpoint_epoch = self.group.own.soft.endpoints.epoch;
+        response.endpoint_epoch = self.group.specific.soft.endpoints.epoch;
         if response.endpoint_epoch != request.endpoint_epoch {
             response.endpoints = Some(self.endpoints());
         }
@@ -275,15 +279,15 @@ impl StreamsGroupMut<'_> {
     ) -> Vec<Status> {
         let mut status = Vec::new();
         let mut add = |code, detail: String| status.push(Status { code, detail });
-        let (own, epoch) = (&self.group.own, member.topology_epoch);
-        let current = own.topology.as_ref().map_or(-1, |topology| topology.value.epoch);
+        let (specific, epoch) = (&self.group.specific, member.topology_epoch);
+        let current = specific.topology.as_ref().map_or(-1, |topology| topology.value.epoch);
         if epoch < current {
             let detail =
                 format!("The member's topology epoch {epoch} is behind the group's, {current}.");
             add(StatusCode::StaleTopology, detail);
         }
         if is_delayed {
-            let cause = match own.delay {
+            let cause = match specific.delay {
                 Some(_) => "the initial rebalance delay",
                 None => "the assignment interval",
             };
@@ -292,7 +296,7 @@ impl StreamsGroupMut<'_> {
         if let Some(Status { code, detail }) = &configured.status {
             add(*code, detail.clone());
         }
-        if let Some(member) = &own.soft.shutdown {
+        if let Some(member) = &specific.soft.shutdown {
             // Truncate the id, which could exceed the maximum string length of the response.
             let detail =
                 format!("The member {member:.256} has requested the application to shut down.");
@@ -310,7 +314,7 @@ impl StreamsGroupMut<'_> {
     }
 
     fn record_shutdown_request(&mut self, request: &StreamsHeartbeat<'_>) {
-        let shutdown = &mut self.group.own.soft.shutdown;
+        let shutdown = &mut self.group.specific.soft.shutdown;
         if request.shutdown_application && shutdown.is_none() {
             info!(group = self.id, member = request.member_id, "application shutdown requested");
             *shutdown = Some(request.member_id.into());
@@ -325,7 +329,7 @@ impl StreamsGroupMut<'_> {
     ) -> Result<StreamsHeartbeatResponse, StreamsGroupError> {
         self.record_shutdown_request(request);
         let key = self.group.validate_member(request.member_id, request.instance_id)?;
-        if request.member_epoch == LEAVE {
+        if request.member_epoch == LEAVE_EPOCH {
             self.remove(key, Removal::Left)?;
         } else {
             self.leave_temporarily(key)?;

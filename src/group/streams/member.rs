@@ -183,7 +183,7 @@ impl StreamsGroupMut<'_> {
                 if self.group.len() == 1 {
                     // Deviation: the whole application has restarted, so the shutdown has taken
                     // place. Kafka shuts it down once more.
-                    self.group.own.soft.shutdown = None;
+                    self.group.specific.soft.shutdown = None;
                 }
                 (self.group.find(id), has_displaced.then_some("member replaced"))
             }
@@ -227,7 +227,7 @@ impl StreamsGroupMut<'_> {
             return Ok(None);
         }
         let known =
-            self.group.own.soft.task_offsets(request.member_id).cloned().unwrap_or_default();
+            self.group.specific.soft.task_offsets(request.member_id).cloned().unwrap_or_default();
         let known_bytes = known.heap_size();
         let list = |field, sent: Option<_>, known| sent.map_or(Ok(known), |it| by_task(field, it));
         let offsets = TaskOffsets {

@@ -10,7 +10,9 @@ use super::group::{GroupRecord, Streams};
 use super::tasks::{CurrentTasks, OwnedTasks, Task, TaskRole, Tasks};
 use crate::codec::TextTooLong;
 use crate::group::heap::{self, HeapSize};
-use crate::group::modern::{AWAY, AssignmentRecord, Change, MemberState, TargetRecord};
+use crate::group::modern::{
+    AssignmentRecord, Change, MemberState, STATIC_LEAVE_EPOCH, TargetRecord,
+};
 use crate::group::runtime::Records;
 use crate::group_record::{
     AssignmentConfig, StreamsGroupCurrentMemberAssignmentValue as CurrentValue, StreamsGroupRecord,
@@ -214,10 +216,10 @@ impl AssignmentRecord for CurrentTasks {
         Self { epoch: 0, previous_epoch: 0, ..self.clone() }
     }
 
-    fn for_absence(&self) -> Self {
+    fn for_static_leave(&self) -> Self {
         let tasks = self.assigned.tasks.clone();
         let assigned =
             OwnedTasks { active_epochs: tasks.active.iter().map(|_| 0).collect(), tasks };
-        Self { epoch: AWAY, assigned, pending: OwnedTasks::EMPTY, ..*self }
+        Self { epoch: STATIC_LEAVE_EPOCH, assigned, pending: OwnedTasks::EMPTY, ..*self }
     }
 }

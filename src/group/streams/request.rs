@@ -9,7 +9,7 @@ use super::configure::TopologyError;
 use super::tasks::{TaskList, TaskReport, Tasks};
 use crate::codec::SHORT_STRING_MAX;
 use crate::error_code::ErrorCode;
-use crate::group::modern::{AWAY, JOIN, ModernError, is_blank};
+use crate::group::modern::{JOIN_EPOCH, ModernError, STATIC_LEAVE_EPOCH, is_blank};
 use crate::group::runtime::GroupLimit;
 use crate::group::shared_list::SharedList;
 use crate::group_record::{Endpoint, InternalTopic, StreamsTopology};
@@ -106,7 +106,7 @@ impl Default for StreamsHeartbeat<'_> {
 
 impl<'a> StreamsHeartbeat<'a> {
     pub(super) const fn joins(&self) -> bool {
-        self.member_epoch == JOIN
+        self.member_epoch == JOIN_EPOCH
     }
 
     /// The tasks that the client runs, if the request has them.
@@ -163,10 +163,10 @@ impl<'a> StreamsHeartbeat<'a> {
                 return Err(TopologyError::FixedChangelog(changelog.name.clone()).into());
             }
         }
-        if self.member_epoch < AWAY {
+        if self.member_epoch < STATIC_LEAVE_EPOCH {
             return error("MemberEpoch", "is invalid");
         }
-        if self.member_epoch == AWAY && self.instance_id.is_none() {
+        if self.member_epoch == STATIC_LEAVE_EPOCH && self.instance_id.is_none() {
             return error("InstanceId", "can't be null");
         }
         if self.report().is_none() && lists.iter().any(|(_, list)| list.is_some()) {

@@ -3,8 +3,8 @@
 use super::control_record::{ControlMessage, ControlRecord, ControlRecordType};
 use super::record_error::{EncodeError, RecordError, write_or_roll_back};
 use crate::codec::{
-    BatchHeader, HEADER, MAGIC, Malformed, Reader, RecordBatchError, checksums, put_record, seal,
-    split_first,
+    BATCH_HEADER_SIZE, BatchHeader, MAGIC, Malformed, Reader, RecordBatchError, checksums,
+    put_record, seal, split_first,
 };
 use crate::kraft::message::{BatchContent, LogBatch};
 use crate::time::Timestamp;
@@ -87,7 +87,7 @@ fn parse(bytes: &[u8]) -> Result<MetadataBatch<'_>, BatchError> {
             return Err(BatchError::Count { count });
         }
         // Kafka uses the record count here, not the header's last offset delta.
-        let records = Reader::new(bytes.get(HEADER..).unwrap_or_default());
+        let records = Reader::new(bytes.get(BATCH_HEADER_SIZE..).unwrap_or_default());
         (Some(parse_records(records, count)?), count - 1)
     } else {
         (None, header.last_offset_delta)
@@ -174,7 +174,7 @@ impl<'o> Encoder<'o> {
             ..BatchHeader::new(timestamp)
         };
         let start = out.len();
-        out.extend_from_slice(&[0; HEADER]);
+        out.extend_from_slice(&[0; BATCH_HEADER_SIZE]);
         Self { out, start, header }
     }
 

@@ -3,6 +3,7 @@
 
 use super::voter_changes::Leading;
 use super::{Context, Fatal, Replica};
+use crate::codec::BATCH_HEADER_SIZE;
 use crate::kraft::config::ReplicaConfig;
 use crate::kraft::effect::ReplicaEffect;
 use crate::kraft::log::{ControlRecord, LogVoters};
@@ -52,9 +53,6 @@ pub enum ReplicaAppendError {
     #[error("no offsets are left")]
     OffsetsExhausted,
 }
-
-/// The size of a batch header, in bytes.
-const BATCH_HEADER: usize = 61;
 
 /// The size of a record's attributes, timestamp delta (0), key length (null) and header count (0).
 const RECORD_FIXED: usize = 4;
@@ -129,7 +127,7 @@ impl Accumulator {
             .open
             .as_ref()
             .is_none_or(|open| open.bytes.saturating_add(bytes) <= self.max_batch_bytes);
-        let new_batch_bytes = BATCH_HEADER.saturating_add(encoded_size(0, &records));
+        let new_batch_bytes = BATCH_HEADER_SIZE.saturating_add(encoded_size(0, &records));
         if new_batch_bytes > self.max_batch_bytes && (!fits || self.open.is_none()) {
             return Err(ReplicaAppendError::TooLarge {
                 bytes: new_batch_bytes,

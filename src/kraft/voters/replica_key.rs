@@ -1,6 +1,6 @@
 //! The identity of a replica: its node id and the id of its metadata log directory.
 
-use crate::id_text;
+use crate::base64_id;
 use crate::random::Random;
 use core::cmp::Ordering;
 use core::fmt;
@@ -129,7 +129,7 @@ impl DirectoryId {
     /// Generates an id as Kafka does: a random UUID (version 4) whose string does not start with
     /// `-`, which a command line would take for an option.
     pub fn random(random: &mut (impl Random + ?Sized)) -> Self {
-        Self(id_text::random(random))
+        Self(base64_id::random(random))
     }
 
     /// The id's 128 bits.
@@ -187,7 +187,7 @@ impl From<DirectoryId> for Uuid {
 /// Writes Kafka's form: 22 characters of URL-safe base64.
 impl fmt::Display for DirectoryId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.pad(core::str::from_utf8(&id_text::write(self.as_u128())).unwrap_or_default())
+        f.pad(core::str::from_utf8(&base64_id::write(self.as_u128())).unwrap_or_default())
     }
 }
 
@@ -202,7 +202,7 @@ impl fmt::Debug for DirectoryId {
 #[non_exhaustive]
 pub enum ParseDirectoryIdError {
     /// The string is not 22 characters long, not counting an optional `==` of padding.
-    #[error("a directory id has {} characters, not {length}", id_text::LEN)]
+    #[error("a directory id has {} characters, not {length}", base64_id::LEN)]
     Length {
         /// The string's length in bytes.
         length: usize,
@@ -233,10 +233,12 @@ impl FromStr for DirectoryId {
         let characters = text.strip_suffix("==").unwrap_or(text).as_bytes();
         let characters =
             characters.try_into().map_err(|_| ParseDirectoryIdError::Length { length })?;
-        let read =
-            id_text::read(characters).map_err(|id_text::WrongCharacter { byte, position }| {
-                ParseDirectoryIdError::Character { byte, position }
-            })?;
+        let read = base64_id::read(characters).map_err(
+            |base64_id::WrongCharacter { byte, position }| ParseDirectoryIdError::Character {
+                byte,
+                position,
+            },
+        )?;
         Self::from_u128(read.bits).ok_or(ParseDirectoryIdError::Zero)
     }
 }

@@ -171,7 +171,7 @@ pub(super) enum Outcome {
     Verified(Vec<Result<(), ErrorCode>>),
     Value(Box<dyn Any + Send + Sync>),
     /// The call continues with another call.
-    Then(Box<Call>),
+    Continue(Box<Call>),
 }
 
 impl Reply {
@@ -214,12 +214,12 @@ impl Reply {
     }
 
     pub(super) fn continue_with(call: impl Into<Call>) -> Self {
-        Self(Outcome::Then(Box::new(call.into())))
+        Self(Outcome::Continue(Box::new(call.into())))
     }
 
     #[allow(clippy::result_large_err, reason = "the reply is handed back, as it was passed")]
     pub(super) fn into_next_call(self) -> Result<Call, Self> {
-        if let Outcome::Then(call) = self.0 { Ok(*call) } else { Err(self) }
+        if let Outcome::Continue(call) = self.0 { Ok(*call) } else { Err(self) }
     }
 
     pub(super) fn value<T: Any + Send + Sync>(result: Result<T, ErrorCode>) -> Self {

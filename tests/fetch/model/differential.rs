@@ -98,7 +98,7 @@ impl Differential {
 }
 
 /// Runs the operations on a cache and on its model.
-pub(crate) fn follow(setup: &Setup, operations: &[TimedOperation]) -> TestCaseResult {
+pub(crate) fn run_and_compare(setup: &Setup, operations: &[TimedOperation]) -> TestCaseResult {
     let mut differential = Differential::new(setup);
     run(setup, ChangeTracking::Off, operations, |_, step| differential.replay(step))
 }

@@ -1,6 +1,6 @@
 //! The cache and its reference model agree after each step.
 
-use crate::model::differential::{counts_of, follow};
+use crate::model::differential::{counts_of, run_and_compare};
 use crate::model::driver::run;
 use crate::model::operation::{operations, setup};
 use crate::seed::cases;
@@ -14,7 +14,7 @@ proptest! {
 
     #[test]
     fn a_cache_matches_the_reference_model(setup in setup(), operations in operations(60)) {
-        follow(&setup, &operations)?;
+        run_and_compare(&setup, &operations)?;
     }
 }
 

@@ -75,7 +75,7 @@ fn each_change_of_the_topology_epochs_is_an_event() {
 #[test]
 fn a_rollback_is_an_event_too() {
     let mut host = host();
-    host.is_holding = true;
+    host.defers_appends = true;
     host.send(&join("a", &topology(1)));
     assert!(host.groups.has_streams_member(GROUP, "a"));
     assert_eq!(host.groups.committed_topology_epochs(GROUP), None);
@@ -102,7 +102,7 @@ fn a_write_of_description_epochs_has_one_result_and_changes_nothing_else() {
     start.heartbeat(&join("a", &topology(1))).unwrap();
     start.description_events();
     let before = start.describe();
-    start.is_holding = true;
+    start.defers_appends = true;
     start.write_epochs(&[(GROUP, UNCERTAIN), ("gone", UNCERTAIN)]);
     assert_eq!(start.description_events(), [changed()]);
     let stored = |host: &Host| {
@@ -140,7 +140,7 @@ fn a_write_of_description_epochs_has_one_result_and_changes_nothing_else() {
 #[test]
 fn a_write_without_groups_waits_for_earlier_writes() {
     let mut host = host();
-    host.is_holding = true;
+    host.defers_appends = true;
     host.send(&join("a", &topology(1)));
     host.write_epochs(&[]);
     assert_eq!(host.description_events(), [changed()]);

@@ -46,7 +46,7 @@ fn limits_reject_new_groups_and_members_but_not_leaves() {
 fn joins_get_a_retriable_error_while_replication_lags() {
     let topology = topology(1);
     let mut host = Host::new(config(immediate()).with_pending_bytes_max(1), &topology, 4);
-    host.is_holding = true;
+    host.defers_appends = true;
     assert_eq!(host.send(&join("a", &topology)), None);
     let error = host.heartbeat(&join("b", &topology)).unwrap_err();
     assert_eq!(error.code(), ErrorCode::CoordinatorNotAvailable);
@@ -210,7 +210,7 @@ fn a_target_that_exceeds_a_batch_is_split_and_any_part_of_it_loads() {
 #[test]
 fn a_join_whose_write_is_too_large_leaves_no_group() {
     let mut host = host();
-    host.is_holding = true;
+    host.defers_appends = true;
     host.send(&join("a", &topology(1)));
     let response = host.release(Err(ErrorCode::MessageTooLarge));
     let error = Err(StreamsGroupError::TooLarge);

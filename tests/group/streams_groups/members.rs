@@ -142,7 +142,7 @@ fn a_group_whose_deletion_is_rolled_back_still_follows_its_topics() {
     let (mut host, topology) = (host(), topology(1));
     host.heartbeat(&join("a", &topology)).unwrap();
     host.heartbeat(&idle("a", 2)).unwrap();
-    host.is_holding = true;
+    host.defers_appends = true;
     host.send(&idle("a", -1));
     host.call(|groups, env| groups.delete_groups(RequestId(2), &[GROUP], env));
     host.release(Err(ErrorCode::NotEnoughReplicas));
@@ -157,7 +157,7 @@ fn a_group_whose_deletion_is_rolled_back_still_follows_its_topics() {
 fn a_shutdown_outlasts_a_rollback_through_an_empty_group() {
     let (mut host, topology) = (host(), topology(1));
     host.heartbeat(&join("a", &topology)).unwrap();
-    host.is_holding = true;
+    host.defers_appends = true;
     host.send(&idle("a", -1));
     host.send(&StreamsHeartbeat { shutdown_application: true, ..join("b", &topology) });
     host.release(Err(ErrorCode::NotEnoughReplicas));
@@ -174,7 +174,7 @@ fn a_deletion_cancels_the_initial_delay_even_if_it_is_rolled_back() {
         Host::new(config(immediate().with_initial_rebalance_delay_ms(3_000)), &topology, 4);
     let delay = |host: &mut Host| host.groups.inspect().streams_groups().next().unwrap().1.delay;
     host.heartbeat(&join("a", &topology)).unwrap();
-    host.is_holding = true;
+    host.defers_appends = true;
     host.send(&idle("a", -1));
     assert!(delay(&mut host).is_some());
     host.call(|groups, env| groups.delete_groups(RequestId(2), &[GROUP], env));

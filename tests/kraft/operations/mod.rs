@@ -74,7 +74,7 @@ struct Host<'a> {
 }
 
 /// Feeds a replica the inputs that `bytes` encodes, then advances time until it is idle.
-pub(crate) fn follow(bytes: &[u8]) {
+pub(crate) fn run_input(bytes: &[u8]) {
     let mut host = Host::new(Input(bytes));
     host.execute_effects();
     while !host.input.0.is_empty() && !host.is_over {

@@ -119,9 +119,9 @@ pub(crate) struct HeartbeatInput {
 
 /// These tests use no jitter: every random value is the minimum.
 #[derive(Clone, Debug)]
-pub(crate) struct Least;
+pub(crate) struct ZeroRandom;
 
-impl Random for Least {
+impl Random for ZeroRandom {
     fn below(&mut self, _: NonZeroU32) -> u32 {
         0
     }
@@ -224,7 +224,7 @@ impl Broker {
 
     /// Runs the manager's timers.
     pub(crate) fn tick(&mut self) {
-        self.manager.handle_timeout(&self.log.groups(), &mut Least, self.now);
+        self.manager.handle_timeout(&self.log.groups(), &mut ZeroRandom, self.now);
         self.run();
     }
 
@@ -293,7 +293,7 @@ impl Broker {
         match (deferred, result) {
             (Deferred::Operation(operation), result) => {
                 let groups = self.log.groups();
-                self.manager.written(operation, result, &groups, &mut Least, self.now);
+                self.manager.written(operation, result, &groups, &mut ZeroRandom, self.now);
             }
             (Deferred::Heartbeat { request, group_id, heartbeat_input }, Ok(())) => {
                 let is_requested = self.request_description(&group_id, heartbeat_input);
@@ -359,7 +359,7 @@ impl Broker {
             current: heartbeat_input.gate.and_then(|it| it.current),
             belief: heartbeat_input.gate.map(|it| it.belief).unwrap_or_default(),
         };
-        self.manager.heartbeat(&heartbeat, &self.log.groups(), &mut Least, self.now)
+        self.manager.heartbeat(&heartbeat, &self.log.groups(), &mut ZeroRandom, self.now)
     }
 
     fn execute(&mut self, effect: TopologyEffect) {
@@ -445,10 +445,10 @@ impl Broker {
         let ending = behaviour.ending();
         match call {
             plugin::Call::Set(call) => {
-                self.manager.set_ended(&call, ending, &groups, &mut Least, self.now);
+                self.manager.set_ended(&call, ending, &groups, &mut ZeroRandom, self.now);
             }
             plugin::Call::Delete(call) => {
-                self.manager.delete_ended(&call, ending, &groups, &mut Least, self.now);
+                self.manager.delete_ended(&call, ending, &groups, &mut ZeroRandom, self.now);
             }
         }
     }

@@ -130,7 +130,7 @@ impl ScriptedPlugin {
     }
 
     /// Applies a zombie call late, unless it is fenced.
-    pub(crate) fn land_zombie(&mut self, at: usize) {
+    pub(crate) fn apply_zombie_call(&mut self, at: usize) {
         if at < self.zombies.len() {
             let call = self.zombies.remove(at);
             self.apply_call(&call);

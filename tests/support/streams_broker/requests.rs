@@ -1,7 +1,7 @@
 //! The requests and timers of the broker.
 
 use super::group::Group;
-use super::{Broker, Deferred, Gate, HeartbeatInput, Least, RequestNumber, Response};
+use super::{Broker, Deferred, Gate, HeartbeatInput, RequestNumber, Response, ZeroRandom};
 use kafka_coordination::ErrorCode;
 use kafka_coordination::topology::{
     Belief, ClassicJoin, Cleanup, Description, PushRequest, TopologyEpoch,
@@ -24,7 +24,7 @@ impl Broker {
             description: Description::WellFormed,
         };
         self.note_overlap(group_id);
-        let operation = self.manager.push(&push, &self.log.groups(), &mut Least, self.now);
+        let operation = self.manager.push(&push, &self.log.groups(), &mut ZeroRandom, self.now);
         self.requests.insert(operation, request);
         self.run();
     }

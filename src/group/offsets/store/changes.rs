@@ -144,7 +144,7 @@ impl OffsetStore {
     }
 
     /// Drops all undo entries: every change is in the log, and cannot be rolled back any more.
-    pub(in crate::group) fn keep_all(&mut self) {
+    pub(in crate::group) fn commit_all(&mut self) {
         self.commit_to(self.position());
     }
 }

@@ -14,7 +14,7 @@ use super::config::OffsetsConfig;
 use super::pages::{MetadataTable, Pages, Slot, live_in};
 use crate::group::heap::{self, HeapSize};
 use crate::group::runtime::{UndoLog, Usage};
-use crate::group_record::{GroupRecord, OffsetCommitKey, OffsetCommitValue, OffsetNumbers, Text};
+use crate::group_record::{GroupRecord, OffsetCommitKey, OffsetCommitValue, PartitionFields, Text};
 use crate::slab::{Named, Registry};
 use crate::time::Timestamp;
 use changes::{Change, ChangeKind};
@@ -181,7 +181,7 @@ impl OffsetStore {
                 if let Some(value) = value {
                     let group = self.entry(key.group_id);
                     self.set_known(group, true);
-                    let numbers = core::iter::once(value.numbers(key.partition));
+                    let numbers = core::iter::once(value.partition_fields(key.partition));
                     self.write(group, key.topic, value, numbers, producer_id);
                 } else if let Some(group) = self.find(key.group_id)
                     && let Some(topic) = self.find_topic(key.topic)
@@ -192,11 +192,11 @@ impl OffsetStore {
             GroupRecord::GroupMetadata { group_id, value: None }
             | GroupRecord::ConsumerGroupMetadata { group_id, value: None }
             | GroupRecord::StreamsGroupMetadata { group_id, is_present: false } => {
-                self.forget(*group_id);
+                self.mark_deleted(*group_id);
             }
             _ => return,
         }
-        self.keep_all();
+        self.commit_all();
     }
 
     /// Applies a transaction marker: commits or discards the producer's pending offsets. O(s log
@@ -306,7 +306,7 @@ impl OffsetStore {
     }
 
     /// The groups that are known, in no particular order.
-    pub(in crate::group) fn known(&self) -> impl Iterator<Item = Text<'_>> {
+    pub(in crate::group) fn group_ids(&self) -> impl Iterator<Item = Text<'_>> {
         self.groups.iter().filter(|group| group.exists()).map(|group| Text::from(&*group.name))
     }
 
@@ -340,7 +340,7 @@ impl OffsetStore {
         group: u32,
         topic: Text<'_>,
         value: &OffsetCommitValue<'_>,
-        offsets: impl ExactSizeIterator<Item = OffsetNumbers> + Clone,
+        offsets: impl ExactSizeIterator<Item = PartitionFields> + Clone,
         producer_id: Option<i64>,
     ) {
         let topic = self.topic(topic);
@@ -348,7 +348,7 @@ impl OffsetStore {
         self.offset_metadata.retain(metadata, offsets.len());
         let (commit_time, mut sequence) = (value.commit_time.as_millis(), self.sequence);
         self.sequence += offsets.len() as u64;
-        let mut slots = offsets.map(move |OffsetNumbers { partition, offset, leader_epoch }| {
+        let mut slots = offsets.map(move |PartitionFields { partition, offset, leader_epoch }| {
             sequence += 1;
             let leader_epoch = leader_epoch.unwrap_or(-1);
             Slot { offset, commit_time, sequence, leader_epoch, partition, metadata, change: 0 }
@@ -472,7 +472,11 @@ impl OffsetStore {
 
     /// Schedules the expiration of a group that has become empty: one retention period after
     /// `since`, or at the next expiration if it has no offsets.
-    pub(in crate::group) fn watch(&mut self, group_id: Text<'_>, since: Option<Timestamp>) {
+    pub(in crate::group) fn schedule_empty_group(
+        &mut self,
+        group_id: Text<'_>,
+        since: Option<Timestamp>,
+    ) {
         let index = self.entry(group_id);
         let Some(group) = self.groups.get_mut(index) else { return };
         group.is_watched = true;
