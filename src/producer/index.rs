@@ -192,7 +192,7 @@ impl<T: Copy> Pages<T> {
         }
         if let Some(page) = self.pages.get_mut(page) {
             if page.len() == page.capacity() {
-                page.reserve_exact((len / 8).clamp(4, PAGE - page.len()));
+                page.reserve_exact((len / 8).max(4).min(PAGE - page.len()));
             }
             page.push(element);
         }

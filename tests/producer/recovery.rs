@@ -182,6 +182,30 @@ fn inconsistent_snapshots_are_not_loaded() {
     assert_eq!(load(&[before_start]), error);
 }
 
+/// A snapshot sizes the table exactly, so its last page of 4,096 producers can have any capacity.
+#[test]
+fn new_producers_are_accepted_after_a_snapshot_of_any_size() {
+    let entry = |producer_id| SnapshotEntry {
+        producer_id,
+        producer_epoch: 0,
+        last_sequence: 0,
+        last_offset: producer_id,
+        offset_delta: 0,
+        timestamp: 0,
+        coordinator_epoch: -1,
+        current_txn_first_offset: -1,
+    };
+    for loaded in (4_090..=4_098).chain([0, 1, 1_124, 3_640, 8_191]) {
+        let (mut log, total) = (Log::unverified(), loaded + 4_096);
+        let entries: Vec<_> = (0..loaded).map(entry).collect();
+        log.states.load_snapshot(loaded, entries, Timestamp::from_millis(0)).unwrap();
+        for producer_id in loaded..total {
+            assert_eq!(log.client(&data(producer_id, 0, 0, 0, producer_id)), ACCEPTED);
+        }
+        assert!((0..total).all(|id| log.states.producer(id).is_some()), "{loaded} loaded");
+    }
+}
+
 #[test]
 fn malformed_snapshot_file_names_have_no_offset() {
     for name in ["x.snapshot", ".snapshot", "5.snapshot", "-0000000000000000005.snapshot"] {
