@@ -94,6 +94,7 @@ impl<'a> Reader<'a> {
         self.long_uvarint(field)
     }
 
+    #[inline]
     fn long_uvarint(&mut self, field: &'static str) -> Result<u32, Malformed> {
         let mut value = 0;
         for shift in [0, 7, 14, 21, 28] {

@@ -296,6 +296,7 @@ pub struct Records<'a> {
 }
 
 impl<'a> Records<'a> {
+    #[inline]
     fn read(&mut self) -> Result<Record<'a>, RecordBatchError> {
         let bytes = sized(&mut self.rest, "record length")?;
         let mut rest = Reader::new(bytes);
@@ -317,6 +318,7 @@ impl<'a> Records<'a> {
         Ok(Record { offset_delta, timestamp, key, value, header_count, bytes })
     }
 
+    #[inline]
     fn timestamp(&self, delta: i64) -> Result<Timestamp, RecordBatchError> {
         let base_timestamp = self.base_timestamp.as_millis();
         let timestamp = base_timestamp.checked_add(delta).map(Timestamp::from_millis);
@@ -327,6 +329,7 @@ impl<'a> Records<'a> {
 impl<'a> Iterator for Records<'a> {
     type Item = Result<Record<'a>, RecordBatchError>;
 
+    #[inline]
     fn next(&mut self) -> Option<Self::Item> {
         let next = match self.left {
             0 => end(&self.rest, "records").err().map(Err),
@@ -341,6 +344,7 @@ impl<'a> Iterator for Records<'a> {
 }
 
 /// Reads a varint length, which must be at least `least`.
+#[inline]
 fn length(
     reader: &mut Reader<'_>,
     field: &'static str,
@@ -354,12 +358,14 @@ fn length(
 }
 
 /// Reads length-prefixed bytes.
+#[inline]
 fn sized<'a>(reader: &mut Reader<'a>, field: &'static str) -> Result<&'a [u8], RecordBatchError> {
     let length = length(reader, field, 0)?;
     Ok(reader.take(usize::try_from(length).unwrap_or(usize::MAX), field)?)
 }
 
 /// Reads length-prefixed bytes, or null, whose length is -1.
+#[inline]
 fn nullable<'a>(
     reader: &mut Reader<'a>,
     field: &'static str,
@@ -370,6 +376,7 @@ fn nullable<'a>(
     }
 }
 
+#[inline]
 fn end(reader: &Reader<'_>, field: &'static str) -> Result<(), RecordBatchError> {
     match reader.len() {
         0 => Ok(()),

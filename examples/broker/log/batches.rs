@@ -14,6 +14,8 @@ use std::sync::Arc;
 
 /// The size at which batches are concatenated.
 const PIECE: usize = 64 << 10;
+/// A batch of at least this size is a piece by itself, and is never copied again.
+const LARGE_BATCH: usize = 8 << 10;
 /// What the allocations of a piece take beside its bytes.
 const OVERHEAD: usize = 64;
 
@@ -108,7 +110,8 @@ impl Batches {
 
     /// Appends a batch.
     pub(super) fn push(&mut self, bytes: Bytes, header: &BatchHeader) {
-        if bytes.len() >= PIECE {
+        let is_large = bytes.len() >= LARGE_BATCH;
+        if is_large {
             self.end_piece();
         }
         let max_timestamp =
@@ -118,7 +121,7 @@ impl Batches {
         self.end_at += bytes.len();
         self.index.push_back(Entry { end: self.end, max_timestamp, at });
         self.pieces.push_back(Piece { at, max_timestamp, bytes });
-        if self.end_at - self.packed_until >= PIECE {
+        if is_large || self.end_at - self.packed_until >= PIECE {
             self.end_piece();
         }
         self.account();

@@ -8,8 +8,9 @@ use tokio::io::{AsyncRead, AsyncReadExt};
 pub(crate) const MAX_REQUEST: usize = 32 << 20;
 
 /// The buffer for a frame before its bytes arrive. The length is untrusted, so the rest is
-/// allocated only as bytes are received.
-const FIRST_ALLOCATION: usize = 16 << 10;
+/// allocated only as bytes are received. It holds a request with one batch of the Java producer's
+/// default size.
+const FIRST_ALLOCATION: usize = 32 << 10;
 
 /// A frame that is being received.
 #[derive(Debug)]
