@@ -4,7 +4,7 @@ use kafka_coordination::ErrorCode;
 use std::borrow::Cow;
 use std::fmt::Display;
 
-/// Why a part of a request is refused.
+/// The error for one entry of a request, such as a topic or a config resource.
 #[derive(Clone, Debug)]
 pub(crate) struct ApiError {
     pub(crate) code: ErrorCode,

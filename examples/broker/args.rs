@@ -189,7 +189,7 @@ pub(crate) struct ClusterArgs {
 }
 
 impl Args {
-    /// Whether the broker joins a cluster, and is no single node.
+    /// Whether the broker joins a cluster instead of running as a single node.
     pub(crate) const fn is_member(&self) -> bool {
         !self.cluster.controllers.is_empty()
     }
@@ -199,7 +199,7 @@ impl Args {
         self.config.iter().cloned().collect()
     }
 
-    /// Overrides each option whose config is set.
+    /// Overrides each option for which the equivalent `--config` is set.
     pub(crate) fn with_configs(mut self) -> Self {
         let static_config = self.static_config();
         static_config.set("auto.create.topics.enable", &mut self.auto_create);
@@ -260,7 +260,7 @@ fn cluster_id(argument: &str) -> Result<String, &'static str> {
     is_legal.then(|| argument.to_owned()).ok_or("expected an id such as q1Sh-9_ISia_zwGINzRvyQ")
 }
 
-/// Kafka compares the names of listeners in upper case.
+/// Parses a listener name into upper case, as Kafka normalizes it.
 fn listener_name(argument: &str) -> Result<String, &'static str> {
     let is_legal = |it: u8| it.is_ascii_alphanumeric() || b"-_".contains(&it);
     let is_legal = (1..=255).contains(&argument.len()) && argument.bytes().all(is_legal);
@@ -287,7 +287,7 @@ fn heartbeat(argument: &str) -> Result<i32, &'static str> {
     interval.ok_or("expected milliseconds below the session timeout of 45000")
 }
 
-/// Bytes, with an optional suffix: `64K`, `1g`, `2GiB`.
+/// Parses a byte count with an optional suffix: `64K`, `1g`, `2GiB`.
 fn size<T: TryFrom<u64>>(argument: &str) -> Result<T, &'static str> {
     let number = argument.trim_end_matches(|it: char| it.is_ascii_alphabetic());
     let shift = match argument.split_at(number.len()).1.to_ascii_uppercase().as_str() {

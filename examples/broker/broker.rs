@@ -100,7 +100,7 @@ impl Broker {
         })
     }
 
-    /// Runs the timer of the replicas and the background tasks, and serves clients once `ready` has
+    /// Runs the replication timer and the background tasks, and serves clients once `ready` has
     /// completed.
     pub(crate) async fn run(self: Arc<Self>, listener: TcpListener, ready: impl Future) {
         let (network, stats) = (Arc::clone(&self.network), Arc::clone(&self.stats));
@@ -112,18 +112,18 @@ impl Broker {
         tokio::join!(serve, self.replicas.run_timer(), self.tasks.run());
     }
 
-    /// The periodic work on the logs.
+    /// Creates the scheduler for periodic log maintenance.
     pub(crate) fn scheduler(&self) -> Scheduler {
         let (cache, logs) = (Arc::clone(&self.cache), Arc::clone(&self.logs));
         Scheduler { cache, logs, replicas: Arc::clone(&self.replicas) }
     }
 
-    /// The topics as they are now.
+    /// The current snapshot of the topics.
     pub(crate) fn topics(&self) -> Arc<Topics> {
         self.cache.topics()
     }
 
-    /// What the fetch session cache and the groups hold.
+    /// The statistics of the fetch session cache and the group coordinators.
     pub(crate) fn state_stats(&self) -> StateStats {
         let stats = self.replicas.sessions.stats();
         StateStats {

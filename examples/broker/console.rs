@@ -1,7 +1,7 @@
 //! The console: lines for scripts on standard output, and `tracing` events on standard error.
 //!
 //! The broker never waits for a reader. Each stream has a thread that writes to it, and drops lines
-//! while its queue is full. A closed stream, as behind `| head -1`, does no harm either.
+//! while its queue is full. A closed stream, as with `| head -1`, does no harm either.
 
 use crate::broker::lock;
 use std::fmt::Display;
@@ -17,9 +17,9 @@ use tracing_subscriber::util::SubscriberInitExt;
 
 /// How many lines may wait to be written to a stream.
 const QUEUE: usize = 1_000;
-/// How long the end of the process waits for them.
+/// How long the process waits at exit for queued lines to be written.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
-/// How often a lasting problem is logged.
+/// The minimum interval between repeats of a rate-limited warning.
 const REPEAT_INTERVAL: Duration = Duration::from_secs(60);
 
 static STDOUT: LazyLock<Stream> = LazyLock::new(|| Stream::new(io::stdout()));
@@ -31,7 +31,7 @@ enum Message {
     Flush(SyncSender<()>),
 }
 
-/// A stream that is written to without waiting.
+/// A non-blocking handle to an output stream.
 struct Stream(SyncSender<Message>);
 
 impl Stream {
@@ -64,13 +64,13 @@ impl Write for &Stream {
     }
 }
 
-/// Logs the `tracing` events of the broker and of the library from now on: those that `RUST_LOG`
-/// selects, or else those from `info` or `debug` up.
+/// Installs the `tracing` subscriber. It logs the events that `RUST_LOG` selects, or by default
+/// those at `info` level and above (`debug` with `is_verbose`).
 pub(crate) fn init_logging(is_verbose: bool, is_member: bool) {
     let mut default =
         Targets::new().with_default(if is_verbose { Level::DEBUG } else { Level::INFO });
     if !is_verbose && !is_member {
-        // A single node leads every partition, so a line for each would only hide the others.
+        // A single node leads every partition, so a line per partition would only be noise.
         default = default.with_target("kafka_coordination::partition", Level::WARN);
     }
     let selected = env::var("RUST_LOG").ok().filter(|directives| !directives.is_empty());
@@ -103,7 +103,7 @@ pub(crate) fn print_async(line: impl Display) {
     STDOUT.send(format!("{line}\n"));
 }
 
-/// Queues the error that ends the process, whatever `RUST_LOG` selects.
+/// Queues a fatal error for standard error, regardless of `RUST_LOG`.
 pub(crate) fn fatal(error: impl Display) {
     STDERR.send(format!("error: {error}\n"));
 }
@@ -118,7 +118,7 @@ pub(crate) fn finish() {
     }
 }
 
-/// A problem that can occur many times in a row, and is logged once a minute.
+/// A warning that is logged at most once a minute.
 #[derive(Debug)]
 pub(crate) struct RateLimitedWarning(Mutex<Option<Instant>>);
 
@@ -127,7 +127,7 @@ impl RateLimitedWarning {
         Self(Mutex::new(None))
     }
 
-    /// Logs a warning, unless one was logged lately.
+    /// Logs the warning, unless it was logged within `REPEAT_INTERVAL`.
     pub(crate) fn warn(&self, line: impl Display) {
         let mut logged = lock(&self.0);
         if logged.is_none_or(|at| at.elapsed() >= REPEAT_INTERVAL) {

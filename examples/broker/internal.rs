@@ -1,11 +1,11 @@
-//! The topics of the coordinators, which the broker writes and clients only read.
+//! The internal topics, which coordinators write and clients only read.
 
-/// The log of the groups and their offsets.
+/// The topic for group metadata and committed offsets.
 pub(crate) const GROUPS: &str = "__consumer_offsets";
-/// The log of the transactions.
+/// The topic for transaction metadata.
 pub(crate) const TRANSACTIONS: &str = "__transaction_state";
 
-/// Whether a topic is the log of a coordinator.
+/// Whether a topic is an internal topic.
 pub(crate) fn is_internal(topic: &str) -> bool {
     matches!(topic, GROUPS | TRANSACTIONS)
 }

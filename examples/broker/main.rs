@@ -111,7 +111,7 @@ async fn run(args: Args) -> Result<ExitCode, Box<dyn Error + Send + Sync>> {
         info!("metrics are at http://{}/metrics", listener.local_addr()?);
         tokio::spawn(metrics::run(Arc::clone(&broker), listener));
     }
-    // Before the broker is announced: a script may send a signal as soon as it has read the line.
+    // Install the handlers first: a script may send a signal as soon as it reads "listening on".
     let mut signals = Signals::new()?;
     tokio::spawn(
         broker.scheduler().run(broker.args.compaction_check_ms, broker.args.retention_check_ms),
@@ -119,7 +119,7 @@ async fn run(args: Args) -> Result<ExitCode, Box<dyn Error + Send + Sync>> {
     let address = listener.local_addr()?;
     let (ready, is_ready) = oneshot::channel();
     let is_ready = async {
-        // A broker that the cluster has refused serves no one.
+        // A broker that fails to join the cluster never accepts connections.
         if is_ready.await.is_err() {
             std::future::pending::<()>().await;
         }
@@ -136,7 +136,7 @@ async fn run(args: Args) -> Result<ExitCode, Box<dyn Error + Send + Sync>> {
         serve();
         report(&broker, &mut signals).await;
     }
-    // Scripts read the last counters. A person sees them only on request.
+    // Scripts read the final counters. On a terminal they are printed only on request.
     if broker.args.stats_json || !io::stdout().is_terminal() {
         console::print_async(broker.stats.json(broker.state_stats()));
     } else if broker.args.stats {
@@ -183,7 +183,7 @@ async fn join(
     }
 }
 
-/// Creates a topic of the command line, unless it exists.
+/// Creates a topic given with `--topic`, unless it exists.
 fn create_topic(
     local: &LocalController,
     name: &str,

@@ -10,7 +10,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Semaphore;
 use tokio::time::{sleep, timeout};
 
-/// The limits on scrapes: how many at once, the bytes of a request, and the time of one.
+/// The limits on scrapes: concurrency, request size in bytes, and duration.
 const MAX_SCRAPES: usize = 16;
 const MAX_REQUEST: u64 = 16 << 10;
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -47,7 +47,7 @@ async fn serve(broker: &Broker, mut stream: TcpStream) -> io::Result<()> {
     stream.write_all(response.as_bytes()).await
 }
 
-/// Names that end in `_total` are counters, the others gauges.
+/// Renders all metrics. Names that end in `_total` are counters, the others gauges.
 fn render(broker: &Broker) -> String {
     let mut body = String::new();
     let mut add = |name: &str, value: &dyn std::fmt::Display, help: &str| {

@@ -24,7 +24,7 @@ impl ProducerIds {
         Self { ids: Mutex::default(), journal, is_needed: Notify::new(), clock }
     }
 
-    /// An id that no producer has had, or `COORDINATOR_LOAD_IN_PROGRESS` while there is no block.
+    /// Returns an unused producer id, or `COORDINATOR_LOAD_IN_PROGRESS` while there is no block.
     pub(crate) fn next(&self) -> Result<i64, ErrorCode> {
         let (mut ids, now) = (lock(&self.ids), self.clock.monotonic());
         let id = ids.take(now);
@@ -41,9 +41,10 @@ impl ProducerIds {
         }
     }
 
-    /// Requests blocks for the broker with this id and epoch, forever.
+    /// Sends `AllocateProducerIds` requests on demand, forever. `sender` is the broker id and
+    /// broker epoch.
     pub(crate) async fn request_blocks(&self, controller: &Controller, sender: (i32, i64)) {
-        // So that the first producer need not retry.
+        // Prefetch a block, so that the first producer need not retry.
         let _no_block_yet = self.next();
         loop {
             self.is_needed.notified().await;

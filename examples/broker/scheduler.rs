@@ -60,7 +60,7 @@ pub(crate) fn compact_logs(topics: &Topics) {
     for_each_replica(topics, Partition::compact);
 }
 
-/// Deletes the records that are over the retention of their topics.
+/// Deletes the records that exceed their topic's retention time or size.
 pub(crate) fn enforce_retention(topics: &Topics) {
     for_each_replica(topics, Partition::enforce_retention);
 }

@@ -1,4 +1,4 @@
-//! The signals that the process handles: to end, or to print its counters.
+//! Signal handling: shutting down, and printing the counters.
 
 use std::io;
 
@@ -12,7 +12,7 @@ pub(crate) enum Signal {
     Shutdown,
 }
 
-/// The signals, received from the moment this exists.
+/// The signal listeners, which are registered on creation.
 #[cfg(unix)]
 #[derive(Debug)]
 pub(crate) struct Signals {
@@ -32,7 +32,7 @@ impl Signals {
         })
     }
 
-    /// The next one. May be dropped without missing any.
+    /// Waits for the next signal. Cancel safe.
     pub(crate) async fn next(&mut self) -> Signal {
         tokio::select! {
             _ = self.interrupt.recv() => Signal::Shutdown,
@@ -42,7 +42,7 @@ impl Signals {
     }
 }
 
-/// Ctrl-C, which is all that there is elsewhere.
+/// The listener for Ctrl-C, the only signal handled on Windows.
 #[cfg(windows)]
 #[derive(Debug)]
 pub(crate) struct Signals(tokio::signal::windows::CtrlC);
@@ -53,7 +53,7 @@ impl Signals {
         tokio::signal::windows::ctrl_c().map(Self)
     }
 
-    /// The next one. May be dropped without missing any.
+    /// Waits for the next signal. Cancel safe.
     pub(crate) async fn next(&mut self) -> Signal {
         self.0.recv().await;
         Signal::Shutdown

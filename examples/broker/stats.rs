@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
-/// The most client programs that are counted apart: their names are the clients' choice.
+/// The maximum number of client programs with their own counters, since clients choose the names.
 const MAX_CLIENTS: usize = 64;
 
 /// A monotonic counter.
@@ -18,7 +18,7 @@ const MAX_CLIENTS: usize = 64;
 pub(crate) struct Counter(AtomicU64);
 
 impl Counter {
-    /// Adds `n` and returns the number before.
+    /// Adds `n` and returns the previous value.
     pub(crate) fn add(&self, n: usize) -> u64 {
         self.0.fetch_add(u64::try_from(n).unwrap_or(0), Ordering::Relaxed)
     }
@@ -48,22 +48,22 @@ impl Fetches {
     }
 }
 
-/// What one client program, of any number of connections, has done.
+/// The counters of one client program (software name and version), across its connections.
 #[derive(Debug, Default)]
 pub(crate) struct Client {
-    /// Connections on which the client has named its software.
+    /// Connections that have sent the software name in `ApiVersions`.
     pub(crate) connections: Counter,
     pub(crate) fetches: Fetches,
     pub(crate) sessions_by_id: Counter,
     pub(crate) sessions_by_name: Counter,
     pub(crate) partitions_returned: Counter,
-    /// Injected session errors.
+    /// Injected `FETCH_SESSION_ID_NOT_FOUND` (70) and `INVALID_FETCH_SESSION_EPOCH` (71) errors.
     pub(crate) injected_70: Counter,
     pub(crate) injected_71: Counter,
     pub(crate) records_appended: Counter,
-    /// Batches that it has sent again, and that were acknowledged with the offsets they had.
+    /// Duplicate batches, which were acknowledged with their original offsets.
     pub(crate) duplicates: Counter,
-    /// Responses to its produce requests that were dropped on purpose.
+    /// `Produce` responses dropped by `--drop-responses`.
     pub(crate) responses_dropped: Counter,
     /// The keys and versions of the APIs called.
     apis: Mutex<BTreeMap<i16, BTreeSet<i16>>>,
@@ -105,14 +105,14 @@ fn api_name(api_key: i16) -> String {
     }
 }
 
-/// What it took to start from the data directory.
+/// The counters of log recovery at startup.
 #[derive(Debug, Default)]
 pub(crate) struct Recovery {
     pub(crate) logs: Counter,
-    /// Batches that no snapshot covers.
+    /// Batches that no producer snapshot covers.
     pub(crate) batches_replayed: Counter,
     pub(crate) snapshots_loaded: Counter,
-    /// Bytes at the end of logs that were no whole batch.
+    /// Bytes of incomplete batches that were truncated from the ends of logs.
     pub(crate) bytes_cut: Counter,
 }
 
@@ -135,7 +135,7 @@ impl Recovery {
     }
 }
 
-/// What the whole broker has done.
+/// The broker-wide counters.
 #[derive(Debug, Default)]
 pub(crate) struct Stats {
     pub(crate) fetches: Fetches,
@@ -159,7 +159,8 @@ pub(crate) struct StateStats {
 }
 
 impl Stats {
-    /// The counters of a client program. Programs beyond a limit share those of the empty name.
+    /// The counters of a client program. Beyond `MAX_CLIENTS`, programs share the entry with the
+    /// empty name.
     pub(crate) fn client(&self, name: &str, version: &str) -> Arc<Client> {
         let mut clients = lock(&self.clients);
         let mut key = (name.to_owned(), version.to_owned());
@@ -169,7 +170,7 @@ impl Stats {
         Arc::clone(clients.entry(key).or_default())
     }
 
-    /// One line for a reader.
+    /// Formats the main counters as one human-readable line.
     pub(crate) fn line(&self, state_stats: StateStats) -> String {
         let StateStats { sessions, partitions, evictions, .. } = state_stats;
         format!(
@@ -187,7 +188,7 @@ impl Stats {
         )
     }
 
-    /// Everything, on one line for a program.
+    /// Formats all counters as one `stats {json}` line.
     pub(crate) fn json(&self, state_stats: StateStats) -> String {
         let clients: Vec<_> = lock(&self.clients)
             .iter()

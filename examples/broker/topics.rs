@@ -1,7 +1,7 @@
 //! The topics of the broker: the crate's image of the cluster, and this broker's replicas.
 //!
-//! A [`Topics`] is one state of both. A request takes the current one, which costs no copy, and
-//! sees no later changes, so that all its decisions rest on one image.
+//! A [`Topics`] is a snapshot of both. A request takes the current snapshot, without copying it,
+//! and sees no later changes, so that all its decisions rest on one image.
 
 use crate::broker::lock;
 use crate::config::{ConfigOverrides, TopicConfig};
@@ -15,9 +15,10 @@ use kafka_coordination::{ErrorCode, TopicId, TopicIdPartition, TopicName};
 use rpds::HashTrieMapSync;
 use std::sync::{Arc, Mutex};
 
-/// The most partitions of a single node: clients create topics, and each partition takes memory.
+/// The maximum partition count of a single node: clients create topics, and each partition takes
+/// memory.
 const MAX_PARTITIONS: usize = 100_000;
-/// What a topic, a partition without records, and a config beside its value take in memory.
+/// The memory overhead of a topic, of an empty partition, and of a config excluding its value.
 const TOPIC_BYTES: usize = 1_024;
 const PARTITION_BYTES: usize = size_of::<Partition>() + 768;
 const CONFIG_BYTES: usize = 128;
@@ -44,7 +45,7 @@ impl Topic {
         self.replicas.len()
     }
 
-    /// The memory that it takes without records.
+    /// The topic's memory use, excluding records.
     pub(crate) fn memory(&self) -> usize {
         topic_memory(self.replicas.iter().flatten().count(), self.config.overrides())
     }
@@ -57,14 +58,14 @@ pub(crate) fn topic_memory(partitions: usize, configs: &ConfigOverrides) -> usiz
     TOPIC_BYTES + partitions * PARTITION_BYTES + 3 * configs.sum::<usize>()
 }
 
-/// All topics, at one moment.
+/// A snapshot of all topics.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Topics {
     image: ClusterImage,
     /// Invariant: holds the topics of the image, each with an entry for each partition.
     stored: HashTrieMapSync<TopicId, Arc<Topic>>,
     partitions: usize,
-    /// That of all topics without their records.
+    /// The memory use of all topics, excluding records.
     pub(crate) memory: usize,
     /// How group ids and transactional ids are mapped to partitions.
     pub(crate) coordinator_partitions: CoordinatorPartitions,
@@ -83,7 +84,7 @@ impl MetadataCache {
         Self { node, topics: Mutex::default() }
     }
 
-    /// The topics as they are now.
+    /// The current snapshot of the topics.
     pub(crate) fn topics(&self) -> Arc<Topics> {
         Arc::clone(&lock(&self.topics))
     }
@@ -101,7 +102,7 @@ impl TopicNames for Topics {
 }
 
 impl Topics {
-    /// The topics as the cluster's metadata has them, by name.
+    /// The topics of the metadata image, in name order.
     pub(crate) fn views(&self) -> impl Iterator<Item = TopicView<'_>> {
         self.image.topics()
     }
@@ -111,7 +112,8 @@ impl Topics {
         &self.image
     }
 
-    /// The number of partitions by which ids are mapped to coordinators; 0 without their topic.
+    /// The partition count of the internal topic, which maps ids to coordinators; 0 if the topic
+    /// does not exist.
     pub(crate) fn coordinator_partition_count(&self, kind: CoordinatorType) -> u32 {
         self.coordinator_partitions.get(&self.image, kind).map_or(0, |(_, count)| count)
     }
@@ -149,7 +151,7 @@ impl Topics {
         Some((registration.leader().unwrap_or(-1), registration.leader_epoch()))
     }
 
-    /// The address of a broker that is alive. A single node has none in its metadata.
+    /// The endpoint of a live broker. A single node has none in its metadata.
     pub(crate) fn other_node<'a>(&'a self, listener: &'a str, id: i32) -> Option<BrokerNode<'a>> {
         self.image.on_listener(listener).alive_node(id).filter(|node| node.port != 0)
     }
@@ -169,7 +171,7 @@ impl Topics {
         self.views().map(TopicView::name).find(collides)
     }
 
-    /// Whether a topic of this name and size may be created.
+    /// Checks that a topic with this name and partition count may be created.
     pub(crate) fn check_new(&self, name: &str, partitions: i32) -> Result<usize, ErrorCode> {
         TopicName::validate(name).map_err(|error| error.code())?;
         if self.image.topic_by_name(name).is_some() {
@@ -181,7 +183,7 @@ impl Topics {
         self.check_room(0, partitions)
     }
 
-    /// Whether this topic may grow to so many partitions.
+    /// Checks that a topic may grow to this partition count.
     pub(crate) fn check_growth(&self, topic: &Topic, partitions: i32) -> Result<usize, ErrorCode> {
         self.check_room(topic.partition_count(), partitions)
     }
@@ -197,7 +199,7 @@ impl Topics {
         Ok(to)
     }
 
-    /// Moves on to a new image. The caller then puts in and removes the topics that differ.
+    /// Replaces the image. The caller then adds, replaces and removes the topics that have changed.
     pub(crate) fn set_image(&mut self, image: &ClusterImage) {
         self.image = image.clone();
         self.coordinator_partitions.observe(image);
@@ -220,7 +222,7 @@ impl Topics {
     }
 }
 
-/// The error of a request that describes a topic or a partition which does not exist.
+/// The error code for describing a topic or a partition that does not exist.
 pub(crate) fn missing(name: &str) -> ErrorCode {
     match TopicName::validate(name) {
         Ok(()) => ErrorCode::UnknownTopicOrPartition,

@@ -1,12 +1,13 @@
 //! Distinguishes a torn (partial) write at the end of a segment from corruption. The controller
 //! shares this file.
 //!
-//! A write that a crash interrupts leaves the start of one batch. File systems may add zeros. Such
-//! a batch was never acknowledged, and recovery removes it. Anything else may have been.
+//! A write that a crash interrupts leaves a prefix of one batch. File systems may add zeros. Such a
+//! batch was never acknowledged, and recovery removes it. Any other damaged data may have been
+//! acknowledged.
 
 use kafka_coordination::producer::RecordBatch;
 
-/// The bytes of a batch header, and the positions of its fields.
+/// The size of a batch header, and the byte positions of its fields.
 const HEADER: usize = 61;
 const LENGTH: usize = 8;
 const LENGTH_END: usize = 12;
@@ -29,8 +30,8 @@ pub(crate) fn is_torn(tail: &[u8], end_offset: i64) -> bool {
     is_incomplete && field(tail, MAGIC) == [2] && !has_other_end(tail, written, end_offset)
 }
 
-/// Whether the first batch is complete at another length than its header has, which the checksum
-/// does not cover: its checksum matches there, or the next batch begins there.
+/// Whether the first batch is complete and only its length field, which the checksum does not
+/// cover, is corrupt: at some other length the checksum matches or the next batch begins.
 fn has_other_end(tail: &[u8], written: usize, end_offset: i64) -> bool {
     let offsets = i64::from(i32::from_be_bytes(field(tail, LAST_OFFSET_DELTA))) + 1;
     let next = end_offset.saturating_add(offsets).to_be_bytes();

@@ -1,5 +1,5 @@
-//! Access control as a Kafka without an authorizer has it: there are no ACLs, and every client may
-//! do everything.
+//! The ACL API, as in Kafka without an authorizer: there are no ACLs, and every client may do
+//! everything.
 
 use kafka_coordination::ErrorCode;
 use kafka_protocol::messages::DescribeAclsResponse;

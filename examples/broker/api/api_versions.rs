@@ -13,13 +13,13 @@ use kafka_coordination::wire::streams::StreamsApi;
 use kafka_protocol::messages::api_versions_response::ApiVersion;
 use kafka_protocol::messages::{ApiKey, ApiVersionsRequest, ApiVersionsResponse, ResponseKind};
 
-/// The first version in which the client names itself (KIP-511).
+/// The first version with the client software name and version (KIP-511).
 const FIRST_WITH_SOFTWARE: i16 = 3;
-/// The first version in which the client names the node that it expects (KIP-1242).
+/// The first version with the cluster id and node id that the client expects (KIP-1242).
 const FIRST_WITH_INTENDED_NODE: i16 = 5;
 /// No API that is forwarded has a higher key.
 const MAX_API_KEY: i16 = 127;
-/// The counters keep so many characters of a software's name or version.
+/// The maximum length of a software name or version in the counters.
 const MAX_NAME: usize = 64;
 
 pub(super) fn handle(
@@ -65,12 +65,12 @@ pub(super) fn handle(
 
     let topics = cache.topics();
     let view = handler.view(&topics);
-    // One node has no `metadata.version`, and clients ignore features without an epoch.
+    // A single node has no `metadata.version`, and clients ignore features without an epoch.
     view.with_features(response, version, &cache.node.features, kraft_version)
         .with_finalized_features_epoch(topics.image().offset())
 }
 
-/// The response, in version 0, to a version that is not served: the client retries in one that is
+/// The version 0 response to an unsupported version. The client retries with a supported version
 /// (KIP-35).
 pub(super) fn unsupported() -> ResponseKind {
     let own = served_apis().filter(|(key, _)| *key == ApiKey::ApiVersions);

@@ -1,5 +1,5 @@
-//! `Metadata`, `DescribeCluster` and `FindCoordinator`. The crate makes their responses from one
-//! image; the broker creates the topics that they miss.
+//! `Metadata`, `DescribeCluster` and `FindCoordinator`. The crate builds their responses from one
+//! image; the broker auto-creates missing topics.
 
 use crate::args::Endpoint;
 use crate::metadata::MetadataSource;
@@ -31,7 +31,8 @@ impl ClusterHandler<'_> {
     pub(super) fn view<'a>(&'a self, topics: &'a Topics) -> ClusterView<'a> {
         let node = &self.source.cache().node;
         let mut view = ClusterView::new(topics.image(), &node.listener, &node.cluster_id);
-        // Clients send admin requests there. This broker is known to be reachable, and forwards them.
+        // Clients send admin requests to `controller_id`. This broker is known to be reachable, and
+        // forwards them.
         let own = view.view.alive_node(node.id);
         view.controller_id = own.map(|node| node.id).or(view.controller_id);
         view.auto_create_topics = self.auto_create_topics;
@@ -90,7 +91,7 @@ impl ClusterHandler<'_> {
             response = respond().0;
         }
         if version < FIRST_WITH_KEYS {
-            // As in Kafka, these versions name the error even if there is none.
+            // As in Kafka, these versions have an error message even for `NONE`.
             let error = ErrorCode::from_code(response.error_code);
             response.error_message = error.map(|error| StrBytes::from_static_str(error.name()));
             self.advertise(peer, &mut response.host, &mut response.port);

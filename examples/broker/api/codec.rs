@@ -1,4 +1,4 @@
-//! From responses to frames.
+//! Encoding responses into frames.
 
 use crate::fetch::Fetched;
 use crate::net::Frame;
@@ -10,7 +10,7 @@ use kafka_protocol::messages::fetch_response::{FetchableTopicResponse, Partition
 use kafka_protocol::messages::{FetchResponse, ResponseKind};
 use kafka_protocol::protocol::Encodable;
 
-/// The first version of Fetch with short lengths and tagged fields.
+/// The first flexible version of `Fetch`, with compact lengths and tagged fields.
 const FIRST_FLEXIBLE: i16 = 12;
 
 /// Encodes the response to the request that starts with `request`, as a frame.
@@ -18,7 +18,8 @@ pub(super) fn encode(request: Preamble, response: &ResponseKind) -> RequestOutco
     reply(message(request, response).map(|bytes| vec![bytes.freeze()]))
 }
 
-/// The same for a fetch. Its records are not copied: the frame shares their bytes with the logs.
+/// Encodes a `Fetch` response. Its records are not copied: the frame shares their bytes with the
+/// logs.
 pub(super) fn encode_fetch(request: Preamble, fetched: Fetched) -> RequestOutcome {
     let response = ResponseKind::from(fetched.response);
     let bytes = message(request, &response);
@@ -40,11 +41,11 @@ fn reply(pieces: Option<Vec<Bytes>>) -> RequestOutcome {
     pieces.and_then(Frame::of).map_or(RequestOutcome::Close, RequestOutcome::Reply)
 }
 
-/// Puts the records of each partition into the bytes of a response that was encoded with empty
-/// ones.
+/// Splices the records of each partition into a response that was encoded with empty records.
 ///
-/// They are the last field of a partition, partitions that of a topic, and topics that of the
-/// response, each followed by the number of its tagged fields, 0, where the version has any.
+/// The records are the last field of a partition, the partitions are the last field of a topic, and
+/// the topics are the last field of the response. In flexible versions, each is followed by a
+/// tagged field count of 0.
 fn with_records(
     version: i16,
     response: &FetchResponse,

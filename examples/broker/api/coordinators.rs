@@ -14,7 +14,8 @@ use kafka_coordination::wire::group::error_response;
 use kafka_protocol::messages::{RequestHeader, RequestKind, ResponseKind};
 use std::sync::Arc;
 
-/// The most bytes of metadata that a member may join with. The log would refuse a larger group.
+/// The maximum size of a member's protocol metadata in `JoinGroup`. The log would reject a larger
+/// group record.
 const MAX_METADATA: usize = 1 << 20;
 
 /// The response to a request, or `None` if it is not for a coordinator.
@@ -32,14 +33,14 @@ pub(super) async fn respond(
     let topics = if names_group(&request) { with_groups(source, topics) } else { topics };
     let priority = priority(coordinators, &topics, &request);
     let mut exchange = Exchange::new(request, &context(&topics, peer, header)).ok()?;
-    // A member may wait for minutes, in which deleted topics have to be freed.
+    // A member may wait for minutes, and must not keep deleted topics alive meanwhile.
     drop(topics);
     coordinators.run(&mut exchange, priority).await;
     Some(exchange.into_response(&context(&source.cache().topics(), peer, header)))
 }
 
-/// The topics, after an attempt to create `__consumer_offsets` if they lack it: clients may skip
-/// `FindCoordinator` on a single node. A failure leaves no coordinator.
+/// Tries to create `__consumer_offsets` if it is missing, and returns the current topics. Clients
+/// may skip `FindCoordinator` on a single node. If creation fails, there is no coordinator.
 pub(super) fn with_groups(source: &MetadataSource, topics: Arc<Topics>) -> Arc<Topics> {
     if topics.by_name(GROUPS).is_some() {
         return topics;
@@ -95,7 +96,8 @@ const fn names_group(request: &RequestKind) -> bool {
     )
 }
 
-/// Members can leave a full broker, and transactions can end on it.
+/// The priority of a request's writes. Members can leave and transactions can end even when the
+/// broker's storage is full.
 fn priority(coordinators: &Coordinators, topics: &Topics, request: &RequestKind) -> Priority {
     let releases = match request {
         // The deletion of a streams group writes the barrier of its description before its

@@ -4,7 +4,8 @@ use kafka_protocol::indexmap::IndexMap;
 use std::collections::HashMap;
 use std::hash::Hash;
 
-/// The entries of a request, each once and in their order, and whether each was repeated.
+/// Deduplicates the entries of a request, keeping their order. The flag is set if an entry was
+/// repeated.
 pub(super) fn dedup<T, K: Eq + Hash>(
     requested: Vec<T>,
     key: impl Fn(&T) -> K,
@@ -19,8 +20,9 @@ pub(super) fn dedup<T, K: Eq + Hash>(
     })
 }
 
-/// The partitions of a request by topic, each once, and whether each was repeated. As in Kafka, the
-/// last entry of a partition counts, and a topic without partitions is left out.
+/// Groups the partitions of a request by topic and deduplicates them. The flag is set if a
+/// partition was repeated. As in Kafka, the last entry of a partition wins, and a topic without
+/// partitions is omitted.
 pub(super) fn dedup_partitions<K: Eq + Hash, P>(
     topics: impl IntoIterator<Item = (K, Vec<P>)>,
     index: impl Fn(&P) -> i32,

@@ -14,7 +14,7 @@ const MILLION: NonZeroU32 = NonZeroU32::new(1_000_000).unwrap();
 pub(crate) struct Share(u32);
 
 impl Share {
-    /// A number from 0 to 1.
+    /// Parses a probability from 0 to 1.
     pub(crate) fn parse(argument: &str) -> Result<Self, String> {
         let wrong = || format!("{argument:?} is no number from 0 to 1");
         let share: f64 = argument.parse().map_err(|_| wrong())?;
@@ -26,7 +26,7 @@ impl Share {
     }
 }
 
-/// Draws which responses are lost: the same ones for the same seed and order of requests.
+/// Picks the responses to drop, deterministically for a given seed and order of requests.
 #[derive(Debug)]
 pub(crate) struct Faults {
     responses: Share,
@@ -38,7 +38,7 @@ impl Faults {
         Self { responses, random: Mutex::new(Pcg32::new(seed, 0)) }
     }
 
-    /// Whether the response that is due now gets lost.
+    /// Whether to drop the current response.
     pub(crate) fn loses_response(&self) -> bool {
         self.responses.0 > 0 && lock(&self.random).below(MILLION) < self.responses.0
     }

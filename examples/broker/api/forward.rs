@@ -1,5 +1,5 @@
-//! Forwarding admin requests to the controller (KIP-590). Only those that alter configs are
-//! decoded, and no response is.
+//! Forwarding admin requests to the controller (KIP-590). Only requests that alter configs are
+//! decoded. Responses are passed through as bytes.
 
 use super::{close, codec, configs};
 use crate::net::Frame;

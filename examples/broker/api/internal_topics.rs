@@ -14,7 +14,8 @@ use kafka_protocol::protocol::StrBytes;
 use std::sync::{Arc, Mutex};
 use tokio::sync::Semaphore;
 
-/// The most requests that wait for the controller. The next heartbeat is the retry of another.
+/// The maximum number of `CreateTopics` requests in flight. A skipped request is retried on the
+/// next heartbeat.
 const MAX_REQUESTS: usize = 16;
 const TIMEOUT_MS: i32 = 30_000;
 
@@ -33,7 +34,8 @@ impl InternalTopicCreator {
         Arc::new(Self { attempts: Mutex::default(), requests, source, clock, spawner })
     }
 
-    /// Starts to create the topics that a group misses, and adds earlier errors to the response.
+    /// Starts creating a group's missing internal topics, and adds earlier creation errors to the
+    /// response.
     pub(super) fn request(self: &Arc<Self>, heartbeat: &mut StreamsHeartbeatResponse) {
         let Ok(permit) = Arc::clone(&self.requests).try_acquire_owned() else { return };
         let missing = lock(&self.attempts).to_create(heartbeat, self.clock.monotonic());

@@ -1,5 +1,5 @@
-//! `ListOffsets` and `OffsetForLeaderEpoch`: offsets by timestamp and by epoch, and the ends of a
-//! log.
+//! `ListOffsets` and `OffsetForLeaderEpoch`: offsets by timestamp and by leader epoch, and the
+//! earliest and latest offsets.
 
 use super::dedup::dedup_partitions;
 use crate::partition::Partition;

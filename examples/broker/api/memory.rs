@@ -1,7 +1,7 @@
 //! Memory accounting for a request, from its decoding to its response.
 //!
-//! Reservations are made in one order, so that no two connections wait for each other: the frame,
-//! the work on it, a decoder, the response.
+//! Reservations are made in a fixed order, so that connections cannot deadlock: the request frame,
+//! working memory, a decompression permit, the response.
 
 use crate::broker::Broker;
 use crate::console::RateLimitedWarning;
@@ -19,12 +19,12 @@ use std::future::poll_fn;
 use std::pin::pin;
 use std::time::Instant;
 
-/// The timestamp with which `ListOffsets` asks for the record with the largest one.
+/// The special `ListOffsets` timestamp that selects the record with the largest timestamp.
 const MAX_TIMESTAMP: i64 = -3;
 
 static TOO_LARGE: RateLimitedWarning = RateLimitedWarning::new();
 
-/// The API of a request.
+/// Reads the API key of a request frame.
 fn api_key(frame: &[u8]) -> Option<ApiKey> {
     ApiKey::try_from(Preamble::read(frame).ok()?.api_key).ok()
 }
@@ -39,7 +39,7 @@ const fn element_bytes(key: Option<ApiKey>) -> usize {
     }
 }
 
-/// Whether the response grows with the state of the broker, and the request may be repeated.
+/// Whether the response grows with the state of the broker, and the request is safe to re-execute.
 const fn is_query(key: ApiKey) -> bool {
     matches!(
         key,
@@ -79,7 +79,7 @@ impl Handler for Broker {
             work = peer.work.take().map(|(reservation, _)| reservation);
             outcome
         } else {
-            // These wait for other members, and have dropped their request by then.
+            // These requests wait for other members, and have freed their bytes by then.
             let waits = matches!(key, Some(ApiKey::JoinGroup | ApiKey::SyncGroup));
             let mut outcome = pin!(super::route(self, peer, frame));
             poll_fn(|context| {
@@ -90,7 +90,8 @@ impl Handler for Broker {
             .await
         };
         let Some(bytes) = try_reserve_response(network, peer, &outcome) else { return outcome };
-        // A response may wait for room only while other memory accounts for it. A member joins again.
+        // A response may wait for memory only while another reservation covers it. Otherwise the
+        // connection is closed, and a group member re-joins.
         if bytes > SMALL.max(work.as_ref().map_or(0, Reservation::bytes)) {
             return RequestOutcome::Close;
         }
@@ -99,8 +100,8 @@ impl Handler for Broker {
     }
 }
 
-/// Handles a [query](is_query), one at a time. If its response does not fit into memory, it is
-/// dropped, and built again once it does.
+/// Handles a [query](is_query), one at a time. If its response does not fit into memory, the
+/// response is dropped, and rebuilt once memory is reserved.
 ///
 /// An `OffsetFetch` for stable offsets waits for replication, and must not hold up `Metadata`
 /// meanwhile: clients need that most when a replica has failed.
@@ -109,7 +110,8 @@ async fn query(broker: &Broker, peer: &mut Peer, frame: &Bytes) -> RequestOutcom
     let may_wait =
         broker.source.controller().is_some() && api_key(frame) == Some(ApiKey::OffsetFetch);
     loop {
-        // A request that holds memory for its response already is the newest here.
+        // A request that already holds memory for its response queues as the newest waiter, which
+        // is served first.
         let mut permit = Some(broker.network.queries.reserve(QUERY_PERMIT).await);
         let outcome = {
             let mut outcome = pin!(super::route(broker, peer, frame.clone()));
@@ -128,7 +130,7 @@ async fn query(broker: &Broker, peer: &mut Peer, frame: &Bytes) -> RequestOutcom
     }
 }
 
-/// Reserves for a response without waiting. Returns its size if there is no room.
+/// Reserves memory for a response without waiting. Returns the response's size on failure.
 fn try_reserve_response(
     network: &Network,
     peer: &mut Peer,
@@ -143,7 +145,7 @@ fn try_reserve_response(
     peer.response.is_none().then_some(bytes)
 }
 
-/// Whether a request may take so much memory beside its own bytes.
+/// Whether `bytes` is within the memory limit for a decoded request. Warns if it is not.
 fn fits(limits: &Limits, bytes: usize) -> bool {
     let max = limits.decoded;
     if bytes > max {
@@ -155,7 +157,7 @@ fn fits(limits: &Limits, bytes: usize) -> bool {
     bytes <= max
 }
 
-/// Whether the records of a commit fit, each of which repeats the group id.
+/// Whether the records of an offset commit fit into memory. Each record key repeats the group id.
 pub(super) fn keys_fit(limits: &Limits, request: &RequestKind) -> bool {
     let (group_id, partitions): (_, usize) = match request {
         RequestKind::OffsetCommit(it) => {

@@ -61,7 +61,7 @@ const OWN_APIS: [(ApiKey, RangeInclusive<i16>); 18] = [
     (ApiKey::DescribeTopicPartitions, 0..=0),
 ];
 
-/// The APIs that are served and advertised, beside those of streams groups.
+/// The APIs that are served and advertised, excluding the streams group APIs.
 fn served_apis() -> impl Iterator<Item = (ApiKey, RangeInclusive<i16>)> {
     OWN_APIS.into_iter().chain(dispatch::APIS)
 }
@@ -97,12 +97,12 @@ async fn route(broker: &Broker, peer: &mut Peer, frame: Bytes) -> RequestOutcome
         Ok(decoded) => decoded,
         Err(error) => return close(peer, format_args!("invalid {key:?} request: {error}")),
     };
-    // Nothing of the frame stays behind when a handler that waits has dropped the request.
+    // The header must not keep the frame alive after a waiting handler has dropped the request.
     let header = detached(header);
     if !memory::keys_fit(&broker.limits, &request) {
         return RequestOutcome::Close;
     }
-    // A few compressed bytes can be any amount of work.
+    // A few compressed bytes can expand to any size, so such a request counts as large.
     let (decoder, bytes) = if memory::needs_codec(&broker.topics(), &request) {
         (broker.network.decoders.acquire().await.ok(), usize::MAX)
     } else {
@@ -121,7 +121,7 @@ async fn route(broker: &Broker, peer: &mut Peer, frame: Bytes) -> RequestOutcome
             let produced =
                 produce::append(handler, topics, peer, version, request, bytes, decoder).await;
             if produced.has_to_wait() {
-                // The followers' fetches must not wait for what this request no longer needs.
+                // Follower fetches must not wait for memory that this request no longer needs.
                 peer.release_records();
             }
             Some(produced.into_response(&broker.cache, version).await.into())
@@ -137,7 +137,7 @@ async fn route(broker: &Broker, peer: &mut Peer, frame: Bytes) -> RequestOutcome
     };
     peer.client.called(api_key, version);
     match response {
-        // The only way to signal the error to a client that waits for no response.
+        // Closing the connection is the only way to signal an error with `acks=0`.
         ResponseKind::Produce(response) if silent && produce::has_error(&response) => {
             RequestOutcome::Close
         }
@@ -178,7 +178,7 @@ fn produce_handler(broker: &Broker) -> ProduceHandler<'_> {
     }
 }
 
-/// Closes the connection over a request that cannot get a response.
+/// Logs the reason and closes the connection, for a request that cannot get a response.
 fn close(peer: &Peer, reason: impl Display) -> RequestOutcome {
     warn!(client = %peer.from, "connection closed: {reason}");
     RequestOutcome::Close
@@ -221,7 +221,7 @@ async fn respond(
         RequestKind::DescribeConfigs(request) => {
             configs::describe::handle(cache, &publisher.defaults, args.is_member(), request).into()
         }
-        // A member of a cluster has forwarded these.
+        // Single node only: a member of a cluster has forwarded these to the controller.
         RequestKind::CreateTopics(request) => topics::create(source.local()?, &request).into(),
         RequestKind::DeleteTopics(request) => {
             topics::delete(source.local()?, version, request).into()

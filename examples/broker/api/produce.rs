@@ -1,5 +1,6 @@
-//! `Produce`: each batch is validated, admitted to its transaction if it starts one, and appended.
-//! With `acks=all` the response then waits for the high watermark of each partition.
+//! `Produce`: each batch is validated and appended. If it starts a transaction in its partition,
+//! the transaction coordinator first verifies or adds the partition (KIP-890). With `acks=all` the
+//! response then waits for the high watermark of each partition.
 
 use super::Faults;
 use super::configs::string;
@@ -49,7 +50,7 @@ pub(super) struct ProduceHandler<'a> {
 #[derive(Debug)]
 pub(super) struct Produced {
     response: ProduceResponse,
-    /// The writes that wait, each with its position in the response.
+    /// The writes that await replication, each with its position in the response.
     commits: Vec<(Position, Commit)>,
 }
 
@@ -64,11 +65,12 @@ struct Entry<'a> {
     records: Bytes,
 }
 
-/// A batch that waits for its transaction coordinator.
+/// A batch that waits for the transaction coordinator to verify or add its partition (KIP-890).
 struct Unadmitted<'a> {
     entry: &'a Entry<'a>,
     partition: &'a Partition,
-    /// `None` if it was encoded again: only the holder of a decoder has memory for that.
+    /// `None` if the batch was re-encoded: that memory is accounted for only while a decompression
+    /// permit is held.
     batch: Option<ValidBatch<'a>>,
     admission: Admission,
 }
@@ -84,8 +86,8 @@ struct Appender<'a> {
     produced: Produced,
 }
 
-/// Appends the batches of a request. `cost` is its work, in bytes. The decoder is free while the
-/// request waits for its transaction coordinator.
+/// Appends the batches of a request. `cost` estimates the work, in bytes. The `decoder` permit is
+/// released while the request waits for the transaction coordinator.
 pub(super) async fn append(
     handler: ProduceHandler<'_>,
     topics: Arc<Topics>,
@@ -139,7 +141,7 @@ pub(super) async fn append(
 }
 
 impl<'a> Appender<'a> {
-    /// Appends or refuses a batch, by the code of its transaction coordinator.
+    /// Appends or rejects a batch, depending on the error code from `AddPartitionsToTxn`.
     fn finish(&mut self, unadmitted: Unadmitted<'a>, code: ErrorCode) {
         let Unadmitted { entry, partition, batch, admission } = unadmitted;
         let admitted = match partition.with_log(|log| log.admit(admission, code)) {
@@ -153,7 +155,7 @@ impl<'a> Appender<'a> {
         }
     }
 
-    /// The batch as it will be stored, unless it is refused.
+    /// Returns the batch as it will be stored, or sets the partition's error and returns `None`.
     fn validate(
         &mut self,
         entry: &'a Entry<'a>,
@@ -165,7 +167,7 @@ impl<'a> Appender<'a> {
         batch.map_err(|error| self.refuse_in_log(entry, partition, &error)).ok()
     }
 
-    /// Appends or refuses a batch, unless it has to be admitted first.
+    /// Appends or rejects a batch, or returns it if it needs an `AddPartitionsToTxn` call first.
     fn begin(&mut self, entry: &'a Entry<'a>) -> Option<Unadmitted<'a>> {
         let partition = match entry.topic.partition(entry.index) {
             Err(code @ ErrorCode::UnknownTopicOrPartition) => Err(code.into()),
@@ -223,8 +225,8 @@ impl<'a> Appender<'a> {
         self.respond(entry, response);
     }
 
-    /// What Kafka's log refuses comes with the log start offset. A producer uses it to distinguish
-    /// lost records from deleted ones.
+    /// Sets an error that includes the log start offset where Kafka's response does. A producer
+    /// uses that offset to distinguish lost records from deleted records.
     fn refuse_in_log(&mut self, entry: &Entry<'_>, partition: &Partition, error: &LogError) {
         if error.code() == ErrorCode::KafkaStorageError && self.handler.has_data_dir {
             // Obsolete records of the coordinators may be what fills the disk.
@@ -317,7 +319,7 @@ fn add_current_leaders(response: &mut ProduceResponse, topics: &Topics, listener
     }));
 }
 
-/// Whether the response that is due now is dropped, as `--drop-responses` demands.
+/// Whether to drop the current response for `--drop-responses`. Counts the drop.
 pub(super) fn loses_response(faults: &Faults, stats: &Stats, peer: &Peer) -> bool {
     let is_lost = faults.loses_response();
     if is_lost {
@@ -333,7 +335,7 @@ pub(super) fn has_error(response: &ProduceResponse) -> bool {
     partitions.any(|partition| partition.error_code != ErrorCode::None.code())
 }
 
-/// Refuses requests of which no partition can succeed.
+/// Performs the checks that fail all partitions of a request.
 fn check(request: &ProduceRequest) -> Result<(), ApiError> {
     if !(-1..=1).contains(&request.acks) {
         return Err(ApiError::new(ErrorCode::InvalidRequiredAcks, "acks must be 0, 1 or -1"));

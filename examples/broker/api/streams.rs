@@ -53,7 +53,7 @@ async fn respond(
     if source.cache().topics().image().feature(FEATURE.0) < 1 {
         return request.error_response(ErrorCode::UnsupportedVersion);
     }
-    // Members can leave a full broker.
+    // Members can leave even when the broker's storage is full.
     let leaves = matches!(&request, StreamsRequest::Heartbeat(it) if it.member_epoch < 0);
     let priority = if leaves { Priority::Release } else { Priority::Normal };
     let topics = with_groups(source, source.cache().topics());

@@ -80,7 +80,7 @@ fn create_one(
         topic_config.map_err(|reason| ApiError::of(ErrorCode::InvalidConfig, &reason))?;
     let partitions = partitions(local, requested)?;
     let refused = |error| match error {
-        // Another client has been faster.
+        // Another client has created the topic concurrently.
         ErrorCode::TopicAlreadyExists => exists(),
         other => ApiError::of(other, &other.name()),
     };
@@ -114,7 +114,7 @@ fn config_overrides(requested: &CreatableTopic) -> Result<ConfigOverrides, ApiEr
     Ok(overrides.collect())
 }
 
-/// All configs of a topic, as the response to its creation has them.
+/// All configs of a topic, for the `CreateTopics` response.
 fn configs(local: &LocalController, topic_config: &TopicConfig) -> Vec<CreatableTopicConfigs> {
     let config = |definition| {
         let (value, source) = topic_config.value(local.defaults(), definition);
@@ -158,8 +158,8 @@ fn partitions(local: &LocalController, requested: &CreatableTopic) -> Result<i32
     }
 }
 
-/// The number of partitions of a topic that comes with its assignments: partitions 0, 1, … on this
-/// broker.
+/// Validates a manual replica assignment, and returns its partition count. It must place partitions
+/// 0, 1, … on this broker.
 fn assigned(requested: &CreatableTopic) -> Result<i32, ApiError> {
     let refuse = |code, message| Err(ApiError::new(code, message));
     if requested.replication_factor != -1 {

@@ -12,7 +12,7 @@ const MAX_VALUE: usize = 32_767;
 pub(crate) enum Change {
     Set(String),
     Delete,
-    /// Adds to a list what is not in it yet.
+    /// Adds items to a list, skipping duplicates.
     Append(String),
     /// Removes items from a list.
     Subtract(String),

@@ -11,7 +11,7 @@ pub(crate) struct Definition {
     pub(crate) default: &'static str,
     /// The broker's config that is the default of its topics.
     pub(crate) broker_synonym: Option<&'static str>,
-    /// The broker config and the value that it inherits if its synonym is not set.
+    /// The name and value of the `DEFAULT_CONFIG` synonym in `DescribeConfigs`, if there is one.
     pub(crate) inherited: Option<(&'static str, &'static str)>,
     pub(crate) documentation: &'static str,
 }
@@ -21,7 +21,7 @@ const DAY: &str = "86400000";
 const WEEK: &str = "604800000";
 const LONG_MAX: &str = "9223372036854775807";
 
-/// All of them, by name.
+/// All topic configs, sorted by name.
 pub(crate) const DEFINITIONS: &[Definition] = &[
     with_synonym("cleanup.policy", ListOf(&["compact", "delete"]), "delete", "log.cleanup.policy")
         .documentation(

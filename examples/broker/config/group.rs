@@ -16,7 +16,8 @@ const DEAD_LETTER_TOPIC: &str = "errors.deadletterqueue.topic.name";
 
 /// Kafka's `group.consumer.heartbeat.interval.ms`.
 pub(crate) const DEFAULT_HEARTBEAT_MS: i32 = 5_000;
-/// Kafka's `group.consumer.min.heartbeat.interval.ms` and its `max`.
+/// Kafka's `group.consumer.min.heartbeat.interval.ms` and
+/// `group.consumer.max.heartbeat.interval.ms`.
 const HEARTBEAT_BOUNDS: (i32, i32) = (5_000, 15_000);
 
 const NO_SHARE_GROUPS: &str = "For share groups, which this broker does not have.";
@@ -28,14 +29,14 @@ macro_rules! inherited {
     };
 }
 
-/// A config that the broker has no default of.
+/// A config without a broker synonym.
 macro_rules! plain {
     ($name:expr, $kind:expr, $default:literal) => {
         new($name, $kind, $default).inherits(Some(($name, $default))).documentation(NO_SHARE_GROUPS)
     };
 }
 
-/// All of them, by name.
+/// All group configs, sorted by name.
 pub(crate) const DEFINITIONS: &[Definition] = &[
     inherited!(
         "consumer.assignment.interval.ms",
@@ -141,7 +142,7 @@ pub(crate) fn for_coordinator(overrides: &ConfigOverrides) -> GroupSettings {
     configs
 }
 
-/// Those of a streams group.
+/// The configs of a streams group that the coordinator applies.
 pub(crate) fn for_streams(overrides: &ConfigOverrides) -> StreamsSettings {
     let tags = |list: &String| {
         list.split(',').map(str::trim).filter(|tag| !tag.is_empty()).map(Into::into).collect()

@@ -26,27 +26,28 @@ use value::list_items;
 /// A topic's config overrides, by name.
 pub(crate) type ConfigOverrides = BTreeMap<String, String>;
 
-/// What the broker was started with, in place of Kafka's own defaults.
+/// The broker-level values that replace Kafka's defaults for topics and groups.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Defaults {
     static_config: Arc<StaticConfig>,
     /// The image with the dynamic configs of brokers, and this broker's id.
     dynamic: Option<(ClusterImage, i32)>,
-    /// Whether the retention time is Kafka's, as in a cluster. A single node keeps its records.
+    /// Whether Kafka's default `retention.ms` applies, as in a cluster. A single node defaults to
+    /// -1.
     expires_records: bool,
     retention_bytes: Option<usize>,
     segment_bytes: u64,
     heartbeat_ms: i32,
 }
 
-/// Where a value comes from.
+/// Where a config value comes from. Kafka: `ConfigSource`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Source {
     /// An override of the topic.
     Topic,
     /// An override of the group.
     Group,
-    /// The cluster has it as a dynamic config of this broker, or of all brokers.
+    /// A dynamic config of this broker. `DynamicDefault` is the cluster-wide dynamic default.
     DynamicBroker,
     DynamicDefault,
     /// A static config or an option of the broker.
@@ -79,7 +80,7 @@ impl Defaults {
         Self { dynamic: Some((image.clone(), broker_id)), ..self.clone() }
     }
 
-    /// The value of a config that a topic or a group lacks, and its source.
+    /// The value and source of a config that a topic or a group does not override.
     pub(crate) fn value(&self, definition: &Definition) -> (String, Source) {
         let first = self.overrides(definition).next();
         first.unwrap_or_else(|| (definition.default.to_owned(), Source::Default))
@@ -113,7 +114,7 @@ impl Defaults {
         [dynamic(Source::DynamicBroker), dynamic(Source::DynamicDefault), own].into_iter().flatten()
     }
 
-    /// The static config that is the default of this one, if it is set.
+    /// The static value of the config's broker synonym, if it is set.
     fn configured(&self, definition: &Definition) -> Option<String> {
         self.static_config.default_of(definition.broker_synonym?)
     }
@@ -181,8 +182,8 @@ impl TopicConfig {
         Ok(Self::restore(defaults, overrides))
     }
 
-    /// The configs of a topic of the data directory. They are not validated again: an earlier
-    /// release accepted values that this one refuses.
+    /// Builds the config from stored overrides. They are not re-validated: an earlier release
+    /// accepted values that this release rejects.
     pub(crate) fn restore(defaults: &Defaults, overrides: ConfigOverrides) -> Self {
         let values = Values { defaults, overrides: &overrides };
         let (validator, log) = (values.validator(), values.log());
@@ -211,7 +212,7 @@ impl TopicConfig {
     }
 }
 
-/// Values that were checked.
+/// Typed access to the effective values of validated configs.
 struct Values<'a> {
     defaults: &'a Defaults,
     overrides: &'a ConfigOverrides,

@@ -21,7 +21,7 @@ const SEGMENT: Kind = Int(1 << 20, i32::MAX);
 const RACK_AWARE: &str = "org.apache.kafka.common.replica.RackAwareReplicaSelector";
 const MINUTE_MS: i64 = 60_000;
 
-/// The configs that are no defaults of topics.
+/// The supported broker configs, other than the synonyms of topic configs.
 const CONFIGS: &[(&str, Kind)] = &[
     ("auto.create.topics.enable", Boolean),
     ("broker.heartbeat.interval.ms", COUNT),
@@ -78,7 +78,7 @@ const CONFIGS: &[(&str, Kind)] = &[
     ("transactional.id.expiration.ms", COUNT),
 ];
 
-/// The configs of topics that have an effect, and so the broker's defaults of them.
+/// The topic configs that have an effect. Their broker synonyms have an effect too.
 pub(super) const TOPIC_CONFIGS: &[&str] = &[
     "cleanup.policy",
     "compression.type",
@@ -98,7 +98,7 @@ pub(super) const TOPIC_CONFIGS: &[&str] = &[
     "segment.ms",
 ];
 
-/// The values that a config takes, if it has an effect.
+/// The type of a broker config, or `None` if it has no effect.
 fn kind(name: &str) -> Option<Kind> {
     let own = CONFIGS.iter().find(|(known, _)| *known == name).map(|(_, kind)| *kind);
     let mut of_topics = DEFINITIONS.iter().filter(|it| TOPIC_CONFIGS.contains(&it.name));
@@ -110,13 +110,13 @@ pub(crate) fn parse(argument: &str) -> Result<(String, String), String> {
     let pair = argument.split_once('=').filter(|(name, _)| !name.trim().is_empty());
     let (name, value) = pair.ok_or("expected KEY=VALUE, such as log.retention.hours=24")?;
     let name = name.trim();
-    // The value of another config may be a password.
+    // The value of an ignored config is discarded, since it may be a password.
     let Some(kind) = kind(name) else { return Ok((name.to_owned(), String::new())) };
     kind.check(name, value)?;
     Ok((name.to_owned(), kind.canonical(value)))
 }
 
-/// The configs that the broker was started with. Of two values of a key the later one counts.
+/// The configs that the broker was started with. The last value of a repeated key wins.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct StaticConfig(BTreeMap<String, String>);
 
@@ -153,7 +153,7 @@ impl StaticConfig {
         }
     }
 
-    /// A default of topics or groups. As in Kafka, milliseconds override minutes and hours.
+    /// The value of a broker synonym. As in Kafka, milliseconds override minutes and hours.
     pub(super) fn default_of(&self, name: &str) -> Option<String> {
         let in_units = |name, unit_ms: i64| Some((self.get::<i64>(name)? * unit_ms).max(-1));
         let converted = match name {
@@ -180,7 +180,7 @@ impl StaticConfig {
         config = self.with(config, "group.consumer.assignment.interval.ms", |config, ms| {
             config.with_consumer_assignment_interval_ms(ms, (0, 15_000))
         });
-        // The bounds for single groups are Kafka's, widened to include the broker's value.
+        // The bounds for group-level overrides are Kafka's, widened to include the broker's value.
         config = self.with(config, "group.consumer.session.timeout.ms", |config, ms: i32| {
             config.with_consumer_session_timeout_ms(ms, (ms.min(45_000), ms.max(60_000)))
         });

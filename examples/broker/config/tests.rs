@@ -23,7 +23,7 @@ fn topic_config(pairs: &[(&str, &str)]) -> TopicConfig {
     TopicConfig::new(&defaults(), overrides(pairs)).unwrap()
 }
 
-/// A batch of one record, whose timestamp is so much later than now.
+/// A batch of one record, whose timestamp is `later` milliseconds after `NOW`.
 fn batch(value: &[u8], later: i64) -> Vec<u8> {
     one_record(NOW.saturating_add(later), value)
 }
@@ -186,7 +186,7 @@ fn retention_follows_the_cleanup_policy() {
     assert!(log.retention_ms == Some(10) && log.may_delete);
     assert_eq!((compaction.min_lag_ms, compaction.max_lag_ms), (3, 4));
     assert_eq!((compaction.delete_retention_ms, compaction.min_dirty_ratio), (5, 0.25));
-    // The last segment is never compacted, so it ends before records have waited for too long.
+    // The active segment is never compacted, so it rolls within `max.compaction.lag.ms`.
     assert_eq!((log.segment_ms, log.segment_bytes), (4, 2 << 20));
 }
 
@@ -246,7 +246,7 @@ fn a_compacted_topic_takes_no_record_without_a_key() {
     assert_eq!(admit(&compacts, without_key).unwrap_err(), ErrorCode::InvalidRecord);
 }
 
-/// Searches by time go by the latest timestamp of a batch.
+/// Lookups by timestamp rely on the max timestamp of a batch.
 #[test]
 fn a_wrong_max_timestamp_is_corrected() {
     let mut sent = batch(b"v", 0);
@@ -267,7 +267,7 @@ fn records_get_the_compression_type_of_the_topic() {
         let sent = batch(&[7; 5_000], 0);
         let stored = admit(&[("compression.type", name)], sent.clone()).unwrap();
         assert_eq!(header(&stored).compression, expected);
-        // Another topic undoes it.
+        // A topic with `compression.type=uncompressed` restores the original bytes.
         let back = admit(&[("compression.type", "uncompressed")], stored.clone()).unwrap();
         assert_eq!(back, sent, "{name}");
         let kept = admit(&[("compression.type", "producer")], stored).unwrap();

@@ -3,14 +3,13 @@
 
 use std::collections::HashSet;
 
-/// A kind of value.
+/// The type and valid range of a config value.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Kind {
     Boolean,
     /// An `INT` with its minimum and maximum.
     Int(i32, i32),
-    /// The same, within bounds that Kafka takes from the broker's configs and reports with another
-    /// message.
+    /// An `INT` whose bounds Kafka takes from broker configs, and reports with a different message.
     Bounded(i32, i32),
     /// 1 to 9, or -1.
     GzipLevel,
@@ -24,7 +23,7 @@ pub(crate) enum Kind {
     AnyString,
     /// `earliest`, `latest` or `by_duration:` and a duration, of which only the `P` is checked.
     OffsetReset,
-    /// A comma-separated list of these strings, or of any if there are none.
+    /// A comma-separated list of these strings, or of any strings if the slice is empty.
     ListOf(&'static [&'static str]),
     /// Replicas as `PARTITION:BROKER`, with commas between them, or `*`.
     Replicas,
@@ -120,7 +119,7 @@ impl Kind {
         }
     }
 
-    /// A valid value as Kafka describes it: parsed, and printed again.
+    /// Normalizes a valid value, as Kafka's `DescribeConfigs` returns it.
     pub(crate) fn canonical(self, input: &str) -> String {
         let input = input.trim();
         let canonical = match self {

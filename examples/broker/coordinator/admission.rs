@@ -1,4 +1,5 @@
-//! Admission of partitions to a transaction (KIP-890), by a coordinator here or on a peer.
+//! Admission: the `AddPartitionsToTxn` call that verifies or adds a partition before a
+//! transactional write (KIP-890). The coordinator may be on this broker or on another.
 
 use super::{Coordinators, host};
 use crate::storage::Priority;
@@ -15,7 +16,8 @@ use std::net::Ipv4Addr;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-/// Kafka's `add.partitions.to.txn.retry.backoff.ms` and its `max`.
+/// Kafka's `add.partitions.to.txn.retry.backoff.ms` and
+/// `add.partitions.to.txn.retry.backoff.max.ms`.
 const RETRY_BACKOFF: Duration = Duration::from_millis(20);
 const RETRY_TIMEOUT: Duration = Duration::from_millis(100);
 

@@ -6,7 +6,7 @@ use kafka_coordination::group::{GroupConfig, GroupConfigError};
 use kafka_coordination::topology::{Fencing, Plugin, TopologyConfig};
 use kafka_coordination::transaction::{TransactionConfig, TransactionConfigError};
 
-/// The most transactional ids of one coordinator. Clients choose them.
+/// The maximum number of transactional ids per coordinator, since clients choose the ids.
 const MAX_IDS: usize = 100_000;
 
 /// How long a call that `--stall-plugin` has stopped blocks its group.
@@ -15,7 +15,7 @@ const PLUGIN_TIMEOUT_MS: u32 = 600_000;
 /// The least memory that a coordinator may use, however many partitions share a limit.
 const MIN_SHARE: usize = 1 << 20;
 
-/// What each of so many coordinators gets of a limit on memory.
+/// Divides a memory limit among the coordinators of `partitions` partitions.
 pub(super) fn share(limit: usize, partitions: u32) -> usize {
     (limit / partitions.max(1) as usize).max(MIN_SHARE)
 }
@@ -30,7 +30,8 @@ pub(super) fn groups(args: &Args) -> Result<GroupConfig, GroupConfigError> {
     config.validate().map(|()| config)
 }
 
-/// The plugin's calls end before their shard is unlocked, so a new shard need not wait for any.
+/// The topology description config. Plugin calls complete under their shard's lock, so a new shard
+/// need not wait for earlier calls.
 pub(super) fn topology(args: &Args) -> TopologyConfig {
     let config = TopologyConfig::default()
         .with_plugin(Plugin::Present(Fencing::Lifetime { lifetime_ms: 0 }))

@@ -39,7 +39,7 @@ pub(super) struct Groups {
 }
 
 impl Groups {
-    /// Follows a change of the topics. The shard has to get each, in their order.
+    /// Applies a change of the topics. The shard must receive every change, in order.
     pub(super) fn set_image(&mut self, image: &ClusterImage, changes: &ImageChanges) {
         self.image = image.clone();
         self.with_env(|shard, env| shard.coordinator().image_changed(changes, env));

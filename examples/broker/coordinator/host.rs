@@ -1,8 +1,9 @@
 //! The lifecycle of a coordinator of either kind: election, load, calls, timers and resignation.
 //!
-//! A coordinator runs under a mutex, on the task that has something for it: a request, a metadata
-//! update, or its own task for deadlines and for the high watermark. Each of them then polls it. So
-//! a write that needs no follower is committed, and its response ready, when the call returns.
+//! A coordinator runs under a mutex, on whichever task has input for it: a request, a metadata
+//! update, or its own task for deadlines and for the high watermark. That task then polls the
+//! coordinator. So a write that needs no follower is committed, and its response ready, when the
+//! call returns.
 //!
 //! The mutex is taken before the partition's, and never together with another coordinator's.
 
@@ -29,7 +30,7 @@ use tracing::{debug, error};
 pub(super) type Env<'a, C> = <<C as Coordinator>::Shard as Shard>::Env<'a>;
 pub(super) type Output<C> = <<C as Coordinator>::Shard as Shard>::Output;
 
-/// A shard, with what this broker keeps for its kind.
+/// A group or transaction coordinator shard, with the broker's state for it.
 pub(super) trait Coordinator: Debug + Send + Sized + 'static {
     type Shard: Shard;
     /// The configs of all coordinators of this kind, and the parts that execute their outputs.
@@ -47,10 +48,10 @@ pub(super) trait Coordinator: Debug + Send + Sized + 'static {
 
     fn shard(&mut self) -> &mut Self::Shard;
 
-    /// Calls the shard, with the time and whatever else it needs.
+    /// Calls `call` with the shard and its environment, which includes the current time.
     fn with_env<T>(&mut self, call: impl FnOnce(&mut Self::Shard, &mut Env<'_, Self>) -> T) -> T;
 
-    /// Gets ready for a request or a timeout.
+    /// Runs before each request or timeout, for example to fetch a producer id.
     fn prepare(&mut self) {}
 
     /// Executes the shard's next plugin call, under the lock. Returns whether there was one.
@@ -62,11 +63,11 @@ pub(super) trait Coordinator: Debug + Send + Sized + 'static {
         false
     }
 
-    /// The reply that an output is, or else the output.
+    /// Converts a response output into its reply. Any other output is returned as `Err`.
     fn into_reply(output: Output<Self>) -> Result<(RequestId, Reply), Output<Self>>;
 
-    /// Executes the other outputs, without the lock. Returns those that
-    /// [reporting](Hosted::poll_after) their results has produced.
+    /// Executes the outputs that are not responses, without the lock. Returns the new outputs from
+    /// [reporting](Hosted::poll_after) their results.
     fn execute(hosted: &Arc<Hosted<Self>>, outputs: Vec<Output<Self>>) -> Vec<Output<Self>>;
 }
 
@@ -88,9 +89,9 @@ pub(super) struct Hosted<C: Coordinator> {
     index: u32,
     epoch: i32,
     partition: Arc<Partition>,
-    /// `None` once it has resigned.
+    /// `None` once the coordinator has resigned.
     state: Mutex<Option<State<C>>>,
-    /// Wakes its task: a deadline is earlier than the one it sleeps for, or it has resigned.
+    /// Wakes the coordinator's task on an earlier deadline or on resignation.
     wakeup: Notify,
 }
 
@@ -100,7 +101,7 @@ struct State<C> {
     is_replayed: bool,
     last_request: RequestId,
     waiting: HashMap<RequestId, Sender<Reply>>,
-    /// When its task wakes up.
+    /// The deadline until which the coordinator's task sleeps.
     wakes_at: Option<Monotonic>,
 }
 
@@ -138,7 +139,7 @@ impl<C: Coordinator> Host<C> {
             previous.close();
         }
         if is_empty {
-            // The request that has created the topic can be served at once.
+            // Nothing to replay, so the request that has created the topic can be served at once.
             hosted.finish_load();
         }
         self.spawner.spawn(hosted.run());
@@ -156,7 +157,7 @@ impl<C: Coordinator> Host<C> {
         self.all().iter().filter(|hosted| hosted.needs_load()).try_for_each(Hosted::load)
     }
 
-    /// All of them, including those that are loading.
+    /// All coordinators, including those that are loading.
     pub(super) fn all(&self) -> Vec<Arc<Hosted<C>>> {
         lock(&self.coordinators).all().map(|hosted| Arc::clone(hosted)).collect()
     }
@@ -210,21 +211,21 @@ impl<C: Coordinator> Hosted<C> {
             tokio::select! {
                 () = self.wakeup.notified() => {}
                 () = self.partition.changed() => self.update(Priority::Release, |_| {}),
-                // One deadline per iteration, so that requests are not kept waiting by many.
-                // Timeouts end sessions and transactions, also on a full broker.
+                // One deadline per iteration, so that many expirations do not starve requests.
+                // Timeouts end sessions and transactions even when storage is full.
                 () = wait(delay) => self.update(Priority::Release, |coordinator| {
                     coordinator.prepare();
                     coordinator.with_env(Shard::handle_timeout);
                 }),
             }
         }
-        // This task may have consumed a change that was meant for its successor.
+        // This task may have consumed a notification meant for the partition's next coordinator.
         if let Some(successor) = self.host.upgrade().and_then(|host| host.get(self.index).ok()) {
             successor.update(Priority::Release, |_| {});
         }
     }
 
-    /// The time until the next deadline, or `None` if it has resigned.
+    /// The time until the next deadline, or `None` if the coordinator has resigned.
     fn next_delay(&self) -> Option<Duration> {
         let mut state = lock(&self.state);
         let state = state.as_mut()?;
@@ -257,7 +258,8 @@ impl<C: Coordinator> Hosted<C> {
         Ok(())
     }
 
-    /// From now on the shard gets requests. It serves them once its log is committed.
+    /// Marks the shard as loaded, so that it receives requests. It serves them once its log is
+    /// committed.
     fn finish_load(self: &Arc<Self>) {
         let outputs = self.poll_with(Priority::Release, |state| {
             state.is_replayed = true;
@@ -268,7 +270,7 @@ impl<C: Coordinator> Hosted<C> {
         self.execute(outputs);
     }
 
-    /// Ends the coordinator. The requests that wait for it get `NOT_COORDINATOR`.
+    /// Shuts the coordinator down. Pending requests get `NOT_COORDINATOR`.
     fn close(&self) {
         drop(self.poll_after(Priority::Release, |_| {}));
         *lock(&self.state) = None;
@@ -280,7 +282,7 @@ impl<C: Coordinator> Hosted<C> {
         lock(&self.state).as_mut().map(|state| call(&mut state.coordinator))
     }
 
-    /// Makes a call, unless the coordinator has resigned, and executes all that follows from it.
+    /// Makes a call, unless the coordinator has resigned, and executes all resulting outputs.
     pub(super) fn update(self: &Arc<Self>, priority: Priority, call: impl FnOnce(&mut C)) {
         self.execute(self.poll_after(priority, call));
     }
@@ -317,7 +319,7 @@ impl<C: Coordinator> Hosted<C> {
                     match C::into_reply(output) {
                         Ok((request, reply)) => {
                             if let Some(sender) = waiting.remove(&request) {
-                                // A client that has gone misses its reply.
+                                // This fails if the client has disconnected.
                                 let _ = sender.send(reply);
                             }
                         }
@@ -338,7 +340,7 @@ impl<C: Coordinator> Hosted<C> {
     }
 }
 
-/// Sleeps, and only yields if there is no delay: the timer would take a millisecond.
+/// Sleeps for `delay`. A zero delay only yields, since the timer would take a millisecond.
 async fn wait(delay: Duration) {
     if delay.is_zero() { tokio::task::yield_now().await } else { sleep(delay).await }
 }

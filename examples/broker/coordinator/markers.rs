@@ -1,4 +1,4 @@
-//! The markers of transaction coordinators, on their way to the leaders of partitions.
+//! Routing transaction markers from the coordinators to the partition leaders.
 
 use super::Pending;
 use super::groups::Groups;

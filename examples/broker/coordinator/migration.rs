@@ -1,7 +1,7 @@
 //! Imports the journal of version 0.1.0, which had no `__transaction_state`, into that topic.
 //!
 //! The transactions are served only when all of them are in the log and the journal is deleted. A
-//! broker that is killed earlier imports them again: the last record of an id counts.
+//! broker that is killed earlier re-imports them: the last record of a transactional id wins.
 
 use super::Coordinators;
 use crate::internal::TRANSACTIONS;
@@ -58,7 +58,7 @@ pub(super) fn import_transactions(
     store.delete_old_transactions()
 }
 
-/// The transactional id of a record, and what is known of it.
+/// Parses a journal record into its transactional id and transaction metadata.
 fn read<'r>(
     record: &'r Value,
     topics: &Topics,

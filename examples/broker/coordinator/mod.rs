@@ -46,7 +46,7 @@ use std::sync::Arc;
 use tokio::sync::oneshot::Receiver;
 use transactions::Transactions;
 
-/// The folder of the plugin in the data directory.
+/// The subdirectory of the data directory in which the plugin stores topology descriptions.
 const DESCRIPTIONS: &str = "topology-descriptions";
 
 /// The coordinators of this broker.
@@ -96,7 +96,8 @@ impl Coordinators {
         Ok(Self { groups, transactions, channels, cache, producer_ids, clock, is_member })
     }
 
-    /// This broker leads a partition of an internal topic in a new leader epoch.
+    /// Starts a coordinator: this broker leads a partition of an internal topic in a new leader
+    /// epoch.
     pub(crate) fn elect(&self, kind: CoordinatorType, partition: u32, epoch: i32) {
         if kind == CoordinatorType::Transaction {
             self.transactions.elect(&self.cache.topics(), partition, epoch);
@@ -106,7 +107,8 @@ impl Coordinators {
         }
     }
 
-    /// Another broker leads the partition from this epoch on, or the replica was removed.
+    /// Stops a coordinator: another broker leads the partition from this epoch on, or the replica
+    /// was removed.
     pub(crate) fn resign(&self, kind: CoordinatorType, partition: u32, epoch: Option<i32>) {
         if kind == CoordinatorType::Transaction {
             self.transactions.resign(partition, epoch);
@@ -116,7 +118,8 @@ impl Coordinators {
         }
     }
 
-    /// In a cluster, another leader may delete or replace the descriptions of a partition's groups.
+    /// Evicts the topology descriptions of a partition's groups in a cluster, where another leader
+    /// may delete or replace them.
     fn forget_descriptions(&self, partition: u32) {
         if self.is_member {
             let partitions =
@@ -149,14 +152,15 @@ impl Coordinators {
         }
     }
 
-    /// Loads the coordinators of a single node before it serves, so that damage stops its start.
-    /// `ensure_topic` creates the topic into which old transactions are imported.
+    /// Loads the coordinators of a single node before it serves, so that a corrupt log fails
+    /// startup. `ensure_topic` creates the topic into which old transactions are imported.
     pub(crate) fn load(
         &self,
         store: Option<&Store>,
         ensure_topic: impl FnOnce(&str) -> Result<(), ErrorCode>,
     ) -> io::Result<()> {
-        // First the groups: a transaction whose end was decided may have offsets there.
+        // Groups first: a transaction in `PrepareCommit` or `PrepareAbort` may have pending offsets
+        // in a group.
         self.groups.load_all()?;
         if let Some(store) = store {
             migration::import_transactions(self, store, self.clock.timestamp(), ensure_topic)?;
@@ -171,15 +175,14 @@ impl Coordinators {
         hosted.is_ok_and(|hosted| hosted.inspect(|it| it.is_open(transactional_id)) == Some(true))
     }
 
-    /// How many transactional ids the coordinators have, and how many transactions that are not
-    /// complete.
+    /// The number of transactional ids, and the number of ongoing or completing transactions.
     pub(crate) fn transaction_counts(&self) -> (usize, usize) {
         let all = self.transactions.all();
         let stats = all.iter().filter_map(|hosted| hosted.inspect(Transactions::stats));
         stats.fold((0, 0), |(ids, open), it| (ids + it.ids, open + it.ongoing + it.completing))
     }
 
-    /// The sums over the group coordinators, of the counters that the broker reports.
+    /// The counters that the broker reports, summed over the group coordinators.
     pub(crate) fn group_stats(&self) -> GroupStats {
         let mut sum = GroupStats::default();
         for stats in self.groups.all().iter().filter_map(|hosted| hosted.inspect(Groups::stats)) {
@@ -229,7 +232,7 @@ impl Coordinators {
 #[derive(Debug)]
 enum Started {
     Local(Pending),
-    /// Its coordinator may be on another broker.
+    /// An `AddPartitionsToTxn` call, whose transaction coordinator may be on another broker.
     Admission(AdmissionCall),
 }
 
@@ -242,7 +245,8 @@ enum Pending {
 }
 
 impl Pending {
-    /// Starts a call to a group coordinator or to a partition. A marker is either.
+    /// Starts a call to a group coordinator or to a partition. A transaction marker can go to
+    /// either.
     fn start(groups: &Host<Groups>, topics: &Topics, call: Call, priority: Priority) -> Self {
         let started = match call {
             Call::Group(call) => groups.start(call, priority).map(Self::Shard),

@@ -21,10 +21,10 @@ use std::sync::Mutex;
 use std::{fs, io};
 use tracing::warn;
 
-/// The most bytes of one description with its group id, and of all of them.
+/// The size limits for one description with its group id, and for all descriptions.
 const MAX_BYTES: usize = 1 << 20;
 const MAX_TOTAL_BYTES: usize = 32 << 20;
-/// What is counted for each description beside its bytes.
+/// The memory overhead that is counted for each description.
 const OVERHEAD: usize = 256;
 
 /// Where `--stall-plugin` stops a call that stores or deletes.
@@ -36,7 +36,8 @@ pub(crate) enum Stall {
 
 #[derive(Debug)]
 pub(crate) struct Plugin {
-    /// Has a file for each description, which is named by a number: group ids are too long.
+    /// Holds one file per description. Files are numbered, since group ids can be too long for file
+    /// names.
     directory: Option<PathBuf>,
     stall: Option<Stall>,
     state: Mutex<State>,
@@ -61,7 +62,8 @@ impl Stored {
         OVERHEAD + group_id.len() + self.description.len()
     }
 
-    /// The topology epoch, the group id behind its length, the description, and their CRC-32C.
+    /// Encodes the topology epoch, the length-prefixed group id, the description, and their
+    /// CRC-32C.
     fn encode(&self, group_id: &str) -> Vec<u8> {
         let (epoch, length) = (self.epoch.to_be_bytes(), (group_id.len() as u64).to_be_bytes());
         let mut bytes = [&epoch[..], &length, group_id.as_bytes(), &self.description].concat();
@@ -107,7 +109,7 @@ impl Plugin {
         Ok(Self { directory, stall, state: Mutex::new(state) })
     }
 
-    /// Executes a call of the shard, and reports its end.
+    /// Executes a plugin call, and reports its result to the shard.
     pub(super) fn call(&self, call: PluginCall, shard: &mut GroupShard, env: &mut GroupEnv<'_>) {
         match call {
             PluginCall::Set(call, description) => {
@@ -210,7 +212,7 @@ mod tests {
         TopologyEpoch::new(number).unwrap()
     }
 
-    /// A description of about so many bytes.
+    /// A description of about `bytes` bytes.
     fn description(bytes: usize) -> TopologyDescription {
         let subtopologies = vec![("0".repeat(bytes), Vec::new())];
         TopologyDescription { subtopologies, global_stores: Vec::new() }

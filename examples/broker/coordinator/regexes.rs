@@ -8,7 +8,7 @@ use kafka_coordination::Timestamp;
 use kafka_coordination::group::ResolvedExpressions;
 use kafka_coordination::metadata::{ClusterImage, MetadataImage as _, TopicView};
 
-/// The most matches of a name against an expression in one resolution.
+/// The maximum number of match attempts (a topic name against a regex) in one resolution.
 const MAX_MATCHES: usize = 10_000_000;
 
 static UNRESOLVED: RateLimitedWarning = RateLimitedWarning::new();
@@ -46,8 +46,8 @@ pub(super) fn resolve(
     report(Some(&ResolvedExpressions { image_offset: image.offset(), started, topics: &topics }));
 }
 
-/// The names that each expression matches. `names` is sorted, so that an expression is tried only
-/// on those with its literal prefix. The error is the number of matches that this would take.
+/// The names that each regex matches. `names` is sorted, so that a regex is tried only on the names
+/// with its literal prefix. Fails with the number of attempts if that exceeds `MAX_MATCHES`.
 fn match_names<'a>(regexes: &[Box<str>], names: &[&'a str]) -> Result<Vec<Vec<&'a str>>, usize> {
     let with_prefix = |prefix: &[u8]| {
         let (_, rest) = names.split_at(names.partition_point(|name| name.as_bytes() < prefix));

@@ -31,7 +31,7 @@ pub(super) struct Transactions {
     shard: TransactionShard,
     /// The cluster's finalized level of `transaction.version`.
     pub(super) version: TransactionVersion,
-    /// For the next call that needs one.
+    /// A prefetched producer id for the next call that needs one.
     producer_id: ProducerIdSlot,
     producer_ids: Arc<ProducerIds>,
     clock: SystemClock,

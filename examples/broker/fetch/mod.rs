@@ -2,9 +2,11 @@
 //!
 //! 1. [`FetchCache::begin`] classifies the request: a new session, an incremental fetch, a fetch
 //!    without a session, or an error.
-//! 2. [`FetchCache::visit`] lists the partitions to read; of an idle session only the marked ones.
+//! 2. [`FetchCache::visit`] lists the partitions to read; of an idle session only those marked as
+//!    changed.
 //! 3. The host [`read`]s them, and may be [`waiting`] for more; then it visits and reads again.
-//! 4. [`FetchCache::finish`] decides what the response has ([`respond`]), and commits that.
+//! 4. [`FetchCache::finish`] selects the partitions of the response ([`respond`]), and updates the
+//!    session.
 //!
 //! The cache is locked for each of these calls, and never while the broker reads or waits. Between
 //! them the request owns a [`FetchContext`]. If that is dropped, as when the client disconnects,
@@ -39,7 +41,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 use waiting::Waiter;
 
-/// What work on a partition costs, in bytes of records.
+/// The estimated cost of processing a partition, as an equivalent number of record bytes.
 const PARTITION: usize = 200;
 
 /// The parts of the broker that serve a fetch.
@@ -62,7 +64,7 @@ pub(crate) struct Fetched {
 }
 
 impl Fetched {
-    /// What it costs to encode, in bytes of records.
+    /// The estimated cost of encoding the response, as an equivalent number of record bytes.
     pub(crate) fn cost(&self) -> usize {
         self.records.len() * PARTITION
     }
@@ -91,7 +93,7 @@ impl FetchHandler<'_> {
         version: i16,
         mut request: FetchRequest,
     ) -> Fetched {
-        // A session keeps the names of its topics, and no topic has such a name.
+        // A session stores its topic names, so reject names that are too long to be valid.
         if request.topics.iter().any(|topic| topic.topic.len() > TopicName::MAX_LEN) {
             return self.refuse(peer, ErrorCode::InvalidRequest);
         }
@@ -123,7 +125,7 @@ impl FetchHandler<'_> {
             let topics = self.metadata.topics();
             let context = cache.begin(request, &*topics, self.replicas.now());
             if request.metadata.is_full() {
-                // It has closed the session that it names.
+                // A full fetch has closed the session whose id it carries.
                 self.sessions().waiting.end_session(request.metadata.session_id);
             }
             let visit = Visit::new(&mut cache, &context, topics);
@@ -136,7 +138,8 @@ impl FetchHandler<'_> {
         Visit::new(&mut cache, context, self.metadata.topics())
     }
 
-    /// Reads, and reads again after each change, until there are enough bytes or the time is up.
+    /// Reads, and re-reads after each change, until `min_bytes` is reached or `max_wait_ms`
+    /// expires.
     async fn wait(
         &self,
         context: &FetchContext,
@@ -164,14 +167,15 @@ impl FetchHandler<'_> {
                 if let Some(reservation) = fitting.or_else(|| responses.try_reserve(bytes)) {
                     return (pass, reservation);
                 }
-                // The records are read again once there is room for them.
+                // The records are re-read once memory is reserved for them.
                 drop((pass, visit));
                 reserved = Some(responses.reserve(bytes).await);
                 visit = self.visit_again(context);
                 continue;
             }
             match &waiter {
-                // Later changes wake the waiter. Reading once more finds those just before.
+                // Later changes wake the waiter. One more read catches changes made before it
+                // registered.
                 None => waiter = Some(self.sessions().waiting.register(context, &visit.to_read)),
                 Some(waiter) => {
                     // A wait may be long, and must keep no deleted records or topics alive.

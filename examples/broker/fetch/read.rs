@@ -12,7 +12,7 @@ use kafka_protocol::messages::FetchRequest;
 
 /// Kafka's `fetch.max.bytes`.
 const MAX_BYTES: usize = 55 << 20;
-/// The most bytes of the fixed fields of a response, and of a partition with its topic.
+/// An upper bound on the size of the fixed fields of a response, or of a partition with its topic.
 const FIELDS: usize = 80;
 /// The first version whose errors name the current leader (KIP-951).
 const FIRST_WITH_LEADER: i16 = 16;
@@ -57,7 +57,7 @@ pub(super) struct ReadPass {
     is_urgent: bool,
 }
 
-/// Reads for one request.
+/// Reads the partitions of one `Fetch` request.
 #[derive(Debug)]
 pub(super) struct Reader {
     pub(super) origin: FetchOrigin,
@@ -119,7 +119,7 @@ impl Reader {
         pass
     }
 
-    /// `None` if the metadata lacks the partition.
+    /// Reads one partition. Returns `None` if it is not in the metadata.
     fn read_one(
         &self,
         topics: &Topics,
@@ -154,7 +154,7 @@ impl ReadPass {
         self.found.push(ReadResult { topic_id, topic, partition, result });
     }
 
-    /// The most bytes of a response with these results.
+    /// An upper bound on the size of a response with these results.
     pub(super) fn memory(&self) -> usize {
         let of_partition = |found: &ReadResult| {
             let aborted = found.result.aborted_transactions.as_ref().map_or(0, Vec::len);

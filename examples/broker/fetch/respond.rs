@@ -1,4 +1,4 @@
-//! The response: what the cache decided to send, and the counters of it.
+//! Building the `Fetch` response from the partitions that the cache selects, and counting it.
 
 use super::read::{ReadPass, ReadResult};
 use super::{FetchHandler, Fetched};
@@ -16,7 +16,7 @@ use std::collections::BTreeSet;
 const FIRST_WITH_IDS: i16 = 13;
 
 impl FetchHandler<'_> {
-    /// Responds to a request that does not get as far as the cache.
+    /// Builds the error response for a request that is rejected before it reaches the cache.
     pub(super) fn refuse(&self, peer: &Peer, error: ErrorCode) -> Fetched {
         self.stats.fetches.error.add(1);
         peer.client.fetches.error.add(1);

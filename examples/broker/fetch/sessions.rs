@@ -15,7 +15,7 @@ use std::sync::Mutex;
 pub(crate) struct Sessions {
     /// Locked for single calls, never while the broker reads or waits.
     pub(super) cache: Mutex<FetchCache>,
-    /// Draws session ids. Locked only while the cache is.
+    /// Generates session ids. Locked only while the cache is.
     pub(super) random: Mutex<HostRandom>,
     pub(super) waiting: Waiting,
     /// Hashes a client's address and id to the principal that owns its sessions.
@@ -25,8 +25,8 @@ pub(crate) struct Sessions {
 impl Sessions {
     pub(crate) fn new(max_sessions: u32, max_bytes: usize) -> Result<Self, ConfigError> {
         let mut random = HostRandom::new();
-        // One lock guards the cache, so one shard is enough. One program gets at most half of the
-        // sessions, in case it leaves them behind.
+        // One lock guards the cache, so one shard is enough. One principal gets at most half of the
+        // sessions, in case it leaks them.
         let config = CacheConfig::default()
             .with_shards(1)?
             .with_slots(max_sessions)?
@@ -46,13 +46,14 @@ impl Sessions {
         lock(&self.cache).stats()
     }
 
-    /// Has current and later fetches read a partition that has changed.
+    /// Marks a changed partition in the sessions, and wakes the fetches that wait for it.
     pub(crate) fn partition_changed(&self, change: &PartitionChange) {
         self.waiting.wake_partition(&change.topic, change.id.partition);
         change.mark(&mut lock(&self.cache), |marked| self.waiting.wake_session(marked));
     }
 
-    /// The same for a partition that was created, moved or deleted, once the topics show that.
+    /// Like `partition_changed`, for a partition that was created, moved or deleted. Call it after
+    /// the new topics are published.
     pub(crate) fn metadata_changed(&self, id: TopicId, topic: &TopicName, partition: i32) {
         self.waiting.wake_partition(topic, partition);
         let wake = |marked| self.waiting.wake_session(marked);

@@ -1,4 +1,4 @@
-//! Fetches that wait for records, and how they are woken.
+//! Delayed fetches, which wait for records, and how they are woken. Kafka: `DelayedFetch`.
 //!
 //! An incremental fetch waits for a mark on its session, which the cache reports. A full fetch, or
 //! one without a session, waits for each of its partitions.
@@ -25,8 +25,9 @@ enum Key {
 #[derive(Debug, Default)]
 pub(super) struct Waiting {
     waiters: Mutex<Waiters>,
-    /// How many wait for partitions. Usually none does, and an append needs no lock to know that.
-    /// A fetch reads again after it has registered, so the lock of the replicas orders the two.
+    /// The number of fetches that wait on partition keys. It is usually 0, which an append can
+    /// check without a lock. A fetch re-reads after it has registered, so the lock of the replicas
+    /// orders the registration and the append.
     for_partitions: AtomicUsize,
 }
 
@@ -109,7 +110,7 @@ impl Waiting {
     }
 
     fn wake(&self, key: &Key) {
-        // A permit stays with a waiter that is just reading, so none misses a change.
+        // `notify_one` stores a permit for a waiter that is busy reading, so no change is missed.
         for signal in lock(&self.waiters).at(key) {
             signal.notify.notify_one();
         }

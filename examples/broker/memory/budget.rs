@@ -28,7 +28,7 @@ impl Budget {
     }
 }
 
-/// The bytes that one holder has taken. They are free again when it is dropped.
+/// A part of a budget, which is released on drop.
 #[derive(Debug)]
 pub(crate) struct Allocation {
     budget: Arc<Budget>,
@@ -47,7 +47,7 @@ impl Allocation {
         self.budget.taken.fetch_add(bytes, Ordering::Relaxed);
     }
 
-    /// Holds exactly so many bytes from now on.
+    /// Grows or shrinks the allocation to `bytes`.
     pub(crate) fn set(&mut self, bytes: usize) {
         if bytes > self.bytes {
             self.take(bytes - self.bytes);

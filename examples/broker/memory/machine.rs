@@ -2,9 +2,9 @@
 
 use std::fs;
 
-/// Records in memory, where the machine does not report how much it has.
+/// The default of `--memory-bytes` if the machine does not report its memory.
 const MEMORY: usize = 1 << 30;
-/// Files, where the system does not limit them.
+/// The limit on open files to request, and to assume if the system reports none.
 const FILES: usize = 1 << 20;
 
 /// Half of the memory that the machine has, or that its container may take.
@@ -16,7 +16,7 @@ pub(crate) fn memory() -> usize {
     all.into_iter().chain(limits).min().map_or(MEMORY, |bytes: usize| bytes / 2)
 }
 
-/// The bytes of the line `MemTotal:  16318440 kB`.
+/// Parses the line `MemTotal:  16318440 kB` into bytes.
 fn total(meminfo: &str) -> Option<usize> {
     let line = meminfo.lines().find_map(|line| line.strip_prefix("MemTotal:"))?;
     line.trim().strip_suffix("kB")?.trim_end().parse::<usize>().ok()?.checked_mul(1_024)

@@ -25,9 +25,9 @@ pub(crate) struct Limits {
     pub(crate) producers: usize,
     /// The keys of a compaction, and the segment that it copies.
     pub(crate) compaction: usize,
-    /// The window of one decoder, and a batch that is compressed anew.
+    /// The window of one decompressor, and a recompressed batch.
     pub(crate) codec: usize,
-    /// What topics take before they count as records.
+    /// The overhead of topics. Any excess counts against `records`.
     pub(crate) topics: usize,
     /// The state of each coordinator, and the fetch sessions.
     pub(crate) groups: usize,
@@ -35,8 +35,8 @@ pub(crate) struct Limits {
     pub(crate) sessions: usize,
     /// The number of connections.
     pub(crate) connections: usize,
-    /// Each pool: of requests that arrive, of those being handled, and of responses. Beside it,
-    /// each has memory for small ones.
+    /// The size of each pool: for incoming requests, requests being handled, and responses. Each
+    /// pool also has `small` bytes for small reservations.
     pub(crate) pool: usize,
     pub(crate) small: usize,
     /// One decoded request with its response.
@@ -76,8 +76,8 @@ impl Limits {
 /// threads. By default each heap keeps tens of megabytes, more than a small `--memory-bytes`
 /// allows.
 ///
-/// Safe code can configure the allocator only through the environment, so the process replaces
-/// itself, under the same id. If that fails, or the user has configured glibc, it goes on as it is.
+/// Safe code can configure the allocator only through the environment, so the process re-executes
+/// itself with `exec`. If that fails, or the user has configured glibc, it continues unchanged.
 pub(crate) fn configure_allocator(args: &Args) {
     const THRESHOLD: &str = "MALLOC_MMAP_THRESHOLD_";
     let is_small = args.memory_bytes.is_some_and(|bytes| bytes < 1_024 * MIB);

@@ -42,7 +42,8 @@ impl Journal {
         written.map_err(|_| ErrorCode::KafkaStorageError)
     }
 
-    /// A block of producer ids. It is stored before it is used, so a restart never repeats it.
+    /// Allocates a block of producer ids. It is persisted before it is used, so a restart never
+    /// reuses it.
     pub(crate) fn allocate_producer_ids(&self) -> Option<ProducerIdBlock> {
         let length = ProducerIdBlock::LENGTH;
         let first = match self {

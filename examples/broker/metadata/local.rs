@@ -30,9 +30,9 @@ const LISTENER: &str = "PLAINTEXT";
 const FEATURES: &[(&str, i16)] =
     &[("group.version", 1), ("streams.version", 1), ("transaction.version", 2)];
 
-/// The most bytes that the configs of all groups take: enough for about 20,000 groups with one.
+/// The size limit for all group configs: enough for about 20,000 groups with one config each.
 const MAX_GROUP_CONFIGS: usize = 4 << 20;
-/// What is counted for each config of a group beside its name and value.
+/// The memory overhead that is counted for each group config, in addition to its name and value.
 const CONFIG_OVERHEAD: usize = 128;
 
 /// The source of a single node's metadata.
@@ -106,7 +106,7 @@ impl LocalController {
         &self.publisher.defaults
     }
 
-    /// Creates or changes a topic, to what `decide` makes of the current topics.
+    /// Creates or updates the topic that `decide` returns, given the current topics.
     fn put_topic<E: From<ErrorCode>>(
         &self,
         decide: impl FnOnce(&Topics) -> Result<(TopicId, StoredTopic), E>,
@@ -132,7 +132,7 @@ impl LocalController {
         }
     }
 
-    /// Creates a topic without configs, or an internal one with Kafka's.
+    /// Creates a topic without config overrides, or an internal topic with Kafka's overrides.
     pub(crate) fn create_topic(&self, name: &str, partitions: i32) -> Result<TopicId, ErrorCode> {
         self.create_topic_with(name, partitions, config::internal_topic_overrides(name))
     }
@@ -174,7 +174,7 @@ impl LocalController {
         })
     }
 
-    /// Replaces the configs of a topic by what `change` makes of them.
+    /// Replaces the config overrides of a topic with the result of `change`.
     pub(crate) fn alter_topic_config(
         &self,
         name: &str,
@@ -214,7 +214,7 @@ impl LocalController {
         state.commit(&self.publisher, changes)
     }
 
-    /// Replaces the configs of a group by what `change` makes of them.
+    /// Replaces the config overrides of a group with the result of `change`.
     pub(crate) fn alter_group_configs(
         &self,
         group_id: &str,
@@ -236,7 +236,8 @@ impl LocalController {
 }
 
 impl State {
-    /// The time is the offset: groups store offsets, which must keep rising after a restart.
+    /// Loads records, with the wall-clock time as their metadata offset: groups persist metadata
+    /// offsets, which must keep increasing across restarts.
     fn load<'a>(
         &mut self,
         publisher: &Publisher,

@@ -1,10 +1,10 @@
 //! The broker as a member of a cluster, from its registration to its shutdown.
 //!
-//! 1. It follows the metadata log to its end, and [checks](super::membership_error) that it fits
-//!    in.
+//! 1. It follows the metadata log to its end, and [checks](super::membership_error) that it is
+//!    compatible with the cluster.
 //! 2. It registers, and sends heartbeats from then on. They never wait for an update.
 //! 3. With the first image that has its registration it opens its logs, and reports which directory
-//!    holds them. Older images would make it lead and delete replicas of the past.
+//!    holds them. Older images would make it lead and delete replicas by stale assignments.
 //! 4. It requests to be unfenced, and serves requests once its own image shows that it is.
 //! 5. In a controlled shutdown it keeps serving until its partitions have other leaders. Then it
 //!    flushes its logs, and only after that records a clean shutdown.
@@ -50,12 +50,12 @@ struct Member<'a> {
     /// Notified after each input to the lifecycle.
     changed: Notify,
     state: watch::Sender<BrokerState>,
-    /// Set once the logs are open.
+    /// The broker epoch. Set once the logs are open.
     epoch: watch::Sender<Option<i64>>,
     /// Whether an applied image has shown the broker as unfenced.
     is_unfenced: watch::Sender<bool>,
     stop: &'a watch::Sender<Stop>,
-    /// Why the broker stops by itself.
+    /// The fatal error that shuts the broker down.
     fatal: Mutex<Option<MembershipError>>,
 }
 
@@ -106,7 +106,7 @@ pub(crate) async fn run(
         );
         pending::<Infallible>().await
     };
-    // Only updates are never cancelled, so that none runs while the logs are closed.
+    // `apply_updates` is never cancelled, so that no update runs while the logs are being closed.
     tokio::select! {
         applied = member.apply_updates() => applied?,
         never = beside => match never {},
@@ -146,7 +146,7 @@ async fn catch_up(quorum: &Quorum, config: &LifecycleConfig) -> Result<(), Membe
     timeout(patience, reached).await.map_err(unreachable)?;
     let high_watermark = state.borrow().high_watermark;
     loop {
-        // A copy costs nothing, and leaves the first update to the member.
+        // Cloning is cheap, and leaves the first update unpublished for `apply_updates`.
         let mut copy = lock(&quorum.loader).clone();
         let is_caught_up = Some(copy.next_offset()) >= high_watermark;
         let update = copy.publish().filter(|it| it.image().metadata_version().is_some());
@@ -159,7 +159,7 @@ async fn catch_up(quorum: &Quorum, config: &LifecycleConfig) -> Result<(), Membe
     }
 }
 
-/// Waits until a value has a property.
+/// Waits until the watched value satisfies a predicate.
 pub(super) async fn until<T>(value: &watch::Sender<T>, holds: impl FnMut(&T) -> bool) {
     let _sender_is_borrowed = value.subscribe().wait_for(holds).await.map(drop);
 }
@@ -173,7 +173,7 @@ impl Member<'_> {
         self.changed.notify_one();
     }
 
-    /// Stops the broker with an error. The first one counts.
+    /// Stops the broker with an error. Only the first error is kept.
     fn fail(&self, fatal: MembershipError, how: Stop) {
         lock(&self.fatal).get_or_insert_with(|| {
             error!("shutting down: {fatal}");
@@ -182,7 +182,7 @@ impl Member<'_> {
         self.stop.send_modify(|stop| *stop = how.max(*stop));
     }
 
-    /// Executes the effects of the lifecycle. Each request gets one heartbeat interval.
+    /// Executes the effects of the lifecycle. Each request times out after one heartbeat interval.
     async fn send_heartbeats(&self, interval: Duration) {
         let (controller, id) = (&self.quorum.controller, self.quorum.node().id);
         let mut failure = None;
@@ -195,7 +195,7 @@ impl Member<'_> {
                     if is_duplicate && failure != result.err() {
                         info!("waiting until the session of the last broker with id {id} expires");
                     }
-                    // A request that timed out shows less than one that was refused.
+                    // An error from the controller is more informative than a timeout, so keep it.
                     let refused = result.err().filter(|it| *it != ErrorCode::RequestTimedOut);
                     failure = refused.or(failure);
                     self.input(|it, now| it.handle_registration_response(request, result, now));
@@ -217,7 +217,7 @@ impl Member<'_> {
         }
     }
 
-    /// A timeout ends the lifecycle only if the registration has not succeeded.
+    /// Handles a lifecycle deadline, which is fatal only if the registration has not succeeded.
     fn handle_timeout(&self, failure: Option<ErrorCode>) {
         self.input(|lifecycle, now| {
             let before = lifecycle.state();
@@ -296,7 +296,7 @@ impl Member<'_> {
         until(&self.epoch, Option::is_some).await;
         let Some(epoch) = *self.epoch.borrow() else { return };
         let ready = async {
-            // An assignment elects no leader, but being unfenced does.
+            // Unfencing elects leaders and a directory assignment does not, so assign first.
             until(&self.quorum.assignments, |pending| pending.first().is_none()).await;
             self.input(BrokerLifecycle::ready);
             until(&self.state, |state| *state == BrokerState::Running).await;
@@ -323,13 +323,13 @@ impl Member<'_> {
         self.input(|lifecycle, _| lifecycle.close());
     }
 
-    /// Flushes the logs, if they are open, and then records that nothing is lost.
+    /// Flushes the logs, if they are open, and then records a clean shutdown.
     async fn close(&self) -> Result<(), MembershipError> {
         let Some(epoch) = *self.epoch.borrow() else { return Ok(()) };
         let publisher = Arc::clone(&self.quorum.publisher);
         let identity = self.quorum.identity.clone();
         blocking(move || publisher.close()).await?;
-        // After a failed write, a flush that succeeds shows nothing.
+        // After a failed write, a successful flush does not prove that the data is durable.
         check_disk()?;
         blocking(move || identity.finish(epoch)).await
     }

@@ -71,7 +71,8 @@ pub(crate) struct Quorum {
     loader: Mutex<MetadataLoader>,
     /// Notified when the loader has something to publish, or a part of a snapshot has arrived.
     loaded: Notify,
-    /// What waits to be sent to the controller, or for its response.
+    /// The directory assignments and topic creations that are queued or in flight to the
+    /// controller.
     assignments: watch::Sender<BTreeSet<DirectoryAssignment>>,
     missing_topics: watch::Sender<BTreeSet<String>>,
 }
@@ -159,8 +160,8 @@ impl MetadataSource {
         }
     }
 
-    /// Creates a topic that a request has missed, unless it exists by now. A single node has it
-    /// when this returns; in a cluster it comes with a later image.
+    /// Auto-creates a topic, unless it exists by now. On a single node it exists when this returns;
+    /// in a cluster it appears in a later image.
     pub(crate) fn ensure_topic(&self, name: &str) -> Result<(), ErrorCode> {
         match self {
             Self::Local(local) => local.create_missing_topic(name),

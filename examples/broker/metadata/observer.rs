@@ -38,7 +38,7 @@ struct Observer<'a> {
     snapshot: Vec<u8>,
 }
 
-/// Follows the log until it cannot.
+/// Follows the metadata log until a fatal error.
 pub(super) async fn run(quorum: &Quorum) -> Result<Infallible, MembershipError> {
     let mut random = HostRandom::new();
     let config = config(&quorum.args, &quorum.node().cluster_id, &mut random);
@@ -66,7 +66,7 @@ pub(super) async fn run(quorum: &Quorum) -> Result<Infallible, MembershipError> 
 }
 
 fn config(args: &ClusterArgs, cluster_id: &str, random: &mut HostRandom) -> ReplicaConfig {
-    // Without an id, a fetch cannot be taken for that of a voter with the same one.
+    // Without a replica id, a fetch cannot be mistaken for that of a voter with the same id.
     let quorum = QuorumConfig {
         local_id: None,
         local_directory_id: DirectoryId::random(random),
@@ -162,7 +162,8 @@ impl Observer<'_> {
         let sent = self.connection.call(to, request, self.replica.config()).await;
         let failure = match &sent {
             Ok(Response::Fetch(fetched)) if fetched.error == ErrorCode::InconsistentClusterId => {
-                // Later, it is that controller which is wrong.
+                // Fatal only before the first high watermark. After that, this controller is the
+                // misconfigured node.
                 if self.state.high_watermark.is_none() {
                     return Err(MembershipError::ClusterId { address: address() });
                 }
@@ -186,7 +187,7 @@ impl Observer<'_> {
         Ok(sent.unwrap_or(Response::Failed(ErrorCode::BrokerNotAvailable)))
     }
 
-    /// Shares what the replica knows of the quorum, before it waits.
+    /// Publishes the replica's view of the quorum. Called before each wait.
     fn report(&mut self) {
         self.state.leader = self.replica.leader_node();
         self.state.kraft_version = self.replica.kraft_version().level();

@@ -51,8 +51,8 @@ pub(crate) struct Publisher {
 
 impl Publisher {
     /// Recovers the logs of the first image, and applies it. No file is changed unless all logs are
-    /// valid. `is_unclean` for a member that registers without a clean shutdown, and so leaves
-    /// all ISRs.
+    /// valid. `is_unclean` is set for a member that registers without a clean shutdown, and so
+    /// leaves all ISRs.
     pub(crate) fn open(&self, update: &ImageUpdate, is_unclean: bool) -> io::Result<()> {
         let steps = self.replicas.update(|replication, now| replication.apply(update, now));
         let high_watermarks = self.logs.high_watermarks()?;
@@ -90,8 +90,8 @@ impl Publisher {
         self.execute(update, steps, replicas);
     }
 
-    /// Writes the checkpoint, fails the requests that wait, and forces all logs to the disk. Only
-    /// after `Ok` may the broker claim a clean shutdown.
+    /// Writes the high watermark checkpoint, fails the delayed requests, and flushes all logs. Only
+    /// after `Ok` may the broker record a clean shutdown.
     pub(crate) fn close(&self) -> io::Result<()> {
         let checkpointed = self.logs.checkpoint(&self.replicas);
         let topics = self.cache.topics();
@@ -205,8 +205,8 @@ impl Publisher {
             );
         }
         if has_removals {
-            // The checkpoint has names, and a new topic must not inherit a high watermark. After an
-            // error the scheduler tries again.
+            // The checkpoint is keyed by topic name, and a re-created topic must not inherit a high
+            // watermark. After an error the scheduler retries.
             let _ = self.logs.checkpoint(&self.replicas);
         }
     }
@@ -262,13 +262,13 @@ impl Publisher {
     fn rename_stray_logs(&self, image: &ClusterImage) {
         let is_stray = |id| self.replicas.inspect(|replication| replication.is_stray(image, id));
         if let Some(Err(error)) = self.store.as_ref().map(|it| it.rename_stray_logs(is_stray)) {
-            // If the replica returns to this broker, its leader's epochs decide what stays.
+            // If the replica returns to this broker, it is truncated by leader epoch.
             warn!("logs of other brokers' replicas stay: {error}");
         }
     }
 }
 
-/// Names the configs without effect when a topic gets its first replica here, or they change.
+/// Warns about configs without effect when a topic gets its first replica here, or they change.
 fn warn_of_ignored_configs(topic: &Topic, before: Option<&Topic>) {
     let ignored = |topic: &Topic| {
         let is_here = topic.replicas.iter().any(Option::is_some);

@@ -1,5 +1,5 @@
-//! A member's background requests to the controller: directory assignments, topics that
-//! clients have missed, and blocks of producer ids.
+//! A member's background requests to the controller: directory assignments, topic auto-creation,
+//! and blocks of producer ids.
 
 use super::Quorum;
 use super::member::until;
@@ -16,7 +16,8 @@ use tokio::time::sleep;
 
 /// The most assignments of one request, as in Kafka.
 const MAX_ASSIGNMENTS: usize = 2_250;
-/// The most topics that wait to be created. A client's next request is the retry.
+/// The maximum number of topics queued for creation. A skipped topic is retried on the client's
+/// next request.
 const MAX_MISSING_TOPICS: usize = 1_000;
 const CREATE_TIMEOUT_MS: i32 = 30_000;
 const RETRY_BACKOFF: Duration = Duration::from_millis(500);
@@ -114,7 +115,7 @@ fn hint(topic: &str, error: ErrorCode) -> String {
     prefix.map(hint).unwrap_or_default()
 }
 
-/// A topic as the broker's configs describe it. -1 stands for the controller's default.
+/// Builds a `CreateTopics` entry from the broker's configs. -1 stands for the controller's default.
 fn creatable(quorum: &Quorum, name: &str) -> CreatableTopic {
     let static_config = &quorum.static_config;
     let Some((kind, prefix)) = internal(name) else {

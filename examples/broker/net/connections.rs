@@ -1,4 +1,4 @@
-//! The limit on connections (`max.connections`), and which one is closed beyond it.
+//! The limit on connections (`max.connections`), and the eviction of idle connections.
 //!
 //! Each connection takes a file descriptor, and some descriptors are left to the logs. At the
 //! limit, the connection that has been idle for the longest time is closed for a new one. Its
@@ -17,7 +17,7 @@ use tokio::time::timeout;
 const MIN_IDLE: Duration = Duration::from_secs(1);
 /// How often an idle connection is looked for while a new one waits.
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
-/// How long a client waits until that is logged.
+/// How long a new connection waits for a slot before a warning is logged.
 const WARN_AFTER: Duration = Duration::from_secs(5);
 
 static FULL: RateLimitedWarning = RateLimitedWarning::new();

@@ -1,4 +1,4 @@
-//! Frames on a connection: a length of four bytes, then so many bytes.
+//! Frames on a connection: a four-byte length prefix, then the payload.
 
 use bytes::{Bytes, BytesMut};
 use std::io;
@@ -7,9 +7,8 @@ use tokio::io::{AsyncRead, AsyncReadExt};
 /// The largest request that is accepted. A client's batches together are a few megabytes at most.
 pub(crate) const MAX_REQUEST: usize = 32 << 20;
 
-/// The buffer for a frame before its bytes arrive. The length is untrusted, so the rest is
-/// allocated only as bytes are received. It holds a request with one batch of the Java producer's
-/// default size.
+/// The initial buffer size for a frame, enough for a batch of the Java producer's default size. The
+/// length prefix is untrusted, so the rest is allocated only as bytes are received.
 const FIRST_ALLOCATION: usize = 32 << 10;
 
 /// A frame that is being received.
@@ -56,7 +55,7 @@ impl Incoming {
     }
 }
 
-/// The error for a length that no request has. Most often the peer uses another protocol.
+/// The error for an invalid length prefix. Most often the peer uses another protocol.
 fn invalid_length(claimed: i32, max: usize) -> io::Error {
     let reason = match &claimed.to_be_bytes() {
         [0x16, 0x03, ..] => "a TLS handshake, but the broker has only plaintext".to_owned(),

@@ -1,8 +1,8 @@
 //! Memory for requests and responses in flight, which is reserved before it is used.
 //!
-//! A connection that finds no room waits. That puts the pool under pressure, and holders that make
-//! no progress then lose their reservation. The newest waiter is served first, so that a
-//! client does not queue behind many that never read.
+//! A connection whose reservation does not fit waits. That puts the pool under pressure, and
+//! holders that make no progress then lose their reservation. The newest waiter is served first, so
+//! that a client does not queue behind many clients that never read.
 
 use crate::broker::lock;
 use crate::memory::budget::{Allocation, Budget};
@@ -12,9 +12,9 @@ use std::time::{Duration, Instant};
 use tokio::sync::Notify;
 use tokio::time::timeout;
 
-/// Reservations up to this size have memory of their own, which large ones cannot take.
+/// Reservations up to this size have a separate budget, which large reservations cannot use.
 pub(crate) const SMALL: usize = 8 << 10;
-/// How often a waiter renews the pressure, and how long that lasts.
+/// How often a waiter retries, and how long a failed reservation keeps the pool under pressure.
 const RENEWAL: Duration = Duration::from_millis(250);
 const PRESSURE: Duration = Duration::from_secs(2);
 
@@ -56,8 +56,8 @@ impl MemoryPool {
         self.large.left()
     }
 
-    /// Reserves at once, or puts the pool under pressure. A reservation of most of the pool or more
-    /// is granted when little else is in it.
+    /// Reserves without waiting, or puts the pool under pressure. A reservation of more than three
+    /// quarters of the pool is granted when three quarters are free.
     pub(crate) fn try_reserve(self: &Arc<Self>, bytes: usize) -> Option<Reservation> {
         let mut queue = lock(&self.queue);
         let budget = if bytes <= SMALL.min(self.small.left()) {
@@ -74,12 +74,12 @@ impl MemoryPool {
         Some(Reservation { pool: Arc::clone(self), allocation, bytes })
     }
 
-    /// Reserves as soon as there is room.
+    /// Waits until `bytes` can be reserved.
     pub(crate) async fn reserve(self: &Arc<Self>, bytes: usize) -> Reservation {
         self.reserve_since(bytes, Instant::now()).await
     }
 
-    /// The same for a request that arrived earlier.
+    /// Like `reserve`, but queues by the request's arrival time.
     pub(crate) async fn reserve_since(
         self: &Arc<Self>,
         bytes: usize,
@@ -115,7 +115,7 @@ impl MemoryPool {
         }
     }
 
-    /// Completes when a reservation next finds no room.
+    /// Completes the next time a reservation fails.
     pub(crate) async fn shortage(&self) {
         self.shortage.notified().await;
     }
@@ -126,14 +126,14 @@ impl Reservation {
         self.bytes
     }
 
-    /// Frees all but so many bytes.
+    /// Shrinks the reservation to at most `bytes`.
     pub(crate) fn shrink_to(&mut self, bytes: usize) {
         self.bytes = self.bytes.min(bytes);
         self.allocation.set(self.bytes);
         self.pool.wake_newest();
     }
 
-    /// Whether others have lately found no room in the pool.
+    /// Whether a reservation in the pool has failed recently.
     pub(crate) fn is_under_pressure(&self) -> bool {
         lock(&self.pool.queue).last_shortage.is_some_and(|at| at.elapsed() < PRESSURE)
     }

@@ -26,9 +26,9 @@ use tokio::time::timeout;
 
 /// How long a connection may be idle (Kafka's `connections.max.idle.ms`).
 const IDLE: Duration = Duration::from_secs(600);
-/// Under pressure a peer may stall for so long.
+/// How long a transfer may stall while its memory pool is under pressure.
 const STALL: Duration = Duration::from_secs(2);
-/// Under pressure a peer has so long, and then has to keep up this rate.
+/// Under memory pressure, a transfer older than `GRACE` must average `BYTES_PER_SECOND`.
 const GRACE: Duration = Duration::from_secs(5);
 const BYTES_PER_SECOND: u64 = 64 << 10;
 /// The most bytes of one write to a socket. After each, the task yields to other connections.
@@ -51,8 +51,8 @@ pub(crate) struct Network {
     pub(crate) responses: Arc<MemoryPool>,
     /// A permit for each request that decompresses.
     pub(crate) decoders: Semaphore,
-    /// Has room for one [`QUERY_PERMIT`], which is held while a response is built that grows with
-    /// the state of the broker.
+    /// Has room for one [`QUERY_PERMIT`], which is held while building a response whose size grows
+    /// with the state of the broker.
     pub(crate) queries: Arc<MemoryPool>,
 }
 
@@ -78,7 +78,7 @@ impl Network {
         }
     }
 
-    /// How many bytes of records one more response may bring.
+    /// The limit on record bytes for the next response: a quarter of the free response memory.
     pub(crate) fn share(&self) -> usize {
         self.responses.left() / 4
     }
@@ -138,7 +138,7 @@ impl Transfer {
         Err(io::ErrorKind::TimedOut.into())
     }
 
-    /// Whether the peer, which has stalled for so long, is slow while others need the memory.
+    /// Whether the peer is stalled or slow while other connections need the memory.
     fn should_close(&self, stalled: Duration) -> bool {
         let age = self.begun.elapsed();
         let is_slow = age > GRACE && self.done < age.as_secs() * BYTES_PER_SECOND;
@@ -149,13 +149,13 @@ impl Transfer {
 /// A frame to send, in pieces: records are shared with the logs that they are read from.
 #[derive(Debug, Default)]
 pub(crate) struct Frame {
-    /// Invariant: none is empty.
+    /// Invariant: no piece is empty.
     pieces: VecDeque<Bytes>,
     len: usize,
 }
 
 impl Frame {
-    /// A frame of these bytes behind its length; `None` if that is too large for the length field.
+    /// Builds a length-prefixed frame; `None` if the payload is too large for the length field.
     pub(crate) fn of(pieces: impl IntoIterator<Item = Bytes>) -> Option<Self> {
         let mut pieces: VecDeque<_> =
             pieces.into_iter().filter(|piece| !piece.is_empty()).collect();
@@ -232,7 +232,7 @@ mod tests {
             let count = frame.chunks_vectored(&mut slices);
             let written: Vec<_> = slices[..count].iter().flat_map(|slice| slice.to_vec()).collect();
             assert!((1..=MAX_WRITE).contains(&written.len()));
-            // The system takes less than it is offered.
+            // Simulate a partial write.
             let taken = written.len().div_ceil(2);
             sent.extend_from_slice(&written[..taken]);
             frame.advance(taken);

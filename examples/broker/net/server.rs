@@ -122,7 +122,7 @@ impl<H: Handler> Server<H> {
             else {
                 return Ok(());
             };
-            // A peer that sends its last records and leaves at once has them stored.
+            // A `Produce` request is completed even if the peer disconnects right after sending it.
             let is_produce =
                 Preamble::read(&request).is_ok_and(|it| it.api_key == ApiKey::Produce as i16);
             let reply = tokio::select! {
@@ -146,8 +146,8 @@ impl<H: Handler> Server<H> {
     }
 }
 
-/// Completes when the peer has closed the connection. It reads nothing: the next requests stay
-/// where they are.
+/// Completes when the peer has closed the connection. It reads nothing: pipelined requests stay in
+/// the socket buffer.
 async fn disconnected(stream: &TcpStream) {
     loop {
         match stream.ready(Interest::READABLE).await {

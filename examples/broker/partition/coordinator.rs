@@ -16,7 +16,8 @@ use std::sync::MutexGuard;
 
 /// How many bytes a load reads while the log is locked.
 const LOAD_BYTES: usize = 1 << 20;
-/// A coordinator's log counts as full when it has no room for its largest batch and so many bytes.
+/// A coordinator's log counts as full when it has no room for its largest batch plus this many
+/// bytes.
 const HEADROOM: usize = 16 << 10;
 
 static STAYS_FULL: RateLimitedWarning = RateLimitedWarning::new();
@@ -42,7 +43,8 @@ impl Partition {
         }
     }
 
-    /// The log. If it is a coordinator's and is full, it is compacted first for this write.
+    /// Locks the log. A full log of an internal topic is compacted first, for a write of this
+    /// priority.
     pub(super) fn log_with_room(&self, write: Option<Priority>) -> MutexGuard<'_, Log> {
         let log = self.log();
         if !is_internal(&self.topic) || log.has_room(HEADROOM) {
@@ -107,9 +109,9 @@ impl Partition {
 }
 
 impl Replicas {
-    /// Compacts the logs of the coordinators ahead of their schedule, if that is worth its cost for
-    /// a write of this priority. Most of such a log is usually obsolete, so that is how a full one
-    /// gets room again.
+    /// Compacts the logs of the internal topics ahead of schedule, if that is worth its cost for a
+    /// write of this priority. Most records in such a log are usually obsolete, so this frees space
+    /// in a full log.
     pub(crate) fn reclaim(&self, write: Option<Priority>) {
         for partition in self.internal_partitions() {
             block_if_large(usize::MAX, || {

@@ -1,4 +1,4 @@
-//! What a follower does to its log with the responses of its leader.
+//! Applying the leader's responses to a follower's log.
 
 use super::Partition;
 use crate::log::Log;
@@ -18,7 +18,7 @@ impl Partition {
         self.follow_log_start(&mut log);
     }
 
-    /// Executes a truncation that no fetch response has called for.
+    /// Executes a truncation that does not come from a fetch response.
     pub(crate) fn truncate(&self, update: FollowerUpdate<'_>) {
         self.execute(&mut self.log(), update, -1);
     }
@@ -36,7 +36,8 @@ impl Partition {
     fn follow_log_start(&self, log: &mut Log) {
         if log.has_records_below_start() {
             let start = log.state.start_offset();
-            // A restart finds the start by size again. After an error it comes from the leader.
+            // A log start offset that follows from `retention.bytes` is recomputed on restart. If
+            // storing fails, the leader sends the offset again.
             if log.start_by_size().is_none_or(|by_size| by_size < start) {
                 let _ = log.store_start(start);
             }

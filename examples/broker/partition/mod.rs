@@ -61,14 +61,14 @@ pub(crate) struct Written {
 }
 
 impl Partition {
-    /// A replica that neither leads nor follows until it is [opened](Self::open).
+    /// Creates a replica that is neither leader nor follower until it is [opened](Self::open).
     pub(crate) fn new(id: TopicIdPartition, log: Log, replicas: &Arc<Replicas>) -> Arc<Self> {
         let (topic, replicas) = (log.state.partition().topic.clone(), Arc::clone(replicas));
         let (log, compacting) = (Mutex::new(log), Mutex::default());
         Arc::new(Self { id, topic, log, compacting, replicas, changed: Notify::new() })
     }
 
-    /// The log. Its high watermark may be behind that of the replicas.
+    /// Locks the log. Its high watermark may lag the high watermark in `Replicas`.
     pub(crate) fn log(&self) -> MutexGuard<'_, Log> {
         lock(&self.log)
     }
@@ -92,18 +92,19 @@ impl Partition {
         }
     }
 
-    /// Fails the requests that wait, and closes the log. Its files stay.
+    /// Fails the delayed requests, and closes the log. Its files are not deleted.
     pub(crate) fn remove(&self, reason: RemovalReason) {
         let mut log = self.log();
         self.replicas.update(|replication, _| replication.remove(&mut log.state, reason));
         self.replicas.unregister(self);
         log.close();
         drop(log);
-        // A compaction ends with its current segment, before another log can use the directory.
+        // Wait for a compaction to finish its current segment, before another log can use the
+        // directory.
         drop(lock(&self.compacting));
     }
 
-    /// Forces the log to the disk, and closes it.
+    /// Flushes the log to disk, and closes it.
     pub(crate) fn close(&self) -> io::Result<()> {
         // A compaction must not replace a file that has been flushed.
         let _compacting = lock(&self.compacting);
@@ -113,7 +114,7 @@ impl Partition {
         flushed
     }
 
-    /// Calls `act` with the log's current state, for what appends nothing.
+    /// Calls `act` with the log's current state. `act` must not append.
     pub(crate) fn with_log<T>(&self, act: impl FnOnce(&mut PartitionLog) -> T) -> T {
         let mut log = self.log();
         self.replicas.sync(self.id, &mut log.state);
@@ -131,7 +132,7 @@ impl Partition {
         self.write(timeout_ms, |state, now, store| state.append(batch, admitted, now, store))
     }
 
-    /// Appends the marker of a transaction to a partition that has no coordinator.
+    /// Appends a transaction marker to a partition that does not host a coordinator.
     pub(crate) fn append_marker(&self, marker: &TransactionMarker) -> Result<Commit, ErrorCode> {
         let timeout_ms = Some(MARKER_TIMEOUT_MS);
         let written = self.write(timeout_ms, |it, now, store| it.append_marker(marker, now, store));

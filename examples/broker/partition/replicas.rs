@@ -39,11 +39,11 @@ struct State {
     requests: VecDeque<ReplicationEffect>,
     /// The partitions of the coordinators.
     internal: HashMap<TopicIdPartition, Weak<Partition>>,
-    /// The deadline for which the timer waits.
+    /// The deadline for which the timer is armed.
     armed: Option<Monotonic>,
 }
 
-/// The error of a request that has waited, and for `DeleteRecords` the low watermark.
+/// The result of a delayed request: its error code, and for `DeleteRecords` the low watermark.
 type Outcome = (ErrorCode, i64);
 
 /// The replication of a write, which may be complete already.
@@ -84,7 +84,8 @@ impl State {
     }
 
     fn complete(&mut self, request: RequestId, outcome: Outcome) {
-        // A write that was committed at once has no entry. A client that has left misses it.
+        // A write that was committed at once has no entry. Sending fails if the client has
+        // disconnected.
         if !self.waiting.is_empty()
             && let Some(sender) = self.waiting.remove(&request)
         {
@@ -132,8 +133,8 @@ impl Replicas {
         self.call(None, |state, now| call(&mut state.replication, now))
     }
 
-    /// Reports a coordinator's appends, and brings its log up to date. Returns whether the
-    /// coordinator has to be polled again, for which it is not woken.
+    /// Reports a coordinator's appends, and brings its log up to date. Returns whether the caller
+    /// must poll the coordinator again; its task is not woken for that.
     pub(super) fn sync(&self, id: TopicIdPartition, log: &mut PartitionLog) -> bool {
         self.call(Some(id), |state, now| state.replication.sync(log, now))
     }
@@ -223,7 +224,8 @@ impl Replicas {
         }
     }
 
-    /// `polled` is a partition whose coordinator the caller polls.
+    /// Makes a call, and executes its effects. The coordinator of `polled` is not woken, since the
+    /// caller polls it.
     fn call<T>(
         &self,
         polled: Option<TopicIdPartition>,

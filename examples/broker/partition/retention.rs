@@ -20,7 +20,8 @@ impl Partition {
         }
         let high_watermark = log.state.high_watermark();
         let offset = if offset == HIGH_WATERMARK { high_watermark } else { offset };
-        // Stored first, so that a deletion that is refused has no effect.
+        // The new start offset is validated and stored first, so that a failed request has no
+        // effect.
         if !(0..=high_watermark).contains(&offset) {
             return Err(ErrorCode::OffsetOutOfRange);
         }
@@ -31,15 +32,15 @@ impl Partition {
         Ok(commit)
     }
 
-    /// Deletes the records that are over the retention in size or age. The log start offset may
-    /// have moved even if files cannot be deleted.
+    /// Deletes the records that exceed the retention size or time. The log start offset may have
+    /// moved even if files cannot be deleted.
     pub(crate) fn enforce_retention(&self) -> io::Result<()> {
         let mut log = self.synced_log();
         let start = log.start_by_retention(self.replicas.timestamp());
         self.advance_start(&mut log, start)
     }
 
-    /// The same for the size alone, after an append.
+    /// Enforces only the retention size, after an append.
     pub(super) fn enforce_retention_bytes(&self, log: &mut Log) {
         if let Some(start) = log.start_by_size() {
             // The next retention check deletes the files that are left.
@@ -49,7 +50,7 @@ impl Partition {
 
     fn advance_start(&self, log: &mut Log, start: Option<i64>) -> io::Result<()> {
         if let Some(start) = start {
-            // A partition that has been removed keeps its start.
+            // This fails for a removed partition, which keeps its log start offset.
             let _ =
                 self.replicas.update(|it, _| it.advance_log_start_offset(&mut log.state, start));
         }
@@ -64,7 +65,7 @@ impl Partition {
         compact(&self.log, self.replicas.timestamp()).map(drop)
     }
 
-    /// The log, with the current high watermark.
+    /// Locks the log, and brings its high watermark up to date.
     pub(super) fn synced_log(&self) -> MutexGuard<'_, Log> {
         let mut log = self.log();
         self.replicas.update(|replication, now| replication.sync(&mut log.state, now));

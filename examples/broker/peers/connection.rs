@@ -17,15 +17,15 @@ use tokio::time::timeout;
 /// The largest response. A fetch may exceed its own limit by one batch.
 const MAX_RESPONSE: usize = 256 << 20;
 
-/// Sends one request at a time. It connects when it is first used, and again after an error, after
-/// a call that was cancelled, or for another address.
+/// A connection that sends one request at a time. It connects on first use, and reconnects after an
+/// error, a cancelled call, or a change of address.
 #[derive(Debug)]
 pub(crate) struct PeerConnection {
     client_id: String,
     session: Option<Session>,
 }
 
-/// An open connection whose versions are known.
+/// An open connection that has completed the `ApiVersions` exchange.
 #[derive(Debug)]
 pub(super) struct Session {
     address: (String, u16),
@@ -39,8 +39,8 @@ impl PeerConnection {
         Self { client_id: client_id.to_owned(), session: None }
     }
 
-    /// Sends what `build` makes for the latest of `versions` that the peer supports. Returns the
-    /// response and that version.
+    /// Sends the request that `build` returns for the latest of `versions` that the peer supports.
+    /// Returns the response and that version.
     pub(crate) async fn call<R: Request + Into<RequestKind>>(
         &mut self,
         to: (&str, u16),
@@ -69,7 +69,8 @@ impl PeerConnection {
         version
     }
 
-    /// Takes the session with this address, or opens one. Unless it is returned, it is closed.
+    /// Takes the session with this address, or opens one. The session is closed on drop unless it
+    /// is passed to `checkin`.
     pub(super) async fn checkout(
         &mut self,
         to: (&str, u16),
@@ -81,7 +82,7 @@ impl PeerConnection {
         }
     }
 
-    /// Returns a session in which no response is outstanding.
+    /// Puts a session back for reuse. No response may be outstanding.
     pub(super) fn checkin(&mut self, session: Session) {
         self.session = Some(session);
     }
@@ -104,7 +105,8 @@ impl Session {
         Ok(session)
     }
 
-    /// The peer closes an idle connection after some time, and when it restarts.
+    /// Whether the session is still connected to this address. The peer closes an idle connection
+    /// after some time, and when it restarts.
     fn is_open_to(&self, (host, port): (&str, u16)) -> bool {
         let is_idle = |error: io::Error| error.kind() == io::ErrorKind::WouldBlock;
         (self.address.0.as_str(), self.address.1) == (host, port)
@@ -117,7 +119,7 @@ impl Session {
         call.decode(&response).map_err(wire_error)
     }
 
-    /// Sends a request and reads its response, both without their length.
+    /// Sends a request and reads its response. `request` and the result exclude the length prefix.
     pub(super) async fn exchange(&mut self, request: &[u8]) -> io::Result<Bytes> {
         let length = i32::try_from(request.len()).map_err(io::Error::other)?.to_be_bytes();
         self.stream.write_all_buf(&mut Buf::chain(&length[..], request)).await?;
@@ -128,7 +130,8 @@ impl Session {
     }
 }
 
-/// The kind is `Unsupported` if there is no common version, which no retry changes.
+/// Converts a wire error. The kind is `Unsupported` if there is no common version, which is not
+/// retriable.
 pub(super) fn wire_error(error: WireError) -> io::Error {
     let kind = match error {
         WireError::UnsupportedVersion { .. } => io::ErrorKind::Unsupported,

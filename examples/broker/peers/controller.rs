@@ -52,7 +52,7 @@ pub(crate) struct QuorumState {
 #[derive(Debug)]
 pub(crate) struct Controller {
     pub(crate) quorum: watch::Sender<QuorumState>,
-    /// The versions of the controller that responded last.
+    /// The API versions of the controller that responded last.
     versions: Mutex<Option<ControllerConnection>>,
     lifecycle: Channel,
     isr: Channel,
@@ -132,7 +132,7 @@ impl Controller {
         self.call(&self.allocation, CALL_TIMEOUT, encode, |it| it).await
     }
 
-    /// Creates topics in the broker's own name.
+    /// Sends `CreateTopics` on the broker's own behalf, without an `Envelope`.
     pub(crate) async fn create_topics(
         &self,
         request: &CreateTopicsRequest,
@@ -161,7 +161,7 @@ impl Controller {
         self.call(&self.admin, CALL_TIMEOUT, encode, check).await
     }
 
-    /// Sends a request until the active controller has responded, for at most `limit`.
+    /// Retries a request until the active controller has responded, for at most `limit`.
     async fn call<T, U>(
         &self,
         channel: &Channel,
@@ -173,7 +173,7 @@ impl Controller {
             let mut connection = channel.lock().await;
             loop {
                 let leader = self.leader_other_than(None).await;
-                // A controller that hangs is replaced long before the request times out.
+                // The quorum replaces a hung controller long before the request times out.
                 let sent = tokio::select! {
                     sent = self.send(&mut connection, &leader, &encode) => sent,
                     _ = self.leader_other_than(Some(&leader)) => continue,

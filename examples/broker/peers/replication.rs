@@ -47,7 +47,7 @@ pub(crate) struct Replicator {
 /// The inputs of the two tasks for one leader.
 struct LeaderTasks {
     can_fetch: Arc<Notify>,
-    /// Bounded by the partitions, each of which has at most one request out.
+    /// Bounded by the partition count: each partition has at most one request in flight.
     list_offsets: mpsc::UnboundedSender<ReplicaListOffsets>,
 }
 
@@ -126,7 +126,7 @@ impl LeaderTasks {
 }
 
 impl Leader {
-    /// The address, which may have changed since the last request.
+    /// The leader's address, which may have changed since the last request.
     fn address(&self) -> io::Result<(String, u16)> {
         let (topics, listener) = (self.cache.topics(), &self.cache.node.listener);
         let node = topics.image().on_listener(listener).node(self.id);
@@ -144,8 +144,8 @@ impl Leader {
         }
     }
 
-    /// Ends the previous fetch, and sends the next one if a partition is ready. Returns that one
-    /// once its response is handled. Doing both in one call saves a wakeup for each request.
+    /// Finishes the previous fetch, and sends the next if a partition is ready. Returns the new
+    /// fetch once its response is handled. Doing both in one call saves a wakeup for each request.
     async fn fetch_once(&mut self, previous: Option<ReplicaFetch>) -> Option<ReplicaFetch> {
         let connected = self.connect().await;
         let version = connected.as_ref().map_or(*REPLICA_FETCH_VERSIONS.end(), |it| it.2);
@@ -174,7 +174,7 @@ impl Leader {
         }
     }
 
-    /// The host, the port, and the version of `Fetch`.
+    /// Connects, and returns the host, the port, and the negotiated `Fetch` version.
     async fn connect(&mut self) -> io::Result<(String, u16, i16)> {
         let (host, port) = self.address()?;
         let version =

@@ -104,7 +104,8 @@ impl TransactionChannels {
         });
     }
 
-    /// Sends admissions to the coordinator on another broker, and returns its error code for each.
+    /// Sends `AddPartitionsToTxn` to the coordinator on another broker, and returns an error code
+    /// for each partition.
     pub(crate) async fn admit(
         &self,
         node_id: i32,
@@ -147,14 +148,14 @@ impl Channel {
             let batch = self.admissions.take().await;
             let response = self.call(&mut connection, 4..=5, batch.request()).await;
             for (sender, code) in batch.results(response.as_ref()) {
-                // A client that has gone misses its result.
+                // This fails if the client has disconnected.
                 let _ = sender.send(code);
             }
         }
     }
 
-    /// The response of the broker, if it sends one. The wait ends early if the broker is fenced,
-    /// since its partitions then have other leaders.
+    /// Sends a request, and returns the response or `None` on failure. The wait ends early if the
+    /// broker is fenced, since its partitions then have other leaders.
     async fn call<R: Request + Into<RequestKind>>(
         &self,
         connection: &mut PeerConnection,

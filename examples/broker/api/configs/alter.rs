@@ -19,9 +19,9 @@ use std::collections::{HashMap, HashSet};
 struct Alteration {
     kind: i8,
     name: StrBytes,
-    /// The configs that it names, with the operation and the value of each.
+    /// The name, operation and value of each altered config.
     changes: Vec<(StrBytes, i8, Option<StrBytes>)>,
-    /// Whether configs stay that it does not name.
+    /// Whether the configs that the request omits are kept, as in `IncrementalAlterConfigs`.
     keeps_others: bool,
 }
 
@@ -31,7 +31,7 @@ const DELETE: i8 = 1;
 const APPEND: i8 = 2;
 const SUBTRACT: i8 = 3;
 
-/// The most characters of the message in a [`reject_invalid`].
+/// The maximum length, in characters, of the error message of [`reject_invalid`].
 const MAX_MESSAGE: usize = 200;
 
 pub(in crate::api) fn incremental(
@@ -81,7 +81,7 @@ pub(in crate::api) fn reject_invalid(request: RequestKind) -> Option<ResponseKin
     let check = |kind: i8, name: &str, value: Option<&str>| {
         let value = value.filter(|_| kind == BROKER)?;
         let reason = static_config::parse(&format!("{name}={value}")).err()?;
-        // It is repeated for each resource.
+        // Truncated, because the message is repeated for each resource.
         Some(string(reason.chars().take(MAX_MESSAGE).collect::<String>()))
     };
     let code = ErrorCode::InvalidRequest.code();

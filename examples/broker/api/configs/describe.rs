@@ -15,7 +15,7 @@ use kafka_protocol::messages::{DescribeConfigsRequest, DescribeConfigsResponse};
 use kafka_protocol::protocol::StrBytes;
 use std::collections::HashSet;
 
-/// What the response includes beside the values.
+/// What the response includes in addition to the values.
 #[derive(Clone, Copy)]
 struct DescribeOptions {
     has_synonyms: bool,
@@ -184,8 +184,7 @@ fn config(
         .with_documentation(documentation)
 }
 
-/// The broker configs that apply without an override: the dynamic and static ones, then the
-/// default.
+/// The broker synonyms of a config, by precedence: dynamic configs, static config, default.
 fn broker_synonyms(
     defaults: &Defaults,
     definition: &Definition,
@@ -194,7 +193,8 @@ fn broker_synonyms(
     let overrides = defaults.overrides(definition);
     let overrides =
         overrides.filter_map(move |(value, source)| Some(synonym(name?, value, source)));
-    // Kafka's list starts at the config's own name, so without a value there it is empty.
+    // Kafka's list starts at the config's own broker synonym, so it is empty if that synonym has no
+    // value.
     let is_set = defaults.overrides(definition).next().is_some();
     let is_listed = |(other, _): &(&str, &str)| is_set || name.is_none_or(|name| name == *other);
     let inherited = definition.inherited.filter(is_listed);

@@ -1,4 +1,4 @@
-//! The configs of topics and groups, and those of the broker that are their defaults.
+//! The config APIs: topic configs, group configs, and the broker configs that are their defaults.
 
 pub(super) mod alter;
 pub(super) mod describe;
@@ -39,7 +39,7 @@ fn group_configs(topics: &Topics, group_id: &str) -> ConfigOverrides {
     overrides_in(topics.image(), ConfigResourceType::GROUP, group_id)
 }
 
-/// Whether a resource of the type `BROKER` is this one, or stands for all.
+/// Checks that a `BROKER` resource name is this broker's id, or empty for the cluster-wide default.
 fn check_broker(own: i32, name: &str) -> Result<(), ApiError> {
     let refuse = |reason: String| Err(ApiError::of(ErrorCode::InvalidRequest, &reason));
     match name.parse::<i32>() {
