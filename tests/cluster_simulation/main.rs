@@ -47,7 +47,7 @@ use world::run;
 const SEEDS: u64 = 8;
 /// A seed count that reaches every rare state; fewer seeds may not.
 const SEEDS_TO_COVER: u64 = 2_000;
-/// The seed count within which each injected bug has to be found.
+/// The seed count within which each planted bug has to be found.
 const SEEDS_TO_FIND: u64 = 2_000;
 
 fn variable(name: &str) -> Option<u64> {

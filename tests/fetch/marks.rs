@@ -308,7 +308,7 @@ fn mark_all_during_a_fetch_makes_the_next_fetch_visit_all_partitions() {
 }
 
 #[test]
-fn a_partition_that_was_never_quiet_has_no_quiet_time() {
+fn a_partition_that_is_still_due_for_a_visit_has_no_quiet_time() {
     let mut broker = broker(10, ChangeTracking::On);
     let id = broker.open(&fetch(0, 0).follower().with_first_partitions(FOO, 2));
     drain_marks(broker.at(50), id);
@@ -320,10 +320,13 @@ fn a_partition_that_was_never_quiet_has_no_quiet_time() {
     let reads = broker.read(&context, |_| at(10));
     broker.cache.mark_all();
     let _ = broker.finish(context, reads);
-    let mut quiet_at = None;
     let foo = TopicId::from_u128(FOO.id);
-    broker.cache.mark(foo, "foo", 0, Change::Appended, |it| quiet_at = it.quiet_at);
-    assert_ne!(quiet_at, Some(Monotonic::from_millis(60)), "it had records then");
+    let quiet_times = [0, 1].map(|partition| {
+        let mut marked = None;
+        broker.cache.mark(foo, "foo", partition, Change::Appended, |it| marked = Some(it));
+        marked.expect("the session holds it").quiet_at
+    });
+    assert_eq!(quiet_times, [None, Some(Monotonic::from_millis(60))], "only 0 had records at 60");
 }
 
 #[test]

@@ -32,6 +32,7 @@ pub(crate) enum StepOutcome {
     /// A group refreshed its metadata hash. `failed` is whether the write was rolled back.
     Refreshed {
         group: &'static str,
+        change: GroupChange,
         update: GroupUpdate,
         failed: bool,
     },
@@ -160,7 +161,7 @@ impl Driver {
         let metadata = self.groups.get_mut(group).unwrap();
         let update = metadata.decide_refresh(hash, change, now).unwrap();
         metadata.commit(update).unwrap();
-        StepOutcome::Refreshed { group, update, failed }
+        StepOutcome::Refreshed { group, change, update, failed }
     }
 
     fn leave(&mut self, group: &'static str) -> StepOutcome {

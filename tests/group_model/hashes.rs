@@ -15,7 +15,7 @@ proptest! {
     #![proptest_config(cases(256))]
 
     #[test]
-    fn gs_1_equal_images_have_equal_hashes_whatever_deltas_built_them(
+    fn th_1_equal_images_have_equal_hashes_whatever_deltas_built_them(
         deltas in vec(vec(change(), 1..10), 1..8),
         reverses in any::<bool>(),
     ) {
@@ -36,7 +36,7 @@ proptest! {
     }
 
     #[test]
-    fn gs_3_a_metadata_hash_follows_the_order_of_names(
+    fn th_3_a_metadata_hash_follows_the_order_of_names(
         topics in btree_map(".{0,3}", any::<i64>(), 2..8),
         shift in 0_usize..8,
         swapped in any::<(prop::sample::Index, prop::sample::Index)>(),
@@ -156,7 +156,7 @@ impl RandomTopic {
 
 /// A million pairs that differ in one input.
 #[test]
-fn gs_2_any_change_changes_the_topic_hash() {
+fn th_2_any_change_changes_the_topic_hash() {
     let source = Pcg32::seed_from_u64(crate::seed::seed());
     let mut topic = RandomTopic { id: 1, name: 0, partitions: Vec::new(), source };
     let mut hasher = TopicHasher::new();

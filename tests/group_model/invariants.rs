@@ -1,24 +1,24 @@
-//! The invariants of subscriptions and hashes, checked over random operations.
+//! The invariants of subscriptions and topic hashes (TH-n), checked over random operations.
 //!
-//! - GS-1: a topic hash depends on the topic's id and name, and for each partition on the multiset
+//! - TH-1: a topic hash depends on the topic's id and name, and for each partition on the multiset
 //!   of its replicas' racks; not on the order of replicas, or on the deltas that built the image.
-//! - GS-2: another id, name, partition count or replica rack gives another topic hash; only rack
+//! - TH-2: another id, name, partition count or replica rack gives another topic hash; only rack
 //!   names with control characters can collide.
-//! - GS-3: a metadata hash depends on the topic hashes in the order of names, not on the order in
+//! - TH-3: a metadata hash depends on the topic hashes in the order of names, not on the order in
 //!   which they are given; two swapped hashes give another one.
-//! - GS-4: after any reported changes, each cached topic hash matches the image.
-//! - GS-5: unless a subscription was rolled back, hashes are cached only for topics that exist and
+//! - TH-4: after any reported changes, each cached topic hash matches the image.
+//! - TH-5: unless a subscription was rolled back, hashes are cached only for topics that exist and
 //!   have a group.
-//! - GS-6: the index from topics to groups is the inverse of the index from groups to topics.
-//! - GS-7: a heartbeat after a change either bumps the epoch by one, with another hash, or leaves
+//! - TH-6: the index from topics to groups is the inverse of the index from groups to topics.
+//! - TH-7: a heartbeat after a change either bumps the epoch by one, with another hash, or leaves
 //!   epoch and hash alone.
-//! - GS-8: after a heartbeat that refreshed, the metadata has not expired, up to the deadline.
-//! - GS-9: after a bump was rolled back the metadata is expired, until the hash is recomputed.
-//! - GS-10: the first refresh of a loaded group bumps the epoch only if the image has changed since
+//! - TH-8: after a heartbeat that refreshed, the metadata has not expired, up to the deadline.
+//! - TH-9: after a bump was rolled back the metadata is expired, until the hash is recomputed.
+//! - TH-10: the first refresh of a loaded group bumps the epoch only if the image has changed since
 //!   its record was written.
-//! - GS-11: the metadata hash is 0 if and only if none of the group's topics exists.
-//! - GS-12: the metadata hash depends only on the image and the subscribed topic names.
-//! - GS-13: a metadata update returns each group with a subscribed topic whose hash has changed.
+//! - TH-11: the metadata hash is 0 if and only if none of the group's topics exists.
+//! - TH-12: the metadata hash depends only on the image and the subscribed topic names.
+//! - TH-13: a metadata update returns each group with a subscribed topic whose hash has changed.
 
 use crate::cases::cases;
 use crate::driver::{Driver, StepOutcome, run};
@@ -41,7 +41,7 @@ proptest! {
     #![proptest_config(cases(256))]
 
     #[test]
-    fn gs_4_cached_hashes_match_the_image(operations in operations()) {
+    fn th_4_cached_hashes_match_the_image(operations in operations()) {
         run(&operations, |_, _, driver| {
             for (name, hash) in driver.subscriptions.topic_hashes() {
                 prop_assert_eq!(Some(hash.as_i64()), reference::topic_hash(&driver.image, name));
@@ -51,7 +51,7 @@ proptest! {
     }
 
     #[test]
-    fn gs_5_hashes_are_cached_only_for_existing_subscribed_topics(operations in operations()) {
+    fn th_5_hashes_are_cached_only_for_existing_subscribed_topics(operations in operations()) {
         run(&operations, |_, _, driver| {
             for (name, _) in driver.subscriptions.topic_hashes() {
                 prop_assert!(driver.image.topic_by_name(name).is_some());
@@ -63,7 +63,7 @@ proptest! {
     }
 
     #[test]
-    fn gs_6_groups_by_topics_mirror_topics_by_groups(operations in operations()) {
+    fn th_6_groups_by_topics_mirror_topics_by_groups(operations in operations()) {
         run(&operations, |_, _, driver| {
             for name in NAMES {
                 let expected = GROUPS.iter().copied().filter(|group| driver.names(group).any(|it| it == name));
@@ -84,14 +84,16 @@ proptest! {
     }
 
     #[test]
-    fn gs_7_a_heartbeat_bumps_once_with_another_hash_or_leaves_all_alone(operations in operations()) {
+    fn th_7_a_heartbeat_bumps_once_with_another_hash_or_leaves_all_alone(operations in operations()) {
         run(&operations, |before, outcome, driver| {
-            let StepOutcome::Refreshed { group, update, failed: false } = outcome else { return Ok(()) };
+            let StepOutcome::Refreshed { group, change, update, failed: false } = outcome else { return Ok(()) };
             let Some(old) = before.groups.get(group) else { return Ok(()) };
             let new = driver.groups[group];
-            let is_subscription = before.names.get(group) != driver.names.get(group);
+            // A new subscription bumps the epoch whatever the hash.
+            let is_subscription = *change == GroupChange::Changed;
             if update.is_bump() {
                 prop_assert_eq!(new.epoch(), old.epoch() + 1);
+                prop_assert!(is_subscription || new.metadata_hash() != old.metadata_hash());
             } else {
                 prop_assert_eq!((new.epoch(), new.metadata_hash()), (old.epoch(), old.metadata_hash()));
                 prop_assert!(!is_subscription);
@@ -101,7 +103,7 @@ proptest! {
     }
 
     #[test]
-    fn gs_8_a_refresh_lasts_up_to_its_deadline(operations in operations()) {
+    fn th_8_a_refresh_lasts_up_to_its_deadline(operations in operations()) {
         run(&operations, |_, outcome, driver| {
             let StepOutcome::Refreshed { group, failed: false, .. } = outcome else { return Ok(()) };
             let metadata = driver.groups[group];
@@ -115,9 +117,9 @@ proptest! {
     }
 
     #[test]
-    fn gs_9_a_rolled_back_hash_is_expired_until_it_is_recomputed(operations in operations()) {
+    fn th_9_a_rolled_back_hash_is_expired_until_it_is_recomputed(operations in operations()) {
         run(&operations, |_, outcome, driver| {
-            let StepOutcome::Refreshed { group, update, failed: true } = outcome else { return Ok(()) };
+            let StepOutcome::Refreshed { group, update, failed: true, .. } = outcome else { return Ok(()) };
             if !update.is_bump() {
                 return Ok(());
             }
@@ -138,7 +140,7 @@ proptest! {
     }
 
     #[test]
-    fn gs_10_a_loaded_group_bumps_only_if_the_image_changed(operations in operations()) {
+    fn th_10_a_loaded_group_bumps_only_if_the_image_changed(operations in operations()) {
         run(&operations, |_, outcome, driver| {
             let StepOutcome::Refreshed { group, failed: false, .. } = outcome else { return Ok(()) };
             let stored = driver.groups[group];
@@ -154,7 +156,7 @@ proptest! {
     }
 
     #[test]
-    fn gs_11_the_hash_is_0_if_and_only_if_no_topic_exists(operations in operations()) {
+    fn th_11_the_hash_is_0_if_and_only_if_no_topic_exists(operations in operations()) {
         run(&operations, |_, _, driver| {
             for group in GROUPS {
                 let exists = driver.names(group).any(|name| driver.image.topic_by_name(name).is_some());
@@ -166,9 +168,9 @@ proptest! {
     }
 
     #[test]
-    fn gs_12_the_hash_equals_the_reference(operations in operations()) {
+    fn th_12_the_hash_equals_the_reference(operations in operations()) {
         run(&operations, |_, outcome, driver| {
-            if let StepOutcome::Refreshed { group, update, failed: false } = outcome {
+            if let StepOutcome::Refreshed { group, update, failed: false, .. } = outcome {
                 prop_assert_eq!(update.metadata_hash().as_i64(), reference(driver, group));
             }
             // A group that needs no refresh also has the reference hash.
@@ -182,7 +184,7 @@ proptest! {
     }
 
     #[test]
-    fn gs_13_each_affected_group_is_returned_once(operations in operations()) {
+    fn th_13_each_affected_group_is_returned_once(operations in operations()) {
         run(&operations, |before, outcome, driver| {
             let StepOutcome::Changed { to_refresh } = outcome else { return Ok(()) };
             let once: BTreeSet<&str> = to_refresh.iter().map(String::as_str).collect();

@@ -1,4 +1,4 @@
-//! Injected faults, modelled on bugs of other coordinators. The checks of the [host](crate::host)
+//! Planted faults, modelled on bugs of other coordinators. The checks of the [host](crate::host)
 //! must detect each.
 
 use crate::host::{Fault, Host};

@@ -22,7 +22,7 @@ pub(crate) const RETENTION_MS: i64 = 100;
 
 const METADATA_MAX: usize = 4;
 
-/// The injected fault, if any.
+/// The planted fault, if any.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Fault {
     None,

@@ -332,14 +332,10 @@ fn chunks_that_were_not_requested_are_ignored() {
         assert_eq!(host.replica.fatal(), None);
         // The chunk is requested again after the backoff.
         host.after(20);
-        let sent = host.sent();
-        assert!(
-            sent.iter().all(|(_, _, request)| match request {
-                Request::FetchSnapshot(fetch) => fetch.position == 0,
-                request => matches!(request, Request::Fetch(_)),
-            }),
-            "{sent:?}"
-        );
+        let (_, to, request) = host.only_sent();
+        assert_eq!(to, node(2));
+        let Request::FetchSnapshot(fetch) = request else { panic!("{request:?}") };
+        assert_eq!((fetch.snapshot, fetch.position), (SNAPSHOT, 0));
     }
 }
 

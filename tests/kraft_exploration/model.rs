@@ -5,7 +5,7 @@ use crate::universe::{REPLICAS, voter_set};
 use stateright::{Model, Property};
 use std::hash::{Hash, Hasher};
 
-/// The bounds of the model, and the fault that is injected into it.
+/// The bounds of the model, and the fault that is planted in it.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Bounds {
     /// Replicas: at most five.

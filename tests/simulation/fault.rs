@@ -1,6 +1,6 @@
 //! Bugs that are planted in one node, to verify that the simulation detects them.
 //!
-//! The crate has no hooks for them. A fault in a rule of the crate is injected between replica and
+//! The crate has no hooks for them. A fault in a rule of the crate is planted between replica and
 //! host: a message, an effect or an input is rewritten to what a replica without that rule would
 //! have sent, requested or accepted.
 

@@ -32,7 +32,8 @@
 //! `topology_model` also explores TB-1 to TB-4 and TB-13 exhaustively, for every order of steps of
 //! a few operations on one group.
 
-use crate::driver::{GROUPS, Step, act, broker, complete_all, steps};
+use crate::deviations::group;
+use crate::driver::{GROUPS, Step, act, broker, broker_of, complete_all, steps};
 use crate::operations::run_input;
 use crate::seed::cases;
 use crate::streams_broker::{Behaviour, Broker, Event, Response};
@@ -87,6 +88,23 @@ fn each_group(steps: &[Step], check: impl Fn(&Broker, &str, Option<StoredEpoch>)
     });
 }
 
+/// The test broker also checks the barrier at each plugin call of the random runs.
+#[test]
+fn tb_5_calls_come_after_a_committed_barrier() {
+    let check = |held: i32, members: &[&str], request: fn(&mut Broker)| {
+        let mut broker = broker_of(&[("g", group(held, members))]);
+        broker.log.commits_at_once = false;
+        let [before, _] = stored(&broker, "g");
+        let barrier = Some(StoredEpoch::Uncertain);
+        request(&mut broker);
+        assert_eq!((stored(&broker, "g"), broker.plugin.pending().len()), ([barrier, before], 0));
+        broker.commit();
+        assert_eq!((stored(&broker, "g"), broker.plugin.pending().len()), ([barrier; 2], 1));
+    };
+    check(-1, &["m"], |broker| broker.push(0, "g", "m", 3));
+    check(3, &[], |broker| broker.cleanup(0));
+}
+
 proptest! {
     #![proptest_config(cases(128))]
 
@@ -133,12 +151,6 @@ proptest! {
                 assert_eq!(broker.plugin.outstanding(group_id), []);
             }
         });
-    }
-
-    /// The test broker asserts this at each plugin call.
-    #[test]
-    fn tb_5_calls_come_after_a_committed_barrier(steps in steps()) {
-        run_checked(&steps, |_| {});
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! Host and plugin faults injected around the manager. The model checker must find each.
+//! Host and plugin faults planted around the manager. The model checker must find each.
 
 use crate::coordinator::Coordinator;
 use crate::ours::{OneGroup, Unfenced};

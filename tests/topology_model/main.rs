@@ -8,7 +8,7 @@
 //! - [`proof`]: with the manager nothing is lost or leaked, and the invariants hold in every state.
 //! - [`windows`]: with Kafka's rules the same search finds the known race windows, which shows that
 //!   the proof could fail.
-//! - [`faults`]: the search also finds faults that are injected around the manager.
+//! - [`faults`]: the search also finds faults that are planted around the manager.
 
 #![allow(
     clippy::expect_used,

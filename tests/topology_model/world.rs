@@ -46,7 +46,7 @@ impl Budget {
     };
 }
 
-/// A fault that is injected around the coordinator.
+/// A fault that is planted around the coordinator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Fault {
     /// The host removes groups without calling `may_remove`.

@@ -32,7 +32,7 @@ fn transactions_are_atomic_whatever_fails() {
 }
 
 #[test]
-fn injected_faults_are_detected() {
+fn planted_faults_are_detected() {
     std::panic::set_hook(Box::new(|_| {}));
     for fault in [Fault::LeaderlessIsDeleted, Fault::LateMarkers, Fault::LostCompletion] {
         let found = (0..200)

@@ -433,7 +433,7 @@ fn a_fenced_producer_stays_fenced() {
     });
 }
 
-/// TX-12. Below transaction version 2 a producer stays fenced.
+/// TX-12. After a refused request or a failed write, the transactional id's entry is unchanged.
 #[test]
 fn a_refused_request_changes_nothing() {
     check_all_runs(|history| {

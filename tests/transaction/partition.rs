@@ -27,7 +27,7 @@ pub(crate) struct Partition {
     log: Vec<Entry>,
     /// Without a leader nothing can be written.
     pub(crate) has_leader: bool,
-    /// An injected fault: late markers of completed transactions are accepted too.
+    /// A planted fault: late markers of completed transactions are accepted too.
     pub(crate) accepts_any_marker: bool,
 }
 

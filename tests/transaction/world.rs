@@ -16,7 +16,7 @@ use kafka_coordination::{
 use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroU32;
 
-/// An injected bug that the checks have to detect.
+/// A planted bug that the checks have to detect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Fault {
     None,

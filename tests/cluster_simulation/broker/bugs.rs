@@ -1,4 +1,4 @@
-//! Deliberately injected bugs, which prove that the checks can fail.
+//! Planted bugs, which prove that the checks can fail.
 //!
 //! The crate has no switches for them. A broker with a bug alters the inputs or outputs of the
 //! `broker` layer, so that it behaves as if the crate had that bug.
@@ -100,7 +100,7 @@ pub(crate) const BUGS: [(Bug, Workload, &[Invariant]); 28] = [
 
 type IsrResults = Vec<(TopicIdPartition, Result<AcceptedIsr, ErrorCode>)>;
 
-/// The state that the injected bugs keep on one broker.
+/// The state that the planted bugs keep on one broker.
 #[derive(Default)]
 pub(super) struct State {
     /// The last recorded fetch of each follower: its broker epoch and its parameters.
@@ -134,7 +134,7 @@ pub(super) fn alter_partition_results(
 }
 
 impl Broker {
-    pub(super) fn inject_stale_epoch(&mut self, cx: &Context) {
+    pub(super) fn plant_stale_epoch(&mut self, cx: &Context) {
         if let Some(epoch) = self.lifecycle.registration().previous_epoch
             && cx.has(Bug::ImageOfEarlierIncarnationIsApplied)
         {

@@ -189,7 +189,7 @@ impl Broker {
         if let Some(at) = self.restart_at {
             if at <= cx.now {
                 *self = Self::start(self.id, mem::take(&mut self.disk), cx);
-                self.inject_stale_epoch(cx);
+                self.plant_stale_epoch(cx);
             }
             return;
         }

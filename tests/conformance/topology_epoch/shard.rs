@@ -331,7 +331,6 @@ impl Replay {
         }
         for record in expect.list("records")? {
             let fields = Fields::of(record)?;
-            let value = &record["value"];
             same("group", &group_id, &fields.string("group_id")?)?;
             let mut given = group_value(&fields.object("value")?, "epoch")?;
             if known.is_none() {
@@ -349,7 +348,6 @@ impl Replay {
             stored_epochs.put_into(&mut given);
             group.value = given;
             same("record", &record, &&self.record(group_id)?)?;
-            same("value", &value, &&record["value"])?;
         }
         let Some(group) = self.latest.get_mut(group_id) else {
             return Err(String::from("a heartbeat without group"));

@@ -68,7 +68,7 @@ pub(crate) struct Finished {
     /// The results of two calls of `response_size`, and whether they changed anything.
     pub(crate) sizes: [u64; 2],
     pub(crate) sizing_changed: bool,
-    /// Whether `finish` kept the number and the order of the reads, compared by slot.
+    /// Whether `finish` kept the number, the order and the contents of the reads.
     pub(crate) reads_kept: bool,
     pub(crate) answer: FetchAnswer,
 }
@@ -322,12 +322,7 @@ impl Driver {
             self.issued_ids.push(response.session_id);
         }
         let reads_kept = passed_in.len() == reads.len()
-            && passed_in.iter().zip(&reads).zip(&readings).all(
-                |((before, after), (_, reading))| {
-                    let is_it = reading.at(before.slot());
-                    *before == is_it && before.slot() == after.slot()
-                },
-            );
+            && passed_in.iter().zip(&reads).all(|(before, after)| is_same_read(before, after));
         StepOutcome::Finished(Finished {
             context: number,
             kind,
@@ -398,4 +393,23 @@ impl ReadsPlan {
         }
         readings
     }
+}
+
+/// Whether two reads are equal in everything but `is_included`, which `finish` sets.
+fn is_same_read(before: &PartitionRead, after: &PartitionRead) -> bool {
+    let fields = |read: &PartitionRead| {
+        let reading = Reading {
+            error: read.error(),
+            high_watermark: read.high_watermark(),
+            log_start: read.log_start_offset(),
+            records: read.records_size(),
+            has_preferred_replica: read.has_preferred_replica(),
+            has_diverging_epoch: read.has_diverging_epoch(),
+            has_current_leader: read.has_current_leader(),
+            has_snapshot_id: read.has_snapshot_id(),
+            aborted: read.aborted_transactions(),
+        };
+        (read.slot(), reading, read.is_revisited())
+    };
+    fields(before) == fields(after)
 }

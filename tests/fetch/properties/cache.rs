@@ -40,7 +40,7 @@ proptest! {
     /// The sorted maps that are checked here are the model's. The differential comparison shows
     /// that the cache evicts the same sessions.
     #[test]
-    fn fs_01_each_session_is_in_the_right_eviction_maps(
+    fn fs_01_each_session_is_in_the_right_eviction_maps_of_the_model(
         setup in setup(),
         operations in operations(60),
     ) {
@@ -69,7 +69,7 @@ proptest! {
     }
 
     #[test]
-    fn fs_02_eviction_keys_match_their_sessions(
+    fn fs_02_the_eviction_keys_of_the_model_match_the_cached_sessions(
         setup in setup(),
         operations in operations(60),
     ) {

@@ -1,5 +1,6 @@
 //! The invariants of fetch sessions, over random operations. A test has the number of its
-//! invariant. They check what the cache returns and exports, not what the model does.
+//! invariant. They check what the cache returns and exports, except for FS-1 and FS-2: the cache's
+//! eviction orders are private, so these check the model's orders against the cache's sessions.
 //!
 //! - **FS-1** A shard has at most as many sessions as slots. While it maintains the eviction
 //!   orders, each session is in the order by last use and in the priority orders that apply to it.
@@ -22,7 +23,7 @@
 //! - **FS-14** `response_size` matches the encoded response, and calling it changes nothing.
 //! - **FS-15** If the reads are unchanged, the next response includes the partitions with records,
 //!   an error, a preferred replica or a diverging epoch.
-//! - **FS-16** The partitions of an incremental response are in the order of the reads.
+//! - **FS-16** The partitions of an incremental response are the reads, unchanged and in order.
 //! - **FS-17** An omitted partition has no records, no error, and no unreported offsets.
 //! - **FS-18** The first read of a partition after an error is included in the response.
 //! - **FS-19** Partitions that returned records move to the end of the session, in the order of the

@@ -88,9 +88,9 @@ proptest! {
     }
 }
 
-/// Tests the checker: each injected fault violates an invariant.
+/// Tests the checker: each planted fault violates an invariant.
 #[test]
-fn injected_faults_are_detected() {
+fn planted_faults_are_detected() {
     let faults = [
         (Fault::ByClientId, "is taken for"),
         (Fault::EarlyJoin, "GC-24:"),

@@ -216,9 +216,9 @@ fn invariants_hold_in_rare_cases() {
     run(&operations, Fault::None, MigrationPolicy::Upgrade, 1);
 }
 
-/// Tests the checker: each injected fault violates an invariant.
+/// Tests the checker: each planted fault violates an invariant.
 #[test]
-fn injected_faults_are_detected() {
+fn planted_faults_are_detected() {
     let faults = [
         (Fault::KeepsConsuming, "GN-8"),
         (Fault::KeepsFailedWrite, "GN-3"),

@@ -3,8 +3,8 @@
 use super::host::{GROUP, Host, Partitions, REQUEST, commit, joining};
 use bytes::Bytes;
 use kafka_coordination::group::{
-    ConsumerHeartbeat, GroupAnswer, GroupConfig, GroupCoordinator, GroupEnv, MemberAssignment,
-    SyncGroup,
+    ClassicGroupError, ConsumerHeartbeat, GroupAnswer, GroupConfig, GroupCoordinator, GroupEnv,
+    MemberAssignment, SyncGroup,
 };
 
 const BOTH: &[&str] = &["a", "b"];
@@ -139,9 +139,9 @@ fn the_last_entry_wins_if_an_assignment_has_a_topic_twice() {
     assert_eq!(owned(&mut host, "i"), 1);
 }
 
-/// GC-12, GC-13.
+/// GC-12, GC-13. The log has the leader's first assignment, so its second must not be handed out.
 #[test]
-fn a_leader_that_syncs_again_after_a_failed_upgrade_gets_the_logged_assignment() {
+fn a_leader_that_syncs_again_after_a_failed_upgrade_has_to_rejoin() {
     let mut host = Host::new(GroupConfig::default());
     host.join("i", BOTH, &[]);
     host.advance(3_000);
@@ -170,7 +170,7 @@ fn a_leader_that_syncs_again_after_a_failed_upgrade_gets_the_logged_assignment()
         it.committed(end, env);
     });
     let [GroupAnswer::Sync(response)] = &*responses else { panic!("{responses:?}") };
-    assert!(!response.as_ref().is_ok_and(|it| it.assignment != words[0]), "{response:?}");
+    assert_eq!(*response, Err(ClassicGroupError::Rebalancing));
 
     (host.max_bytes, host.replicates) = (usize::MAX, true);
     host.join("i", BOTH, &[]);

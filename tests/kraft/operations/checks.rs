@@ -195,10 +195,7 @@ impl Host<'_> {
             _ => {}
         }
         assert!(now.high_watermark >= before.high_watermark, "the high watermark went back");
-        assert!(
-            log.start_offset() <= log.high_watermark().max(log.start_offset()),
-            "it starts after its end"
-        );
+        assert!(log.start_offset() <= log.high_watermark(), "it starts after its high watermark");
         assert!(log.high_watermark() <= log.end_offset(), "it is committed beyond its end");
         let is_replaced = self
             .outcomes

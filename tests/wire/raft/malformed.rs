@@ -112,11 +112,16 @@ fn no_byte_makes_decoding_take_more_than_the_bound() {
 fn an_oversized_count_is_rejected_before_any_allocation() {
     // Error 0, no topics; one tagged field: 2147483647 node endpoints.
     let response = bytes("00000007000000010100058080808008");
-    let refused = decode_answer(preamble(52, 1), response, &listener());
+    let (sent, listener) = (preamble(52, 1), listener());
+    let mut error = None;
+    let memory = allocation_counter::measure(|| {
+        error = decode_answer(sent, response, &listener).err();
+    });
     assert!(
-        matches!(refused, Err(WireError::CountTooLarge { field: "node_endpoints", .. })),
-        "{refused:?}"
+        matches!(error, Some(WireError::CountTooLarge { field: "node_endpoints", .. })),
+        "{error:?}"
     );
+    assert_eq!(memory.count_total, 0, "{memory:?}");
 }
 
 #[test]

@@ -15,7 +15,7 @@ use kafka_coordination::metadata::ClusterImage;
 use kafka_coordination::{ErrorCode, Monotonic, SeededRandom, Timestamp};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// An injected fault that the checker must detect.
+/// A planted fault that the checker must detect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Fault {
     None,

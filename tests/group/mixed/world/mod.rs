@@ -19,7 +19,7 @@ use kafka_coordination::metadata::{ClusterImage, ImageDelta, MetadataImage};
 use kafka_coordination::{ErrorCode, Monotonic, SeededRandom, Timestamp, TopicId};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-/// An injected fault that the checker must detect.
+/// A planted fault that the checker must detect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Fault {
     None,

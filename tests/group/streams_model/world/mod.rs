@@ -23,7 +23,7 @@ use kafka_coordination::{ErrorCode, Monotonic, RequestId, SeededRandom, Timestam
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// An injected fault that the checker must detect.
+/// A planted fault that the checker must detect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Fault {
     None,
