@@ -152,7 +152,7 @@ impl Topics {
     }
 
     /// The endpoint of a live broker. A single node has none in its metadata.
-    pub(crate) fn other_node<'a>(&'a self, listener: &'a str, id: i32) -> Option<BrokerNode<'a>> {
+    pub(crate) fn broker_endpoint<'a>(&'a self, listener: &'a str, id: i32) -> Option<BrokerNode<'a>> {
         self.image.on_listener(listener).alive_node(id).filter(|node| node.port != 0)
     }
 
@@ -180,15 +180,15 @@ impl Topics {
         if self.find_collision(name).is_some() {
             return Err(ErrorCode::InvalidTopicException);
         }
-        self.check_room(0, partitions)
+        self.check_partition_count(0, partitions)
     }
 
     /// Checks that a topic may grow to this partition count.
     pub(crate) fn check_growth(&self, topic: &Topic, partitions: i32) -> Result<usize, ErrorCode> {
-        self.check_room(topic.partition_count(), partitions)
+        self.check_partition_count(topic.partition_count(), partitions)
     }
 
-    fn check_room(&self, from: usize, to: i32) -> Result<usize, ErrorCode> {
+    fn check_partition_count(&self, from: usize, to: i32) -> Result<usize, ErrorCode> {
         let to = usize::try_from(to).map_err(|_| ErrorCode::InvalidPartitions)?;
         if to <= from {
             return Err(ErrorCode::InvalidPartitions);

@@ -27,12 +27,12 @@ pub(crate) fn is_torn(tail: &[u8], end_offset: i64) -> bool {
     let size = LENGTH_END + length;
     // Records can end with zeros, so a batch of exactly its size counts as written in full.
     let is_incomplete = written < size && tail.len() != size;
-    is_incomplete && field(tail, MAGIC) == [2] && !has_other_end(tail, written, end_offset)
+    is_incomplete && field(tail, MAGIC) == [2] && !has_corrupt_length(tail, written, end_offset)
 }
 
 /// Whether the first batch is complete and only its length field, which the checksum does not
 /// cover, is corrupt: at some other length the checksum matches or the next batch begins.
-fn has_other_end(tail: &[u8], written: usize, end_offset: i64) -> bool {
+fn has_corrupt_length(tail: &[u8], written: usize, end_offset: i64) -> bool {
     let offsets = i64::from(i32::from_be_bytes(field(tail, LAST_OFFSET_DELTA))) + 1;
     let next = end_offset.saturating_add(offsets).to_be_bytes();
     let expected = u32::from_be_bytes(field(tail, CHECKSUM));

@@ -34,7 +34,7 @@ pub(super) fn handle(
     if version >= FIRST_WITH_SOFTWARE {
         let (name, software_version) =
             (&request.client_software_name, &request.client_software_version);
-        if !is_name(name) || !is_name(software_version) {
+        if !is_valid_software_name(name) || !is_valid_software_name(software_version) {
             return refused(ErrorCode::InvalidRequest);
         }
         if version >= FIRST_WITH_INTENDED_NODE {
@@ -83,7 +83,7 @@ fn shortened(name: &str) -> &str {
 
 /// Whether this is a valid software name or version (KIP-511): letters, digits, `-` and `.`, the
 /// latter two not at an end.
-fn is_name(name: &str) -> bool {
+fn is_valid_software_name(name: &str) -> bool {
     let inner = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'.');
     let bytes = name.as_bytes();
     bytes.iter().copied().all(inner)

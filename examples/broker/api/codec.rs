@@ -72,9 +72,9 @@ fn with_records(
             if records.is_empty() {
                 continue;
             }
-            let behind = end - tags;
-            next.put_slice(bytes.get(copied..behind - empty)?);
-            copied = behind;
+            let records_end = end - tags;
+            next.put_slice(bytes.get(copied..records_end - empty)?);
+            copied = records_end;
             let len = records.iter().map(Bytes::len).sum::<usize>();
             if is_flexible {
                 put_unsigned(&mut next, len as u64 + 1);

@@ -30,7 +30,7 @@ pub(super) async fn respond(
     if let Err(code) = check(&topics, &request) {
         return error_response(&request, header.request_api_version, code);
     }
-    let topics = if names_group(&request) { with_groups(source, topics) } else { topics };
+    let topics = if needs_offsets_topic(&request) { ensure_offsets_topic(source, topics) } else { topics };
     let priority = priority(coordinators, &topics, &request);
     let mut exchange = Exchange::new(request, &context(&topics, peer, header)).ok()?;
     // A member may wait for minutes, and must not keep deleted topics alive meanwhile.
@@ -41,7 +41,7 @@ pub(super) async fn respond(
 
 /// Tries to create `__consumer_offsets` if it is missing, and returns the current topics. Clients
 /// may skip `FindCoordinator` on a single node. If creation fails, there is no coordinator.
-pub(super) fn with_groups(source: &MetadataSource, topics: Arc<Topics>) -> Arc<Topics> {
+pub(super) fn ensure_offsets_topic(source: &MetadataSource, topics: Arc<Topics>) -> Arc<Topics> {
     if topics.by_name(GROUPS).is_some() {
         return topics;
     }
@@ -83,7 +83,7 @@ fn check(topics: &Topics, request: &RequestKind) -> Result<(), ErrorCode> {
     }
 }
 
-const fn names_group(request: &RequestKind) -> bool {
+const fn needs_offsets_topic(request: &RequestKind) -> bool {
     !matches!(
         request,
         RequestKind::ListGroups(_)

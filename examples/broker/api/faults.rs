@@ -39,7 +39,7 @@ impl Faults {
     }
 
     /// Whether to drop the current response.
-    pub(crate) fn loses_response(&self) -> bool {
+    pub(crate) fn should_drop_response(&self) -> bool {
         self.responses.0 > 0 && lock(&self.random).below(MILLION) < self.responses.0
     }
 }

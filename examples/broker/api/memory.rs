@@ -158,7 +158,7 @@ fn fits(limits: &Limits, bytes: usize) -> bool {
 }
 
 /// Whether the records of an offset commit fit into memory. Each record key repeats the group id.
-pub(super) fn keys_fit(limits: &Limits, request: &RequestKind) -> bool {
+pub(super) fn offset_commit_fits(limits: &Limits, request: &RequestKind) -> bool {
     let (group_id, partitions): (_, usize) = match request {
         RequestKind::OffsetCommit(it) => {
             (&it.group_id, it.topics.iter().map(|topic| topic.partitions.len()).sum())

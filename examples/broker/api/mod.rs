@@ -99,7 +99,7 @@ async fn route(broker: &Broker, peer: &mut Peer, frame: Bytes) -> RequestOutcome
     };
     // The header must not keep the frame alive after a waiting handler has dropped the request.
     let header = detached(header);
-    if !memory::keys_fit(&broker.limits, &request) {
+    if !memory::offset_commit_fits(&broker.limits, &request) {
         return RequestOutcome::Close;
     }
     // A few compressed bytes can expand to any size, so such a request counts as large.
@@ -114,7 +114,7 @@ async fn route(broker: &Broker, peer: &mut Peer, frame: Bytes) -> RequestOutcome
         peer.client.called(api_key, version);
         return block_if_large(fetched.cost(), || codec::encode_fetch(preamble, fetched));
     }
-    let silent = matches!(&request, RequestKind::Produce(request) if request.acks == 0);
+    let is_acks_zero = matches!(&request, RequestKind::Produce(request) if request.acks == 0);
     let response = match request {
         RequestKind::Produce(request) => {
             let (handler, topics) = (produce_handler(broker), broker.topics());
@@ -138,12 +138,12 @@ async fn route(broker: &Broker, peer: &mut Peer, frame: Bytes) -> RequestOutcome
     peer.client.called(api_key, version);
     match response {
         // Closing the connection is the only way to signal an error with `acks=0`.
-        ResponseKind::Produce(response) if silent && produce::has_error(&response) => {
+        ResponseKind::Produce(response) if is_acks_zero && produce::has_error(&response) => {
             RequestOutcome::Close
         }
-        _ if silent => RequestOutcome::NoResponse,
+        _ if is_acks_zero => RequestOutcome::NoResponse,
         ResponseKind::Produce(_)
-            if produce::loses_response(&broker.faults, &broker.stats, peer) =>
+            if produce::should_drop_response(&broker.faults, &broker.stats, peer) =>
         {
             RequestOutcome::Disconnect
         }

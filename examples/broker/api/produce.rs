@@ -146,7 +146,7 @@ impl<'a> Appender<'a> {
         let Unadmitted { entry, partition, batch, admission } = unadmitted;
         let admitted = match partition.with_log(|log| log.admit(admission, code)) {
             Ok(admitted) => admitted,
-            Err(error) => return self.refuse(entry, &error, -1),
+            Err(error) => return self.reject(entry, &error, -1),
         };
         if let Some(batch) =
             batch.or_else(|| self.validate(entry, partition, self.handler.replicas.timestamp()))
@@ -164,7 +164,7 @@ impl<'a> Appender<'a> {
     ) -> Option<ValidBatch<'a>> {
         let (validator, mut codec) = (&entry.topic.config.validator, self.handler.codec);
         let batch = validator.validate_with(&entry.records, self.version, now, &mut codec);
-        batch.map_err(|error| self.refuse_in_log(entry, partition, &error)).ok()
+        batch.map_err(|error| self.reject_with_log_start(entry, partition, &error)).ok()
     }
 
     /// Appends or rejects a batch, or returns it if it needs an `AddPartitionsToTxn` call first.
@@ -182,7 +182,7 @@ impl<'a> Appender<'a> {
         let batch = self.validate(entry, partition, now)?;
         if batch.header().is_transactional {
             let admission = partition.with_log(|log| log.admission(&batch, now));
-            let admission = admission.map_err(|error| self.refuse(entry, &error, -1)).ok()?;
+            let admission = admission.map_err(|error| self.reject(entry, &error, -1)).ok()?;
             if let Some(admission) = admission {
                 let batch = Some(batch).filter(|it| !it.is_reencoded());
                 return Some(Unadmitted { entry, partition, batch, admission });
@@ -202,7 +202,7 @@ impl<'a> Appender<'a> {
         let Written { appended, log_start_offset, commit } =
             match partition.append(batch, admitted, self.timeout_ms) {
                 Ok(written) => written,
-                Err(error) => return self.refuse_in_log(entry, partition, &error),
+                Err(error) => return self.reject_with_log_start(entry, partition, &error),
             };
         let (header, stats) = (batch.header(), self.handler.stats);
         if appended.is_duplicate {
@@ -227,20 +227,20 @@ impl<'a> Appender<'a> {
 
     /// Sets an error that includes the log start offset where Kafka's response does. A producer
     /// uses that offset to distinguish lost records from deleted records.
-    fn refuse_in_log(&mut self, entry: &Entry<'_>, partition: &Partition, error: &LogError) {
+    fn reject_with_log_start(&mut self, entry: &Entry<'_>, partition: &Partition, error: &LogError) {
         if error.code() == ErrorCode::KafkaStorageError && self.handler.has_data_dir {
             // Obsolete records of the coordinators may be what fills the disk.
             self.handler.replicas.reclaim(Some(Priority::Normal));
         }
         let has_start = has_log_start(error.code(), &entry.records);
-        self.refuse(
+        self.reject(
             entry,
             error,
             if has_start { partition.log().state.start_offset() } else { -1 },
         );
     }
 
-    fn refuse(&mut self, entry: &Entry<'_>, error: &LogError, log_start_offset: i64) {
+    fn reject(&mut self, entry: &Entry<'_>, error: &LogError, log_start_offset: i64) {
         let mut response = error_response(ApiError::of(error.code(), error));
         if let LogError::Records { errors, .. } = error {
             let errors = errors.iter().take(self.record_errors_left).map(|error| {
@@ -309,7 +309,7 @@ fn add_current_leaders(response: &mut ProduceResponse, topics: &Topics, listener
             }
         }
     }
-    let nodes = leaders.into_iter().filter_map(|id| topics.other_node(listener, id));
+    let nodes = leaders.into_iter().filter_map(|id| topics.broker_endpoint(listener, id));
     response.node_endpoints.extend(nodes.map(|node| {
         NodeEndpoint::default()
             .with_node_id(node.id.into())
@@ -320,13 +320,13 @@ fn add_current_leaders(response: &mut ProduceResponse, topics: &Topics, listener
 }
 
 /// Whether to drop the current response for `--drop-responses`. Counts the drop.
-pub(super) fn loses_response(faults: &Faults, stats: &Stats, peer: &Peer) -> bool {
-    let is_lost = faults.loses_response();
-    if is_lost {
+pub(super) fn should_drop_response(faults: &Faults, stats: &Stats, peer: &Peer) -> bool {
+    let is_dropped = faults.should_drop_response();
+    if is_dropped {
         stats.responses_dropped.add(1);
         peer.client.responses_dropped.add(1);
     }
-    is_lost
+    is_dropped
 }
 
 /// Whether any partition of the response has failed.

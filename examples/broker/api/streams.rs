@@ -1,6 +1,6 @@
 //! The APIs of streams groups.
 
-use super::coordinators::{context, with_groups};
+use super::coordinators::{context, ensure_offsets_topic};
 use super::{InternalTopicCreator, close, detached};
 use crate::coordinator::Coordinators;
 use crate::metadata::MetadataSource;
@@ -56,7 +56,7 @@ async fn respond(
     // Members can leave even when the broker's storage is full.
     let leaves = matches!(&request, StreamsRequest::Heartbeat(it) if it.member_epoch < 0);
     let priority = if leaves { Priority::Release } else { Priority::Normal };
-    let topics = with_groups(source, source.cache().topics());
+    let topics = ensure_offsets_topic(source, source.cache().topics());
     let mut exchange = Exchange::streams(request, &context(&topics, peer, header));
     drop(topics);
     coordinators.run(&mut exchange, priority).await;

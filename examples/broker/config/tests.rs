@@ -223,12 +223,12 @@ fn a_record_may_not_hide_its_size_in_its_compression() {
 fn timestamps_are_the_producers_or_the_brokers() {
     let limits =
         [("message.timestamp.before.max.ms", "10"), ("message.timestamp.after.max.ms", "20")];
-    for (later, is_taken) in [(-11, false), (-10, true), (20, true), (21, false)] {
+    for (later, is_accepted) in [(-11, false), (-10, true), (20, true), (21, false)] {
         let admitted = admit(&limits, batch(b"v", later));
-        assert_eq!(admitted.is_ok(), is_taken, "{later}");
+        assert_eq!(admitted.is_ok(), is_accepted, "{later}");
         assert!(
             admitted.is_ok_and(|it| header(&it).timestamp_type == TimestampType::CreateTime)
-                == is_taken
+                == is_accepted
         );
     }
     let append_time = [limits[0], limits[1], ("message.timestamp.type", "LogAppendTime")];

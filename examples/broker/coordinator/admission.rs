@@ -40,8 +40,8 @@ impl Coordinators {
         let (adds, deadline) = (admissions.iter().any(adds), Instant::now() + RETRY_TIMEOUT);
         loop {
             let codes = self.send_admissions(transactional_id, admissions).await;
-            let is_early = codes.contains(&ErrorCode::ConcurrentTransactions);
-            if !(adds && is_early) || Instant::now() >= deadline {
+            let is_concurrent = codes.contains(&ErrorCode::ConcurrentTransactions);
+            if !(adds && is_concurrent) || Instant::now() >= deadline {
                 return codes;
             }
             sleep(RETRY_BACKOFF).await;

@@ -42,7 +42,7 @@ use tokio::time::Instant;
 use waiting::Waiter;
 
 /// The estimated cost of processing a partition, as an equivalent number of record bytes.
-const PARTITION: usize = 200;
+const PARTITION_COST: usize = 200;
 
 /// The parts of the broker that serve a fetch.
 #[derive(Clone, Copy, Debug)]
@@ -66,7 +66,7 @@ pub(crate) struct Fetched {
 impl Fetched {
     /// The estimated cost of encoding the response, as an equivalent number of record bytes.
     pub(crate) fn cost(&self) -> usize {
-        self.records.len() * PARTITION
+        self.records.len() * PARTITION_COST
     }
 }
 
@@ -107,7 +107,7 @@ impl FetchHandler<'_> {
         drop(request);
         let (pass, reservation) = self.wait(&context, visit, &mut reader, deadline).await;
         peer.response = Some(reservation);
-        block_if_large(pass.found.len() * PARTITION, || self.finish(peer, version, context, pass))
+        block_if_large(pass.found.len() * PARTITION_COST, || self.finish(peer, version, context, pass))
     }
 
     const fn sessions(&self) -> &Sessions {
@@ -150,7 +150,7 @@ impl FetchHandler<'_> {
         let mut waiter: Option<Waiter<'_>> = None;
         let (mut missing, mut reserved, mut must_respond) = (None, None::<Reservation>, false);
         loop {
-            let pass = block_if_large(visit.to_read.len() * PARTITION, || {
+            let pass = block_if_large(visit.to_read.len() * PARTITION_COST, || {
                 reader.read(self.replicas, &visit.topics, &visit.to_read, self.network.share())
             });
             self.stats.partitions_read.add(pass.reads.len());

@@ -13,7 +13,7 @@ use kafka_protocol::messages::FetchRequest;
 /// Kafka's `fetch.max.bytes`.
 const MAX_BYTES: usize = 55 << 20;
 /// An upper bound on the size of the fixed fields of a response, or of a partition with its topic.
-const FIELDS: usize = 80;
+const FIXED_FIELDS_BYTES: usize = 80;
 /// The first version whose errors name the current leader (KIP-951).
 const FIRST_WITH_LEADER: i16 = 16;
 
@@ -159,9 +159,9 @@ impl ReadPass {
         let of_partition = |found: &ReadResult| {
             let aborted = found.result.aborted_transactions.as_ref().map_or(0, Vec::len);
             let name = found.topic.as_ref().map_or(0, |name| name.len());
-            FIELDS + name + aborted * size_of::<AbortedTransaction>()
+            FIXED_FIELDS_BYTES + name + aborted * size_of::<AbortedTransaction>()
         };
-        FIELDS + self.bytes + self.found.iter().map(of_partition).sum::<usize>()
+        FIXED_FIELDS_BYTES + self.bytes + self.found.iter().map(of_partition).sum::<usize>()
     }
 
     /// Whether to respond now. `partitions` counts the whole session: an idle session has nothing

@@ -52,7 +52,7 @@ impl FetchHandler<'_> {
         }
         for id in leaders {
             let topics = self.metadata.topics();
-            if let Some(node) = topics.other_node(&self.metadata.node.listener, id) {
+            if let Some(node) = topics.broker_endpoint(&self.metadata.node.listener, id) {
                 response.endpoint(id, node.host, node.port.into(), node.rack);
             }
         }

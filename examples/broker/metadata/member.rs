@@ -88,7 +88,7 @@ pub(crate) async fn run(
         stop,
         fatal: Mutex::default(),
     };
-    let beside = async {
+    let background = async {
         tokio::join!(
             async {
                 let Err(fatal) = observer.await;
@@ -109,7 +109,7 @@ pub(crate) async fn run(
     // `apply_updates` is never cancelled, so that no update runs while the logs are being closed.
     tokio::select! {
         applied = member.apply_updates() => applied?,
-        never = beside => match never {},
+        never = background => match never {},
     }
     let closed = member.close().await;
     lock(&member.fatal).take().map_or(closed, Err)
@@ -136,14 +136,14 @@ fn lifecycle_config(quorum: &Quorum, advertised: &Endpoint) -> LifecycleConfig {
 /// nothing has arrived for the registration timeout.
 async fn catch_up(quorum: &Quorum, config: &LifecycleConfig) -> Result<(), MembershipError> {
     let (state, timeout_ms) = (&quorum.controller.quorum, config.registration_timeout_ms);
-    let patience = Duration::from_millis(timeout_ms.into());
+    let registration_timeout = Duration::from_millis(timeout_ms.into());
     let unreachable = |_| {
         let failure = state.borrow().failure.clone();
         let failure = failure.unwrap_or_else(|| "no controller is the leader".to_owned());
         MembershipError::Unreachable { timeout_ms, failure }
     };
     let reached = until(state, |state| state.high_watermark.is_some());
-    timeout(patience, reached).await.map_err(unreachable)?;
+    timeout(registration_timeout, reached).await.map_err(unreachable)?;
     let high_watermark = state.borrow().high_watermark;
     loop {
         // Cloning is cheap, and leaves the first update unpublished for `apply_updates`.
@@ -155,7 +155,7 @@ async fn catch_up(quorum: &Quorum, config: &LifecycleConfig) -> Result<(), Membe
             let leader = (leader.id, format!("{}:{}", leader.host, leader.port));
             return check_cluster(&quorum.args, &config.registration, update.image(), leader);
         }
-        timeout(patience, quorum.loaded.notified()).await.map_err(unreachable)?;
+        timeout(registration_timeout, quorum.loaded.notified()).await.map_err(unreachable)?;
     }
 }
 

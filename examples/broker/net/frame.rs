@@ -46,7 +46,7 @@ impl Incoming {
         let missing = u64::try_from(missing).map_err(|_| io::ErrorKind::InvalidData)?;
         match stream.take(missing).read_buf(&mut self.bytes).await? {
             0 if missing > 0 => Err(io::ErrorKind::UnexpectedEof.into()),
-            came => Ok(came),
+            bytes_read => Ok(bytes_read),
         }
     }
 

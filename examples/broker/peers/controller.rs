@@ -108,7 +108,7 @@ impl Controller {
             codec.request(version, alter_partition_request(request, version))
         };
         let check =
-            |response: AlterPartitionResponse| is_active([response.error_code]).map(|()| response);
+            |response: AlterPartitionResponse| check_active_controller([response.error_code]).map(|()| response);
         self.call(&self.isr, CALL_TIMEOUT, encode, check).await
     }
 
@@ -138,7 +138,7 @@ impl Controller {
         request: &CreateTopicsRequest,
     ) -> Result<CreateTopicsResponse, ErrorCode> {
         let check = |response: CreateTopicsResponse| {
-            is_active(response.topics.iter().map(|topic| topic.error_code)).map(|()| response)
+            check_active_controller(response.topics.iter().map(|topic| topic.error_code)).map(|()| response)
         };
         self.call(&self.admin, CALL_TIMEOUT, |codec| codec.create_topics(request), check).await
     }
@@ -219,7 +219,7 @@ impl Controller {
 }
 
 /// Fails if any of the errors of a response is `NOT_CONTROLLER`.
-fn is_active(errors: impl IntoIterator<Item = i16>) -> Result<(), ErrorCode> {
+fn check_active_controller(errors: impl IntoIterator<Item = i16>) -> Result<(), ErrorCode> {
     let error = ErrorCode::NotController;
     if errors.into_iter().any(|code| code == error.code()) { Err(error) } else { Ok(()) }
 }

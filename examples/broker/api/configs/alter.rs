@@ -22,7 +22,7 @@ struct Alteration {
     /// The name, operation and value of each altered config.
     changes: Vec<(StrBytes, i8, Option<StrBytes>)>,
     /// Whether the configs that the request omits are kept, as in `IncrementalAlterConfigs`.
-    keeps_others: bool,
+    is_incremental: bool,
 }
 
 /// The ids of Kafka's `AlterConfigOp.OpType`.
@@ -42,7 +42,7 @@ pub(in crate::api) fn incremental(
         let configs = resource.configs.into_iter();
         let changes = configs.map(|config| (config.name, config.config_operation, config.value));
         let (kind, name) = (resource.resource_type, resource.resource_name);
-        Alteration { kind, name, changes: changes.collect(), keeps_others: true }
+        Alteration { kind, name, changes: changes.collect(), is_incremental: true }
     });
     let respond = |altered: Alteration, (code, message)| {
         incremental_alter_configs_response::AlterConfigsResourceResponse::default()
@@ -62,7 +62,7 @@ pub(in crate::api) fn legacy(
     let resources = request.resources.into_iter().map(|resource| {
         let changes = resource.configs.into_iter().map(|config| (config.name, SET, config.value));
         let (kind, name) = (resource.resource_type, resource.resource_name);
-        Alteration { kind, name, changes: changes.collect(), keeps_others: false }
+        Alteration { kind, name, changes: changes.collect(), is_incremental: false }
     });
     let respond = |altered: Alteration, (code, message)| {
         alter_configs_response::AlterConfigsResourceResponse::default()
@@ -245,7 +245,7 @@ fn changed(
 ) -> Result<ConfigOverrides, ApiError> {
     let invalid = |reason: String| ApiError::of(ErrorCode::InvalidConfig, &reason);
     let mut overrides =
-        if resource.keeps_others { overrides.clone() } else { ConfigOverrides::new() };
+        if resource.is_incremental { overrides.clone() } else { ConfigOverrides::new() };
     for (name, operation, value) in &resource.changes {
         let value = value.as_deref().unwrap_or_default().to_owned();
         let change = match *operation {
