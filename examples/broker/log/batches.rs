@@ -1,7 +1,7 @@
-//! The batches of a log in memory, in the order of their offsets, and an index of them.
+//! The in-memory batches of a log, in offset order, and their index.
 //!
-//! Reads share the bytes instead of copying them. Small batches are concatenated once there are
-//! enough of them, so that a read has few pieces.
+//! Reads share the bytes instead of copying them. Small batches are concatenated into pieces
+//! (contiguous buffers), so that a read returns few buffers.
 
 use crate::memory::budget::{Allocation, Budget};
 use crate::records::batch_fields;
@@ -16,30 +16,30 @@ use std::sync::Arc;
 const PIECE: usize = 64 << 10;
 /// A batch of at least this size is a piece by itself, and is never copied again.
 const LARGE_BATCH: usize = 8 << 10;
-/// What the allocations of a piece take beside its bytes.
+/// The allocation overhead of a piece, in bytes.
 const OVERHEAD: usize = 64;
 
 /// The index entry of a batch.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Entry {
-    /// The offset after its last record. Where it begins is in its bytes: compaction leaves gaps.
+    /// The last offset plus one. The base offset is in the batch itself: compaction leaves gaps.
     end: i64,
-    /// That of its records; `i64::MIN` if compaction has removed them.
+    /// The largest record timestamp; `i64::MIN` if compaction has removed all records.
     max_timestamp: i64,
-    /// Its position: the bytes of all batches before it, including deleted ones.
+    /// The byte position: the total size of all earlier batches, including deleted batches.
     at: usize,
 }
 
-/// Batches of one segment that follow one another, in one run of bytes.
+/// Consecutive batches of one segment, in one contiguous buffer.
 #[derive(Debug)]
 struct Piece {
     at: usize,
-    /// That of all its batches, including deleted ones.
+    /// The largest timestamp of the piece's batches, including deleted batches.
     max_timestamp: i64,
     bytes: Bytes,
 }
 
-/// All batches.
+/// All batches of a log.
 #[derive(Debug)]
 pub(super) struct Batches {
     index: VecDeque<Entry>,
@@ -47,12 +47,12 @@ pub(super) struct Batches {
     start: i64,
     end: i64,
     end_at: usize,
-    /// From here on the pieces are of one batch each.
+    /// The byte position from which each piece holds a single batch.
     packed_until: usize,
     memory: Allocation,
 }
 
-/// Whole batches out of a log.
+/// Whole batches read from a log.
 #[derive(Debug, Default)]
 pub(crate) struct Slice {
     /// The batches, in pieces that are shared with the log.
@@ -63,7 +63,7 @@ pub(crate) struct Slice {
 }
 
 impl Batches {
-    /// No batches; the log begins at this offset.
+    /// Creates an empty log that starts at offset `start`.
     pub(super) fn new(start: i64, memory: &Arc<Budget>) -> Self {
         Self {
             index: VecDeque::new(),
@@ -76,7 +76,7 @@ impl Batches {
         }
     }
 
-    /// Drops all batches. The log then begins at this offset.
+    /// Drops all batches. The log then starts at offset `start`.
     pub(super) fn reset(&mut self, start: i64) {
         (self.index, self.pieces) = (VecDeque::new(), VecDeque::new());
         (self.start, self.end, self.packed_until) = (start, start, self.end_at);
@@ -97,12 +97,12 @@ impl Batches {
         self.index.len()
     }
 
-    /// The bytes of all batches together.
+    /// The total size of all batches, in bytes.
     pub(super) fn size(&self) -> usize {
         self.end_at - self.at(0)
     }
 
-    /// The bytes of the batches between two offsets.
+    /// The size in bytes of the batches in an offset range.
     pub(super) fn size_within(&self, offsets: Range<i64>) -> usize {
         let first = self.first_from(offsets.start);
         self.at(self.first_from(offsets.end).max(first)) - self.at(first)
@@ -127,14 +127,14 @@ impl Batches {
         self.account();
     }
 
-    /// Counts the memory that is held, which includes dropped batches in the first piece.
+    /// Updates the memory accounting, which includes deleted batches in the first piece.
     fn account(&mut self) {
         let bytes = self.end_at - self.pieces.front().map_or(self.end_at, |piece| piece.at);
         let pieces = self.pieces.capacity() * size_of::<Piece>() + self.pieces.len() * OVERHEAD;
         self.memory.set(bytes + pieces + self.index.capacity() * size_of::<Entry>());
     }
 
-    /// Copies the pieces that were not copied before into one, unless there is one only.
+    /// Concatenates the single-batch pieces at the end into one piece, if there are at least two.
     pub(super) fn end_piece(&mut self) {
         let first = self.pieces.partition_point(|piece| piece.at < self.packed_until);
         self.packed_until = self.end_at;
@@ -150,7 +150,7 @@ impl Batches {
         });
     }
 
-    /// Replaces the batches of whole segments, other than the last one. O(batches after them).
+    /// Replaces the batches of whole inactive segments. O(batches after those segments).
     pub(super) fn splice(&mut self, offsets: Range<i64>, mut new: Self) {
         if self.start >= offsets.end {
             return;
@@ -177,15 +177,15 @@ impl Batches {
         self.release();
     }
 
-    /// The lowest start from which the batches have at most so many bytes, or are one batch.
+    /// The lowest start offset that leaves at most `max_bytes`, or only the last batch.
     pub(super) fn start_within(&self, max_bytes: usize) -> i64 {
         let too_early = self.index.partition_point(|batch| self.end_at - batch.at > max_bytes);
         let dropped = too_early.min(self.len().saturating_sub(1));
         dropped.checked_sub(1).map_or(self.start, |last| self.end_of(last))
     }
 
-    /// The end of the last batch that has no record at or above an offset. Without one it is the
-    /// base offset of the first batch, or the start if that is lower.
+    /// The end offset of the last batch that is entirely below `offset`. If there is no such batch,
+    /// returns the lower of the first batch's base offset and the log start offset.
     pub(super) fn end_below(&self, offset: i64) -> i64 {
         if let Some(last) = self.first_from(offset).checked_sub(1) {
             return self.end_of(last);
@@ -195,7 +195,7 @@ impl Batches {
         base.map_or(self.start, |base| base.min(self.start))
     }
 
-    /// Drops the batches that have a record at or above an offset, at which the log then ends.
+    /// Drops the batches that have a record at or above `end`, which becomes the end offset.
     pub(super) fn truncate(&mut self, end: i64) {
         let kept = self.first_from(end);
         (self.end, self.end_at) = (end, self.at(kept));
@@ -212,7 +212,7 @@ impl Batches {
         self.release();
     }
 
-    /// Drops what is below an offset, at which the log begins then.
+    /// Advances the start offset to `start`, and drops the batches below it.
     pub(super) fn begin_at(&mut self, start: i64) {
         if start <= self.start {
             return;
@@ -284,7 +284,7 @@ impl Batches {
         self.index.partition_point(|batch| batch.end <= offset)
     }
 
-    /// The batches with a record of this timestamp or a later one.
+    /// The indexes of the batches with a record at or after `timestamp`.
     pub(super) fn find_timestamp(&self, timestamp: i64) -> impl Iterator<Item = usize> {
         let pieces = self.pieces.iter().filter(move |piece| piece.max_timestamp >= timestamp);
         pieces.flat_map(|piece| self.indexes(piece)).filter(move |index| {
@@ -294,13 +294,13 @@ impl Batches {
 
     /// The largest timestamp of all records.
     pub(super) fn max_timestamp(&self) -> Option<i64> {
-        // Of the first piece batches may be gone.
+        // Some batches of the first piece may have been deleted.
         let first = self.largest(self.indexes(self.pieces.front()?));
         let all = self.pieces.iter().skip(1).map(|piece| piece.max_timestamp).chain([first]);
         all.max().filter(|timestamp| *timestamp > i64::MIN)
     }
 
-    /// The largest timestamp between two offsets; `i64::MIN` without records. O(batches there).
+    /// The largest timestamp in an offset range; `i64::MIN` without records. O(batches in range).
     pub(super) fn max_timestamp_within(&self, offsets: Range<i64>) -> i64 {
         let first = self.first_from(offsets.start);
         self.largest(first..self.first_from(offsets.end).max(first))
@@ -310,7 +310,7 @@ impl Batches {
         self.index.range(indexes).map(|batch| batch.max_timestamp).max().unwrap_or(i64::MIN)
     }
 
-    /// The largest timestamp of the first batch from an offset on.
+    /// The largest timestamp of the first batch that ends after `offset`.
     pub(super) fn timestamp_at(&self, offset: i64) -> Option<i64> {
         self.index.get(self.first_from(offset)).map(|batch| batch.max_timestamp)
     }
@@ -321,7 +321,7 @@ impl Batches {
         index(piece.at)..index(piece.at + piece.bytes.len())
     }
 
-    /// Where a batch begins, or the last one ends.
+    /// The byte position of a batch, or the end position if `index` is past the last batch.
     fn at(&self, index: usize) -> usize {
         self.index.get(index).map_or(self.end_at, |batch| batch.at)
     }

@@ -1,10 +1,10 @@
-//! The configs of a log: those of its topic, and the broker's limits.
+//! The configs of a log: its topic's configs and the broker's limits.
 
 use super::Space;
 use kafka_coordination::producer::ProducerConfig;
 use std::sync::Arc;
 
-/// What a topic's configs mean for its logs. Kafka: `LogConfig`.
+/// The topic configs that apply to a log. Kafka: `LogConfig`.
 #[derive(Clone, Debug)]
 pub(crate) struct LogConfig {
     /// `retention.bytes`, if there is a limit.
@@ -34,14 +34,14 @@ pub(crate) struct Compaction {
     pub(crate) delete_retention_ms: i64,
 }
 
-/// Everything with which a log is opened.
+/// The configs and shared resources needed to open a log.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct LogContext {
     pub(crate) config: LogConfig,
     pub(crate) space: Arc<Space>,
     pub(crate) producers: ProducerConfig,
-    /// Whether the files may not have been flushed, and the controller knows it: the broker has
-    /// registered as unclean.
+    /// Whether the broker has registered after an unclean shutdown, so that the controller knows
+    /// that the files may not have been flushed.
     pub(crate) is_unclean: bool,
 }
 

@@ -1,7 +1,7 @@
 //! The leader epochs of the stored batches, and their file `leader-epoch-checkpoint`.
 //!
-//! The batches alone do not give the epochs, since compaction may remove the first ones of an
-//! epoch. A single node has one epoch, and no such file.
+//! The epochs cannot be derived from the batches alone, since compaction may remove the first
+//! batches of an epoch. A single node has one epoch, and no such file.
 
 use super::files::Files;
 use super::{LocalLog, Log};
@@ -18,13 +18,13 @@ use tracing::warn;
 #[derive(Debug, Default)]
 pub(super) struct EpochCheckpoint {
     epochs: LeaderEpochs,
-    /// Whether the file has exactly these. No batch is appended before it has.
+    /// Whether the file matches `epochs`. No batch is appended until it does.
     is_stored: bool,
 }
 
 impl EpochCheckpoint {
-    /// The epochs in the file. Without a valid one they are [recovered](Self::recover) from the
-    /// batches.
+    /// Reads the checkpoint file. If it is missing or invalid, the epochs are
+    /// [recovered](Self::recover) from the batches.
     pub(super) fn read(files: &Files) -> io::Result<Self> {
         let path = files.named(LEADER_EPOCH_FILE);
         let content = disk::read(&path)?.unwrap_or_default();
@@ -36,7 +36,7 @@ impl EpochCheckpoint {
         Ok(Self { epochs, is_stored: false })
     }
 
-    /// Adds the epoch of a batch that is read back, if the file lacks it.
+    /// Adds the epoch of a batch read during recovery, if the file lacks it.
     pub(super) fn recover(&mut self, header: &BatchHeader) {
         if self.epochs.latest().is_none_or(|latest| latest.epoch < header.partition_leader_epoch) {
             let _negative = self.epochs.assign(header.partition_leader_epoch, header.base_offset);
@@ -55,7 +55,7 @@ impl EpochCheckpoint {
 }
 
 impl LocalLog {
-    /// Stores the epoch of a batch, before the batch.
+    /// Persists the leader epoch of a batch. Call it before writing the batch.
     pub(super) fn store_epoch(
         &mut self,
         header: &BatchHeader,

@@ -1,9 +1,9 @@
 //! The files of a log: segments, their transaction indexes, and snapshots of the producers. These
 //! have Kafka's names and bytes.
 //!
-//! Neither the names of segments nor the file `start` have a checksum. Empty files stand in for it:
-//! `OFFSET.exists` for each segment, and `OFFSET.start` for the value in `start`. Logs of earlier
-//! versions lack them.
+//! Neither segment names nor the file `start` have a checksum. Empty marker files detect damage
+//! instead: `OFFSET.exists` for each segment, and `OFFSET.start` for the value in `start`. Logs
+//! written by earlier versions lack the markers.
 
 use super::replacement::{self, CLEANED};
 use crate::storage::disk::{self, BLOCK, NEW, damaged, with_path};
@@ -29,7 +29,7 @@ pub(super) struct Files {
     pub(super) reserve: Arc<Reserve>,
 }
 
-/// What is in the directory.
+/// The files found in a log's directory.
 #[derive(Debug)]
 pub(super) struct Found {
     /// The file of each segment, by base offset.
@@ -45,8 +45,8 @@ impl Files {
         Self { directory, reserve }
     }
 
-    /// Lists the files, and checks that no segment is missing, except for the last ones of a log
-    /// that `may_lose_tail`. Changes nothing.
+    /// Lists the files, and checks that no segment is missing. With `may_lose_tail`, trailing
+    /// segments may be missing. Changes nothing.
     pub(super) fn find(&self, may_lose_tail: bool) -> io::Result<Found> {
         let names = self.names()?;
         let mut segments: BTreeMap<_, _> =
@@ -77,7 +77,7 @@ impl Files {
             disk::replace(&self.named(START), start.to_string().as_bytes())?;
         }
         if is_lost(CLEANED)? {
-            // If it has deleted a segment already, the log ends there.
+            // If the replacement has already deleted a segment, the log ends there.
             disk::remove(&self.named(CLEANED))?;
         }
         Ok(())
@@ -113,12 +113,12 @@ impl Files {
         Ok(())
     }
 
-    /// Without the marker the log is as valid, and the next start tries again.
+    /// Creates the `.exists` marker. Errors are ignored: it is optional, and startup retries.
     fn mark_existing(&self, segment: i64) {
         let _ = disk::touch(&self.path(segment, EXISTS));
     }
 
-    /// Appends a batch to a segment of `len` bytes: all of it or, with the error, nothing.
+    /// Appends a batch to a segment of `len` bytes. On error nothing is appended.
     pub(super) fn append(
         &self,
         segment: i64,
@@ -147,7 +147,7 @@ impl Files {
         snapshots.filter(|it| *it < offset).try_for_each(|it| disk::remove(&self.snapshot(it)))
     }
 
-    /// Stores the log start offset. At every step one marker matches the file.
+    /// Stores the log start offset. At every step a `.start` marker matches the file `start`.
     pub(super) fn write_start(&self, start: i64) -> io::Result<()> {
         let names = self.names()?;
         let old = self.read_start(&names)?.unwrap_or(0);
@@ -157,7 +157,7 @@ impl Files {
             disk::replace(&self.named(START), start.to_string().as_bytes())
         })?;
         for stale in offsets(&names, START).chain([old]).filter(|offset| *offset != start) {
-            // The start has moved, whatever becomes of these.
+            // The new start offset is stored, even if a stale marker cannot be deleted.
             let _ = disk::remove(&self.path(stale, START));
         }
         Ok(())
@@ -186,7 +186,7 @@ impl Files {
         damaged(&self.named(START), format_args!("beyond the end of the log, offset {end}"))
     }
 
-    /// Forces the files, and the directories that have them, to the disk.
+    /// Fsyncs the files and their parent directories.
     pub(super) fn sync(&self) -> io::Result<()> {
         let names = self.names()?;
         names.iter().try_for_each(|name| disk::sync(&self.named(name)))?;

@@ -1,5 +1,5 @@
-//! The storage through which the crate appends to a follower's log, truncates it, and rebuilds its
-//! producers.
+//! The `LogStorage` through which the crate appends to a follower's log, truncates it, and rebuilds
+//! its producer state.
 
 use super::files::{INDEX, LOG};
 use super::recovery::quarantine;
@@ -15,15 +15,15 @@ use kafka_coordination::producer::{RecordBatch, Snapshot};
 use kafka_coordination::{ErrorCode, Timestamp};
 use std::io;
 
-/// A [`LocalLog`] for one call of the crate.
+/// A [`LocalLog`] borrowed for one call into the crate.
 pub(super) struct Storage<'a> {
     local: &'a mut LocalLog,
-    /// At startup the transaction index, from which a checkpoint takes its part.
+    /// The transaction index, for the `Checkpoint` that is loaded at startup. Otherwise empty.
     aborted: Vec<AbortedTransaction>,
     now: Timestamp,
-    /// That of the response whose batches are appended.
+    /// The high watermark of the fetch response whose batches are appended.
     leader_high_watermark: i64,
-    /// The snapshot that was returned last.
+    /// The offset of the snapshot that `checkpoint` returned last.
     loaded: Option<i64>,
     batches_replayed: usize,
 }
@@ -59,7 +59,7 @@ impl<'a> Storage<'a> {
         Self { local, aborted, now, leader_high_watermark: -1, loaded: None, batches_replayed: 0 }
     }
 
-    /// What the crate has read.
+    /// Returns the counts of loaded snapshots and replayed batches.
     pub(super) fn recovered(&self) -> Recovered {
         let snapshots_loaded = usize::from(self.loaded.is_some());
         Recovered { batches_replayed: self.batches_replayed, snapshots_loaded, bytes_cut: 0 }
@@ -85,7 +85,7 @@ impl LogStorage for Storage<'_> {
 
     fn checkpoint(&mut self, at_most: i64) -> Option<Checkpoint> {
         let files = self.local.files.clone()?;
-        // The crate calls again only if it could not load the last one.
+        // The crate calls again only if it could not load the previous snapshot.
         if let Some(offset) = self.loaded.take() {
             self.local.snapshots.remove(&offset);
             let _ = quarantine(&files.snapshot(offset), "its producers are inconsistent");
@@ -144,7 +144,7 @@ impl LocalLog {
         self.segments.set_last_bytes(len);
         (self.compacted_until, self.is_truncating) = (self.compacted_until.min(segment), false);
         self.epochs.trim(self.start(), end);
-        // Otherwise it is written before the next batch.
+        // On failure the checkpoint is written before the next batch.
         let _ = self.write_epochs(Priority::Release);
         Ok(())
     }
@@ -165,7 +165,7 @@ impl LocalLog {
         }
         self.begin_segment(start_offset, now);
         self.is_truncating = false;
-        // Otherwise it is written before the next batch.
+        // On failure the checkpoint is written before the next batch.
         let _ = self.write_epochs(Priority::Release);
         Ok(())
     }

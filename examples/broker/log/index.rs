@@ -11,7 +11,7 @@ use kafka_coordination::broker::{AbortedTransaction, PartitionLog};
 const ENTRY_BYTES: usize = 34;
 const VERSION: i16 = 0;
 
-/// The bytes of a transaction index.
+/// Encodes a transaction index.
 pub(super) fn encode<'a>(entries: impl IntoIterator<Item = &'a AbortedTransaction>) -> Vec<u8> {
     let mut bytes = Vec::new();
     for entry in entries {
@@ -36,7 +36,7 @@ impl LocalLog {
         }
     }
 
-    /// Writes the active segment's index again, after a truncation.
+    /// Rewrites the active segment's transaction index after a truncation.
     pub(super) fn rewrite_active_index(&mut self, state: &PartitionLog) {
         let Some(segment) = self.segments.last() else { return };
         let entries = state.transaction_index(segment..i64::MAX);

@@ -26,16 +26,16 @@ pub(super) struct LocalLog {
     pub(super) backlog: Backlog,
     pub(super) files: Option<Files>,
     pub(super) epochs: EpochCheckpoint,
-    /// The log start offset below which the files have no records, or hide them.
+    /// The persisted log start offset: records below it are deleted or skipped by recovery.
     pub(super) stored_start: i64,
     /// The offsets of the producer snapshots.
     pub(super) snapshots: BTreeSet<i64>,
     pub(super) batches_since_snapshot: usize,
     /// The offset of the last batch, if it is a marker that the transaction index may lack.
     pub(super) unindexed_marker: Option<i64>,
-    /// Below this offset compaction has looked at every key.
+    /// The first dirty offset. Compaction has cleaned the log below it.
     pub(super) compacted_until: i64,
-    /// While a compaction runs, the end of its segments. None of them is deleted or truncated.
+    /// The end offset of a running compaction. No segment below it is deleted or truncated.
     pub(super) compacting_until: Option<i64>,
     /// Whether a truncation has failed halfway. Nothing is appended until one succeeds.
     pub(super) is_truncating: bool,
@@ -74,7 +74,7 @@ impl LocalLog {
         self.batches.end()
     }
 
-    /// Stores a batch, or changes nothing that readers see. `state` is the log before the batch.
+    /// Stores a batch. On error readers see no change. `state` is the log before the batch.
     pub(super) fn append(
         &mut self,
         bytes: Bytes,
@@ -101,7 +101,7 @@ impl LocalLog {
         Ok(())
     }
 
-    /// The priority of a marker, or of a coordinator's tombstones.
+    /// Returns the priority of a marker or of a coordinator's tombstones; `None` for other batches.
     fn priority(
         &self,
         bytes: &[u8],
@@ -143,7 +143,7 @@ impl LocalLog {
         }
     }
 
-    /// Whether this batch needs a new segment, for the size or the age of the active one.
+    /// Whether this batch needs a new segment, because of `segment.bytes` or `segment.ms`.
     fn should_roll(&self, header: &BatchHeader, bytes: usize) -> bool {
         let Some(segment) = self.segments.last() else { return true };
         let is_large = self.segments.last_bytes() + bytes as u64 > self.segment_bytes() as u64;
@@ -152,7 +152,7 @@ impl LocalLog {
         is_large || span > self.config.segment_ms
     }
 
-    /// Begins the next segment, with a producer snapshot, unless the active one is empty.
+    /// Rolls a new segment and takes a producer snapshot, unless the active segment is empty.
     pub(super) fn roll(
         &mut self,
         state: &PartitionLog,

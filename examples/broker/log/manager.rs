@@ -16,20 +16,20 @@ use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
 use std::sync::{Arc, Mutex};
 
-/// The most producers that a partition keeps, and the most memory that each takes. Beyond that, the
-/// one that has been idle for the longest time is removed.
+/// The maximum producer count of a partition, and the maximum memory per producer. Beyond that
+/// count, the producer that has been idle longest is evicted.
 const MAX_PRODUCERS: u32 = 100_000;
 const PRODUCER_BYTES: usize = 256;
 
 #[derive(Debug)]
 pub(crate) struct LogManager {
     producers: ProducerConfig,
-    /// What the logs of clients' topics share, and those of each kind of coordinator.
+    /// The limits shared by the logs of client topics, and by those of each internal topic.
     pub(crate) clients: Arc<Space>,
     groups: Arc<Space>,
     transactions: Arc<Space>,
     store: Option<Arc<Store>>,
-    /// Whether the last checkpoint has failed. Locked while one is written.
+    /// Whether the last checkpoint write failed. Locked while a checkpoint is written.
     checkpoint_failed: Mutex<bool>,
 }
 
@@ -53,7 +53,7 @@ impl Unopened {
 }
 
 impl LogManager {
-    /// `is_replicated` for a member of a cluster.
+    /// Creates the manager. `is_replicated` is true for a broker in a cluster.
     pub(crate) fn new(
         limits: &Limits,
         store: Option<Arc<Store>>,
@@ -77,8 +77,8 @@ impl LogManager {
             let records = Arc::new(Budget::new(bytes));
             Arc::new(Space { records, is_internal: true, ..Space::clone(&clients) })
         };
-        // Producers expire by the time of the append. That of the records is the client's choice,
-        // and with old ones its retries would soon be taken for new batches.
+        // Producers expire by append time. Record timestamps are chosen by the client, and with old
+        // timestamps its state would expire early and its retries would be stored as new batches.
         Self {
             producers: producers.with_expiry_time(ExpiryTime::Append),
             groups: internal(limits.group_log),

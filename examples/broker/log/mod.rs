@@ -1,9 +1,9 @@
-//! A partition's log: the crate's [`PartitionLog`], which decides, and a [`LocalLog`], which stores
-//! whole record batches. All batches are in memory. With `--data-dir` they are also in files, from
-//! which [`recovery`] opens the log again.
+//! A partition's log: the crate's [`PartitionLog`], which validates appends and tracks offsets, and
+//! a [`LocalLog`], which stores whole record batches. All batches are in memory. With `--data-dir`
+//! they are also in files, from which [`recovery`] reopens the log.
 //!
 //! [`local`] appends, [`follower`] lets the crate append and truncate for a follower, [`retention`]
-//! and [`compaction`] remove records, and [`space`] refuses those that do not fit.
+//! and [`compaction`] remove records, and [`space`] rejects batches that do not fit.
 
 mod batches;
 mod compaction;
@@ -59,8 +59,8 @@ impl Log {
         log
     }
 
-    /// Lets `write` append as the leader. Its batches may take the room that `priority` allows;
-    /// markers and tombstones have a priority of their own.
+    /// Lets `write` append as the leader. Its batches may use the space that `priority` allows;
+    /// markers and tombstones have their own priority.
     pub(crate) fn write<T>(
         &mut self,
         priority: Priority,
@@ -78,7 +78,7 @@ impl Log {
         written
     }
 
-    /// Appends a batch that has its offset and leader epoch, beyond all limits.
+    /// Appends a batch that already has its offset and leader epoch, ignoring the space limits.
     pub(crate) fn import(&mut self, bytes: &[u8], now: Timestamp) -> Result<(), ErrorCode> {
         let batch = RecordBatch::read(bytes).map_err(|error| error.code())?;
         let bytes = Bytes::copy_from_slice(bytes);
@@ -86,13 +86,13 @@ impl Log {
         self.state.replay(&batch, now).map_err(|error| error.code())
     }
 
-    /// Reads whole batches: from the one that has the first of the offsets, and none that ends
-    /// beyond them. With `min_one_batch` the first may exceed `max_bytes`.
+    /// Reads whole batches, from the batch that contains `offsets.start` to the last batch that
+    /// ends within `offsets`. With `min_one_batch` the first batch may exceed `max_bytes`.
     pub(crate) fn read(&self, offsets: Range<i64>, max_bytes: usize, min_one_batch: bool) -> Slice {
         self.local.batches.read(offsets.start, offsets.end, max_bytes, min_one_batch)
     }
 
-    /// The bytes of all batches.
+    /// The total size of all batches, in bytes.
     pub(crate) fn size(&self) -> usize {
         self.local.batches.size()
     }
@@ -108,12 +108,12 @@ impl Log {
         self.account();
     }
 
-    /// Forces all files of the log to the disk.
+    /// Fsyncs all files of the log.
     pub(crate) fn flush(&self) -> io::Result<()> {
         self.local.files.as_ref().map_or(Ok(()), files::Files::sync)
     }
 
-    /// Stops all changes of the files, which stay as they are.
+    /// Closes the log. Its files are kept and no longer modified.
     pub(crate) fn close(&mut self) {
         self.local.is_closed = true;
         self.local.files = None;

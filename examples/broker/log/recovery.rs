@@ -1,4 +1,4 @@
-//! Opening a log from its files after the process has died.
+//! Log recovery: opening a log from its files, also after a crash.
 //!
 //! 1. [`Log::verify`] reads all batches and changes no file. Only a torn write at the end of a
 //!    segment is tolerated. Any other damage is an error that names the file.
@@ -33,13 +33,13 @@ use tracing::warn;
 /// The leader epoch of every batch of a single node.
 const ONLY_EPOCH: i32 = 0;
 
-/// What it took to open logs.
+/// Statistics of log recovery.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Recovered {
     /// Batches that were replayed because no snapshot covers them.
     pub(crate) batches_replayed: usize,
     pub(crate) snapshots_loaded: usize,
-    /// The bytes that were cut from the ends of segments.
+    /// The number of bytes truncated from the ends of segments.
     pub(crate) bytes_cut: usize,
 }
 
@@ -54,11 +54,11 @@ pub(crate) struct Verified {
     snapshots: Vec<i64>,
     /// The transaction index of all segments.
     aborted: Vec<AbortedTransaction>,
-    /// What is cut from the ends of segments.
+    /// The segment tails to truncate.
     cuts: Vec<Cut>,
     /// The segments after the first missing record.
     lost: Vec<i64>,
-    /// Whether every record since offset 0 is there, so that the indexes follow exactly from them.
+    /// Whether all records from offset 0 are present, so that they determine the indexes exactly.
     is_complete: bool,
     is_unclean: bool,
 }
@@ -74,7 +74,7 @@ struct Cut {
 }
 
 impl Log {
-    /// Reads the log in this directory, which need not exist. `high_watermark` may be of any age.
+    /// Reads the log in `directory`, which need not exist. `high_watermark` may be stale.
     pub(crate) fn verify(
         partition: TopicPartition,
         context: &LogContext,
@@ -93,7 +93,7 @@ impl Log {
         if is_replicated && !segments.is_empty() {
             log.local.epochs = EpochCheckpoint::read(&files)?;
         }
-        // It sees only the transactional batches, and finds the aborted transactions among them.
+        // This log replays only the transactional batches, to find the aborted transactions.
         let mut transactions = PartitionLog::new(partition, log.state.producers().config().clone());
         let mut verified = Verified {
             log,
@@ -126,7 +126,7 @@ impl Log {
 }
 
 impl Verified {
-    /// Reads the batches of a segment, which the one at `next` follows.
+    /// Reads the batches of a segment. `next` is the base offset of the following segment.
     fn read_segment(
         &mut self,
         path: &Path,
@@ -190,8 +190,8 @@ impl Verified {
         if local.space.is_replicated { Ok(()) } else { self.check_end(next, first_gap) }
     }
 
-    /// Checks that the segment just read ends where it must on a single node. A follower also
-    /// appends the gaps of its leader's compacted log.
+    /// Checks that the segment just read has no unexplained offset gap. Only for a single node: a
+    /// follower also replicates the gaps of its leader's compacted log.
     fn check_end(&self, next: Option<i64>, first_gap: Option<(u64, i64)>) -> io::Result<()> {
         let end = self.log.local.end();
         match (next, first_gap) {
@@ -235,7 +235,7 @@ impl Verified {
         (local.compacted_until, local.backlog.bytes) = (start, local.batches.size());
         local.epochs.trim(start, end);
         if end > 0 {
-            // Otherwise it is written before the next batch.
+            // On failure the checkpoint is written before the next batch.
             let _ = local.write_epochs(Priority::Release);
         }
         local.delete_old_segments()?;
@@ -244,14 +244,14 @@ impl Verified {
         let replayed = log.state.recover(&mut storage, start, high_watermark.min(end), now);
         let recovered = Recovered { bytes_cut, ..storage.recovered() };
         replayed.map_err(|error| log.damaged_at(start, error))?;
-        // Not earlier: after a crash in a roll, a stray snapshot may be the only trace of a
-        // producer whose records were deleted.
+        // Stray snapshots are deleted only now: after a crash during a roll, one may be the only
+        // trace of a producer whose records were deleted.
         log.local.save_producers(&log.state);
         log.account();
         Ok((log, recovered))
     }
 
-    /// Cuts segments, and quarantines those after a lost record. Returns the bytes that are cut.
+    /// Truncates segments, and quarantines those after a lost record. Returns the bytes truncated.
     fn repair_segments(&self) -> io::Result<usize> {
         let (files, local) = (&self.files, &self.log.local);
         if local.segments.last().is_some() || local.space.is_replicated {
@@ -287,8 +287,8 @@ impl Verified {
             if found == expected {
                 continue;
             }
-            // After a crash entries are missing at the end, and after a lost tail there are more.
-            // Without all records, they may differ.
+            // After a crash the file lacks trailing entries, and after a lost tail it has extra
+            // entries. If records were deleted, the entries may differ.
             let is_of_lost_tail = local.space.is_replicated && found.starts_with(&expected);
             if self.is_complete && !expected.starts_with(&found) && !is_of_lost_tail {
                 quarantine(&path, "it does not match its segment")?;
@@ -309,7 +309,7 @@ impl Log {
     }
 }
 
-/// Reads the bytes that the next batch claims, as far as they are there.
+/// Reads the next batch by its length field, or as much of it as the file has.
 fn read_batch(file: &mut impl Read) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
     file.take(batch_fields::LENGTH_END as u64).read_to_end(&mut bytes)?;
@@ -327,7 +327,7 @@ enum Invalid {
     OutOfOrder(i64),
 }
 
-/// The batch that follows offset `end`, in the segment before the one at `next`.
+/// Parses a batch, and checks its CRC and that its offsets are in `end..next`.
 fn check_batch(bytes: &[u8], end: i64, next: Option<i64>) -> Result<RecordBatch<'_>, Invalid> {
     let batch = RecordBatch::read(bytes)?;
     batch.check_checksum()?;
@@ -359,7 +359,7 @@ fn usable_snapshots(files: &Files, offsets: Vec<i64>, local: &LocalLog) -> io::R
     Ok(usable)
 }
 
-/// Reports a file that is not used any more, and keeps it under another name.
+/// Renames an unusable file to `NAME.damaged`, and logs a warning.
 pub(super) fn quarantine(path: &Path, reason: impl Display) -> io::Result<()> {
     let renamed = with_suffix(path, "damaged");
     let (name, kept) = (path.display(), renamed.display());

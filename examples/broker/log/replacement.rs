@@ -1,6 +1,6 @@
 //! Replacing segments by a compacted one, atomically even if the process crashes.
 //!
-//! 1. The new segment and its index are written beside the old ones, as `NAME.cleaned`.
+//! 1. The new segment and its index are written next to the old files, as `NAME.cleaned`.
 //! 2. The file `cleaned` lists the segments that it replaces. This commits the replacement.
 //! 3. The old segments are deleted, the new files renamed, and the list is deleted. If that is
 //!    interrupted, it is repeated when the log is opened, or before a segment is changed.
@@ -18,8 +18,8 @@ use std::path::PathBuf;
 /// The name of the list, and the extension of the new files.
 pub(super) const CLEANED: &str = "cleaned";
 
-/// Replaces consecutive segments by one with the name of the first. After an error the old ones
-/// remain valid.
+/// Replaces consecutive segments with one that has the first segment's name. After an error the old
+/// segments remain valid.
 pub(super) fn replace(
     files: &Files,
     segments: &[i64],
@@ -36,7 +36,7 @@ pub(super) fn replace(
         disk::write(&cleaned(files, first, INDEX), &[&index])?;
         disk::replace(&files.named(CLEANED), list.as_bytes())
     });
-    // What is left to do or to remove does not change the result.
+    // A failure of the remaining renames and deletions does not change the result.
     let _ = finish(files);
     listed
 }
@@ -62,7 +62,7 @@ fn read_list(files: &Files) -> io::Result<Option<Vec<Replacement>>> {
     list.filter(|it| !it.is_empty()).map(Some).ok_or_else(|| damaged(&path, "no list of segments"))
 }
 
-/// Changes the segments of a log to what they are after [`finish`], without changing a file.
+/// Updates `segments` to the state after [`finish`], without changing a file.
 pub(super) fn preview(files: &Files, segments: &mut BTreeMap<i64, PathBuf>) -> io::Result<()> {
     let last = segments.keys().next_back().copied();
     for (first, others) in read_list(files)?.into_iter().flatten() {
@@ -79,8 +79,8 @@ pub(super) fn preview(files: &Files, segments: &mut BTreeMap<i64, PathBuf>) -> i
     Ok(())
 }
 
-/// Carries out the list, if there is one, and deletes new files that are in none. Any part of this
-/// may have been done before.
+/// Completes the replacements listed in `cleaned`, if any, and deletes unlisted `.cleaned` files.
+/// Idempotent.
 pub(super) fn finish(files: &Files) -> io::Result<()> {
     if let Some(list) = read_list(files)? {
         for (first, others) in list {

@@ -1,7 +1,7 @@
 //! Deleting the start of a log: by `retention.bytes`, by `retention.ms`, and for `DeleteRecords`.
 //!
-//! The log start offset belongs to the crate. This module proposes one, never above the high
-//! watermark, and [deletes](Log::delete_below_start) the records below it once it has moved.
+//! The crate owns the log start offset. This module proposes a new value, never above the high
+//! watermark, and [deletes](Log::delete_below_start) the records below it once it has advanced.
 
 use super::Log;
 use super::space::storage_error;
@@ -18,7 +18,7 @@ impl Log {
         Some(start.min(self.state.high_watermark())).filter(|start| *start > self.local.start())
     }
 
-    /// The log start offset that the retention in size and age calls for, if it is above the
+    /// The log start offset that `retention.bytes` and `retention.ms` call for, if it is above the
     /// current one.
     pub(crate) fn start_by_retention(&mut self, now: Timestamp) -> Option<i64> {
         let by_size = self.start_by_size();
@@ -27,7 +27,7 @@ impl Log {
         if by_age == from {
             return by_size;
         }
-        // Some producers are known only from the records that are deleted.
+        // Some producers could only be rebuilt from the records that are about to be deleted.
         self.local.save_producers(&self.state);
         Some(by_age)
     }
@@ -57,7 +57,7 @@ impl Log {
         self.local.config.may_delete
     }
 
-    /// Stores a log start offset that retention would not find again after a restart.
+    /// Persists a log start offset that retention would not recompute after a restart.
     pub(crate) fn store_start(&mut self, offset: i64) -> Result<(), ErrorCode> {
         let local = &mut self.local;
         let offset = offset.min(local.end());

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use kafka_coordination::OffsetAndEpoch;
 use kafka_coordination::producer::RecordBatch;
 
-/// A search in batches that may have to be decompressed, for which the log need not be locked.
+/// A timestamp search that runs without the log's lock, since it may decompress batches.
 #[derive(Debug)]
 pub(crate) struct TimestampSearch {
     batches: Vec<Bytes>,
@@ -19,7 +19,7 @@ impl Log {
     /// Begins the search for the first record with this timestamp or a later one.
     pub(crate) fn find_timestamp(&self, timestamp: i64) -> TimestampSearch {
         let batches = &self.local.batches;
-        // In the first batch such records may all be below the log start offset.
+        // The first batch's matching records may all be below the log start offset.
         let indexes = batches.find_timestamp(timestamp).take(2);
         TimestampSearch {
             batches: indexes.filter_map(|index| batches.get(index)).collect(),

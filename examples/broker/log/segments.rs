@@ -1,5 +1,5 @@
 //! The segments of a log: the parts that `retention.ms` deletes and compaction rewrites as a whole.
-//! A log without files has them too, so that both delete the same records.
+//! An in-memory log has segments too, so that it deletes the same records as a log with files.
 
 use kafka_coordination::Timestamp;
 use std::ops::Range;
@@ -7,13 +7,13 @@ use std::ops::Range;
 /// The segments of a log.
 #[derive(Debug, Default)]
 pub(super) struct Segments {
-    /// The offsets at which they begin, ascending. The last one is appended to.
+    /// The base offsets, ascending. The last is the active segment's.
     bases: Vec<i64>,
-    /// When each was last appended to.
+    /// The time of each segment's last append.
     modified: Vec<Timestamp>,
-    /// The valid bytes of each.
+    /// The valid size of each segment, in bytes.
     bytes: Vec<u64>,
-    /// The entries in the transaction index of the last one.
+    /// The number of entries in the active segment's transaction index.
     last_aborted: usize,
 }
 
@@ -22,7 +22,7 @@ impl Segments {
         &self.bases
     }
 
-    /// The segment that is appended to.
+    /// The base offset of the active segment.
     pub(super) fn last(&self) -> Option<i64> {
         self.bases.last().copied()
     }
@@ -49,7 +49,7 @@ impl Segments {
         self.last_aborted = 0;
     }
 
-    /// Counts what was appended to the last one.
+    /// Records an append to the active segment.
     pub(super) fn grow(&mut self, bytes: usize, now: Timestamp) {
         self.set_last_bytes(self.last_bytes() + bytes as u64);
         if let Some(modified) = self.modified.last_mut() {
@@ -57,7 +57,7 @@ impl Segments {
         }
     }
 
-    /// Counts an aborted transaction in the last one. Returns how many it had before.
+    /// Counts an aborted transaction in the active segment. Returns the previous count.
     pub(super) const fn count_aborted(&mut self) -> usize {
         self.last_aborted += 1;
         self.last_aborted - 1
@@ -67,7 +67,7 @@ impl Segments {
         self.last_aborted = entries;
     }
 
-    /// The first segment, if it holds nothing from this offset on.
+    /// The base offset of the first segment, if it is inactive and entirely below `offset`.
     pub(super) fn first_below(&self, offset: i64) -> Option<i64> {
         match *self.bases {
             [first, next, ..] if next <= offset => Some(first),
@@ -87,8 +87,8 @@ impl Segments {
         self.bytes.pop();
     }
 
-    /// Merges the segments that begin at these offsets into one of this size, and of the last one's
-    /// age.
+    /// Merges the segments whose base offsets are in `offsets` into one of size `bytes`, with the
+    /// modification time of the last of them.
     pub(super) fn merge(&mut self, offsets: Range<i64>, bytes: usize) {
         let index = |offset| self.bases.partition_point(|base| *base < offset);
         let (first, end) = (index(offsets.start), index(offsets.end));
@@ -97,13 +97,13 @@ impl Segments {
         self.bytes.splice(first..end, [bytes as u64]);
     }
 
-    /// The segments that end at or below an offset at which one begins, each with its end.
+    /// The base and end offsets of the inactive segments that end at or below `until`.
     pub(super) fn within(&self, until: i64) -> impl Iterator<Item = (i64, i64)> {
         let ends = self.bases.iter().skip(1).copied();
         self.bases.iter().copied().zip(ends).take_while(move |(_, end)| *end <= until)
     }
 
-    /// The segment that holds an offset.
+    /// The base offset of the segment that contains `offset`.
     pub(super) fn of(&self, offset: i64) -> Option<i64> {
         let behind = self.bases.partition_point(|base| *base <= offset);
         self.bases.get(behind.checked_sub(1)?).copied()

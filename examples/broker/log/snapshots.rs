@@ -1,6 +1,6 @@
 //! Producer snapshots: when they are taken and deleted, and which one is loaded.
 //!
-//! A snapshot that cannot be written fails nothing: recovery then replays more of the log.
+//! A failed snapshot write is ignored: recovery then replays more of the log.
 
 use super::LocalLog;
 use crate::storage::disk;
@@ -32,8 +32,9 @@ impl LocalLog {
         }
     }
 
-    /// Takes a snapshot at the end of the log, and deletes the earlier ones that belong to no
-    /// segment. The latest below the high watermark stays, since recovery can use no later one.
+    /// Takes a snapshot at the end of the log, and deletes earlier snapshots that are not at a
+    /// segment's base offset. The latest snapshot at or below the high watermark is kept, since
+    /// recovery cannot use a later one.
     pub(super) fn save_producers(&mut self, state: &PartitionLog) {
         self.take_snapshot(state);
         let latest = self.snapshots.last().copied();
@@ -43,7 +44,7 @@ impl LocalLog {
                 && ![latest, committed].contains(&Some(*offset))
         };
         let stray: Vec<_> = self.snapshots.iter().copied().filter(is_stray).collect();
-        // What cannot be deleted now is deleted with the next one.
+        // A failed deletion is retried with the next snapshot.
         let _ = self.delete_snapshots(|offset| stray.contains(&offset));
     }
 
@@ -57,11 +58,11 @@ impl LocalLog {
         Ok(())
     }
 
-    /// The snapshot from which the producers are rebuilt, if not from the start of the log.
+    /// The offset of the snapshot to rebuild the producers from; `None` to replay the whole log.
     ///
     /// A snapshot has only the last batch of a producer, but a client may retry its last five, and
-    /// one that is not recognized would be stored twice. So the snapshot is old enough for five
-    /// batches of each recent producer to be replayed. The others have nothing in flight.
+    /// an unrecognized retry would be stored twice. So the chosen snapshot is old enough for five
+    /// batches of each recent producer to be replayed. Other producers have nothing in flight.
     pub(super) fn snapshot_to_load(&self, at_most: i64) -> Option<i64> {
         let usable = || self.snapshots.range(self.start()..).copied().filter(|it| *it <= at_most);
         let needed = self.windows_start(usable().nth_back(1).unwrap_or_else(|| self.start()));

@@ -1,4 +1,4 @@
-//! The memory and the disk space that a log takes, and when it refuses records for lack of them.
+//! Accounts for a log's memory and disk space, and rejects batches that do not fit.
 
 use super::{LocalLog, Log};
 use crate::console::RateLimitedWarning;
@@ -15,7 +15,7 @@ use std::sync::Arc;
 const MIN_PRODUCERS: usize = 8;
 /// The size of a transaction marker.
 const MARKER: usize = 78;
-/// What deleting records takes before it frees anything: the file `start`, and a snapshot.
+/// The disk space that deleting records needs before it frees any: `start` and a snapshot.
 const DELETION: usize = 2 * BLOCK;
 
 /// A full log of a coordinator is compacted once its dirty ratio reaches the inverse of this.
@@ -25,17 +25,17 @@ static FULL: RateLimitedWarning = RateLimitedWarning::new();
 static PAUSED: RateLimitedWarning = RateLimitedWarning::new();
 static FAILED: RateLimitedWarning = RateLimitedWarning::new();
 
-/// What logs share.
+/// The memory budgets, limits and disk reserve that logs share.
 #[derive(Clone, Debug)]
 pub(crate) struct Space {
     /// The memory for batches.
     pub(crate) records: Arc<Budget>,
-    /// The memory for producer states, and the most producers of one log.
+    /// The memory for producer states, and the maximum producer count of one log.
     pub(crate) producers: Arc<Budget>,
     pub(crate) producers_max: u32,
-    /// The memory for the keys of a compaction. No segment of a compacted log is larger.
+    /// The memory for a compaction's offset map. No segment of a compacted log is larger.
     pub(crate) compaction_bytes: usize,
-    /// The limit of [`crate::records::compression`].
+    /// The memory limit of [`crate::records::compression`].
     pub(crate) codec_bytes: usize,
     pub(crate) reserve: Arc<Reserve>,
     /// Whether the logs are a coordinator's, in which deleting takes a tombstone for each key.
@@ -60,13 +60,13 @@ impl Default for Space {
     }
 }
 
-/// What a log takes beside its batches.
+/// A log's memory use in addition to its batches, and its claim on the disk reserve.
 #[derive(Debug)]
 pub(super) struct Usage {
     aborted: Allocation,
     producers: Allocation,
     reserve: Allocation,
-    /// The limit that the producers have now.
+    /// The current limit on the producer count.
     producers_max: u32,
 }
 
@@ -78,11 +78,11 @@ impl Usage {
     }
 }
 
-/// What was appended to a log since it was last compacted for lack of room.
+/// The appends to a log since it was last compacted for lack of space.
 #[derive(Debug, Default)]
 pub(super) struct Backlog {
     pub(super) bytes: usize,
-    /// Whether any of it has deleted or ended something.
+    /// Whether any append had `Priority::Release`, such as a tombstone or a marker.
     has_releases: bool,
     /// The size of the largest batch that was stored or refused, up to a quarter of the limit.
     batch_bytes: usize,
@@ -99,7 +99,7 @@ impl Log {
     /// Brings the usage up to date.
     pub(super) fn account(&mut self) {
         let (local, producers) = (&mut self.local, self.state.producers());
-        // The index may have room for as many entries again.
+        // The index's capacity may be twice its length.
         let aborted = 2 * self.state.transaction_index(0..i64::MAX).len();
         local.usage.aborted.set(aborted * size_of::<AbortedTransaction>());
         local.usage.producers.set(producers.stats().bytes);
@@ -133,14 +133,14 @@ impl Log {
         }
     }
 
-    /// Whether a coordinator's log takes another batch like its largest one, and `margin` bytes.
+    /// Whether a coordinator's log has space for its largest batch so far plus `margin` bytes.
     pub(crate) fn has_room(&self, margin: usize) -> bool {
         let bytes = self.local.backlog.batch_bytes + margin;
         self.local.has_memory(bytes, Priority::Normal) && self.local.secure_reserve(bytes).is_ok()
     }
 
     /// Whether compacting a coordinator's log is worth its cost, for a write of this priority that
-    /// lacks room. Without a write, anything new is worth it.
+    /// lacks space. With `None`, any append since the last such compaction is enough.
     pub(crate) fn is_worth_reclaiming(&self, write: Option<Priority>) -> bool {
         let Backlog { bytes, has_releases, .. } = self.local.backlog;
         bytes > 0
@@ -163,7 +163,7 @@ impl LocalLog {
         (self.backlog.bytes, self.backlog.has_releases) = (0, false);
     }
 
-    /// Refuses a batch for which there is no memory, or no disk space beside the reserve.
+    /// Rejects a batch that does not fit in memory, or on disk without using the reserve.
     pub(super) fn check_room(
         &mut self,
         bytes: usize,
@@ -184,8 +184,8 @@ impl LocalLog {
 
     /// Refuses a fetched batch that would take the memory which the broker's other partitions need.
     ///
-    /// Followers leave a sixteenth of it to leaders. A replica that is behind, and so outside the
-    /// ISR, takes of the last quarter only if all that it lacks fits. The log of a coordinator is
+    /// Followers leave a sixteenth of the memory to leaders. A lagging replica, which is outside
+    /// the ISR, may use the last quarter only if its whole lag fits. A coordinator's log is
     /// compacted as it fills, so its lag does not show whether it fits.
     pub(super) fn check_room_as_follower(
         &self,
@@ -209,8 +209,8 @@ impl LocalLog {
         Err(ErrorCode::KafkaStorageError)
     }
 
-    /// The bytes from the end of the next batch up to `until`, if those offsets take as much as
-    /// the same number before them.
+    /// Estimates the bytes from the end of the next batch up to offset `until`, from the size of
+    /// the same number of preceding offsets.
     fn estimate_missing(&self, bytes: usize, header: &BatchHeader, until: i64) -> usize {
         let end = header.last_offset().saturating_add(1);
         let lag = until.saturating_sub(end).max(0);
@@ -245,24 +245,24 @@ impl LocalLog {
         let memory = &self.space.records;
         let with_margin = memory.max().saturating_add(memory.max() / 16);
         let max = match (priority, self.over_retention(bytes)) {
-            // These are bounded by what they end, which was accepted within the limit.
+            // These writes are bounded by what they delete or end, which was within the limit.
             (Priority::Release, _) => usize::MAX,
             (Priority::Fence, _) => with_margin,
             (Priority::Normal, 0) => memory.max(),
-            // A log at its retention drops about as much as it takes.
+            // A log at `retention.bytes` deletes about as much as it appends.
             (Priority::Normal, dropped) => with_margin.saturating_add(dropped),
         };
         memory.taken().saturating_add(bytes) <= max
     }
 
-    /// How many bytes `retention.bytes` drops when so many are appended.
+    /// The number of bytes that `retention.bytes` deletes when `bytes` are appended.
     fn over_retention(&self, bytes: usize) -> usize {
         let size = self.batches.size();
         self.config.retention_bytes.map_or(0, |max| (size + bytes).saturating_sub(max).min(size))
     }
 
-    /// The reserve must also cover what the batch adds to the claim of this log. A coordinator's
-    /// batch itself is covered too, so that [`has_room`](Log::has_room) predicts its write.
+    /// Grows the disk reserve to cover what a batch adds to this log's claim. For a coordinator it
+    /// also covers the batch itself, so that [`has_room`](Log::has_room) predicts the write.
     fn secure_reserve(&self, bytes: usize) -> io::Result<()> {
         let claimed = match self.config.compaction {
             _ if self.space.is_internal => 2 * bytes + BLOCK,
@@ -273,7 +273,7 @@ impl LocalLog {
     }
 }
 
-/// An error that clients retry. Only the console names the file.
+/// Logs an I/O error, and returns the retriable `KAFKA_STORAGE_ERROR`.
 pub(super) fn storage_error(error: &io::Error) -> ErrorCode {
     FAILED.warn(format_args!("writes are refused: {error}"));
     ErrorCode::KafkaStorageError

@@ -12,15 +12,15 @@ mod tests;
 use regex_automata::meta::Regex;
 use regex_syntax::hir::{Hir, HirKind, Literal, Look};
 
-/// The most bytes of a compiled expression.
+/// The size limit of a compiled expression, in bytes.
 const MAX_COMPILED: usize = 1 << 20;
 
-/// The characters of what an expression is matched against.
+/// The character set of the strings that an expression is matched against.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Alphabet {
-    /// Those of topic names.
+    /// For topic names.
     Ascii,
-    /// Those of transactional ids.
+    /// For transactional ids.
     Unicode,
 }
 
@@ -43,7 +43,7 @@ impl Pattern {
     }
 }
 
-/// What every topic name that the expression matches starts with.
+/// Returns a literal prefix of every topic name that the expression matches.
 pub(crate) fn literal_prefix(regex: &str) -> Vec<u8> {
     let parsed = parser::parse(regex, Alphabet::Ascii).unwrap_or_else(Hir::fail);
     let first = match parsed.kind() {

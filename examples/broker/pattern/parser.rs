@@ -12,7 +12,7 @@ use std::collections::HashSet;
 const MAX_REPEAT: u32 = 1_000;
 /// How deep groups may nest. The parser and the engine's compiler are recursive.
 const MAX_DEPTH: usize = 100;
-/// The most work on classes, counted in ranges and in characters whose case is folded.
+/// The work limit for character classes, counted in ranges and case-folded characters.
 const MAX_WORK: usize = 2_000_000;
 
 #[derive(Clone, Copy, Default)]
@@ -25,7 +25,7 @@ struct Flags {
 struct Parser<'a> {
     rest: &'a str,
     flags: Flags,
-    /// The characters that matter. Classes are cut down to them, which keeps `\pL{200}` small.
+    /// The possible input characters. Classes are restricted to them, to keep `\pL{200}` small.
     alphabet: ClassUnicode,
     group_names: HashSet<&'a str>,
     depth: usize,
@@ -60,14 +60,14 @@ impl<'a> Parser<'a> {
         next
     }
 
-    /// What comes before `end`, which is consumed too.
+    /// Consumes the input through `end`, and returns the part before `end`.
     fn until(&mut self, end: &str) -> Option<&'a str> {
         let (before, rest) = self.rest.split_once(end)?;
         self.rest = rest;
         Some(before)
     }
 
-    /// Up to the end of the group.
+    /// Parses alternatives up to the end of the group.
     fn alternation(&mut self) -> Option<Hir> {
         let mut branches = vec![self.concatenation()?];
         while self.eat("|") {
@@ -78,8 +78,7 @@ impl<'a> Parser<'a> {
 
     fn concatenation(&mut self) -> Option<Hir> {
         let mut parts = Vec::new();
-        // Whether the last token was a repetition, and how many parts there were after the last
-        // one.
+        // Whether the last token was a repetition, and the part count after the last repetition.
         let (mut follows_repetition, mut repeated) = (false, 0);
         while !self.rest.is_empty() && !self.rest.starts_with(['|', ')']) {
             let Some((min, max)) = self.repetition() else {
@@ -108,7 +107,7 @@ impl<'a> Parser<'a> {
         (self.depth <= MAX_DEPTH).then_some(())
     }
 
-    /// The bounds of the repetition that comes next, if one does. Any other `{` is a literal.
+    /// Parses a repetition operator, if one is next. Any other `{` is a literal.
     fn repetition(&mut self) -> Option<(u32, Option<u32>)> {
         for (operator, bounds) in [("*", (0, None)), ("+", (1, None)), ("?", (0, Some(1)))] {
             if self.eat(operator) {
@@ -132,7 +131,7 @@ impl<'a> Parser<'a> {
         Some(bounds)
     }
 
-    /// Adds what comes next: one part, none for flags, or one for each quoted character.
+    /// Parses the next atom into one part, none for flags, or one for each quoted character.
     fn atom(&mut self, parts: &mut Vec<Hir>) -> Option<()> {
         let (start, end) = if self.flags.multi_line {
             (Look::StartLF, Look::EndLF)
@@ -163,7 +162,7 @@ impl<'a> Parser<'a> {
         Some(())
     }
 
-    /// After the `(`.
+    /// Parses a group after its `(`.
     fn group(&mut self, parts: &mut Vec<Hir>) -> Option<()> {
         let outer = self.flags;
         if self.eat("?P<") || self.eat("?<") {
@@ -199,7 +198,7 @@ impl<'a> Parser<'a> {
         }
     }
 
-    /// Anything that matches one character.
+    /// Parses anything that matches one character.
     fn class(&mut self) -> Option<ClassUnicode> {
         if self.eat("[") {
             self.bracketed()
@@ -216,7 +215,7 @@ impl<'a> Parser<'a> {
         }
     }
 
-    /// After the `[`.
+    /// Parses a bracketed class after its `[`.
     fn bracketed(&mut self) -> Option<ClassUnicode> {
         let is_negated = self.eat("^");
         let mut all = ClassUnicode::empty();

@@ -1,4 +1,4 @@
-//! Expressions mean what they mean to RE2J, within the limits.
+//! Checks that expressions match as in RE2J, and that the limits are enforced.
 
 use super::{Alphabet, Pattern, literal_prefix};
 

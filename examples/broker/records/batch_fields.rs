@@ -1,6 +1,6 @@
 //! The fields of a record batch that a broker sets, by their positions.
 
-/// A field of so many bytes.
+/// A header field of `N` bytes, identified by its byte position.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Field<const N: usize>(usize);
 
@@ -17,13 +17,13 @@ pub(crate) const COUNT: Field<4> = Field(57);
 /// Where the records begin.
 pub(crate) const RECORDS: usize = 61;
 
-/// The bits of the attributes with the compression.
+/// The attribute bits of the compression type.
 pub(crate) const COMPRESSION: i16 = 0b111;
 /// The bit of the attributes for `LogAppendTime`.
 pub(crate) const APPEND_TIME: i16 = 1 << 3;
 
 impl<const N: usize> Field<N> {
-    /// The field's bytes in a batch that is whole.
+    /// Returns the field's bytes, or zeros if the batch is too short.
     pub(crate) fn get(self, batch: &[u8]) -> [u8; N] {
         batch.get(self.0..).and_then(<[u8]>::first_chunk).copied().unwrap_or([0; N])
     }
@@ -41,7 +41,7 @@ pub(crate) fn set_attributes(batch: &mut [u8], mask: i16, bits: i16) {
     ATTRIBUTES.set(batch, (attributes & !mask | bits).to_be_bytes());
 }
 
-/// Sets the length to that of the batch that these bytes are.
+/// Sets the length field from the size of `batch`.
 pub(crate) fn set_length(batch: &mut [u8]) {
     let length = batch.len().saturating_sub(LENGTH_END);
     LENGTH.set(batch, i32::try_from(length).unwrap_or(i32::MAX).to_be_bytes());
@@ -50,7 +50,7 @@ pub(crate) fn set_length(batch: &mut [u8]) {
 /// Sets the length and the checksum.
 pub(crate) fn seal(batch: &mut [u8]) {
     set_length(batch);
-    // It covers all bytes after it.
+    // The CRC covers all bytes after its own field.
     let checksum = crc32c::crc32c(batch.get(ATTRIBUTES.0..).unwrap_or_default());
     CHECKSUM.set(batch, checksum.to_be_bytes());
 }

@@ -111,7 +111,7 @@ pub(crate) fn decompress(input: &[u8], compression: Compression, limit: usize) -
     })
 }
 
-/// Members follow one another for as long as a valid header does. Other bytes are ignored.
+/// Decodes concatenated gzip members while a valid header follows. Trailing bytes are ignored.
 fn gzip(input: &[u8]) -> impl Fill {
     let mut member = GzDecoder::new(input);
     move |out: &mut Vec<u8>| {
@@ -123,7 +123,7 @@ fn gzip(input: &[u8]) -> impl Fill {
     }
 }
 
-/// One raw block, or any number of xerial streams. Up to three bytes behind these are ignored.
+/// Decodes one raw block, or concatenated xerial streams with up to three trailing bytes.
 fn snappy(mut input: &[u8], limit: usize) -> impl Fill {
     let is_xerial = input.starts_with(XERIAL_MAGIC);
     move |out: &mut Vec<u8>| {
@@ -152,8 +152,8 @@ fn snappy(mut input: &[u8], limit: usize) -> impl Fill {
     }
 }
 
-/// Checks the structure of an LZ4 frame, and returns it up to its end mark. Kafka looks neither at
-/// the content's size and checksum nor at bytes behind the frame.
+/// Checks the structure of an LZ4 frame, and returns it up to its end mark. Kafka ignores the
+/// content size, the content checksum, and bytes after the frame.
 fn lz4_blocks(input: &[u8]) -> Result<&[u8], &'static str> {
     const TRUNCATED: &str = "the LZ4 frame ends before its end mark";
     let mut rest = input.strip_prefix(LZ4_MAGIC).ok_or("the records are no LZ4 frame")?;
@@ -183,7 +183,7 @@ fn lz4(blocks: &[u8]) -> impl Fill {
     }
 }
 
-/// Frames follow one another to the end of the input.
+/// Decodes concatenated frames up to the end of the input.
 fn zstd(mut input: &[u8], limit: usize) -> impl Fill {
     let mut current: Option<ZstdFrame> = None;
     move |out: &mut Vec<u8>| {
@@ -313,7 +313,7 @@ pub(crate) fn compress(
     failure.map_or_else(|| Ok(output.into_inner()), Err)
 }
 
-/// Appends to bytes whose length the source of the encoder watches.
+/// The encoder's output buffer, shared with its source, which checks the size limit.
 struct Sink<'a>(&'a RefCell<Vec<u8>>);
 
 impl Write for Sink<'_> {

@@ -18,7 +18,7 @@ use kafka_coordination::{ErrorCode, Timestamp};
 use std::io::{self, BufRead, Read};
 use varint::{put_signed, read_signed};
 
-/// The broker's compression for the crate's `LogValidator`, with this limit.
+/// The `RecordCodec` for the crate's `LogValidator`. The field is the memory limit in bytes.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Codec(pub(crate) usize);
 
@@ -100,7 +100,7 @@ impl<'a> Records<'a> {
         }
     }
 
-    /// Checks the next record, whatever its size, without keeping it.
+    /// Validates and summarizes the next record without buffering it, so it may have any size.
     pub(crate) fn skim(&mut self) -> io::Result<Option<RecordSummary>> {
         if let Self::Compressed(stream) = self {
             return stream.skim();
@@ -110,7 +110,7 @@ impl<'a> Records<'a> {
 }
 
 impl Stream<'_> {
-    /// The size of the next record. After the last one the stream must end.
+    /// Reads the size of the next record. After the last record the stream must end.
     fn begin_record(&mut self) -> io::Result<Option<u32>> {
         if self.left > 0 {
             self.left -= 1;
@@ -170,7 +170,7 @@ fn read_length(source: &mut impl Read) -> io::Result<Option<u32>> {
     }
 }
 
-/// Skips bytes after their length. Returns `false` for null.
+/// Skips a length-prefixed field. Returns `false` for null.
 fn skip_field(source: &mut impl BufRead) -> io::Result<bool> {
     let Some(length) = read_length(source)? else { return Ok(false) };
     let mut left = length as usize;
@@ -189,7 +189,7 @@ fn negative() -> io::Error {
     invalid("a length in a record is negative")
 }
 
-/// Appends a record with its length, and with these deltas instead of its own.
+/// Appends a length-prefixed record, with the given timestamp and offset deltas.
 pub(crate) fn put(out: &mut Vec<u8>, record: &Record<'_>, timestamp_delta: i64, offset_delta: i32) {
     let (attributes, mut rest) = record.bytes.split_at_checked(1).unwrap_or_default();
     let mut head = attributes.to_vec();
@@ -203,8 +203,8 @@ pub(crate) fn put(out: &mut Vec<u8>, record: &Record<'_>, timestamp_delta: i64, 
     out.extend_from_slice(rest);
 }
 
-/// The batch with this compression, and with what `write` appends for each record. Its records may
-/// grow to `limit` bytes. The caller adjusts the header and seals the batch.
+/// Re-encodes a batch with `compression`, from what `write` appends for each record. The batch may
+/// grow by `limit` bytes. The caller updates the header, including its length and CRC.
 pub(crate) fn rewrite(
     batch: &RecordBatch<'_>,
     compression: Compression,

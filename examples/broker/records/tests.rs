@@ -22,7 +22,7 @@ pub(crate) const NOW: Timestamp = Timestamp::from_millis(1_000_000_000);
 const MIB: usize = 1 << 20;
 const CODECS: [Compression; 4] = [Gzip, Snappy, Lz4, Zstd];
 
-/// A record up to its value of `size` bytes, which one more zero follows.
+/// Encodes a record up to its value. The caller appends `size` bytes and a zero header count.
 fn record_head(offset_delta: i64, size: usize) -> Vec<u8> {
     let mut head = vec![0, 0];
     for number in [offset_delta, -1, size.try_into().unwrap()] {
@@ -64,7 +64,7 @@ pub(crate) fn header(batch: &[u8]) -> BatchHeader {
     *RecordBatch::read(batch).unwrap().header()
 }
 
-/// A batch that claims so many records in this payload.
+/// A batch with this payload, whose header claims `count` records.
 fn batch(compression: Compression, count: i32, payload: &[u8]) -> Vec<u8> {
     let mut bytes = [&one_record(NOW, b"")[..batch_fields::RECORDS], payload].concat();
     batch_fields::set_attributes(&mut bytes, batch_fields::COMPRESSION, bits(compression));
@@ -75,7 +75,7 @@ fn batch(compression: Compression, count: i32, payload: &[u8]) -> Vec<u8> {
     bytes
 }
 
-/// What a topic with these configs stores, on a broker with 8 MiB.
+/// Validates a batch for a topic with these configs on an 8 MiB broker. Returns the stored bytes.
 pub(crate) fn admit(
     configs: &[(&str, &str)],
     batch: impl AsRef<[u8]>,

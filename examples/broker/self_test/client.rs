@@ -46,7 +46,7 @@ impl Client {
         Ok(Self { stream, correlation_id: 0 })
     }
 
-    /// Where the broker is.
+    /// The broker's address.
     pub(crate) fn address(&self) -> Result<SocketAddr, Failure> {
         Ok(self.stream.peer_addr()?)
     }
@@ -131,7 +131,7 @@ impl Client {
     }
 }
 
-/// A produce request, which names its topic both ways where the version has both.
+/// Builds a `Produce` request with `acks=all` for one partition.
 pub(crate) fn produce(topic: &TestTopic, partition: i32, records: Bytes) -> ProduceRequest {
     let data = PartitionProduceData::default().with_index(partition).with_records(Some(records));
     let data = TopicProduceData::default()
@@ -140,7 +140,7 @@ pub(crate) fn produce(topic: &TestTopic, partition: i32, records: Bytes) -> Prod
     ProduceRequest::default().with_acks(-1).with_timeout_ms(1_000).with_topic_data(vec![data])
 }
 
-/// A request from its header on.
+/// Encodes a request with its header, without the length prefix.
 pub(crate) fn encode<R: Request>(
     version: i16,
     correlation_id: i32,
@@ -167,7 +167,7 @@ pub(crate) struct BatchProducer {
     pub(crate) transactional: bool,
 }
 
-/// A batch of records with these timestamps, each with a value of `size` bytes, of no producer.
+/// Builds a non-idempotent batch with one record per timestamp, each with a `size`-byte value.
 pub(crate) fn batch(timestamps: &[i64], size: usize) -> Result<Bytes, Failure> {
     let no_producer = BatchProducer {
         id: NO_PRODUCER_ID,
@@ -178,7 +178,7 @@ pub(crate) fn batch(timestamps: &[i64], size: usize) -> Result<Bytes, Failure> {
     batch_of(no_producer, timestamps, size)
 }
 
-/// The same of a producer.
+/// Like `batch`, with a producer id, epoch and sequence number.
 pub(crate) fn batch_of(
     writer: BatchProducer,
     timestamps: &[i64],

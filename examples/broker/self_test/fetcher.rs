@@ -17,7 +17,7 @@ pub(crate) struct Fetcher {
     /// The session id and epoch of the next request.
     pub(crate) metadata: FetchMetadata,
     pub(crate) replica_id: i32,
-    /// 1: committed records only.
+    /// 0 is `read_uncommitted`, 1 is `read_committed`.
     pub(crate) isolation_level: i8,
     pub(crate) max_wait_ms: i32,
     pub(crate) max_bytes: i32,
@@ -60,7 +60,7 @@ impl Fetcher {
         })
     }
 
-    /// Fetches with the metadata that is due, and moves it on as a client does.
+    /// Fetches with the current session id and epoch, and advances them as a client does.
     pub(crate) async fn fetch(
         &mut self,
         positions: &[FetchPosition<'_>],
@@ -86,7 +86,7 @@ impl Fetcher {
         Ok(fetched)
     }
 
-    /// Fetches with any metadata, and does not remember the session.
+    /// Fetches with the given session id and epoch, without updating `self.metadata`.
     pub(crate) async fn fetch_as(
         &mut self,
         metadata: FetchMetadata,

@@ -11,7 +11,7 @@ pub(crate) async fn check(checks: &mut Checks, test_broker: &TestBroker) -> Resu
     let first_response = first.client.call(9, &first.request()).await?;
     let ok = first_response.error_code == 79 && first_response.member_id.starts_with("self-test-");
     checks.that(ok, "a member receives its id first: 79");
-    // It uses the id, for the others would wait for it.
+    // Join with this id, or the group would wait for the pending member.
     first.id = first_response.member_id;
     let joined = first.join().await?;
     let ok = joined.generation_id == 1 && joined.leader == first.id && joined.members.len() == 1;
@@ -28,7 +28,7 @@ pub(crate) async fn check(checks: &mut Checks, test_broker: &TestBroker) -> Resu
     static_members(checks, test_broker).await
 }
 
-/// The second joins while the first has to rejoin.
+/// The second member joins, which makes the first rejoin.
 async fn share(
     checks: &mut Checks,
     first: &mut Member,
@@ -112,7 +112,7 @@ async fn take_over(
     Ok(())
 }
 
-/// A static member rejoins without its member id, and nothing changes for it.
+/// A static member rejoins without its member id, and keeps its generation and assignment.
 async fn static_members(checks: &mut Checks, test_broker: &TestBroker) -> Result<(), Failure> {
     let mut before = Member::connect(test_broker.address, "static").await?;
     before.instance = Some("one");

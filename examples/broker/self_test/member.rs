@@ -52,7 +52,7 @@ impl Member {
             .with_protocols(vec![protocol])
     }
 
-    /// Joins, once more if it has to know its id first.
+    /// Sends `JoinGroup`, and retries with the new member id after `MEMBER_ID_REQUIRED`.
     pub(crate) async fn join(&mut self) -> Result<JoinGroupResponse, Failure> {
         let mut joined = self.client.call(9, &self.request()).await?;
         if joined.error_code == 79 {
@@ -66,7 +66,7 @@ impl Member {
         Ok(joined)
     }
 
-    /// Syncs; the leader with what each member gets.
+    /// Sends `SyncGroup`. The leader passes each member's assignment.
     pub(crate) async fn sync(
         &mut self,
         assigned: &[(&StrBytes, &'static str)],

@@ -21,7 +21,7 @@ use std::sync::Arc;
 use tokio::net::TcpListener;
 use tokio::task::JoinHandle;
 
-/// The first version of Fetch that names topics by id, and the last that names them by name.
+/// A `Fetch` version that uses topic ids, and the last version that uses topic names.
 pub(crate) const BY_ID: i16 = 18;
 pub(crate) const BY_NAME: i16 = 12;
 
@@ -29,7 +29,7 @@ pub(crate) const BY_NAME: i16 = 12;
 #[derive(Clone, Debug)]
 pub(crate) struct TestBroker {
     pub(crate) address: SocketAddr,
-    /// For what no client can do or see.
+    /// Direct access, for state and operations that no client request exposes.
     pub(crate) broker: Arc<Broker>,
 }
 

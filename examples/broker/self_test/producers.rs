@@ -1,4 +1,4 @@
-//! Idempotent producers: what is sent twice is stored once, and what is missing is noticed.
+//! Idempotent producers: duplicates are stored once, and sequence gaps are rejected.
 
 use super::client::{BatchProducer, Client, Failure, TestTopic, batch_of, encode, produce};
 use super::{Checks, TestBroker};
@@ -8,7 +8,7 @@ use bytes::Bytes;
 use kafka_protocol::messages::{ApiVersionsRequest, InitProducerIdRequest};
 use kafka_protocol::protocol::StrBytes;
 
-/// Records of each batch here.
+/// The record count of each batch.
 const RECORDS: i32 = 3;
 
 const OUT_OF_ORDER: i16 = 45;
@@ -24,7 +24,7 @@ pub(crate) async fn check(checks: &mut Checks, test_broker: &TestBroker) -> Resu
     dropped(checks).await
 }
 
-/// A producer's batch with this index in its sequence, of three records.
+/// Builds the producer's batch with index `number`, of three records.
 pub(crate) fn nth_batch(id: i64, epoch: i16, number: i32) -> Result<Bytes, Failure> {
     let writer = BatchProducer { id, epoch, sequence: number * RECORDS, transactional: false };
     batch_of(writer, &[1, 2, 3], 10)
@@ -39,7 +39,7 @@ pub(crate) async fn new_producer(client: &mut Client) -> Result<i64, Failure> {
     }
 }
 
-/// Five batches in flight, whose responses are lost, and one that is missing.
+/// Retries five in-flight batches as if their responses were lost, then skips a batch.
 async fn in_flight(
     checks: &mut Checks,
     client: &mut Client,

@@ -1,4 +1,4 @@
-//! Records in, records out: checks of batches, offsets, and the byte limits of fetches.
+//! `Produce`, `ListOffsets` and `Fetch`: batch validation, offsets, and fetch size limits.
 
 use super::client::{Client, Failure, TestTopic, batch, produce};
 use super::fetcher::Fetcher;

@@ -1,4 +1,4 @@
-//! Fetch sessions, by id and by name.
+//! Fetch sessions, with topic ids and with topic names.
 
 use super::client::{Client, Failure, TestTopic, batch};
 use super::fetcher::Fetcher;
@@ -138,8 +138,8 @@ async fn waits(
     let ok = started.elapsed() < LONG / 2 && response?.with_records() == [1];
     checks.that(ok, format_args!("{by}: records wake a first fetch that waits"));
 
-    // The broker has accepted the fetch of a client that then leaves: the session goes on where it
-    // would have.
+    // The client disconnects after the broker has accepted its fetch. The session continues at the
+    // next epoch.
     let next = fetcher.metadata.next_incremental();
     let left = timeout(SHORT, fetcher.fetch(&[(topic, 1, 2)])).await.is_err();
     drop(fetcher);

@@ -18,7 +18,7 @@ pub(crate) struct Transactional {
     pub(crate) epoch: i16,
     /// The sequence of the next record.
     pub(crate) sequence: i32,
-    /// Whether the broker adds partitions, and each transaction has an epoch of its own.
+    /// Whether the client uses `transaction.version` 2 (KIP-890).
     is_new: bool,
 }
 
@@ -77,7 +77,7 @@ impl Transactional {
         self.name = TransactionalId(StrBytes::from_static_str(name));
     }
 
-    /// Adds a partition to the transaction; its error code.
+    /// Sends `AddPartitionsToTxn`, and returns the partition's error code.
     pub(crate) async fn add(&mut self, topic: &TestTopic, partition: i32) -> Result<i16, Failure> {
         let topic = AddPartitionsToTxnTopic::default()
             .with_name(topic.name.clone().into())
@@ -94,7 +94,7 @@ impl Transactional {
         Ok(result.partition_error_code)
     }
 
-    /// Produces a batch of two records; its error code and base offset.
+    /// Produces a batch of two records, and returns the error code and base offset.
     pub(crate) async fn produce(
         &mut self,
         topic: &TestTopic,
@@ -115,7 +115,7 @@ impl Transactional {
         Ok((reply.error_code, reply.base_offset))
     }
 
-    /// Produces to a partition, which is added before if the broker does not do that.
+    /// Produces to a partition, after `AddPartitionsToTxn` if the transaction version needs it.
     pub(crate) async fn write(
         &mut self,
         topic: &TestTopic,
@@ -128,8 +128,8 @@ impl Transactional {
         }
     }
 
-    /// Commits an offset of a group for partition 0, after the group was added if the broker does
-    /// not do that; the error code.
+    /// Sends `TxnOffsetCommit` for partition 0, after `AddOffsetsToTxn` if the transaction version
+    /// needs it. Returns the error code.
     #[cfg(test)]
     pub(crate) async fn commit_offset(
         &mut self,
@@ -169,7 +169,7 @@ impl Transactional {
         Ok(partitions.next().ok_or("the response has no partition")?.error_code)
     }
 
-    /// Ends the transaction; its error code. A new client is another producer from then on.
+    /// Sends `EndTxn`, and returns the error code. A version 2 client adopts the new id and epoch.
     pub(crate) async fn end(&mut self, committed: bool) -> Result<i16, Failure> {
         let request = EndTxnRequest::default()
             .with_transactional_id(self.name.clone())

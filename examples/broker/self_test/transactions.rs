@@ -1,4 +1,4 @@
-//! Transactions: what readers of committed records see, and which producer may end them.
+//! Transactions: what `read_committed` consumers see, and which producer may end a transaction.
 
 use super::client::{BatchProducer, Client, Failure, TestTopic, batch_of};
 use super::fetcher::{Fetched, Fetcher};
@@ -32,7 +32,7 @@ pub(crate) async fn check(checks: &mut Checks, test_broker: &TestBroker) -> Resu
     timeout_aborts(checks, test_broker, &topic).await
 }
 
-/// What a reader of committed records finds in partition 0 from its start on.
+/// Fetches partition 0 from offset 0 with `read_committed`.
 pub(crate) async fn committed(
     test_broker: &TestBroker,
     topic: &TestTopic,
@@ -103,7 +103,7 @@ async fn commit_and_abort(
     Ok(())
 }
 
-/// The end of partition 0 for a reader.
+/// The latest offset of partition 0 at this isolation level, from `ListOffsets`.
 async fn latest(
     test_broker: &TestBroker,
     topic: &TestTopic,
@@ -165,7 +165,7 @@ async fn fencing(
     Ok(())
 }
 
-/// Requests about transactions that are not the sender's.
+/// Requests with another producer's id, or with an unknown transactional id.
 async fn invalid_requests(
     checks: &mut Checks,
     test_broker: &TestBroker,
@@ -177,7 +177,7 @@ async fn invalid_requests(
     other.id = producer.id;
     checks.equal(other.end(true).await?, UNKNOWN_ID, "a transaction is not ended by another");
     checks.equal(other.add(topic, 0).await?, UNKNOWN_ID, "nor added to");
-    // Its own sequence would do, were it verified.
+    // The sequence number is valid, so only transaction verification can reject the batch.
     other.sequence = producer.sequence;
     other.epoch = producer.epoch + 1;
     checks.equal(other.produce(topic, 0).await?.0, UNKNOWN_ID, "nor is a higher epoch invented");

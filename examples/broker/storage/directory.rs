@@ -9,7 +9,7 @@ use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
 
-/// The directory, of which this process has the lock.
+/// The data directory, locked by this process.
 #[derive(Debug)]
 pub(super) struct DataDir {
     root: PathBuf,
@@ -31,12 +31,12 @@ impl DataDir {
         Ok(Self { root: root.to_owned(), _lock: lock })
     }
 
-    /// Opens the journal of that name; also its records.
+    /// Opens the journal `name`, and returns it with its records.
     pub(super) fn journal(&self, name: &str) -> io::Result<(Journal, Vec<Value>)> {
         Journal::open(self.journal_path(name))
     }
 
-    /// The records of a journal that is not written any more, if it is there.
+    /// Returns the records of a legacy journal, if it exists.
     pub(super) fn old_journal(&self, name: &str) -> io::Result<Option<Vec<Value>>> {
         let is_there = self.journal_path(name).try_exists()?;
         is_there.then(|| self.journal(name).map(|(_, records)| records)).transpose()
@@ -54,7 +54,7 @@ impl DataDir {
         self.root.join(name).with_extension("journal")
     }
 
-    /// Where the log of a partition is.
+    /// The directory of a partition's log.
     pub(super) fn partition(&self, topic: TopicId, partition: impl Display) -> PathBuf {
         self.topic(topic).join(partition.to_string())
     }
@@ -65,7 +65,7 @@ impl DataDir {
         Ok(names.iter().filter_map(|name| name.parse().ok()).collect())
     }
 
-    /// A directory with a segment among the partitions of a topic from `first` on.
+    /// Finds a partition directory of `topic` that has a segment and an index of at least `first`.
     pub(super) fn log_from(&self, topic: TopicId, first: usize) -> io::Result<Option<PathBuf>> {
         let names = disk::names(&self.topic(topic))?;
         for partition in

@@ -1,7 +1,7 @@
 //! The file operations of the broker. Every change goes through [`change`], where tests inject
 //! failures and crashes.
 //!
-//! No file stays open, so that there may be more logs than the process may have open files.
+//! No file stays open, so the number of logs is not bounded by the file descriptor limit.
 
 use std::cmp::Ordering;
 use std::fmt::Display;
@@ -20,16 +20,16 @@ pub(crate) const NEW: &str = "new";
 /// The code of an I/O error on Unix, for which there is no `ErrorKind`.
 const EIO: i32 = 5;
 
-/// The first error which has shown that the disk has failed. A process has one data directory.
+/// The first error that indicated a failed disk. A process has one data directory.
 pub(crate) static FAILURE: LazyLock<watch::Sender<Option<String>>> =
     LazyLock::new(watch::Sender::default);
 
-/// Adds the path to an error. One that shows a failed disk also sets [`FAILURE`], whatever the
-/// caller does with it.
+/// Adds the path to an error. An error that indicates a failed disk also sets [`FAILURE`], even if
+/// the caller ignores it.
 pub(crate) fn with_path(path: &Path) -> impl Fn(io::Error) -> io::Error {
     move |error| {
         let message = format!("{}: {error}", path.display());
-        // A full disk, or a lack of file descriptors, can pass.
+        // A full disk or a lack of file descriptors can be temporary.
         if error.kind() == io::ErrorKind::ReadOnlyFilesystem
             || cfg!(unix) && error.raw_os_error() == Some(EIO)
         {
@@ -39,12 +39,12 @@ pub(crate) fn with_path(path: &Path) -> impl Fn(io::Error) -> io::Error {
     }
 }
 
-/// The error for a file whose content no crash explains.
+/// The error for a corrupt file: one whose content a crash cannot explain.
 pub(crate) fn damaged(path: &Path, reason: impl Display) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, format!("{}: {reason}", path.display()))
 }
 
-/// Makes one change.
+/// Runs one mutating file operation. Tests inject failures here.
 pub(crate) fn change<T>(change: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
     #[cfg(test)]
     injection::check()?;
@@ -87,7 +87,7 @@ pub(crate) fn truncate(path: &Path, len: u64) -> io::Result<()> {
     change(|| OpenOptions::new().write(true).open(path)?.set_len(len)).map_err(with_path(path))
 }
 
-/// Writes a file anew. After an error it is removed, since it would take scarce space.
+/// Creates or overwrites a file. On error the file is removed, to free its space.
 pub(crate) fn write(path: &Path, pieces: &[impl AsRef<[u8]>]) -> io::Result<()> {
     let written = change(|| File::create(path)).and_then(|mut file| {
         pieces.iter().try_for_each(|piece| write_all(&mut file, piece.as_ref()))
@@ -111,12 +111,12 @@ pub(crate) fn remove(path: &Path) -> io::Result<()> {
     if_found(change(|| fs::remove_file(path))).map(drop).map_err(with_path(path))
 }
 
-/// Deletes a directory with all that it has, if it exists.
+/// Deletes a directory recursively, if it exists.
 pub(crate) fn remove_all(path: &Path) -> io::Result<()> {
     if_found(change(|| fs::remove_dir_all(path))).map(drop).map_err(with_path(path))
 }
 
-/// Forces a file or a directory to the disk, if it exists.
+/// Fsyncs a file or a directory, if it exists.
 pub(crate) fn sync(path: &Path) -> io::Result<()> {
     if_found(change(|| File::open(path)?.sync_all())).map(drop).map_err(with_path(path))
 }
@@ -153,7 +153,7 @@ pub(crate) fn with_suffix(path: &Path, extension: &str) -> PathBuf {
     path.into()
 }
 
-/// Failures of the changes that the current thread makes.
+/// Fault injection for the file operations of the current thread.
 #[cfg(test)]
 pub(crate) mod injection {
     use super::BLOCK;
@@ -169,7 +169,7 @@ pub(crate) mod injection {
         static CAPACITY: RefCell<Option<(PathBuf, u64)>> = const { RefCell::new(None) };
     }
 
-    /// Fails if the blocks for so many more bytes in the file exceed the capacity.
+    /// Fails if appending `bytes` to the file would exceed the capacity.
     pub(super) fn check_space(file: &File, bytes: usize) -> io::Result<()> {
         let Some((directory, capacity)) = CAPACITY.with_borrow(Clone::clone) else { return Ok(()) };
         let len = file.metadata()?.len();
@@ -192,7 +192,7 @@ pub(crate) mod injection {
         }
     }
 
-    /// From now on the files in this directory get only blocks that others in it have freed.
+    /// Simulates a full disk: caps `directory` at the blocks that it uses now.
     pub(crate) fn fill_disk(directory: &Path) {
         CAPACITY.set(Some((directory.to_owned(), blocks_in(directory).unwrap())));
     }
@@ -209,12 +209,12 @@ pub(crate) mod injection {
         Ok(())
     }
 
-    /// After so many changes so many fail, as on a full disk.
+    /// Lets `successes` operations succeed, then fails `failures` operations as on a full disk.
     pub(crate) fn fail_after(successes: usize, failures: usize) {
         PLAN.set((successes, failures));
     }
 
-    /// After so many changes the process makes none any more.
+    /// Simulates a crash: after `successes` operations, all further operations fail.
     pub(crate) fn crash_after(successes: usize) {
         fail_after(successes, usize::MAX);
     }

@@ -1,5 +1,5 @@
-//! The files of a member of a cluster, in Kafka's formats: `meta.properties` names the cluster, the
-//! broker and the directory, and `.kafka_cleanshutdown` shows that no record was lost.
+//! The identity files of a broker in a cluster, in Kafka's formats: `meta.properties` has the
+//! cluster, node and directory ids, and `.kafka_cleanshutdown` shows that no record was lost.
 
 use super::disk::{self, damaged, with_path};
 use crate::random::HostRandom;
@@ -9,7 +9,8 @@ use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
-/// Checks that a data directory is new, or was written in the same mode. Changes nothing.
+/// Checks that a data directory is new, or was written in the same mode (single node or cluster).
+/// Changes nothing.
 pub(crate) fn check_mode(root: &Path, is_member: bool) -> io::Result<()> {
     let names = disk::names(root)?;
     let has = |name: &str| names.iter().any(|it| it == name);
@@ -31,12 +32,12 @@ pub(crate) fn check_mode(root: &Path, is_member: bool) -> io::Result<()> {
     Err(damaged(root, reason))
 }
 
-/// A member's data directory, as the controller knows it.
+/// The identity of a broker's data directory, which it registers with the controller.
 #[derive(Clone, Debug)]
 pub(crate) struct Identity {
     root: PathBuf,
     pub(crate) directory_id: LogDirectoryId,
-    /// The epoch of the last incarnation, if that flushed all logs.
+    /// The broker epoch of the previous incarnation, if it shut down cleanly.
     pub(crate) previous_epoch: Option<i64>,
     /// The content of `meta.properties`, if it is not stored yet.
     unwritten: Option<String>,
@@ -78,8 +79,8 @@ impl Identity {
         })
     }
 
-    /// Claims the directory and ends the clean shutdown, before any log is written. A broker that
-    /// the cluster refuses never gets here, so a mistyped id does not stick to the directory.
+    /// Writes `meta.properties` and deletes the clean shutdown file, before any log is written. A
+    /// broker that the cluster rejects never gets here, so a mistyped id is not persisted.
     pub(crate) fn begin(&self) -> io::Result<()> {
         if let Some(content) = &self.unwritten {
             self.write(MetaProperties::FILE, content)?;
@@ -88,7 +89,7 @@ impl Identity {
         sync(&self.root)
     }
 
-    /// Records that all logs of this epoch are flushed.
+    /// Writes the clean shutdown file, which records that all logs are flushed.
     pub(crate) fn finish(&self, broker_epoch: i64) -> io::Result<()> {
         self.write(CleanShutdown::FILE, &CleanShutdown { broker_epoch }.to_file())
     }

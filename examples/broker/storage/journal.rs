@@ -1,16 +1,17 @@
 //! An append-only file of records: one JSON value a line, after the checksum of its bytes.
 //!
-//! A crash can leave the start of a last line, which is dropped. Any other line that does not match
-//! its checksum is damage. What editors do to whitespace, line ends and byte order marks is not.
+//! A crash can leave a partial last line, which is dropped. Any other line that does not match its
+//! checksum is corruption. An editor's changes to surrounding whitespace, line endings and byte
+//! order marks are tolerated.
 
 use super::disk::{self, damaged};
 use serde_json::Value;
 use std::io;
 use std::path::PathBuf;
 
-/// A journal is not rewritten while it is smaller, in bytes.
+/// The size in bytes up to which a journal is never rewritten.
 const SMALL: u64 = 1 << 20;
-/// How many times the size it had when it was rewritten last a journal may grow to.
+/// The factor by which a journal may grow since its last rewrite.
 const GROWTH: u64 = 4;
 
 const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
@@ -52,7 +53,7 @@ impl Journal {
         &self.path
     }
 
-    /// Appends a record: all of it or, with the error, nothing.
+    /// Appends a record. On error nothing is appended.
     pub(crate) fn append(&mut self, record: &Value) -> io::Result<()> {
         let content = if self.lacks_newline { format!("\n{}", line(record)) } else { line(record) };
         disk::append(&self.path, self.len, content.as_bytes())?;
@@ -61,7 +62,7 @@ impl Journal {
         Ok(())
     }
 
-    /// Whether most of it is out of date, most likely.
+    /// Whether the journal has grown enough that most of its records are probably obsolete.
     pub(crate) fn is_long(&self) -> bool {
         self.len > SMALL && self.len / GROWTH > self.len_when_rewritten
     }

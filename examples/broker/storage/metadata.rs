@@ -37,8 +37,8 @@ pub(crate) struct Metadata {
 }
 
 impl Metadata {
-    /// Reads what is stored, and checks that it covers all logs. Changes nothing. A cluster that is
-    /// new gets this id.
+    /// Reads the journal, and checks that it covers all logs. Changes nothing. `cluster_id` is used
+    /// only for a new cluster.
     pub(crate) fn open(store: &Store, cluster_id: String) -> io::Result<Self> {
         let directory = &store.directory;
         let (journal, records) = directory.journal("metadata")?;
@@ -69,7 +69,7 @@ impl Metadata {
     /// Finishes the deletions that a crash has interrupted, and shortens the journal.
     pub(crate) fn recover(&mut self, store: &Store) -> io::Result<()> {
         self.deleted.retain(|id| store.delete_logs(*id).is_err());
-        // Only the id of a new cluster is not stored yet. A full disk can still be read.
+        // Only a new cluster needs the rewrite, to store its id. A full disk can still be read.
         self.rewrite().or_else(|error| if self.is_new { Err(error) } else { Ok(()) })
     }
 
@@ -81,7 +81,7 @@ impl Metadata {
         self.topics.iter().map(|(id, topic)| (*id, topic))
     }
 
-    /// Stores a topic, or how many partitions and which configs it has from now on.
+    /// Stores a new topic, or a topic's new partition count and configs.
     pub(crate) fn put_topic(&mut self, id: TopicId, topic: StoredTopic) -> io::Result<()> {
         self.journal.append(&topic_record(id, &topic))?;
         self.topics.insert(id, topic);
@@ -100,7 +100,7 @@ impl Metadata {
         Ok(())
     }
 
-    /// Forgets a deleted topic if its logs are gone. Otherwise the next start deletes them.
+    /// Deletes the logs of a deleted topic, and forgets it. On failure the next startup retries.
     pub(crate) fn finish_deletion(&mut self, id: TopicId, store: &Store) {
         if store.delete_logs(id).is_ok() {
             self.deleted.remove(&id);

@@ -16,8 +16,8 @@
 //! ```
 //!
 //! A topic's directory is named by its id, because names are reused. Every change is written before
-//! it is acknowledged, so it survives the process. Only the shutdown of a member of a cluster
-//! forces files to the disk. So a write takes microseconds, and is made under the lock of what it
+//! it is acknowledged, so it survives a process crash. Files are fsynced only when a broker in a
+//! cluster shuts down. So a write takes microseconds, and is made under the lock of what it
 //! changes.
 
 mod directory;
@@ -43,14 +43,14 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use tracing::warn;
 
-/// The journal of transactions before `__transaction_state`.
+/// The legacy journal of transactions, which `__transaction_state` replaces.
 const OLD_TRANSACTIONS: &str = "transactions";
 
-/// The extensions of a log's directory while it is deleted, and once it is no replica any more.
+/// The extensions of a log directory that is being deleted, and of a stray replica's directory.
 const DELETED: &str = "deleted";
 const STRAY: &str = "stray";
 
-/// Everything that is stored.
+/// The locked data directory and its disk reserve.
 #[derive(Debug)]
 pub(crate) struct Store {
     directory: DataDir,
@@ -105,7 +105,7 @@ impl Store {
         Ok(())
     }
 
-    /// The content of the checkpoint. Without a valid one, high watermarks start at the log start.
+    /// Reads the high watermark checkpoint. If it is invalid, the log start offsets are used.
     pub(crate) fn read_high_watermarks(&self) -> io::Result<BTreeMap<TopicPartition, i64>> {
         let path = self.directory.root().join(HIGH_WATERMARK_FILE);
         let bytes = disk::read(&path)?.unwrap_or_default();
@@ -119,7 +119,7 @@ impl Store {
             .write(Priority::Release, content.len(), || disk::replace(&path, content.as_bytes()))
     }
 
-    /// Forces the checkpoint and the names in the data directory to the disk.
+    /// Fsyncs the high watermark checkpoint and the data directory.
     pub(crate) fn sync(&self) -> io::Result<()> {
         let root = self.directory.root();
         disk::sync(&root.join(HIGH_WATERMARK_FILE)).and_then(|()| disk::sync(root))
@@ -135,7 +135,7 @@ impl Store {
         self.directory.old_journal(OLD_TRANSACTIONS)
     }
 
-    /// Deletes that journal.
+    /// Deletes the legacy journal of transactions.
     pub(crate) fn delete_old_transactions(&self) -> io::Result<()> {
         self.directory.delete_journal(OLD_TRANSACTIONS)
     }

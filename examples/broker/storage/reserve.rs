@@ -13,19 +13,19 @@ use std::io;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 
-/// What is kept beside the claims of logs.
+/// The bytes reserved in addition to the claims of logs.
 const BASE: usize = 8 * BLOCK;
-/// The file grows in steps of so many bytes.
+/// The file grows in steps of this many bytes.
 const STEP: usize = 4 * BLOCK;
 
 /// How much of the reserve a write may take.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Priority {
-    /// None of what is needed.
+    /// Only the excess over the base and the claims.
     Normal,
-    /// A little, but nothing that a log has claimed: a marker that ends no transaction.
+    /// Up to half of the base, but no log's claim. For a marker that ends no transaction.
     Fence,
-    /// All of it: the write deletes or ends something.
+    /// The whole reserve. For a write that deletes data or ends a transaction.
     Release,
 }
 
@@ -46,7 +46,7 @@ impl Reserve {
         Ok(Self { path: Some(path), claims: Arc::default(), len: Mutex::new(len) })
     }
 
-    /// A claim of no bytes yet.
+    /// Creates an empty claim on the reserve.
     pub(crate) fn claim(&self) -> Allocation {
         Allocation::of(&self.claims)
     }
@@ -55,7 +55,7 @@ impl Reserve {
         BASE + self.claims.taken()
     }
 
-    /// Makes the file cover all claims and `more` bytes. What it has gained stays after an error.
+    /// Grows the file to cover all claims plus `more` bytes. Partial growth is kept after an error.
     pub(crate) fn secure(&self, more: usize) -> io::Result<()> {
         let Some(path) = &self.path else { return Ok(()) };
         let needed = self.needed() + more;
@@ -76,8 +76,8 @@ impl Reserve {
         if *len >= needed { Ok(()) } else { grown.map_err(with_path(path)) }
     }
 
-    /// Makes a write of about so many bytes, which changes nothing if it fails. If the disk is full
-    /// the write is repeated with the space that its priority allows.
+    /// Runs `write`, which writes about `bytes` bytes and must change nothing if it fails. If the
+    /// disk is full, releases as much of the reserve as `priority` allows, and retries.
     pub(crate) fn write(
         &self,
         priority: Priority,

@@ -74,7 +74,7 @@ pub(super) async fn create_with(
     }
 }
 
-/// The value of a config, and where it is from.
+/// Returns the value of a config and its `ConfigSource`.
 pub(super) async fn described(
     client: &mut Client,
     version: i16,
@@ -122,10 +122,10 @@ async fn created_with(checks: &mut Checks, client: &mut Client) -> Result<(), Fa
     Ok(())
 }
 
-/// A change of a config: its name, what is done to it, and the value.
+/// A config change: name, operation and value.
 type Change = (&'static str, i8, Option<&'static str>);
 
-/// Changes configs one by one; the error of the response.
+/// Sends `IncrementalAlterConfigs`, and returns the error code.
 pub(super) async fn alter(
     client: &mut Client,
     version: i16,

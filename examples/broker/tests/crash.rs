@@ -1,4 +1,4 @@
-//! What a broker leaves behind that is killed.
+//! Temporary data directories, and snapshots of them that simulate a crash.
 
 use super::client::Failure;
 use std::fs;
@@ -20,7 +20,7 @@ impl Directory {
         &self.0
     }
 
-    /// What is there if the broker that uses the directory is killed now.
+    /// Copies the directory, as it would be if its broker were killed now.
     pub(crate) fn crash(&self, name: &str) -> Result<Self, Failure> {
         let image = Self::new(name)?;
         copy(&self.0, &image.0)?;

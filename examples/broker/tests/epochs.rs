@@ -1,5 +1,4 @@
-//! Transactions of clients that get a new epoch with each one (KIP-890), and how the broker
-//! describes transactions.
+//! Transactions with an epoch bump each (KIP-890), `DescribeTransactions` and `ListTransactions`.
 
 use super::client::{Client, Failure, TestTopic};
 use super::transactional::Transactional;
@@ -56,7 +55,7 @@ pub(super) async fn check(checks: &mut Checks, test_broker: &TestBroker) -> Resu
     listed(checks, &mut client).await
 }
 
-/// What is reported of an open transaction, to tools and to the leaders of partitions.
+/// Checks `DescribeTransactions` and verify-only `AddPartitionsToTxn` on an open transaction.
 async fn described(
     checks: &mut Checks,
     client: &mut Client,
@@ -100,7 +99,7 @@ async fn describe(client: &mut Client) -> Result<(String, i16, Vec<(String, Vec<
     Ok((state.transaction_state.to_string(), state.producer_epoch, topics.collect()))
 }
 
-/// Offsets of a group are written to a partition like any other.
+/// `AddOffsetsToTxn` adds the group's `__consumer_offsets` partition to the transaction.
 async fn offsets(
     checks: &mut Checks,
     client: &mut Client,

@@ -1,4 +1,4 @@
-//! A broker that is full: of records, of fetch sessions, and of clients.
+//! A broker at its limits for record memory, fetch sessions and connections.
 
 use super::client::{Client, Failure, batch};
 use super::fetcher::Fetcher;
@@ -63,7 +63,7 @@ async fn records(
     Ok(())
 }
 
-/// A program that opens one session after the other, and closes none.
+/// A client that keeps opening fetch sessions, and closes none.
 async fn sessions(
     checks: &mut Checks,
     test_broker: &TestBroker,

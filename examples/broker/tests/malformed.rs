@@ -1,9 +1,7 @@
-//! Bytes that no honest client sends. The broker responds or disconnects, and serves the next
-//! client.
+//! Malformed requests. The broker responds or disconnects, and serves the next client.
 //!
-//! A request of each API and version is sent once for each of its bytes with a huge number from
-//! there on, which turns every count and length that it has into a claim of billions, and once cut
-//! off there.
+//! A request of each API and version is mutated at each byte position: overwritten with a huge
+//! integer, so that every count and length in turn claims billions, and truncated there.
 
 use super::client::{Client, Failure, batch, encode, produce};
 use super::{Checks, TestBroker, malformed_configs, malformed_transactions};
@@ -33,7 +31,7 @@ use tokio::time::timeout;
 /// How long the broker may take for a request, none of which has a wait time.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
-/// What is written over a request: counts of four bytes, of two, and varints, as large as they get.
+/// The values written over a request: maximal counts and lengths, as integers and as varints.
 const HUGE: [&[u8]; 4] = [
     &[0x7f, 0xff, 0xff, 0xff],
     &[0xff, 0xff, 0xff, 0xff, 0x07],
@@ -76,7 +74,7 @@ async fn frames(checks: &mut Checks, test_broker: &TestBroker) -> Result<(), Fai
         let response = timeout(TIMEOUT, client.receive()).await??;
         checks.that(response.is_none(), format_args!("{what} closes the connection"));
     }
-    // Not an error until the rest fails to come; it costs the broker a small buffer.
+    // An incomplete frame is not an error yet, and costs the broker only a small buffer.
     let mut patient = Vec::new();
     for _ in 0..100 {
         let mut client = Client::connect(test_broker.address).await?;
@@ -97,8 +95,8 @@ struct Sender<'a> {
 }
 
 impl Sender<'_> {
-    /// Sends a request in all its mutations. Its first eight bytes are what they must be to arrive
-    /// anywhere.
+    /// Sends all mutations of a request. The API key, version and correlation id are not
+    /// overwritten, so that the request reaches its handler.
     async fn mutate(&mut self, request: &[u8]) -> Result<(), Failure> {
         for at in 8..request.len() {
             for huge in HUGE {

@@ -1,4 +1,4 @@
-//! Markers that another broker sends, and what is known of the producers that they are about.
+//! `WriteTxnMarkers` from another broker, and its effect on `DescribeProducers`.
 
 use super::client::{Client, Failure, TestTopic};
 use super::transactional::Transactional;
@@ -48,7 +48,7 @@ pub(super) async fn check(checks: &mut Checks, test_broker: &TestBroker) -> Resu
     Ok(())
 }
 
-/// An abort in partition 0.
+/// An abort marker for partition 0.
 fn marker(topic: &TestTopic, id: i64, epoch: i16, coordinator_epoch: i32) -> WritableTxnMarker {
     let topic = WritableTxnMarkerTopic::default()
         .with_name(topic.name.clone().into())

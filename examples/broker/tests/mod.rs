@@ -27,12 +27,12 @@ use crate::self_test::{
 };
 use allocation_counter::measure;
 
-/// What broker and client may hold at once, both of them in this process. Their largest messages,
-/// of a megabyte each, are there several times over.
+/// The limit on the peak memory of broker and client together. Their largest messages, of a
+/// megabyte each, exist in several copies.
 const MAX_BYTES: u64 = 16 << 20;
 
-/// Runs checks on one thread, whose memory can be counted: no client makes the broker allocate what
-/// it merely claims to send.
+/// Runs checks on one thread and measures its peak memory: no client may make the broker allocate a
+/// size that a request merely claims.
 fn assert_passes_in_bounded_memory(checks: impl Future<Output = Result<bool, Failure>>) {
     let mut has_passed = false;
     let used = measure(|| {

@@ -1,5 +1,5 @@
-//! Requests that are cheap to send, and must neither cost the broker more than that nor be lost.
-//! What they must not leave in its memory shows where the self-test's memory is counted.
+//! Requests that are cheap to send must be cheap to serve, and must not be lost. The memory limit
+//! of `assert_passes_in_bounded_memory` detects leaks.
 
 use super::client::{Client, Failure, batch, encode, produce};
 use super::fetcher::Fetcher;
@@ -14,7 +14,7 @@ use tokio::time::sleep;
 
 /// How long the broker may take to notice something.
 const TIMEOUT: Duration = Duration::from_secs(10);
-/// Repetitions of a step that may leak about a megabyte: more than the whole self-test may hold.
+/// Repetitions of a step that may leak about a megabyte. The total exceeds the memory limit.
 const ROUNDS: usize = 24;
 const MEGABYTE: usize = 1_000_000;
 
@@ -27,7 +27,7 @@ pub(super) async fn check(checks: &mut Checks, test_broker: &TestBroker) -> Resu
     deleted_topics(checks, test_broker, &mut client).await
 }
 
-/// Producers that send with acks 0 and leave at once.
+/// Producers that send with `acks=0` and disconnect at once.
 async fn produce_and_disconnect(
     checks: &mut Checks,
     test_broker: &TestBroker,
@@ -48,7 +48,7 @@ async fn produce_and_disconnect(
     Ok(())
 }
 
-/// One topic many times over, by name and by id.
+/// `Metadata` requests that repeat one topic many times, by name and by id.
 async fn repeated_names(checks: &mut Checks, client: &mut Client) -> Result<(), Failure> {
     let topic = client.create("repeated", 100).await?;
     for (version, id) in [(10, TopicId::ZERO), (13, TopicId::ZERO), (13, topic.id)] {
@@ -66,7 +66,7 @@ async fn repeated_names(checks: &mut Checks, client: &mut Client) -> Result<(), 
     Ok(())
 }
 
-/// A session would keep the name.
+/// Oversized topic names are rejected, since a fetch session would retain them.
 async fn long_names(checks: &mut Checks, test_broker: &TestBroker) -> Result<(), Failure> {
     let before = test_broker.broker.state_stats().sessions;
     let mut fetcher = Fetcher::connect(test_broker.address, BY_NAME).await?;
@@ -83,7 +83,7 @@ async fn long_names(checks: &mut Checks, test_broker: &TestBroker) -> Result<(),
     Ok(())
 }
 
-/// Few bytes that are stored, and many beside them that are not.
+/// A small stored batch must not pin the buffer of its large request.
 async fn large_requests(checks: &mut Checks, client: &mut Client) -> Result<(), Failure> {
     let topic = client.create("large-requests", 2).await?;
     let nonsense = vec![0; MEGABYTE];
@@ -104,7 +104,7 @@ async fn large_requests(checks: &mut Checks, client: &mut Client) -> Result<(), 
     Ok(())
 }
 
-/// Topics that are deleted while fetches wait which have begun before.
+/// Fetches that are already waiting must not pin the memory of deleted topics.
 async fn deleted_topics(
     checks: &mut Checks,
     test_broker: &TestBroker,
@@ -138,7 +138,7 @@ async fn deleted_topics(
     Ok(())
 }
 
-/// Waits for something that does happen. Whether it has.
+/// Polls a condition until it holds or the timeout expires. Returns whether it holds.
 async fn until(mut has_happened: impl FnMut() -> bool) -> bool {
     let started = Instant::now();
     while !has_happened() && started.elapsed() < TIMEOUT {

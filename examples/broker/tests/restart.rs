@@ -1,4 +1,4 @@
-//! A broker that was killed, and another that starts from what it has left behind.
+//! Restarts from the data directory of a killed broker.
 
 use super::client::{Client, Failure, TestTopic};
 use super::crash::Directory;
@@ -16,7 +16,7 @@ use tokio::task::JoinHandle;
 
 /// Batches of the idempotent producer: enough for several segments.
 const BATCHES: i32 = 60;
-/// Offsets of each of them.
+/// The record count of each batch.
 const RECORDS: i64 = 3;
 const MINUTE_MS: i32 = 60_000;
 
@@ -52,7 +52,7 @@ async fn start(directory: &Directory) -> Result<(TestBroker, JoinHandle<()>), Fa
     TestBroker::start(args(directory)).await
 }
 
-/// Nothing is missing.
+/// Restarts with intact files.
 async fn whole(
     checks: &mut Checks,
     directory: &Directory,
@@ -85,7 +85,7 @@ async fn whole(
     Ok(())
 }
 
-/// The last batch was not written to its end.
+/// Restarts after a torn write of the last batch.
 async fn torn(
     checks: &mut Checks,
     directory: &Directory,
@@ -164,7 +164,7 @@ async fn transactions(
     checks.equal(visible(&committed(&test_broker, &topic).await?), after.clone(), "for all to see");
     server.abort();
 
-    // The commit was decided, and neither its marker nor its end was written.
+    // The state is `PrepareCommit`: neither the marker nor `CompleteCommit` was written.
     let image = directory.crash("undone")?;
     let topics = broker.topics();
     let states = topics.by_name(TRANSACTIONS).ok_or("no log of transactions")?;
@@ -182,7 +182,7 @@ async fn transactions(
     Ok(())
 }
 
-/// What a crash leaves before the last batch of a file is written.
+/// Removes the last batch of a segment, as if the broker had crashed before writing it.
 fn cut_last_batch(log: &Path) -> Result<(), Failure> {
     let bytes = fs::read(log)?;
     let (mut rest, mut last) = (&bytes[..], 0);

@@ -108,7 +108,7 @@ async fn expired(
     Ok(())
 }
 
-/// Deletes the records below an offset; the error, and where the log begins.
+/// Sends `DeleteRecords`, and returns the error code and the low watermark.
 async fn delete(
     client: &mut Client,
     version: i16,

@@ -44,7 +44,7 @@ fn group(id: &str) -> GroupId {
     StrBytes::from_string(id.to_owned()).into()
 }
 
-/// Commits an offset with 4,000 bytes of metadata for so many partitions. Whether it succeeded.
+/// Commits an offset with 4,000 bytes of metadata for `count` partitions. Returns true on success.
 async fn commit(client: &mut Client, id: &str, topic: &TestTopic, count: i32, offset: i64) -> bool {
     let partition = OffsetCommitRequestPartition::default()
         .with_committed_offset(offset)
@@ -122,7 +122,7 @@ async fn fill_disk(client: &mut Client, directory: &Directory) -> TestTopic {
     let topic = client.create("filler", 1).await.unwrap();
     assert_eq!(client.produce(&topic, 0, batch(&[1], 16 * BLOCK).unwrap()).await.unwrap().0, 0);
     injection::fill_disk(directory.path());
-    // Records first take what the file has beyond all claims, which may be as much again.
+    // Records first use the reserve's excess over all claims, which may be as large as the claims.
     for _ in 0..1_000 {
         match client.produce(&topic, 0, batch(&[1], BLOCK).unwrap()).await.unwrap().0 {
             0 => {}
@@ -304,7 +304,7 @@ async fn compressed_batches_of_groups_are_loaded() {
     assert_eq!(offsets(&mut start(stored(&image)).await.1, "g").await, [10]);
 }
 
-/// Each record has all partitions so far, which is twice what the log of transactions holds.
+/// Each record lists all partitions so far. In total that is twice the transaction log's limit.
 #[tokio::test]
 async fn a_wide_transaction_is_built_one_partition_at_a_time_and_ends() {
     let (test_broker, mut client) = start(small()).await;

@@ -1,4 +1,4 @@
-//! A broker without room: for one session, for few records, and for no auto-created topic.
+//! A broker with one fetch session slot, a small `retention.bytes`, and no topic auto-creation.
 
 use super::client::{Client, Failure, batch};
 use super::fetcher::Fetcher;

@@ -1,4 +1,4 @@
-//! How client and broker find a common version.
+//! API version negotiation.
 
 use super::client::{Client, Failure, encode};
 use super::{Checks, TestBroker};

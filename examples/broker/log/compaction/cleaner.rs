@@ -12,7 +12,7 @@ use std::io;
 /// A producer's last record. Kafka: `LastRecord`.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct LastRecord {
-    /// The offset of its last record, if it has written any.
+    /// The offset of the producer's last data record, if it has written any.
     pub(super) data: Option<i64>,
     pub(super) epoch: i16,
 }
@@ -31,8 +31,8 @@ pub(super) struct Cleaner {
 }
 
 impl Cleaner {
-    /// What stays of the next batch, if anything does. Of the last one of a segment the header
-    /// stays at least, and a batch that cannot be rewritten stays whole.
+    /// Returns the retained part of the next batch, if any. The last batch of a group of segments
+    /// keeps at least its header, and a batch that cannot be rewritten is retained whole.
     pub(super) fn clean<'b>(
         &mut self,
         batch: &RecordBatch<'b>,
@@ -47,7 +47,7 @@ impl Cleaner {
         }
     }
 
-    /// The batch with the records that stay, unless none does.
+    /// Returns the batch with only its retained records, or `None` if no record is retained.
     fn filter<'b>(
         &self,
         batch: &RecordBatch<'b>,
@@ -94,7 +94,7 @@ impl Cleaner {
             })
     }
 
-    /// Whether the producer's sequence is known from this batch.
+    /// Whether this is the producer's last batch, which preserves its sequence number and epoch.
     fn is_last_of_producer(&self, batch: &RecordBatch<'_>) -> bool {
         let header = batch.header();
         self.last.get(&header.producer_id).is_some_and(|last| match last.data {

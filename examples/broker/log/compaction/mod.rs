@@ -1,15 +1,15 @@
-//! Compaction: of records with the same key the last one stays. It retains the same records as
-//! Apache Kafka's log cleaner.
+//! Log compaction: retains the latest record of each key, and the same records as Apache Kafka's
+//! log cleaner.
 //!
 //! 1. [`Log::plan`] decides under the log's lock whether the log is dirty enough, and takes the
-//!    batches that may be compacted: whole segments, but neither the last one nor any after the
-//!    last stable offset.
-//! 2. One group of segments after the other is rewritten without the lock, while the log is in use.
-//! 3. [`Log::replace`] swaps each result in, under the lock again. So the copy takes no more
-//!    memory and disk space than one segment.
+//!    cleanable batches: whole segments, except the active segment and those from the last
+//!    stable offset on.
+//! 2. Each group of segments is rewritten in turn, without the lock, while the log is in use.
+//! 3. [`Log::replace`] swaps each result in, under the lock. So the copy takes no more memory and
+//!    disk space than one segment.
 //!
-//! Offsets never change. Batches leave gaps, and a segment keeps its last one, without records if
-//! need be, so that the next segment continues it.
+//! Offsets never change. Removed batches leave gaps. A rewritten segment keeps its last batch,
+//! empty if necessary, so that it still ends at the next segment's base offset.
 
 mod cleaner;
 mod offset_map;
@@ -37,15 +37,15 @@ use std::io;
 use std::sync::{Arc, Mutex};
 use transactions::Transactions;
 
-/// How many producers are looked up while the log is locked.
+/// How many producers are looked up per acquisition of the log's lock.
 const PRODUCERS: usize = 1_000;
 
 /// Why a log is compacted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Cause {
-    /// The dirty ratio or the maximum lag is reached.
+    /// `min.cleanable.dirty.ratio` or `max.compaction.lag.ms` is exceeded.
     Schedule,
-    /// The last pass had no memory for all keys.
+    /// The offset map of the previous pass could not hold all keys.
     Continuation,
     /// Space is needed, so on a single node tombstones and markers are removed at once.
     Shortage,
@@ -56,7 +56,7 @@ enum Cause {
 struct Pass {
     groups: VecDeque<Group>,
     cleaner: Cleaner,
-    /// The end of the segments that may be compacted.
+    /// The first uncleanable offset.
     until: i64,
     files: Option<Files>,
 }
@@ -69,12 +69,12 @@ struct Rewritten {
     aborted: Vec<AbortedTransaction>,
 }
 
-/// Compacts a log if it is dirty enough. Returns whether it was.
+/// Compacts a log if it is dirty enough. Returns whether it was compacted.
 pub(crate) fn compact(log: &Mutex<Log>, now: Timestamp) -> io::Result<bool> {
     run(log, now, Cause::Schedule)
 }
 
-/// Compacts all of a coordinator's log that is stable, to free memory and disk space.
+/// Compacts a coordinator's log up to the last stable offset, to free memory and disk space.
 pub(crate) fn reclaim(log: &Mutex<Log>, now: Timestamp) -> io::Result<()> {
     let rolled = lock(log).begin_reclaim(now);
     let reclaimed = rolled.and_then(|()| run(log, now, Cause::Shortage));
@@ -119,7 +119,7 @@ impl Pass {
     /// Rewrites the next group in which anything changes, and replaces its files.
     fn rewrite_next(&mut self) -> io::Result<Option<Rewritten>> {
         while let Some(group) = self.groups.pop_front() {
-            // They count against the memory budget only once they are swapped in.
+            // The new batches count against the memory budget only once they are swapped in.
             let mut batches = Batches::new(group.base(), &Arc::default());
             let mut has_changed = group.segments.len() > 1;
             for batch in group.pieces.iter().flat_map(plan::batches) {
@@ -137,7 +137,7 @@ impl Pass {
                 continue;
             }
             if let Some(files) = &self.files {
-                // In a snapshot a transaction may be open whose marker is removed now.
+                // A snapshot may list a transaction as ongoing whose marker is being removed.
                 files.delete_snapshots_before(group.end)?;
                 let all = batches.read(group.base(), group.end, usize::MAX, true);
                 replacement::replace(files, &group.segments, &all.pieces, &aborted)?;
@@ -147,8 +147,7 @@ impl Pass {
         Ok(None)
     }
 
-    /// Swaps in `begun` and all further groups. Returns the offset below which every key has
-    /// been looked at.
+    /// Swaps in `begun` and all remaining groups. Returns the new first dirty offset.
     fn finish(mut self, log: &Mutex<Log>, begun: io::Result<Option<Rewritten>>) -> io::Result<i64> {
         let mut next = begun.transpose().or_else(|| self.rewrite_next().transpose());
         let mut locked = lock(log);
@@ -165,7 +164,7 @@ impl Pass {
         if local.is_closed {
             return Ok(i64::MAX);
         }
-        // What retention has dropped meanwhile. The next retention check tries again.
+        // Deletes the segments that expired during the pass. The next retention check retries.
         let _ = local.delete_old_segments();
         next.transpose()?;
         local.compacted_until = self.cleaner.offset_map.until;
@@ -173,7 +172,7 @@ impl Pass {
     }
 }
 
-/// What the log knows of the producers whose batches were read.
+/// Returns the last record of each producer that has batches in the plan.
 fn last_records_of_producers(log: &Mutex<Log>, plan: &Plan) -> HashMap<i64, LastRecord> {
     let mut ids = plan.batches().map(|batch| batch.header().producer_id).filter(|id| *id >= 0);
     let mut last = HashMap::new();
@@ -204,13 +203,13 @@ impl Log {
         Ok(())
     }
 
-    /// Replaces the batches of a group by the compacted ones. O(batches after the group).
+    /// Replaces the batches of a group with the compacted batches. O(batches after the group).
     fn replace(&mut self, rewritten: Rewritten) {
         let Rewritten { group, batches, aborted } = rewritten;
         let (local, offsets) = (&mut self.local, group.base()..group.end);
         local.segments.merge(offsets.clone(), batches.size());
         local.batches.splice(offsets.clone(), batches);
-        // Their files are deleted.
+        // The files of the earlier snapshots are already deleted.
         local.snapshots.retain(|offset| *offset >= group.end);
         self.state.retain_aborted(|it| {
             !offsets.contains(&it.last_offset)

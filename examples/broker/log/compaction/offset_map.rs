@@ -1,4 +1,4 @@
-//! Which record is the last one of its key: Kafka's offset map.
+//! The latest offset of each key. Kafka: `OffsetMap`.
 
 use super::plan::Plan;
 use super::transactions::Transactions;
@@ -7,21 +7,21 @@ use kafka_coordination::producer::RecordBatch;
 use std::collections::HashMap;
 use std::ops::ControlFlow;
 
-/// What a key takes beside its bytes.
+/// The memory overhead per key, in bytes.
 const OVERHEAD: usize = 80;
 
-/// The offsets of the last records of the keys that are new since the last pass.
+/// The latest offset of each key in the dirty part of the log.
 #[derive(Debug)]
 pub(super) struct OffsetMap {
     offsets: HashMap<Box<[u8]>, i64>,
-    /// Keys from this offset on were not looked at.
+    /// The first offset that the map does not cover.
     pub(super) until: i64,
     /// The memory that is left for keys.
     room: usize,
 }
 
 impl OffsetMap {
-    /// Reads as many keys as there is memory for, and one at least.
+    /// Builds the map from as many keys as fit in memory, but at least one.
     pub(super) fn read(plan: &Plan) -> Self {
         let mut offset_map =
             Self { offsets: HashMap::new(), until: plan.until, room: plan.key_bytes };
@@ -39,10 +39,10 @@ impl OffsetMap {
         offset_map
     }
 
-    /// Adds the keys of a batch. Breaks with the offset of the first one that does not fit.
+    /// Adds the keys of a batch. Breaks with the offset of the first record whose key does not fit.
     fn add(&mut self, batch: &RecordBatch<'_>, plan: &Plan) -> ControlFlow<i64> {
         let mut records = Records::of(batch, plan.codec_bytes);
-        // A batch that cannot be read stays whole, and replaces nothing from there on.
+        // An unreadable batch is retained whole, and its remaining records supersede nothing.
         while let Ok(Some(record)) = records.next() {
             let offset = batch.header().base_offset.saturating_add(record.offset_delta.into());
             let Some(key) = record.key.filter(|_| offset >= plan.dirty_from) else { continue };
@@ -58,7 +58,7 @@ impl OffsetMap {
         ControlFlow::Continue(())
     }
 
-    /// Whether a record with this key has a later one after it.
+    /// Whether the record at `offset` is superseded by a later record with the same key.
     pub(super) fn is_replaced(&self, key: &[u8], offset: i64) -> bool {
         self.offsets.get(key).is_some_and(|latest| *latest > offset)
     }

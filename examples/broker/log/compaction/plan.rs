@@ -9,21 +9,21 @@ use kafka_coordination::Timestamp;
 use kafka_coordination::broker::{AbortedTransaction, IsolationLevel};
 use kafka_coordination::producer::RecordBatch;
 
-/// What is to be compacted.
+/// The input of one compaction pass.
 #[derive(Debug)]
 pub(super) struct Plan {
-    /// Where the segments begin that are not compacted.
+    /// The first uncleanable offset, which is the base offset of a segment.
     pub(super) until: i64,
-    /// Below this offset every key was looked at before.
+    /// The first dirty offset. Earlier passes have cleaned the log below it.
     pub(super) dirty_from: i64,
     pub(super) groups: Vec<Group>,
-    /// The aborted transactions among the batches, also those whose markers are after them.
+    /// The aborted transactions that overlap the batches, even if their markers come later.
     pub(super) aborted: Vec<AbortedTransaction>,
     pub(super) config: Compaction,
     /// Whether tombstones and markers stay for `delete.retention.ms`.
     pub(super) keeps_tombstones: bool,
     pub(super) files: Option<Files>,
-    /// The memory for keys, and the limit for compressed batches.
+    /// The memory for the offset map, and the memory limit for decompression.
     pub(super) key_bytes: usize,
     pub(super) codec_bytes: usize,
 }
@@ -32,7 +32,7 @@ pub(super) struct Plan {
 #[derive(Debug)]
 pub(super) struct Group {
     pub(super) segments: Vec<i64>,
-    /// The offset after the last one.
+    /// The end offset of the last segment.
     pub(super) end: i64,
     bytes: usize,
     /// The batches, shared with the log.
@@ -40,7 +40,7 @@ pub(super) struct Group {
 }
 
 impl Group {
-    /// The offset at which the first segment begins.
+    /// The base offset of the first segment.
     pub(super) fn base(&self) -> i64 {
         self.segments.first().copied().unwrap_or(self.end)
     }
@@ -84,7 +84,7 @@ impl Log {
             groups: local.groups(until),
             aborted: self.state.aborted_between(start, until),
             config,
-            // A replica that is behind must still find the tombstones and markers.
+            // A lagging replica must still find the tombstones and markers.
             keeps_tombstones: cause != Cause::Shortage || local.space.is_replicated,
             files: local.files.clone(),
             key_bytes: local.space.compaction_bytes,
@@ -94,8 +94,8 @@ impl Log {
 }
 
 impl LocalLog {
-    /// The base offset of the first segment that must stay as it is: the active one, the one with
-    /// the last stable offset, or one with a record younger than `min.compaction.lag.ms`.
+    /// The base offset of the first uncleanable segment: one that is active, contains the last
+    /// stable offset, or has a record younger than `min.compaction.lag.ms`.
     fn compactable_until(
         &self,
         config: Compaction,

@@ -1,4 +1,4 @@
-//! Encoding batches from which records were removed. The header keeps its offsets and sequences.
+//! Re-encodes batches from which records were removed. Offsets and sequence numbers are preserved.
 
 use crate::records::{self, batch_fields};
 use kafka_coordination::producer::{Record, RecordBatch, TimestampType};
@@ -15,7 +15,7 @@ pub(super) fn delete_horizon(batch: &[u8]) -> Option<i64> {
     is_set.then(|| i64::from_be_bytes(batch_fields::BASE_TIMESTAMP.get(batch)))
 }
 
-/// The batch without records.
+/// Returns the batch without its records.
 pub(super) fn emptied(batch: &[u8]) -> Vec<u8> {
     let mut emptied = batch.get(..batch_fields::RECORDS).unwrap_or_default().to_vec();
     batch_fields::set_attributes(&mut emptied, batch_fields::COMPRESSION | HAS_HORIZON, 0);
@@ -25,8 +25,8 @@ pub(super) fn emptied(batch: &[u8]) -> Vec<u8> {
     emptied
 }
 
-/// The batch with the records that stay, of which there is one at least, and with a new horizon if
-/// there is one.
+/// Re-encodes the batch with its retained records, of which there must be at least one. Sets the
+/// delete horizon if `horizon` is given.
 pub(super) fn with_records(
     batch: &RecordBatch<'_>,
     should_retain: impl Fn(&Record<'_>) -> bool,

@@ -1,5 +1,5 @@
-//! Compacted logs, against a list of all records that were ever stored. A reader from the start
-//! always gets the last value of each key, and no record changes its offset.
+//! Checks compacted logs against a model of all records ever stored. A consumer that reads from the
+//! start always gets the latest value of each key, and no record changes its offset.
 
 mod world;
 
@@ -15,7 +15,7 @@ use world::{
     Value, World, config, read,
 };
 
-/// The operations of clients, and retention by age.
+/// Generates client operations and time-based retention.
 fn use_of_log() -> impl Strategy<Value = Step> {
     let records = prop::collection::vec((0..KEYS, prop::option::weighted(0.8, any::<u16>())), 1..4);
     prop_oneof![
@@ -110,7 +110,7 @@ fn a_process_may_end_before_any_change_of_a_file() {
     }
 }
 
-/// Only a snapshot has the sequence of this producer, and it belongs to no segment.
+/// Only a snapshot has this producer's sequence number, and it is at no segment's base offset.
 #[test]
 fn a_crash_in_a_roll_keeps_a_producer_whose_records_were_deleted() {
     for changes in 0..20 {
@@ -141,7 +141,7 @@ fn a_deletion_below_a_start_that_only_the_memory_has_is_stored() {
     }
 }
 
-/// The process goes on, so an append that is acknowledged counts, and one that is refused does not.
+/// The process keeps running, so acknowledged appends are stored and failed appends are not.
 #[test]
 fn any_change_of_a_file_may_fail() {
     for (deletes, failures) in [(true, 1), (false, 4)] {
@@ -259,14 +259,14 @@ fn a_transaction_is_not_open_again_whose_marker_has_gone() {
     let mut world = world(|log_config, _| log_config.segment_bytes = 160);
     write(&mut world, 0, &[(0, Some(0))]);
     write(&mut world, NON_IDEMPOTENT, &[(1, Some(0))]);
-    // Here a snapshot is taken.
+    // This append rolls the segment, which takes a snapshot.
     write(&mut world, 2, &[(2, Some(0))]);
     world.send(Sent::Marker(0, false));
     let files = world.directory.as_ref().unwrap().files("snapshot").unwrap();
     assert_eq!(files.len(), 1);
     world.now += 2 * 86_400_000;
     lock(&world.log).expire_producers(world.time());
-    // The five last batches of this producer reach back to the snapshot.
+    // The last five batches of this producer reach back to the snapshot.
     for key in [3, 5, 7, 9] {
         write_and_compact(&mut world, 2, key);
     }
@@ -295,7 +295,7 @@ fn aborted_records_are_not_seen_while_their_segments_go() {
     }
 }
 
-/// Otherwise the tombstones would go while the values before them stay.
+/// Otherwise the tombstones would be removed while the values that they delete remain.
 #[test]
 fn a_batch_with_more_keys_than_there_is_memory_for_takes_several_passes() {
     let mut config = config(false);

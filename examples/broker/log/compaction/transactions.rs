@@ -1,4 +1,5 @@
-//! Which batches belong to aborted transactions, and when a marker has nothing left to end.
+//! Tracks which batches are aborted, and which markers end a transaction with no batches left.
+//! Kafka: `CleanedTransactionMetadata`.
 
 use kafka_coordination::broker::AbortedTransaction;
 use kafka_coordination::producer::{Content, MarkerKind, RecordBatch};
@@ -7,13 +8,13 @@ use std::collections::{HashMap, HashSet, VecDeque};
 /// The transactions of a log that is read from its start.
 #[derive(Debug)]
 pub(super) struct Transactions {
-    /// The aborted ones that are still to come, by their first offsets.
+    /// The aborted transactions that have not begun yet, sorted by first offset.
     aborted: VecDeque<AbortedTransaction>,
-    /// The aborted one that a producer is in, and whether there was a batch of it.
+    /// Each producer's ongoing aborted transaction, and whether a batch of it was seen.
     in_aborted: HashMap<i64, (AbortedTransaction, bool)>,
-    /// The producers with a batch in one that was committed.
+    /// The producers with a batch in an ongoing transaction that is not aborted.
     in_committed: HashSet<i64>,
-    /// The aborted ones that readers have to know of.
+    /// The aborted transactions that stay in the transaction index.
     kept: Vec<AbortedTransaction>,
 }
 
@@ -67,13 +68,13 @@ impl Transactions {
                 }
                 _ => true,
             },
-            // Its record has gone before.
+            // An earlier pass removed the marker's control record.
             Ok(Content::EmptiedMarker { .. }) => true,
             _ => false,
         }
     }
 
-    /// The aborted transactions since the last call whose markers stay.
+    /// Takes the aborted transactions whose markers were retained since the last call.
     pub(super) fn take_kept(&mut self) -> Vec<AbortedTransaction> {
         std::mem::take(&mut self.kept)
     }

@@ -10,7 +10,7 @@ use rand_pcg::Pcg32;
 use std::num::NonZeroU32;
 use std::sync::Arc;
 
-/// A batch, of which only the header counts here.
+/// A batch in the model.
 #[derive(Clone, Debug)]
 struct Known {
     base: i64,
@@ -31,11 +31,11 @@ impl Model {
         self.random.below(bound) as usize
     }
 
-    /// A batch of some records after the others.
+    /// Generates the next batch.
     fn next(&mut self) -> (Bytes, BatchHeader) {
         let timestamp = i64::try_from(self.below(1_000)).unwrap();
         let records = i32::try_from(self.below(5)).unwrap();
-        // Small ones mostly, and now and then one that makes a piece of its own.
+        // Mostly small batches, and occasionally one that fills a piece.
         let size = if self.below(50) == 0 { 70_000 } else { 1 + self.below(3_000) };
         let marker = EndMarker {
             kind: MarkerKind::Commit,
@@ -57,7 +57,7 @@ impl Model {
         self.known.iter().map(|batch| batch.bytes.len()).sum()
     }
 
-    /// What a reader gets: bytes, and the offset after them.
+    /// The expected result of a read: the bytes, and the offset after them.
     fn read(&self, offset: i64, until: i64, max: usize, one: bool) -> (Vec<u8>, i64) {
         let (mut bytes, mut end) = (Vec::new(), offset);
         for batch in self.known.iter().filter(|batch| batch.next > offset && batch.next <= until) {
@@ -151,7 +151,7 @@ fn small_batches_come_in_large_pieces() {
     }
     let slice = batches.read(0, batches.end(), usize::MAX, true);
     let expected = count * 100 / (64 << 10) + 1;
-    // After the large pieces are those that are too few for another.
+    // The trailing batches are too few to be concatenated.
     let large = slice.pieces.iter().filter(|piece| piece.len() > 100).count();
     assert!((expected - 1..=expected).contains(&large), "{large} pieces");
     assert!(slice.pieces.len() - large < (64 << 10) / 100 + 1);

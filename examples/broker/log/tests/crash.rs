@@ -1,4 +1,4 @@
-//! A log is recovered as it was: after every append, and with its last segment cut anywhere.
+//! Crash recovery after every append, and with the last segment truncated at every byte.
 
 use super::leader::marker;
 use crate::log::{Log, LogConfig, LogContext, Recovered};
@@ -17,7 +17,7 @@ const PRODUCERS: u32 = 3;
 const STEPS: usize = 80;
 pub(super) const NOW: Timestamp = Timestamp::from_millis(1_000);
 
-/// Segments of a few batches, all of which stay.
+/// A config with segments of a few batches each.
 pub(super) fn config(retention_bytes: Option<usize>) -> LogContext {
     let log_config = LogConfig { retention_bytes, segment_bytes: 600, ..LogConfig::default() };
     LogContext { config: log_config, ..LogContext::default() }
@@ -38,7 +38,7 @@ impl Writers {
     pub(super) fn step(&mut self, log: &mut Log) {
         let id = i64::from(self.below(PRODUCERS));
         let is_open = log.state.producers().has_ongoing_transaction(id, 0);
-        // The last of them writes outside of transactions.
+        // The last producer is not transactional.
         let transactional = id + 1 < i64::from(PRODUCERS);
         if is_open && self.below(3) == 0 {
             let marker =
@@ -100,8 +100,8 @@ pub(super) fn writers(seed: u64) -> Writers {
     Writers { random: Pcg32::new(seed, 0), sequences: BTreeMap::new() }
 }
 
-/// How far back recovery may go. That depends on the fifth last batch of the slowest producer, so
-/// no fixed share of the log bounds it for every seed.
+/// The oldest snapshot that recovery may load. It depends on the fifth-last batch of the slowest
+/// producer, so no fixed share of the log bounds it for every seed.
 fn oldest_snapshot_needed(log: &Log) -> Option<i64> {
     let snapshots = &log.local.snapshots;
     let windows = log.state.producers().producers().flat_map(|(_, entry)| entry.window().iter());
@@ -147,7 +147,7 @@ fn the_last_five_batches_of_recent_producers_are_recovered() {
         let writer = BatchProducer { id, epoch: 0, sequence, transactional: false };
         log.produce(&batch_of(writer, &[NOW.as_millis()], 10).unwrap(), NOW).unwrap();
     };
-    // One is idle, one slow, one new.
+    // Producer 0 is idle, 1 is slow, and 3 is new.
     (0..9).for_each(|sequence| append(0, sequence));
     for round in 0..9 {
         append(1, round);
@@ -167,7 +167,7 @@ fn wherever_the_last_segment_is_cut_the_whole_batches_before_stay() {
     let directory = Directory::new("cut").unwrap();
     let (mut log, _) = open(&directory, &config);
     let mut writers = writers(1);
-    // What the log was like when it had so many bytes in its last segment.
+    // The observed state of the log, by the size of its last segment.
     let mut before = BTreeMap::new();
     while before.len() < 3 || directory.files("log").unwrap().len() < 4 {
         writers.step(&mut log);
@@ -189,8 +189,8 @@ fn wherever_the_last_segment_is_cut_the_whole_batches_before_stay() {
     }
 }
 
-/// The offsets of the batches that readers of committed records leave out. Where a transaction
-/// began is not known after a restart if that segment is deleted, and makes no difference.
+/// The offsets of the batches that `read_committed` consumers skip. After a restart a transaction's
+/// first offset is unknown if its segment was deleted, which makes no difference.
 fn aborted_batches(log: &Log) -> Vec<i64> {
     let aborted = log.state.aborted_between(log.start(), log.end());
     let batches = (0..log.local.batches.len()).map(|number| log.local.batches.get(number).unwrap());

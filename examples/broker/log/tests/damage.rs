@@ -1,4 +1,4 @@
-//! Recovery removes only a torn write. Other damage is named, and no record is lost to it.
+//! Recovery removes only a torn write. Other damage is reported with its file, and loses no record.
 
 use super::crash::{NOW, config, observed, writers};
 use crate::log::{Log, LogContext, Recovered, index};
@@ -47,7 +47,7 @@ impl Fixture {
         self.directory.files("log").unwrap().pop().unwrap()
     }
 
-    /// Checks that the log is not opened, that the error names a file, and that none is changed.
+    /// Checks that opening the log fails, that the error names `path`, and that no file changes.
     fn assert_refused(&self, path: &Path, what: &str) {
         let before = self.directory.contents();
         let error = self.open().map(drop).expect_err(what).to_string();
@@ -63,7 +63,7 @@ impl Fixture {
     }
 }
 
-/// Each bit of the first bytes of each batch, which no checksum covers, and one of each other byte.
+/// The bits to flip: all bits of each batch's bytes before the CRC, and one of each other byte.
 fn bits(segment: &[u8]) -> Vec<(usize, usize)> {
     let (mut bits, mut batch) = (Vec::new(), 0);
     while batch < segment.len() {
@@ -93,7 +93,7 @@ fn a_flipped_bit_anywhere_in_a_segment_is_named_and_nothing_is_cut() {
             let what = format!("{}, bit {bit}", path.display());
             flip(&path, whole, bit);
             if (12..16).contains(&in_batch) {
-                // The leader epoch is known without the file.
+                // A single node has only one leader epoch, so the stored value is ignored.
                 fixture.assert_whole(&fixture.open().unwrap().0, &what);
                 fixture.restore();
             } else {
@@ -182,7 +182,7 @@ fn an_overwritten_header_is_no_torn_write() {
         fs::write(&path, damaged).unwrap();
         fixture.assert_refused(&path, &format!("{bytes:?}"));
     }
-    // Neither the length nor the checksum is left.
+    // Both the length and the checksum are corrupt.
     let mut damaged = fixture.files[&path].clone();
     (damaged[9], damaged[18]) = (1, !damaged[18]);
     fs::write(&path, damaged).unwrap();

@@ -21,7 +21,7 @@ fn what_a_full_disk_does_not_take_is_refused_and_comes_after_it() {
     let (mut log, _) = Log::open(&config, directory.path(), NOW).unwrap();
     let mut append = || log.produce(&batch(&[1], 100).unwrap(), NOW);
     assert_eq!(append().map(|it| it.offsets.start), Ok(0));
-    // The second segment is where the system reports ENOSPC.
+    // Writes to the second segment fail with ENOSPC.
     let full = directory.path().join("00000000000000000001.log");
     symlink("/dev/full", &full).unwrap();
     for _ in 0..3 {
@@ -34,7 +34,7 @@ fn what_a_full_disk_does_not_take_is_refused_and_comes_after_it() {
     assert_eq!((opened.start(), opened.end()), (0, 3));
 }
 
-/// As a failure leaves it that did not let the log roll back what it had written.
+/// A partial batch remains when a failed write cannot be rolled back.
 #[test]
 fn a_part_of_a_batch_goes_with_the_next_one() {
     let config = config(1_000);

@@ -9,7 +9,7 @@ use kafka_coordination::{ErrorCode, Timestamp, TopicPartition, TransactionVersio
 use std::io;
 use std::path::Path;
 
-/// The last version of `Produce` in which a transaction needs no epoch of its own.
+/// The last `Produce` version before `transaction.version` 2 (KIP-890).
 const VERSION: i16 = 11;
 
 pub(crate) fn partition() -> TopicPartition {
@@ -72,7 +72,7 @@ impl Log {
         self.commit(appended, now)
     }
 
-    /// Appends a batch, whose transaction the coordinator admits. The high watermark stays.
+    /// Appends a batch as if transaction verification succeeded. The high watermark is unchanged.
     pub(crate) fn append_uncommitted(
         &mut self,
         validator: &LogValidator,
@@ -81,7 +81,7 @@ impl Log {
     ) -> Result<Appended, LogError> {
         let batch = validator.validate_with(records, VERSION, now, &mut Codec(usize::MAX))?;
         self.write(Priority::Normal, now, |state, store| {
-            // A coordinator would not admit the late retry of a transaction that has ended.
+            // Verification would reject the late retry of a transaction that has ended.
             match state.append(&batch, None, now, &mut *store) {
                 Err(LogError::Producer(_)) if batch.header().is_transactional => {}
                 appended => return appended,

@@ -1,4 +1,4 @@
-//! Logs by themselves: the batches in memory, and what is opened after a crash.
+//! Unit tests of logs: the in-memory batches, and crash recovery.
 
 mod batches;
 mod crash;

@@ -24,7 +24,7 @@ fn open(directory: &Directory) -> Log {
     Log::open(&replicated(), directory.path(), NOW).unwrap().0
 }
 
-/// A log of so many steps, with a new leader epoch after every ten.
+/// Writes a log in `steps` steps, with a new leader epoch after every ten.
 fn written(directory: &Directory, seed: u64, steps: i32) -> Log {
     let (mut log, mut writers) = (open(directory), writers(seed));
     for step in 0..steps {
@@ -218,7 +218,7 @@ fn a_marker_above_the_checkpointed_high_watermark_is_not_stable_yet() {
     assert_same(&opened, &log, "once all is committed");
 }
 
-/// Ten uncommitted records of one key, in a segment and an epoch each.
+/// Writes ten uncommitted records of one key, each in its own segment and leader epoch.
 fn uncommitted(context: &mut LogContext, directory: &Directory) -> Log {
     context.config.segment_bytes = 1;
     let (mut log, _) = Log::open(context, directory.path(), NOW).unwrap();

@@ -42,7 +42,7 @@ impl Consumer {
         Ok(())
     }
 
-    /// How many partitions it has.
+    /// The number of owned partitions.
     pub(super) fn count(&self) -> usize {
         self.owned.iter().map(|topic| topic.partitions.len()).sum()
     }
@@ -102,7 +102,7 @@ impl Consumer {
         Ok(response.error_code)
     }
 
-    /// Commits an offset and reads it again, in this epoch; both error codes.
+    /// Commits an offset and fetches it, with this member epoch. Returns both error codes.
     pub(super) async fn commit_and_read(
         &mut self,
         topic: &TestTopic,
@@ -113,7 +113,7 @@ impl Consumer {
         let committed = OffsetCommitRequestTopic::default()
             .with_name(topic.name.clone().into())
             .with_partitions(vec![partition]);
-        // A commit without an epoch is from no member.
+        // With a negative epoch, the requests use an unknown member id.
         let id = if epoch < 0 { StrBytes::from_static_str("stranger") } else { self.id.clone() };
         let commit = OffsetCommitRequest::default()
             .with_group_id(group.clone().into())

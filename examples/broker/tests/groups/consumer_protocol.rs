@@ -43,9 +43,9 @@ pub(super) async fn check(checks: &mut Checks, test_broker: &TestBroker) -> Resu
     regexes(checks, test_broker, &mut client).await
 }
 
-/// Has members send heartbeats until they have so many partitions, and are in the same epoch. The
-/// broker assigns no more often than once a second. If that does not help, the check that follows
-/// fails.
+/// Sends heartbeats until the members' partition counts satisfy `is_wanted` and their epochs are
+/// equal. The broker computes at most one assignment a second. On timeout this returns `Ok`, and
+/// the caller's next check fails.
 pub(super) async fn reconcile<const N: usize>(
     mut members: [&mut Consumer; N],
     is_wanted: impl Fn([usize; N]) -> bool,
@@ -82,7 +82,7 @@ async fn refused(checks: &mut Checks, test_broker: &TestBroker) -> Result<(), Fa
         stranger.id = StrBytes::default();
         stranger.epoch = 0;
         let code = stranger.join(&["any"]).await?;
-        // An older member gets its id from the broker.
+        // In version 0 the broker generates the member id.
         let expected = if version == 0 { 0 } else { 42 };
         checks.equal(code, expected, format_args!("version {version} without an id: {expected}"));
         if code == 0 {
@@ -98,7 +98,7 @@ async fn refused(checks: &mut Checks, test_broker: &TestBroker) -> Result<(), Fa
     Ok(())
 }
 
-/// What changes of topics do to the group's epoch.
+/// Checks which topic changes bump the group epoch.
 async fn changes(
     checks: &mut Checks,
     test_broker: &TestBroker,

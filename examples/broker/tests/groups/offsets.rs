@@ -55,7 +55,7 @@ pub(super) async fn check(checks: &mut Checks, test_broker: &TestBroker) -> Resu
     Ok(())
 }
 
-/// In a group with members only these commit, in their generation.
+/// In a non-empty group only members may commit, with the current generation.
 async fn members(
     checks: &mut Checks,
     test_broker: &TestBroker,
@@ -89,7 +89,7 @@ async fn members(
     Ok(())
 }
 
-/// Of a partition, with metadata that is too long for the next one, and of one that does not exist.
+/// Builds a commit for three partitions: one valid, one with oversized metadata, one unknown.
 fn commit_of(topic: &TestTopic, offset: i64) -> OffsetCommitRequest {
     let partition = |index| {
         OffsetCommitRequestPartition::default()
@@ -119,8 +119,8 @@ async fn commit(
     Ok(partitions.into_iter().map(|partition| partition.error_code).collect())
 }
 
-/// What the group has committed for two partitions, one of which is requested twice; for all
-/// without a topic.
+/// Fetches the committed offsets of two partitions, one of them requested twice. Without `topic`,
+/// fetches all offsets of the group.
 async fn read(
     client: &mut Client,
     version: i16,

@@ -1,5 +1,5 @@
-//! Members that wait. What they must not leave in the broker's memory meanwhile shows where the
-//! self-test's memory is counted.
+//! Pending `JoinGroup` requests must not pin their buffers. The memory limit of
+//! `assert_passes_in_bounded_memory` detects it if they do.
 
 use crate::args::Args;
 use crate::self_test::client::Failure;
@@ -7,11 +7,11 @@ use crate::self_test::member::Member;
 use crate::self_test::{Checks, TestBroker};
 use bytes::Bytes;
 
-/// So many members send a megabyte that is nothing to the group: more than the whole self-test may
-/// hold.
+/// The number of members that each send a megabyte in an unknown tagged field. The total exceeds
+/// the test's memory limit.
 const MEMBERS: usize = 24;
 const MEGABYTE: usize = 1_000_000;
-/// How long the group waits for them.
+/// The initial rebalance delay.
 const DELAY_MS: i32 = 500;
 
 pub(super) async fn check(checks: &mut Checks) -> Result<(), Failure> {

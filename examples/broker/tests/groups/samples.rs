@@ -1,5 +1,5 @@
-//! A request of each API about groups, of each version, with an element in each of its arrays. None
-//! makes a group: their member ids are unknown.
+//! A sample request for each group API and version, with an element in each array. None creates a
+//! group: the member ids are unknown.
 
 use crate::self_test::client::{Failure, encode};
 use crate::tests::malformed::{Sample, name};

@@ -1,5 +1,5 @@
-//! Groups with their members and offsets, those of open transactions too, outlive the broker; and
-//! they can be deleted.
+//! Groups, members and offsets, including pending transactional offsets, survive a restart, and can
+//! be deleted.
 
 use super::consumer::Consumer;
 use super::consumer_protocol::reconcile;

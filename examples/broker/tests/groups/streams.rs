@@ -15,7 +15,7 @@ use kafka_protocol::messages::{DeleteGroupsRequest, GroupId, RequestHeader};
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
-/// Where the error code of a heartbeat's or a push's response is.
+/// The position of the error code in a heartbeat or topology description update response.
 const ERROR_CODE: std::ops::Range<usize> = 9..11;
 
 pub(super) async fn check(checks: &mut Checks, test_broker: &TestBroker) -> Result<(), Failure> {
@@ -89,8 +89,8 @@ async fn call(client: &mut Client, request: StreamsRequest) -> Result<Bytes, Fai
     Ok(client.receive().await?.ok_or("the broker has disconnected")?)
 }
 
-/// Repeats a heartbeat until it succeeds with such a response: topics are created in the
-/// background.
+/// Repeats a heartbeat until it succeeds and `holds` accepts the response. Topics are created in
+/// the background.
 async fn until(
     client: &mut Client,
     request: impl Fn() -> StreamsRequest,

@@ -1,5 +1,5 @@
-//! Responses that equal those of a node of Apache Kafka 4.4.0 where only some clients notice: old
-//! versions, odd input, and requests that name something twice.
+//! Parity with Apache Kafka 4.4.0 in edge cases: old versions, unusual input, and requests with
+//! duplicate entries.
 
 mod admin;
 mod group_configs;

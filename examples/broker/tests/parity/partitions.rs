@@ -42,7 +42,7 @@ fn invalid_records(response: &PartitionProduceResponse) -> (i16, Vec<i32>) {
     (response.error_code, response.record_errors.iter().map(|it| it.batch_index).collect())
 }
 
-/// Deletes the records of partition 0 before each offset; the new starts.
+/// Deletes the records of partition 0 before each offset. Returns the low watermarks.
 async fn delete_records(client: &mut Client, topic: &TestTopic, offsets: &[i64]) -> Vec<i64> {
     let topics = offsets.iter().map(|offset| {
         let partitions = vec![DeleteRecordsPartition::default().with_offset(*offset)];

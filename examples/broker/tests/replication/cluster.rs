@@ -96,7 +96,7 @@ impl Cluster {
         Arc::new(broker)
     }
 
-    /// What a broker opens from a copy of its files, with the metadata that `loader` has.
+    /// Starts a broker from a copy of node `id`'s files, with that node's metadata plus `changes`.
     pub(super) fn reopen(
         &self,
         id: usize,
@@ -180,7 +180,7 @@ pub(super) fn topic_records<'a>(
     [TopicRecord { name, topic_id }.into(), partition.into()].into_iter().chain(configs).collect()
 }
 
-/// A change of the partition. A leader, also the same one, starts a new leader epoch.
+/// A `PartitionChangeRecord`. Setting a leader, even the current one, bumps the leader epoch.
 pub(super) fn change<'a>(
     topic: &TestTopic,
     leader: Option<i32>,

@@ -218,7 +218,7 @@ async fn a_follower_without_room_pauses_and_then_catches_up() {
     cluster.converge([0, 1], 15).await;
 }
 
-/// Appends so many batches of a hundredth of the memory of a broker in [`SECOND_IS_SMALL`].
+/// Appends `batches` batches, each 1% of the memory of the small broker in [`SECOND_IS_SMALL`].
 async fn fill(client: &mut Client, topic: &TestTopic, batches: usize) {
     for _ in 0..batches {
         assert_eq!(send(client, topic, batch(&[1], 10_000).unwrap(), None).await.0, 0);

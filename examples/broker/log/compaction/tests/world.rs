@@ -1,4 +1,4 @@
-//! A log, what is done to it, and what it has acknowledged.
+//! A log under test, the operations on it, and a model of its acknowledged records.
 
 use crate::args::Args;
 use crate::broker::lock;
@@ -17,14 +17,14 @@ use std::collections::{BTreeMap, HashSet};
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-/// Producers with an id write in sequence; of these the first ones write in transactions.
+/// Producer ids below this are transactional.
 pub(super) const TRANSACTIONAL: i64 = 2;
 pub(super) const PRODUCERS: i64 = 4;
-/// This one has another epoch in each transaction, as in version 2 of them.
+/// The producer whose epoch is bumped by each transaction (`transaction.version` 2).
 pub(super) const EPOCH_EACH: i64 = 1;
 pub(super) const NON_IDEMPOTENT: i64 = PRODUCERS - 1;
 
-/// Keys are below.
+/// The number of distinct keys.
 pub(super) const KEYS: u8 = 12;
 
 pub(super) const DELETE_RETENTION_MS: i64 = 100;
@@ -42,23 +42,23 @@ pub(super) enum Step {
         producer: i64,
         commits: bool,
     },
-    /// The last batch again, as after a lost response.
+    /// Resends the last batch, as after a lost response.
     Retry {
         producer: i64,
     },
     Compact,
-    /// Compaction for lack of room.
+    /// Compaction for lack of space.
     Reclaim,
-    /// The same, while others use the log: before the new segments are written, and after.
+    /// Compaction with concurrent steps: before the first new segment is written, and after.
     CompactSlowly(Vec<Self>, Vec<Self>),
     DeleteOld,
     /// Deletes the records below this share of the log, in percent.
     DeleteRecords(i64),
     Wait(i64),
     Restart,
-    /// The process ends after so many changes of files, in the middle of whatever it does.
+    /// Crashes the process after this many file operations.
     EndAfter(usize),
-    /// After so many changes of files so many fail, and the process goes on.
+    /// Lets the first count of file operations succeed and the second fail, without a crash.
     Fail(usize, usize),
 }
 
@@ -68,7 +68,7 @@ pub(super) struct Stored {
     producer: i64,
     key: u8,
     value: Value,
-    /// Whether it counts; not decided while its transaction is open.
+    /// Whether the record is committed; `None` while its transaction is open.
     counts: Option<bool>,
 }
 
@@ -87,7 +87,7 @@ pub(super) struct World {
     pub(super) log: Mutex<Log>,
     /// How many times the log was opened.
     process: usize,
-    /// Whether failures of files stand for the end of the process, and whether any were planned.
+    /// Whether an injected I/O error stands for a crash, and whether any `Step::Fail` has run.
     crashes: bool,
     may_fail: bool,
     pub(super) now: i64,
@@ -96,9 +96,9 @@ pub(super) struct World {
     /// The epoch and the next sequence of each producer, and the last batch with its offset.
     sequences: BTreeMap<i64, (i16, i32)>,
     last: BTreeMap<i64, (Vec<u8>, i64)>,
-    /// Records below were deleted by retention, and need not come back.
+    /// Records below this offset were deleted by retention, and may reappear after a restart.
     gone_until: i64,
-    /// Records below were deleted by a client, and must not.
+    /// Records below this offset were deleted by a client, and must not reappear.
     deleted_until: i64,
 }
 
@@ -220,7 +220,7 @@ impl World {
         }
     }
 
-    /// Opens the log from its files. If the process ends meanwhile, the next one does.
+    /// Reopens the log from its files, and retries if recovery hits an injected failure.
     fn restart(&mut self) {
         let Some(directory) = &self.directory else { return };
         self.process += 1;
@@ -294,8 +294,8 @@ impl World {
         self.record_stored(sent, batch);
     }
 
-    /// A snapshot that cannot be written fails nothing, so that a full disk can be emptied. After a
-    /// restart the sequence of a producer whose records were all deleted is then unknown.
+    /// A failed snapshot write is ignored, so that a full disk can be emptied. After a restart the
+    /// sequence number of a producer whose records were all deleted is then unknown.
     fn may_have_lost_sequence(&self, sent: &Sent, code: ErrorCode) -> bool {
         let Sent::Records(producer, _) = sent else { return false };
         let is_deleted = self.last.get(producer).is_some_and(|last| last.1 < self.gone_until);
@@ -328,7 +328,7 @@ impl World {
 
     fn retry(&mut self, producer: i64) {
         let Some((batch, offset)) = self.last.get(&producer).cloned() else { return };
-        // Of producers without records nothing is known.
+        // The state of a producer whose records were deleted may be gone.
         if offset >= self.gone_until {
             let retried = self.produce(&batch).unwrap();
             assert_eq!((retried.offsets.start, retried.is_duplicate), (offset, true));
