@@ -13,11 +13,11 @@ use std::ops::Range;
 use std::sync::Arc;
 
 /// The size at which batches are concatenated.
-const PIECE: usize = 64 << 10;
+const PIECE_BYTES: usize = 64 << 10;
 /// A batch of at least this size is a piece by itself, and is never copied again.
-const LARGE_BATCH: usize = 8 << 10;
+const LARGE_BATCH_BYTES: usize = 8 << 10;
 /// The allocation overhead of a piece, in bytes.
-const OVERHEAD: usize = 64;
+const PIECE_OVERHEAD: usize = 64;
 
 /// The index entry of a batch.
 #[derive(Clone, Copy, Debug)]
@@ -110,7 +110,7 @@ impl Batches {
 
     /// Appends a batch.
     pub(super) fn push(&mut self, bytes: Bytes, header: &BatchHeader) {
-        let is_large = bytes.len() >= LARGE_BATCH;
+        let is_large = bytes.len() >= LARGE_BATCH_BYTES;
         if is_large {
             self.end_piece();
         }
@@ -121,7 +121,7 @@ impl Batches {
         self.end_at += bytes.len();
         self.index.push_back(Entry { end: self.end, max_timestamp, at });
         self.pieces.push_back(Piece { at, max_timestamp, bytes });
-        if is_large || self.end_at - self.packed_until >= PIECE {
+        if is_large || self.end_at - self.packed_until >= PIECE_BYTES {
             self.end_piece();
         }
         self.account();
@@ -130,7 +130,7 @@ impl Batches {
     /// Updates the memory accounting, which includes deleted batches in the first piece.
     fn account(&mut self) {
         let bytes = self.end_at - self.pieces.front().map_or(self.end_at, |piece| piece.at);
-        let pieces = self.pieces.capacity() * size_of::<Piece>() + self.pieces.len() * OVERHEAD;
+        let pieces = self.pieces.capacity() * size_of::<Piece>() + self.pieces.len() * PIECE_OVERHEAD;
         self.memory.set(bytes + pieces + self.index.capacity() * size_of::<Entry>());
     }
 
@@ -174,7 +174,7 @@ impl Batches {
         all.splice(pieces, new.pieces.iter().map(moved));
         (self.index, self.pieces) = (index.into(), all.into());
         (self.end_at, self.packed_until) = (shifted(self.end_at), shifted(self.packed_until));
-        self.release();
+        self.shrink();
     }
 
     /// The lowest start offset that leaves at most `max_bytes`, or only the last batch.
@@ -205,11 +205,11 @@ impl Batches {
         if let Some(mut last) = self.pieces.pop_back() {
             if last.at + last.bytes.len() > self.end_at {
                 last.bytes = Bytes::copy_from_slice(&last.bytes.slice(..self.end_at - last.at));
-                last.max_timestamp = self.largest(self.indexes(&last));
+                last.max_timestamp = self.max_timestamp_of(self.indexes(&last));
             }
             self.pieces.push_back(last);
         }
-        self.release();
+        self.shrink();
     }
 
     /// Advances the start offset to `start`, and drops the batches below it.
@@ -229,11 +229,11 @@ impl Batches {
                 (first.at, first.bytes) = (at, Bytes::copy_from_slice(&rest));
             }
         }
-        self.release();
+        self.shrink();
     }
 
     /// Frees the capacity of deleted batches.
-    fn release(&mut self) {
+    fn shrink(&mut self) {
         if self.index.capacity() / 4 > self.index.len() {
             self.index.shrink_to_fit();
         }
@@ -295,7 +295,7 @@ impl Batches {
     /// The largest timestamp of all records.
     pub(super) fn max_timestamp(&self) -> Option<i64> {
         // Some batches of the first piece may have been deleted.
-        let first = self.largest(self.indexes(self.pieces.front()?));
+        let first = self.max_timestamp_of(self.indexes(self.pieces.front()?));
         let all = self.pieces.iter().skip(1).map(|piece| piece.max_timestamp).chain([first]);
         all.max().filter(|timestamp| *timestamp > i64::MIN)
     }
@@ -303,10 +303,10 @@ impl Batches {
     /// The largest timestamp in an offset range; `i64::MIN` without records. O(batches in range).
     pub(super) fn max_timestamp_within(&self, offsets: Range<i64>) -> i64 {
         let first = self.first_from(offsets.start);
-        self.largest(first..self.first_from(offsets.end).max(first))
+        self.max_timestamp_of(first..self.first_from(offsets.end).max(first))
     }
 
-    fn largest(&self, indexes: Range<usize>) -> i64 {
+    fn max_timestamp_of(&self, indexes: Range<usize>) -> i64 {
         self.index.range(indexes).map(|batch| batch.max_timestamp).max().unwrap_or(i64::MIN)
     }
 

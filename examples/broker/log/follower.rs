@@ -69,7 +69,7 @@ impl<'a> Storage<'a> {
 impl LogStorage for Storage<'_> {
     fn append(&mut self, batch: &RecordBatch<'_>, log: &PartitionLog) -> Result<(), ErrorCode> {
         let (size, header) = (batch.bytes().len(), batch.header());
-        self.local.check_room_as_follower(size, header, self.leader_high_watermark, log)?;
+        self.local.check_follower_space(size, header, self.leader_high_watermark, log)?;
         // A copy, so that the rest of the response does not stay in memory with the log.
         let bytes = Bytes::copy_from_slice(batch.bytes());
         self.local.append(bytes, header, log, Priority::Normal, self.now)
@@ -142,7 +142,7 @@ impl LocalLog {
         }
         self.batches.truncate(end);
         self.segments.set_last_bytes(len);
-        (self.compacted_until, self.is_truncating) = (self.compacted_until.min(segment), false);
+        (self.cleaned_until, self.is_truncating) = (self.cleaned_until.min(segment), false);
         self.epochs.trim(self.start(), end);
         // On failure the checkpoint is written before the next batch.
         let _ = self.write_epochs(Priority::Release);
@@ -157,7 +157,7 @@ impl LocalLog {
             self.segments.remove_last();
         }
         self.batches.reset(start_offset);
-        (self.compacted_until, self.stored_start) = (start_offset, start_offset);
+        (self.cleaned_until, self.stored_start) = (start_offset, start_offset);
         self.epochs.clear();
         if let Some(files) = &self.files {
             files.create(start_offset, Priority::Release)?;

@@ -34,7 +34,7 @@ pub(super) struct LocalLog {
     /// The offset of the last batch, if it is a marker that the transaction index may lack.
     pub(super) unindexed_marker: Option<i64>,
     /// The first dirty offset. Compaction has cleaned the log below it.
-    pub(super) compacted_until: i64,
+    pub(super) cleaned_until: i64,
     /// The end offset of a running compaction. No segment below it is deleted or truncated.
     pub(super) compacting_until: Option<i64>,
     /// Whether a truncation has failed halfway. Nothing is appended until one succeeds.
@@ -58,7 +58,7 @@ impl LocalLog {
             snapshots: BTreeSet::new(),
             batches_since_snapshot: 0,
             unindexed_marker: None,
-            compacted_until: start_offset,
+            cleaned_until: start_offset,
             compacting_until: None,
             is_truncating: false,
             is_closed: false,
@@ -91,7 +91,7 @@ impl LocalLog {
         }
         self.index_last_batch(state);
         let priority = self.priority(&bytes, header, state).unwrap_or(priority);
-        self.check_room(bytes.len(), priority, state)?;
+        self.check_space(bytes.len(), priority, state)?;
         self.write(&bytes, header, state, priority, now).map_err(|error| storage_error(&error))?;
         self.segments.grow(bytes.len(), now);
         self.backlog.add(bytes.len(), priority);

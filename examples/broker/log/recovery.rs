@@ -232,7 +232,7 @@ impl Verified {
             local.truncate_fully(start, now)?;
         }
         let (start, end) = (local.start(), local.end());
-        (local.compacted_until, local.backlog.bytes) = (start, local.batches.size());
+        (local.cleaned_until, local.backlog.bytes) = (start, local.batches.size());
         local.epochs.trim(start, end);
         if end > 0 {
             // On failure the checkpoint is written before the next batch.

@@ -10,7 +10,7 @@ use std::collections::HashMap;
 use std::io;
 
 /// The most batches between two snapshots. It bounds what is replayed after a crash.
-const MAX_BATCHES: usize = 10_000;
+const SNAPSHOT_INTERVAL_BATCHES: usize = 10_000;
 
 impl LocalLog {
     /// Takes a snapshot at the end of the log, unless there is one.
@@ -27,7 +27,7 @@ impl LocalLog {
     }
 
     pub(super) fn take_periodic_snapshot(&mut self, state: &PartitionLog) {
-        if self.batches_since_snapshot >= MAX_BATCHES {
+        if self.batches_since_snapshot >= SNAPSHOT_INTERVAL_BATCHES {
             self.save_producers(state);
         }
     }

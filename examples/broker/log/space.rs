@@ -14,12 +14,12 @@ use std::sync::Arc;
 /// The producers that a partition keeps even when the memory for producers is used up.
 const MIN_PRODUCERS: usize = 8;
 /// The size of a transaction marker.
-const MARKER: usize = 78;
+const MARKER_BYTES: usize = 78;
 /// The disk space that deleting records needs before it frees any: `start` and a snapshot.
-const DELETION: usize = 2 * BLOCK;
+const DELETION_BYTES: usize = 2 * BLOCK;
 
 /// A full log of a coordinator is compacted once its dirty ratio reaches the inverse of this.
-const NEW_SHARE: usize = 8;
+const MIN_DIRTY_RATIO_INVERSE: usize = 8;
 
 static FULL: RateLimitedWarning = RateLimitedWarning::new();
 static PAUSED: RateLimitedWarning = RateLimitedWarning::new();
@@ -113,8 +113,8 @@ impl Log {
             None => 0,
         };
         let open = producers.first_undecided_offset();
-        let for_markers = open.map_or(0, |_| BLOCK + producers.producer_count() * MARKER);
-        let for_deletion = if local.config.may_delete && size > 0 { DELETION } else { 0 };
+        let for_markers = open.map_or(0, |_| BLOCK + producers.producer_count() * MARKER_BYTES);
+        let for_deletion = if local.config.may_delete && size > 0 { DELETION_BYTES } else { 0 };
         local.usage.reserve.set(for_compaction + for_markers + for_deletion);
     }
 
@@ -136,7 +136,7 @@ impl Log {
     /// Whether a coordinator's log has space for its largest batch so far plus `margin` bytes.
     pub(crate) fn has_room(&self, margin: usize) -> bool {
         let bytes = self.local.backlog.batch_bytes + margin;
-        self.local.has_memory(bytes, Priority::Normal) && self.local.secure_reserve(bytes).is_ok()
+        self.local.has_memory(bytes, Priority::Normal) && self.local.ensure_reserve(bytes).is_ok()
     }
 
     /// Whether compacting a coordinator's log is worth its cost, for a write of this priority that
@@ -147,7 +147,7 @@ impl Log {
             && match write {
                 None => true,
                 Some(Priority::Normal) if has_releases => true,
-                Some(_) => bytes >= self.size() / NEW_SHARE,
+                Some(_) => bytes >= self.size() / MIN_DIRTY_RATIO_INVERSE,
             }
     }
 }
@@ -164,7 +164,7 @@ impl LocalLog {
     }
 
     /// Rejects a batch that does not fit in memory, or on disk without using the reserve.
-    pub(super) fn check_room(
+    pub(super) fn check_space(
         &mut self,
         bytes: usize,
         priority: Priority,
@@ -177,7 +177,7 @@ impl LocalLog {
             return Err(ErrorCode::KafkaStorageError);
         }
         match priority {
-            Priority::Normal => self.secure_reserve(bytes).map_err(|error| storage_error(&error)),
+            Priority::Normal => self.ensure_reserve(bytes).map_err(|error| storage_error(&error)),
             Priority::Fence | Priority::Release => Ok(()),
         }
     }
@@ -187,7 +187,7 @@ impl LocalLog {
     /// Followers leave a sixteenth of the memory to leaders. A lagging replica, which is outside
     /// the ISR, may use the last quarter only if its whole lag fits. A coordinator's log is
     /// compacted as it fills, so its lag does not show whether it fits.
-    pub(super) fn check_room_as_follower(
+    pub(super) fn check_follower_space(
         &self,
         bytes: usize,
         header: &BatchHeader,
@@ -263,7 +263,7 @@ impl LocalLog {
 
     /// Grows the disk reserve to cover what a batch adds to this log's claim. For a coordinator it
     /// also covers the batch itself, so that [`has_room`](Log::has_room) predicts the write.
-    fn secure_reserve(&self, bytes: usize) -> io::Result<()> {
+    fn ensure_reserve(&self, bytes: usize) -> io::Result<()> {
         let claimed = match self.config.compaction {
             _ if self.space.is_internal => 2 * bytes + BLOCK,
             Some(_) => bytes,

@@ -102,7 +102,7 @@ fn flip_last(mut bytes: Vec<u8>) -> Vec<u8> {
 }
 
 #[test]
-fn what_stops_kafkas_consumers_is_refused() {
+fn batches_that_kafkas_consumers_cannot_read_are_rejected() {
     let (records, zstd) = (two_records(), compressed(Zstd, &two_records()));
     let (frame, gzip) = (compressed(Lz4, &records), compressed(Gzip, &records));
     let block = lz4_flex::block::compress(&records);
@@ -144,7 +144,7 @@ fn what_stops_kafkas_consumers_is_refused() {
 }
 
 #[test]
-fn what_kafka_takes_is_stored_as_it_is() {
+fn batches_that_kafka_accepts_are_stored_unchanged() {
     let records = two_records();
     let whole = |codec| compressed(codec, &records);
     let halves = |codec| [0, 1].map(|it| compressed(codec, &record(it))).concat();
@@ -169,7 +169,7 @@ fn what_kafka_takes_is_stored_as_it_is() {
 }
 
 #[test]
-fn false_offset_deltas_are_replaced() {
+fn non_consecutive_offset_deltas_are_reassigned() {
     for codec in [Compression::None, Lz4] {
         let sent = batch(codec, 2, &compressed(codec, &[record(0), record(0)].concat()));
         let expected = batch(codec, 2, &compressed(codec, &two_records()));
@@ -178,7 +178,7 @@ fn false_offset_deltas_are_replaced() {
 }
 
 #[test]
-fn the_flag_for_append_time_is_cleared_where_the_producers_time_counts() {
+fn the_log_append_time_flag_is_cleared_on_a_create_time_topic() {
     let mut sent = batch(Compression::None, 2, &two_records());
     batch_fields::set_attributes(&mut sent, batch_fields::APPEND_TIME, batch_fields::APPEND_TIME);
     batch_fields::seal(&mut sent);
@@ -214,15 +214,15 @@ fn a_batch_is_decompressed_as_a_stream() {
 }
 
 #[test]
-fn what_does_not_fit_into_memory_is_refused() {
+fn batches_over_the_memory_limit_are_rejected() {
     assert!(admit(&[], zeros(27, 2, MIB)).is_ok(), "a window that is declared and not used");
     let block = snap::raw::Encoder::new().compress_vec(&vec![0; 5 * MIB]).unwrap();
-    let anew = [("compression.type", "uncompressed"), ("max.message.bytes", "2000000000")];
+    let recompressing = [("compression.type", "uncompressed"), ("max.message.bytes", "2000000000")];
     for (configs, sent) in [
         (&[][..], zeros(27, 200, MIB)),
         (&[], batch(Snappy, 1, &block)),
-        (&anew, zeros(20, 200, 100_000)),
-        (&anew, zeros(20, 1, 70 * MIB)),
+        (&recompressing, zeros(20, 200, 100_000)),
+        (&recompressing, zeros(20, 1, 70 * MIB)),
     ] {
         let used = measure(|| {
             assert_eq!(admit(configs, &sent).map(drop), Err(ErrorCode::MessageTooLarge));

@@ -114,11 +114,11 @@ impl Fetcher {
             request.forget(topic.id, &topic.name, [*partition]);
         }
         let response = self.client.call(self.version, &request.finish()).await?;
-        Ok(plain(&response))
+        Ok(flatten_response(&response))
     }
 }
 
-fn plain(response: &FetchResponse) -> Fetched {
+fn flatten_response(response: &FetchResponse) -> Fetched {
     let partitions = response.responses.iter().flat_map(|topic| {
         topic.partitions.iter().map(|partition| FetchedPartition {
             #[cfg(test)]

@@ -22,14 +22,14 @@ pub(crate) async fn check(checks: &mut Checks, test_broker: &TestBroker) -> Resu
     checks.equal(&*synced.assignment, b"everything", "it gets what it has assigned");
 
     let mut second = Member::connect(test_broker.address, "shared").await?;
-    share(checks, &mut first, &mut second).await?;
-    described(checks, &mut first).await?;
-    take_over(checks, &mut first, &mut second).await?;
+    second_member_joins(checks, &mut first, &mut second).await?;
+    describe_and_list(checks, &mut first).await?;
+    leader_leaves(checks, &mut first, &mut second).await?;
     static_members(checks, test_broker).await
 }
 
 /// The second member joins, which makes the first rejoin.
-async fn share(
+async fn second_member_joins(
     checks: &mut Checks,
     first: &mut Member,
     second: &mut Member,
@@ -62,7 +62,7 @@ async fn share(
     Ok(())
 }
 
-async fn described(checks: &mut Checks, member: &mut Member) -> Result<(), Failure> {
+async fn describe_and_list(checks: &mut Checks, member: &mut Member) -> Result<(), Failure> {
     let group = StrBytes::from_static_str("shared");
     for version in 0..=6 {
         let request = DescribeGroupsRequest::default()
@@ -94,7 +94,7 @@ async fn described(checks: &mut Checks, member: &mut Member) -> Result<(), Failu
 }
 
 /// The first leaves, and the second gets all partitions.
-async fn take_over(
+async fn leader_leaves(
     checks: &mut Checks,
     first: &mut Member,
     second: &mut Member,

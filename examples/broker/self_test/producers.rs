@@ -11,8 +11,8 @@ use kafka_protocol::protocol::StrBytes;
 /// The record count of each batch.
 const RECORDS: i32 = 3;
 
-const OUT_OF_ORDER: i16 = 45;
-const FENCED: i16 = 47;
+const OUT_OF_ORDER_SEQUENCE_NUMBER: i16 = 45;
+const INVALID_PRODUCER_EPOCH: i16 = 47;
 
 pub(crate) async fn check(checks: &mut Checks, test_broker: &TestBroker) -> Result<(), Failure> {
     let mut client = Client::connect(test_broker.address).await?;
@@ -20,8 +20,8 @@ pub(crate) async fn check(checks: &mut Checks, test_broker: &TestBroker) -> Resu
     let id = new_producer(&mut client).await?;
     in_flight(checks, &mut client, &topic, id).await?;
     epochs(checks, &mut client, &topic, id).await?;
-    wrap(checks, &mut client, &topic).await?;
-    dropped(checks).await
+    sequence_wraparound(checks, &mut client, &topic).await?;
+    dropped_responses(checks).await
 }
 
 /// Builds the producer's batch with index `number`, of three records.
@@ -58,7 +58,7 @@ async fn in_flight(
         [("one older than the last five is out of order", 0), ("so is one after a gap", 7)]
     {
         let reply = client.produce(topic, 0, nth_batch(id, 0, number)?).await?;
-        checks.equal(reply, (OUT_OF_ORDER, -1), what);
+        checks.equal(reply, (OUT_OF_ORDER_SEQUENCE_NUMBER, -1), what);
     }
     let reply = client.produce(topic, 0, nth_batch(id, 0, 6)?).await?;
     checks.equal(reply, (0, 18), "and the next one is stored behind the last");
@@ -72,20 +72,20 @@ async fn epochs(
     id: i64,
 ) -> Result<(), Failure> {
     let reply = client.produce(topic, 0, nth_batch(id, 1, 1)?).await?;
-    checks.equal(reply, (OUT_OF_ORDER, -1), "a new epoch does not start in the middle");
+    checks.equal(reply, (OUT_OF_ORDER_SEQUENCE_NUMBER, -1), "a new epoch does not start in the middle");
     let reply = client.produce(topic, 0, nth_batch(id, 1, 0)?).await?;
     checks.equal(reply, (0, 21), "it starts at sequence 0");
     let reply = client.produce(topic, 0, nth_batch(id, 0, 7)?).await?;
-    checks.equal(reply, (FENCED, -1), "and fences the old one");
+    checks.equal(reply, (INVALID_PRODUCER_EPOCH, -1), "and fences the old one");
     Ok(())
 }
 
 /// After sequence 2147483647 comes 0, also in the middle of a batch.
-async fn wrap(checks: &mut Checks, client: &mut Client, topic: &TestTopic) -> Result<(), Failure> {
+async fn sequence_wraparound(checks: &mut Checks, client: &mut Client, topic: &TestTopic) -> Result<(), Failure> {
     let id = new_producer(client).await?;
     let of = |sequence| BatchProducer { id, epoch: 0, sequence, transactional: false };
-    let (before, behind) = (batch_of(of(i32::MAX), &[1], 10)?, batch_of(of(0), &[1, 2], 10)?);
-    for (records, expected) in [(&before, 24), (&behind, 25), (&before, 24), (&behind, 25)] {
+    let (before, after) = (batch_of(of(i32::MAX), &[1], 10)?, batch_of(of(0), &[1, 2], 10)?);
+    for (records, expected) in [(&before, 24), (&after, 25), (&before, 24), (&after, 25)] {
         let reply = client.produce(topic, 0, records.clone()).await?;
         checks.equal(reply, (0, expected), "sequences wrap from 2147483647 to 0");
     }
@@ -93,7 +93,7 @@ async fn wrap(checks: &mut Checks, client: &mut Client, topic: &TestTopic) -> Re
 }
 
 /// A broker that drops every response of a produce request.
-async fn dropped(checks: &mut Checks) -> Result<(), Failure> {
+async fn dropped_responses(checks: &mut Checks) -> Result<(), Failure> {
     let args = Args { drop_responses: Share::parse("1")?, seed: 1, ..Args::default() };
     let (test_broker, server) = TestBroker::start(args).await?;
     let mut client = Client::connect(test_broker.address).await?;

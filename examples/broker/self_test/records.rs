@@ -13,7 +13,7 @@ pub(crate) async fn check(checks: &mut Checks, test_broker: &TestBroker) -> Resu
     let mut client = Client::connect(test_broker.address).await?;
     let topic = client.create("records", 3).await?;
     appends(checks, &mut client, &topic).await?;
-    refusals(checks, &mut client, &topic).await?;
+    invalid_batches(checks, &mut client, &topic).await?;
     offsets(checks, &mut client, &topic).await?;
     versions(checks, test_broker, &topic).await?;
     limits(checks, test_broker).await
@@ -32,14 +32,14 @@ async fn appends(
             format_args!("a batch is stored at offset {expected}"),
         );
     }
-    let mut silent = Client::connect(client.address()?).await?;
+    let mut acks_0_client = Client::connect(client.address()?).await?;
     let request = produce(topic, 1, batch(&[1], 1)?).with_acks(0);
-    silent.send(&super::client::encode(12, 1, &request)?).await?;
-    let reply = silent.produce(topic, 1, batch(&[2], 1)?).await?;
+    acks_0_client.send(&super::client::encode(12, 1, &request)?).await?;
+    let reply = acks_0_client.produce(topic, 1, batch(&[2], 1)?).await?;
     checks.equal(reply, (0, 1), "acks 0 stores a batch and gets no response");
     let request = produce(topic, 9, batch(&[1], 1)?).with_acks(0);
-    silent.send(&super::client::encode(12, 1, &request)?).await?;
-    checks.that(silent.receive().await?.is_none(), "acks 0 closes the connection on an error");
+    acks_0_client.send(&super::client::encode(12, 1, &request)?).await?;
+    checks.that(acks_0_client.receive().await?.is_none(), "acks 0 closes the connection on an error");
     for version in 3..=13 {
         let mut request = produce(topic, 2, batch(&[5], 1)?);
         for data in &mut request.topic_data {
@@ -58,7 +58,7 @@ async fn appends(
     Ok(())
 }
 
-async fn refusals(
+async fn invalid_batches(
     checks: &mut Checks,
     client: &mut Client,
     topic: &TestTopic,

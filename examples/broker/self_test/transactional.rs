@@ -19,7 +19,7 @@ pub(crate) struct Transactional {
     /// The sequence of the next record.
     pub(crate) sequence: i32,
     /// Whether the client uses `transaction.version` 2 (KIP-890).
-    is_new: bool,
+    is_transaction_v2: bool,
 }
 
 impl Transactional {
@@ -50,7 +50,7 @@ impl Transactional {
             match response.error_code {
                 0 => {
                     let (id, epoch) = (*response.producer_id, response.producer_epoch);
-                    return Ok(Self { client, name, id, epoch, sequence: 0, is_new: false });
+                    return Ok(Self { client, name, id, epoch, sequence: 0, is_transaction_v2: false });
                 }
                 51 => {}
                 code => return Err(format!("no producer id: error {code}").into()),
@@ -62,7 +62,7 @@ impl Transactional {
     /// Continues as a client that knows `transaction.version` 2.
     #[cfg(test)]
     pub(crate) fn with_transaction_v2(self) -> Self {
-        Self { is_new: true, ..self }
+        Self { is_transaction_v2: true, ..self }
     }
 
     /// Connects to another broker.
@@ -105,7 +105,7 @@ impl Transactional {
         let records = batch_of(writer, &[1, 2], 10)?;
         let request = super::client::produce(topic, partition, records)
             .with_transactional_id(Some(self.name.clone()));
-        let version = if self.is_new { 12 } else { 11 };
+        let version = if self.is_transaction_v2 { 12 } else { 11 };
         let response = self.client.call(version, &request).await?;
         let mut partitions = response.responses.iter().flat_map(|topic| &topic.partition_responses);
         let reply = partitions.next().ok_or("the response has no partition")?;
@@ -121,7 +121,7 @@ impl Transactional {
         topic: &TestTopic,
         partition: i32,
     ) -> Result<(i16, i64), Failure> {
-        let added = if self.is_new { 0 } else { self.add(topic, partition).await? };
+        let added = if self.is_transaction_v2 { 0 } else { self.add(topic, partition).await? };
         match added {
             0 => self.produce(topic, partition).await,
             code => Err(format!("partition {partition} cannot be added: error {code}").into()),
@@ -143,7 +143,7 @@ impl Transactional {
         use kafka_protocol::messages::{AddOffsetsToTxnRequest, TxnOffsetCommitRequest};
 
         let group = StrBytes::from_static_str(group);
-        if !self.is_new {
+        if !self.is_transaction_v2 {
             let request = AddOffsetsToTxnRequest::default()
                 .with_transactional_id(self.name.clone())
                 .with_producer_id(self.id.into())
@@ -164,7 +164,7 @@ impl Transactional {
             .with_producer_id(self.id.into())
             .with_producer_epoch(self.epoch)
             .with_topics(vec![topic]);
-        let response = self.client.call(if self.is_new { 5 } else { 3 }, &request).await?;
+        let response = self.client.call(if self.is_transaction_v2 { 5 } else { 3 }, &request).await?;
         let mut partitions = response.topics.iter().flat_map(|topic| &topic.partitions);
         Ok(partitions.next().ok_or("the response has no partition")?.error_code)
     }
@@ -176,8 +176,8 @@ impl Transactional {
             .with_producer_id(self.id.into())
             .with_producer_epoch(self.epoch)
             .with_committed(committed);
-        let response = self.client.call(if self.is_new { 5 } else { 4 }, &request).await?;
-        if self.is_new && response.error_code == 0 {
+        let response = self.client.call(if self.is_transaction_v2 { 5 } else { 4 }, &request).await?;
+        if self.is_transaction_v2 && response.error_code == 0 {
             (self.id, self.epoch) = (*response.producer_id, response.producer_epoch);
             self.sequence = 0;
         }

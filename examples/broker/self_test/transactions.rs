@@ -9,10 +9,10 @@ use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListO
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
-const FENCED: i16 = 90;
-const INVALID_EPOCH: i16 = 47;
-const INVALID_STATE: i16 = 48;
-const UNKNOWN_ID: i16 = 49;
+const PRODUCER_FENCED: i16 = 90;
+const INVALID_PRODUCER_EPOCH: i16 = 47;
+const INVALID_TXN_STATE: i16 = 48;
+const INVALID_PRODUCER_ID_MAPPING: i16 = 49;
 
 /// Longer than anything here takes, shorter than its fetches would wait.
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -23,7 +23,7 @@ pub(crate) async fn check(checks: &mut Checks, test_broker: &TestBroker) -> Resu
     let topic = client.create("transactions", 2).await?;
     commit_and_abort(checks, test_broker, &topic).await?;
     let topic = client.create("waking", 1).await?;
-    waking(checks, test_broker, &topic).await?;
+    commit_wakes_fetch(checks, test_broker, &topic).await?;
     let topic = client.create("fencing", 1).await?;
     fencing(checks, test_broker, &topic).await?;
     let topic = client.create("invalid-requests", 1).await?;
@@ -58,17 +58,17 @@ async fn commit_and_abort(
     let mut producer =
         Transactional::init(test_broker.address, "commit-and-abort", MINUTE_MS).await?;
     let id = producer.id;
-    checks.equal(producer.end(true).await?, INVALID_STATE, "there is no transaction to end yet");
+    checks.equal(producer.end(true).await?, INVALID_TXN_STATE, "there is no transaction to end yet");
     let reply = producer.produce(topic, 0).await?;
     checks.equal(reply.0, 120, "a partition that was not added takes no batch");
     checks.equal(producer.write(topic, 0).await?, (0, 0), "one that was added does");
     let found = visible(&committed(test_broker, topic).await?);
     checks.equal(found, Some((0, false, Some(vec![]))), "no reader sees it before it is committed");
-    checks.equal(latest(test_broker, topic, 1).await?, 0, "and the log ends before it");
-    checks.equal(latest(test_broker, topic, 0).await?, 2, "but for readers of everything");
+    checks.equal(latest_offset(test_broker, topic, 1).await?, 0, "and the log ends before it");
+    checks.equal(latest_offset(test_broker, topic, 0).await?, 2, "but for readers of everything");
     checks.equal(producer.end(true).await?, 0, "it is committed");
     checks.equal(producer.end(true).await?, 0, "and again, should the response be lost");
-    checks.equal(producer.end(false).await?, INVALID_STATE, "but not aborted any more");
+    checks.equal(producer.end(false).await?, INVALID_TXN_STATE, "but not aborted any more");
     let found = visible(&committed(test_broker, topic).await?);
     checks.equal(found, Some((3, true, Some(vec![]))), "then every reader sees it");
 
@@ -92,7 +92,7 @@ async fn commit_and_abort(
         transactional: false,
     };
     let reply = producer.client.produce(topic, 0, batch_of(outside, &[1], 10)?).await?;
-    checks.equal(reply.0, INVALID_STATE, "an open transaction takes no batch outside of it");
+    checks.equal(reply.0, INVALID_TXN_STATE, "an open transaction takes no batch outside of it");
     producer.write(topic, 1).await?;
     producer.end(true).await?;
     let mut fetcher = Fetcher::connect(test_broker.address, BY_ID).await?;
@@ -104,7 +104,7 @@ async fn commit_and_abort(
 }
 
 /// The latest offset of partition 0 at this isolation level, from `ListOffsets`.
-async fn latest(
+async fn latest_offset(
     test_broker: &TestBroker,
     topic: &TestTopic,
     isolation_level: i8,
@@ -124,7 +124,7 @@ async fn latest(
 }
 
 /// A fetch that waits in a session is woken by the end of a transaction.
-async fn waking(
+async fn commit_wakes_fetch(
     checks: &mut Checks,
     test_broker: &TestBroker,
     topic: &TestTopic,
@@ -157,9 +157,9 @@ async fn fencing(
     let found = visible(&committed(test_broker, topic).await?);
     let aborted = Some((3, true, Some(vec![(old.id, 0)])));
     checks.equal(found, aborted, "and the transaction that was left open is aborted");
-    checks.equal(old.produce(topic, 0).await?.0, INVALID_EPOCH, "the old one writes no more");
-    checks.equal(old.add(topic, 0).await?, FENCED, "nor does it begin a transaction");
-    checks.equal(old.end(true).await?, FENCED, "nor end one");
+    checks.equal(old.produce(topic, 0).await?.0, INVALID_PRODUCER_EPOCH, "the old one writes no more");
+    checks.equal(old.add(topic, 0).await?, PRODUCER_FENCED, "nor does it begin a transaction");
+    checks.equal(old.end(true).await?, PRODUCER_FENCED, "nor end one");
     new.write(topic, 0).await?;
     checks.equal(new.end(true).await?, 0, "the new one does");
     Ok(())
@@ -175,15 +175,15 @@ async fn invalid_requests(
     let mut other = Transactional::init(test_broker.address, "other-producer", MINUTE_MS).await?;
     producer.write(topic, 0).await?;
     other.id = producer.id;
-    checks.equal(other.end(true).await?, UNKNOWN_ID, "a transaction is not ended by another");
-    checks.equal(other.add(topic, 0).await?, UNKNOWN_ID, "nor added to");
+    checks.equal(other.end(true).await?, INVALID_PRODUCER_ID_MAPPING, "a transaction is not ended by another");
+    checks.equal(other.add(topic, 0).await?, INVALID_PRODUCER_ID_MAPPING, "nor added to");
     // The sequence number is valid, so only transaction verification can reject the batch.
     other.sequence = producer.sequence;
     other.epoch = producer.epoch + 1;
-    checks.equal(other.produce(topic, 0).await?.0, UNKNOWN_ID, "nor is a higher epoch invented");
+    checks.equal(other.produce(topic, 0).await?.0, INVALID_PRODUCER_ID_MAPPING, "nor is a higher epoch invented");
     let mut unknown = Transactional::init(test_broker.address, "soon-unknown", MINUTE_MS).await?;
     unknown.rename("unknown-id");
-    checks.equal(unknown.end(true).await?, UNKNOWN_ID, "an unknown transactional id ends nothing");
+    checks.equal(unknown.end(true).await?, INVALID_PRODUCER_ID_MAPPING, "an unknown transactional id ends nothing");
     checks.equal(producer.end(true).await?, 0, "its producer does");
     Ok(())
 }
@@ -203,7 +203,7 @@ async fn timeout_aborts(
     let found = visible(&committed(test_broker, topic).await?);
     let aborted = Some((3, true, Some(vec![(producer.id, 0)])));
     checks.equal(found, aborted, "a transaction that takes too long is aborted");
-    checks.equal(producer.end(true).await?, FENCED, "and its producer fenced");
+    checks.equal(producer.end(true).await?, PRODUCER_FENCED, "and its producer fenced");
     for timeout_ms in [0, -1, 900_001] {
         let refused = Transactional::init(test_broker.address, "overdue", timeout_ms).await;
         checks.that(refused.is_err(), format_args!("a timeout of {timeout_ms} ms is refused"));

@@ -10,9 +10,9 @@ use std::io;
 use std::path::PathBuf;
 
 /// The size in bytes up to which a journal is never rewritten.
-const SMALL: u64 = 1 << 20;
+const MIN_REWRITE_BYTES: u64 = 1 << 20;
 /// The factor by which a journal may grow since its last rewrite.
-const GROWTH: u64 = 4;
+const GROWTH_FACTOR: u64 = 4;
 
 const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
 const CHECKSUM_DIGITS: usize = 8;
@@ -63,8 +63,8 @@ impl Journal {
     }
 
     /// Whether the journal has grown enough that most of its records are probably obsolete.
-    pub(crate) fn is_long(&self) -> bool {
-        self.len > SMALL && self.len / GROWTH > self.len_when_rewritten
+    pub(crate) fn needs_rewrite(&self) -> bool {
+        self.len > MIN_REWRITE_BYTES && self.len / GROWTH_FACTOR > self.len_when_rewritten
     }
 
     /// Replaces all records.

@@ -86,7 +86,7 @@ impl Metadata {
         self.journal.append(&topic_record(id, &topic))?;
         self.topics.insert(id, topic);
         self.deleted.remove(&id);
-        self.shorten();
+        self.rewrite_if_needed();
         Ok(())
     }
 
@@ -96,7 +96,7 @@ impl Metadata {
             .write(Priority::Release, DISK_BLOCK, || self.journal.append(&deleted_record(id)))?;
         self.topics.remove(&id);
         self.deleted.insert(id);
-        self.shorten();
+        self.rewrite_if_needed();
         Ok(())
     }
 
@@ -119,7 +119,7 @@ impl Metadata {
     ) -> io::Result<()> {
         self.journal.append(&group_record(group_id, configs))?;
         self.set_group_configs(group_id, configs.clone());
-        self.shorten();
+        self.rewrite_if_needed();
         Ok(())
     }
 
@@ -136,12 +136,12 @@ impl Metadata {
         let first = self.producer_ids;
         self.journal.append(&producer_ids_record(first + BLOCK))?;
         self.producer_ids = first + BLOCK;
-        self.shorten();
+        self.rewrite_if_needed();
         Ok(first..first + BLOCK)
     }
 
-    fn shorten(&mut self) {
-        if self.journal.is_long() {
+    fn rewrite_if_needed(&mut self) {
+        if self.journal.needs_rewrite() {
             // If it fails, the journal only stays longer than it need be.
             let _ = self.rewrite();
         }

@@ -33,7 +33,7 @@ fn record(number: usize) -> Value {
 }
 
 #[test]
-fn a_journal_that_is_cut_anywhere_keeps_the_records_before() {
+fn a_truncated_journal_keeps_its_complete_records() {
     let file = TempJournal::new("cut");
     let (mut journal, records) = file.open().unwrap();
     assert!(records.is_empty());
@@ -82,7 +82,7 @@ fn no_flipped_bit_loses_a_line() {
 }
 
 #[test]
-fn what_editors_do_to_whitespace_loses_no_line() {
+fn whitespace_edits_lose_no_record() {
     let file = TempJournal::new("edited");
     let content = String::from_utf8(two_lines(&file)).unwrap();
     let bare = content.trim_end();
@@ -111,9 +111,9 @@ fn a_rewritten_journal_has_its_new_records_and_takes_more() {
     for number in 0..30_000 {
         journal.append(&record(number)).unwrap();
     }
-    assert!(journal.is_long());
+    assert!(journal.needs_rewrite());
     journal.rewrite([record(29_999)].into_iter()).unwrap();
-    assert!(!journal.is_long());
+    assert!(!journal.needs_rewrite());
     journal.append(&record(30_000)).unwrap();
     let (_, records) = file.open().unwrap();
     assert_eq!(records, [record(29_999), record(30_000)]);

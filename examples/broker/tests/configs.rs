@@ -22,8 +22,8 @@ const DELETE: i8 = 1;
 const APPEND: i8 = 2;
 
 /// The ids of Kafka's `ConfigSource`.
-const OF_TOPIC: i8 = 1;
-const OF_BROKER: i8 = 4;
+const DYNAMIC_TOPIC_CONFIG: i8 = 1;
+const STATIC_BROKER_CONFIG: i8 = 4;
 const DEFAULT: i8 = 5;
 
 const UNKNOWN_TOPIC: i16 = 3;
@@ -98,14 +98,14 @@ async fn created_with(checks: &mut Checks, client: &mut Client) -> Result<(), Fa
     let configs = created.configs.unwrap_or_default();
     let found = configs.iter().find(|config| &*config.name == "retention.ms");
     let found = found.and_then(|it| Some((it.value.as_deref()?, it.config_source)));
-    checks.equal(found, Some(("5000", OF_TOPIC)), "the response to a creation has the configs");
+    checks.equal(found, Some(("5000", DYNAMIC_TOPIC_CONFIG)), "the response to a creation has the configs");
     for version in 1..=4 {
         for (kind, resource, name, expected) in [
-            (TOPIC, "given", "retention.ms", Some(("5000", OF_TOPIC))),
-            (TOPIC, "given", "segment.bytes", Some(("1048576", OF_BROKER))),
+            (TOPIC, "given", "retention.ms", Some(("5000", DYNAMIC_TOPIC_CONFIG))),
+            (TOPIC, "given", "segment.bytes", Some(("1048576", STATIC_BROKER_CONFIG))),
             (TOPIC, "given", "max.message.bytes", Some(("1048588", DEFAULT))),
             (TOPIC, "given", "no.such", None),
-            (BROKER, "1", "log.segment.bytes", Some(("1048576", OF_BROKER))),
+            (BROKER, "1", "log.segment.bytes", Some(("1048576", STATIC_BROKER_CONFIG))),
         ] {
             let found = described(client, version, kind, resource, name).await?;
             let expected = expected.map(|(value, source)| (value.to_owned(), source));
@@ -183,7 +183,7 @@ async fn changed(checks: &mut Checks, client: &mut Client) -> Result<(), Failure
             [("retention.ms", "6000"), ("cleanup.policy", "delete,compact"), ("segment.ms", "7")]
         {
             let found = described(client, 4, TOPIC, "changed", name).await?;
-            checks.equal(found, Some((value.to_owned(), OF_TOPIC)), format_args!("{name} is so"));
+            checks.equal(found, Some((value.to_owned(), DYNAMIC_TOPIC_CONFIG)), format_args!("{name} is so"));
         }
         alter(client, version, topic, &[("cleanup.policy", DELETE, None)], false).await?;
         let found = described(client, 4, TOPIC, "changed", "cleanup.policy").await?;
@@ -198,7 +198,7 @@ async fn changed(checks: &mut Checks, client: &mut Client) -> Result<(), Failure
             described(client, 4, TOPIC, "changed", "segment.ms").await?,
         );
         let expected =
-            (Some(("8000".to_owned(), OF_TOPIC)), Some(("604800000".to_owned(), DEFAULT)));
+            (Some(("8000".to_owned(), DYNAMIC_TOPIC_CONFIG)), Some(("604800000".to_owned(), DEFAULT)));
         checks.equal(found, expected, "also those that it does not name");
     }
     Ok(())
@@ -221,7 +221,7 @@ async fn refused(checks: &mut Checks, client: &mut Client) -> Result<(), Failure
     let error = alter(client, 1, (TOPIC, "steady"), &[fine], true).await?;
     checks.equal(error, 0, "a change can be tried");
     let found = described(client, 4, TOPIC, "steady", "retention.ms").await?;
-    checks.equal(found, Some(("-1".to_owned(), OF_BROKER)), "and nothing of this has changed any");
+    checks.equal(found, Some(("-1".to_owned(), STATIC_BROKER_CONFIG)), "and nothing of this has changed any");
     Ok(())
 }
 
@@ -267,7 +267,7 @@ async fn stored(checks: &mut Checks) -> Result<(), Failure> {
     let (test_broker, server) = TestBroker::start(args(&image)).await?;
     let mut client = Client::connect(test_broker.address).await?;
     let found = described(&mut client, 4, TOPIC, "stored", "segment.ms").await?;
-    checks.equal(found, Some(("7".to_owned(), OF_TOPIC)), "configs outlive the broker");
+    checks.equal(found, Some(("7".to_owned(), DYNAMIC_TOPIC_CONFIG)), "configs outlive the broker");
     let (error, _) = client.produce(&topic, 0, batch(&[1], 200)?).await?;
     checks.equal(error, TOO_LARGE, "and are enforced by the next one");
     server.abort();

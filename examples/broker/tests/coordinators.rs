@@ -95,12 +95,12 @@ async fn a_coordinator_that_resigns_fails_its_requests_and_the_next_one_loads() 
         broker.coordinators.resign(CoordinatorType::Group, 1, None);
     };
     let joined = timeout(TIMEOUT, async { tokio::join!(client.call(3, &join), resign).0 }).await;
-    let elsewhere = ErrorCode::NotCoordinator.code();
-    assert_eq!(joined.unwrap().unwrap().error_code, elsewhere);
+    let not_coordinator = ErrorCode::NotCoordinator.code();
+    assert_eq!(joined.unwrap().unwrap().error_code, not_coordinator);
 
     // The marker of that partition is retried until it has a coordinator again.
     assert_eq!(producer.end(true).await.unwrap(), 0);
-    assert_eq!(offsets(&mut client).await, [(0, Some(7)), (elsewhere, None), (0, Some(7))]);
+    assert_eq!(offsets(&mut client).await, [(0, Some(7)), (not_coordinator, None), (0, Some(7))]);
     broker.coordinators.elect(CoordinatorType::Group, 1, 0);
     let loaded = async {
         while offsets(&mut client).await != [(0, Some(7)); 3] {

@@ -75,11 +75,11 @@ async fn frames(checks: &mut Checks, test_broker: &TestBroker) -> Result<(), Fai
         checks.that(response.is_none(), format_args!("{what} closes the connection"));
     }
     // An incomplete frame is not an error yet, and costs the broker only a small buffer.
-    let mut patient = Vec::new();
+    let mut stalled = Vec::new();
     for _ in 0..100 {
         let mut client = Client::connect(test_broker.address).await?;
         client.send_raw(&(over - 1).to_be_bytes()).await?;
-        patient.push(client);
+        stalled.push(client);
     }
     let mut client = Client::connect(test_broker.address).await?;
     client.call(0, &ApiVersionsRequest::default()).await?;

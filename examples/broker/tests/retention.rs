@@ -49,13 +49,13 @@ async fn keys(client: &mut Client, topic: &TestTopic) -> Result<Vec<(i64, Vec<u8
     for records in partitions.filter_map(|partition| partition.records.as_ref()) {
         let mut rest = &records[..];
         while !rest.is_empty() {
-            let (batch, behind) = RecordBatch::read_first(rest)?;
+            let (batch, remaining) = RecordBatch::read_first(rest)?;
             for record in batch.records()? {
                 let record = record?;
                 let offset = batch.header().base_offset + i64::from(record.offset_delta);
                 found.push((offset, record.key.unwrap_or_default().to_vec()));
             }
-            rest = behind;
+            rest = remaining;
         }
     }
     Ok(found)

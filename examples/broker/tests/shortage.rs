@@ -72,7 +72,7 @@ async fn delete(client: &mut Client, id: &str) -> bool {
 
 /// The broker runs on the thread of the test, so that its file operations can be made to fail.
 #[test]
-fn a_write_counts_if_and_only_if_it_is_acknowledged() {
+fn a_write_is_durable_if_and_only_if_it_is_acknowledged() {
     for (successes, failures) in (0..30).flat_map(|it| [(it, 1), (it, 1_000)]) {
         // The brokers end with their runtime.
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
@@ -107,8 +107,8 @@ async fn write_while_failing(successes: usize, failures: usize) {
         test_broker.broker.topics().partition("t", 0).unwrap().log().read(0..i64::MAX, MIB, true);
     let (bytes, mut plain) = (read.pieces.concat(), 0);
     let mut rest = &bytes[..];
-    while let Ok((batch, behind)) = RecordBatch::read_first(rest) {
-        (plain, rest) = (plain + usize::from(!batch.header().is_transactional), behind);
+    while let Ok((batch, remaining)) = RecordBatch::read_first(rest) {
+        (plain, rest) = (plain + usize::from(!batch.header().is_transactional), remaining);
     }
     assert_eq!(plain, usize::from(is_produced), "{what}");
     if is_aborted {
@@ -236,7 +236,7 @@ async fn a_broker_that_groups_have_filled_keeps_serving_and_recovers() {
 }
 
 #[tokio::test]
-async fn responses_that_are_not_read_lock_no_reader_out() {
+async fn unread_responses_do_not_block_other_clients() {
     let (test_broker, mut client) = start(small()).await;
     let topic = client.create("t", 500).await.unwrap();
     assert!(commit(&mut client, "g", &topic, 500, 1).await);
@@ -265,7 +265,7 @@ async fn requests_and_topics_that_do_not_fit_are_refused() {
 }
 
 #[tokio::test]
-async fn logs_that_the_journal_lacks_are_named_and_kept() {
+async fn logs_missing_from_the_journal_are_reported_and_kept() {
     let directory = Directory::new("journal").unwrap();
     let (_subject, mut client) = start(stored(&directory)).await;
     let topic = client.create("last", 1).await.unwrap();

@@ -38,7 +38,7 @@ use std::sync::{Arc, Mutex};
 use transactions::Transactions;
 
 /// How many producers are looked up per acquisition of the log's lock.
-const PRODUCERS: usize = 1_000;
+const PRODUCERS_PER_LOCK: usize = 1_000;
 
 /// Why a log is compacted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -167,8 +167,8 @@ impl Pass {
         // Deletes the segments that expired during the pass. The next retention check retries.
         let _ = local.delete_old_segments();
         next.transpose()?;
-        local.compacted_until = self.cleaner.offset_map.until;
-        Ok(local.compacted_until)
+        local.cleaned_until = self.cleaner.offset_map.until;
+        Ok(local.cleaned_until)
     }
 }
 
@@ -177,7 +177,7 @@ fn last_records_of_producers(log: &Mutex<Log>, plan: &Plan) -> HashMap<i64, Last
     let mut ids = plan.batches().map(|batch| batch.header().producer_id).filter(|id| *id >= 0);
     let mut last = HashMap::new();
     loop {
-        let ids: HashSet<_> = ids.by_ref().take(PRODUCERS).collect();
+        let ids: HashSet<_> = ids.by_ref().take(PRODUCERS_PER_LOCK).collect();
         if ids.is_empty() {
             return last;
         }
@@ -198,7 +198,7 @@ impl Log {
         if !local.is_closed && local.batches.size() > 0 {
             local.roll(&self.state, Priority::Release, now)?;
             // Tombstones may be left from earlier passes.
-            local.compacted_until = local.compacted_until.min(local.end() - 1);
+            local.cleaned_until = local.cleaned_until.min(local.end() - 1);
         }
         Ok(())
     }

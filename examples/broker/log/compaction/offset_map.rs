@@ -17,19 +17,19 @@ pub(super) struct OffsetMap {
     /// The first offset that the map does not cover.
     pub(super) until: i64,
     /// The memory that is left for keys.
-    room: usize,
+    bytes_left: usize,
 }
 
 impl OffsetMap {
     /// Builds the map from as many keys as fit in memory, but at least one.
     pub(super) fn read(plan: &Plan) -> Self {
         let mut offset_map =
-            Self { offsets: HashMap::new(), until: plan.until, room: plan.key_bytes };
+            Self { offsets: HashMap::new(), until: plan.until, bytes_left: plan.offset_map_bytes };
         let mut transactions = Transactions::new(&plan.aborted);
         for batch in plan.batches() {
-            let counts = !transactions.may_discard(&batch) && !batch.header().is_control;
-            if counts
-                && batch.header().last_offset() >= plan.dirty_from
+            let is_committed_data = !transactions.may_discard(&batch) && !batch.header().is_control;
+            if is_committed_data
+                && batch.header().last_offset() >= plan.first_dirty_offset
                 && let ControlFlow::Break(until) = offset_map.add(&batch, plan)
             {
                 offset_map.until = until;
@@ -45,13 +45,13 @@ impl OffsetMap {
         // An unreadable batch is retained whole, and its remaining records supersede nothing.
         while let Ok(Some(record)) = records.next() {
             let offset = batch.header().base_offset.saturating_add(record.offset_delta.into());
-            let Some(key) = record.key.filter(|_| offset >= plan.dirty_from) else { continue };
+            let Some(key) = record.key.filter(|_| offset >= plan.first_dirty_offset) else { continue };
             if let Some(known) = self.offsets.get_mut(key) {
                 *known = offset;
-            } else if self.room == 0 {
+            } else if self.bytes_left == 0 {
                 return ControlFlow::Break(offset);
             } else {
-                self.room = self.room.saturating_sub(key.len() + OVERHEAD);
+                self.bytes_left = self.bytes_left.saturating_sub(key.len() + OVERHEAD);
                 self.offsets.insert(key.into(), offset);
             }
         }
@@ -59,7 +59,7 @@ impl OffsetMap {
     }
 
     /// Whether the record at `offset` is superseded by a later record with the same key.
-    pub(super) fn is_replaced(&self, key: &[u8], offset: i64) -> bool {
+    pub(super) fn is_superseded(&self, key: &[u8], offset: i64) -> bool {
         self.offsets.get(key).is_some_and(|latest| *latest > offset)
     }
 }

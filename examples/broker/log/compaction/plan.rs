@@ -15,7 +15,7 @@ pub(super) struct Plan {
     /// The first uncleanable offset, which is the base offset of a segment.
     pub(super) until: i64,
     /// The first dirty offset. Earlier passes have cleaned the log below it.
-    pub(super) dirty_from: i64,
+    pub(super) first_dirty_offset: i64,
     pub(super) groups: Vec<Group>,
     /// The aborted transactions that overlap the batches, even if their markers come later.
     pub(super) aborted: Vec<AbortedTransaction>,
@@ -24,7 +24,7 @@ pub(super) struct Plan {
     pub(super) keeps_tombstones: bool,
     pub(super) files: Option<Files>,
     /// The memory for the offset map, and the memory limit for decompression.
-    pub(super) key_bytes: usize,
+    pub(super) offset_map_bytes: usize,
     pub(super) codec_bytes: usize,
 }
 
@@ -56,8 +56,8 @@ impl Plan {
 pub(super) fn batches(piece: &Bytes) -> impl Iterator<Item = RecordBatch<'_>> {
     let mut rest = &piece[..];
     std::iter::from_fn(move || {
-        let (batch, behind) = RecordBatch::read_first(rest).ok()?;
-        rest = behind;
+        let (batch, remaining) = RecordBatch::read_first(rest).ok()?;
+        rest = remaining;
         Some(batch)
     })
 }
@@ -69,25 +69,25 @@ impl Log {
         let is_idle = !local.is_closed && local.compacting_until.is_none();
         let config = local.config.compaction.filter(|_| is_idle)?;
         let (start, end) = (local.start(), local.end());
-        let dirty_from = local.compacted_until.clamp(start, end);
+        let first_dirty_offset = local.cleaned_until.clamp(start, end);
         let stable = self.state.latest_offset(IsolationLevel::ReadCommitted);
-        let until = local.compactable_until(config, dirty_from, stable, now)?;
+        let until = local.compactable_until(config, first_dirty_offset, stable, now)?;
         let is_due =
-            cause != Cause::Schedule || local.is_due(config, start, dirty_from, until, now);
-        if until <= dirty_from || !is_due {
+            cause != Cause::Schedule || local.is_due(config, start, first_dirty_offset, until, now);
+        if until <= first_dirty_offset || !is_due {
             return None;
         }
         local.compacting_until = Some(until);
         Some(Plan {
             until,
-            dirty_from,
+            first_dirty_offset,
             groups: local.groups(until),
             aborted: self.state.aborted_between(start, until),
             config,
             // A lagging replica must still find the tombstones and markers.
             keeps_tombstones: cause != Cause::Shortage || local.space.is_replicated,
             files: local.files.clone(),
-            key_bytes: local.space.compaction_bytes,
+            offset_map_bytes: local.space.compaction_bytes,
             codec_bytes: local.space.codec_bytes,
         })
     }
@@ -99,7 +99,7 @@ impl LocalLog {
     fn compactable_until(
         &self,
         config: Compaction,
-        dirty_from: i64,
+        first_dirty_offset: i64,
         last_stable_offset: i64,
         now: Timestamp,
     ) -> Option<i64> {
@@ -109,7 +109,7 @@ impl LocalLog {
         }
         let young = now.as_millis().saturating_sub(config.min_lag_ms);
         let first_young = self.segments.within(until).find(|(segment, end)| {
-            let new = dirty_from.max(*segment)..*end;
+            let new = first_dirty_offset.max(*segment)..*end;
             !new.is_empty() && self.batches.max_timestamp_within(new) > young
         });
         Some(first_young.map_or(until, |(segment, _)| segment))

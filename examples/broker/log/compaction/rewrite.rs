@@ -5,20 +5,20 @@ use kafka_coordination::producer::{Record, RecordBatch, TimestampType};
 use std::io;
 
 /// The attribute that marks the base timestamp as the delete horizon of tombstones and markers.
-const HAS_HORIZON: i16 = 1 << 6;
+const DELETE_HORIZON_FLAG: i16 = 1 << 6;
 const NO_TIMESTAMP: i64 = -1;
 
 /// The time after which tombstones and markers may be removed, if it is set.
 pub(super) fn delete_horizon(batch: &[u8]) -> Option<i64> {
     let attributes = i16::from_be_bytes(batch_fields::ATTRIBUTES.get(batch));
-    let is_set = attributes & HAS_HORIZON != 0;
+    let is_set = attributes & DELETE_HORIZON_FLAG != 0;
     is_set.then(|| i64::from_be_bytes(batch_fields::BASE_TIMESTAMP.get(batch)))
 }
 
 /// Returns the batch without its records.
 pub(super) fn emptied(batch: &[u8]) -> Vec<u8> {
     let mut emptied = batch.get(..batch_fields::RECORDS).unwrap_or_default().to_vec();
-    batch_fields::set_attributes(&mut emptied, batch_fields::COMPRESSION | HAS_HORIZON, 0);
+    batch_fields::set_attributes(&mut emptied, batch_fields::COMPRESSION | DELETE_HORIZON_FLAG, 0);
     batch_fields::BASE_TIMESTAMP.set(&mut emptied, NO_TIMESTAMP.to_be_bytes());
     batch_fields::COUNT.set(&mut emptied, 0_i32.to_be_bytes());
     batch_fields::seal(&mut emptied);
@@ -44,7 +44,7 @@ pub(super) fn with_records(
         }
     })?;
     if let Some(horizon) = horizon {
-        batch_fields::set_attributes(&mut bytes, HAS_HORIZON, HAS_HORIZON);
+        batch_fields::set_attributes(&mut bytes, DELETE_HORIZON_FLAG, DELETE_HORIZON_FLAG);
         batch_fields::BASE_TIMESTAMP.set(&mut bytes, horizon.to_be_bytes());
     }
     if header.timestamp_type == TimestampType::CreateTime {

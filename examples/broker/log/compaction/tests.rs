@@ -16,7 +16,7 @@ use world::{
 };
 
 /// Generates client operations and time-based retention.
-fn use_of_log() -> impl Strategy<Value = Step> {
+fn client_step() -> impl Strategy<Value = Step> {
     let records = prop::collection::vec((0..KEYS, prop::option::weighted(0.8, any::<u16>())), 1..4);
     prop_oneof![
         12 => (0..PRODUCERS, records).prop_map(|(producer, records)| Step::Write { producer, records }),
@@ -29,17 +29,17 @@ fn use_of_log() -> impl Strategy<Value = Step> {
 }
 
 fn step() -> impl Strategy<Value = Step> {
-    let meanwhile = || prop::collection::vec(use_of_log(), 0..6);
+    let meanwhile = || prop::collection::vec(client_step(), 0..6);
     prop_oneof![
-        21 => use_of_log(),
+        21 => client_step(),
         2 => Just(Step::Compact),
         1 => Just(Step::Reclaim),
         2 => (0_usize..25, 1_usize..6).prop_map(|(after, count)| Step::Fail(after, count)),
         2 => (meanwhile(), meanwhile())
-            .prop_map(|(before, after)| Step::CompactSlowly(before, after)),
+            .prop_map(|(before, after)| Step::CompactConcurrently(before, after)),
         3 => (1_i64..150).prop_map(Step::Wait),
         2 => Just(Step::Restart),
-        2 => (0_usize..25).prop_map(Step::EndAfter),
+        2 => (0_usize..25).prop_map(Step::CrashAfter),
     ]
 }
 
@@ -47,7 +47,7 @@ proptest! {
     #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn the_last_value_of_each_key_stays(
+    fn compaction_retains_the_latest_value_of_each_key(
         steps in prop::collection::vec(step(), 1..120),
         deletes: bool,
         compaction_bytes in prop::sample::select(vec![200, usize::MAX]),
@@ -88,7 +88,7 @@ fn rounds() -> impl Iterator<Item = Step> {
 }
 
 #[test]
-fn a_process_may_end_before_any_change_of_a_file() {
+fn the_log_survives_a_crash_before_any_file_operation() {
     for deletes in [false, true] {
         for changes in 0.. {
             let mut world = World::new(config(deletes), true, "producer");
@@ -96,13 +96,13 @@ fn a_process_may_end_before_any_change_of_a_file() {
             for step in rounds() {
                 world.step(step);
             }
-            let has_ended = !injection::is_planned();
+            let has_crashed = !injection::is_planned();
             injection::clear();
             world.check();
             world.step(Step::Restart);
             world.check();
             (0..NON_IDEMPOTENT).for_each(|producer| world.step(Step::Retry { producer }));
-            if !has_ended {
+            if !has_crashed {
                 assert!(changes > 60, "{changes}");
                 break;
             }
@@ -118,7 +118,7 @@ fn a_crash_in_a_roll_keeps_a_producer_whose_records_were_deleted() {
         write(&mut world, 0, &[(0, None)]);
         world.step(Step::EndTransaction { producer: 0, commits: true });
         world.step(Step::DeleteRecords(50));
-        world.step(Step::EndAfter(changes));
+        world.step(Step::CrashAfter(changes));
         (0..12).for_each(|_| write(&mut world, NON_IDEMPOTENT, &[(0, None)]));
         injection::clear();
         write(&mut world, 0, &[(0, None)]);
@@ -127,7 +127,7 @@ fn a_crash_in_a_roll_keeps_a_producer_whose_records_were_deleted() {
 }
 
 #[test]
-fn a_deletion_below_a_start_that_only_the_memory_has_is_stored() {
+fn delete_records_is_persisted_after_retention_failed_to_delete_files() {
     for changes in 0..12 {
         let mut world = World::new(config(true), true, "producer");
         write(&mut world, NON_IDEMPOTENT, &[(0, Some(0))]);
@@ -143,7 +143,7 @@ fn a_deletion_below_a_start_that_only_the_memory_has_is_stored() {
 
 /// The process keeps running, so acknowledged appends are stored and failed appends are not.
 #[test]
-fn any_change_of_a_file_may_fail() {
+fn the_log_survives_the_failure_of_any_file_operation() {
     for (deletes, failures) in [(true, 1), (false, 4)] {
         for changes in 0.. {
             let mut world = World::new(config(deletes), true, "producer");
@@ -233,7 +233,7 @@ fn compaction_needs_the_dirty_ratio_or_the_max_lag() {
 }
 
 #[test]
-fn young_records_and_open_transactions_are_left_alone() {
+fn compaction_respects_the_min_lag_and_the_last_stable_offset() {
     let mut world = world(|_, compaction| compaction.min_lag_ms = 100);
     let is_compacted = |world: &World| compact(&world.log, world.time()).unwrap();
     for producer in [NON_IDEMPOTENT, NON_IDEMPOTENT, 0, NON_IDEMPOTENT, NON_IDEMPOTENT] {
@@ -255,7 +255,7 @@ fn write_and_compact(world: &mut World, producer: i64, key: u8) {
 }
 
 #[test]
-fn a_transaction_is_not_open_again_whose_marker_has_gone() {
+fn recovery_does_not_reopen_a_transaction_whose_marker_was_compacted() {
     let mut world = world(|log_config, _| log_config.segment_bytes = 160);
     write(&mut world, 0, &[(0, Some(0))]);
     write(&mut world, NON_IDEMPOTENT, &[(1, Some(0))]);
@@ -275,7 +275,7 @@ fn a_transaction_is_not_open_again_whose_marker_has_gone() {
 }
 
 #[test]
-fn aborted_records_are_not_seen_while_their_segments_go() {
+fn aborted_records_stay_hidden_after_a_crash_in_segment_deletion() {
     for changes in 0.. {
         let mut world = World::new(config(true), true, "producer");
         for key in 0..KEYS {

@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 /// A batch in the model.
 #[derive(Clone, Debug)]
-struct Known {
+struct ModelBatch {
     base: i64,
     next: i64,
     timestamp: i64,
@@ -21,7 +21,7 @@ struct Known {
 
 struct Model {
     random: Pcg32,
-    known: Vec<Known>,
+    known: Vec<ModelBatch>,
     end: i64,
 }
 
@@ -48,7 +48,7 @@ impl Model {
         let bytes: Vec<_> = (0..=u8::MAX).cycle().skip(self.known.len() % 256).take(size).collect();
         let bytes = Bytes::from(bytes);
         let next = self.end + i64::from(records) + 1;
-        self.known.push(Known { base: self.end, next, timestamp, bytes: bytes.clone() });
+        self.known.push(ModelBatch { base: self.end, next, timestamp, bytes: bytes.clone() });
         self.end = next;
         (bytes, header)
     }
@@ -103,7 +103,7 @@ fn assert_equal(batches: &Batches, model: &mut Model) {
 }
 
 #[test]
-fn what_is_read_is_what_was_appended() {
+fn reads_match_the_model() {
     for seed in super::seed::seeds(4) {
         let memory = Arc::new(Budget::new(usize::MAX));
         let mut batches = Batches::new(7, &memory);
@@ -140,7 +140,7 @@ fn what_is_read_is_what_was_appended() {
 
 /// A reader of a million small batches gets pieces that a few system calls send.
 #[test]
-fn small_batches_come_in_large_pieces() {
+fn small_batches_are_concatenated_into_large_pieces() {
     let mut batches = Batches::new(0, &Arc::new(Budget::new(usize::MAX)));
     let mut model = Model { random: Pcg32::new(0, 0), known: Vec::new(), end: 0 };
     let (_, mut header) = model.next();

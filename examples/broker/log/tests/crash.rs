@@ -111,7 +111,7 @@ fn oldest_snapshot_needed(log: &Log) -> Option<i64> {
 }
 
 #[test]
-fn after_every_append_the_log_is_opened_as_it_was() {
+fn recovery_restores_the_log_after_every_append() {
     let mut bounded = 0;
     for seed in super::seed::seeds(4) {
         let directory = Directory::new(&format!("appends-{seed}")).unwrap();
@@ -162,7 +162,7 @@ fn the_last_five_batches_of_recent_producers_are_recovered() {
 }
 
 #[test]
-fn wherever_the_last_segment_is_cut_the_whole_batches_before_stay() {
+fn a_truncated_last_segment_keeps_its_complete_batches() {
     let config = config(None);
     let directory = Directory::new("cut").unwrap();
     let (mut log, _) = open(&directory, &config);
@@ -203,7 +203,7 @@ fn aborted_batches(log: &Log) -> Vec<i64> {
 }
 
 #[test]
-fn retention_deletes_files_and_a_log_is_opened_at_its_start() {
+fn retention_deletes_files_and_recovery_restores_the_log_start_offset() {
     let config = config(Some(1_500));
     let directory = Directory::new("retention").unwrap();
     let (mut log, _) = open(&directory, &config);

@@ -55,7 +55,7 @@ impl Fixture {
         assert!(self.directory.contents() == before, "{what}");
     }
 
-    fn assert_whole(&self, opened: &Log, what: &str) {
+    fn assert_intact(&self, opened: &Log, what: &str) {
         assert_eq!(observed(opened), observed(&self.log), "{what}");
         let bytes =
             |log: &Log| log.local.batches.read(0, i64::MAX, usize::MAX, true).pieces.concat();
@@ -85,7 +85,7 @@ fn flip(path: &Path, bytes: &[u8], bit: usize) {
 }
 
 #[test]
-fn a_flipped_bit_anywhere_in_a_segment_is_named_and_nothing_is_cut() {
+fn a_flipped_bit_in_a_segment_is_reported_and_nothing_is_truncated() {
     let fixture = Fixture::new("flipped-segment", 0);
     for path in fixture.directory.files("log").unwrap() {
         let whole = &fixture.files[&path];
@@ -94,7 +94,7 @@ fn a_flipped_bit_anywhere_in_a_segment_is_named_and_nothing_is_cut() {
             flip(&path, whole, bit);
             if (12..16).contains(&in_batch) {
                 // A single node has only one leader epoch, so the stored value is ignored.
-                fixture.assert_whole(&fixture.open().unwrap().0, &what);
+                fixture.assert_intact(&fixture.open().unwrap().0, &what);
                 fixture.restore();
             } else {
                 fixture.assert_refused(&path, &what);
@@ -105,7 +105,7 @@ fn a_flipped_bit_anywhere_in_a_segment_is_named_and_nothing_is_cut() {
 }
 
 #[test]
-fn a_damaged_index_or_snapshot_is_kept_and_rebuilt() {
+fn a_corrupt_index_or_snapshot_is_quarantined_and_rebuilt() {
     let fixture = Fixture::new("flipped-derived", 0);
     let derived = ["txnindex", "snapshot"].map(|kind| fixture.directory.files(kind).unwrap());
     for path in derived.concat() {
@@ -113,7 +113,7 @@ fn a_damaged_index_or_snapshot_is_kept_and_rebuilt() {
         for bit in (0..whole.len() * 8).step_by(9) {
             flip(&path, whole, bit);
             let damaged = fs::read(&path).unwrap();
-            fixture.assert_whole(&fixture.open().unwrap().0, &format!("{}, {bit}", path.display()));
+            fixture.assert_intact(&fixture.open().unwrap().0, &format!("{}, {bit}", path.display()));
             assert_eq!(fs::read(format!("{}.damaged", path.display())).unwrap(), damaged);
             fixture.restore();
         }
@@ -121,7 +121,7 @@ fn a_damaged_index_or_snapshot_is_kept_and_rebuilt() {
 }
 
 #[test]
-fn an_index_entry_has_the_bytes_of_kafkas() {
+fn a_transaction_index_entry_has_kafkas_format() {
     let entry = AbortedTransaction {
         producer_id: 1,
         first_offset: 2,
@@ -139,12 +139,12 @@ fn aborted_records_stay_aborted_without_their_index() {
     for index in &indexes {
         fs::remove_file(index).unwrap();
     }
-    fixture.assert_whole(&fixture.open().unwrap().0, "without indexes");
+    fixture.assert_intact(&fixture.open().unwrap().0, "without indexes");
     assert!(indexes.iter().all(|index| fs::read(index).unwrap() == fixture.files[index]));
 }
 
 #[test]
-fn a_missing_or_emptied_segment_is_named() {
+fn a_missing_or_emptied_segment_is_reported() {
     let fixture = Fixture::new("missing", 0);
     let last = fixture.last_segment();
     for path in fixture.directory.files("log").unwrap() {
@@ -159,7 +159,7 @@ fn a_missing_or_emptied_segment_is_named() {
 }
 
 #[test]
-fn a_torn_write_is_removed_with_the_zeros_behind_it() {
+fn a_torn_write_is_removed_with_its_trailing_zeros() {
     let fixture = Fixture::new("torn", 0);
     let path = fixture.last_segment();
     let whole = &fixture.files[&path];
@@ -167,7 +167,7 @@ fn a_torn_write_is_removed_with_the_zeros_behind_it() {
     for (written, zeros) in [(0, 4_096), (5, 0), (30, 4_096), (62, 0), (62, 3), (62, 4_096)] {
         fs::write(&path, [whole, &last[..written], &vec![0; zeros]].concat()).unwrap();
         let (opened, recovered) = fixture.open().unwrap();
-        fixture.assert_whole(&opened, &format!("{written} bytes and {zeros} zeros"));
+        fixture.assert_intact(&opened, &format!("{written} bytes and {zeros} zeros"));
         assert_eq!((recovered.bytes_cut, &fs::read(&path).unwrap()), (written + zeros, whole));
     }
 }
@@ -190,7 +190,7 @@ fn an_overwritten_header_is_no_torn_write() {
 }
 
 #[test]
-fn the_start_may_have_whitespace_but_no_other_value() {
+fn the_start_file_tolerates_whitespace_but_not_a_changed_offset() {
     let fixture = Fixture::new("start", 3);
     let path = fixture.directory.path().join("start");
     for content in ["3", "3\n", " 3\r\n", "\u{feff}3"] {

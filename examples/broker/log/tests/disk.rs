@@ -15,7 +15,7 @@ fn config(segment_bytes: u64) -> LogContext {
 }
 
 #[test]
-fn what_a_full_disk_does_not_take_is_refused_and_comes_after_it() {
+fn appends_fail_on_a_full_disk_and_resume_afterwards() {
     let config = config(200);
     let directory = Directory::new("disk").unwrap();
     let (mut log, _) = Log::open(&config, directory.path(), NOW).unwrap();
@@ -36,7 +36,7 @@ fn what_a_full_disk_does_not_take_is_refused_and_comes_after_it() {
 
 /// A partial batch remains when a failed write cannot be rolled back.
 #[test]
-fn a_part_of_a_batch_goes_with_the_next_one() {
+fn the_next_append_removes_a_partial_batch() {
     let config = config(1_000);
     let directory = Directory::new("part").unwrap();
     let (mut log, _) = Log::open(&config, directory.path(), NOW).unwrap();

@@ -116,7 +116,7 @@ fn a_log_that_is_truncated_fully_starts_again_above_or_below() {
 
 /// After a power failure any file may lack its end, whatever was written after it.
 #[test]
-fn what_is_beyond_a_lost_tail_is_dropped() {
+fn recovery_drops_all_state_beyond_a_lost_tail() {
     let directory = Directory::new("lost-tail").unwrap();
     written(&directory, 1, 40);
     for kept in 0..40 {
@@ -180,7 +180,7 @@ fn an_unclean_replica_ends_at_the_first_batch_with_lost_bytes() {
 }
 
 #[test]
-fn an_unclean_replica_does_without_the_content_of_start_and_cleaned() {
+fn an_unclean_replica_repairs_zeroed_start_and_cleaned_files() {
     let directory = Directory::new("unflushed").unwrap();
     let mut log = written(&directory, 1, 40);
     log.delete_records(3, NOW).unwrap();
@@ -195,7 +195,7 @@ fn an_unclean_replica_does_without_the_content_of_start_and_cleaned() {
 }
 
 #[test]
-fn a_log_whose_lost_tail_has_its_start_is_empty_there() {
+fn a_log_that_ends_below_its_start_offset_recovers_as_empty() {
     let directory = Directory::new("lost-start").unwrap();
     let mut log = written(&directory, 1, 3);
     log.delete_records(2, NOW).unwrap();

@@ -74,25 +74,25 @@ async fn heartbeat(members: &mut [&mut Consumer]) -> Result<(), Failure> {
 
 async fn refused(checks: &mut Checks, test_broker: &TestBroker) -> Result<(), Failure> {
     for (version, group) in (0..).zip(["missing", "missing-too"]) {
-        let mut stranger = Consumer::connect(test_broker.address, group, "stranger").await?;
-        stranger.version = version;
-        stranger.epoch = 1;
-        let code = stranger.heartbeat().await?;
+        let mut unknown_member = Consumer::connect(test_broker.address, group, "stranger").await?;
+        unknown_member.version = version;
+        unknown_member.epoch = 1;
+        let code = unknown_member.heartbeat().await?;
         checks.equal(code, 69, format_args!("ConsumerGroupHeartbeat {version} of no group: 69"));
-        stranger.id = StrBytes::default();
-        stranger.epoch = 0;
-        let code = stranger.join(&["any"]).await?;
+        unknown_member.id = StrBytes::default();
+        unknown_member.epoch = 0;
+        let code = unknown_member.join(&["any"]).await?;
         // In version 0 the broker generates the member id.
         let expected = if version == 0 { 0 } else { 42 };
         checks.equal(code, expected, format_args!("version {version} without an id: {expected}"));
         if code == 0 {
-            stranger.leave().await?;
+            unknown_member.leave().await?;
         }
     }
     let mut classic = Member::connect(test_broker.address, "classic").await?;
     classic.join().await?;
-    let mut stranger = Consumer::connect(test_broker.address, "classic", "stranger").await?;
-    let code = stranger.join(&["any"]).await?;
+    let mut unknown_member = Consumer::connect(test_broker.address, "classic", "stranger").await?;
+    let code = unknown_member.join(&["any"]).await?;
     checks.equal(code, 69, "a KIP-848 member cannot join a classic group: 69");
     classic.leave().await?;
     Ok(())

@@ -21,8 +21,8 @@ pub(super) async fn check(checks: &mut Checks) -> Result<(), Failure> {
     for _ in 0..MEMBERS {
         let mut member = Member::connect(test_broker.address, "waiting").await?;
         member.id = member.client.call(9, &member.request()).await?.member_id;
-        let later_field = Bytes::from(vec![b'r'; MEGABYTE]);
-        let request = member.request().with_unknown_tagged_field(99, later_field);
+        let tagged_field = Bytes::from(vec![b'r'; MEGABYTE]);
+        let request = member.request().with_unknown_tagged_field(99, tagged_field);
         let bytes = crate::self_test::client::encode(9, 1, &request)?;
         drop(request);
         member.client.send(&bytes).await?;

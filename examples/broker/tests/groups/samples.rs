@@ -22,14 +22,14 @@ use kafka_protocol::messages::{
 use std::ops::RangeInclusive;
 
 pub(in crate::tests) const SAMPLES: [(&str, RangeInclusive<i16>, Sample); 10] = [
-    ("OffsetCommit", 2..=9, |version| sent(version, &offset_commit())),
-    ("OffsetFetch", 1..=9, |version| sent(version, &offset_fetch(version))),
-    ("JoinGroup", 0..=9, |version| sent(version, &join(version))),
+    ("OffsetCommit", 2..=9, |version| encoded(version, &offset_commit())),
+    ("OffsetFetch", 1..=9, |version| encoded(version, &offset_fetch(version))),
+    ("JoinGroup", 0..=9, |version| encoded(version, &join(version))),
     ("Heartbeat", 0..=4, |version| {
         let request = HeartbeatRequest::default().with_group_id(name().into());
-        sent(version, &request.with_member_id(name()))
+        encoded(version, &request.with_member_id(name()))
     }),
-    ("LeaveGroup", 0..=5, |version| sent(version, &leave(version))),
+    ("LeaveGroup", 0..=5, |version| encoded(version, &leave(version))),
     ("SyncGroup", 0..=5, |version| {
         let assignment =
             SyncGroupRequestAssignment::default().with_assignment(Bytes::from_static(b"assigned"));
@@ -37,10 +37,10 @@ pub(in crate::tests) const SAMPLES: [(&str, RangeInclusive<i16>, Sample); 10] = 
             .with_group_id(name().into())
             .with_member_id(name())
             .with_assignments(vec![assignment]);
-        sent(version, &request)
+        encoded(version, &request)
     }),
     ("DescribeGroups", 0..=6, |version| {
-        sent(version, &DescribeGroupsRequest::default().with_groups(vec![name().into()]))
+        encoded(version, &DescribeGroupsRequest::default().with_groups(vec![name().into()]))
     }),
     ("ConsumerGroupHeartbeat", 0..=1, |version| {
         let owned = TopicPartitions::default().with_partitions(vec![0]);
@@ -51,20 +51,20 @@ pub(in crate::tests) const SAMPLES: [(&str, RangeInclusive<i16>, Sample); 10] = 
             .with_subscribed_topic_names(Some(vec![name().into()]))
             .with_subscribed_topic_regex((version >= 1).then(name))
             .with_topic_partitions(Some(vec![owned]));
-        sent(version, &request)
+        encoded(version, &request)
     }),
     ("ConsumerGroupDescribe", 0..=1, |version| {
         let request = ConsumerGroupDescribeRequest::default();
-        sent(version, &request.with_group_ids(vec![name().into()]))
+        encoded(version, &request.with_group_ids(vec![name().into()]))
     }),
     ("ListGroups", 0..=5, |version| {
         let filter = |since| if version >= since { vec![name()] } else { Vec::new() };
         let request = ListGroupsRequest::default();
-        sent(version, &request.with_states_filter(filter(4)).with_types_filter(filter(5)))
+        encoded(version, &request.with_states_filter(filter(4)).with_types_filter(filter(5)))
     }),
 ];
 
-fn sent<R: kafka_protocol::protocol::Request>(
+fn encoded<R: kafka_protocol::protocol::Request>(
     version: i16,
     request: &R,
 ) -> Result<Vec<u8>, Failure> {

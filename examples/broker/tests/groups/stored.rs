@@ -21,11 +21,11 @@ use kafka_protocol::protocol::StrBytes;
 use tokio::task::JoinHandle;
 
 /// A group whose offsets are committed in transactions.
-const PAYING: &str = "paying";
+const TXN_GROUP: &str = "paying";
 const MINUTE_MS: i32 = 60_000;
 const UNSTABLE: i16 = ErrorCode::UnstableOffsetCommit.code();
 /// No offset is committed.
-const NONE: (i64, i16) = (-1, 0);
+const NO_OFFSET: (i64, i16) = (-1, 0);
 
 pub(super) async fn check(checks: &mut Checks) -> Result<(), Failure> {
     let directory = Directory::new("groups")?;
@@ -42,10 +42,10 @@ pub(super) async fn check(checks: &mut Checks) -> Result<(), Failure> {
     next.commit_and_read(&topic, next.epoch).await?;
 
     let mut producer = Transactional::init(test_broker.address, "stored", MINUTE_MS).await?;
-    let staged = producer.commit_offset(PAYING, &topic, 7).await?;
+    let staged = producer.commit_offset(TXN_GROUP, &topic, 7).await?;
     checks.equal(staged, 0, "an offset is committed in a transaction");
-    checks.equal(read(&mut client, PAYING, &topic, false).await?, NONE, "no reader sees it yet");
-    let (_, error) = read(&mut client, PAYING, &topic, true).await?;
+    checks.equal(read(&mut client, TXN_GROUP, &topic, false).await?, NO_OFFSET, "no reader sees it yet");
+    let (_, error) = read(&mut client, TXN_GROUP, &topic, true).await?;
     checks.equal(error, UNSTABLE, "except with require_stable: 88");
 
     let open = directory.crash("groups-open")?;
@@ -62,16 +62,16 @@ pub(super) async fn check(checks: &mut Checks) -> Result<(), Failure> {
 
     producer.reconnect(test_broker.address).await?;
     checks.equal(producer.end(true).await?, 0, "the transaction is committed");
-    let committed = read(&mut client, PAYING, &topic, true).await?;
+    let committed = read(&mut client, TXN_GROUP, &topic, true).await?;
     checks.equal(committed, (7, 0), "and its offset with it");
     let mut producer = producer.with_transaction_v2();
-    producer.commit_offset(PAYING, &topic, 9).await?;
+    producer.commit_offset(TXN_GROUP, &topic, 9).await?;
     checks.equal(producer.end(false).await?, 0, "the next one is aborted");
     let ended = open.crash("groups-ended")?;
     server.abort();
     let (test_broker, server) = start(&ended).await?;
     let mut client = Client::connect(test_broker.address).await?;
-    let committed = read(&mut client, PAYING, &topic, true).await?;
+    let committed = read(&mut client, TXN_GROUP, &topic, true).await?;
     checks.equal(committed, (7, 0), "and leaves the offset as it was");
     deleted(checks, &mut client, &topic).await?;
     server.abort();
@@ -94,10 +94,10 @@ async fn deleted(
         .with_name(topic.name.clone().into())
         .with_partitions(vec![partition]);
     let request = OffsetDeleteRequest::default()
-        .with_group_id(StrBytes::from_static_str(PAYING).into())
+        .with_group_id(StrBytes::from_static_str(TXN_GROUP).into())
         .with_topics(vec![of_topic]);
     checks.equal(client.call(0, &request).await?.error_code, 0, "an offset is deleted");
-    checks.equal(read(client, PAYING, topic, false).await?, NONE, "and is gone");
+    checks.equal(read(client, TXN_GROUP, topic, false).await?, NO_OFFSET, "and is gone");
     let names = ["stored-classic", "stored-next", "absent"];
     let names = names.map(|name| StrBytes::from_static_str(name).into());
     let request = DeleteGroupsRequest::default().with_groups_names(names.into());
@@ -118,7 +118,7 @@ async fn read(
     client: &mut Client,
     group: &'static str,
     topic: &TestTopic,
-    is_stable: bool,
+    require_stable: bool,
 ) -> Result<(i64, i16), Failure> {
     let wanted = OffsetFetchRequestTopics::default()
         .with_name(topic.name.clone().into())
@@ -127,7 +127,7 @@ async fn read(
         .with_group_id(StrBytes::from_static_str(group).into())
         .with_topics(Some(vec![wanted]));
     let request =
-        OffsetFetchRequest::default().with_groups(vec![group]).with_require_stable(is_stable);
+        OffsetFetchRequest::default().with_groups(vec![group]).with_require_stable(require_stable);
     let response = client.call(9, &request).await?;
     let mut topics = response.groups.iter().flat_map(|group| &group.topics);
     let found = topics.next().and_then(|topic| topic.partitions.first()).ok_or("no partition")?;

@@ -65,7 +65,7 @@ async fn every_operation_is_authorized() {
 }
 
 #[tokio::test]
-async fn what_is_named_twice_is_described_once() {
+async fn duplicate_entries_are_described_once() {
     let mut client = start().await;
     let topic = client.create("topic", 1).await.unwrap();
     let wanted = describe_producers_request::TopicRequest::default()
@@ -94,7 +94,7 @@ async fn a_topic_that_is_named_by_name_and_by_id_is_not_deleted() {
 }
 
 #[tokio::test]
-async fn odd_requests_for_metadata_get_kafkas_errors() {
+async fn invalid_metadata_requests_get_kafkas_errors() {
     let (_, mut client) = start_with(Args { auto_create: false, ..Args::default() }).await;
     let wanted = MetadataRequestTopic::default().with_name(Some(string("a/b").into()));
     let request = MetadataRequest::default().with_topics(Some(vec![wanted]));

@@ -111,7 +111,7 @@ async fn a_response_lists_a_bounded_number_of_invalid_records() {
 }
 
 #[tokio::test]
-async fn what_the_log_refuses_comes_with_the_log_start_offset() {
+async fn append_errors_include_the_log_start_offset() {
     let mut client = start().await;
     let topic = create_with(&mut client, "topic", &[("max.message.bytes", "200")]).await.unwrap();
     let writer = |sequence| BatchProducer { id: 7, epoch: 0, sequence, transactional: false };

@@ -62,7 +62,7 @@ async fn create_topics_takes_defaults_in_every_version() {
 }
 
 #[tokio::test]
-async fn find_coordinator_names_no_error_as_kafka_does() {
+async fn find_coordinator_succeeds_with_the_error_message_none() {
     let mut client = start().await;
     let request = FindCoordinatorRequest::default().with_key(string("group"));
     for version in 1..=3 {

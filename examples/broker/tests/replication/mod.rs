@@ -175,7 +175,7 @@ async fn a_consumer_is_sent_to_the_follower_in_its_rack() {
 }
 
 #[tokio::test]
-async fn deleted_records_go_from_followers_and_a_new_replica_starts_after_them() {
+async fn followers_and_new_replicas_adopt_the_log_start_offset() {
     let mut cluster = Cluster::start(&[&[], &[], &[]]).await;
     let topic = cluster.create(BOTH, &[]);
     cluster.nodes.iter_mut().for_each(cluster::Node::start_fetching);
@@ -243,7 +243,7 @@ async fn a_follower_that_does_not_fit_leaves_room_for_leaders() {
 }
 
 #[tokio::test]
-async fn a_follower_takes_of_the_last_quarter_if_it_then_catches_up() {
+async fn a_follower_uses_the_last_quarter_of_memory_if_its_lag_fits() {
     let mut cluster = Cluster::start(SECOND_IS_SMALL).await;
     let topic = cluster.create(BOTH, &[]);
     cluster.commit(&change(&topic, None, BOTH, &[0]));

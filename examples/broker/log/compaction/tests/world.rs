@@ -21,7 +21,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 pub(super) const TRANSACTIONAL: i64 = 2;
 pub(super) const PRODUCERS: i64 = 4;
 /// The producer whose epoch is bumped by each transaction (`transaction.version` 2).
-pub(super) const EPOCH_EACH: i64 = 1;
+pub(super) const TRANSACTION_V2_PRODUCER: i64 = 1;
 pub(super) const NON_IDEMPOTENT: i64 = PRODUCERS - 1;
 
 /// The number of distinct keys.
@@ -50,14 +50,14 @@ pub(super) enum Step {
     /// Compaction for lack of space.
     Reclaim,
     /// Compaction with concurrent steps: before the first new segment is written, and after.
-    CompactSlowly(Vec<Self>, Vec<Self>),
+    CompactConcurrently(Vec<Self>, Vec<Self>),
     DeleteOld,
     /// Deletes the records below this share of the log, in percent.
     DeleteRecords(i64),
     Wait(i64),
     Restart,
     /// Crashes the process after this many file operations.
-    EndAfter(usize),
+    CrashAfter(usize),
     /// Lets the first count of file operations succeed and the second fail, without a crash.
     Fail(usize, usize),
 }
@@ -69,7 +69,7 @@ pub(super) struct Stored {
     key: u8,
     value: Value,
     /// Whether the record is committed; `None` while its transaction is open.
-    counts: Option<bool>,
+    is_committed: Option<bool>,
 }
 
 /// A batch that a producer has sent, or a marker.
@@ -97,7 +97,7 @@ pub(super) struct World {
     sequences: BTreeMap<i64, (i16, i32)>,
     last: BTreeMap<i64, (Vec<u8>, i64)>,
     /// Records below this offset were deleted by retention, and may reappear after a restart.
-    gone_until: i64,
+    retention_start: i64,
     /// Records below this offset were deleted by a client, and must not reappear.
     deleted_until: i64,
 }
@@ -141,7 +141,7 @@ impl World {
             end: 0,
             sequences: BTreeMap::new(),
             last: BTreeMap::new(),
-            gone_until: 0,
+            retention_start: 0,
             deleted_until: 0,
         };
         world.restart();
@@ -153,7 +153,7 @@ impl World {
     }
 
     pub(super) fn step(&mut self, step: Step) {
-        let has_open = self.stored.values().any(|record| record.counts.is_none());
+        let has_open = self.stored.values().any(|record| record.is_committed.is_none());
         match step {
             Step::Write { producer, records } => self.send(Sent::Records(producer, records)),
             Step::EndTransaction { producer, commits } => {
@@ -170,7 +170,7 @@ impl World {
                 let reclaimed = reclaim(&self.log, self.time());
                 assert!(reclaimed.is_ok() || self.has_failed(), "{reclaimed:?}");
             }
-            Step::CompactSlowly(before, after) => self.compact_slowly(before, after),
+            Step::CompactConcurrently(before, after) => self.compact_concurrently(before, after),
             Step::DeleteOld if !has_open => {
                 let moved = lock(&self.log).enforce_retention(self.time());
                 assert!(moved.is_ok() || self.has_failed(), "{moved:?}");
@@ -179,7 +179,7 @@ impl World {
             Step::DeleteOld | Step::DeleteRecords(_) => {}
             Step::Wait(ms) => self.now += ms,
             Step::Restart => self.restart(),
-            Step::EndAfter(changes) => {
+            Step::CrashAfter(changes) => {
                 if self.directory.is_some() {
                     self.crashes = true;
                     injection::crash_after(changes);
@@ -190,7 +190,7 @@ impl World {
                 injection::fail_after(after, count);
             }
         }
-        self.gone_until = self.gone_until.max(lock(&self.log).start());
+        self.retention_start = self.retention_start.max(lock(&self.log).start());
         if self.crashes && injection::is_failing() {
             injection::clear();
             self.restart();
@@ -201,7 +201,7 @@ impl World {
         self.may_fail || injection::is_failing()
     }
 
-    fn compact_slowly(&mut self, before: Vec<Step>, after: Vec<Step>) {
+    fn compact_concurrently(&mut self, before: Vec<Step>, after: Vec<Step>) {
         let process = self.process;
         let Some(mut pass) = Pass::begin(&self.log, self.time(), Cause::Schedule) else { return };
         for step in before {
@@ -231,7 +231,7 @@ impl World {
             opened = open();
         }
         self.log = Mutex::new(opened.unwrap().0);
-        assert!(lock(&self.log).start() <= self.gone_until, "a refused deletion has happened");
+        assert!(lock(&self.log).start() <= self.retention_start, "a refused deletion has happened");
         assert_eq!(directory.files("damaged").unwrap(), [] as [std::path::PathBuf; 0]);
     }
 
@@ -256,7 +256,7 @@ impl World {
     fn end_transaction(&self, producer: i64, commits: bool) -> Result<Appended, ErrorCode> {
         let (epoch, _) = self.sequence(producer);
         let (epoch, version) = match producer {
-            EPOCH_EACH => (epoch + 1, TransactionVersion::V2),
+            TRANSACTION_V2_PRODUCER => (epoch + 1, TransactionVersion::V2),
             _ => (epoch, TransactionVersion::V0),
         };
         let marker = marker(ProducerKey::new(producer, epoch), commits, version);
@@ -298,7 +298,7 @@ impl World {
     /// sequence number of a producer whose records were all deleted is then unknown.
     fn may_have_lost_sequence(&self, sent: &Sent, code: ErrorCode) -> bool {
         let Sent::Records(producer, _) = sent else { return false };
-        let is_deleted = self.last.get(producer).is_some_and(|last| last.1 < self.gone_until);
+        let is_deleted = self.last.get(producer).is_some_and(|last| last.1 < self.retention_start);
         self.may_fail && is_deleted && code == ErrorCode::OutOfOrderSequenceNumber
     }
 
@@ -308,16 +308,16 @@ impl World {
             Sent::Records(producer, records) => {
                 self.last.insert(producer, (batch, self.end));
                 for (key, value) in records {
-                    let counts = (producer >= TRANSACTIONAL).then_some(true);
-                    self.stored.insert(self.end, Stored { producer, key, value, counts });
+                    let is_committed = (producer >= TRANSACTIONAL).then_some(true);
+                    self.stored.insert(self.end, Stored { producer, key, value, is_committed });
                     self.end += 1;
                     self.sequences.entry(producer).or_default().1 += 1;
                 }
             }
             Sent::Marker(producer, commits) => {
                 let records = self.stored.values_mut().filter(|it| it.producer == producer);
-                records.for_each(|record| record.counts = record.counts.or(Some(commits)));
-                if producer == EPOCH_EACH {
+                records.for_each(|record| record.is_committed = record.is_committed.or(Some(commits)));
+                if producer == TRANSACTION_V2_PRODUCER {
                     self.sequences.insert(producer, (self.sequence(producer).0 + 1, 0));
                     self.last.remove(&producer);
                 }
@@ -329,7 +329,7 @@ impl World {
     fn retry(&mut self, producer: i64) {
         let Some((batch, offset)) = self.last.get(&producer).cloned() else { return };
         // The state of a producer whose records were deleted may be gone.
-        if offset >= self.gone_until {
+        if offset >= self.retention_start {
             let retried = self.produce(&batch).unwrap();
             assert_eq!((retried.offsets.start, retried.is_duplicate), (offset, true));
         }
@@ -350,13 +350,13 @@ impl World {
 
     fn first_open(&self, producer: i64) -> Option<i64> {
         let mut records = self.stored.iter();
-        records.find(|(_, it)| it.producer == producer && it.counts.is_none()).map(|it| *it.0)
+        records.find(|(_, it)| it.producer == producer && it.is_committed.is_none()).map(|it| *it.0)
     }
 
     pub(super) fn check(&self) {
         let log = lock(&self.log);
         assert_eq!(log.end(), self.end);
-        assert!((self.deleted_until..=self.gone_until).contains(&log.start()));
+        assert!((self.deleted_until..=self.retention_start).contains(&log.start()));
         let open = (0..TRANSACTIONAL).filter_map(|producer| self.first_open(producer)).min();
         let stable = open.unwrap_or(self.end);
         assert_eq!(log.last_stable_offset(), stable);
@@ -365,15 +365,15 @@ impl World {
         for (offset, key, value) in read(&log) {
             let stored = &self.stored[&offset];
             assert_eq!((stored.key, stored.value), (key, value), "offset {offset}");
-            assert_eq!(stored.counts, Some(true), "offset {offset}");
+            assert_eq!(stored.is_committed, Some(true), "offset {offset}");
             seen.insert(key, value);
         }
         for key in 0..KEYS {
             let mut records = self.stored.range(..stable).rev();
-            let last = records.find(|(_, it)| it.key == key && it.counts == Some(true));
+            let last = records.find(|(_, it)| it.key == key && it.is_committed == Some(true));
             let last = last.filter(|(offset, _)| **offset >= log.start());
             let seen = seen.get(&key).copied().flatten();
-            let is_gone = last.is_none_or(|(offset, _)| *offset < self.gone_until);
+            let is_gone = last.is_none_or(|(offset, _)| *offset < self.retention_start);
             if seen.is_some() || !is_gone {
                 assert_eq!(seen, last.and_then(|(_, record)| record.value), "key {key}");
             }
