@@ -152,7 +152,11 @@ impl Topics {
     }
 
     /// The endpoint of a live broker. A single node has none in its metadata.
-    pub(crate) fn broker_endpoint<'a>(&'a self, listener: &'a str, id: i32) -> Option<BrokerNode<'a>> {
+    pub(crate) fn broker_endpoint<'a>(
+        &'a self,
+        listener: &'a str,
+        id: i32,
+    ) -> Option<BrokerNode<'a>> {
         self.image.on_listener(listener).alive_node(id).filter(|node| node.port != 0)
     }
 

@@ -30,7 +30,8 @@ pub(super) async fn respond(
     if let Err(code) = check(&topics, &request) {
         return error_response(&request, header.request_api_version, code);
     }
-    let topics = if needs_offsets_topic(&request) { ensure_offsets_topic(source, topics) } else { topics };
+    let topics =
+        if needs_offsets_topic(&request) { ensure_offsets_topic(source, topics) } else { topics };
     let priority = priority(coordinators, &topics, &request);
     let mut exchange = Exchange::new(request, &context(&topics, peer, header)).ok()?;
     // A member may wait for minutes, and must not keep deleted topics alive meanwhile.

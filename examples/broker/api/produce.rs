@@ -227,7 +227,12 @@ impl<'a> Appender<'a> {
 
     /// Sets an error that includes the log start offset where Kafka's response does. A producer
     /// uses that offset to distinguish lost records from deleted records.
-    fn reject_with_log_start(&mut self, entry: &Entry<'_>, partition: &Partition, error: &LogError) {
+    fn reject_with_log_start(
+        &mut self,
+        entry: &Entry<'_>,
+        partition: &Partition,
+        error: &LogError,
+    ) {
         if error.code() == ErrorCode::KafkaStorageError && self.handler.has_data_dir {
             // Obsolete records of the coordinators may be what fills the disk.
             self.handler.replicas.reclaim(Some(Priority::Normal));

@@ -107,7 +107,9 @@ impl FetchHandler<'_> {
         drop(request);
         let (pass, reservation) = self.wait(&context, visit, &mut reader, deadline).await;
         peer.response = Some(reservation);
-        block_if_large(pass.found.len() * PARTITION_COST, || self.finish(peer, version, context, pass))
+        block_if_large(pass.found.len() * PARTITION_COST, || {
+            self.finish(peer, version, context, pass)
+        })
     }
 
     const fn sessions(&self) -> &Sessions {

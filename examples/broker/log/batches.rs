@@ -130,7 +130,8 @@ impl Batches {
     /// Updates the memory accounting, which includes deleted batches in the first piece.
     fn account(&mut self) {
         let bytes = self.end_at - self.pieces.front().map_or(self.end_at, |piece| piece.at);
-        let pieces = self.pieces.capacity() * size_of::<Piece>() + self.pieces.len() * PIECE_OVERHEAD;
+        let pieces =
+            self.pieces.capacity() * size_of::<Piece>() + self.pieces.len() * PIECE_OVERHEAD;
         self.memory.set(bytes + pieces + self.index.capacity() * size_of::<Entry>());
     }
 

@@ -107,8 +107,9 @@ impl Controller {
             let version = codec.version::<AlterPartitionRequest>(2..=3)?;
             codec.request(version, alter_partition_request(request, version))
         };
-        let check =
-            |response: AlterPartitionResponse| check_active_controller([response.error_code]).map(|()| response);
+        let check = |response: AlterPartitionResponse| {
+            check_active_controller([response.error_code]).map(|()| response)
+        };
         self.call(&self.isr, CALL_TIMEOUT, encode, check).await
     }
 
@@ -138,7 +139,8 @@ impl Controller {
         request: &CreateTopicsRequest,
     ) -> Result<CreateTopicsResponse, ErrorCode> {
         let check = |response: CreateTopicsResponse| {
-            check_active_controller(response.topics.iter().map(|topic| topic.error_code)).map(|()| response)
+            check_active_controller(response.topics.iter().map(|topic| topic.error_code))
+                .map(|()| response)
         };
         self.call(&self.admin, CALL_TIMEOUT, |codec| codec.create_topics(request), check).await
     }

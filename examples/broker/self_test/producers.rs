@@ -72,7 +72,11 @@ async fn epochs(
     id: i64,
 ) -> Result<(), Failure> {
     let reply = client.produce(topic, 0, nth_batch(id, 1, 1)?).await?;
-    checks.equal(reply, (OUT_OF_ORDER_SEQUENCE_NUMBER, -1), "a new epoch does not start in the middle");
+    checks.equal(
+        reply,
+        (OUT_OF_ORDER_SEQUENCE_NUMBER, -1),
+        "a new epoch does not start in the middle",
+    );
     let reply = client.produce(topic, 0, nth_batch(id, 1, 0)?).await?;
     checks.equal(reply, (0, 21), "it starts at sequence 0");
     let reply = client.produce(topic, 0, nth_batch(id, 0, 7)?).await?;
@@ -81,7 +85,11 @@ async fn epochs(
 }
 
 /// After sequence 2147483647 comes 0, also in the middle of a batch.
-async fn sequence_wraparound(checks: &mut Checks, client: &mut Client, topic: &TestTopic) -> Result<(), Failure> {
+async fn sequence_wraparound(
+    checks: &mut Checks,
+    client: &mut Client,
+    topic: &TestTopic,
+) -> Result<(), Failure> {
     let id = new_producer(client).await?;
     let of = |sequence| BatchProducer { id, epoch: 0, sequence, transactional: false };
     let (before, after) = (batch_of(of(i32::MAX), &[1], 10)?, batch_of(of(0), &[1, 2], 10)?);

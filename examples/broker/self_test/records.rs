@@ -39,7 +39,8 @@ async fn appends(
     checks.equal(reply, (0, 1), "acks 0 stores a batch and gets no response");
     let request = produce(topic, 9, batch(&[1], 1)?).with_acks(0);
     acks_0_client.send(&super::client::encode(12, 1, &request)?).await?;
-    checks.that(acks_0_client.receive().await?.is_none(), "acks 0 closes the connection on an error");
+    checks
+        .that(acks_0_client.receive().await?.is_none(), "acks 0 closes the connection on an error");
     for version in 3..=13 {
         let mut request = produce(topic, 2, batch(&[5], 1)?);
         for data in &mut request.topic_data {

@@ -50,7 +50,14 @@ impl Transactional {
             match response.error_code {
                 0 => {
                     let (id, epoch) = (*response.producer_id, response.producer_epoch);
-                    return Ok(Self { client, name, id, epoch, sequence: 0, is_transaction_v2: false });
+                    return Ok(Self {
+                        client,
+                        name,
+                        id,
+                        epoch,
+                        sequence: 0,
+                        is_transaction_v2: false,
+                    });
                 }
                 51 => {}
                 code => return Err(format!("no producer id: error {code}").into()),
@@ -164,7 +171,8 @@ impl Transactional {
             .with_producer_id(self.id.into())
             .with_producer_epoch(self.epoch)
             .with_topics(vec![topic]);
-        let response = self.client.call(if self.is_transaction_v2 { 5 } else { 3 }, &request).await?;
+        let response =
+            self.client.call(if self.is_transaction_v2 { 5 } else { 3 }, &request).await?;
         let mut partitions = response.topics.iter().flat_map(|topic| &topic.partitions);
         Ok(partitions.next().ok_or("the response has no partition")?.error_code)
     }
@@ -176,7 +184,8 @@ impl Transactional {
             .with_producer_id(self.id.into())
             .with_producer_epoch(self.epoch)
             .with_committed(committed);
-        let response = self.client.call(if self.is_transaction_v2 { 5 } else { 4 }, &request).await?;
+        let response =
+            self.client.call(if self.is_transaction_v2 { 5 } else { 4 }, &request).await?;
         if self.is_transaction_v2 && response.error_code == 0 {
             (self.id, self.epoch) = (*response.producer_id, response.producer_epoch);
             self.sequence = 0;

@@ -58,7 +58,11 @@ async fn commit_and_abort(
     let mut producer =
         Transactional::init(test_broker.address, "commit-and-abort", MINUTE_MS).await?;
     let id = producer.id;
-    checks.equal(producer.end(true).await?, INVALID_TXN_STATE, "there is no transaction to end yet");
+    checks.equal(
+        producer.end(true).await?,
+        INVALID_TXN_STATE,
+        "there is no transaction to end yet",
+    );
     let reply = producer.produce(topic, 0).await?;
     checks.equal(reply.0, 120, "a partition that was not added takes no batch");
     checks.equal(producer.write(topic, 0).await?, (0, 0), "one that was added does");
@@ -157,7 +161,11 @@ async fn fencing(
     let found = visible(&committed(test_broker, topic).await?);
     let aborted = Some((3, true, Some(vec![(old.id, 0)])));
     checks.equal(found, aborted, "and the transaction that was left open is aborted");
-    checks.equal(old.produce(topic, 0).await?.0, INVALID_PRODUCER_EPOCH, "the old one writes no more");
+    checks.equal(
+        old.produce(topic, 0).await?.0,
+        INVALID_PRODUCER_EPOCH,
+        "the old one writes no more",
+    );
     checks.equal(old.add(topic, 0).await?, PRODUCER_FENCED, "nor does it begin a transaction");
     checks.equal(old.end(true).await?, PRODUCER_FENCED, "nor end one");
     new.write(topic, 0).await?;
@@ -175,15 +183,27 @@ async fn invalid_requests(
     let mut other = Transactional::init(test_broker.address, "other-producer", MINUTE_MS).await?;
     producer.write(topic, 0).await?;
     other.id = producer.id;
-    checks.equal(other.end(true).await?, INVALID_PRODUCER_ID_MAPPING, "a transaction is not ended by another");
+    checks.equal(
+        other.end(true).await?,
+        INVALID_PRODUCER_ID_MAPPING,
+        "a transaction is not ended by another",
+    );
     checks.equal(other.add(topic, 0).await?, INVALID_PRODUCER_ID_MAPPING, "nor added to");
     // The sequence number is valid, so only transaction verification can reject the batch.
     other.sequence = producer.sequence;
     other.epoch = producer.epoch + 1;
-    checks.equal(other.produce(topic, 0).await?.0, INVALID_PRODUCER_ID_MAPPING, "nor is a higher epoch invented");
+    checks.equal(
+        other.produce(topic, 0).await?.0,
+        INVALID_PRODUCER_ID_MAPPING,
+        "nor is a higher epoch invented",
+    );
     let mut unknown = Transactional::init(test_broker.address, "soon-unknown", MINUTE_MS).await?;
     unknown.rename("unknown-id");
-    checks.equal(unknown.end(true).await?, INVALID_PRODUCER_ID_MAPPING, "an unknown transactional id ends nothing");
+    checks.equal(
+        unknown.end(true).await?,
+        INVALID_PRODUCER_ID_MAPPING,
+        "an unknown transactional id ends nothing",
+    );
     checks.equal(producer.end(true).await?, 0, "its producer does");
     Ok(())
 }

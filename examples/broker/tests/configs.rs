@@ -98,7 +98,11 @@ async fn created_with(checks: &mut Checks, client: &mut Client) -> Result<(), Fa
     let configs = created.configs.unwrap_or_default();
     let found = configs.iter().find(|config| &*config.name == "retention.ms");
     let found = found.and_then(|it| Some((it.value.as_deref()?, it.config_source)));
-    checks.equal(found, Some(("5000", DYNAMIC_TOPIC_CONFIG)), "the response to a creation has the configs");
+    checks.equal(
+        found,
+        Some(("5000", DYNAMIC_TOPIC_CONFIG)),
+        "the response to a creation has the configs",
+    );
     for version in 1..=4 {
         for (kind, resource, name, expected) in [
             (TOPIC, "given", "retention.ms", Some(("5000", DYNAMIC_TOPIC_CONFIG))),
@@ -183,7 +187,11 @@ async fn changed(checks: &mut Checks, client: &mut Client) -> Result<(), Failure
             [("retention.ms", "6000"), ("cleanup.policy", "delete,compact"), ("segment.ms", "7")]
         {
             let found = described(client, 4, TOPIC, "changed", name).await?;
-            checks.equal(found, Some((value.to_owned(), DYNAMIC_TOPIC_CONFIG)), format_args!("{name} is so"));
+            checks.equal(
+                found,
+                Some((value.to_owned(), DYNAMIC_TOPIC_CONFIG)),
+                format_args!("{name} is so"),
+            );
         }
         alter(client, version, topic, &[("cleanup.policy", DELETE, None)], false).await?;
         let found = described(client, 4, TOPIC, "changed", "cleanup.policy").await?;
@@ -197,8 +205,10 @@ async fn changed(checks: &mut Checks, client: &mut Client) -> Result<(), Failure
             described(client, 4, TOPIC, "changed", "retention.ms").await?,
             described(client, 4, TOPIC, "changed", "segment.ms").await?,
         );
-        let expected =
-            (Some(("8000".to_owned(), DYNAMIC_TOPIC_CONFIG)), Some(("604800000".to_owned(), DEFAULT)));
+        let expected = (
+            Some(("8000".to_owned(), DYNAMIC_TOPIC_CONFIG)),
+            Some(("604800000".to_owned(), DEFAULT)),
+        );
         checks.equal(found, expected, "also those that it does not name");
     }
     Ok(())
@@ -221,7 +231,11 @@ async fn refused(checks: &mut Checks, client: &mut Client) -> Result<(), Failure
     let error = alter(client, 1, (TOPIC, "steady"), &[fine], true).await?;
     checks.equal(error, 0, "a change can be tried");
     let found = described(client, 4, TOPIC, "steady", "retention.ms").await?;
-    checks.equal(found, Some(("-1".to_owned(), STATIC_BROKER_CONFIG)), "and nothing of this has changed any");
+    checks.equal(
+        found,
+        Some(("-1".to_owned(), STATIC_BROKER_CONFIG)),
+        "and nothing of this has changed any",
+    );
     Ok(())
 }
 

@@ -90,7 +90,8 @@ impl Cleaner {
         header.is_control
             || offset >= self.offset_map.until
             || record.key.is_some_and(|key| {
-                !self.offset_map.is_superseded(key, offset) && (record.value.is_some() || !is_expired)
+                !self.offset_map.is_superseded(key, offset)
+                    && (record.value.is_some() || !is_expired)
             })
     }
 

@@ -45,7 +45,9 @@ impl OffsetMap {
         // An unreadable batch is retained whole, and its remaining records supersede nothing.
         while let Ok(Some(record)) = records.next() {
             let offset = batch.header().base_offset.saturating_add(record.offset_delta.into());
-            let Some(key) = record.key.filter(|_| offset >= plan.first_dirty_offset) else { continue };
+            let Some(key) = record.key.filter(|_| offset >= plan.first_dirty_offset) else {
+                continue;
+            };
             if let Some(known) = self.offsets.get_mut(key) {
                 *known = offset;
             } else if self.bytes_left == 0 {

@@ -113,7 +113,8 @@ fn a_corrupt_index_or_snapshot_is_quarantined_and_rebuilt() {
         for bit in (0..whole.len() * 8).step_by(9) {
             flip(&path, whole, bit);
             let damaged = fs::read(&path).unwrap();
-            fixture.assert_intact(&fixture.open().unwrap().0, &format!("{}, {bit}", path.display()));
+            fixture
+                .assert_intact(&fixture.open().unwrap().0, &format!("{}, {bit}", path.display()));
             assert_eq!(fs::read(format!("{}.damaged", path.display())).unwrap(), damaged);
             fixture.restore();
         }

@@ -44,7 +44,11 @@ pub(super) async fn check(checks: &mut Checks) -> Result<(), Failure> {
     let mut producer = Transactional::init(test_broker.address, "stored", MINUTE_MS).await?;
     let staged = producer.commit_offset(TXN_GROUP, &topic, 7).await?;
     checks.equal(staged, 0, "an offset is committed in a transaction");
-    checks.equal(read(&mut client, TXN_GROUP, &topic, false).await?, NO_OFFSET, "no reader sees it yet");
+    checks.equal(
+        read(&mut client, TXN_GROUP, &topic, false).await?,
+        NO_OFFSET,
+        "no reader sees it yet",
+    );
     let (_, error) = read(&mut client, TXN_GROUP, &topic, true).await?;
     checks.equal(error, UNSTABLE, "except with require_stable: 88");
 

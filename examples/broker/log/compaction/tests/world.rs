@@ -316,7 +316,8 @@ impl World {
             }
             Sent::Marker(producer, commits) => {
                 let records = self.stored.values_mut().filter(|it| it.producer == producer);
-                records.for_each(|record| record.is_committed = record.is_committed.or(Some(commits)));
+                records
+                    .for_each(|record| record.is_committed = record.is_committed.or(Some(commits)));
                 if producer == TRANSACTION_V2_PRODUCER {
                     self.sequences.insert(producer, (self.sequence(producer).0 + 1, 0));
                     self.last.remove(&producer);
