@@ -73,7 +73,7 @@ pub struct Backoff {
 }
 
 impl Backoff {
-    /// Creates an empty table. Use a random seed, because clients choose the group ids (HashDoS).
+    /// Creates an empty table. Use a random seed, because clients choose the group ids (hash flooding).
     pub fn new(config: BackoffConfig, hash_seed: u64) -> Self {
         Self { config, windows: HashMap::with_hasher(FixedState::with_seed(hash_seed)) }
     }

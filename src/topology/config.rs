@@ -103,7 +103,7 @@ impl TopologyConfig {
         self
     }
 
-    /// The seed of the hash tables. Use a random seed, because clients choose the keys (HashDoS).
+    /// The seed of the hash tables. Use a random seed, because clients choose the keys (hash flooding).
     /// No result depends on the seed. By default 0.
     #[must_use]
     pub const fn with_hash_seed(mut self, seed: u64) -> Self {

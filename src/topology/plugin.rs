@@ -257,7 +257,7 @@ struct PluginEntry<D> {
 }
 
 impl<D> InMemoryPlugin<D> {
-    /// Creates an empty plugin. Use a random seed, because clients choose the group ids (HashDoS).
+    /// Creates an empty plugin. Use a random seed, because clients choose the group ids (hash flooding).
     pub fn new(hash_seed: u64) -> Self {
         Self { groups: HashMap::with_hasher(FixedState::with_seed(hash_seed)) }
     }

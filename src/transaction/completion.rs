@@ -7,7 +7,7 @@ use tracing::{debug, warn};
 use super::coordinator::TransactionCoordinator;
 use super::decision::decide_completion;
 use super::effect::{MarkId, MarkOutcome, TransactionEffect, TransactionMarker};
-use super::entry::{TransactionState, find_partition};
+use super::entry::{TransactionState, find_partition, sort_partitions};
 use super::request::TransactionEnv;
 use super::slots::Key;
 use super::write::DeferredEvent;
@@ -205,7 +205,8 @@ impl TransactionCoordinator {
         if partitions.is_empty() {
             return self.write_completion(mark.0, env);
         }
-        // A partition that was listed twice may have its marker by now.
+        // A partition that was listed twice is retried once, unless it has its marker by now.
+        sort_partitions(&mut retries);
         retries.retain(|it| marked.find_missing(partitions, &it.topic, it.partition).is_some());
         match completion.immediate_retries_left.checked_sub(retries.len()) {
             _ if retries.is_empty() => {}
@@ -272,7 +273,8 @@ impl TransactionCoordinator {
     pub(super) fn retry(&mut self, completion: Key, env: &TransactionEnv<'_>) {
         let Some(it) = self.completions.get_mut(completion) else { return };
         it.is_backing_off = false;
-        let delayed = core::mem::take(&mut it.delayed);
+        let mut delayed = core::mem::take(&mut it.delayed);
+        sort_partitions(&mut delayed);
         self.mark(completion, Some(&delayed));
         self.retry_failed_write(completion, env);
     }

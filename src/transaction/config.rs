@@ -4,6 +4,7 @@ use thiserror::Error;
 
 use super::entry::{NO_EPOCH, NONE};
 use super::request::{InitProducerId, TransactionError};
+use crate::codec::SHORT_STRING_MAX;
 
 /// The config of a [`TransactionCoordinator`](super::TransactionCoordinator).
 ///
@@ -136,7 +137,7 @@ impl TransactionConfig {
     }
 
     /// Sets the seed of the hash table of transactional ids, by default 0. Use a random seed,
-    /// because clients choose the keys (HashDoS). No response depends on the seed.
+    /// because clients choose the keys (hash flooding). No response depends on the seed.
     #[must_use]
     pub const fn with_hash_seed(mut self, seed: u64) -> Self {
         self.hash_seed = seed;
@@ -171,8 +172,8 @@ impl TransactionConfig {
     ///
     /// # Errors
     /// [`TransactionError::HalfProducer`], [`TransactionError::NoId`],
-    /// [`TransactionError::TwoPhaseCommit`], [`TransactionError::KeepPrepared`] and
-    /// [`TransactionError::Timeout`], the first that applies.
+    /// [`TransactionError::IdTooLong`], [`TransactionError::TwoPhaseCommit`],
+    /// [`TransactionError::KeepPrepared`] and [`TransactionError::Timeout`], the first that applies.
     pub const fn check(&self, request: &InitProducerId<'_>) -> Result<(), TransactionError> {
         let InitProducerId { timeout_ms, enable_two_phase_commit, expected, .. } = *request;
         if let Some(received) = expected
@@ -182,6 +183,9 @@ impl TransactionConfig {
         }
         if request.transactional_id.is_empty() {
             return Err(TransactionError::NoId);
+        }
+        if request.transactional_id.len() > SHORT_STRING_MAX {
+            return Err(TransactionError::IdTooLong { bytes: request.transactional_id.len() });
         }
         if enable_two_phase_commit && !self.two_phase_commit {
             return Err(TransactionError::TwoPhaseCommit);

@@ -210,6 +210,12 @@ pub enum TransactionError {
         /// The size limit of a batch.
         max: usize,
     },
+    /// The transactional id has more than 32,767 bytes, the limit of a request and of a record key.
+    #[error("a transactional id of {bytes} bytes")]
+    IdTooLong {
+        /// Its length.
+        bytes: usize,
+    },
 }
 
 impl TransactionError {
@@ -219,7 +225,9 @@ impl TransactionError {
     /// The code that Kafka sends.
     pub const fn code(&self) -> ErrorCode {
         match self {
-            Self::NoId | Self::HalfProducer { .. } => ErrorCode::InvalidRequest,
+            Self::NoId | Self::IdTooLong { .. } | Self::HalfProducer { .. } => {
+                ErrorCode::InvalidRequest
+            }
             Self::TwoPhaseCommit => ErrorCode::TransactionalIdAuthorizationFailed,
             Self::KeepPrepared => ErrorCode::UnsupportedVersion,
             Self::Timeout { .. } => ErrorCode::InvalidTransactionTimeout,

@@ -198,3 +198,31 @@ fn an_operator_sees_aborts_fenced_producers_limits_and_skipped_records() {
         assert!(event.starts_with(expected), "{event}");
     }
 }
+
+#[test]
+fn a_marker_whose_failure_is_reported_twice_is_retried_once() {
+    let mut host = Host::default();
+    let producer = host.start("a");
+    host.add("a", producer, &[0]);
+    host.commit("a", producer);
+    // Both the immediate retries and those after a backoff.
+    for _ in 0..30 {
+        let markers = std::mem::take(&mut host.markers);
+        assert_eq!(markers.len(), 1);
+        let (mark, _, partition) = markers[0];
+        host.call(|it, env| it.marked(mark, [(TOPIC, partition, MarkOutcome::Lost); 2], env));
+        if host.markers.is_empty() {
+            host.advance(1_000);
+        }
+    }
+}
+
+#[test]
+fn an_id_that_does_not_fit_into_a_record_key_is_rejected() {
+    let mut host = Host::default();
+    let longest = "a".repeat(32_767);
+    let producer = host.start(&longest);
+    assert_eq!(host.init(&format!("{longest}x"), None), Some(Err(ErrorCode::InvalidRequest)));
+    host.reload();
+    assert_eq!(host.add(&longest, producer, &[0]), Some(Ok(None)));
+}
