@@ -450,7 +450,7 @@ impl PartitionLog {
             position: None,
         };
         if let ProducerVerdict::Duplicate(known) = self.producers.push(&mut append, &pushed)? {
-            let offsets = known.first_offset()..known.last_offset + 1;
+            let offsets = known.first_offset()..known.last_offset.saturating_add(1);
             return Ok(Appended { offsets, max_timestamp: known.timestamp, is_duplicate: true });
         }
         let batch = LogBatch { header: &encoded, records, log: self };

@@ -6,13 +6,17 @@ use crate::quorum::{
 };
 use kafka_coordination::ErrorCode;
 use kafka_coordination::kraft::ChangeError;
-use kafka_coordination::kraft::log::LogVoters;
+use kafka_coordination::kraft::log::{
+    LogVoters, RecordEndpoint, RecordError, RecordVoter, VotersRecord, encode_voters,
+};
 use kafka_coordination::kraft::message::{AddVoter, RemoveVoter, UpdateVoter};
 use kafka_coordination::kraft::voter_changes::{
     PendingChange, Receiver, ReceiverRole, Situation, admit_add, admit_remove, admit_update,
     check_add, check_update, decide_remove,
 };
-use kafka_coordination::kraft::voters::{Endpoint, Endpoints, KRaftVersion, ReplicaKey};
+use kafka_coordination::kraft::voters::{
+    Endpoint, Endpoints, KRaftVersion, ListenerName, ReplicaKey,
+};
 
 const REQUEST_TIMED_OUT: Option<ErrorCode> = Some(ErrorCode::RequestTimedOut);
 
@@ -264,4 +268,42 @@ fn a_rejected_request_does_not_affect_the_change_in_progress() {
     quorum.catch_up(key(2));
     assert_eq!(quorum.code(add), Some(ErrorCode::None));
     assert_eq!(quorum.voter_ids(), [1, 2, 3]);
+}
+
+#[test]
+fn an_endpoint_that_does_not_fit_into_a_voters_record_is_rejected() {
+    // Upper-cased, each of these characters has six bytes instead of two.
+    let [longest, too_long] = [5_461, 5_462].map(|count| "\u{390}".repeat(count));
+    let long_host = "h".repeat(32_768);
+    for (name, host, is_rejected) in
+        [(&*longest, "h", false), (&*too_long, "h", true), ("OTHER", &*long_host, true)]
+    {
+        let endpoint = Endpoint::new(ListenerName::normalised(name).unwrap(), host, 1);
+        let with_endpoint =
+            |known: Endpoints| Endpoints::new(known.iter().cloned().chain([endpoint.clone()]));
+        let (add, update) = (add_voter(key(4)), update_voter(key(2)));
+
+        let mut quorum = Quorum::caught_up([1, 2, 3]);
+        let request =
+            quorum.add(&AddVoter { endpoints: with_endpoint(add.endpoints.clone()), ..add });
+        assert_eq!(quorum.code(request), INVALID_REQUEST.filter(|_| is_rejected));
+
+        let mut quorum = Quorum::caught_up([1, 2, 3]);
+        let request = quorum
+            .update(&UpdateVoter { endpoints: with_endpoint(update.endpoints.clone()), ..update });
+        assert_eq!(quorum.code(request), INVALID_REQUEST.filter(|_| is_rejected));
+    }
+}
+
+#[test]
+fn a_record_whose_listener_name_cannot_be_encoded_again_is_invalid() {
+    let name = "\u{390}".repeat(5_462);
+    let endpoints = [RecordEndpoint { name: &name, host: "h", port: 1 }].into_iter();
+    let voter =
+        RecordVoter { key: key(1), endpoints, min_supported_version: 0, max_supported_version: 1 };
+    let mut bytes = Vec::new();
+    encode_voters(0, [voter].into_iter(), &mut bytes).unwrap();
+    let record = VotersRecord::decode(&mut bytes.as_slice()).unwrap();
+    let too_long = RecordError::StringTooLong { field: "name", length: 32_772 };
+    assert_eq!(record.to_voter_set(), Err(too_long.into()));
 }

@@ -4,7 +4,7 @@ use super::record_error::{
     EncodeError, NO_TAGGED_FIELDS, RecordError, put_length, put_string, read_count, read_string,
     utf8, write_or_roll_back,
 };
-use crate::codec::{Malformed, Reader};
+use crate::codec::{Malformed, Reader, SHORT_STRING_MAX};
 use crate::kraft::voters::{
     BlankListenerName, Endpoint, Endpoints, InvalidVersionRange, ListenerName, ReplicaKey,
     SupportedVersions, VoterNode, VoterSet,
@@ -190,6 +190,11 @@ fn read_endpoints(
             Some(known) if known.as_str().as_bytes() == name => Ok(known.clone()),
             _ => Ok::<_, InvalidVoter>(ListenerName::normalised(utf8("name", name)?)?),
         })?;
+        // Upper-casing can lengthen a name, and the voters must be encodable for a snapshot.
+        let length = listener.as_str().len();
+        if length > SHORT_STRING_MAX {
+            return Err(RecordError::StringTooLong { field: "name", length }.into());
+        }
         Ok(Endpoint { listener, host: host.into(), port })
     })
 }
@@ -269,7 +274,7 @@ impl VoterSet {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum InvalidVoter {
-    /// The bytes are not a record. Never returned for a [`VotersRecord`].
+    /// The bytes are not a record, or a listener name is too long once it is upper-cased.
     #[error(transparent)]
     Record(#[from] RecordError),
     /// A listener's name is blank.

@@ -149,7 +149,7 @@ impl Accumulator {
                     base_offset: self.next_offset,
                     records,
                     bytes: new_batch_bytes,
-                })
+                });
             }
         }
         self.linger.get_or_insert_with(|| Timer::new(self.linger_ms, now));

@@ -2,6 +2,7 @@
 //! request is for this replica and is valid, then whether the change can be made.
 
 use super::error::{ChangeError, UpgradeError};
+use crate::codec::SHORT_STRING_MAX;
 use crate::kraft::leader::Upgrade;
 use crate::kraft::log::LogVoters;
 use crate::kraft::message::{AddVoter, RemoveVoter, UpdateVoter};
@@ -44,6 +45,7 @@ pub enum ReceiverRole {
 /// - [`ChangeError::InconsistentClusterId`].
 /// - [`ChangeError::NotLeader`], [`ChangeError::ShuttingDown`].
 /// - [`ChangeError::InvalidVoter`]: the id is negative, or there is no directory id.
+/// - [`ChangeError::EndpointTooLong`].
 /// - [`ChangeError::NoDefaultListener`].
 pub fn admit_add<'a>(
     request: &'a AddVoter<'_>,
@@ -52,6 +54,7 @@ pub fn admit_add<'a>(
     check_cluster(request.cluster_id, receiver)?;
     check_is_leader(receiver)?;
     check_key(request.voter)?;
+    check_endpoints(&request.endpoints)?;
     let listener = receiver.default_listener;
     let endpoint = request.endpoints.get(listener);
     endpoint.ok_or_else(|| ChangeError::NoDefaultListener { listener: listener.clone() })
@@ -60,7 +63,7 @@ pub fn admit_add<'a>(
 /// Checks whether a `RemoveRaftVoter` is for this replica and is valid.
 ///
 /// # Errors
-/// Those of [`admit_add`], except for [`ChangeError::NoDefaultListener`].
+/// Those of [`admit_add`], except for the errors of endpoints.
 pub fn admit_remove(request: &RemoveVoter<'_>, receiver: &Receiver<'_>) -> Result<(), ChangeError> {
     check_cluster(request.cluster_id, receiver)?;
     check_is_leader(receiver)?;
@@ -76,6 +79,7 @@ pub fn admit_remove(request: &RemoveVoter<'_>, receiver: &Receiver<'_>) -> Resul
 /// - [`ChangeError::StaleEpoch`], [`ChangeError::FutureEpoch`].
 /// - [`ChangeError::NotLeader`], [`ChangeError::ShuttingDown`].
 /// - [`ChangeError::InvalidVoter`].
+/// - [`ChangeError::EndpointTooLong`].
 /// - [`ChangeError::InvalidVersions`].
 pub fn admit_update(
     request: &UpdateVoter<'_>,
@@ -85,6 +89,7 @@ pub fn admit_update(
     check_epoch(request.leader_epoch, receiver.epoch)?;
     check_is_leader(receiver)?;
     check_key(request.voter)?;
+    check_endpoints(&request.endpoints)?;
     let (min, max) = (request.min_version, request.max_version);
     SupportedVersions::new(min, max).map_err(|_| ChangeError::InvalidVersions { min, max })
 }
@@ -115,6 +120,12 @@ const fn check_is_leader(receiver: &Receiver<'_>) -> Result<(), ChangeError> {
         ReceiverRole::LeaderShuttingDown => Err(ChangeError::ShuttingDown),
         ReceiverRole::Other => Err(ChangeError::NotLeader),
     }
+}
+
+fn check_endpoints(endpoints: &Endpoints) -> Result<(), ChangeError> {
+    let strings = endpoints.iter().flat_map(|it| [it.listener.as_str(), it.host.as_str()]);
+    let too_long = strings.map(str::len).find(|&bytes| bytes > SHORT_STRING_MAX);
+    too_long.map_or(Ok(()), |bytes| Err(ChangeError::EndpointTooLong { bytes }))
 }
 
 const fn check_key(voter: ReplicaKey) -> Result<(), ChangeError> {

@@ -151,6 +151,13 @@ pub enum ChangeError {
     /// The leader resigned. If the change's record was written it may still be committed.
     #[error("the leader stepped down")]
     LeadershipLost,
+    /// A listener name or a host has more than 32,767 bytes, the limit of a voters record. A name
+    /// within the limit of a request can exceed it once it is upper-cased.
+    #[error("an endpoint has a listener name or a host of {bytes} bytes")]
+    EndpointTooLong {
+        /// The length of the string.
+        bytes: usize,
+    },
 }
 
 impl ChangeError {
@@ -167,6 +174,7 @@ impl ChangeError {
             Self::InvalidVoter { .. }
             | Self::InvalidVersions { .. }
             | Self::NoDefaultListener { .. }
+            | Self::EndpointTooLong { .. }
             | Self::VoterIsLeader { .. }
             | Self::IsBroker { .. }
             | Self::LevelUnsupported { .. }

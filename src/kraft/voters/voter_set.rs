@@ -217,7 +217,7 @@ impl VoterSet {
     /// committed record be lost. Keys are compared with their directory ids. An empty set has no
     /// majority, so it overlaps every other set.
     ///
-    /// Adding one voter or removing one always keeps the overlap. O(n).
+    /// Adding one voter or removing one always keeps the overlap. O(n log n).
     ///
     /// `Deviation:` Kafka, which uses this only for a log message, reports an overlap when a voter
     /// is replaced in one step, and none when two voters are added to a set of two.
@@ -237,12 +237,7 @@ impl VoterSet {
     }
 
     fn search(&self, id: i32) -> Result<usize, usize> {
-        // Sets are small: a scan beats a binary search.
-        let index = self.iter().position(|voter| voter.key.id >= id).unwrap_or(self.len());
-        match self.voters.get(index) {
-            Some(voter) if voter.key.id == id => Ok(index),
-            _ => Err(index),
-        }
+        self.voters.binary_search_by_key(&id, |voter| voter.key.id)
     }
 
     fn index(&self, id: i32) -> Option<usize> {

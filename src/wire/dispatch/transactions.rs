@@ -1,7 +1,7 @@
 //! The requests of transactional producers, and the related inter-broker requests.
 
 use alloc::boxed::Box;
-use alloc::collections::BTreeSet;
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use kafka_protocol::messages::{
     AddOffsetsToTxnRequest, AddPartitionsToTxnRequest, AddPartitionsToTxnResponse, EndTxnRequest,
@@ -207,14 +207,18 @@ pub(super) fn write_markers(request: &WriteTxnMarkersRequest, context: &Context<
         .authorize(Operation::Alter, Resource::Cluster)
         .or_else(|_| context.authorize(Operation::ClusterAction, Resource::Cluster));
     let (mut calls, mut partitions) = (Vec::new(), Vec::new());
-    let (mut seen, mut name) = (BTreeSet::new(), TopicName::from(""));
+    let (mut seen, mut topic_keys) = (BTreeSet::new(), BTreeMap::new());
+    let (mut last_topic, mut topic_key, mut name) = ("", 0, TopicName::from(""));
     for (marker, topic, index) in markers(request) {
-        let ProducerKey { id, epoch } = marker.producer;
-        if !seen.insert((id, epoch, marker.commit, marker.coordinator_epoch, index, topic)) {
-            continue;
+        // A name can be long, so it is read once per topic and not once per partition.
+        if !core::ptr::eq(topic, last_topic) {
+            let new_key = topic_keys.len() + 1;
+            topic_key = *topic_keys.entry(topic).or_insert(new_key);
+            (last_topic, name) = (topic, topic.into());
         }
-        if name.as_str() != topic {
-            name = topic.into();
+        let ProducerKey { id, epoch } = marker.producer;
+        if !seen.insert((id, epoch, marker.commit, marker.coordinator_epoch, index, topic_key)) {
+            continue;
         }
         let partition = TopicPartition::new(name.clone(), index);
         let checked = allowed.and_then(|()| context.find_partition(topic, index));

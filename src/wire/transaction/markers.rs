@@ -181,12 +181,17 @@ pub fn markers_response<'r>(
     results: impl IntoIterator<Item = (i64, &'r str, i32, Result<(), ErrorCode>)>,
 ) -> WriteTxnMarkersResponse {
     let mut producers: BTreeMap<i64, BTreeMap<&str, Vec<_>>> = BTreeMap::new();
-    for (producer_id, topic, partition, result) in results {
-        let error = result.err().unwrap_or(ErrorCode::None);
-        let result = WritableTxnMarkerPartitionResult::default()
-            .with_partition_index(partition)
-            .with_error_code(error.code());
-        producers.entry(producer_id).or_default().entry(topic).or_default().push(result);
+    let mut results = results.into_iter().peekable();
+    while let Some(&(producer_id, topic, ..)) = results.peek() {
+        // A name can be long, so it is looked up once for consecutive partitions.
+        let is_same = |it: &(i64, &str, _, _)| it.0 == producer_id && core::ptr::eq(it.1, topic);
+        let run =
+            core::iter::from_fn(|| results.next_if(is_same)).map(|(.., partition, result)| {
+                WritableTxnMarkerPartitionResult::default()
+                    .with_partition_index(partition)
+                    .with_error_code(result.err().unwrap_or(ErrorCode::None).code())
+            });
+        producers.entry(producer_id).or_default().entry(topic).or_default().extend(run);
     }
     // Kafka's coordinator reads only one entry per producer id, so that entry must have all results
     // of the producer.
