@@ -377,7 +377,7 @@ impl GroupCoordinator {
         heartbeat: &Heartbeat<'_>,
         env: &GroupEnv<'_>,
     ) -> Result<(), ClassicGroupError> {
-        let Heartbeat { group_id, member_id, instance_id, generation } = *heartbeat;
+        let Heartbeat { member_id, instance_id, generation, .. } = *heartbeat;
         let mut handle =
             self.modern::<Consumer>(key, env).ok_or(ClassicGroupError::UnknownMember)?;
         let member = handle.group.classic_member(member_id, instance_id, generation)?;
@@ -393,11 +393,7 @@ impl GroupCoordinator {
         if !handle.group.must_rejoin(member) {
             return Ok(());
         }
-        if handle.start_join_timer(member) && !self.runtime.journal.is_idle() {
-            let event =
-                DeferredEvent::JoinRequested { group: group_id.into(), member: member_id.into() };
-            self.defer_operation(Some(event), env);
-        }
+        handle.start_join_timer(member);
         Err(ClassicGroupError::Rebalancing)
     }
 

@@ -54,11 +54,6 @@ enum DeferredEvent {
     Classic(Incarnation, ClassicEvent),
     /// Re-arms the timer if the removal of its member is rolled back.
     TimerFired(FiredTimer),
-    /// A heartbeat has started the join timer of a classic member of a consumer group.
-    JoinRequested {
-        group: Box<str>,
-        member: Box<str>,
-    },
     /// Responds to a classic member of a consumer group.
     ClassicMember(Box<ClassicMemberResponse>),
     /// Reports the result of `write_description_epochs` with this tag.
@@ -326,12 +321,7 @@ impl GroupCoordinator {
                     self.per_type.streams.queue_written(tag, result.map_err(WriteFailure::code));
                 }
                 DeferredEvent::TimerFired(fired) if is_refused => self.retry_timer(&fired, env),
-                DeferredEvent::JoinRequested { group, member } if is_refused => {
-                    if let Some(mut group) = self.find_modern::<Consumer>(&group, env) {
-                        group.cancel_needless_join_timer(&member);
-                    }
-                }
-                DeferredEvent::TimerFired(_) | DeferredEvent::JoinRequested { .. } => {}
+                DeferredEvent::TimerFired(_) => {}
             }
         }
     }

@@ -93,7 +93,7 @@ impl GroupCoordinator {
     }
 
     /// Rolls back a write that the log has refused, and all later ones. O(changes log changes), and
-    /// O(members) for a group that is restored as a whole.
+    /// O(members) for a group that is restored as a whole or has members of both protocols.
     pub(super) fn refused(
         &mut self,
         write: GroupWriteId,
@@ -126,7 +126,12 @@ impl GroupCoordinator {
                 Some(Kind::Classic(_)) => {
                     _ = self.classic(key, env).map(|mut it| it.restore_sessions());
                 }
-                Some(Kind::Consumer(_)) => self.restore::<Consumer>(key, work, has_new_image, env),
+                Some(Kind::Consumer(_)) => {
+                    self.restore::<Consumer>(key, work, has_new_image, env);
+                    if let Some(mut handle) = self.modern::<Consumer>(key, env) {
+                        handle.cancel_needless_join_timers();
+                    }
+                }
                 Some(Kind::Streams(_)) => self.restore::<Streams>(key, work, has_new_image, env),
                 Some(Kind::Unsupported(_)) | None => {}
             }

@@ -188,25 +188,29 @@ impl ConsumerGroupMut<'_> {
     }
 
     /// Starts a member's join timer with its rebalance timeout, unless the timer is running.
-    /// Returns whether it started the timer.
-    pub(in crate::group) fn start_join_timer(&mut self, key: MemberKey) -> bool {
+    pub(in crate::group) fn start_join_timer(&mut self, key: MemberKey) {
         let member = self.group.member(key).filter(|it| it.timers.get(TimeoutKind::Join).is_none());
-        let Some(metadata) = member.map(ConsumerMember::metadata) else {
-            return false;
-        };
-        let Some(classic) = &metadata.classic else { return false };
-        let ms = rebalance_timeout(metadata.rebalance_timeout_ms, classic.session_timeout_ms);
-        self.set_timer(key, TimeoutKind::Join, ms);
-        true
+        if let Some(metadata) = member.map(ConsumerMember::metadata)
+            && let Some(classic) = &metadata.classic
+        {
+            let ms = rebalance_timeout(metadata.rebalance_timeout_ms, classic.session_timeout_ms);
+            self.set_timer(key, TimeoutKind::Join, ms);
+        }
     }
 
-    /// Cancels a member's join timer if the write that required the rejoin was rolled back.
-    /// O(target of the member).
+    /// After a rollback, cancels the join timers of the members that no longer have to rejoin.
+    /// O(1) without classic members, otherwise O(members).
     ///
-    /// Deviation: Kafka fences the member when the timer fires.
-    pub(in crate::group) fn cancel_needless_join_timer(&mut self, member_id: &str) {
-        if let Some(key) = self.group.find(member_id).filter(|&key| !self.group.must_rejoin(key)) {
-            self.cancel_timer(key, TimeoutKind::Join);
+    /// Deviation: Kafka fences such a member when its timer fires.
+    pub(in crate::group) fn cancel_needless_join_timers(&mut self) {
+        if self.group.classic_members() == 0 {
+            return;
+        }
+        for key in self.group.member_keys() {
+            let timer = self.group.member(key).and_then(|it| it.timers.get(TimeoutKind::Join));
+            if timer.is_some() && !self.group.must_rejoin(key) {
+                self.cancel_timer(key, TimeoutKind::Join);
+            }
         }
     }
 }

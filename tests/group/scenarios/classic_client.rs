@@ -142,7 +142,8 @@ pub(super) fn call_without_appending(
     let mut effect = None;
     host.call(|groups, env| {
         call(groups, env);
-        effect = groups.poll_effect();
+        let mut effects = std::iter::from_fn(|| groups.poll_effect());
+        effect = effects.find(|it| matches!(it, GroupEffect::Append(_)));
     });
     let Some(GroupEffect::Append(write)) = effect else { panic!("{effect:?}") };
     write.id()

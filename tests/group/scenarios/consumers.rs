@@ -1,5 +1,6 @@
 //! Consumer groups with rejected requests, failed writes, faulty assignors and unusual clients.
 
+use super::classic_client::call_without_appending;
 use super::host::{Host, REQUEST, joining};
 use kafka_coordination::ErrorCode;
 use kafka_coordination::group::assignor::{
@@ -54,20 +55,6 @@ fn send_heartbeat(
         Some(GroupAnswer::ConsumerHeartbeat(response)) => response.map(|it| it.member_epoch),
         other => panic!("{other:?}"),
     }
-}
-
-/// Calls the coordinator, and leaves its write in flight.
-fn call_without_appending(
-    host: &mut Host,
-    call: impl FnOnce(&mut GroupCoordinator, &mut GroupEnv<'_>),
-) -> GroupWriteId {
-    let mut effect = None;
-    host.call(|it, env| {
-        call(it, env);
-        effect = std::iter::from_fn(|| it.poll_effect()).last();
-    });
-    let Some(GroupEffect::Append(write)) = effect else { panic!("{effect:?}") };
-    write.id()
 }
 
 fn fail_write(host: &mut Host, write: GroupWriteId) {
@@ -165,7 +152,7 @@ fn a_topic_that_grows_during_a_rolled_back_leave_of_its_last_subscriber_is_assig
         }
         let leaves = ConsumerHeartbeat { member_epoch: -1, ..joining("m", &[]) };
         let write = call_without_appending(&mut host, |it, env| {
-            it.consumer_heartbeat(REQUEST, &leaves, env)
+            it.consumer_heartbeat(REQUEST, &leaves, env);
         });
         host.add_partition();
         fail_write(&mut host, write);

@@ -1,5 +1,6 @@
 //! Each member gets its full timeouts and no more, even if writes fail or are delayed.
 
+use super::classic_client::call_without_appending;
 use super::host::{GROUP, Host, REQUEST, SESSION_MS, commit, joining};
 use kafka_coordination::ErrorCode;
 use kafka_coordination::group::{
@@ -126,6 +127,20 @@ fn a_classic_member_need_not_rejoin_for_a_rolled_back_target_assignment() {
     });
     let unavailable = ClassicGroupError::Coordinator { code: ErrorCode::CoordinatorNotAvailable };
     assert_eq!(responses.last(), Some(&GroupAnswer::Heartbeat(Err(unavailable))));
+    assert_classic_member_stays(&mut host);
+}
+
+#[test]
+fn a_classic_member_need_not_rejoin_after_a_timeout_and_a_rollback() {
+    let mut host = mixed_group(20_000);
+    host.sync("i", &[]);
+    let heartbeat = heartbeat(&mut host);
+    let write = call_without_appending(&mut host, |it, env| {
+        it.consumer_heartbeat(REQUEST, &joining("n", &["a"]), env);
+        heartbeat(it, env);
+    });
+    host.advance(6_000);
+    host.call(|it, env| it.appended(write, Err(ErrorCode::NotEnoughReplicas), env));
     assert_classic_member_stays(&mut host);
 }
 
