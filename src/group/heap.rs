@@ -14,6 +14,12 @@ pub(super) const fn allocation(bytes: usize) -> usize {
     if bytes == 0 { 0 } else { bytes + 40 }
 }
 
+/// What a long group id adds to the key of one record. Deleting or converting a group builds the
+/// records of all its offsets or members at once, so the memory limit has to cover their keys.
+pub(super) const fn long_key(group_id: &[u8]) -> usize {
+    group_id.len().saturating_sub(64)
+}
+
 /// A `Bytes` of this length, which allocates a reference count when it is first cloned.
 pub(super) const fn bytes(len: usize) -> usize {
     if len == 0 { 0 } else { allocation(len) + 24 }

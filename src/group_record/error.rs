@@ -32,7 +32,7 @@ pub enum GroupRecordError {
     /// A varint has more than 32 bits.
     #[error("a number of variable length has more than 32 bits")]
     Overlong,
-    /// A length is negative, or a non-nullable field is null.
+    /// A length is out of range, or a non-nullable field is null.
     #[error("a string or list without length")]
     Length,
     /// A string is not UTF-8.

@@ -9,6 +9,7 @@ use super::group::{
     ClassicMetadata, Consumer, ConsumerGroup, ConsumerRecord, MemberMetadata, Resolution,
 };
 use super::reconcile::{CurrentAssignment, OwnedPartition};
+use crate::codec::SHORT_STRING_MAX;
 use crate::group::classic::Protocol;
 use crate::group::modern::{Change, MemberState};
 use crate::group::name_order::compare_names;
@@ -56,10 +57,15 @@ impl<'a> Change<'a, Consumer> {
                     value.as_ref().map(resolution),
                 ))
             }
-            GroupRecord::ConsumerGroupMemberMetadata { member_id, value, .. } => Self::Metadata(
-                id(member_id)?,
-                value.as_ref().map(MemberMetadata::read).map(Box::new),
-            ),
+            GroupRecord::ConsumerGroupMemberMetadata { member_id, value, .. } => {
+                let metadata = value.as_ref().map(MemberMetadata::read).map(Box::new);
+                // The regex becomes the key of another record.
+                let regex = metadata.as_deref().and_then(MemberMetadata::regex);
+                if regex.is_some_and(|regex| regex.len() > SHORT_STRING_MAX) {
+                    return Err(GroupRecordError::Length);
+                }
+                Self::Metadata(id(member_id)?, metadata)
+            }
             GroupRecord::ConsumerGroupTargetAssignmentMember { member_id, value, .. } => {
                 let target = |value: &ConsumerGroupTargetAssignmentMemberValue<'_>| {
                     let owned = partitions(&value.partitions, 0);

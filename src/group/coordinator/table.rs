@@ -59,7 +59,9 @@ impl Totals {
         };
         update(&mut self.usage.groups, 1);
         update(&mut self.usage.members, members + pending);
-        update(&mut self.usage.bytes, group.heap_size());
+        // A member has up to three records.
+        let keys = 3 * members * heap::long_key(group.id.as_bytes());
+        update(&mut self.usage.bytes, group.heap_size() + keys);
         update(&mut self.non_empty_groups, usize::from(members > 0));
         update(&mut self.pending_members, pending);
     }

@@ -8,6 +8,7 @@ use bytes::Bytes;
 use tracing::info;
 
 use super::embedded::{assignment_bytes, known_partitions, subscribed};
+use crate::codec::SHORT_STRING_MAX;
 use crate::error_code::ErrorCode;
 use crate::group::classic::{
     ClassicGroup, ClassicGroupState, Downgrade, Member, rebalance_timeout,
@@ -81,6 +82,8 @@ impl Upgrade {
         if !config.migration.upgrades()
             || !classic.has_protocol_type(CONSUMER)
             || classic.members.len() > config.modern.max_size
+            // Only a corrupt log has a member id that does not fit into a key.
+            || classic.members.iter().any(|(_, slot, _)| slot.id.len() > SHORT_STRING_MAX)
         {
             return Err(refused);
         }
@@ -333,7 +336,7 @@ impl ConsumerGroupMut<'_> {
             |key| matches!(cause, Cause::Leavers(them) if them.binary_search(&key).is_ok());
         let others = group.members().filter(|(_, member)| !is_last(member.id()));
         let last = group.members().filter(|(_, member)| is_last(member.id()));
-        for (_, member) in others.chain(last).filter(|(key, _)| !has_left(*key)) {
+        for (key, member) in others.chain(last).filter(|(key, _)| !has_left(*key)) {
             let metadata = member.metadata();
             let Some(classic_metadata) = &metadata.classic else { continue };
             let subscription =
@@ -341,8 +344,11 @@ impl ConsumerGroupMut<'_> {
             let owned = member.assignment().owned().map(|owned| owned.partition);
             let synced_assignment =
                 assignment_bytes(subscription.unwrap_or_default(), owned, self.image);
+            // In a corrupt log, two members can have the same instance id.
+            let instance_id =
+                metadata.instance_id.as_deref().filter(|id| group.find_instance(id) == Some(key));
             let mut entry = Member::idle(
-                metadata.instance_id.as_deref().map(Arc::from),
+                instance_id.map(Arc::from),
                 (&metadata.client_id, &metadata.client_host),
                 rebalance_timeout(
                     metadata.rebalance_timeout_ms,

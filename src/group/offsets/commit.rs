@@ -10,6 +10,7 @@ use super::store::{Key, OffsetStore, PENDING_OFFSET_BYTES};
 use super::view::{ClassicState, ClassicView, ConsumerView, ExpiryBase, GroupView, MemberView};
 use crate::codec::{Text, check_short_string};
 use crate::error_code::ErrorCode;
+use crate::group::heap;
 use crate::group::runtime::{GroupLimit, GroupWriteKind, Quota, Records, Usage, WriteFailure};
 use crate::group_record::{OffsetCommitKey, OffsetCommitValue};
 use crate::time::Timestamp;
@@ -172,10 +173,11 @@ impl OffsetStore {
                 added.bytes += PAGE_BYTES + name.len();
             }
         }
-        added.bytes += added.offsets * size_of::<Slot>();
+        let key_bytes = heap::long_key(commit.group_id.as_bytes());
+        added.bytes += added.offsets * (size_of::<Slot>() + key_bytes);
         added.bytes -= freed;
         if is_transactional {
-            added.bytes += commit.offsets.len() * PENDING_OFFSET_BYTES;
+            added.bytes += commit.offsets.len() * (PENDING_OFFSET_BYTES + key_bytes);
         }
         added
     }

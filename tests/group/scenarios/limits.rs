@@ -274,3 +274,26 @@ fn a_config_that_contradicts_itself_is_invalid() {
     let without_assignors = default().with_consumer_assignors(Vec::new());
     assert_eq!(without_assignors.validate(), Err(GroupConfigError::Assignors));
 }
+
+/// Each record repeats the group id, and a deletion or a conversion builds all of them at once.
+#[test]
+fn the_keys_of_a_group_with_a_long_id_count_against_the_memory_limit() {
+    const MAX: usize = 4 << 20;
+    let (group_id, config) = ("g".repeat(32_767), GroupConfig::default().with_bytes_max(MAX));
+    for producer_id in [None, Some(7)] {
+        let mut host = Host::new(config.clone());
+        let commit = |&partition: &i32| {
+            host.commit_to(&group_id, producer_id, &[offset("a", partition)]) == OK
+        };
+        let offsets = (0..1_000).take_while(commit).count();
+        assert!((MAX / 2..=MAX).contains(&(offsets * group_id.len())), "{offsets}");
+        if producer_id.is_none() {
+            delete(&mut host, &group_id);
+            assert_eq!(host.commit_to(&group_id, None, &[offset("a", 0)]), OK);
+        }
+    }
+    let mut host = Host::new(config);
+    let join = |id: &&String| host.join_consumer(&group_id, id, &["a"]) == OK;
+    let members = names("m", 1_000).iter().take_while(join).count();
+    assert!((MAX / 2..=MAX + MAX / 8).contains(&(3 * members * group_id.len())), "{members}");
+}

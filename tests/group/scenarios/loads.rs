@@ -1,10 +1,10 @@
 //! Loading logs that are corrupt, or compacted during the load.
 
 use super::host::{GROUP, Host, REQUEST, commit, joining};
-use kafka_coordination::Timestamp;
 use kafka_coordination::group::{
     ClassicGroupState, ConsumerHeartbeat, GroupAnswer, GroupConfig, GroupCoordinator,
 };
+use kafka_coordination::{ErrorCode, Timestamp};
 
 /// The key prefix of a `ConsumerGroupMetadata` record, which has the group epoch.
 const EPOCH: [u8; 2] = [0, 3];
@@ -154,4 +154,56 @@ fn offsets_of_a_streams_group_that_is_not_coordinated_do_not_expire() {
     host.advance(8 * 24 * 3_600_000);
     assert_eq!(host.groups.stats().offsets, 1);
     assert_eq!(host.fetch("streams", None), Ok(vec![0]));
+}
+
+/// Replaces bytes in all values of the log.
+fn corrupt(host: &mut Host, from: &[u8], to: &[u8]) {
+    let mut count = 0;
+    for value in host.log.iter_mut().filter_map(|(_, value)| value.as_mut()) {
+        while let Some(start) = value.windows(from.len()).position(|bytes| bytes == from) {
+            value.splice(start..start + from.len(), to.iter().copied());
+            count += 1;
+        }
+    }
+    assert!(count > 0);
+}
+
+/// Each invalid byte is loaded as U+FFFD, so these take 32,769 bytes and fit into no key.
+const NOT_UTF_8: [u8; 10_923] = [0xff; _];
+
+#[test]
+fn a_member_whose_regex_does_not_fit_into_a_key_is_skipped() {
+    let (mut host, regex) = (Host::new(GroupConfig::default()), "r".repeat(NOT_UTF_8.len()));
+    host.join_with_regex(GROUP, "m", &regex);
+    corrupt(&mut host, regex.as_bytes(), &NOT_UTF_8);
+    assert_eq!(host.reload(), 1);
+    host.advance(60_000);
+    assert!(host.group().members.is_empty());
+}
+
+#[test]
+fn a_group_with_a_member_id_that_does_not_fit_into_a_key_is_not_upgraded() {
+    // The member id of a static member starts with its instance id.
+    let (mut host, id) = (Host::new(GroupConfig::default()), "i".repeat(NOT_UTF_8.len()));
+    host.join(&id, &["a"], &[]);
+    host.advance(3_000);
+    host.sync(&id, &[("a", &[0, 1])]);
+    corrupt(&mut host, id.as_bytes(), &NOT_UTF_8);
+    assert_eq!(host.reload(), 0);
+    assert_eq!(host.join_consumer(GROUP, "m", &["a"]), ErrorCode::GroupIdNotFound);
+}
+
+#[test]
+fn of_two_members_with_one_instance_id_one_keeps_it_in_a_downgrade() {
+    let mut host = Host::new(GroupConfig::default());
+    host.consumer_heartbeat(&joining("m", &["a"]));
+    host.join("first", &["a"], &[]);
+    host.join("other", &["a"], &[]);
+    corrupt(&mut host, b"other", b"first");
+    assert_eq!(host.reload(), 0);
+    host.consumer_heartbeat(&ConsumerHeartbeat { member_epoch: -1, ..joining("m", &[]) });
+    let inspect = host.groups.inspect();
+    let group = inspect.classic().next().unwrap();
+    let static_members = group.members.iter().filter(|it| it.instance_id.is_some());
+    assert_eq!((group.members.len(), static_members.count()), (2, 1));
 }

@@ -121,7 +121,7 @@ pub(in crate::group) struct OffsetStore {
     sequence: u64,
     /// How many committed offsets there are.
     offsets: usize,
-    /// The memory of names and pages.
+    /// The memory of names and pages, and of [long keys](heap::long_key).
     bytes: usize,
 }
 
@@ -434,6 +434,8 @@ impl OffsetStore {
         let Some(group) = self.groups.get_mut(index) else { return };
         group.offsets = if is_gone { group.offsets - 1 } else { group.offsets + 1 };
         self.offsets = if is_gone { self.offsets - 1 } else { self.offsets + 1 };
+        let key_bytes = heap::long_key(&group.name);
+        self.bytes = if is_gone { self.bytes - key_bytes } else { self.bytes + key_bytes };
         if group.offsets == 0 {
             self.schedule_expiration(index, NEXT_EXPIRATION);
         }
@@ -526,12 +528,15 @@ impl OffsetStore {
         } else {
             self.pending.insert((producer_id, key), slot)
         };
+        let key_bytes = self.groups.get(key.group).map_or(0, |group| heap::long_key(&group.name));
         match (before.is_some(), slot.is_vacant()) {
             (false, false) => {
+                self.bytes += key_bytes;
                 self.open.insert((key, producer_id));
                 self.hold(key);
             }
             (true, true) => {
+                self.bytes -= key_bytes;
                 self.open.remove(&(key, producer_id));
                 if self.groups.get(key.group).is_some_and(|group| group.offsets == 0) {
                     self.schedule_expiration(key.group, NEXT_EXPIRATION);
