@@ -245,7 +245,7 @@ impl TransactionCoordinator {
                 Ok(()) => self.counters.timed_out += 1,
                 // The client would have no producer id to continue with.
                 Err(_) => {
-                    self.schedule_timeout(id, env.now.saturating_add(PRODUCER_ID_BACKOFF_MS), env)
+                    self.schedule_timeout(id, env.now.saturating_add(PRODUCER_ID_BACKOFF_MS), env);
                 }
             },
             _ => self.schedule_timeout(id, env.now, env),

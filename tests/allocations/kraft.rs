@@ -1,4 +1,4 @@
-//! A KRaft leader that already tracks all replicas that fetch from it.
+//! A quorum leader that already tracks all replicas that fetch from it.
 
 use crate::allocations;
 use kafka_coordination::Monotonic;

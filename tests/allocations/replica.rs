@@ -1,4 +1,4 @@
-//! A KRaft leader under many requests: the cost of a request does not depend on the other requests.
+//! A quorum leader under many requests: the cost of a request does not depend on the others.
 
 use crate::host::{Host, header, key};
 use crate::random::ZeroRandom;

@@ -73,7 +73,7 @@ pub(crate) type Unfenced = Manager<false, false>;
 
 #[derive(Clone, Debug)]
 pub(crate) struct Manager<const HAS_OTHER: bool, const FENCES: bool> {
-    manager: TopologyManager,
+    inner: TopologyManager,
     now: Monotonic,
     /// The manager's operations and calls, keyed by the ids and tokens that the world uses.
     operations: BTreeMap<u64, OperationId>,
@@ -95,7 +95,7 @@ impl<const HAS_OTHER: bool, const FENCES: bool> Coordinator for Manager<HAS_OTHE
         let plugin = Plugin::Present(if FENCES { Fencing::Tokens } else { lifetime });
         let config = TopologyConfig::default().with_plugin(plugin).with_backoff(backoff);
         let mut ours = Self {
-            manager: TopologyManager::new(config),
+            inner: TopologyManager::new(config),
             now: Monotonic::from_millis(0),
             operations: BTreeMap::new(),
             calls: BTreeMap::new(),
@@ -103,15 +103,15 @@ impl<const HAS_OTHER: bool, const FENCES: bool> Coordinator for Manager<HAS_OTHE
             turns: 0,
             effects: VecDeque::new(),
         };
-        ours.manager.loaded(leader_epoch, ours.now).expect("it is new");
+        ours.inner.loaded(leader_epoch, ours.now).expect("it is new");
         ours.observe(view);
         ours
     }
 
     fn reload_shard(&mut self, leader_epoch: i32, view: View) {
-        self.manager.unloaded();
+        self.inner.unloaded();
         self.operations.clear();
-        self.manager.loaded(leader_epoch, self.now).expect("it was away");
+        self.inner.loaded(leader_epoch, self.now).expect("it was away");
         self.observe(view);
     }
 
@@ -124,21 +124,21 @@ impl<const HAS_OTHER: bool, const FENCES: bool> Coordinator for Manager<HAS_OTHE
             description: Description::WellFormed,
         };
         let operation =
-            self.manager.push(&push, &Snapshot::<HAS_OTHER>(view), &mut ZeroRandom, self.now);
+            self.inner.push(&push, &Snapshot::<HAS_OTHER>(view), &mut ZeroRandom, self.now);
         self.operations.insert(operation.number(), operation);
     }
 
     fn cleanup(&mut self, view: View) {
-        let _ = self.manager.start_cleanup(&Snapshot::<HAS_OTHER>(view), self.now);
+        let _ = self.inner.start_cleanup(&Snapshot::<HAS_OTHER>(view), self.now);
     }
 
     fn delete_groups(&mut self, view: View) {
         let group_ids = [GROUP, OTHER].into_iter().take(if HAS_OTHER { 2 } else { 1 });
-        self.manager.delete_groups(group_ids, &Snapshot::<HAS_OTHER>(view), self.now);
+        self.inner.delete_groups(group_ids, &Snapshot::<HAS_OTHER>(view), self.now);
     }
 
     fn classic_join(&mut self, view: View) {
-        if self.manager.classic_join(GROUP, &Snapshot::<HAS_OTHER>(view), self.now)
+        if self.inner.classic_join(GROUP, &Snapshot::<HAS_OTHER>(view), self.now)
             == ClassicJoin::Admitted
         {
             self.effects.push_back(Effect::Convert);
@@ -152,14 +152,14 @@ impl<const HAS_OTHER: bool, const FENCES: bool> Coordinator for Manager<HAS_OTHE
     fn step(&mut self, turn: u64, view: View) {
         if let Some(call) = self.others.remove(&turn) {
             let (groups, ending) = (Snapshot::<HAS_OTHER>(view), Ending::Failed(None));
-            self.manager.delete_ended(&call, ending, &groups, &mut ZeroRandom, self.now);
+            self.inner.delete_ended(&call, ending, &groups, &mut ZeroRandom, self.now);
         }
     }
 
     fn written(&mut self, operation: u64, is_committed: bool, view: View) {
         let result = if is_committed { Ok(()) } else { Err(ErrorCode::RequestTimedOut) };
         if let Some(operation) = self.operations.get(&operation) {
-            self.manager.written(
+            self.inner.written(
                 *operation,
                 result,
                 &Snapshot::<HAS_OTHER>(view),
@@ -178,10 +178,10 @@ impl<const HAS_OTHER: bool, const FENCES: bool> Coordinator for Manager<HAS_OTHE
         let groups = Snapshot::<HAS_OTHER>(view);
         match self.calls.remove(&call.token) {
             Some(PluginCall::Set(call)) => {
-                self.manager.set_ended(&call, ending, &groups, &mut ZeroRandom, self.now);
+                self.inner.set_ended(&call, ending, &groups, &mut ZeroRandom, self.now);
             }
             Some(PluginCall::Delete(call)) => {
-                self.manager.delete_ended(&call, ending, &groups, &mut ZeroRandom, self.now);
+                self.inner.delete_ended(&call, ending, &groups, &mut ZeroRandom, self.now);
             }
             None => {}
         }
@@ -190,7 +190,7 @@ impl<const HAS_OTHER: bool, const FENCES: bool> Coordinator for Manager<HAS_OTHE
     fn observe(&mut self, view: View) {
         let groups = Snapshot::<HAS_OTHER>(view);
         for group_id in [GROUP, OTHER] {
-            self.manager.observe(group_id, groups.latest(group_id).as_ref());
+            self.inner.observe(group_id, groups.latest(group_id).as_ref());
         }
     }
 
@@ -199,7 +199,7 @@ impl<const HAS_OTHER: bool, const FENCES: bool> Coordinator for Manager<HAS_OTHE
             return Some(effect);
         }
         loop {
-            return Some(match self.manager.poll_effect()? {
+            return Some(match self.inner.poll_effect()? {
                 TopologyEffect::Write { operation, beliefs, .. } => {
                     self.operations.insert(operation.number(), operation);
                     assert_eq!(beliefs.len(), 1, "there is one group");
@@ -234,7 +234,7 @@ impl<const HAS_OTHER: bool, const FENCES: bool> Coordinator for Manager<HAS_OTHE
     }
 
     fn may_remove(&self, view: View) -> bool {
-        self.manager.may_remove(GROUP, view.latest.streams().as_ref())
+        self.inner.may_remove(GROUP, view.latest.streams().as_ref())
     }
 
     fn may_expire(&self, view: View) -> bool {
@@ -246,7 +246,7 @@ impl<const HAS_OTHER: bool, const FENCES: bool> Coordinator for Manager<HAS_OTHE
             && let StoredEpoch::Held(epoch) = group.belief.stored
         {
             let groups = Snapshot::<HAS_OTHER>(view);
-            self.manager.described(GROUP, epoch, GetEnding::Missing, &groups);
+            self.inner.described(GROUP, epoch, GetEnding::Missing, &groups);
         }
     }
 
@@ -255,7 +255,7 @@ impl<const HAS_OTHER: bool, const FENCES: bool> Coordinator for Manager<HAS_OTHE
     }
 
     fn operations(&self) -> usize {
-        self.manager.operation_count()
+        self.inner.operation_count()
     }
 
     fn hash_state(
@@ -264,7 +264,7 @@ impl<const HAS_OTHER: bool, const FENCES: bool> Coordinator for Manager<HAS_OTHE
         mut tokens: Vec<Token>,
         state: &mut impl Hasher,
     ) -> Ranks {
-        let known = self.manager.export().expect("effects are carried out at once");
+        let known = self.inner.export().expect("effects are carried out at once");
         operations.extend(known.operations.iter().map(|(id, _)| id.number()));
         tokens.extend(known.calls.iter().map(|call| call.token));
         let ranks = Ranks::new(operations, tokens);

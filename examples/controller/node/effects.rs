@@ -44,7 +44,7 @@ impl Node {
                 print_line(&format!("no leader in epoch {epoch}"));
             }
             ReplicaEffect::ShutdownCompleted { is_graceful } => {
-                self.shutdown_result = Some(is_graceful)
+                self.shutdown_result = Some(is_graceful);
             }
             // The epochs are read from the batches at startup, and the replica tracks the high
             // watermark.

@@ -28,7 +28,6 @@ use core::mem;
 
 use crate::error_code::ErrorCode;
 use crate::group::classic::{ClassicEvent, ClassicGroupError};
-use crate::group::consumer::Consumer;
 use crate::group::heap::HeapSize;
 use crate::group::migration::ClassicMemberResponse;
 use crate::group::modern::{Backoff, FiredTimer};

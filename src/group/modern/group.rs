@@ -304,7 +304,7 @@ impl<K: GroupType> ModernGroup<K> {
     }
 
     /// The member keys, sorted by member id.
-    pub(super) fn member_keys(&self) -> Vec<MemberKey> {
+    pub(in crate::group) fn member_keys(&self) -> Vec<MemberKey> {
         self.order.clone()
     }
 

@@ -39,9 +39,8 @@ impl Assignor for StubAssignor {
         let mut parts = vec![Vec::new(); group.members.len()];
         let mut assigned = 0;
         for (index, topic) in (0..).zip(group.topics) {
-            let subscribes =
-                |(_, member): &(usize, &MemberSpec<'_>)| member.topics.contains(&index);
-            let subscribers = group.members.iter().enumerate().filter(subscribes);
+            let has_topic = |(_, member): &(usize, &MemberSpec<'_>)| member.topics.contains(&index);
+            let subscribers = group.members.iter().enumerate().filter(has_topic);
             let subscribers: Vec<usize> = subscribers.map(|(member, _)| member).collect();
             let count = topic.partitions.unwrap_or_default() as usize;
             for partition in 0..count {

@@ -110,7 +110,7 @@ proptest! {
         world.step_client(2);
         world.step_client(6);
         for operation in operations {
-            world.apply_op(operation);
+        world.apply_op(operation);
         }
     }
 }

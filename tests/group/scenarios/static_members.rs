@@ -167,7 +167,7 @@ fn a_session_counts_from_the_last_heartbeat_of_a_member_id_after_a_rollback() {
     host.advance(1_000);
     let leave = ConsumerHeartbeat { member_epoch: -1, ..static_join("m") };
     let write = call_without_appending(&mut host, |groups, env| {
-        groups.consumer_heartbeat(REQUEST, &leave, env)
+        groups.consumer_heartbeat(REQUEST, &leave, env);
     });
     host.consumer_heartbeat(&static_join("m"));
     host.advance(30_000);

@@ -159,7 +159,7 @@ impl Host {
             }
             RequestKind::Heartbeat(request) => {
                 let response = self.call_and_wait(|groups, id, env| {
-                    groups.heartbeat(id, &heartbeat(&request), env)
+                    groups.heartbeat(id, &heartbeat(&request), env);
                 });
                 let GroupAnswer::Heartbeat(response) = response else { panic!("{response:?}") };
                 heartbeat_response(response).into()
