@@ -22,7 +22,7 @@ use crate::topics::{MetadataCache, Topics};
 use kafka_coordination::broker::Replication;
 use kafka_coordination::{Clock, SystemClock};
 use std::error::Error;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use tokio::net::TcpListener;
 
 /// The parts of the broker. Kafka: `BrokerServer`.
@@ -133,10 +133,4 @@ impl Broker {
             groups: self.coordinators.group_stats(),
         }
     }
-}
-
-/// Locks a mutex, ignoring poison. A task that panicked left consistent values behind: every
-/// critical section of this broker makes its change in one step.
-pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

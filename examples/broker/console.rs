@@ -3,7 +3,7 @@
 //! The broker never waits for a reader. Each stream has a thread that writes to it, and drops lines
 //! while its queue is full. A closed stream, as with `| head -1`, does no harm either.
 
-use crate::broker::lock;
+use crate::sync::lock;
 use std::fmt::Display;
 use std::io::{self, Write};
 use std::sync::mpsc::{SyncSender, sync_channel};

@@ -47,6 +47,7 @@ mod self_test;
 mod signals;
 mod stats;
 mod storage;
+mod sync;
 mod tasks;
 #[cfg(test)]
 mod tests;

@@ -1,8 +1,8 @@
 //! Producer ids, each assigned once. They come from the controller, in blocks.
 
-use crate::broker::lock;
 use crate::metadata::Journal;
 use crate::peers::Controller;
+use crate::sync::lock;
 use kafka_coordination::producer::{self, ProducerIdBlock};
 use kafka_coordination::{Clock, ErrorCode, Monotonic, SystemClock};
 use std::sync::{Arc, Mutex};

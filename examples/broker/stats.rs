@@ -1,7 +1,7 @@
 //! Counters, and how they are shown.
 
-use crate::broker::lock;
 use crate::log::Recovered;
+use crate::sync::lock;
 use kafka_coordination::group::GroupStats;
 use kafka_coordination::wire::streams::StreamsApi;
 use kafka_protocol::messages::ApiKey;

@@ -3,13 +3,12 @@
 //! A [`Topics`] is a snapshot of both. A request takes the current snapshot, without copying it,
 //! and sees no later changes, so that all its decisions rest on one image.
 
-use crate::broker::lock;
 use crate::config::{ConfigOverrides, TopicConfig};
-use crate::metadata::Node;
 use crate::partition::Partition;
+use crate::sync::lock;
 use kafka_coordination::metadata::{
-    BrokerNode, ClusterImage, CoordinatorPartitions, CoordinatorType, MetadataImage, TopicNames,
-    TopicView,
+    BrokerNode, ClusterImage, CoordinatorPartitions, CoordinatorType, MetadataImage,
+    SupportedFeature, TopicNames, TopicView,
 };
 use kafka_coordination::{ErrorCode, TopicId, TopicIdPartition, TopicName};
 use rpds::HashTrieMapSync;
@@ -69,6 +68,16 @@ pub(crate) struct Topics {
     pub(crate) memory: usize,
     /// How group ids and transactional ids are mapped to partitions.
     pub(crate) coordinator_partitions: CoordinatorPartitions,
+}
+
+/// This broker's identity in its cluster.
+#[derive(Clone, Debug)]
+pub(crate) struct Node {
+    pub(crate) id: i32,
+    pub(crate) cluster_id: String,
+    /// The name of the only listener, for clients and for other brokers.
+    pub(crate) listener: String,
+    pub(crate) features: Vec<SupportedFeature>,
 }
 
 /// This broker's identity, and the latest topics. Kafka: `MetadataCache`.

@@ -1,6 +1,6 @@
 //! Fault injection: dropped responses, after which clients must retry their batches.
 
-use crate::broker::lock;
+use crate::sync::lock;
 use kafka_coordination::Random;
 use rand_pcg::Pcg32;
 use std::num::NonZeroU32;

@@ -1,8 +1,8 @@
 //! The creation of the changelog and repartition topics of streams groups, in the background.
 
 use super::topics;
-use crate::broker::lock;
 use crate::metadata::MetadataSource;
+use crate::sync::lock;
 use crate::tasks::Spawner;
 use kafka_coordination::broker::InternalTopics;
 use kafka_coordination::group::streams::StreamsHeartbeatResponse;

@@ -9,7 +9,7 @@ use crate::memory::Limits;
 use crate::net::memory_pool::{Reservation, SMALL};
 use crate::net::server::{Handler, Peer, RequestOutcome};
 use crate::net::{Network, QUERY_PERMIT};
-use crate::topics::Topics;
+use crate::topics::MetadataCache;
 use bytes::{Buf, Bytes};
 use kafka_coordination::producer::{Compression, RecordBatch};
 use kafka_coordination::wire::streams::StreamsApi;
@@ -172,9 +172,10 @@ pub(super) fn offset_commit_fits(limits: &Limits, request: &RequestKind) -> bool
 }
 
 /// Whether a request may decompress or compress records.
-pub(super) fn needs_codec(topics: &Topics, request: &RequestKind) -> bool {
+pub(super) fn needs_codec(cache: &MetadataCache, request: &RequestKind) -> bool {
     match request {
         RequestKind::Produce(request) => request.topic_data.iter().any(|data| {
+            let topics = cache.topics();
             let topic = topics.by_name(&data.name).or_else(|| topics.by_id(data.topic_id.into()));
             let records = data.partition_data.iter().filter_map(|it| it.records.as_ref());
             let batches = records.filter_map(|it| RecordBatch::read_first(it).ok());

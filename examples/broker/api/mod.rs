@@ -103,7 +103,7 @@ async fn route(broker: &Broker, peer: &mut Peer, frame: Bytes) -> RequestOutcome
         return RequestOutcome::Close;
     }
     // A few compressed bytes can expand to any size, so such a request counts as large.
-    let (decoder, bytes) = if memory::needs_codec(&broker.topics(), &request) {
+    let (decoder, bytes) = if memory::needs_codec(&broker.cache, &request) {
         (broker.network.decoders.acquire().await.ok(), usize::MAX)
     } else {
         (None, bytes)

@@ -7,6 +7,7 @@
 pub(crate) mod alter;
 pub(crate) mod definitions;
 pub(crate) mod group;
+pub(crate) mod resource;
 pub(crate) mod static_config;
 #[cfg(test)]
 mod tests;

@@ -7,9 +7,9 @@
 //!
 //! The mutex is taken before the partition's, and never together with another coordinator's.
 
-use crate::broker::lock;
 use crate::partition::Partition;
 use crate::storage::Priority;
+use crate::sync::lock;
 use crate::tasks::Spawner;
 use crate::topics::Topics;
 use kafka_coordination::broker::{LogError, Shard};

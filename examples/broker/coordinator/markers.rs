@@ -4,7 +4,7 @@ use super::Pending;
 use super::groups::Groups;
 use super::host::{Coordinator as _, Host, Hosted};
 use super::transactions::Transactions;
-use crate::peers::TransactionChannels;
+use crate::peers::{MarkerResult, MarkerSource, TransactionChannels};
 use crate::storage::Priority;
 use crate::tasks::Spawner;
 use crate::topics::MetadataCache;
@@ -24,19 +24,16 @@ const BACKOFF: Duration = Duration::from_millis(50);
 
 const WRITTEN: MarkOutcome = MarkOutcome::Answered(ErrorCode::None);
 
-/// The result of a transaction's marker in one partition.
-type MarkerResult = (MarkId, TopicPartition, MarkOutcome);
-
-/// The coordinator that has sent a marker.
+/// Identifies the coordinator that has sent a marker, without keeping it alive.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct MarkerSource(Weak<Hosted<Transactions>>);
+pub(super) struct Sender(Weak<Hosted<Transactions>>);
 
 /// The destinations of markers. Kafka: `TransactionMarkerChannelManager`.
 #[derive(Debug)]
 pub(super) struct MarkerRouter {
     pub(super) cache: Arc<MetadataCache>,
     pub(super) groups: Arc<Host<Groups>>,
-    pub(super) channels: Arc<TransactionChannels>,
+    pub(super) channels: Arc<TransactionChannels<Sender>>,
     pub(super) spawner: Spawner,
 }
 
@@ -48,7 +45,7 @@ impl MarkerRouter {
         hosted: &Arc<Hosted<Transactions>>,
         outputs: Vec<TransactionOutput>,
     ) -> Vec<TransactionOutput> {
-        let (topics, source) = (self.cache.topics(), MarkerSource(Arc::downgrade(hosted)));
+        let (topics, source) = (self.cache.topics(), Sender(Arc::downgrade(hosted)));
         let (mut results, mut waiting) = (Vec::new(), Vec::new());
         let mut remote: BTreeMap<i32, Vec<_>> = BTreeMap::new();
         for output in outputs {
@@ -86,7 +83,7 @@ impl MarkerRouter {
     }
 
     /// Removes the failures from `results`, and reports them after the backoff.
-    fn delay_failures(&self, source: &MarkerSource, results: &mut Vec<MarkerResult>) {
+    fn delay_failures(&self, source: &Sender, results: &mut Vec<MarkerResult>) {
         let has_failed = |it: &mut MarkerResult| !matches!(it.2, WRITTEN | MarkOutcome::Deleted);
         let failed: Vec<_> = results.extract_if(.., has_failed).collect();
         if !failed.is_empty() {
@@ -101,13 +98,13 @@ impl MarkerRouter {
     }
 }
 
-impl PartialEq for MarkerSource {
+impl PartialEq for Sender {
     fn eq(&self, other: &Self) -> bool {
         self.0.ptr_eq(&other.0)
     }
 }
 
-impl MarkerSource {
+impl Sender {
     async fn await_markers(self, waiting: Vec<(MarkId, TopicPartition, Pending)>) {
         let mut results = Vec::new();
         for (mark, partition, pending) in waiting {
@@ -115,9 +112,10 @@ impl MarkerSource {
         }
         self.report(results);
     }
+}
 
-    /// Reports results to the coordinator, unless it has resigned.
-    pub(crate) fn report(&self, mut results: Vec<MarkerResult>) {
+impl MarkerSource for Sender {
+    fn report(&self, mut results: Vec<MarkerResult>) {
         if let Some(hosted) = self.0.upgrade() {
             hosted.shared.markers.delay_failures(self, &mut results);
             hosted.execute(report(&hosted, &results));

@@ -36,7 +36,6 @@ use kafka_coordination::metadata::{ClusterImage, CoordinatorType, ImageChanges, 
 use kafka_coordination::wire::dispatch::{AdmissionCall, Call, Exchange, Reply};
 use kafka_coordination::{Clock, ErrorCode, SystemClock, partition_of};
 use markers::MarkerRouter;
-pub(crate) use markers::MarkerSource;
 use plugin::Plugin;
 pub(crate) use plugin::Stall;
 pub(crate) use regexes::is_valid_regex;
@@ -54,7 +53,7 @@ const DESCRIPTIONS: &str = "topology-descriptions";
 pub(crate) struct Coordinators {
     groups: Arc<Host<Groups>>,
     transactions: Arc<Host<Transactions>>,
-    channels: Arc<TransactionChannels>,
+    channels: Arc<TransactionChannels<markers::Sender>>,
     cache: Arc<MetadataCache>,
     producer_ids: Arc<ProducerIds>,
     clock: SystemClock,

@@ -8,8 +8,8 @@
 //! leader changes. The first `StreamsGroupDescribe` on the new leader then finds nothing, and makes
 //! the coordinator request the description again.
 
-use crate::broker::lock;
 use crate::storage::disk;
+use crate::sync::lock;
 use clap::ValueEnum;
 use kafka_coordination::broker::{GroupShard, PluginCall};
 use kafka_coordination::group::GroupEnv;

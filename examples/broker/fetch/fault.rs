@@ -1,8 +1,8 @@
 //! Injected faults: session errors from which a client must recover. The cache itself returns them.
 
 use super::FetchHandler;
-use crate::broker::lock;
 use crate::stats::Client;
+use crate::sync::lock;
 use kafka_coordination::fetch::FetchMetadata;
 use kafka_coordination::wire::fetch::{FetchSender, with_request};
 use kafka_protocol::messages::FetchRequest;

@@ -21,12 +21,12 @@ mod waiting;
 pub(crate) use fault::SessionFaults;
 pub(crate) use sessions::Sessions;
 
-use crate::broker::lock;
 use crate::net::Network;
 use crate::net::memory_pool::Reservation;
 use crate::net::server::Peer;
 use crate::partition::Replicas;
 use crate::stats::Stats;
+use crate::sync::lock;
 use crate::tasks::block_if_large;
 use crate::topics::{MetadataCache, Topics};
 use bytes::Bytes;

@@ -2,9 +2,9 @@
 
 use super::read::{ReadPass, ReadResult};
 use super::{FetchHandler, Fetched};
-use crate::broker::lock;
 use crate::net::server::Peer;
 use crate::stats::{Client, Fetches};
+use crate::sync::lock;
 use kafka_coordination::ErrorCode;
 use kafka_coordination::fetch::{ContextKind, FetchContext};
 use kafka_coordination::wire::fetch::ResponseBuilder;

@@ -1,8 +1,8 @@
 //! The fetch session cache, and the fetches that wait for a change.
 
 use super::waiting::Waiting;
-use crate::broker::lock;
 use crate::random::HostRandom;
+use crate::sync::lock;
 use kafka_coordination::broker::PartitionChange;
 use kafka_coordination::fetch::{
     CacheConfig, CacheStats, Change, ChangeTracking, ConfigError, FetchCache,

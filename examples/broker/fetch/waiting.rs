@@ -4,7 +4,7 @@
 //! one without a session, waits for each of its partitions.
 
 use super::read::PartitionToRead;
-use crate::broker::lock;
+use crate::sync::lock;
 use kafka_coordination::TopicName;
 use kafka_coordination::fetch::{ContextKind, FetchContext, Marked};
 use std::collections::{BTreeMap, HashMap};

@@ -1,13 +1,13 @@
 //! All logs of the broker: the limits that they share, their directories, and the checkpoint of
 //! their high watermarks. Kafka: `LogManager`.
 
-use crate::broker::lock;
 use crate::internal::{GROUPS, TRANSACTIONS};
 use crate::log::{Log, LogConfig, LogContext, Recovered, Space, Verified};
 use crate::memory::Limits;
 use crate::memory::budget::Budget;
 use crate::partition::Replicas;
 use crate::storage::Store;
+use crate::sync::lock;
 use kafka_coordination::partition::Partition;
 use kafka_coordination::partition::checkpoint::encode_offsets;
 use kafka_coordination::producer::{ExpiryTime, ProducerConfig};
@@ -70,6 +70,7 @@ impl LogManager {
             compaction_bytes: limits.compaction,
             codec_bytes: limits.codec,
             reserve: store.as_ref().map(|store| Arc::clone(&store.reserve)).unwrap_or_default(),
+            _store: store.clone(),
             is_internal: false,
             is_replicated,
         });

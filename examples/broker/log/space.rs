@@ -4,7 +4,7 @@ use super::{LocalLog, Log};
 use crate::console::RateLimitedWarning;
 use crate::memory::budget::{Allocation, Budget};
 use crate::storage::disk::BLOCK;
-use crate::storage::{Priority, Reserve};
+use crate::storage::{Priority, Reserve, Store};
 use kafka_coordination::ErrorCode;
 use kafka_coordination::broker::{AbortedTransaction, PartitionLog};
 use kafka_coordination::producer::BatchHeader;
@@ -38,6 +38,8 @@ pub(crate) struct Space {
     /// The memory limit of [`crate::records::compression`].
     pub(crate) codec_bytes: usize,
     pub(crate) reserve: Arc<Reserve>,
+    /// Keeps the data directory locked as long as a log can write to it.
+    pub(crate) _store: Option<Arc<Store>>,
     /// Whether the logs are a coordinator's, in which deleting takes a tombstone for each key.
     pub(crate) is_internal: bool,
     /// Whether the logs belong to a cluster, in which they have leader epochs and other replicas.
@@ -54,6 +56,7 @@ impl Default for Space {
             compaction_bytes: usize::MAX,
             codec_bytes: usize::MAX,
             reserve: Arc::default(),
+            _store: None,
             is_internal: false,
             is_replicated: false,
         }

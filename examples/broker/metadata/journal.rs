@@ -1,8 +1,8 @@
 //! The durable state of a single node's controller: `metadata.journal`, if there is a data
 //! directory.
 
-use crate::broker::lock;
 use crate::storage::{Metadata, Store};
+use crate::sync::lock;
 use kafka_coordination::ErrorCode;
 use kafka_coordination::producer::ProducerIdBlock;
 use std::io;

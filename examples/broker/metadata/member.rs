@@ -12,9 +12,9 @@
 use super::membership_error::{MembershipError, check_acls, check_cluster, check_disk};
 use super::{Quorum, observer, requests};
 use crate::args::Endpoint;
-use crate::broker::lock;
 use crate::random::HostRandom;
 use crate::storage::disk;
+use crate::sync::lock;
 use kafka_coordination::lifecycle::{
     AdvertisedListener, BrokerLifecycle, BrokerState, LifecycleConfig, LifecycleEffect,
     Registration, directory_assignments,

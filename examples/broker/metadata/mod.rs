@@ -7,7 +7,7 @@
 //! - A [`member`] of a cluster gets them from Kafka's controllers, as an [`observer`] of their log.
 
 mod journal;
-mod local;
+pub(crate) mod local;
 pub(crate) mod member;
 mod membership_error;
 mod observer;
@@ -20,28 +20,18 @@ use crate::peers::{Controller, Replicator};
 use crate::producer_ids::ProducerIds;
 use crate::random::HostRandom;
 use crate::storage::{Identity, Store};
-use crate::topics::MetadataCache;
+use crate::topics::{MetadataCache, Node};
 pub(crate) use journal::Journal;
 use kafka_coordination::lifecycle::{DirectoryAssignment, kafka_features};
 use kafka_coordination::metadata::{MetadataImage as _, MetadataLoader, SupportedFeature};
 use kafka_coordination::{ErrorCode, Monotonic};
-pub(crate) use local::{LocalController, NODE_ID};
+pub(crate) use local::LocalController;
 pub(crate) use membership_error::MISSING_FEATURES;
 pub(crate) use publisher::Publisher;
 use std::collections::BTreeSet;
 use std::io;
 use std::sync::{Arc, Mutex};
 use tokio::sync::{Notify, watch};
-
-/// This broker's identity in its cluster.
-#[derive(Clone, Debug)]
-pub(crate) struct Node {
-    pub(crate) id: i32,
-    pub(crate) cluster_id: String,
-    /// The name of the only listener, for clients and for other brokers.
-    pub(crate) listener: String,
-    pub(crate) features: Vec<SupportedFeature>,
-}
 
 /// The controller that manages topics, leaders and configs.
 #[derive(Clone, Debug)]

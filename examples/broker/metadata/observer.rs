@@ -6,10 +6,10 @@
 
 use super::membership_error::MembershipError;
 use super::{ClusterArgs, Quorum};
-use crate::broker::lock;
 use crate::console::RateLimitedWarning;
 use crate::peers::{QuorumConnection, QuorumState};
 use crate::random::HostRandom;
+use crate::sync::lock;
 use kafka_coordination::ErrorCode;
 use kafka_coordination::kraft::log::{ControlLog, LogIndex, SnapshotReader, encode_log_batch};
 use kafka_coordination::kraft::message::{LogBatch, Node, Request, Response};

@@ -5,7 +5,6 @@
 //! turns it into [steps](MetadataStep). Logs are opened first, then the new topics are published,
 //! and then the steps are executed. In between, a new leader responds `NOT_LEADER_OR_FOLLOWER`.
 
-use crate::broker::lock;
 use crate::config::{Defaults, TopicConfig, overrides_in};
 use crate::coordinator::Coordinators;
 use crate::internal::is_internal;
@@ -14,6 +13,7 @@ use crate::memory::budget::Allocation;
 use crate::partition::{Partition, Replicas};
 use crate::stats::Stats;
 use crate::storage::Store;
+use crate::sync::lock;
 use crate::topics::{MetadataCache, Topic, Topics};
 use kafka_coordination::broker::{MetadataStep, ReplicaChange};
 use kafka_coordination::metadata::{

@@ -4,9 +4,9 @@
 //! limit, the connection that has been idle for the longest time is closed for a new one. Its
 //! client reconnects with its next request.
 
-use crate::broker::lock;
 use crate::console::RateLimitedWarning;
 use crate::memory::machine;
+use crate::sync::lock;
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};

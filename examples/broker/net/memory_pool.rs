@@ -4,8 +4,8 @@
 //! holders that make no progress then lose their reservation. The newest waiter is served first, so
 //! that a client does not queue behind many clients that never read.
 
-use crate::broker::lock;
 use crate::memory::budget::{Allocation, Budget};
+use crate::sync::lock;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};

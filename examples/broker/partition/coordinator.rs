@@ -1,12 +1,12 @@
 //! What a coordinator needs of its partition: loading, writing, and learning of changes.
 
 use super::{Partition, Replicas};
-use crate::broker::lock;
 use crate::console::RateLimitedWarning;
 use crate::internal::is_internal;
 use crate::log::{self, Log, Store};
 use crate::records::compression::{self, invalid};
 use crate::storage::Priority;
+use crate::sync::lock;
 use crate::tasks::block_if_large;
 use kafka_coordination::ErrorCode;
 use kafka_coordination::broker::{Decompress, LogError, PartitionLog};

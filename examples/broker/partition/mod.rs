@@ -18,9 +18,9 @@ mod retention;
 
 pub(crate) use replicas::{Commit, Replicas};
 
-use crate::broker::lock;
 use crate::log::{Log, Slice, Store};
 use crate::storage::Priority;
+use crate::sync::lock;
 use bytes::Bytes;
 use kafka_coordination::broker::{
     Admitted, Appended, FetchOrigin, FetchResult, ListOffsetsQuery, LogError, PartitionLog,

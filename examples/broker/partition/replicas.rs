@@ -1,9 +1,9 @@
 //! The crate's [`Replication`], behind one lock, with the execution of its effects.
 
 use super::Partition;
-use crate::broker::lock;
 use crate::fetch::Sessions;
 use crate::internal::is_internal;
+use crate::sync::lock;
 use kafka_coordination::broker::{
     Appended, PartitionChange, PartitionLog, Replication, ReplicationEffect,
 };

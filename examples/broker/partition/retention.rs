@@ -1,8 +1,8 @@
 //! Moving the log start offset, and compaction. Neither passes the high watermark.
 
 use super::{Commit, Partition};
-use crate::broker::lock;
 use crate::log::{Log, compact};
+use crate::sync::lock;
 use kafka_coordination::ErrorCode;
 use std::io;
 use std::sync::MutexGuard;

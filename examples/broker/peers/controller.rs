@@ -4,7 +4,7 @@
 //! with heartbeats or ISR changes. A request may be executed twice, if its response is lost.
 
 use super::connection::PeerConnection;
-use crate::broker::lock;
+use crate::sync::lock;
 use bytes::Bytes;
 use kafka_coordination::kraft::message::Node;
 use kafka_coordination::lifecycle::{

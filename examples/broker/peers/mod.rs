@@ -10,4 +10,4 @@ pub(crate) use connection::PeerConnection;
 pub(crate) use controller::{Controller, QuorumState};
 pub(crate) use quorum::QuorumConnection;
 pub(crate) use replication::Replicator;
-pub(crate) use transactions::TransactionChannels;
+pub(crate) use transactions::{MarkerResult, MarkerSource, TransactionChannels};

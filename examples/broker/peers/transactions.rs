@@ -5,13 +5,12 @@
 //! request carries whatever was queued meanwhile.
 
 use super::PeerConnection;
-use crate::broker::lock;
 use crate::console::RateLimitedWarning;
-use crate::coordinator::MarkerSource;
+use crate::sync::lock;
 use crate::tasks::Spawner;
 use crate::topics::MetadataCache;
 use kafka_coordination::broker::Admission;
-use kafka_coordination::transaction::{MarkId, TransactionMarker};
+use kafka_coordination::transaction::{MarkId, MarkOutcome, TransactionMarker};
 use kafka_coordination::wire::transaction::{AdmissionBatch, MarkerBatch};
 use kafka_coordination::{ErrorCode, TopicPartition};
 use kafka_protocol::messages::RequestKind;
@@ -30,20 +29,29 @@ const FENCE_CHECK: Duration = Duration::from_millis(500);
 
 static UNREACHABLE: RateLimitedWarning = RateLimitedWarning::new();
 
+/// The result of a transaction's marker in one partition.
+pub(crate) type MarkerResult = (MarkId, TopicPartition, MarkOutcome);
+
+/// The coordinator that has sent a marker.
+pub(crate) trait MarkerSource: Clone + Default + PartialEq + Send + Sync + 'static {
+    /// Reports results to the coordinator, unless it has resigned.
+    fn report(&self, results: Vec<MarkerResult>);
+}
+
 /// The channels to other brokers.
 #[derive(Debug)]
-pub(crate) struct TransactionChannels {
-    by_broker_id: Mutex<HashMap<i32, Arc<Channel>>>,
+pub(crate) struct TransactionChannels<S> {
+    by_broker_id: Mutex<HashMap<i32, Arc<Channel<S>>>>,
     cache: Arc<MetadataCache>,
     spawner: Spawner,
 }
 
 #[derive(Debug)]
-struct Channel {
+struct Channel<S> {
     /// The destination broker.
     node_id: i32,
     cache: Arc<MetadataCache>,
-    markers: Queue<MarkerBatch<MarkerSource>>,
+    markers: Queue<MarkerBatch<S>>,
     admissions: Queue<AdmissionBatch<oneshot::Sender<ErrorCode>>>,
 }
 
@@ -71,13 +79,13 @@ impl<B: Default> Queue<B> {
     }
 }
 
-impl TransactionChannels {
+impl<S: MarkerSource> TransactionChannels<S> {
     pub(crate) fn new(cache: Arc<MetadataCache>, spawner: Spawner) -> Self {
         Self { by_broker_id: Mutex::default(), cache, spawner }
     }
 
     /// The channel to a broker. Its first use starts its task.
-    fn channel(&self, node_id: i32) -> Arc<Channel> {
+    fn channel(&self, node_id: i32) -> Arc<Channel<S>> {
         Arc::clone(lock(&self.by_broker_id).entry(node_id).or_insert_with(|| {
             let (markers, admissions) = Default::default();
             let channel =
@@ -94,7 +102,7 @@ impl TransactionChannels {
     pub(crate) fn send_markers(
         &self,
         leader_id: i32,
-        source: &MarkerSource,
+        source: &S,
         markers: Vec<(MarkId, TransactionMarker, TopicPartition)>,
     ) {
         self.channel(leader_id).markers.push(|batch| {
@@ -127,7 +135,7 @@ impl TransactionChannels {
     }
 }
 
-impl Channel {
+impl<S: MarkerSource> Channel<S> {
     async fn send_markers(&self) {
         let mut connection = PeerConnection::new(&format!("broker-{}-markers", self.cache.node.id));
         loop {

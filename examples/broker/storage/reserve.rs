@@ -6,8 +6,8 @@
 //! claims. On a full disk the file is truncated for the writes that it is kept for.
 
 use super::disk::{self, BLOCK, with_path};
-use crate::broker::lock;
 use crate::memory::budget::{Allocation, Budget};
+use crate::sync::lock;
 use std::fs::{self, OpenOptions};
 use std::io;
 use std::path::PathBuf;

@@ -60,8 +60,7 @@ fn request_of(version: i16, request: &ApiVersionsRequest) -> ApiVersionsRequest 
 /// The small APIs, in each version.
 async fn others(checks: &mut Checks, client: &mut Client) -> Result<(), Failure> {
     for version in 0..=13 {
-        let all = MetadataRequest::default()
-            .with_topics((version > 0).then(Vec::new).or(Some(Vec::new())));
+        let all = MetadataRequest::default().with_topics(Some(Vec::new()));
         let response = client.call(version, &all).await?;
         checks.equal(
             response.brokers.len(),

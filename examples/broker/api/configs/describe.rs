@@ -1,8 +1,9 @@
 //! `DescribeConfigs`.
 
-use super::{BROKER, GROUP, TOPIC, check_broker, group_configs, source_id, string};
+use super::{source_id, string};
 use crate::api_error::ApiError;
 use crate::config::definitions::{DEFINITIONS, Definition};
+use crate::config::resource::{BROKER, GROUP, TOPIC, check_broker, group_configs};
 use crate::config::{ConfigOverrides, Defaults, Source, group};
 use crate::topics::{MetadataCache, Topics};
 use kafka_coordination::metadata::ConfigResourceType;
@@ -67,7 +68,7 @@ fn describe(
             return Err(ApiError::new(ErrorCode::InvalidRequest, "Group name must not be empty"));
         }
         GROUP => {
-            let overrides = group_configs(&topics, name);
+            let overrides = group_configs(topics.image(), name);
             resource_configs(defaults, group::DEFINITIONS, &overrides, Source::Group, options)
         }
         BROKER => {

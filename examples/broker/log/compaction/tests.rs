@@ -4,10 +4,10 @@
 mod world;
 
 use super::compact;
-use crate::broker::lock;
 use crate::log::{Compaction, LogConfig, Space};
 use crate::self_test::client;
 use crate::storage::disk::injection;
+use crate::sync::lock;
 use proptest::prelude::*;
 use std::sync::Arc;
 use world::{

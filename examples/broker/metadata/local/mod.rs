@@ -3,14 +3,17 @@
 //! It validates a change, stores it in `metadata.journal`, and then has the broker apply the
 //! records that Kafka's controller would write for it. The change is visible when the call returns.
 
-use super::{Journal, Node, Publisher};
+pub(crate) mod configs;
+pub(crate) mod topics;
+
+use super::{Journal, Publisher};
 use crate::api_error::ApiError;
-use crate::broker::lock;
 use crate::config::{self, ConfigOverrides, Defaults, TopicConfig, overrides_in};
 use crate::internal::is_internal;
 use crate::random::HostRandom;
 use crate::storage::StoredTopic;
-use crate::topics::{Topic, Topics, topic_memory};
+use crate::sync::lock;
+use crate::topics::{Node, Topic, Topics, topic_memory};
 use kafka_coordination::metadata::record::{
     ConfigRecord, EndpointEntry, FeatureLevelRecord, MetadataRecord, PartitionRecord,
     RegisterBrokerRecord, RemoveTopicRecord, Secret, TopicRecord,
@@ -23,7 +26,7 @@ use std::sync::{Arc, Mutex};
 use tracing::info;
 
 /// The broker id of a single node.
-pub(crate) const NODE_ID: i32 = 1;
+const NODE_ID: i32 = 1;
 const REPLICAS: &[i32] = &[NODE_ID];
 const LISTENER: &str = "PLAINTEXT";
 /// The features that clients look for, with their levels.

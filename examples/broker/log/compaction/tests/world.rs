@@ -1,13 +1,13 @@
 //! A log under test, the operations on it, and a model of its acknowledged records.
 
 use crate::args::Args;
-use crate::broker::lock;
 use crate::config::{ConfigOverrides, Defaults, TopicConfig};
 use crate::log::compaction::{Cause, Pass, compact, plan, reclaim};
 use crate::log::tests::leader::marker;
 use crate::log::{Compaction, Log, LogConfig, LogContext};
 use crate::records::Records;
 use crate::storage::disk::injection;
+use crate::sync::lock;
 use crate::tests::crash::Directory;
 use kafka_coordination::broker::{Appended, IsolationLevel};
 use kafka_coordination::producer::{BatchHeader, Content, MarkerKind, encode_records};

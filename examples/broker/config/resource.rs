@@ -1,0 +1,28 @@
+//! The resources that config requests name: topics, brokers and groups.
+
+use super::{ConfigOverrides, overrides_in};
+use crate::api_error::ApiError;
+use kafka_coordination::ErrorCode;
+use kafka_coordination::metadata::{ClusterImage, ConfigResourceType};
+
+/// The ids of Kafka's `ConfigResource.Type`.
+pub(crate) const TOPIC: i8 = 2;
+pub(crate) const BROKER: i8 = 4;
+pub(crate) const GROUP: i8 = 32;
+
+pub(crate) fn group_configs(image: &ClusterImage, group_id: &str) -> ConfigOverrides {
+    overrides_in(image, ConfigResourceType::GROUP, group_id)
+}
+
+/// Checks that a `BROKER` resource name is this broker's id, or empty for the cluster-wide default.
+pub(crate) fn check_broker(own: i32, name: &str) -> Result<(), ApiError> {
+    let refuse = |reason: String| Err(ApiError::of(ErrorCode::InvalidRequest, &reason));
+    match name.parse::<i32>() {
+        _ if name.is_empty() => Ok(()),
+        Ok(id) if id == own => Ok(()),
+        Ok(_) => refuse(format!(
+            "Unexpected broker id, expected {own} or empty string, but received {name}"
+        )),
+        Err(_) => refuse(format!("Broker id must be an integer, but it is: {name}")),
+    }
+}
