@@ -12,7 +12,7 @@ from pathlib import Path
 
 import java
 from cluster import Cluster, new_uuid, small_internal_topics
-from faults import FAULTS, checker, faults, memory
+from faults import FAULTS, checker, faults, memory, shutdowns
 from joining import metadata, refusals
 from migration import migration
 from moves import coordinators, leaders, racks, recreation, streams
@@ -89,7 +89,7 @@ def main() -> int:
                 cluster = None
         kill_all()
 
-    shared = [metadata, leaders, coordinators, streams, racks, recreation, memory, checker]
+    shared = [metadata, leaders, shutdowns, coordinators, streams, racks, recreation, memory, checker]
     scenarios: dict[str, Scenario] = {scenario.__name__: scenario for scenario in shared}
     run(mixed, scenarios | {"faults": partial(faults, count=options.faults, seed=options.seed), "refusals": refusals})
     run(without_brokers, {"migration": migration})

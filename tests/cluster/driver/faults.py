@@ -19,12 +19,13 @@ from checker import (
     violations,
 )
 from cluster import INTERNAL, Cluster
-from nodes import Broker, ExampleBroker, Node, wait
+from nodes import WAIT_SECONDS, Broker, ExampleBroker, Node, wait
 from process import Died
 from report import Report
 
 Fault = Callable[[Cluster, Broker, random.Random], None]
 PAGE = 4096
+MOVING = "moving leadership to other brokers"
 
 
 def restart(node: Node) -> None:
@@ -137,6 +138,40 @@ def faults(report: Report, cluster: Cluster, count: int, seed: int) -> None:
 
     compacted = wait("updated is compacted", lambda: all(map(is_compacted, cluster.brokers)))
     report.check("each broker has compacted away most of its records", compacted)
+
+
+def shutdowns(report: Report, cluster: Cluster) -> None:
+    """The shutdowns that cannot or must not go the usual way, under load."""
+    _, first, second = cluster.brokers
+    cluster.create("interrupted")
+    cluster.load("produce", "producer", "interrupted")
+    cluster.progress("producer")
+
+    moves = first.logged().count(MOVING)
+    for controller in cluster.controllers:
+        controller.process.signal(signal.SIGSTOP)
+    first.process.signal(signal.SIGTERM)
+    wait("the controlled shutdown begins", lambda: first.logged().count(MOVING) > moves)
+    time.sleep(1)
+    report.check("without a controller, a controlled shutdown waits", first.process.running())
+    first.stop()
+    report.check("a second signal ends the wait, and the logs are flushed", first.has_shut_down_cleanly())
+    for controller in cluster.controllers:
+        controller.process.signal(signal.SIGCONT)
+    restart(first)
+    cluster.await_in_sync()
+
+    # A write to the start of this file fails with EIO: no process has memory at address 0.
+    (second.data / "replication-offset-checkpoint.new").symlink_to("/proc/self/mem")
+    code = second.process.ended(WAIT_SECONDS)
+    report.check("a failed disk ends the broker", code == 1 and "the disk has failed" in second.logged(), code)
+    report.check("that shutdown is not recorded as clean", not second.has_shut_down_cleanly())
+    leaders = {it.leader for it in wire.metadata(first.port).of("interrupted").values()}
+    report.check("other brokers lead by then", second.id not in leaders, leaders)
+    restart(second)
+    cluster.await_in_sync()
+    stop_producer(report, cluster, "producer", "interrupted")
+    check_replicas(report, cluster, "interrupted")
 
 
 def memory(report: Report, cluster: Cluster) -> None:

@@ -54,7 +54,7 @@ def refusals(report: Report, cluster: Cluster) -> None:
     controllers = "--bootstrap-controller", cluster.site.controllers
     cluster.tools("acls", *controllers, "--add", *acl)
     check_exit("an ACL is added", "--ignore-acls", "kafka-acls.sh")
-    report.check("that shutdown is clean", (added.data / ".kafka_cleanshutdown").exists())
+    report.check("that shutdown is clean", added.has_shut_down_cleanly())
     refused("a cluster with ACLs", usual, "--ignore-acls")
     report.check("with --ignore-acls a broker stays", len(cluster.await_in_sync().brokers) == len(cluster.brokers))
     cluster.tools("acls", *controllers, "--remove", "--force", *acl)

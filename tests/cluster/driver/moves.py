@@ -21,7 +21,7 @@ def leaders(report: Report, cluster: Cluster) -> None:
     first.stop()
     others = [broker for broker in cluster.brokers if broker is not first]
     report.check("SIGTERM: the shutdown is controlled", "PendingControlledShutdown" in first.logged())
-    report.check("and it is recorded as clean", (first.data / ".kafka_cleanshutdown").exists())
+    report.check("and it is recorded as clean", first.has_shut_down_cleanly())
     cluster.brokers = others
     led = cluster.metadata().of("led").values()
     report.check("other brokers lead", all(it.leader in (kafka.id, second.id) and len(it.isr) == 2 for it in led), led)
@@ -30,7 +30,7 @@ def leaders(report: Report, cluster: Cluster) -> None:
     first.wait_started()
     cluster.brokers = [kafka, first, second]
     cluster.await_in_sync()
-    report.check("after the restart the file is gone", not (first.data / ".kafka_cleanshutdown").exists())
+    report.check("after the restart the file is gone", not first.has_shut_down_cleanly())
     stop_producer(report, cluster, "producer", "led")
     check_replicas(report, cluster, "led")
 

@@ -132,6 +132,9 @@ class Broker(Node):
     def log_directory(self, topic: str, topic_id: str, partition: int) -> Path:
         raise NotImplementedError
 
+    def has_shut_down_cleanly(self) -> bool:
+        return (self.data / ".kafka_cleanshutdown").exists()
+
     def last_segments(self) -> list[Path]:
         """The active segment of each replica."""
         directories = {file.parent for file in self.data.rglob("*.log") if "__cluster_metadata" not in str(file)}
