@@ -1,6 +1,6 @@
 //! The command line. The doc comments of the fields are its help.
 
-use crate::api::Share;
+use crate::api::Probability;
 use crate::config::group::DEFAULT_HEARTBEAT_MS;
 use crate::config::static_config::{self, StaticConfig};
 use crate::coordinator::Stall;
@@ -136,8 +136,8 @@ pub(crate) struct Args {
     /// Share of Produce responses to drop, from 0 to 1: the records are
     /// stored, and the connection is closed
     #[arg(long, help_heading = TESTING, verbatim_doc_comment, value_name = "SHARE")]
-    #[arg(default_value = "0", value_parser = Share::parse)]
-    pub(crate) drop_responses: Share,
+    #[arg(default_value = "0", value_parser = Probability::parse)]
+    pub(crate) drop_responses: Probability,
     /// Seed that picks the responses to drop
     #[arg(long, help_heading = TESTING, value_name = "N", default_value_t = 0)]
     pub(crate) seed: u64,

@@ -90,7 +90,7 @@ fn render(broker: &Broker) -> String {
     );
     add("records_appended_total", &stats.records_appended.value(), "Records from producers.");
     let records = &broker.logs.clients.records;
-    add("memory_free_bytes", &records.left(), "What is left of --memory-bytes.");
+    add("memory_free_bytes", &records.available(), "What is left of --memory-bytes.");
     add("metadata_lag", &broker.source.lag(), "Committed metadata records not applied yet.");
     body
 }

@@ -113,7 +113,7 @@ pub(crate) struct Recovery {
     pub(crate) batches_replayed: Counter,
     pub(crate) snapshots_loaded: Counter,
     /// Bytes of incomplete batches that were truncated from the ends of logs.
-    pub(crate) bytes_cut: Counter,
+    pub(crate) truncated_bytes: Counter,
 }
 
 impl Recovery {
@@ -122,7 +122,7 @@ impl Recovery {
         self.logs.add(1);
         self.batches_replayed.add(recovered.batches_replayed);
         self.snapshots_loaded.add(recovered.snapshots_loaded);
-        self.bytes_cut.add(recovered.bytes_cut);
+        self.truncated_bytes.add(recovered.truncated_bytes);
     }
 
     fn json(&self) -> Value {
@@ -130,7 +130,7 @@ impl Recovery {
             "logs": self.logs.value(),
             "batches_replayed": self.batches_replayed.value(),
             "snapshots_loaded": self.snapshots_loaded.value(),
-            "bytes_cut": self.bytes_cut.value(),
+            "bytes_cut": self.truncated_bytes.value(),
         })
     }
 }

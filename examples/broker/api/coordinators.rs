@@ -1,7 +1,7 @@
 //! The APIs of groups and transactions, which the crate's dispatch turns into calls.
 
 use crate::coordinator::{Coordinators, is_valid_regex};
-use crate::internal::GROUPS;
+use crate::internal::OFFSETS_TOPIC;
 use crate::metadata::MetadataSource;
 use crate::net::server::Peer;
 use crate::pattern::{Alphabet, Pattern};
@@ -43,10 +43,10 @@ pub(super) async fn respond(
 /// Tries to create `__consumer_offsets` if it is missing, and returns the current topics. Clients
 /// may skip `FindCoordinator` on a single node. If creation fails, there is no coordinator.
 pub(super) fn ensure_offsets_topic(source: &MetadataSource, topics: Arc<Topics>) -> Arc<Topics> {
-    if topics.by_name(GROUPS).is_some() {
+    if topics.by_name(OFFSETS_TOPIC).is_some() {
         return topics;
     }
-    let _ = source.ensure_topic(GROUPS);
+    let _ = source.ensure_topic(OFFSETS_TOPIC);
     source.cache().topics()
 }
 
@@ -110,5 +110,5 @@ fn priority(coordinators: &Coordinators, topics: &Topics, request: &RequestKind)
             .is_some_and(|id| coordinators.has_open_transaction(topics, id)),
         _ => false,
     };
-    if releases { Priority::Release } else { Priority::Normal }
+    if releases { Priority::Cleanup } else { Priority::Normal }
 }

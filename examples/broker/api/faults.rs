@@ -6,14 +6,14 @@ use rand_pcg::Pcg32;
 use std::num::NonZeroU32;
 use std::sync::Mutex;
 
-/// The denominator of a [`Share`].
+/// The denominator of a [`Probability`].
 const MILLION: NonZeroU32 = NonZeroU32::new(1_000_000).unwrap();
 
 /// A probability, in millionths.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Share(u32);
+pub(crate) struct Probability(u32);
 
-impl Share {
+impl Probability {
     /// Parses a probability from 0 to 1.
     pub(crate) fn parse(argument: &str) -> Result<Self, String> {
         let wrong = || format!("{argument:?} is no number from 0 to 1");
@@ -29,12 +29,12 @@ impl Share {
 /// Picks the responses to drop, deterministically for a given seed and order of requests.
 #[derive(Debug)]
 pub(crate) struct Faults {
-    responses: Share,
+    responses: Probability,
     random: Mutex<Pcg32>,
 }
 
 impl Faults {
-    pub(crate) fn new(responses: Share, seed: u64) -> Self {
+    pub(crate) fn new(responses: Probability, seed: u64) -> Self {
         Self { responses, random: Mutex::new(Pcg32::new(seed, 0)) }
     }
 

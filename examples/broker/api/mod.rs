@@ -27,7 +27,7 @@ use crate::records::Codec;
 use crate::tasks::block_if_large;
 use bytes::Bytes;
 use cluster::ClusterHandler;
-pub(crate) use faults::{Faults, Share};
+pub(crate) use faults::{Faults, Probability};
 pub(crate) use internal_topics::InternalTopicCreator;
 use kafka_coordination::wire::cluster::forwarded_versions;
 use kafka_coordination::wire::streams::StreamsApi;

@@ -55,7 +55,7 @@ async fn respond(
     }
     // Members can leave even when the broker's storage is full.
     let leaves = matches!(&request, StreamsRequest::Heartbeat(it) if it.member_epoch < 0);
-    let priority = if leaves { Priority::Release } else { Priority::Normal };
+    let priority = if leaves { Priority::Cleanup } else { Priority::Normal };
     let topics = ensure_offsets_topic(source, source.cache().topics());
     let mut exchange = Exchange::streams(request, &context(&topics, peer, header));
     drop(topics);

@@ -4,7 +4,7 @@ use super::alter::Change;
 use super::definitions::{DEFINITIONS, find};
 use super::{ConfigOverrides, Defaults, Source, TopicConfig, group, internal_topic_overrides};
 use crate::args::Args;
-use crate::internal::{GROUPS, TRANSACTIONS};
+use crate::internal::{OFFSETS_TOPIC, TRANSACTION_STATE_TOPIC};
 use crate::records::batch_fields;
 use crate::records::tests::{NOW, admit, header, one_record};
 use crate::self_test::client;
@@ -193,7 +193,7 @@ fn retention_follows_the_cleanup_policy() {
 #[test]
 fn the_logs_of_coordinators_are_compacted_whatever_the_broker_keeps() {
     let defaults = Defaults::of(&Args { retention_bytes: Some(1), ..Args::default() });
-    for name in [GROUPS, TRANSACTIONS] {
+    for name in [OFFSETS_TOPIC, TRANSACTION_STATE_TOPIC] {
         let log = TopicConfig::new(&defaults, internal_topic_overrides(name)).unwrap().log;
         assert!(log.compaction.is_some() && log.retention_bytes.is_none(), "{name}");
     }
@@ -251,7 +251,7 @@ fn a_compacted_topic_takes_no_record_without_a_key() {
 fn a_wrong_max_timestamp_is_corrected() {
     let mut sent = batch(b"v", 0);
     batch_fields::MAX_TIMESTAMP.set(&mut sent, (NOW.as_millis() + 5).to_be_bytes());
-    batch_fields::seal(&mut sent);
+    batch_fields::set_length_and_crc(&mut sent);
     assert_eq!(header(&admit(&[], sent).unwrap()).max_timestamp, NOW);
 }
 

@@ -210,10 +210,10 @@ impl<C: Coordinator> Hosted<C> {
         while let Some(delay) = self.next_delay() {
             tokio::select! {
                 () = self.wakeup.notified() => {}
-                () = self.partition.changed() => self.update(Priority::Release, |_| {}),
+                () = self.partition.changed() => self.update(Priority::Cleanup, |_| {}),
                 // One deadline per iteration, so that many expirations do not starve requests.
                 // Timeouts end sessions and transactions even when storage is full.
-                () = wait(delay) => self.update(Priority::Release, |coordinator| {
+                () = wait(delay) => self.update(Priority::Cleanup, |coordinator| {
                     coordinator.prepare();
                     coordinator.with_env(Shard::handle_timeout);
                 }),
@@ -221,7 +221,7 @@ impl<C: Coordinator> Hosted<C> {
         }
         // This task may have consumed a notification meant for the partition's next coordinator.
         if let Some(successor) = self.host.upgrade().and_then(|host| host.get(self.index).ok()) {
-            successor.update(Priority::Release, |_| {});
+            successor.update(Priority::Cleanup, |_| {});
         }
     }
 
@@ -261,7 +261,7 @@ impl<C: Coordinator> Hosted<C> {
     /// Marks the shard as loaded, so that it receives requests. It serves them once its log is
     /// committed.
     fn finish_load(self: &Arc<Self>) {
-        let outputs = self.poll_with(Priority::Release, |state| {
+        let outputs = self.poll_with(Priority::Cleanup, |state| {
             state.is_replayed = true;
             if let Some(host) = self.host.upgrade() {
                 lock(&host.coordinators).loaded(self.index, self.epoch);
@@ -272,7 +272,7 @@ impl<C: Coordinator> Hosted<C> {
 
     /// Shuts the coordinator down. Pending requests get `NOT_COORDINATOR`.
     fn close(&self) {
-        drop(self.poll_after(Priority::Release, |_| {}));
+        drop(self.poll_after(Priority::Cleanup, |_| {}));
         *lock(&self.state) = None;
         self.wakeup.notify_one();
     }

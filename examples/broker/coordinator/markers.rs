@@ -64,7 +64,7 @@ impl MarkerRouter {
                 }
                 Some(Some(_)) => {
                     let call = Call::write_marker(marker, partition.clone());
-                    match Pending::start(&self.groups, &topics, call, Priority::Release).try_reply()
+                    match Pending::start(&self.groups, &topics, call, Priority::Cleanup).try_reply()
                     {
                         Ok(reply) => results.push((mark, partition, reply.into())),
                         Err(pending) => waiting.push((mark, partition, pending)),
@@ -124,7 +124,7 @@ impl MarkerSource for Sender {
 }
 
 fn report(hosted: &Hosted<Transactions>, results: &[MarkerResult]) -> Vec<TransactionOutput> {
-    hosted.poll_after(Priority::Release, |transactions| {
+    hosted.poll_after(Priority::Cleanup, |transactions| {
         transactions.with_env(|shard, env| {
             for transaction in results.chunk_by(|one, next| one.0 == next.0) {
                 let Some(&(mark, ..)) = transaction.first() else { continue };

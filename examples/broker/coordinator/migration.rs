@@ -4,7 +4,7 @@
 //! broker that is killed earlier re-imports them: the last record of a transactional id wins.
 
 use super::Coordinators;
-use crate::internal::TRANSACTIONS;
+use crate::internal::TRANSACTION_STATE_TOPIC;
 use crate::storage::Store;
 use crate::topics::Topics;
 use kafka_coordination::metadata::CoordinatorType;
@@ -34,11 +34,11 @@ pub(super) fn import_transactions(
         transactions.insert(id, entry);
     }
     if !transactions.is_empty() {
-        let refused = |error| io::Error::other(format!("{TRANSACTIONS}: {error}"));
-        ensure_topic(TRANSACTIONS).map_err(refused)?;
+        let refused = |error| io::Error::other(format!("{TRANSACTION_STATE_TOPIC}: {error}"));
+        ensure_topic(TRANSACTION_STATE_TOPIC).map_err(refused)?;
         let topics = coordinators.cache.topics();
         // A directory of that version has one partition for each internal topic.
-        let partition = topics.partition(TRANSACTIONS, 0).map_err(refused)?;
+        let partition = topics.partition(TRANSACTION_STATE_TOPIC, 0).map_err(refused)?;
         for (id, entry) in transactions {
             let change = EntryChange { values: entry.values, partitions: PartitionChange::Keep };
             let (mut key, mut value) = (Vec::new(), Vec::new());

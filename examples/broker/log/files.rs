@@ -151,7 +151,7 @@ impl Files {
     pub(super) fn write_start(&self, start: i64) -> io::Result<()> {
         let names = self.names()?;
         let old = self.read_start(&names)?.unwrap_or(0);
-        self.reserve.write(Priority::Release, BLOCK, || {
+        self.reserve.write(Priority::Cleanup, BLOCK, || {
             disk::touch(&self.path(old, START))?;
             disk::touch(&self.path(start, START))?;
             disk::replace(&self.named(START), start.to_string().as_bytes())

@@ -62,7 +62,7 @@ impl<'a> Storage<'a> {
     /// Returns the counts of loaded snapshots and replayed batches.
     pub(super) fn recovered(&self) -> Recovered {
         let snapshots_loaded = usize::from(self.loaded.is_some());
-        Recovered { batches_replayed: self.batches_replayed, snapshots_loaded, bytes_cut: 0 }
+        Recovered { batches_replayed: self.batches_replayed, snapshots_loaded, truncated_bytes: 0 }
     }
 }
 
@@ -145,7 +145,7 @@ impl LocalLog {
         (self.cleaned_until, self.is_truncating) = (self.cleaned_until.min(segment), false);
         self.epochs.trim(self.start(), end);
         // On failure the checkpoint is written before the next batch.
-        let _ = self.write_epochs(Priority::Release);
+        let _ = self.write_epochs(Priority::Cleanup);
         Ok(())
     }
 
@@ -160,13 +160,13 @@ impl LocalLog {
         (self.cleaned_until, self.stored_start) = (start_offset, start_offset);
         self.epochs.clear();
         if let Some(files) = &self.files {
-            files.create(start_offset, Priority::Release)?;
+            files.create(start_offset, Priority::Cleanup)?;
             files.write_start(start_offset)?;
         }
         self.begin_segment(start_offset, now);
         self.is_truncating = false;
         // On failure the checkpoint is written before the next batch.
-        let _ = self.write_epochs(Priority::Release);
+        let _ = self.write_epochs(Priority::Cleanup);
         Ok(())
     }
 

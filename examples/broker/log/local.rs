@@ -5,7 +5,7 @@ use super::epochs::EpochCheckpoint;
 use super::files::Files;
 use super::segments::Segments;
 use super::space::{Backlog, Usage, storage_error};
-use super::{LogConfig, LogContext, Space, replacement};
+use super::{LogConfig, LogContext, LogResources, replacement};
 use crate::storage::Priority;
 use bytes::Bytes;
 use kafka_coordination::broker::PartitionLog;
@@ -21,7 +21,7 @@ pub(super) struct LocalLog {
     pub(super) batches: Batches,
     pub(super) segments: Segments,
     pub(super) config: LogConfig,
-    pub(super) space: Arc<Space>,
+    pub(super) space: Arc<LogResources>,
     pub(super) usage: Usage,
     pub(super) backlog: Backlog,
     pub(super) files: Option<Files>,
@@ -111,14 +111,14 @@ impl LocalLog {
         if header.is_control {
             let producer = state.producers().producer(header.producer_id);
             let is_open = producer.and_then(ProducerEntry::current_transaction).is_some();
-            return Some(if is_open { Priority::Release } else { Priority::Fence });
+            return Some(if is_open { Priority::Cleanup } else { Priority::Fence });
         }
         if !self.space.is_internal {
             return None;
         }
         let mut records = RecordBatch::read(bytes).and_then(|batch| batch.records()).ok()?;
         let has_tombstone = records.any(|record| record.is_ok_and(|it| it.value.is_none()));
-        has_tombstone.then_some(Priority::Release)
+        has_tombstone.then_some(Priority::Cleanup)
     }
 
     /// Writes a batch to the active segment, or to a new one if that is full.

@@ -1,8 +1,8 @@
 //! All logs of the broker: the limits that they share, their directories, and the checkpoint of
 //! their high watermarks. Kafka: `LogManager`.
 
-use crate::internal::{GROUPS, TRANSACTIONS};
-use crate::log::{Log, LogConfig, LogContext, Recovered, Space, Verified};
+use crate::internal::{OFFSETS_TOPIC, TRANSACTION_STATE_TOPIC};
+use crate::log::{Log, LogConfig, LogContext, Recovered, LogResources, Verified};
 use crate::memory::Limits;
 use crate::memory::budget::Budget;
 use crate::partition::Replicas;
@@ -25,9 +25,9 @@ const PRODUCER_BYTES: usize = 256;
 pub(crate) struct LogManager {
     producers: ProducerConfig,
     /// The limits shared by the logs of client topics, and by those of each internal topic.
-    pub(crate) clients: Arc<Space>,
-    groups: Arc<Space>,
-    transactions: Arc<Space>,
+    pub(crate) clients: Arc<LogResources>,
+    groups: Arc<LogResources>,
+    transactions: Arc<LogResources>,
     store: Option<Arc<Store>>,
     /// Whether the last checkpoint write failed. Locked while a checkpoint is written.
     checkpoint_failed: Mutex<bool>,
@@ -63,7 +63,7 @@ impl LogManager {
         // One partition takes at most half of the memory for producers.
         let producers_max =
             u32::try_from(limits.producers / 2 / PRODUCER_BYTES).unwrap_or(u32::MAX);
-        let clients = Arc::new(Space {
+        let clients = Arc::new(LogResources {
             records: Arc::new(Budget::new(limits.records)),
             producers: Arc::new(Budget::new(limits.producers)),
             producers_max: producers_max.min(MAX_PRODUCERS),
@@ -76,7 +76,7 @@ impl LogManager {
         });
         let internal = |bytes| {
             let records = Arc::new(Budget::new(bytes));
-            Arc::new(Space { records, is_internal: true, ..Space::clone(&clients) })
+            Arc::new(LogResources { records, is_internal: true, ..LogResources::clone(&clients) })
         };
         // Producers expire by append time. Record timestamps are chosen by the client, and with old
         // timestamps its state would expire early and its retries would be stored as new batches.
@@ -100,8 +100,8 @@ impl LogManager {
         is_unclean: bool,
     ) -> io::Result<Unopened> {
         let space = Arc::clone(match topic.as_str() {
-            GROUPS => &self.groups,
-            TRANSACTIONS => &self.transactions,
+            OFFSETS_TOPIC => &self.groups,
+            TRANSACTION_STATE_TOPIC => &self.transactions,
             _ => &self.clients,
         });
         let context = LogContext {

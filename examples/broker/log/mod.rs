@@ -29,7 +29,7 @@ pub(crate) use compaction::{compact, reclaim};
 pub(crate) use config::{Compaction, LogConfig, LogContext};
 pub(crate) use manager::{LogManager, Unopened};
 pub(crate) use recovery::{Recovered, Verified};
-pub(crate) use space::Space;
+pub(crate) use space::LogResources;
 
 use crate::storage::Priority;
 use bytes::Bytes;
@@ -82,7 +82,7 @@ impl Log {
     pub(crate) fn import(&mut self, bytes: &[u8], now: Timestamp) -> Result<(), ErrorCode> {
         let batch = RecordBatch::read(bytes).map_err(|error| error.code())?;
         let bytes = Bytes::copy_from_slice(bytes);
-        self.local.append(bytes, batch.header(), &self.state, Priority::Release, now)?;
+        self.local.append(bytes, batch.header(), &self.state, Priority::Cleanup, now)?;
         self.state.replay(&batch, now).map_err(|error| error.code())
     }
 

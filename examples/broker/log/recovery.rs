@@ -40,7 +40,7 @@ pub(crate) struct Recovered {
     pub(crate) batches_replayed: usize,
     pub(crate) snapshots_loaded: usize,
     /// The number of bytes truncated from the ends of segments.
-    pub(crate) bytes_cut: usize,
+    pub(crate) truncated_bytes: usize,
 }
 
 /// A log whose batches are all read and valid, and whose files are as they were found.
@@ -220,7 +220,7 @@ impl Verified {
 
     /// Repairs what a crash has left, and makes the log ready for use.
     pub(crate) fn recover(self, now: Timestamp) -> io::Result<(Log, Recovered)> {
-        let bytes_cut = self.repair_segments()?;
+        let truncated_bytes = self.repair_segments()?;
         self.rebuild_indexes()?;
         let Self { mut log, files, start, high_watermark, snapshots, aborted, .. } = self;
         let local = &mut log.local;
@@ -236,13 +236,13 @@ impl Verified {
         local.epochs.trim(start, end);
         if end > 0 {
             // On failure the checkpoint is written before the next batch.
-            let _ = local.write_epochs(Priority::Release);
+            let _ = local.write_epochs(Priority::Cleanup);
         }
         local.delete_old_segments()?;
 
         let mut storage = Storage::new(local, aborted, now);
         let replayed = log.state.recover(&mut storage, start, high_watermark.min(end), now);
-        let recovered = Recovered { bytes_cut, ..storage.recovered() };
+        let recovered = Recovered { truncated_bytes, ..storage.recovered() };
         replayed.map_err(|error| log.damaged_at(start, error))?;
         // Stray snapshots are deleted only now: after a crash during a roll, one may be the only
         // trace of a producer whose records were deleted.

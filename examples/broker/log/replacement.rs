@@ -31,7 +31,7 @@ pub(super) fn replace(
     let index = index::encode(aborted);
     let list = segments.iter().map(ToString::to_string).collect::<Vec<_>>().join(" ") + "\n";
     let bytes = batches.iter().map(Bytes::len).sum::<usize>() + index.len() + 2 * BLOCK;
-    let listed = files.reserve.write(Priority::Release, bytes, || {
+    let listed = files.reserve.write(Priority::Cleanup, bytes, || {
         disk::write(&cleaned(files, first, LOG), batches)?;
         disk::write(&cleaned(files, first, INDEX), &[&index])?;
         disk::replace(&files.named(CLEANED), list.as_bytes())

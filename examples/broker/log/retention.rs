@@ -88,7 +88,7 @@ impl Log {
         local.delete_old_segments()?;
         if start == local.end() && local.segments.last_bytes() > 0 && !local.is_closed {
             // An empty segment keeps the end offset when the last records are deleted.
-            local.roll(&self.state, Priority::Release, now)?;
+            local.roll(&self.state, Priority::Cleanup, now)?;
             local.delete_old_segments()?;
         }
         Ok(())

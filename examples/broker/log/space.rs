@@ -27,7 +27,7 @@ static FAILED: RateLimitedWarning = RateLimitedWarning::new();
 
 /// The memory budgets, limits and disk reserve that logs share.
 #[derive(Clone, Debug)]
-pub(crate) struct Space {
+pub(crate) struct LogResources {
     /// The memory for batches.
     pub(crate) records: Arc<Budget>,
     /// The memory for producer states, and the maximum producer count of one log.
@@ -46,7 +46,7 @@ pub(crate) struct Space {
     pub(crate) is_replicated: bool,
 }
 
-impl Default for Space {
+impl Default for LogResources {
     /// No limits.
     fn default() -> Self {
         Self {
@@ -74,7 +74,7 @@ pub(super) struct Usage {
 }
 
 impl Usage {
-    pub(super) fn of(space: &Space) -> Self {
+    pub(super) fn of(space: &LogResources) -> Self {
         let (aborted, producers) =
             (Allocation::of(&space.records), Allocation::of(&space.producers));
         Self { aborted, producers, reserve: space.reserve.claim(), producers_max: 0 }
@@ -85,8 +85,8 @@ impl Usage {
 #[derive(Debug, Default)]
 pub(super) struct Backlog {
     pub(super) bytes: usize,
-    /// Whether any append had `Priority::Release`, such as a tombstone or a marker.
-    has_releases: bool,
+    /// Whether any append had `Priority::Cleanup`, such as a tombstone or a marker.
+    has_cleanup: bool,
     /// The size of the largest batch that was stored or refused, up to a quarter of the limit.
     batch_bytes: usize,
 }
@@ -94,7 +94,7 @@ pub(super) struct Backlog {
 impl Backlog {
     pub(super) fn add(&mut self, bytes: usize, priority: Priority) {
         self.bytes = self.bytes.saturating_add(bytes);
-        self.has_releases |= priority == Priority::Release;
+        self.has_cleanup |= priority == Priority::Cleanup;
     }
 }
 
@@ -125,7 +125,7 @@ impl Log {
     /// idle for the longest time.
     pub(super) fn limit_producers(&mut self) {
         let (local, producers) = (&mut self.local, self.state.producers());
-        let is_full = local.space.producers.left() == 0;
+        let is_full = local.space.producers.available() == 0;
         let kept = u32::try_from(producers.producer_count().max(MIN_PRODUCERS));
         let max = kept.ok().filter(|_| is_full).unwrap_or(u32::MAX).min(local.space.producers_max);
         if max != local.usage.producers_max
@@ -145,11 +145,11 @@ impl Log {
     /// Whether compacting a coordinator's log is worth its cost, for a write of this priority that
     /// lacks space. With `None`, any append since the last such compaction is enough.
     pub(crate) fn is_worth_reclaiming(&self, write: Option<Priority>) -> bool {
-        let Backlog { bytes, has_releases, .. } = self.local.backlog;
+        let Backlog { bytes, has_cleanup, .. } = self.local.backlog;
         bytes > 0
             && match write {
                 None => true,
-                Some(Priority::Normal) if has_releases => true,
+                Some(Priority::Normal) if has_cleanup => true,
                 Some(_) => bytes >= self.size() / MIN_DIRTY_RATIO_INVERSE,
             }
     }
@@ -163,7 +163,7 @@ impl LocalLog {
     }
 
     pub(super) const fn clear_backlog(&mut self) {
-        (self.backlog.bytes, self.backlog.has_releases) = (0, false);
+        (self.backlog.bytes, self.backlog.has_cleanup) = (0, false);
     }
 
     /// Rejects a batch that does not fit in memory, or on disk without using the reserve.
@@ -181,7 +181,7 @@ impl LocalLog {
         }
         match priority {
             Priority::Normal => self.ensure_reserve(bytes).map_err(|error| storage_error(&error)),
-            Priority::Fence | Priority::Release => Ok(()),
+            Priority::Fence | Priority::Cleanup => Ok(()),
         }
     }
 
@@ -198,14 +198,14 @@ impl LocalLog {
         state: &PartitionLog,
     ) -> Result<(), ErrorCode> {
         let memory = &self.space.records;
-        let (max, taken) = (memory.max(), memory.taken().saturating_add(bytes));
+        let (max, used) = (memory.max(), memory.used().saturating_add(bytes));
         let is_exempt =
             self.space.is_internal || header.is_control || self.over_retention(bytes) > 0;
-        if is_exempt || taken <= max - max / 4 {
+        if is_exempt || used <= max - max / 4 {
             return Ok(());
         }
         let missing = self.estimate_missing(bytes, header, leader_high_watermark);
-        if taken.saturating_add(missing) <= max - max / 16 {
+        if used.saturating_add(missing) <= max - max / 16 {
             return Ok(());
         }
         self.warn_of_full_memory(state);
@@ -229,15 +229,15 @@ impl LocalLog {
         } else {
             ("new records", "delete records or topics")
         };
-        let (taken, partition) = (self.space.records.taken(), state.partition());
+        let (used, partition) = (self.space.records.used(), state.partition());
         if state.leader_epoch().is_some() {
             return FULL.warn(format_args!(
-                "{what} are refused, for there is no more room: those in memory take {taken} bytes \
+                "{what} are refused, for there is no more room: those in memory take {used} bytes \
                  ({remedy}, or raise --memory-bytes)"
             ));
         }
         PAUSED.warn(format_args!(
-            "the replica {}-{} does not fit: records in memory take {taken} bytes, and the rest is \
+            "the replica {}-{} does not fit: records in memory take {used} bytes, and the rest is \
              kept for other partitions. It stays out of the ISR until there is room ({remedy}, \
              reassign it, or raise --memory-bytes)",
             partition.topic, partition.partition
@@ -249,13 +249,13 @@ impl LocalLog {
         let with_margin = memory.max().saturating_add(memory.max() / 16);
         let max = match (priority, self.over_retention(bytes)) {
             // These writes are bounded by what they delete or end, which was within the limit.
-            (Priority::Release, _) => usize::MAX,
+            (Priority::Cleanup, _) => usize::MAX,
             (Priority::Fence, _) => with_margin,
             (Priority::Normal, 0) => memory.max(),
             // A log at `retention.bytes` deletes about as much as it appends.
             (Priority::Normal, dropped) => with_margin.saturating_add(dropped),
         };
-        memory.taken().saturating_add(bytes) <= max
+        memory.used().saturating_add(bytes) <= max
     }
 
     /// The number of bytes that `retention.bytes` deletes when `bytes` are appended.
@@ -272,7 +272,7 @@ impl LocalLog {
             Some(_) => bytes,
             None => 0,
         };
-        self.space.reserve.secure(claimed + BLOCK)
+        self.space.reserve.ensure(claimed + BLOCK)
     }
 }
 

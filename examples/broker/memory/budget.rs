@@ -7,24 +7,24 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 #[derive(Debug, Default)]
 pub(crate) struct Budget {
     max: usize,
-    taken: AtomicUsize,
+    used: AtomicUsize,
 }
 
 impl Budget {
     pub(crate) const fn new(max: usize) -> Self {
-        Self { max, taken: AtomicUsize::new(0) }
+        Self { max, used: AtomicUsize::new(0) }
     }
 
     pub(crate) fn max(&self) -> usize {
         self.max
     }
 
-    pub(crate) fn taken(&self) -> usize {
-        self.taken.load(Ordering::Relaxed)
+    pub(crate) fn used(&self) -> usize {
+        self.used.load(Ordering::Relaxed)
     }
 
-    pub(crate) fn left(&self) -> usize {
-        self.max.saturating_sub(self.taken())
+    pub(crate) fn available(&self) -> usize {
+        self.max.saturating_sub(self.used())
     }
 }
 
@@ -44,7 +44,7 @@ impl Allocation {
     /// Adds bytes. The caller checks the limit.
     pub(crate) fn take(&mut self, bytes: usize) {
         self.bytes += bytes;
-        self.budget.taken.fetch_add(bytes, Ordering::Relaxed);
+        self.budget.used.fetch_add(bytes, Ordering::Relaxed);
     }
 
     /// Grows or shrinks the allocation to `bytes`.
@@ -52,7 +52,7 @@ impl Allocation {
         if bytes > self.bytes {
             self.take(bytes - self.bytes);
         } else if bytes < self.bytes {
-            self.budget.taken.fetch_sub(self.bytes - bytes, Ordering::Relaxed);
+            self.budget.used.fetch_sub(self.bytes - bytes, Ordering::Relaxed);
             self.bytes = bytes;
         }
     }

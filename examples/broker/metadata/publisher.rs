@@ -117,7 +117,7 @@ impl Publisher {
     pub(super) fn has_room(&self, topics: &Topics, name: &str, more: usize) -> bool {
         let records = &self.logs.clients.records;
         let excess = (topics.memory + more).saturating_sub(self.topic_bytes_max);
-        let fits = excess <= records.max() / 2 && excess.min(more) <= records.left();
+        let fits = excess <= records.max() / 2 && excess.min(more) <= records.available();
         let is_needed = is_internal(name) && topics.by_name(name).is_none() && more < MAX_INTERNAL;
         fits || more == 0 || is_needed
     }

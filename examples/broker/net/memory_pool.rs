@@ -52,17 +52,17 @@ impl MemoryPool {
         Arc::new(Self { small, large, queue: Mutex::default(), shortage: Notify::new() })
     }
 
-    pub(crate) fn left(&self) -> usize {
-        self.large.left()
+    pub(crate) fn available(&self) -> usize {
+        self.large.available()
     }
 
     /// Reserves without waiting, or puts the pool under pressure. A reservation of more than three
     /// quarters of the pool is granted when three quarters are free.
     pub(crate) fn try_reserve(self: &Arc<Self>, bytes: usize) -> Option<Reservation> {
         let mut queue = lock(&self.queue);
-        let budget = if bytes <= SMALL.min(self.small.left()) {
+        let budget = if bytes <= SMALL.min(self.small.available()) {
             &self.small
-        } else if bytes.min(self.large.max() / 4 * 3) <= self.large.left() {
+        } else if bytes.min(self.large.max() / 4 * 3) <= self.large.available() {
             &self.large
         } else {
             queue.last_shortage = Some(Instant::now());

@@ -80,7 +80,7 @@ impl Network {
 
     /// The limit on record bytes for the next response: a quarter of the free response memory.
     pub(crate) fn share(&self) -> usize {
-        self.responses.left() / 4
+        self.responses.available() / 4
     }
 
     /// Reads the next request; `None` when the peer has closed the connection.

@@ -48,7 +48,7 @@ pub(crate) fn set_length(batch: &mut [u8]) {
 }
 
 /// Sets the length and the checksum.
-pub(crate) fn seal(batch: &mut [u8]) {
+pub(crate) fn set_length_and_crc(batch: &mut [u8]) {
     set_length(batch);
     // The CRC covers all bytes after its own field.
     let checksum = crc32c::crc32c(batch.get(ATTRIBUTES.0..).unwrap_or_default());

@@ -71,7 +71,7 @@ fn batch(compression: Compression, count: i32, payload: &[u8]) -> Vec<u8> {
     batch_fields::COUNT.set(&mut bytes, count.to_be_bytes());
     // The last offset delta.
     bytes[23..27].copy_from_slice(&(count - 1).to_be_bytes());
-    batch_fields::seal(&mut bytes);
+    batch_fields::set_length_and_crc(&mut bytes);
     bytes
 }
 
@@ -181,7 +181,7 @@ fn non_consecutive_offset_deltas_are_reassigned() {
 fn the_log_append_time_flag_is_cleared_on_a_create_time_topic() {
     let mut sent = batch(Compression::None, 2, &two_records());
     batch_fields::set_attributes(&mut sent, batch_fields::APPEND_TIME, batch_fields::APPEND_TIME);
-    batch_fields::seal(&mut sent);
+    batch_fields::set_length_and_crc(&mut sent);
     assert_eq!(header(&admit(&[], &sent).unwrap()).timestamp_type, TimestampType::CreateTime);
     let refused = admit(&[("message.timestamp.type", "LogAppendTime")], sent);
     assert_eq!(refused.map(drop), Err(ErrorCode::InvalidTimestamp));

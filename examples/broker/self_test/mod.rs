@@ -66,7 +66,7 @@ impl Checks {
     }
 
     /// Counts a scenario that could not go on as a failure.
-    pub(crate) fn ended(&mut self, scenario: &str, outcome: Result<(), Failure>) {
+    pub(crate) fn record_outcome(&mut self, scenario: &str, outcome: Result<(), Failure>) {
         if let Err(failure) = outcome {
             self.that(false, format_args!("{scenario} goes on: {failure}"));
         }
@@ -91,17 +91,17 @@ pub(crate) async fn run() -> Result<bool, Failure> {
     let mut checks = Checks::default();
 
     let outcome = records::check(&mut checks, &test_broker).await;
-    checks.ended("producing", outcome);
+    checks.record_outcome("producing", outcome);
     let outcome = producers::check(&mut checks, &test_broker).await;
-    checks.ended("producing idempotently", outcome);
+    checks.record_outcome("producing idempotently", outcome);
     let outcome = transactions::check(&mut checks, &test_broker).await;
-    checks.ended("transactions", outcome);
+    checks.record_outcome("transactions", outcome);
     for version in [BY_NAME, BY_ID] {
         let outcome = sessions::check(&mut checks, &test_broker, version).await;
-        checks.ended("fetching in sessions", outcome);
+        checks.record_outcome("fetching in sessions", outcome);
     }
     let outcome = groups::check(&mut checks, &test_broker).await;
-    checks.ended("consuming in a group", outcome);
+    checks.record_outcome("consuming in a group", outcome);
 
     server.abort();
     console::print(format_args!("{} passed, {} failed", checks.passed, checks.failed));

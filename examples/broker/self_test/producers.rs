@@ -2,7 +2,7 @@
 
 use super::client::{BatchProducer, Client, Failure, TestTopic, batch_of, encode, produce};
 use super::{Checks, TestBroker};
-use crate::api::Share;
+use crate::api::Probability;
 use crate::args::Args;
 use bytes::Bytes;
 use kafka_protocol::messages::{ApiVersionsRequest, InitProducerIdRequest};
@@ -102,7 +102,7 @@ async fn sequence_wraparound(
 
 /// A broker that drops every response of a produce request.
 async fn dropped_responses(checks: &mut Checks) -> Result<(), Failure> {
-    let args = Args { drop_responses: Share::parse("1")?, seed: 1, ..Args::default() };
+    let args = Args { drop_responses: Probability::parse("1")?, seed: 1, ..Args::default() };
     let (test_broker, server) = TestBroker::start(args).await?;
     let mut client = Client::connect(test_broker.address).await?;
     let topic = client.create("dropped", 1).await?;

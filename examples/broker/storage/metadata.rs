@@ -93,7 +93,7 @@ impl Metadata {
     /// Records the deletion of a topic. Its logs are to be deleted next.
     pub(crate) fn delete_topic(&mut self, id: TopicId, reserve: &Reserve) -> io::Result<()> {
         reserve
-            .write(Priority::Release, DISK_BLOCK, || self.journal.append(&deleted_record(id)))?;
+            .write(Priority::Cleanup, DISK_BLOCK, || self.journal.append(&deleted_record(id)))?;
         self.topics.remove(&id);
         self.deleted.insert(id);
         self.rewrite_if_needed();

@@ -116,7 +116,7 @@ impl Store {
     pub(crate) fn write_high_watermarks(&self, content: &str) -> io::Result<()> {
         let path = self.directory.root().join(HIGH_WATERMARK_FILE);
         self.reserve
-            .write(Priority::Release, content.len(), || disk::replace(&path, content.as_bytes()))
+            .write(Priority::Cleanup, content.len(), || disk::replace(&path, content.as_bytes()))
     }
 
     /// Fsyncs the high watermark checkpoint and the data directory.

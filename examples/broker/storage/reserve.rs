@@ -26,7 +26,7 @@ pub(crate) enum Priority {
     /// Up to half of the base, but no log's claim. For a marker that ends no transaction.
     Fence,
     /// The whole reserve. For a write that deletes data or ends a transaction.
-    Release,
+    Cleanup,
 }
 
 /// The reserve. By default there is none, as for a broker without files.
@@ -52,11 +52,11 @@ impl Reserve {
     }
 
     fn needed(&self) -> usize {
-        BASE + self.claims.taken()
+        BASE + self.claims.used()
     }
 
     /// Grows the file to cover all claims plus `more` bytes. Partial growth is kept after an error.
-    pub(crate) fn secure(&self, more: usize) -> io::Result<()> {
+    pub(crate) fn ensure(&self, more: usize) -> io::Result<()> {
         let Some(path) = &self.path else { return Ok(()) };
         let needed = self.needed() + more;
         let wanted = needed.next_multiple_of(STEP);
@@ -91,7 +91,7 @@ impl Reserve {
         let floor = match priority {
             Priority::Normal => self.needed(),
             Priority::Fence => self.needed() - BASE / 2,
-            Priority::Release => 0,
+            Priority::Cleanup => 0,
         };
         let mut len = lock(&self.len);
         // No more than needed at first: other programs may take whatever is free.

@@ -5,7 +5,7 @@ use super::client::{BatchProducer, Client, batch_of, produce};
 use super::crash::Directory;
 use super::transactional::Transactional;
 use crate::args::Args;
-use crate::internal::{GROUPS, TRANSACTIONS};
+use crate::internal::{OFFSETS_TOPIC, TRANSACTION_STATE_TOPIC};
 use kafka_coordination::metadata::CoordinatorType;
 use kafka_coordination::{ErrorCode, partition_of};
 use kafka_protocol::messages::join_group_request::JoinGroupRequestProtocol;
@@ -42,7 +42,7 @@ async fn transactions_span_the_coordinators_of_several_partitions_and_a_crash() 
     assert_eq!(IDS.map(|id| partition_of(id, 3)), [0, 1, 2]);
     let directory = Directory::new("coordinators").unwrap();
     let (test_broker, _server) = TestBroker::start(stored(&directory)).await.unwrap();
-    for topic in [GROUPS, TRANSACTIONS] {
+    for topic in [OFFSETS_TOPIC, TRANSACTION_STATE_TOPIC] {
         test_broker.broker.source.local().unwrap().create_topic(topic, 3).unwrap();
     }
     let mut client = Client::connect(test_broker.address).await.unwrap();
@@ -74,7 +74,7 @@ async fn a_coordinator_that_resigns_fails_its_requests_and_the_next_one_loads() 
     let args = Args { rebalance_delay_ms: 600_000, ..Args::default() };
     let (test_broker, _server) = TestBroker::start(args).await.unwrap();
     let broker = &test_broker.broker;
-    broker.source.local().unwrap().create_topic(GROUPS, 3).unwrap();
+    broker.source.local().unwrap().create_topic(OFFSETS_TOPIC, 3).unwrap();
     let mut client = Client::connect(test_broker.address).await.unwrap();
     let topic = client.create("input", 1).await.unwrap();
     let mut producer = Transactional::init(test_broker.address, "t", 600_000).await.unwrap();
@@ -123,7 +123,7 @@ async fn the_partitions_of_one_produce_request_are_added_in_one_write() {
     partitions.extend([1, 2].map(|index| partitions[0].clone().with_index(index)));
 
     let topics = test_broker.broker.topics();
-    let records = || topics.partition(TRANSACTIONS, 0).unwrap().with_log(|log| log.end_offset());
+    let records = || topics.partition(TRANSACTION_STATE_TOPIC, 0).unwrap().with_log(|log| log.end_offset());
     let before = records();
     // An older client has to add its partitions itself.
     for (version, error, written) in

@@ -7,7 +7,7 @@ use super::transactional::Transactional;
 use super::transactions::{committed, visible};
 use super::{Checks, TestBroker};
 use crate::args::Args;
-use crate::internal::TRANSACTIONS;
+use crate::internal::TRANSACTION_STATE_TOPIC;
 use kafka_coordination::producer::RecordBatch;
 use kafka_protocol::messages::MetadataRequest;
 use std::fs::{self, OpenOptions};
@@ -99,7 +99,7 @@ async fn torn(
         OpenOptions::new().write(true).open(&last)?.set_len(len - cut)?;
         let (test_broker, server) = start(&image).await?;
         let mut client = Client::connect(test_broker.address).await?;
-        let found = test_broker.broker.stats.recovery.bytes_cut.value();
+        let found = test_broker.broker.stats.recovery.truncated_bytes.value();
         checks.that(found > 0, format_args!("a batch that lacks {cut} bytes is cut off"));
         let end = i64::from(BATCHES) * RECORDS;
         for (number, expected) in [(BATCHES - 2, end - 6), (BATCHES - 1, end - 3), (BATCHES, end)] {
@@ -167,7 +167,7 @@ async fn transactions(
     // The state is `PrepareCommit`: neither the marker nor `CompleteCommit` was written.
     let image = directory.crash("undone")?;
     let topics = broker.topics();
-    let states = topics.by_name(TRANSACTIONS).ok_or("no log of transactions")?;
+    let states = topics.by_name(TRANSACTION_STATE_TOPIC).ok_or("no log of transactions")?;
     for id in [topic.id, states.id] {
         let of_topic = |path: &PathBuf| path.to_string_lossy().contains(&id.to_string());
         let log = image.files("log")?.into_iter().rfind(of_topic).ok_or("no log")?;

@@ -9,7 +9,7 @@ use super::transactional::Transactional;
 use super::transactions::{committed, visible};
 use crate::args::Args;
 use crate::broker::Broker;
-use crate::internal::GROUPS;
+use crate::internal::OFFSETS_TOPIC;
 use crate::records::{self, batch_fields};
 use crate::scheduler;
 use crate::storage::disk::{BLOCK, injection};
@@ -292,14 +292,14 @@ async fn compressed_batches_of_groups_are_loaded() {
     let (test_broker, mut client) = start(stored(&directory)).await;
     let topic = client.create("t", 1).await.unwrap();
     assert!(commit(&mut client, "g", &topic, 1, 10).await);
-    let id = test_broker.broker.topics().by_name(GROUPS).unwrap().id;
+    let id = test_broker.broker.topics().by_name(OFFSETS_TOPIC).unwrap().id;
     let image = directory.crash("compressed-image").unwrap();
     let path = image.path().join(format!("topics/{id}/0/00000000000000000000.log"));
     let plain = fs::read(&path).unwrap();
     let batch = RecordBatch::read(&plain).unwrap();
     let copy = |record: &Record<'_>, out: &mut Vec<u8>| records::put(out, record, 0, 0);
     let mut compressed = records::rewrite(&batch, Compression::Gzip, MIB, copy).unwrap();
-    batch_fields::seal(&mut compressed);
+    batch_fields::set_length_and_crc(&mut compressed);
     fs::write(&path, compressed).unwrap();
     assert_eq!(offsets(&mut start(stored(&image)).await.1, "g").await, [10]);
 }

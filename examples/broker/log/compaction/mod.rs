@@ -196,7 +196,7 @@ impl Log {
         let local = &mut self.local;
         local.clear_backlog();
         if !local.is_closed && local.batches.size() > 0 {
-            local.roll(&self.state, Priority::Release, now)?;
+            local.roll(&self.state, Priority::Cleanup, now)?;
             // Tombstones may be left from earlier passes.
             local.cleaned_until = local.cleaned_until.min(local.end() - 1);
         }

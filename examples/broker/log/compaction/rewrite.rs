@@ -21,7 +21,7 @@ pub(super) fn emptied(batch: &[u8]) -> Vec<u8> {
     batch_fields::set_attributes(&mut emptied, batch_fields::COMPRESSION | DELETE_HORIZON_FLAG, 0);
     batch_fields::BASE_TIMESTAMP.set(&mut emptied, NO_TIMESTAMP.to_be_bytes());
     batch_fields::COUNT.set(&mut emptied, 0_i32.to_be_bytes());
-    batch_fields::seal(&mut emptied);
+    batch_fields::set_length_and_crc(&mut emptied);
     emptied
 }
 
@@ -51,6 +51,6 @@ pub(super) fn with_records(
         batch_fields::MAX_TIMESTAMP.set(&mut bytes, largest.to_be_bytes());
     }
     batch_fields::COUNT.set(&mut bytes, count.to_be_bytes());
-    batch_fields::seal(&mut bytes);
+    batch_fields::set_length_and_crc(&mut bytes);
     Ok(bytes)
 }

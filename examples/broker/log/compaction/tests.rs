@@ -4,7 +4,7 @@
 mod world;
 
 use super::compact;
-use crate::log::{Compaction, LogConfig, Space};
+use crate::log::{Compaction, LogConfig, LogResources};
 use crate::self_test::client;
 use crate::storage::disk::injection;
 use crate::sync::lock;
@@ -56,7 +56,7 @@ proptest! {
     ) {
         injection::clear();
         let mut config = config(deletes);
-        config.space = Arc::new(Space { compaction_bytes, ..Space::default() });
+        config.space = Arc::new(LogResources { compaction_bytes, ..LogResources::default() });
         let mut world = World::new(config, has_files, compression);
         for step in steps {
             world.step(step);
@@ -299,7 +299,7 @@ fn aborted_records_stay_hidden_after_a_crash_in_segment_deletion() {
 #[test]
 fn a_batch_with_more_keys_than_there_is_memory_for_takes_several_passes() {
     let mut config = config(false);
-    config.space = Arc::new(Space { compaction_bytes: 200, ..Space::default() });
+    config.space = Arc::new(LogResources { compaction_bytes: 200, ..LogResources::default() });
     let mut world = World::new(config, true, "producer");
     for value in [Some(1), None] {
         write(&mut world, NON_IDEMPOTENT, &(0..KEYS).map(|key| (key, value)).collect::<Vec<_>>());

@@ -131,10 +131,10 @@ fn reads_match_the_model() {
                 }
             }
             assert_equal(&batches, &mut model);
-            assert!(memory.taken() >= model.size());
+            assert!(memory.used() >= model.size());
         }
         drop(batches);
-        assert_eq!(memory.taken(), 0);
+        assert_eq!(memory.used(), 0);
     }
 }
 

@@ -130,7 +130,7 @@ fn recovery_restores_the_log_after_every_append() {
                 assert!(recovered.batches_replayed <= after, "seed {seed}, step {step}");
                 bounded += 1;
             }
-            assert_eq!(recovered.bytes_cut, 0);
+            assert_eq!(recovered.truncated_bytes, 0);
         }
     }
     assert!(bounded > 0);
@@ -185,7 +185,7 @@ fn a_truncated_last_segment_keeps_its_complete_batches() {
         let (opened, recovered) = open(&image, &config);
         let (bytes, expected) = before.range(..=len).next_back().unwrap();
         assert_eq!(observed(&opened), *expected, "{len} bytes");
-        assert_eq!(recovered.bytes_cut as u64, len - bytes);
+        assert_eq!(recovered.truncated_bytes as u64, len - bytes);
     }
 }
 

@@ -44,7 +44,7 @@ fn the_next_append_removes_a_partial_batch() {
         log.produce(&batch(&[1], 100).unwrap(), NOW).unwrap();
         let image = directory.crash("part-image").unwrap();
         let (opened, recovered) = Log::open(&config, image.path(), NOW).unwrap();
-        assert_eq!((opened.end(), recovered.bytes_cut), (end, 0));
+        assert_eq!((opened.end(), recovered.truncated_bytes), (end, 0));
         let file = directory.files("log").unwrap().pop().unwrap();
         let mut bytes = fs::read(&file).unwrap();
         bytes.extend([7; 50]);

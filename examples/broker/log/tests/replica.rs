@@ -4,7 +4,7 @@
 use super::crash::{NOW, config, observed, writers};
 use super::leader::partition;
 use crate::log::follower::Storage;
-use crate::log::{Compaction, Log, LogContext, Space, compact};
+use crate::log::{Compaction, Log, LogContext, LogResources, compact};
 use crate::records::tests::one_record;
 use crate::storage::disk::injection;
 use crate::tests::crash::Directory;
@@ -15,7 +15,7 @@ use std::sync::{Arc, Mutex};
 
 fn replicated() -> LogContext {
     LogContext {
-        space: Arc::new(Space { is_replicated: true, ..Space::default() }),
+        space: Arc::new(LogResources { is_replicated: true, ..LogResources::default() }),
         ..config(None)
     }
 }

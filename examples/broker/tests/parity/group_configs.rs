@@ -3,7 +3,7 @@
 use super::{join, start, start_with};
 use crate::args::Args;
 use crate::config::ConfigOverrides;
-use crate::internal::GROUPS;
+use crate::internal::OFFSETS_TOPIC;
 use crate::self_test::client::Client;
 use crate::tests::configs::{alter, described};
 use crate::tests::crash::Directory;
@@ -72,7 +72,7 @@ async fn the_configs_of_a_group_outlive_the_broker_and_the_offsets_topic() {
     let (test_broker, mut client) = start_with(args(&third)).await;
     assert_eq!(heartbeat(&mut client, "readers").await, altered);
 
-    let offsets = test_broker.broker.topics().by_name(GROUPS).unwrap().id;
+    let offsets = test_broker.broker.topics().by_name(OFFSETS_TOPIC).unwrap().id;
     test_broker.broker.source.local().unwrap().delete_topic(offsets).unwrap();
     assert_eq!(heartbeat(&mut client, "readers").await, altered);
 

@@ -3,7 +3,7 @@
 use super::{start, start_with, string};
 use crate::api::produce::MAX_RECORD_ERRORS;
 use crate::args::Args;
-use crate::internal::{GROUPS, TRANSACTIONS};
+use crate::internal::{OFFSETS_TOPIC, TRANSACTION_STATE_TOPIC};
 use crate::records::batch_fields;
 use crate::self_test::client::{BatchProducer, Client, TestTopic, batch, batch_of, produce};
 use crate::self_test::transactional::Transactional;
@@ -89,7 +89,7 @@ async fn produce_lists_each_invalid_record() {
     let mut records = encode_records(BatchHeader::new(Timestamp::from_millis(1)), records).unwrap();
     // The key length of the second record, from 0 to -1.
     records[batch_fields::RECORDS + 8 + 4] = 1;
-    batch_fields::seal(&mut records);
+    batch_fields::set_length_and_crc(&mut records);
     let response = send_one(&mut client, &keyed, records.into()).await;
     assert_eq!(invalid_records(&response), (87, vec![1]));
     assert!(response.record_errors[0].batch_index_error_message.is_some());
@@ -176,13 +176,13 @@ async fn list_offsets_refuses_what_kafka_refuses() {
 #[tokio::test]
 async fn a_marker_for_a_missing_partition_of_the_offsets_topic_is_written_nowhere() {
     let (test_broker, mut client) = start_with(Args::default()).await;
-    test_broker.broker.source.ensure_topic(GROUPS).unwrap();
-    let topic = WritableTxnMarkerTopic::default().with_name(string(GROUPS).into());
+    test_broker.broker.source.ensure_topic(OFFSETS_TOPIC).unwrap();
+    let topic = WritableTxnMarkerTopic::default().with_name(string(OFFSETS_TOPIC).into());
     let topics = vec![topic.with_partition_indexes(vec![7])];
     let markers = vec![WritableTxnMarker::default().with_topics(topics)];
     let response = client.call(1, &WriteTxnMarkersRequest::default().with_markers(markers)).await;
     assert_eq!(response.unwrap().markers[0].topics[0].partitions[0].error_code, 3);
-    let offsets = TestTopic { id: TopicId::ZERO, name: string(GROUPS) };
+    let offsets = TestTopic { id: TopicId::ZERO, name: string(OFFSETS_TOPIC) };
     assert_eq!(list_offsets(&mut client, 9, &offsets, vec![at(-1)]).await, [(0, 0)]);
 }
 
@@ -190,7 +190,7 @@ async fn a_marker_for_a_missing_partition_of_the_offsets_topic_is_written_nowher
 async fn a_client_may_not_add_an_internal_topic_to_its_transaction() {
     let (test_broker, _) = start_with(Args::default()).await;
     let mut producer = Transactional::init(test_broker.address, "id", 60_000).await.unwrap();
-    for name in [TRANSACTIONS, GROUPS] {
+    for name in [TRANSACTION_STATE_TOPIC, OFFSETS_TOPIC] {
         let topic = TestTopic { id: TopicId::ZERO, name: string(name) };
         assert_eq!(producer.add(&topic, 0).await.unwrap(), 29, "{name}");
     }

@@ -2,7 +2,7 @@
 
 use super::cluster::{Cluster, change, topic_records, until};
 use super::{BOTH, MINUTE_MS, SECOND_IS_SMALL, TWO, record, send};
-use crate::internal::{GROUPS, TRANSACTIONS};
+use crate::internal::{OFFSETS_TOPIC, TRANSACTION_STATE_TOPIC};
 use crate::self_test::client::{Client, TestTopic};
 use crate::self_test::transactional::Transactional;
 use kafka_coordination::broker::IsolationLevel;
@@ -20,9 +20,9 @@ use tokio::time::{sleep, timeout};
 
 const GROUP: StrBytes = StrBytes::from_static_str("billing");
 const OFFSETS: TestTopic =
-    TestTopic { id: TopicId::from_u128(8), name: StrBytes::from_static_str(GROUPS) };
+    TestTopic { id: TopicId::from_u128(8), name: StrBytes::from_static_str(OFFSETS_TOPIC) };
 const STATE: TestTopic =
-    TestTopic { id: TopicId::from_u128(9), name: StrBytes::from_static_str(TRANSACTIONS) };
+    TestTopic { id: TopicId::from_u128(9), name: StrBytes::from_static_str(TRANSACTION_STATE_TOPIC) };
 
 /// The error code of `OffsetFetch`, and the group's only offset.
 async fn fetch_offset(client: &mut Client) -> (i16, Option<i64>) {
@@ -56,7 +56,7 @@ async fn a_coordinator_shows_no_offset_that_its_follower_lacks() {
     // The same broker is elected again while the commit waits.
     let reelect = async {
         let topics = cluster.nodes[0].broker.topics();
-        let partition = topics.partition(GROUPS, 0).unwrap();
+        let partition = topics.partition(OFFSETS_TOPIC, 0).unwrap();
         until("the append", || partition.with_log(|log| log.end_offset()) > 0).await;
         cluster.commit(&change(&OFFSETS, Some(0), BOTH, BOTH));
     };
@@ -137,7 +137,7 @@ async fn a_write_that_waits_for_its_coordinator_holds_no_decoder() {
     cluster.commit(&change(&STATE, None, &[1, 0], &[1, 0]));
     let other = async {
         let topics = broker.topics();
-        let state = topics.partition(TRANSACTIONS, 0).unwrap();
+        let state = topics.partition(TRANSACTION_STATE_TOPIC, 0).unwrap();
         until("the wait", || state.with_log(|log| log.end_offset() > log.high_watermark())).await;
         assert_eq!(broker.network.decoders.available_permits(), 1);
         let mut client = cluster.nodes[1].client().await;
