@@ -1,4 +1,4 @@
-//! The header of a record batch: 61 bytes, whose checksum covers the records too.
+//! The 61-byte header of a record batch. Its CRC also covers the records.
 
 use super::checksum::crc32c;
 use super::reader::{Malformed, Reader};
@@ -19,7 +19,7 @@ const CHECKSUM: usize = 17;
 /// before it, because the broker sets them.
 const CRC_COVERAGE_START: usize = 21;
 
-/// The only format since Kafka 4.0 (KIP-98, KIP-724).
+/// The magic byte of record format v2, the only format since Kafka 4.0 (KIP-98, KIP-724).
 pub(crate) const MAGIC: i8 = 2;
 
 /// The minimum size of a record: without key, value and headers.
@@ -84,15 +84,15 @@ pub struct BatchHeader {
     pub producer_id: i64,
     /// The producer's epoch; -1 if the batch has no producer.
     pub producer_epoch: i16,
-    /// The sequence of the first record; -1 if the records have none.
+    /// The sequence number of the first record; -1 if the records have no sequence numbers.
     pub base_sequence: i32,
-    /// The number of records: 0 if compaction removed all.
+    /// The number of records: 0 if compaction removed all records.
     pub count: i32,
 }
 
 impl BatchHeader {
-    /// Creates the header of an empty, non-transactional batch at offset 0, without a producer id,
-    /// and with this base and maximum timestamp.
+    /// Creates the header of an empty, non-transactional batch at offset 0, without a producer id.
+    /// `timestamp` is its base timestamp and its maximum timestamp.
     pub const fn new(timestamp: Timestamp) -> Self {
         Self {
             base_offset: 0,
@@ -236,7 +236,7 @@ pub(crate) fn seal(batch: &mut [u8]) {
     }
 }
 
-/// Fills in the length and the CRC of the header of `records`.
+/// Fills in the length and the CRC in `header`, for a batch with these encoded `records`.
 pub(crate) fn write_length_and_checksum(header: &mut [u8; BATCH_HEADER_SIZE], records: &[u8]) {
     let length = i32::try_from(BATCH_HEADER_SIZE - LENGTH_END + records.len()).unwrap_or(i32::MAX);
     put(header, LENGTH_END - 4, length.to_be_bytes());

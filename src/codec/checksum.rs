@@ -6,7 +6,8 @@ pub(crate) fn crc32c(parts: &[&[u8]]) -> u32 {
     parts.iter().fold(0, |checksum, part| crc32c::crc32c_append(checksum, part))
 }
 
-/// The checksum of the concatenated parts, from a table: CPU feature detection needs `std`.
+/// The checksum of the concatenated parts, computed with a lookup table, because CPU feature
+/// detection needs `std`.
 #[cfg(not(feature = "std"))]
 pub(crate) fn crc32c(parts: &[&[u8]]) -> u32 {
     use crc::{CRC_32_ISCSI, Crc, Table};

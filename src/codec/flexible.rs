@@ -1,4 +1,5 @@
-//! Owned values in the flexible encoding (KIP-482), for records and messages that are kept whole.
+//! Owned values in the flexible encoding (KIP-482), for records and messages that are fully decoded
+//! instead of read in place.
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -15,8 +16,7 @@ pub(crate) trait Flexible: Sized {
     fn read(reader: &mut Reader<'_>) -> Result<Self, Malformed>;
 }
 
-/// Implements [`Flexible`] for a structure without tagged fields. The fields are given in the
-/// order of the format.
+/// Implements [`Flexible`] for a structure without tagged fields. List the fields in wire order.
 macro_rules! flexible_struct {
     ($name:ty: $($field:ident),+) => {
         impl $crate::codec::Flexible for $name {
@@ -84,7 +84,8 @@ impl Flexible for bool {
     }
 }
 
-/// A tuple is a structure of its elements, such as a key and a value.
+/// Implements [`Flexible`] for a tuple, such as a key and a value. It is encoded as a structure
+/// with one field per element.
 macro_rules! flexible_tuple {
     ($($element:ident $index:tt),+) => {
         impl<$($element: Flexible),+> Flexible for ($($element),+) {

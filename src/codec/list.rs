@@ -46,7 +46,7 @@ pub struct List<'a, T>(Source<'a, T>);
 #[derive(Clone, Copy)]
 enum Source<'a, T> {
     Values(&'a [T]),
-    /// The elements at the start of these bytes.
+    /// `count` encoded elements at the start of `bytes`.
     Bytes {
         count: usize,
         bytes: Reader<'a>,

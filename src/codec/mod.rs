@@ -2,9 +2,9 @@
 //! writer for every format of the crate.
 //!
 //! Two encodings are in use. In non-flexible versions a string has a 16-bit length and an array a
-//! 32-bit length, -1 for null. In flexible versions (KIP-482) both are *compact*: the length plus
-//! one is an unsigned varint, 0 for null, and structures end with tagged fields. Records have an
-//! encoding of their own, with zigzag varints.
+//! 32-bit length, -1 for null. In flexible versions (KIP-482) strings and arrays are *compact*:
+//! their prefix is the length plus one as an unsigned varint, 0 for null. Structures then end with
+//! tagged fields. The records in a batch have a separate encoding, with zigzag varints.
 
 mod batch_header;
 mod batch_writer;

@@ -86,7 +86,7 @@ impl<'a> Reader<'a> {
     /// An unsigned varint. Bits of the fifth byte beyond 32 are dropped, as Kafka does.
     #[inline]
     pub(crate) fn uvarint(&mut self, field: &'static str) -> Result<u32, Malformed> {
-        // Nearly always it is one byte.
+        // Fast path: nearly every varint is one byte.
         if let [byte @ 0..0x80, rest @ ..] = self.0 {
             self.0 = rest;
             return Ok(u32::from(*byte));
@@ -233,7 +233,7 @@ impl<'a> Reader<'a> {
     /// Skips tagged fields.
     #[inline]
     pub(crate) fn skip_tagged_fields(&mut self) -> Result<(), Malformed> {
-        // Nearly always there is none.
+        // Fast path: the section is nearly always empty.
         if let [0, rest @ ..] = self.0 {
             self.0 = rest;
             return Ok(());

@@ -15,10 +15,10 @@ use crate::time::Timestamp;
 /// The position of the magic byte, in older formats too.
 const MAGIC_AT: usize = 16;
 
-/// The minimum batch length of any format, and of format 2.
+/// The minimum batch length in any record format, and the minimum in format 2.
 const MIN_BATCH_LENGTHS: (i32, i32) = (14, 49);
 
-/// Why bytes are not a valid record batch, or not a valid batch of a producer.
+/// Why bytes are not a valid record batch, or why a producer's batch is invalid.
 ///
 /// Each `field` is named as in Kafka's documentation of the record batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
@@ -56,7 +56,7 @@ pub enum RecordBatchError {
     #[error("a batch at offset {base_offset} cannot span {last_offset_delta} more")]
     Offsets { base_offset: i64, last_offset_delta: i32 },
     /// The record count is invalid: negative, or too high for the batch's offset range or size. A
-    /// control batch of a producer has at most one record.
+    /// control batch with a transaction marker has at most one record.
     #[error("{count} records in {bytes} bytes with {last_offset_delta} as last offset delta")]
     Count { count: i32, last_offset_delta: i32, bytes: usize },
     /// A client's batch has gaps in its offsets, or no records.
@@ -79,7 +79,7 @@ pub enum RecordBatchError {
     /// as the highest known version, as in Kafka.
     #[error("{field} has version {version}")]
     ControlVersion { field: &'static str, version: i16 },
-    /// A control record of a producer is neither a commit marker nor an abort marker.
+    /// A control record in a producer's batch is neither a commit marker nor an abort marker.
     #[error("a control record of type {control_type} does not end a transaction")]
     ControlType { control_type: i16 },
     /// The records do not fit into one batch.
@@ -110,7 +110,7 @@ impl From<Malformed> for RecordBatchError {
                 Self::Truncated { field, needed, remaining }
             }
             Malformed::Overlong { field } => Self::VarintTooLong { field },
-            // Batches have neither strings nor lengths of the other encodings.
+            // Unreachable: batches have no strings, and no length prefixes other than varints.
             Malformed::Length { field, .. } | Malformed::NotUtf8 { field } => {
                 Self::Missing { field }
             }
@@ -120,8 +120,8 @@ impl From<Malformed> for RecordBatchError {
 
 /// Splits `bytes` into the first batch and the rest.
 ///
-/// Errors are found in Kafka's order: the length, the format, and only then whether all bytes are
-/// there.
+/// The checks run in Kafka's order: the batch length, the magic byte, and only then whether the
+/// batch is complete.
 pub(crate) fn split_first(bytes: &[u8]) -> Result<(&[u8], &[u8]), RecordBatchError> {
     let available = bytes.len();
     let incomplete = RecordBatchError::Incomplete { needed: BATCH_HEADER_SIZE, available };
@@ -183,12 +183,12 @@ impl<'a> RecordBatch<'a> {
         Err(RecordBatchError::Trailing { field: "batch", count: rest.len() })
     }
 
-    /// Reads the first of several batches, as a segment or a fetch response holds them. Also
-    /// returns the remaining bytes. O(1). Checks the same as [`read`](Self::read).
+    /// Reads the first of several consecutive batches, as in a log segment or a fetch response.
+    /// Also returns the remaining bytes. O(1). Validates the batch as [`read`](Self::read) does.
     ///
     /// # Errors
     /// [`RecordBatchError`]. [`Incomplete`](RecordBatchError::Incomplete) is normal at the end of a
-    /// fetch response, and of a log after a crash, where the last batch may be partial.
+    /// fetch response, and at the end of a log after a crash: there the last batch may be partial.
     pub fn read_first(bytes: &'a [u8]) -> Result<(Self, &'a [u8]), RecordBatchError> {
         let (bytes, rest) = split_first(bytes)?;
         Ok((Self { header: BatchHeader::read(bytes)?, bytes }, rest))
@@ -273,9 +273,9 @@ pub struct Record<'a> {
     pub offset_delta: i32,
     /// The producer's timestamp, or the batch's maximum timestamp with `LogAppendTime`.
     pub timestamp: Timestamp,
-    /// `None` for null, which is not the same as empty.
+    /// The key. `None` for null, which is not the same as empty.
     pub key: Option<&'a [u8]>,
-    /// `None` for null, which is not the same as empty.
+    /// The value. `None` for null, which is not the same as empty.
     pub value: Option<&'a [u8]>,
     /// The number of headers.
     pub header_count: i32,

@@ -1,4 +1,4 @@
-//! A string whose encoding has not been checked.
+//! A string that has not been validated as UTF-8.
 
 use alloc::borrow::Cow;
 use alloc::string::String;

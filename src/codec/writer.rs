@@ -1,8 +1,8 @@
 //! Writing integers, strings and arrays.
 //!
-//! Strings and bytes are truncated to the maximum that their length prefix allows. Values from
-//! requests are never longer. Oversized values from other sources are rejected first
-//! ([`TextTooLong`]).
+//! Strings and bytes are truncated to the maximum length that their prefix can encode. Values from
+//! requests never exceed that length. Oversized values from other sources are rejected with
+//! [`TextTooLong`] before they are written.
 
 use alloc::vec::Vec;
 use thiserror::Error;
@@ -19,7 +19,7 @@ fn saturated_length(length: usize) -> u32 {
 /// An unsigned varint.
 #[inline]
 pub(crate) fn put_uvarint(value: u32, out: &mut Vec<u8>) {
-    // Nearly always it is one byte.
+    // Fast path: nearly every varint is one byte.
     let [low, ..] = value.to_le_bytes();
     if value < 0x80 { out.push(low) } else { put_long_uvarint(value, out) }
 }
@@ -163,7 +163,7 @@ pub(crate) fn put_long_tag(tag: u32, out: &mut Vec<u8>, field: impl FnOnce(&mut 
     }
 }
 
-/// Exactly `N` bytes, written field by field. Nothing is allocated.
+/// A buffer of exactly `N` bytes, written field by field. Nothing is allocated.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Fixed<const N: usize> {
     bytes: [u8; N],
@@ -187,7 +187,7 @@ impl<const N: usize> Fixed<N> {
         self
     }
 
-    /// The bytes; what was not written is 0.
+    /// Returns the buffer. Unwritten bytes are 0.
     #[inline]
     pub(crate) const fn bytes(self) -> [u8; N] {
         self.bytes

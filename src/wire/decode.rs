@@ -22,8 +22,9 @@ pub const MAX_AMPLIFICATION: usize = 64;
 
 /// The fixed prefix of a `RequestHeader`, which is the same for all APIs and versions.
 ///
-/// It suffices to respond to a request without decoding it: an `ApiVersions` request of an unknown
-/// version gets a version 0 response with `UNSUPPORTED_VERSION` (KIP-511).
+/// The preamble is enough to respond to a request without decoding it. For example, an
+/// `ApiVersions` request of an unknown version gets a version 0 response with `UNSUPPORTED_VERSION`
+/// (KIP-511).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub struct Preamble {
@@ -71,11 +72,11 @@ impl Preamble {
 /// The result uses the types of `kafka-protocol`. The fields that those types lack are in
 /// [`fields`](super::fields).
 ///
-/// `kafka-protocol` preallocates arrays from their declared length: 21 bytes can make it request
-/// 200 GB. So all lengths and counts are validated before it decodes, and at most
-/// [`MAX_AMPLIFICATION`] bytes are allocated per byte of the request; unknown tagged fields that
-/// would exceed this are dropped. Strings, byte strings and records share the buffer of `request`,
-/// unless the body had to be re-encoded.
+/// `kafka-protocol` preallocates arrays from their declared length: a 21-byte request can make it
+/// allocate 200 GB. So all lengths and counts are validated before decoding, and at most
+/// [`MAX_AMPLIFICATION`] bytes are allocated per byte of the request. Unknown tagged fields that
+/// would exceed this bound are dropped. Strings, byte strings and records share the buffer of
+/// `request`, unless the body had to be re-encoded.
 ///
 /// O(fields and elements of the request).
 ///
@@ -121,7 +122,8 @@ pub fn decode_request(request: Bytes) -> Result<(RequestHeader, RequestKind), Wi
     Ok((header, body))
 }
 
-/// Whether an enum of the filter has the code 0, `UNKNOWN`. Kafka rejects that while parsing.
+/// Whether an enum field of the filter has the code 0, `UNKNOWN`. Kafka rejects such a filter while
+/// parsing.
 fn has_unknown_element(filter: &DescribeAclsRequest) -> bool {
     [
         filter.resource_type_filter,
@@ -197,7 +199,7 @@ pub(super) fn decode_response_as<R: Decodable>(
 }
 
 /// A peer that does not know the version of an `ApiVersions` request responds at version 0
-/// (KIP-511). So if that response fails to decode, it is retried as version 0.
+/// (KIP-511). So an `ApiVersions` response that fails to decode is decoded again as version 0.
 #[allow(clippy::needless_pass_by_value, reason = "what is decoded shares its bytes")]
 fn decode_checked<T, E: Display>(
     response: Bytes,

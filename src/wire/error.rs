@@ -148,7 +148,7 @@ pub enum WireError {
 }
 
 impl WireError {
-    /// The error code for the client, if the response to its request has a field for one.
+    /// The error code for the client, if the response has an error code field.
     ///
     /// Kafka's brokers close the connection instead, except for an `ApiVersions` request of an
     /// unknown version.

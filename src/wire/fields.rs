@@ -20,10 +20,10 @@
 //!
 //! Such a field is stored in the `unknown_tagged_fields` of its struct, under a private tag that no
 //! message uses. [`decode_request`](super::decode_request) and
-//! [`decode_response`](super::decode_response) put it there;
+//! [`decode_response`](super::decode_response) store the field there.
 //! [`encode_request`](super::encode_request) and [`encode_response`](super::encode_response) write
-//! it at its position in Kafka's schema, and omit it at versions that lack it. `kafka-protocol`
-//! itself writes it as a tagged field, which Kafka skips.
+//! the field at its position in Kafka's schema, and omit it at versions that lack it. If
+//! `kafka-protocol` encodes the struct directly, it writes a tagged field, which Kafka skips.
 
 use alloc::collections::BTreeMap;
 use bytes::Bytes;
@@ -44,7 +44,8 @@ pub(super) struct ExtraField {
     pub(super) default: &'static [u8],
 }
 
-/// The first private tag. Kafka uses no tag in this range, and those from a peer are dropped.
+/// The first private tag. Kafka uses no tag in this range. If a peer sends such a tag, the field is
+/// dropped.
 pub(super) const FIRST_PRIVATE_TAG: u32 = 0x7fff_fff0;
 
 pub(super) const TOPIC_ID: ExtraField = ExtraField { tag: FIRST_PRIVATE_TAG, default: &[0; 16] };
@@ -101,10 +102,10 @@ impl ExtraField {
     }
 }
 
-/// The topic id in `TxnOffsetCommit`. It replaces the topic name from version 6 on, and is zero
-/// below.
+/// The topic id in `TxnOffsetCommit`. It replaces the topic name from version 6 on, and is zero in
+/// earlier versions.
 ///
-/// The topics of `OffsetCommit` and `OffsetFetch` have a field for it.
+/// The topic types of `OffsetCommit` and `OffsetFetch` already have a `topic_id` field.
 pub trait TopicIdField: Sized {
     /// The topic's id.
     fn topic_id(&self) -> Uuid;
@@ -131,7 +132,8 @@ macro_rules! topic_id_field {
 
 topic_id_field!(TxnOffsetCommitRequestTopic, TxnOffsetCommitResponseTopic);
 
-/// The transaction version of a marker in `WriteTxnMarkers` from version 2 on (KIP-1228); 0 below.
+/// The transaction version of a marker in `WriteTxnMarkers` from version 2 on (KIP-1228); 0 in
+/// earlier versions.
 pub trait TransactionVersionField: Sized {
     /// The transaction version. 0 and 1 are legacy; from 2 on every transaction bumps the epoch.
     fn transaction_version(&self) -> i8;

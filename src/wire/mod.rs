@@ -1,11 +1,11 @@
 //! Conversions to and from the messages of the [`kafka_protocol`] crate (feature `wire`).
 //!
 //! [`decode_request`] decodes the requests of the APIs in [`request_versions`]: about half of
-//! Kafka's, including the producer, consumer, group, transaction, topic and quorum APIs. SASL,
-//! quotas and share groups are not supported, and streams groups are in [`streams`]. It accepts
-//! what Apache Kafka 4.4.0 accepts, without letting the client choose how much memory that takes.
-//! [`encode_response`] encodes the response at the request's version. [`decode_response`] and
-//! [`encode_request`] are the client's side. [`fields`] adds the fields that the types of
+//! Kafka's APIs, including the producer, consumer, group, transaction, topic and quorum APIs. SASL,
+//! quotas and share groups are not supported, and streams groups are in [`streams`]. Decoding
+//! accepts the same input as Apache Kafka 4.4.0, and its memory use is bounded by the size of the
+//! request. [`encode_response`] encodes the response at the request's version. [`decode_response`]
+//! and [`encode_request`] are for clients. [`fields`] adds the fields that the types of
 //! `kafka-protocol` lack.
 //!
 //! [`dispatch`] serves all APIs of groups and transactions on the [`broker`](crate::broker) layer.

@@ -27,7 +27,7 @@ pub struct ControllerConnection {
     apis: Vec<ApiVersion>,
 }
 
-/// An encoded request, which can decode its response to a `T`.
+/// An encoded request, with the function that decodes its response to a `T`.
 #[must_use]
 pub struct Call<T> {
     sent: Preamble,
@@ -68,7 +68,7 @@ impl ControllerConnection {
     /// Encodes `ApiVersions`, the first request on a connection. Pass its response to
     /// [`set_versions`](Self::set_versions).
     pub fn api_versions(&mut self) -> Result<Call<ApiVersionsResponse>, WireError> {
-        // Every controller has version 3.
+        // Every controller supports version 3.
         let request = ApiVersionsRequest::default()
             .with_client_software_name(str_bytes(env!("CARGO_PKG_NAME")))
             .with_client_software_version(str_bytes(env!("CARGO_PKG_VERSION")));
@@ -160,7 +160,8 @@ impl ControllerConnection {
         header
             .encode(&mut bytes, R::header_version(version))
             .map_err(malformed(R::KEY, version))?;
-        // Versions that `kafka-protocol` lacks only add tagged fields, which the caller sets.
+        // The versions that `kafka-protocol` lacks add only tagged fields. The caller sets those
+        // fields.
         body.encode(&mut bytes, version.min(R::VERSIONS.max))
             .map_err(malformed(R::KEY, version))?;
         Ok(Call { sent: Preamble::read(&bytes)?, bytes: bytes.freeze(), decode })

@@ -32,7 +32,7 @@ const CLUSTER_OPERATIONS: i32 = 8096;
 
 /// A metadata image as seen by the clients of one listener, with the relevant broker configs.
 ///
-/// The responses are those of a broker without an authorizer. Brokers, topics and partitions are in
+/// The responses assume a broker without an authorizer. Brokers, topics and partitions are in
 /// ascending order. Each response costs O(its size × log *n*).
 #[derive(Clone, Copy, Debug)]
 #[non_exhaustive]
@@ -147,7 +147,7 @@ impl<'a> ClusterView<'a> {
         (index, partition): (i32, &PartitionRegistration),
         version: i16,
     ) -> MetadataResponsePartition {
-        // Version 0 leaves out the replicas that clients cannot reach.
+        // Version 0 omits the replicas that clients cannot reach.
         let is_listed = |&id: &i32| version > 0 || self.view.alive_node(id).is_some();
         let listed = |list: &[i32]| broker_ids(list.iter().copied().filter(is_listed));
         let (replicas, isr) = (listed(partition.replicas()), listed(partition.isr()));

@@ -1,4 +1,4 @@
-//! Admin requests. They list many group or transactional ids, or none, so they span coordinators.
+//! Admin requests. Each covers many group ids or transactional ids, so it may span coordinators.
 
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet};
@@ -28,8 +28,8 @@ use crate::wire::group::{
 use crate::wire::str_bytes;
 use crate::wire::transaction::{ListFilters, transaction_state};
 
-/// The ids of a request, grouped by coordinator partition, and the unauthorized ids. As in Kafka,
-/// the unauthorized ids come first in the response.
+/// The group ids or transactional ids of a request, grouped by coordinator partition. Unauthorized
+/// ids are kept separately: as in Kafka, they come first in the response.
 pub(super) struct IdsByPartition {
     unauthorized: Vec<(Box<str>, ErrorCode)>,
     by_partition: Vec<(u32, Arc<[Box<str>]>)>,
@@ -169,7 +169,8 @@ pub(super) fn delete_groups(request: &DeleteGroupsRequest, context: &Context<'_>
     })
 }
 
-/// Concatenates the lists of all partitions that this broker leads. Fails if one is loading.
+/// Concatenates the lists of all coordinator partitions that this broker leads. Fails if a
+/// coordinator is loading.
 fn concatenate<T: Any>(replies: Vec<Reply>) -> Result<Vec<T>, ErrorCode> {
     let mut all = Vec::new();
     for reply in replies {

@@ -21,9 +21,9 @@ use crate::transaction::{MarkOutcome, TransactionMarker, TransactionResponse};
 #[must_use = "the request waits for its reply"]
 #[non_exhaustive]
 pub enum Call {
-    /// [Start](ShardCall::start) it on the shard of a partition of `__consumer_offsets`.
+    /// [Start](ShardCall::start) the call on the shard of a partition of `__consumer_offsets`.
     Group(GroupCall),
-    /// [Start](ShardCall::start) it on the shard of a partition of `__transaction_state`.
+    /// [Start](ShardCall::start) the call on the shard of a partition of `__transaction_state`.
     Transaction(TransactionCall),
     /// Send `AddPartitionsToTxn` to the transaction coordinator, which may be on another broker, to
     /// verify or add the partition (KIP-890), as for a produced batch.
@@ -41,9 +41,9 @@ pub enum Call {
 }
 
 impl Call {
-    /// The call that writes a marker to a partition of this broker, through the group coordinator
-    /// if the partition has one. Its reply converts to the [`MarkOutcome`] for the transaction
-    /// coordinator.
+    /// Returns the call that writes a marker to a partition of this broker. A marker for
+    /// `__consumer_offsets` is written through the group coordinator. The reply converts to the
+    /// [`MarkOutcome`] for the transaction coordinator.
     pub fn write_marker(marker: TransactionMarker, partition: TopicPartition) -> Self {
         match u32::try_from(partition.partition) {
             Ok(index) if partition.topic.as_str() == GroupShard::TOPIC => {
@@ -108,7 +108,8 @@ impl<S: Shard> ShardCall<S> {
         Self::new(partition, |shard, _, _, env| Some(Reply::value(read(shard, env))))
     }
 
-    /// The partition of the shard. A broker that does not lead it replies with `NOT_COORDINATOR`.
+    /// The shard's partition of the internal topic. A broker that does not lead this partition
+    /// replies with `NOT_COORDINATOR`.
     pub const fn partition(&self) -> u32 {
         self.partition
     }
@@ -116,8 +117,9 @@ impl<S: Shard> ShardCall<S> {
     /// Passes the call to the shard of its [partition](Self::partition), whose log is `log`. Poll
     /// the shard afterwards.
     ///
-    /// Returns the reply, or `None` if the shard's response to `request` is the reply. On another
-    /// partition it logs an error and replies with `NOT_COORDINATOR`.
+    /// Returns the reply, or `None` if the reply is deferred: it is then the shard's response to
+    /// `request`. If `log` belongs to another partition, logs an error and replies with
+    /// `NOT_COORDINATOR`.
     #[must_use = "there is no other reply"]
     pub fn start(
         self,
@@ -238,7 +240,7 @@ impl Reply {
 
 impl Outcome {
     /// Converts an outcome other than the expected result to an error code. Never returns `NONE`,
-    /// so a host cannot turn such a call into a success.
+    /// so a host cannot make a call succeed without its result.
     pub(super) fn into_error_code(self) -> ErrorCode {
         match self {
             Self::Code(code) if code != ErrorCode::None => code,

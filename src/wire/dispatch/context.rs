@@ -57,8 +57,9 @@ pub enum Resource<'a> {
 /// A compiled regular expression. Returns whether it matches a whole transactional id.
 pub type IdMatcher = Box<dyn Fn(&str) -> bool + Send + Sync>;
 
-/// The context of a request. An [`Exchange`](super::Exchange) does not borrow it, and calls the
-/// hooks only when it is created and when it builds the response: never under a shard's lock.
+/// The context of a request. An [`Exchange`](super::Exchange) does not borrow the context. The
+/// exchange calls the hooks only when it is created and when it builds the response, never under a
+/// shard's lock.
 #[derive(Clone, Copy)]
 pub struct Context<'a> {
     pub(super) header: &'a RequestHeader,

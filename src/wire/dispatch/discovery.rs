@@ -16,14 +16,14 @@ use crate::error_code::ErrorCode;
 use crate::wire::str_bytes;
 
 /// The APIs that [`Exchange`](super::Exchange) and [`find_coordinator`] serve, in all versions of
-/// Kafka 4.4.0. A host advertises them in addition to its own APIs, of which clients need these
-/// versions:
+/// Kafka 4.4.0. A host advertises them in addition to its own APIs. Clients need the host's own
+/// APIs in these versions:
 ///
 /// | API | from version | for |
 /// | --- | --- | --- |
 /// | `Metadata` | 10 | the topic ids in the assignments of consumer groups |
 /// | `Fetch`, `ListOffsets` | 4, 2 | the isolation level |
-/// | `Produce` | 12 | `transaction.version` 2, at which a batch adds its partition |
+/// | `Produce` | 12 | `transaction.version` 2, at which `Produce` adds the partition to the transaction |
 pub const APIS: [(ApiKey, RangeInclusive<i16>); 21] = [
     (ApiKey::OffsetCommit, 2..=10),
     (ApiKey::OffsetFetch, 1..=10),
@@ -61,8 +61,8 @@ pub const FEATURES: [(&str, i16); 2] = [("group.version", 1), ("transaction.vers
 /// use kafka_coordination::wire::dispatch::{APIS, FEATURES, api_versions_response};
 /// use kafka_coordination::wire::kafka_protocol::messages::ApiKey;
 ///
-/// let own = [(ApiKey::ApiVersions, 0..=4), (ApiKey::Produce, 3..=13)];
-/// let response = api_versions_response(4, own.into_iter().chain(APIS), &FEATURES);
+/// let host_apis = [(ApiKey::ApiVersions, 0..=4), (ApiKey::Produce, 3..=13)];
+/// let response = api_versions_response(4, host_apis.into_iter().chain(APIS), &FEATURES);
 /// assert_eq!(response.api_keys.len(), 2 + APIS.len());
 /// ```
 pub fn api_versions_response(
@@ -72,7 +72,7 @@ pub fn api_versions_response(
 ) -> ApiVersionsResponse {
     let apis = apis.into_iter().map(|(key, versions)| {
         // librdkafka before 2.11.1 uses gzip, snappy and LZ4 only if Produce is advertised from
-        // version 0. Kafka advertises that too, and still rejects versions 0 to 2 (KAFKA-18659).
+        // version 0. Kafka also advertises version 0, but rejects versions 0 to 2 (KAFKA-18659).
         let min = if key == ApiKey::Produce { 0 } else { *versions.start() };
         let api = ApiVersion::default().with_api_key(key as i16);
         api.with_min_version(min).with_max_version(*versions.end())

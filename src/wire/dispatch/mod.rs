@@ -2,9 +2,9 @@
 //! `KafkaApis` and `GroupCoordinatorService`.
 //!
 //! An [`Exchange`] authorizes a request, looks up its topics, and splits it into [`Call`]s, one for
-//! each coordinator or partition that it concerns. The host runs the calls and passes back each
-//! [`Reply`]. The exchange then builds the response. Locks and waiting stay with the host, whose
-//! code is the same for all [`APIS`].
+//! each coordinator or partition involved. The host runs the calls and passes back each [`Reply`].
+//! The exchange then builds the response. The host does all locking and waiting, with the same code
+//! for all [`APIS`].
 //!
 //! ```
 //! use kafka_coordination::broker::{GroupShard, PartitionLog};
@@ -33,7 +33,7 @@
 //! let shard = &mut GroupShard::new(GroupConfig::default(), 0);
 //! assert!(shard.poll(log, env, |_| Ok(())).is_none());
 //!
-//! // OffsetCommit (8) version 2 of the group "billing": it continues at offset 42 of orders-0.
+//! // OffsetCommit (8) version 2: the group "billing" commits offset 42 for orders-0.
 //! let frame = b"\0\x08\0\x02\0\0\0\x07\xff\xff\0\x07billing\xff\xff\xff\xff\0\0\
 //!     \xff\xff\xff\xff\xff\xff\xff\xff\0\0\0\x01\0\x06orders\0\0\0\x01\
 //!     \0\0\0\0\0\0\0\0\0\0\0\x2a\xff\xff";
@@ -49,7 +49,7 @@
 //!     while reply.is_none() {
 //!         match shard.poll(log, env, |_batch| Ok(())) {
 //!             Some(GroupOutput::Respond { response, .. }) => reply = Some(response.into()),
-//!             // The batch is appended. Here a broker waits until the followers have it.
+//!             // The batch is appended. A real broker waits for replication here.
 //!             _ => log.advance_high_watermark(log.end_offset()),
 //!         }
 //!     }
@@ -65,18 +65,19 @@
 //!
 //! # Authorization
 //!
-//! The [authorizer](Context::with_authorizer) gets the checks that Kafka makes.
-//! [`wire::group`](super::group#access-control) lists the checks of the group APIs. The others are:
+//! The [authorizer](Context::with_authorizer) is called for the same ACL checks as in Kafka.
+//! [`wire::group`](super::group#access-control) lists the checks of the group APIs. The other APIs
+//! need these permissions:
 //!
 //! | API | needs |
 //! | --- | --- |
-//! | `InitProducerId` | `WRITE` on the transactional id, and `TWO_PHASE_COMMIT` if the request enables 2PC. Without an id, `IDEMPOTENT_WRITE` on the cluster or `WRITE` on any topic |
+//! | `InitProducerId` | `WRITE` on the transactional id, and `TWO_PHASE_COMMIT` if the request enables 2PC. Without a transactional id, `IDEMPOTENT_WRITE` on the cluster or `WRITE` on any topic |
 //! | `AddPartitionsToTxn` | `WRITE` on the transactional id and the topics. From version 4, `CLUSTER_ACTION` instead |
 //! | `AddOffsetsToTxn` | `WRITE` on the transactional id, `READ` on the group |
 //! | `EndTxn` | `WRITE` on the transactional id |
 //! | `WriteTxnMarkers` | `ALTER` or `CLUSTER_ACTION` on the cluster |
-//! | `DescribeTransactions`, `ListTransactions` | `DESCRIBE` on each transactional id, and on the topics to show |
-//! | `StreamsGroupHeartbeat` | `READ` on the group, `DESCRIBE` on the topics of its topology. Internal topics are created with `CREATE` on the cluster or on all of them |
+//! | `DescribeTransactions`, `ListTransactions` | `DESCRIBE` on each transactional id, and on each topic to include in the response |
+//! | `StreamsGroupHeartbeat` | `READ` on the group, `DESCRIBE` on the topics of its topology. Creating internal topics needs `CREATE` on the cluster or on every topic to create |
 //! | `StreamsGroupDescribe` | `DESCRIBE` on the group and on the topics of its topology |
 //! | `StreamsGroupTopologyDescriptionUpdate` | `READ` on the group |
 //! | `FindCoordinator` | `DESCRIBE` on the group or the transactional id |
@@ -125,8 +126,8 @@ pub struct Exchange<R = ResponseKind> {
 }
 
 impl Exchange {
-    /// Authorizes a request and splits it into calls. O(n log n) in its elements, and O(partitions
-    /// of the internal topic) for `ListGroups` and `ListTransactions`.
+    /// Authorizes a request and splits it into calls. O(n log n) in the request's array elements,
+    /// and O(partitions of the internal topic) for `ListGroups` and `ListTransactions`.
     ///
     /// # Errors
     /// Returns the request if it is not for a coordinator. That includes `FindCoordinator`: see

@@ -36,35 +36,35 @@
 //!         return Err("not a fetch".into());
 //!     };
 //!
-//!     // 1. Begin.
+//!     // 1. Look up or create the fetch session.
 //!     let names = |id: TopicId| (id == ORDERS).then(|| TopicName::from("orders"));
 //!     let now = Monotonic::from_millis(0);
 //!     let context = with_request(&request, version, FetchSender::default(), |request| {
 //!         cache.begin(request, &names, now)
 //!     });
 //!
-//!     // 2. Read the partitions that the cache names. Here each log holds the same bytes.
-//!     let (mut reads, mut found) = (Vec::new(), Vec::new());
-//!     for wanted in cache.visit(&context) {
-//!         let data = PartitionData::default().with_partition_index(wanted.partition);
-//!         let (read, data) = if wanted.topic.is_some() {
+//!     // 2. Read the partitions that the cache returns. Here each log holds the same bytes.
+//!     let (mut reads, mut partitions) = (Vec::new(), Vec::new());
+//!     for requested in cache.visit(&context) {
+//!         let data = PartitionData::default().with_partition_index(requested.partition);
+//!         let (read, data) = if requested.topic.is_some() {
 //!             let records = Bytes::from_static(b"a record batch");
-//!             let read = PartitionRead::new(wanted.slot, 1, 0).with_records(14);
+//!             let read = PartitionRead::new(requested.slot, 1, 0).with_records(14);
 //!             (read, data.with_high_watermark(1).with_records(Some(records)))
 //!         } else {
 //!             let error = ErrorCode::UnknownTopicId;
 //!             let data = data.with_high_watermark(-1).with_error_code(error.code());
-//!             (PartitionRead::failed(wanted.slot, error), data)
+//!             (PartitionRead::failed(requested.slot, error), data)
 //!         };
 //!         reads.push(read);
-//!         found.push((wanted.topic_id, wanted.topic.cloned(), data));
+//!         partitions.push((requested.topic_id, requested.topic.cloned(), data));
 //!     }
 //!
-//!     // 3. Finish, and encode the partitions that the response carries.
+//!     // 3. Update the session, and encode the partitions that the response includes.
 //!     let mut random = SeededRandom::new(1); // A real broker uses a secure generator.
-//!     let answer = cache.finish(context, &mut reads, &mut random, now);
-//!     let mut response = ResponseBuilder::of(version, &answer);
-//!     for (read, (topic_id, name, data)) in reads.iter().zip(found) {
+//!     let result = cache.finish(context, &mut reads, &mut random, now);
+//!     let mut response = ResponseBuilder::of(version, &result);
+//!     for (read, (topic_id, name, data)) in reads.iter().zip(partitions) {
 //!         if read.is_included() {
 //!             response.push(topic_id, name.as_deref().unwrap_or_default(), data);
 //!         }

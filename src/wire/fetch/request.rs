@@ -26,16 +26,17 @@ pub struct FetchSender {
 
 /// The replica id in a request of this version; negative for a consumer.
 ///
-/// It is a top-level field up to version 14, and in `ReplicaState` from version 15 on (KIP-903).
+/// The replica id is a top-level field up to version 14, and in `ReplicaState` from version 15 on
+/// (KIP-903).
 pub fn replica_id(message: &Message, version: i16) -> i32 {
     if version >= REPLICA_STATE { *message.replica_state.replica_id } else { *message.replica_id }
 }
 
 /// Calls `then` with a borrowed view of a `Fetch` request that was decoded at `version`, 4 to 18.
 ///
-/// Fields that the version lacks have their defaults: below 7 no session is requested
-/// ([`FetchMetadata::LEGACY`]), below 5 the fetcher's log start offset is -1. Negative epochs
-/// become `None`. Only isolation level 1 means `read_committed`.
+/// Fields that the version lacks have their defaults. Below version 7 no session is requested
+/// ([`FetchMetadata::LEGACY`]), and below version 5 the fetcher's log start offset is -1. Negative
+/// epochs become `None`. Only isolation level 1 means `read_committed`.
 ///
 /// Topic names are borrowed. O(partitions in the request); allocates nothing for a request without
 /// partitions, and three arrays otherwise.
@@ -101,8 +102,8 @@ fn topic_id(wire: Uuid) -> TopicId {
 
 /// Builds a fetch request, topic by topic.
 ///
-/// Fields that the version lacks are omitted: topics have an id from version 13 on and a name
-/// below, and there are no forgotten topics below version 7.
+/// Fields that the version lacks are omitted. Topics are identified by id from version 13 on, and
+/// by name in earlier versions. There are no forgotten topics below version 7.
 #[derive(Clone, Debug)]
 pub struct RequestBuilder {
     version: i16,
@@ -123,8 +124,7 @@ impl RequestBuilder {
         }
     }
 
-    /// Starts the request of version 4 to 18 that a plan describes, with its session and its
-    /// topics.
+    /// Starts a request of version 4 to 18 with the session and the topics of `plan`.
     ///
     /// See [`FetchPlan::version`] for the version, and [`new`](Self::new) for `message`.
     /// O(partitions in the request).

@@ -21,8 +21,9 @@ use super::versions::{NODE_ENDPOINTS, PREFERRED_REPLICA, SESSIONS, TAGS, TOPIC_I
 /// Builds a fetch response, partition by partition, in response order.
 ///
 /// Adjacent partitions of a topic share one topic entry. The order is preserved, so a topic may
-/// have several entries. Topics are identified by id from version 13 on, and by name below. Fields
-/// that the version lacks are omitted, so the response always encodes. Records are moved.
+/// have several entries. Topics are identified by id from version 13 on, and by name in earlier
+/// versions. Fields that the version lacks are omitted, so encoding never fails. Records are moved,
+/// not copied.
 ///
 /// Deviation: Kafka compares topic names if the topic ids are zero, even at versions without names,
 /// and fails if the names are missing.
@@ -33,7 +34,8 @@ pub struct ResponseBuilder {
 }
 
 impl ResponseBuilder {
-    /// Starts a response of version 4 to 18. Below version 7 it carries neither error nor session.
+    /// Starts a response of version 4 to 18. Below version 7 the error and the session id are
+    /// omitted.
     pub fn new(version: i16, error: ErrorCode, session_id: i32, throttle_time_ms: i32) -> Self {
         let mut message = FetchResponse::default().with_throttle_time_ms(throttle_time_ms);
         if version >= SESSIONS {
@@ -43,7 +45,7 @@ impl ResponseBuilder {
         Self { version, message }
     }
 
-    /// Starts the response with the cache's result for a request of version 4 to 18.
+    /// Starts a response of version 4 to 18 from the result of the fetch session cache.
     pub fn of(version: i16, result: &FetchAnswer) -> Self {
         let FetchAnswer { error, session_id, throttle_time_ms, .. } = *result;
         Self::new(version, error, session_id, throttle_time_ms)

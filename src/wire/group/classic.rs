@@ -27,7 +27,7 @@ const NAMED_PROTOCOL: i16 = 5;
 /// The first version of `LeaveGroup` with several members.
 const BATCHED_LEAVE: i16 = 3;
 
-/// The client id and client host of a request, which describing a group reports for each member.
+/// The client id and client host of a request. A group's description shows them for each member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[allow(clippy::exhaustive_structs, reason = "what a group shows of a client")]
 pub struct GroupClient<'a> {
@@ -102,7 +102,8 @@ fn no_protocol(version: i16) -> Option<StrBytes> {
 
 /// Calls `call` with the coordinator's view of a `SyncGroup` request of this version.
 ///
-/// Assignments are copied, so that one member's assignment does not keep all others in memory.
+/// Assignments are copied, so that one member's assignment does not keep the whole request in
+/// memory.
 ///
 /// # Errors
 /// [`ClassicGroupError::Protocols`] if the protocol type or name is null, from version 5 on. `call`
@@ -178,7 +179,7 @@ pub fn with_leave_group<T>(
 }
 
 /// The response to a `LeaveGroup` request of this version. Up to version 2 it has a single error
-/// code: the group's error if there is one, otherwise the member's.
+/// code: the group-level error if there is one, otherwise the member's error.
 pub fn leave_group_response(
     result: Result<Vec<LeaveAnswer>, ClassicGroupError>,
     version: i16,

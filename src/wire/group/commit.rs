@@ -68,7 +68,7 @@ macro_rules! topics {
 /// use kafka_coordination::RequestId;
 /// use kafka_protocol::messages::{OffsetCommitRequest, OffsetCommitResponse};
 ///
-/// /// Passes a request on, or responds at once if none of its partitions exists.
+/// /// Passes a request to the coordinator, or responds at once if no requested partition exists.
 /// fn commit(
 ///     request: OffsetCommitRequest,
 ///     version: i16,
@@ -95,7 +95,7 @@ impl PendingCommit {
     /// read a topic. O(partitions).
     ///
     /// # Errors
-    /// The response, if no partition is left for the coordinator.
+    /// The response to send, if no partition is left to pass to the coordinator.
     pub fn new(
         request: OffsetCommitRequest,
         version: i16,
@@ -197,10 +197,11 @@ fn commit_response(
 
 /// An in-flight `TxnOffsetCommit` request.
 ///
-/// Before it calls [`ask`](Self::ask), the host has the coordinator of the [transactional
-/// id](Self::transactional_id) add the group's `__consumer_offsets` partition to the transaction
-/// or, up to version 4, verify that it was added. If that fails, the host passes
-/// [`OffsetsError::NotWritten`] to [`response`](Self::response), with the code from
+/// Before calling [`ask`](Self::ask), the host asks the transaction coordinator of the
+/// [transactional id](Self::transactional_id) to add the group's `__consumer_offsets` partition to
+/// the transaction. Up to version 4, the host only verifies that the partition was added. If adding
+/// or verifying fails, the host passes [`OffsetsError::NotWritten`] to
+/// [`response`](Self::response), with the code from
 /// [`TransactionSupport::offset_commit_error`](crate::producer::TransactionSupport::offset_commit_error).
 #[derive(Clone, Debug)]
 pub struct PendingTxnCommit {
@@ -215,7 +216,8 @@ impl PendingTxnCommit {
     /// read a topic. O(partitions).
     ///
     /// # Errors
-    /// The response, if no partition is left for the coordinator, or the group id is empty.
+    /// The response to send, if no partition is left to pass to the coordinator, or the group id is
+    /// empty.
     pub fn new(
         request: TxnOffsetCommitRequest,
         version: i16,
@@ -329,7 +331,7 @@ impl PendingDelete {
     /// O(partitions).
     ///
     /// # Errors
-    /// The response, if the group id is empty.
+    /// The response to send, if the group id is empty.
     pub fn new(
         request: OffsetDeleteRequest,
         image: &dyn MetadataImage,

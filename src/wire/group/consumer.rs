@@ -28,8 +28,8 @@ const CONSUMER_MEMBER: i8 = 1;
 ///
 /// `compiles` returns whether the host's regex engine accepts a regex. It is not called for the
 /// empty regex, which clears the regex subscription. A host that does not handle
-/// [`Resolve`](crate::group::GroupEffect::Resolve) effects returns `false`, or else the member
-/// joins and is never assigned the topics.
+/// [`Resolve`](crate::group::GroupEffect::Resolve) effects must return `false`. Otherwise the
+/// member joins, but is never assigned the matching topics.
 pub fn with_consumer_heartbeat<T>(
     request: &ConsumerGroupHeartbeatRequest,
     version: i16,

@@ -83,8 +83,8 @@ pub(super) fn not_found(group_id: &str, exists: bool, group_type: &str) -> StrBy
     })
 }
 
-/// Calls `call` with the filter of a `ListGroups` request, for
-/// [`list`](crate::group::GroupCoordinator::list) of all coordinators of the broker.
+/// Calls `call` with the filter of a `ListGroups` request. Pass the filter to
+/// [`list`](crate::group::GroupCoordinator::list) on every coordinator of the broker.
 ///
 /// ```
 /// use kafka_coordination::ErrorCode;

@@ -1,6 +1,7 @@
 //! The messages of groups, for [`crate::group::GroupCoordinator`].
 //!
-//! On the [`broker`](crate::broker) layer, [`dispatch`](super::dispatch) makes these calls.
+//! On the [`broker`](crate::broker) layer, [`dispatch`](super::dispatch) calls these functions for
+//! the host.
 //!
 //! | API | versions | request | response |
 //! | --- | --- | --- | --- |
@@ -17,22 +18,23 @@
 //! | `ConsumerGroupDescribe` | 0 and 1 | [`named_groups`] | [`described_consumer_group`], for each group |
 //! | `ListGroups` | 0 to 5 | [`with_group_filter`] | [`listed_group`], for each group |
 //! | `DeleteGroups` | 0 to 3 | [`named_groups`] | [`deleted_groups`] |
-//! | all of them | | | [`error_response`], if the host rejects the whole request |
+//! | any of these APIs | | | [`error_response`], if the host rejects the whole request |
 //!
 //! The `with_*` functions pass a borrowed view of a request to a closure, which calls the
 //! coordinator. Functions take the request version where versions differ in more than their fields.
 //!
-//! Offset requests refer to topics, which the coordinator does not look up. The `Pending` types do:
-//! they resolve topic names and ids, filter out the partitions that do not exist, and add the
-//! errors of those partitions to the response.
+//! Offset requests refer to topics, which the coordinator does not look up. The `Pending*` types
+//! resolve topic names and ids, filter out the partitions that do not exist, and add the errors of
+//! those partitions to the response.
 //!
 //! The host serves `FindCoordinator` itself, with the leader of the group's
 //! [partition](crate::partition_of).
 //!
 //! # Requests with several groups
 //!
-//! The groups of one request may have different coordinators. The host passes each coordinator its
-//! groups, and fails the other groups individually. [`error_response`] would fail them all.
+//! The groups of one request may have different coordinators. The host passes each group to its
+//! coordinator, and fails each group whose coordinator is not available. [`error_response`] would
+//! fail all groups of the request.
 //!
 //! | API | result that fails one group with `code` |
 //! | --- | --- |
@@ -43,8 +45,8 @@
 //!
 //! # Access control
 //!
-//! This module checks only the permissions that the host passes as closures. The host checks the
-//! others, and fails an unauthorized group with `GROUP_AUTHORIZATION_FAILED`.
+//! This module checks only the permissions that the host passes as closures. The host checks all
+//! other permissions, and fails an unauthorized group with `GROUP_AUTHORIZATION_FAILED`.
 //!
 //! | API | permission on the group | other permissions |
 //! | --- | --- | --- |
@@ -56,7 +58,7 @@
 //! | `OffsetDelete` | DELETE | `may_read` |
 //! | `DescribeGroups` | DESCRIBE | |
 //! | `ConsumerGroupDescribe` | DESCRIBE | DESCRIBE on each topic in the result, or else `TOPIC_AUTHORIZATION_FAILED` for the group |
-//! | `ListGroups` | DESCRIBE, or else the group is left out | DESCRIBE on the cluster shows all groups |
+//! | `ListGroups` | DESCRIBE, or else the group is omitted | DESCRIBE on the cluster shows all groups |
 //! | `DeleteGroups` | DELETE | |
 //!
 //! # A request, from bytes to bytes
@@ -90,7 +92,7 @@
 //! // In-flight requests, by the request id passed to the coordinator.
 //! let mut waiting: HashMap<RequestId, (Preamble, PendingCommit)> = HashMap::new();
 //!
-//! // OffsetCommit (8) version 2 of the group "billing": it continues at offset 42 of orders-0.
+//! // OffsetCommit (8) version 2: the group "billing" commits offset 42 for orders-0.
 //! let request = b"\0\x08\0\x02\0\0\0\x07\xff\xff\0\x07billing\xff\xff\xff\xff\0\0\
 //!     \xff\xff\xff\xff\xff\xff\xff\xff\0\0\0\x01\0\x06orders\0\0\0\x01\
 //!     \0\0\0\0\0\0\0\0\0\0\0\x2a\xff\xff";

@@ -11,7 +11,7 @@ use crate::error_code::ErrorCode;
 use crate::metadata::{MetadataImage, TopicView};
 use crate::topic::TopicId;
 
-/// The topics of a request, with `P` for each partition.
+/// The topics of a request. `P` is the request's data for one partition.
 #[derive(Clone, Debug)]
 pub(super) struct RequestedTopics<P> {
     /// Whether the request and the response use topic ids instead of names.

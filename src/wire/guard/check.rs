@@ -30,10 +30,11 @@ pub(super) struct CheckResult {
     pub(super) elements: usize,
 }
 
-/// A budget for the number of tagged fields sections whose unknown fields are decoded.
+/// Limits how many tagged fields sections may have their unknown fields decoded.
 ///
-/// `kafka-protocol` stores them in a map, whose first node takes 408 bytes. Further fields in a
-/// section stay within the amplification bound of their own encoded size.
+/// `kafka-protocol` stores the unknown fields of each section in a map, whose first node takes 408
+/// bytes. Each further field of the section stays within the amplification bound for its own
+/// encoded size.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct UnknownTagBudget {
     sections_left: usize,
@@ -51,7 +52,8 @@ impl UnknownTagBudget {
     /// The budget for a message that the caller built, which is trusted.
     pub(super) const UNLIMITED: Self = Self { sections_left: usize::MAX };
 
-    /// Takes one section from the budget. Returns whether its unknown fields are decoded.
+    /// Takes one section from the budget. Returns whether the section's unknown fields may be
+    /// decoded.
     pub(super) const fn admit(&mut self) -> bool {
         let is_admitted = self.sections_left > 0;
         self.sections_left = self.sections_left.saturating_sub(1);
@@ -231,7 +233,8 @@ pub(super) fn tag_count(cursor: &mut Cursor<'_>, name: &'static str) -> Result<u
     Ok(count)
 }
 
-/// Saturates where `usize` has 16 bits. The length then exceeds the input and is rejected.
+/// Converts a length, saturating if `usize` has 16 bits. A saturated length exceeds the input and
+/// is rejected.
 pub(super) fn to_usize(length: u32) -> usize {
     usize::try_from(length).unwrap_or(usize::MAX)
 }

@@ -1,10 +1,10 @@
 //! Validates and normalizes the bytes of a message before `kafka-protocol` decodes them.
 //!
 //! `kafka-protocol` preallocates an array from its declared length without checking the remaining
-//! input, and it rejects much that Kafka accepts. So a message is first validated against its
-//! schema ([`messages`]): [`check`](mod@check) rejects what Kafka rejects, and bounds what decoding
-//! allocates. Most messages are then decoded unchanged. The others are re-encoded in the form that
-//! `kafka-protocol` accepts ([`translate`]).
+//! input, and it rejects many messages that Kafka accepts. So a message is first validated against
+//! its schema ([`messages`]): [`check`](mod@check) rejects what Kafka rejects, and bounds what
+//! decoding allocates. Most messages are *canonical*: `kafka-protocol` decodes them as Kafka does.
+//! Any other message is first re-encoded in the form that `kafka-protocol` accepts ([`translate`]).
 
 mod check;
 mod cursor;
@@ -25,8 +25,8 @@ use bytes::{Bytes, BytesMut};
 use core::fmt::Display;
 use core::ops::{Range, RangeInclusive};
 
-/// The request versions of an API that [`decode_request`](super::decode_request) supports, which
-/// are those of Apache Kafka 4.4.0. `None` for an unsupported API.
+/// The request versions of an API that [`decode_request`](super::decode_request) supports: the same
+/// versions as Apache Kafka 4.4.0. `None` for an unsupported API.
 ///
 /// O(log n) in the number of APIs.
 pub fn request_versions(api_key: i16) -> Option<RangeInclusive<i16>> {

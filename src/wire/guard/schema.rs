@@ -20,7 +20,8 @@ pub(super) struct Message {
     pub(super) fields: &'static [Field],
 }
 
-/// For messages that are flexible at no version.
+/// A first version that is never reached: the message is never flexible, or the field never
+/// nullable.
 pub(super) const NEVER: i16 = i16::MAX;
 
 /// The base schema of a request: no fields, flexible at every version, and the versions of its

@@ -252,7 +252,7 @@ fn false_counts_are_refused_without_allocating() {
             if honest == empty {
                 continue; // this version lacks the array
             }
-            // Just more elements than the whole message could hold.
+            // The smallest count whose elements would not fit into the whole message.
             let element = honest.len() - empty.len();
             let too_many = u32::try_from(empty.len() / element + 1).unwrap();
             for claim in [too_many, 1 << 20, i32::MAX.cast_unsigned()] {

@@ -23,7 +23,8 @@ pub(super) fn to_codec(bytes: &[u8], layout: &Layout) -> Result<Vec<u8>, WireErr
     translate(bytes, layout, version, codec_version, UnknownTagBudget::of(bytes.len()))
 }
 
-/// The reverse: re-encodes the output of `kafka-protocol` from `codec_version` to `version`.
+/// The reverse of [`to_codec`]: re-encodes the output of `kafka-protocol` from `codec_version` to
+/// `version`.
 pub(super) fn from_codec(bytes: &[u8], layout: &Layout) -> Result<Vec<u8>, WireError> {
     let Layout { version, codec_version, .. } = *layout;
     translate(bytes, layout, codec_version, version, UnknownTagBudget::UNLIMITED)
@@ -54,7 +55,8 @@ struct Translation<'a> {
     out: Vec<u8>,
 }
 
-/// A field that is untagged in `out` and tagged in the input.
+/// The position in `out` at which to insert a field that is tagged in the input and untagged in the
+/// output.
 struct Gap {
     at: usize,
     kind: &'static Kind,
@@ -137,8 +139,8 @@ impl<'a> Translation<'a> {
     }
 
     /// Converts an untagged field to its private tagged field; `None` if it has its default value.
-    /// A string is stored without its length prefix. It may be too short to stay within the
-    /// amplification bound, so it counts against the budget for unknown tagged fields.
+    /// A string is stored without its length prefix. Storing a short string could exceed the
+    /// amplification bound, so each string counts against the budget for unknown tagged fields.
     fn move_to_tag(&mut self, field: &'static Field) -> Result<Option<(u32, Vec<u8>)>, WireError> {
         let value = if let Kind::String = field.kind {
             let string = self.string(field.name, &field.kind)?.filter(|_| self.unknown.admit());

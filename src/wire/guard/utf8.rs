@@ -6,9 +6,9 @@ use core::char::REPLACEMENT_CHARACTER;
 
 /// Decodes `bytes`, replacing each malformed sequence with U+FFFD.
 ///
-/// The length of a malformed sequence follows Java's rule. It differs from
-/// [`String::from_utf8_lossy`] for surrogates, which are one sequence of three bytes each, and for
-/// a character that is truncated by the end of the input.
+/// The length of a malformed sequence follows Java's rule. That rule differs from
+/// [`String::from_utf8_lossy`] for a surrogate, which is one sequence of three bytes, and for a
+/// character that is truncated by the end of the input.
 pub(super) fn read(bytes: &[u8]) -> Cow<'_, str> {
     let malformed = match core::str::from_utf8(bytes) {
         Ok(string) => return Cow::Borrowed(string),
@@ -33,7 +33,7 @@ fn malformed_length(bytes: &[u8]) -> usize {
     let is_continuation = |at: usize| bytes.get(at).is_some_and(|byte| byte & 0xc0 == 0x80);
     let second = bytes.get(1).copied().unwrap_or_default();
     match bytes.first() {
-        // No character starts like this.
+        // No valid character starts with these two bytes.
         Some(0xe0) if second < 0xa0 => 1,
         Some(0xf0) if second < 0x90 => 1,
         Some(0xf4) if second >= 0x90 => 1,

@@ -44,7 +44,7 @@ pub(super) fn parse_request<'m>(
     (header, request)
 }
 
-/// The partition of a request that has exactly one.
+/// Returns the request's partition, if the request has exactly one partition.
 fn only_partition(message: &Message) -> Option<(&TopicName, &RequestedPartition)> {
     let topic = only(&message.topics)?;
     only(&topic.partitions).map(|partition| (&topic.name, partition))

@@ -12,7 +12,7 @@
 //!
 //! | API | versions |
 //! | --- | --- |
-//! | `Fetch` | 13 to 18; lower ones have no topic id, and get an unknown topic error |
+//! | `Fetch` | 13 to 18; lower versions have no topic id, and get an unknown topic error |
 //! | `ApiVersions` | 0 to 4 |
 //! | `Vote` | 0 to 2 |
 //! | `BeginQuorumEpoch`, `EndQuorumEpoch`, `FetchSnapshot` | 0 and 1 |
@@ -20,7 +20,7 @@
 //! | `AddRaftVoter` | 0 and 1; sent at 1 |
 //! | `RemoveRaftVoter`, `UpdateRaftVoter` | 0 |
 //!
-//! A request on its way from one replica to another:
+//! One replica encodes a request, and another replica decodes it:
 //!
 //! ```
 //! use kafka_coordination::kraft::log::OffsetAndEpoch;

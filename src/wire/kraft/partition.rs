@@ -39,7 +39,7 @@ impl RequestOrigin<'_> {
     }
 }
 
-/// Returns the element of a list that has exactly one.
+/// Returns the list's element, if the list has exactly one element.
 pub(super) const fn only<T>(list: &[T]) -> Option<&T> {
     match list {
         [only] => Some(only),
@@ -84,8 +84,8 @@ pub(super) fn quorum_response<T>(
     Answer { error: error(code), partition, nodes }
 }
 
-/// Defines conversions for node endpoints with a `u16` port. Every response has its own type for
-/// them.
+/// Defines conversions for node endpoints with a `u16` port. Every response has its own endpoint
+/// type.
 macro_rules! node_endpoints {
     ($endpoint:ty) => {
         /// The `node_endpoints` of a response; empty below version 1.

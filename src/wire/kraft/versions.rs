@@ -101,7 +101,7 @@ pub fn api_versions_response(
 /// with the supported versions of `ApiVersions` (KIP-511).
 ///
 /// # Errors
-/// Same as [`ReplyTo::encode`]. None occurs in practice.
+/// Same as [`ReplyTo::encode`]. These errors do not occur in practice.
 pub fn unsupported_api_versions(request: Preamble) -> Result<Bytes, WireError> {
     let key = ApiKey::ApiVersions as i16;
     let known = served_versions().filter(|(served, _)| *served == key).map(api);
@@ -124,7 +124,8 @@ pub(super) fn request() -> ApiVersionsRequest {
         .with_client_software_version(StrBytes::from_static_str(env!("CARGO_PKG_VERSION")))
 }
 
-/// The levels of `kraft.version` in a response; `None` if it has none, or no valid range.
+/// The levels of `kraft.version` in a response; `None` if the feature is missing or its range is
+/// invalid.
 pub(super) fn supported(response: &ApiVersionsResponse) -> Option<SupportedVersions> {
     let mut features = response.supported_features.iter();
     let feature = features.find(|feature| feature.name.as_str() == KRAFT_VERSION)?;
@@ -144,8 +145,8 @@ impl PeerVersions {
     /// Decodes an `ApiVersions` response, starting at its header. Returns its error code and the
     /// negotiated versions.
     ///
-    /// With `UNSUPPORTED_VERSION`, the result has the peer's versions of `ApiVersions`: retry the
-    /// request. With any other error it has no versions.
+    /// With `UNSUPPORTED_VERSION`, the result has the version of `ApiVersions` at which to retry
+    /// the request. With any other error the result has no versions.
     ///
     /// # Errors
     /// Same as [`decode_answer`](super::decode_answer).
@@ -167,7 +168,7 @@ impl PeerVersions {
         Self { latest }
     }
 
-    /// The version at which a request of this API is sent, if there is one in common.
+    /// The version at which a request of this API is sent; `None` if there is no common version.
     pub fn version(&self, api_key: i16) -> Option<i16> {
         let position = SENT.iter().position(|(key, ..)| *key as i16 == api_key)?;
         self.latest.get(position).copied().flatten()

@@ -12,7 +12,7 @@ use crate::kraft::message::{Answer, Node, RequestHeader, VoteRequest};
 use crate::kraft::voters::{Host, ReplicaKey};
 use crate::wire::str_bytes;
 
-/// The first version with pre-votes, which earlier ones cannot express.
+/// The first version that can express a pre-vote.
 pub(super) const PRE_VOTE: i16 = 2;
 
 node_endpoints!(NodeEndpoint);

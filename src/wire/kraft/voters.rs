@@ -25,7 +25,7 @@ use uuid::Uuid;
 /// `acknowledge`.
 ///
 /// # Errors
-/// [`BlankListenerName`], respond with `INVALID_REQUEST`.
+/// [`BlankListenerName`]: respond with `INVALID_REQUEST`.
 ///
 /// `Deviation:` such a request terminates Kafka's controller.
 pub fn add_voter(

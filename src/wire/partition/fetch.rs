@@ -22,8 +22,8 @@ use kafka_protocol::messages::{
     FetchRequest, FetchResponse, ListOffsetsRequest, ListOffsetsResponse, TopicName,
 };
 
-/// The versions of `Fetch` that a follower sends: those with topic ids and broker epochs. Every
-/// broker from Kafka 3.5 on supports at least one of them.
+/// The versions of `Fetch` that a follower sends. They have topic ids and broker epochs. Every
+/// broker from Kafka 3.5 on supports at least one of these versions.
 pub const REPLICA_FETCH_VERSIONS: RangeInclusive<i16> = 15..=18;
 
 /// The sender of a request of version 4 to 18, for [`Replication::read`]. A follower's request
@@ -94,7 +94,7 @@ pub fn replica_fetch_response(
 }
 
 /// The partitions of a response, for [`Replication::handle_fetched`]. The iterator verifies
-/// checksums, so advance it without a lock. O(bytes).
+/// checksums, so do not hold a lock while advancing it. O(bytes).
 pub fn fetched_partitions(
     response: &FetchResponse,
 ) -> impl Iterator<Item = (TopicIdPartition, FetchedRecords<'_>)> {

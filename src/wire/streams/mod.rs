@@ -9,9 +9,9 @@
 //!    [internal topics](crate::broker::InternalTopics) that are missing.
 //! 4. [`encode_response`].
 //!
-//! Clients need the [APIs](StreamsApi::ALL) in `ApiVersions`, and Kafka's controller needs the
-//! [feature](FEATURE). While its level is 0, [reject](StreamsRequest::error_response) the requests
-//! with `UNSUPPORTED_VERSION`.
+//! Advertise the [APIs](StreamsApi::ALL) to clients in `ApiVersions`, and the [feature](FEATURE) to
+//! Kafka's controller. While the feature's level is 0, [reject](StreamsRequest::error_response) the
+//! requests with `UNSUPPORTED_VERSION`.
 //!
 //! ```
 //! use kafka_coordination::ErrorCode;

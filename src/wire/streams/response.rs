@@ -64,7 +64,7 @@ pub struct DescribedGroup {
 }
 
 impl DescribedGroup {
-    /// A group without authorized operations.
+    /// Creates a group's entry, without the `authorized_operations` field.
     pub const fn new(
         group_id: String,
         result: Result<Box<StreamsGroupDescription>, StreamsGroupError>,

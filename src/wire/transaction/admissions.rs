@@ -15,7 +15,7 @@ use crate::transaction_version::TransactionVersion;
 
 /// Batches the partition verifications and additions (KIP-890) for the coordinators on one broker
 /// into one `AddPartitionsToTxn` request: Kafka's `AddPartitionsToTxnManager`. `W` is the host's
-/// waiter for the result of each [`Admission`].
+/// handle for the request that waits for an [`Admission`], such as a channel sender.
 ///
 /// ```
 /// use kafka_coordination::ErrorCode;
@@ -23,7 +23,7 @@ use crate::transaction_version::TransactionVersion;
 /// use kafka_coordination::wire::transaction::AdmissionBatch;
 /// use kafka_protocol::messages::{AddPartitionsToTxnRequest, AddPartitionsToTxnResponse};
 ///
-/// /// The codes for `PartitionLog::admit`, in the order of the admissions.
+/// /// Returns the error codes for `PartitionLog::admit`, in the order of the admissions.
 /// fn admit(
 ///     admissions: &[(&str, Admission)],
 ///     send: impl Fn(AddPartitionsToTxnRequest) -> Option<AddPartitionsToTxnResponse>,

@@ -19,7 +19,8 @@ use crate::transaction_version::TransactionVersion;
 /// The first version of `EndTxn` that bumps the producer epoch (KIP-890).
 const EPOCH_BUMP: i16 = 5;
 
-/// The first versions whose clients know `PRODUCER_FENCED`. `InitProducerId` has its own.
+/// The first versions whose clients know `PRODUCER_FENCED`: 4 for `InitProducerId`, and 2 for the
+/// other APIs.
 pub(super) const FENCED: i16 = 2;
 const INIT_PRODUCER_ID_FENCED: i16 = 4;
 
@@ -71,7 +72,7 @@ fn split_result<T>(result: Result<T, ErrorCode>, fallback: T) -> (ErrorCode, T) 
 /// Calls `call` with the coordinator's view of an `AddOffsetsToTxn` request, which adds the group's
 /// `__consumer_offsets` partition to the transaction.
 ///
-/// `topic` is the name of that topic, and `partitions` is its partition count.
+/// `topic` is the name `__consumer_offsets`, and `partitions` is the partition count of that topic.
 pub fn with_add_offsets<T>(
     request: &AddOffsetsToTxnRequest,
     topic: &TopicName,

@@ -56,7 +56,7 @@ pub fn transaction_state(
 ///     now: Timestamp,
 /// ) -> Result<ListTransactionsResponse, TransactionError> {
 ///     let filters = ListFilters::new(request);
-///     // An engine for RE2's syntax goes here, for `filters.pattern()`.
+///     // A real host compiles `filters.pattern()` with an RE2-compatible regex engine.
 ///     let matches = |id: &str| filters.pattern().is_none_or(|pattern| id == pattern);
 ///     let filter = filters.filter(&matches);
 ///     let listed = coordinator.list(&filter, now)?;
@@ -102,8 +102,8 @@ impl<'m> ListFilters<'m> {
         self.pattern
     }
 
-    /// The filter for [`list`](crate::transaction::TransactionCoordinator::list). `matches` decides
-    /// whether an id matches the [pattern](Self::pattern).
+    /// The filter for [`list`](crate::transaction::TransactionCoordinator::list). `matches` returns
+    /// whether a transactional id matches the [pattern](Self::pattern).
     pub fn filter<'a>(&'a self, matches: &'a dyn Fn(&str) -> bool) -> TransactionFilter<'a> {
         TransactionFilter {
             producer_ids: &self.producer_ids,

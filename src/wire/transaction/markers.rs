@@ -29,8 +29,8 @@ use crate::wire::fields::TransactionVersionField as _;
 /// use kafka_coordination::wire::transaction::MarkerBatch;
 /// use kafka_protocol::messages::{WriteTxnMarkersRequest, WriteTxnMarkersResponse};
 ///
-/// /// Sends the markers of one coordinator to the one other broker of the cluster.
-/// fn mark(
+/// /// Sends the markers of one coordinator to the only other broker of the cluster.
+/// fn send_markers(
 ///     coordinator: &mut TransactionCoordinator,
 ///     env: &mut TransactionEnv<'_>,
 ///     send: impl Fn(WriteTxnMarkersRequest) -> Option<WriteTxnMarkersResponse>,
@@ -117,8 +117,8 @@ impl<C: PartialEq> MarkerBatch<C> {
     /// A response is keyed by producer id, not by marker, so each marker gets the results of its
     /// own partitions. A partition that is missing from the response, or has conflicting results
     /// for one producer, gets `UNKNOWN_SERVER_ERROR`, and its marker is retried after a backoff.
-    /// Deviation: Kafka applies the results of one marker to another of the same producer, and
-    /// fails if the response omits a producer.
+    /// Deviation: Kafka applies the results of one marker to another marker of the same producer,
+    /// and fails if the response omits a producer.
     pub fn outcomes<'b>(
         &'b self,
         response: Option<&'b WriteTxnMarkersResponse>,
@@ -183,7 +183,7 @@ pub fn markers_response<'r>(
     let mut producers: BTreeMap<i64, BTreeMap<&str, Vec<_>>> = BTreeMap::new();
     let mut results = results.into_iter().peekable();
     while let Some(&(producer_id, topic, ..)) = results.peek() {
-        // A name can be long, so it is looked up once for consecutive partitions.
+        // A topic name can be long, so it is looked up once for consecutive partitions.
         let is_same = |it: &(i64, &str, _, _)| it.0 == producer_id && core::ptr::eq(it.1, topic);
         let run =
             core::iter::from_fn(|| results.next_if(is_same)).map(|(.., partition, result)| {

@@ -1,7 +1,7 @@
 //! The messages of the transaction coordinator, for [`crate::transaction`].
 //!
-//! Clients send the first four APIs, tools the next two, and brokers send the others to one another
-//! and to the controller.
+//! Producers send the first four APIs in the table, and admin clients the next two. Brokers send
+//! the remaining APIs to other brokers and to the controller.
 //!
 //! | API | versions | request | response |
 //! | --- | --- | --- | --- |
@@ -9,7 +9,7 @@
 //! | `AddPartitionsToTxn` | 0 to 5 | [`added_partitions`] | [`AddPartitionsReply`] |
 //! | `AddOffsetsToTxn` | 0 to 4 | [`with_add_offsets`] | [`add_offsets_response`] |
 //! | `EndTxn` | 0 to 5 | [`end_transaction`] | [`end_transaction_response`] |
-//! | `DescribeTransactions` | 0 | its list of ids | [`transaction_state`], for each id |
+//! | `DescribeTransactions` | 0 | its `transactional_ids` field | [`transaction_state`], for each transactional id |
 //! | `ListTransactions` | 0 to 2 | [`ListFilters`] | [`ListFilters::response`] |
 //! | `AddPartitionsToTxn`, from a partition's leader | 4 and 5 | [`AdmissionBatch`], or [`add_partitions_request`] | [`AdmissionBatch::results`], or [`add_partitions_results`] |
 //! | `WriteTxnMarkers`, from a coordinator | 1 and 2 | [`MarkerBatch`] | [`MarkerBatch::outcomes`] |
@@ -45,7 +45,7 @@
 //! let mut coordinator = TransactionCoordinator::new(TransactionConfig::default(), 1);
 //! coordinator.loaded(env);
 //!
-//! // InitProducerId (22) version 0 of "payments", whose transactions may take 60000 ms.
+//! // InitProducerId (22) version 0: transactional id "payments", transaction timeout 60000 ms.
 //! let request = b"\0\x16\0\0\0\0\0\x07\xff\xff\0\x08payments\0\0\xea\x60";
 //! let preamble = Preamble::read(request)?;
 //! let (_header, body) = decode_request(Bytes::from_static(request))?;
@@ -55,7 +55,7 @@
 //!             waiting.insert(RequestId(1), preamble);
 //!             coordinator.init_producer_id(RequestId(1), &init, env);
 //!         }
-//!         None => { /* Answer a new producer id with epoch 0. */ }
+//!         None => { /* Respond with a new producer id with epoch 0. */ }
 //!     }
 //! }
 //!

@@ -1,5 +1,5 @@
-//! `AddPartitionsToTxn`: one transaction of a client, or several that a partition's leader adds or
-//! verifies.
+//! `AddPartitionsToTxn`. A client's request has one transaction. A partition leader's request may
+//! have several transactions, whose partitions are added or verified.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
@@ -27,7 +27,7 @@ const INTERNAL_TOPICS: [&str; 3] =
 
 /// One transaction of an `AddPartitionsToTxn` request.
 ///
-/// A host checks the partitions, and hands them to the coordinator of the transactional id:
+/// A host checks the partitions, and passes them to the coordinator of the transactional id:
 ///
 /// ```
 /// use kafka_coordination::transaction::TransactionCoordinator;
@@ -36,28 +36,28 @@ const INTERNAL_TOPICS: [&str; 3] =
 ///
 /// /// Responds to a partition's leader that verifies the partitions of a transaction.
 /// fn verify(
-///     number: usize,
+///     index: usize,
 ///     added: &AddedPartitions<'_>,
 ///     orders: &TopicName,
 ///     coordinator: &TransactionCoordinator,
 ///     reply: &mut AddPartitionsReply,
 /// ) {
-///     // What the host's metadata has: here one topic with ten partitions.
+///     // Here the host's metadata has one topic with ten partitions.
 ///     let find = |topic: &str, partition: i32| {
 ///         let is_known = topic == orders.as_str() && (0..10).contains(&partition);
 ///         is_known.then(|| orders.clone()).ok_or(ErrorCode::UnknownTopicOrPartition)
 ///     };
 ///     let names = match added.check(find) {
 ///         Ok(names) => names,
-///         Err(errors) => return reply.answer_each(number, errors.into_iter().map(Err)),
+///         Err(errors) => return reply.answer_each(index, errors.into_iter().map(Err)),
 ///     };
 ///     let partitions = added.partitions(&names);
 ///     match coordinator.verify(&added.request(&partitions)) {
 ///         Ok(results) => reply.answer_each(
-///             number,
+///             index,
 ///             results.map(|(_, _, result)| result.map_err(|error| error.code())),
 ///         ),
-///         Err(error) => reply.answer(number, Err(error.code())),
+///         Err(error) => reply.answer(index, Err(error.code())),
 ///     }
 /// }
 /// ```
@@ -70,9 +70,9 @@ pub struct AddedPartitions<'m> {
     verify_only: bool,
 }
 
-/// The transactions of an `AddPartitionsToTxn` request of this version: one up to version 3, which
-/// clients send. Later versions come from brokers, and need `CLUSTER_ACTION` on the cluster instead
-/// of `WRITE` on the topics.
+/// The transactions of an `AddPartitionsToTxn` request of this version. Clients send versions up to
+/// 3, which have one transaction. Later versions come from brokers, and need `CLUSTER_ACTION` on
+/// the cluster instead of `WRITE` on the topics.
 pub fn added_partitions(
     request: &AddPartitionsToTxnRequest,
     version: i16,
@@ -253,14 +253,15 @@ impl AddPartitionsReply {
     }
 }
 
-/// The `AddPartitionsToTxn` request, of version 4 or 5, by which a partition's leader adds
-/// partitions to transactions, or only verifies that they are there. Each transaction comes with
-/// its `verifyOnly`.
+/// Builds the `AddPartitionsToTxn` request, of version 4 or 5, with which a partition's leader adds
+/// partitions to transactions, or only verifies that they were added. Each transaction is paired
+/// with its `verifyOnly` flag.
 ///
-/// A request names each transactional id once, so the partitions of equal ids are merged. If their
-/// producers or `verifyOnly` differ, only the higher epoch is sent, or of equal epochs the later
-/// transaction. The results are then for that producer alone: as Kafka does, fail the other with
-/// `INVALID_PRODUCER_EPOCH` if its epoch is lower, and else as if there were no response.
+/// A request lists each transactional id once, so entries with the same transactional id are
+/// merged. If the entries differ in producer or `verifyOnly`, only one is sent: the entry with the
+/// higher epoch of the same producer id, or else the later entry. The results apply only to that
+/// entry. As Kafka does, fail a dropped entry with `INVALID_PRODUCER_EPOCH` if its epoch is lower,
+/// and otherwise as if there were no response.
 pub fn add_partitions_request<'a>(
     transactions: impl IntoIterator<Item = (AddPartitions<'a>, bool)>,
 ) -> AddPartitionsToTxnRequest {

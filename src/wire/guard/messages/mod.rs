@@ -72,8 +72,8 @@ pub(super) const REQUESTS: &[Message] = &[
     voters::UPDATE_RAFT_VOTER,
 ];
 
-/// Responses, sorted by API key: those that this crate decodes, and those whose `kafka-protocol`
-/// type lacks a version.
+/// The responses that this crate decodes, and the responses whose `kafka-protocol` type lacks a
+/// version. Sorted by API key.
 pub(super) const RESPONSES: &[Message] = &[
     data::FETCH_RESPONSE,
     data::LIST_OFFSETS_RESPONSE,
