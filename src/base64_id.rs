@@ -13,7 +13,7 @@ pub(crate) const LEN: usize = 22;
 pub(crate) struct Decoded {
     /// The id, most significant half first.
     pub(crate) bits: u128,
-    /// The bits of the last character beyond the id's 128: 0 in a string that Kafka writes.
+    /// The 4 padding bits of the last character. Kafka writes them as 0.
     pub(crate) beyond: u8,
 }
 

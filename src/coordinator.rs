@@ -1,5 +1,5 @@
-//! Which broker coordinates an id: the partition of the id, and the coordinators of the partitions
-//! that this broker leads.
+//! Routing of group ids and transactional ids to their partitions, and the coordinators of the
+//! partitions that this broker leads.
 
 use alloc::collections::BTreeMap;
 use thiserror::Error;
@@ -90,7 +90,8 @@ struct Elected<M> {
     machine: M,
 }
 
-/// The coordinators of one broker: one for each partition of their log that the broker leads.
+/// The coordinators of one broker: one for each partition of `__consumer_offsets`, or of
+/// `__transaction_state`, that the broker leads.
 ///
 /// `M` is the host's handle to a coordinator: the coordinator itself, a lock around it, or the
 /// sender to its task. A coordinator exists for one leader epoch of its partition. Pass the results
@@ -126,10 +127,11 @@ impl<M> Coordinators<M> {
         Self { partitions, elected: BTreeMap::new(), epochs: BTreeMap::new() }
     }
 
-    /// Reports that this broker leads a partition from this epoch on, and begins to load it.
-    /// Returns the coordinator that the host must close: the previous coordinator, or `machine`
-    /// itself if the election is stale. An equal epoch reloads the partition. O(log partitions),
-    /// like the methods below.
+    /// Reports that this broker leads a partition from this leader epoch on, and marks the
+    /// partition as loading. `machine` is its new coordinator. Returns the coordinator that the
+    /// host must close: the previous coordinator, or `machine` itself if the election is stale. An
+    /// election with the current epoch reloads the partition. O(log partitions), like the methods
+    /// below.
     ///
     /// Deviation: elections and resignations of an earlier epoch are ignored, as by Kafka's group
     /// coordinator. Kafka's transaction coordinator acts on them.
@@ -160,8 +162,8 @@ impl<M> Coordinators<M> {
     /// Reports that another broker leads the partition from this epoch on, or that the partition is
     /// deleted (`None`). Returns the coordinator, which the host must close.
     ///
-    /// A coordinator of this epoch or a later one stays: the resignation is stale. After `None`,
-    /// epochs may start over.
+    /// If the coordinator has this epoch or a later epoch, the resignation is stale and the
+    /// coordinator is kept. After `None`, the partition's leader epochs may restart from 0.
     #[doc(alias = "onResignation")]
     pub fn resigned(&mut self, partition: u32, epoch: Option<i32>) -> Option<M> {
         if let Some(epoch) = epoch {
@@ -177,7 +179,7 @@ impl<M> Coordinators<M> {
         self.elected.remove(&partition).map(|elected| elected.machine)
     }
 
-    /// The coordinator of an id.
+    /// Returns the coordinator of a group id or transactional id.
     ///
     /// # Errors
     /// [`CoordinatorError`] if it is on another broker, or not loaded yet.

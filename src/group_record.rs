@@ -15,14 +15,14 @@
 //! | 8 | a member's current assignment | [`ConsumerGroupCurrentMemberAssignmentValue`] |
 //! | 16 | the topics that a regular expression matches | [`ConsumerGroupRegularExpressionValue`] |
 //!
-//! Values borrow: [`Text`] and [`List`] point into the bytes that were read, or into the state that
-//! is to be written. A string that is not UTF-8 is kept as it is, so that a tombstone's key matches
+//! Values are borrowed: [`Text`] and [`List`] point into the decoded bytes, or into the state that
+//! is being encoded. A string that is not UTF-8 is kept as it is, so that a tombstone's key matches
 //! the key of the record that it deletes. Deviation: Kafka decodes invalid UTF-8 as `U+FFFD`, so
 //! two keys may collide.
 //!
 //! # Streams groups
 //!
-//! [`StreamsGroupRecord`] reads and writes their records. Its values are owned.
+//! [`StreamsGroupRecord`] reads and writes the records of streams groups. Its values are owned.
 //!
 //! | type | record | value |
 //! | --- | --- | --- |

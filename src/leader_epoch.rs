@@ -7,9 +7,9 @@ use thiserror::Error;
 
 /// An offset in a log, and a leader epoch. Kafka: `OffsetAndEpoch`.
 ///
-/// Usually it is the end of a log or of a prefix of it: the offset after the last record, and that
-/// record's epoch. In the metadata quorum it is also the id of a snapshot of that prefix. Of two
-/// logs, the one with the greater end is ahead: ends are ordered by epoch, then by offset.
+/// Usually it is the end of a log or of a log prefix: the offset after the last record, and that
+/// record's epoch. In the metadata quorum it is also the id of a snapshot of that prefix. Values
+/// are ordered by epoch, then by offset, so the log with the greater end is more up to date.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 #[allow(clippy::exhaustive_structs, reason = "released as exhaustive")]
 pub struct OffsetAndEpoch {
@@ -20,7 +20,8 @@ pub struct OffsetAndEpoch {
 }
 
 impl OffsetAndEpoch {
-    /// The id of the bootstrap checkpoint, which formatting writes. No leader serves it.
+    /// The id of the bootstrap checkpoint, which is written when the storage is formatted. No
+    /// leader serves this snapshot.
     pub const BOOTSTRAP: Self = Self::new(0, 0);
 
     /// Creates the pair of `offset` and `epoch`.
@@ -173,7 +174,8 @@ impl LeaderEpochs {
         Some(OffsetAndEpoch::new(higher?.start_offset, floor.map_or(epoch, |floor| floor.epoch)))
     }
 
-    /// Appends an entry, after removing those that are not below it in both epoch and offset.
+    /// Appends an entry, after removing the entries whose epoch or start offset is not lower than
+    /// the new entry's.
     pub(crate) fn push(&mut self, entry: EpochEntry) {
         let conflicts = |last: &mut EpochEntry| {
             last.epoch >= entry.epoch || last.start_offset >= entry.start_offset
@@ -196,7 +198,8 @@ impl LeaderEpochs {
 }
 
 impl EpochEntry {
-    /// Whether `other` adds nothing to a list that ends with this entry.
+    /// Whether `other` is redundant after this entry: it has the same epoch, and does not start
+    /// earlier.
     pub(crate) const fn covers(self, other: Self) -> bool {
         self.epoch == other.epoch && self.start_offset <= other.start_offset
     }

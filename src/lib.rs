@@ -32,7 +32,7 @@
 //! For exactly-once, start at the module `broker`. It wires `producer`,
 //! `transaction` and `group` together.
 //!
-//! The other modules decide nothing:
+//! The other modules hold or convert data, and have no coordination logic:
 //!
 //! | module | |
 //! | --- | --- |
@@ -47,11 +47,11 @@
 //!
 //! 1. **Query**: a method on `&self` that returns a value.
 //! 2. **Decide, then commit**: where the host does one I/O between a decision and its effect. A log
-//!    validates a batch, writes it, and commits the append ([`producer`]). A fetch is begun,
-//!    the host reads its logs, and the fetch is finished ([`fetch`]). A refresh of a group is
-//!    decided, the host writes the group's record, and the refresh is committed ([`group`]). The
-//!    decision is an owned value that borrows nothing and may be sent to another thread. Dropping
-//!    it changes nothing, except that the session of a fetch keeps what the request listed
+//!    validates a batch, writes it, and commits the append ([`producer`]). The host begins a fetch,
+//!    reads its logs, and finishes the fetch ([`fetch`]). The crate decides on a refresh of a
+//!    group's metadata, and the host writes the group's record and commits the refresh ([`group`]).
+//!    The decision is an owned value that may be sent to another thread. Dropping it changes
+//!    nothing, except that a fetch session keeps the partitions that the request listed
 //!    ([`fetch::FetchContext`]).
 //! 3. **Effects**: where several I/Os have to happen in an order. The host passes in requests, the
 //!    time and the outcomes of I/O. After each call it polls effects, and executes them in their

@@ -102,7 +102,7 @@ pub(crate) trait Named<N: ?Sized = str> {
     fn name(&self) -> &N;
 }
 
-/// A name is all that is hashed, so it needs no length prefix.
+/// Hashes a name. Nothing else is hashed with it, so it needs no length prefix.
 fn hash_name(hasher: &FixedState, name: &[u8]) -> u64 {
     let mut hasher = hasher.build_hasher();
     hasher.write(name);

@@ -120,7 +120,7 @@ pub enum ParseTopicIdError {
     TrailingBits,
 }
 
-/// Reads Kafka's form, and nothing else: an id has one string form.
+/// Parses Kafka's canonical form only, so each id has exactly one string form.
 impl FromStr for TopicId {
     type Err = ParseTopicIdError;
 

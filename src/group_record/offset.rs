@@ -45,7 +45,7 @@ impl<'a> OffsetCommitKey<'a> {
         })
     }
 
-    /// Appends the key to `out`. What was written before an error stays there.
+    /// Appends the key to `out`. After an error, `out` may contain a part of the key.
     pub(crate) fn encode(&self, out: &mut Vec<u8>) -> Result<(), TextTooLong> {
         out.extend_from_slice(&super::record::OFFSET_COMMIT.to_be_bytes());
         self.put(out)
@@ -74,7 +74,7 @@ pub struct OffsetCommitValue<'a> {
     pub commit_time: Timestamp,
     /// When the offset expires, regardless of the group's state. Only version 1 has this field.
     pub expire_time: Option<Timestamp>,
-    /// The topic's id; zero if it is not known. Version 4 has it.
+    /// The topic's id; zero if it is not known. Only version 4 has this field.
     pub topic_id: TopicId,
 }
 
@@ -84,8 +84,8 @@ impl<'a> OffsetCommitValue<'a> {
         if self.expire_time.is_some() { EXPIRING } else { FLEXIBLE }
     }
 
-    /// Returns the partition index, offset and leader epoch, which differ between a commit's
-    /// records.
+    /// Returns the partition index, offset and leader epoch, which differ between the records of
+    /// one offset commit.
     pub(crate) const fn partition_fields(&self, partition: i32) -> PartitionFields {
         PartitionFields { partition, offset: self.offset, leader_epoch: self.leader_epoch }
     }
@@ -190,7 +190,7 @@ impl<'a> OffsetCommitValue<'a> {
     }
 }
 
-/// The fields that differ between the records of one commit.
+/// The fields that differ between the records of one offset commit.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct PartitionFields {
     pub(crate) partition: i32,
@@ -200,7 +200,7 @@ pub(crate) struct PartitionFields {
 
 impl PartitionFields {
     /// Overwrites these fields in an encoded record. `place` spans the last 4 bytes of the key and
-    /// the first 14 bytes of the value, which has this version.
+    /// the first 14 bytes of the value. `version` is the version of the value.
     #[inline]
     pub(crate) fn replace(&self, version: i16, place: &mut [u8; 18]) {
         place[..4].copy_from_slice(&self.partition.to_be_bytes());

@@ -38,7 +38,7 @@ pub struct StreamsGroupMetadataValue {
     pub last_assignment_configs: Option<Vec<AssignmentConfig>>,
     /// The epoch of the topology whose description is stored; -1 for none, -2 if that is uncertain.
     pub stored_description_topology_epoch: i32,
-    /// The epoch of the topology whose description was refused permanently; -1 for none.
+    /// The epoch of the topology whose description the plugin rejected permanently; -1 for none.
     pub failed_description_topology_epoch: i32,
 }
 
@@ -115,7 +115,7 @@ impl StreamsGroupMetadataValue {
         Ok(value)
     }
 
-    /// Decodes a value for a coordinator's load, as leniently as Kafka.
+    /// Decodes a value while a coordinator loads. Unlike `decode`, it is as lenient as Kafka.
     fn read(bytes: &[u8]) -> Result<Self, GroupRecordError> {
         let mut reader = codec::Reader::new(bytes);
         read_version(&mut reader, 0)?;

@@ -56,7 +56,7 @@ impl ConsumerGroupMetadataValue {
         Ok(value)
     }
 
-    /// Decodes a value for a coordinator's load, as leniently as Kafka.
+    /// Decodes a value while a coordinator loads. Unlike `decode`, it is as lenient as Kafka.
     pub(super) fn read(bytes: &[u8]) -> Result<Self, GroupRecordError> {
         let mut reader = codec::Reader::new(bytes);
         read_version(&mut reader, 0)?;

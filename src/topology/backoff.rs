@@ -21,8 +21,8 @@ use crate::time::Monotonic;
 pub struct BackoffWindow {
     /// The topology epoch whose description is not requested during the window.
     pub epoch: i32,
-    /// The number of earlier windows of this epoch. It keeps growing when a window ends, and starts
-    /// at 0 for another epoch or after the window was cleared.
+    /// The number of earlier windows for this epoch. The count survives the end of a window. It
+    /// restarts at 0 for another epoch, or after the window was cleared.
     pub attempts: i32,
     /// When the window ends (exclusive).
     pub ends: Monotonic,
@@ -90,8 +90,9 @@ impl Backoff {
         self.get(group_id).is_some_and(|window| window.is_active(epoch, now))
     }
 
-    /// Opens a window unless one is open for this epoch. Returns whether it did. A window of
-    /// another epoch is replaced. O(1); the first window of a group allocates.
+    /// Opens a window unless the group has an active window for this epoch. Returns whether a
+    /// window was opened. A window of another epoch is replaced. O(1); the first window of a group
+    /// allocates.
     pub fn arm_if_not_active(
         &mut self,
         group_id: &str,
@@ -126,8 +127,8 @@ impl Backoff {
         true
     }
 
-    /// Opens the next window, even if one is open for this epoch. A window of a later epoch stays.
-    /// O(1); the first window of a group allocates.
+    /// Opens the next window, even if the group has an active window for this epoch. Does nothing
+    /// if the group's window is for a later epoch. O(1); the first window of a group allocates.
     pub fn arm_or_extend(
         &mut self,
         group_id: &str,
@@ -191,7 +192,7 @@ impl Backoff {
         windows
     }
 
-    /// Adds an exported window. Returns whether the group had none.
+    /// Adds an exported window. Returns `true` if the group had no window.
     pub fn insert(&mut self, group_id: Box<str>, window: BackoffWindow) -> bool {
         self.windows.insert(group_id, window).is_none()
     }

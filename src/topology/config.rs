@@ -6,20 +6,20 @@ use thiserror::Error;
 
 use crate::random::Random;
 
-/// How late plugin calls from a previous coordinator are fenced.
+/// How to fence plugin calls that arrive late from a previous coordinator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[allow(clippy::exhaustive_enums, reason = "one of the two is needed")]
 pub enum Fencing {
-    /// The plugin keeps the highest [`Token`](super::Token) of each group, also after a delete, and
-    /// ignores calls with lower ones.
+    /// The plugin keeps the highest [`Token`](super::Token) of each group, even after a delete, and
+    /// ignores calls with a lower token.
     Tokens,
-    /// For a plugin that cannot track tokens. The host guarantees that a call takes effect within
-    /// `lifetime_ms` of the commit report that triggered it, and within `lifetime_ms` after its
-    /// broker stopped coordinating the shard.
+    /// For a plugin that cannot track tokens. The host guarantees that a plugin call takes effect
+    /// within `lifetime_ms` after the host reported its barrier as committed, and within
+    /// `lifetime_ms` after the broker stopped coordinating the shard.
     ///
-    /// After a shard is loaded, no call is made for that time. Members are not asked for
-    /// descriptions, pushes and classic joins get a retriable error, and groups whose description
-    /// may be stored are not deleted.
+    /// After a shard is loaded, the plugin is not called for `lifetime_ms`. During that time
+    /// members are not asked for descriptions, pushes and classic joins get a retriable error, and
+    /// groups whose description may be stored are not deleted.
     Lifetime {
         /// The maximum lifetime of a call, in milliseconds.
         lifetime_ms: u32,
@@ -90,13 +90,14 @@ impl TopologyConfig {
     /// The timeout of a plugin call, in milliseconds. A call that takes longer counts as failed,
     /// and its result is ignored. By default 600000.
     ///
-    /// The minimum is 1. With [`Fencing::Lifetime`] the minimum, and the default, is that lifetime.
+    /// The minimum is 1. With [`Fencing::Lifetime`], `lifetime_ms` is both the minimum and the
+    /// default.
     ///
-    /// Until a call has ended or timed out, its group has no other operation, and the cleanup or
-    /// `DeleteGroups` that it belongs to does not end.
+    /// Until a call has returned or timed out, no other operation starts on its group, and the
+    /// cleanup or `DeleteGroups` request that made the call does not complete.
     ///
-    /// Deviation: Kafka has no such limit. One call without a response stops all cleanups of its
-    /// broker.
+    /// Deviation: Kafka has no such timeout. There, one call that never returns stops all cleanups
+    /// of the broker.
     #[must_use]
     pub const fn with_call_timeout_ms(mut self, timeout_ms: u32) -> Self {
         self.call_timeout_ms = Some(timeout_ms);
@@ -111,7 +112,8 @@ impl TopologyConfig {
         self
     }
 
-    /// Checks that no value would be raised or capped to fit another. Call it at startup.
+    /// Checks that the values are consistent, so that none has to be raised or capped. Call it at
+    /// startup.
     ///
     /// # Errors
     /// [`TopologyConfigError::OutOfRange`] for a lifetime or call timeout of 0, a call timeout

@@ -24,7 +24,7 @@ use crate::time::Monotonic;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[allow(clippy::exhaustive_enums, reason = "it starts, has nothing to do, or must not start")]
 pub enum Cleanup {
-    /// It is in progress until [`TopologyEffect::CleanupEnded`].
+    /// The cleanup is in progress until [`TopologyEffect::CleanupEnded`].
     Started(OperationId),
     /// No group needs a cleanup now.
     Idle,
@@ -119,12 +119,12 @@ impl TopologyManager {
     /// written now. `latest` is the latest state of the group, `None` if it is not a streams group.
     /// O(1).
     ///
-    /// Check it in the write that removes the group. If it is `false`, `DeleteGroups` returns
-    /// [`ErrorCode::GroupDeletionFailed`], a classic join returns
+    /// Call this in the same step that writes the group's tombstones. If the result is `false`,
+    /// `DeleteGroups` returns [`ErrorCode::GroupDeletionFailed`], a classic join returns
     /// [`ErrorCode::RebalanceInProgress`], and an expired group stays until the next cleanup.
     ///
-    /// It is `true` as soon as the plugin has deleted the description and the deletion is recorded
-    /// in the log. That record need not be committed.
+    /// The result is `true` as soon as the plugin has deleted the description and the deletion is
+    /// recorded in the log. That record need not be committed.
     ///
     /// Deviation: Kafka checks this only when groups expire, and ignores plugin calls in progress.
     /// A description may then stay in the plugin forever.
@@ -164,7 +164,8 @@ impl TopologyManager {
             return Cleanup::Idle;
         }
         self.counters.cleanup_found(eligible.len());
-        // Uncommitted records may have made all of them ineligible.
+        // Uncommitted records may have made all of these groups ineligible, so `marked` may be
+        // empty.
         let marked = self.mark_batch(eligible.iter(), groups);
         let operation = self.new_operation();
         self.begin_deletion(operation, Trigger::Cleanup, Atomicity::Split, marked);
@@ -241,7 +242,8 @@ impl TopologyManager {
             (step @ DeletionStep::Calling { .. }, _) => return Some(Deletion { trigger, step }),
             (DeletionStep::Finalizing(called), result) => {
                 if let Err(error) = result {
-                    // The groups stay uncertain, so the next operation deletes them again.
+                    // The stored epochs stay uncertain, so the next operation repeats the plugin
+                    // deletes.
                     debug!(operation = id.0, %error, "topology descriptions not finalized");
                     self.back_off_conversion(&trigger, groups, random, now);
                 }
@@ -282,7 +284,7 @@ impl TopologyManager {
         {
             group.progress = progress;
             *awaited = awaited.saturating_sub(1);
-            // Release the group now, so that it does not wait for the slowest call.
+            // Unlock the group now, so that it does not wait for the operation's slowest call.
             let group_id = group.group_id.clone();
             if self.busy.get(&group_id) == Some(&id) {
                 self.busy.remove(&group_id);

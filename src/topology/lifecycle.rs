@@ -66,14 +66,14 @@ impl TopologyManager {
         }
     }
 
-    /// Ends the coordination of the shard, because another broker takes over or this one shuts
+    /// Ends the coordination of the shard, because another broker takes over or this broker shuts
     /// down.
     ///
     /// Poll the remaining effects: they only contain responses. Operations that wait for a write
     /// fail with [`ErrorCode::NotCoordinator`]. Operations that wait for the plugin end when its
-    /// result is reported, and write nothing. Their groups are uncertain in the log, and the next
-    /// coordinator repairs them. The host must reject a `DeleteGroups` or classic join that
-    /// continues after this call.
+    /// result is reported, and write nothing. The stored epochs of their groups stay uncertain in
+    /// the log, and the next coordinator resolves that. The host must reject a `DeleteGroups` or
+    /// classic join that continues after this call.
     ///
     /// O(n log n), where n is the number of operations, windows and groups that may need a cleanup.
     pub fn unloaded(&mut self) {

@@ -22,8 +22,9 @@ use crate::time::Monotonic;
 /// Keeps the records of one shard's streams groups in sync with the plugin. Kafka:
 /// `StreamsGroupTopologyDescriptionManager` and parts of `GroupCoordinatorService`.
 ///
-/// The [module page](super) shows how a host drives the manager. It keeps operations in progress,
-/// backoff windows, and the ids of groups that may need a cleanup. Other groups take no memory.
+/// The [module page](super) shows how a host drives the manager. The manager keeps operations in
+/// progress, backoff windows, and the ids of groups that may need a cleanup. Other groups take no
+/// memory.
 #[derive(Clone, Debug)]
 #[doc(alias = "StreamsGroupTopologyDescriptionManager")]
 pub struct TopologyManager {
@@ -35,9 +36,9 @@ pub struct TopologyManager {
     pub(super) next_operation: u64,
     /// The push backoff of each group, for its current topology epoch.
     pub(super) pushes: Backoff,
-    /// The conversion backoff of each group, whose epoch is the record value of
-    /// [`StoredEpoch::Uncertain`](super::StoredEpoch::Uncertain). Kafka has one window per group
-    /// for pushes and conversions, so each replaces the other.
+    /// The conversion backoff of each group. These windows use the record value of
+    /// [`StoredEpoch::Uncertain`](super::StoredEpoch::Uncertain) as their epoch. Kafka has only one
+    /// window per group, so there a push window and a conversion window replace each other.
     pub(super) conversions: Backoff,
     pub(super) operations: BTreeMap<OperationId, Operation>,
     /// The operation that has locked each group.
@@ -47,7 +48,8 @@ pub struct TopologyManager {
     /// and the group's index in it.
     pub(super) unlocked_early: HashMap<Arc<str>, (OperationId, usize), FixedState>,
     pub(super) calls: Calls,
-    /// The candidates of the next cleanup: all eligible groups, and some that no longer are.
+    /// The candidates of the next cleanup: all eligible groups, and some that are no longer
+    /// eligible.
     pub(super) uncleaned: HashSet<Arc<str>, FixedState>,
     pub(super) cycle: Option<OperationId>,
     pub(super) counters: TopologyCounters,
@@ -58,13 +60,13 @@ pub struct TopologyManager {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum TopologyLoadError {
-    /// It is already loaded.
+    /// The shard is already loaded.
     #[error("the shard is loaded already")]
     Loaded,
-    /// The leader epoch is lower than the last one.
+    /// The leader epoch is negative, or lower than the leader epoch of the previous load.
     #[error("leader epoch {given} comes after {known}")]
     LeaderEpoch {
-        /// The last leader epoch.
+        /// The leader epoch of the previous load.
         known: i32,
         /// The rejected leader epoch.
         given: i32,
@@ -106,7 +108,7 @@ impl TopologyManager {
     /// [`observe`](Self::observe) for each streams group next. O(1).
     ///
     /// Tokens are ordered by leader epoch. After a restart, the leader epoch has to be higher than
-    /// before.
+    /// it was before the restart.
     ///
     /// # Errors
     /// - [`TopologyLoadError::Loaded`] if the shard is loaded.
@@ -132,8 +134,8 @@ impl TopologyManager {
     /// Reports the latest state of a group. `None` means that there is no streams group with this
     /// id any more. O(1).
     ///
-    /// Call it whenever a streams group appears or disappears, gets its first member or loses its
-    /// last one, or when its [`Belief`](super::Belief) changes: after every write, and when records
+    /// Call it whenever a streams group is created or removed, gets its first member or becomes
+    /// empty, or when its [`Belief`](super::Belief) changes: after every write, and when records
     /// are replayed or rolled back.
     pub fn observe(&mut self, group_id: &str, latest: Option<&StreamsGroup>) {
         if !self.is_active() {
@@ -179,7 +181,8 @@ impl TopologyManager {
         self.operations.insert(id, operation);
     }
 
-    /// Takes over a group from an operation that released it before it ended.
+    /// Marks a group as overtaken in the deletion that unlocked it early, if there is such a
+    /// deletion.
     fn overtake(&mut self, group_id: &str) {
         if let Some((id, index)) = self.unlocked_early.remove(group_id)
             && let Some(Operation { kind: Kind::Deletion(deletion), .. }) =
@@ -191,7 +194,8 @@ impl TopologyManager {
         }
     }
 
-    /// Unlocks a group. If its shard was unloaded, another operation may have locked it by now.
+    /// Unlocks a group if operation `id` holds its lock. After the shard was unloaded, another
+    /// operation may hold the lock.
     fn free(&mut self, group_id: &str, id: OperationId) {
         if self.busy.get(group_id) == Some(&id) {
             self.busy.remove(group_id);

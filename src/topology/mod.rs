@@ -1,35 +1,39 @@
 //! Topology descriptions, which the clients of a streams group push and a plugin stores (KIP-1331,
 //! KAFKA-20748).
 //!
-//! The group's metadata record tracks what the plugin holds, and no write can change both at once.
-//! So before each call that may change the plugin, the record is set to [`StoredEpoch::Uncertain`].
-//! This is the *barrier*. If a crash or an error interrupts what follows, a member's heartbeat
-//! response requests the description again, or the plugin deletes it before the group is removed.
+//! The group's metadata record tracks what the plugin stores, but the record and the plugin cannot
+//! be updated atomically. So before each call that may change the plugin's state, the record is set
+//! to [`StoredEpoch::Uncertain`]. This write is the *barrier*. If a crash or an error interrupts
+//! the operation after the barrier, a heartbeat response requests the description again, or the
+//! plugin deletes the description before the group is removed.
 //!
 #![doc = include_str!("../../docs/pictures/stored_epoch.svg")]
 //!
-//! [`TopologyManager`] does this for the groups of one shard: for pushes, the cleanup of empty
-//! groups, `DeleteGroups`, classic members that join an empty streams group, heartbeats and
-//! `StreamsGroupDescribe`.
+//! [`TopologyManager`] runs this protocol for the groups of one shard. It handles pushes, the
+//! cleanup of empty groups, `DeleteGroups`, classic members that join an empty streams group,
+//! heartbeats and `StreamsGroupDescribe`.
 //!
 //! # Vocabulary
 //!
 //! | term | meaning |
 //! | --- | --- |
+//! | shard | one partition of `__consumer_offsets`, with its groups |
+//! | push | a `StreamsGroupTopologyDescriptionUpdate` request |
 //! | topology epoch | the version of a group's topology, which its clients choose |
 //! | stored epoch | what the plugin holds according to the record: nothing, the description of an epoch, or uncertain |
-//! | failed epoch | the highest epoch whose description the plugin refused permanently |
+//! | failed epoch | the highest topology epoch whose description the plugin rejected permanently |
 //! | [`Belief`] | the stored epoch and the failed epoch in the group's record |
 //! | barrier | the write of "uncertain" before a plugin call |
 //! | window | a backoff period in which members of a group are not asked for the description, or the group is not converted |
-//! | latest, committed | the state of the groups including uncommitted records; their state as of the last committed offset |
-//! | token | a number that orders the plugin calls of a group, across its coordinators |
+//! | latest state | the state of a group including uncommitted records |
+//! | committed state | the state of a group as of the high watermark |
+//! | token | a fencing token, which orders the plugin calls of a group across its coordinators |
 //!
 //! # How a host drives it
 //!
 //! 1. When a shard is loaded, call [`loaded`](TopologyManager::loaded), and
-//!    [`observe`](TopologyManager::observe) for each of its streams groups. Call `observe` again in
-//!    the one place where records are applied to groups.
+//!    [`observe`](TopologyManager::observe) for each of its streams groups. Call `observe` again
+//!    whenever a record is applied to a group.
 //! 2. Pass in requests: [`push`](TopologyManager::push),
 //!    [`delete_groups`](TopologyManager::delete_groups) and
 //!    [`classic_join`](TopologyManager::classic_join). [`heartbeat`](TopologyManager::heartbeat)
@@ -91,15 +95,15 @@
 //!             description: Description::WellFormed,
 //!         };
 //!         self.manager.push(&request, &self.log, &mut self.random, self.now);
-//!         self.carry_out_effects();
+//!         self.execute_effects();
 //!     }
 //!
-//!     fn carry_out_effects(&mut self) {
+//!     fn execute_effects(&mut self) {
 //!         let Self { manager, log, plugin, random, now } = self;
 //!         while let Some(effect) = manager.poll_effect() {
 //!             match effect {
-//!                 // Append a record with these epochs for each group. Report when it is
-//!                 // committed.
+//!                 // Append a record with these epochs for each group. Report when the records
+//!                 // are committed.
 //!                 TopologyEffect::Write { operation, beliefs, .. } => {
 //!                     for write in beliefs {
 //!                         if let Some(group) = log.0.get_mut(&*write.group_id) {
@@ -109,7 +113,7 @@
 //!                     }
 //!                     manager.written(operation, Ok(()), log, random, *now);
 //!                 }
-//!                 // Append nothing. Report when all that was appended before is committed.
+//!                 // Append nothing. Report when all earlier records are committed.
 //!                 TopologyEffect::AwaitCommit { operation } => {
 //!                     manager.written(operation, Ok(()), log, random, *now);
 //!                 }
@@ -140,11 +144,11 @@
 //!                 // Send a response.
 //!                 TopologyEffect::AnswerPush { result, .. } => println!("push: {result:?}"),
 //!                 TopologyEffect::RefuseDeleteGroups { code, .. }
-//!                 | TopologyEffect::RefuseJoin { code, .. } => println!("refused: {code}"),
+//!                 | TopologyEffect::RefuseJoin { code, .. } => println!("rejected: {code}"),
 //!                 // The cleanup of empty groups is complete. Nothing to do.
 //!                 TopologyEffect::CleanupEnded { .. } => {}
 //!                 // An effect of a later version of this crate.
-//!                 other => eprintln!("not carried out: {other:?}"),
+//!                 other => eprintln!("unhandled effect: {other:?}"),
 //!             }
 //!         }
 //!     }
@@ -163,11 +167,11 @@
 //! host.manager.loaded(0, host.now)?;
 //! host.manager.observe("words", Some(&group));
 //! host.push();
-//! let belief = |host: &Host| host.log.0.get("words").map(|group| group.belief.stored);
-//! assert_eq!(belief(&host), current.map(StoredEpoch::Held));
+//! let stored_epoch = |host: &Host| host.log.0.get("words").map(|group| group.belief.stored);
+//! assert_eq!(stored_epoch(&host), current.map(StoredEpoch::Held));
 //!
-//! // The broker dies between its plugin call and its last write. The next one finds "uncertain" in
-//! // the log, and a member pushes the description again.
+//! // The broker crashes between its plugin call and its final write. The next coordinator finds
+//! // "uncertain" in the log, and a member pushes the description again.
 //! let uncertain = Belief { stored: StoredEpoch::Uncertain, failed: None };
 //! let group = StreamsGroup { belief: uncertain, ..group };
 //! host.log.0.insert("words".to_owned(), group);
@@ -175,7 +179,7 @@
 //! host.manager.loaded(1, host.now)?;
 //! host.manager.observe("words", Some(&group));
 //! host.push();
-//! assert_eq!(belief(&host), current.map(StoredEpoch::Held));
+//! assert_eq!(stored_epoch(&host), current.map(StoredEpoch::Held));
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 //!

@@ -50,9 +50,8 @@ pub enum TopologyEffect {
         /// Whether the records may be split into several batches.
         atomicity: Atomicity,
     },
-    /// Nothing needs to be appended, but report to
-    /// [`written`](super::TopologyManager::written) when all that was appended before is
-    /// committed, or failed.
+    /// Append nothing. Report to [`written`](super::TopologyManager::written) when all earlier
+    /// records are committed, or have failed.
     AwaitCommit {
         /// The id to pass to `written`.
         operation: OperationId,
@@ -96,7 +95,7 @@ pub enum TopologyEffect {
     },
     /// Continue the classic join. Convert the group if it is empty and [may be
     /// removed](super::TopologyManager::may_remove). If it is empty and may not be removed, respond
-    /// [`ErrorCode::RebalanceInProgress`], and the client joins again.
+    /// with [`ErrorCode::RebalanceInProgress`], and the client retries the join.
     Join {
         /// The join.
         operation: OperationId,
@@ -112,7 +111,7 @@ pub enum TopologyEffect {
     },
     /// The cleanup has ended. There is nothing to do.
     CleanupEnded {
-        /// The cycle.
+        /// The cleanup.
         operation: OperationId,
     },
 }
@@ -155,8 +154,8 @@ impl OperationId {
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct Operation {
     pub(super) kind: Kind,
-    /// Whether its shard was unloaded. It then writes nothing more, and ends when the plugin
-    /// returns.
+    /// Whether the shard was unloaded. The operation then writes nothing more, and ends when its
+    /// plugin calls return.
     pub(super) is_lost: bool,
 }
 
@@ -181,7 +180,8 @@ pub(super) struct Push {
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub(super) enum PushStep {
-    /// The description is already stored. Waits until the record that says so is committed.
+    /// The description is already stored. The push waits until the record with that stored epoch is
+    /// committed.
     Confirming,
     Marking(Barrier),
     Calling,
@@ -361,7 +361,8 @@ impl TopologyManager {
     }
 
     /// Unlocks the groups whose final record the operation is appending. The next operation sees
-    /// that record, and the log preserves the order, so nothing has to wait for its commit.
+    /// that record, and the log preserves the order, so the next operation need not wait for the
+    /// commit.
     fn release(&mut self, id: OperationId) {
         let Self { operations, busy, .. } = self;
         for group_id in operations.get(&id).into_iter().flat_map(Operation::recorded) {
@@ -371,12 +372,12 @@ impl TopologyManager {
         }
     }
 
-    /// Reports the result of a `Write` or `AwaitCommit` effect: `Ok` when it is committed together
-    /// with all earlier records, or else the log's error. O(groups of the operation).
+    /// Reports the result of a `Write` or `AwaitCommit` effect: `Ok` when the effect's records and
+    /// all earlier records are committed, or else the log's error. O(groups of the operation).
     ///
-    /// A write that failed may still be in the log, as a whole or in part; both are safe. If the
-    /// host rolls back changes of its groups, it does so before this call. Reports on operations
-    /// that have ended are ignored.
+    /// It is safe if some or all records of a failed write are in the log anyway. If the host rolls
+    /// back changes of its groups, it must do so before this call. Results for operations that have
+    /// ended are ignored.
     pub fn written(
         &mut self,
         operation: OperationId,
@@ -435,8 +436,9 @@ impl TopologyManager {
         }
     }
 
-    /// The operation that waits for a call, and the call's index in it. The managers of other
-    /// shards issue the same tokens.
+    /// Returns the operation that waits for a call, and the call's index in that operation. The
+    /// token alone does not identify a call, because the managers of other shards issue the same
+    /// tokens.
     fn waits_for(&self, token: Token) -> Option<(&Operation, usize)> {
         let call = self.calls.get(token)?;
         Some((self.operations.get(&call.operation)?, call.index))
@@ -499,7 +501,8 @@ impl TopologyManager {
         }
     }
 
-    /// Keeps an operation that continues, or unlocks the groups of one that has ended.
+    /// Stores `next` if the operation continues. Otherwise ends the operation and unlocks its
+    /// groups.
     fn advance(&mut self, id: OperationId, next: Option<Operation>, held: &[Arc<str>]) {
         match next {
             Some(operation) => {

@@ -13,8 +13,8 @@ use crate::time::Monotonic;
 
 /// A fencing token, which orders the plugin calls of a group across all of its coordinators.
 ///
-/// A plugin keeps the highest token of each group, also after a delete, and ignores calls with
-/// lower ones. Calls of an old coordinator that arrive late then do no harm.
+/// A plugin keeps the highest token of each group, even after a delete, and ignores calls with a
+/// lower token. Late calls from a previous coordinator then do no harm.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct Token {
@@ -243,8 +243,9 @@ impl Calls {
 /// An in-memory plugin, for tests, examples and brokers without their own plugin. Kafka:
 /// `InMemoryTopologyDescriptionPlugin`, here with fencing.
 ///
-/// It keeps the id and a token of 16 bytes of each group that it was ever called for, also after a
-/// delete. Remove them with [`forget`](Self::forget) once no call of the group can arrive any more.
+/// It keeps the group id and a 16-byte token for each group that it was ever called for, even after
+/// a delete. Remove both with [`forget`](Self::forget) once no call for the group can arrive any
+/// more.
 #[derive(Clone, Debug)]
 pub struct InMemoryPlugin<D> {
     groups: HashMap<Arc<str>, PluginEntry<D>, FixedState>,

@@ -64,9 +64,9 @@ impl Description {
 pub struct PushRequest<'a> {
     /// The group.
     pub group_id: &'a str,
-    /// The member that sends it.
+    /// The member that sends the request.
     pub member_id: &'a str,
-    /// The epoch of the topology that it describes.
+    /// The epoch of the described topology.
     pub topology_epoch: i32,
     /// The description.
     pub description: Description,
@@ -77,7 +77,8 @@ impl PushRequest<'_> {
     /// epoch of the description.
     ///
     /// # Errors
-    /// [`PushError::MemberIdEmpty`] to [`PushError::MalformedGlobalStore`].
+    /// One of the variants from [`PushError::MemberIdEmpty`] to
+    /// [`PushError::MalformedGlobalStore`].
     pub fn validate(
         &self,
         group: Option<&StreamsGroup>,
@@ -154,8 +155,9 @@ pub enum PushError {
     /// [`ErrorCode::InvalidRequest`], as in Kafka 4.4. From Kafka 4.5 on it is
     /// [`ErrorCode::StreamsInvalidTopologyEpoch`] (KAFKA-21370).
     ///
-    /// Deviation: every negative epoch is wrong. Kafka accepts -1 for a group without a topology,
-    /// and then records that the plugin holds nothing, though it does.
+    /// Deviation: every negative epoch is rejected. Kafka accepts -1 for a group without a
+    /// topology, and then records that the plugin stores nothing, although it stores the
+    /// description.
     #[error("Topology epoch {pushed} does not match the group's current topology epoch {}.", current.map_or(-1, TopologyEpoch::get))]
     WrongEpoch {
         /// The epoch of the request.
@@ -172,8 +174,9 @@ pub enum PushError {
     /// The plugin failed, or rejected the description. Contains the plugin's message, if any.
     #[error("{}", .0.as_deref().unwrap_or_default())]
     Failed(Option<Box<str>>),
-    /// Another operation on the description of the group is in progress, or may be. The member is
-    /// asked again later.
+    /// Another operation on the group's description is in progress, or a plugin call of the
+    /// previous coordinator may still take effect. A later heartbeat response requests the
+    /// description again.
     ///
     /// Deviation: Kafka lets such operations overlap, and may lose a description, or leave one in
     /// the plugin forever.
@@ -225,9 +228,9 @@ impl TopologyManager {
     /// O(1).
     ///
     /// Deviation: the push is validated against the latest state of the group, and the barrier is
-    /// written in the same step. Kafka checks the committed members first, and then writes the
-    /// barrier for whatever group it finds. If the plugin has the description already, it is not
-    /// called again.
+    /// written in the same step. Kafka validates the member against the committed state, and then
+    /// writes the barrier even if the group has changed since. Also, this crate does not call the
+    /// plugin if it already stores the description.
     pub fn push(
         &mut self,
         request: &PushRequest<'_>,

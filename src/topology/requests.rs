@@ -33,11 +33,11 @@ impl Heartbeat<'_> {
     const FIRST_VERSION: i16 = 1;
     const STALE_TOPOLOGY: i8 = 0;
 
-    /// Returns the epoch whose description may be requested from the member. It is requested unless
-    /// the group has an active backoff window: that last step of Kafka's check is
-    /// [`Backoff::arm_if_not_active`](super::Backoff::arm_if_not_active).
+    /// Returns the topology epoch whose description may be requested from the member. Request it
+    /// unless the group has an active backoff window, which
+    /// [`Backoff::arm_if_not_active`](super::Backoff::arm_if_not_active) checks, as in Kafka.
     ///
-    /// With outdated epochs, a description may be pushed once more than needed.
+    /// If the epochs in this `Heartbeat` are outdated, the result may be one redundant push.
     #[inline]
     pub fn wanted(&self) -> Option<TopologyEpoch> {
         if self.version < Self::FIRST_VERSION || self.member_epoch < 0 || !self.error.is_none() {
@@ -83,7 +83,7 @@ impl DescriptionStatus {
     }
 }
 
-/// A group of a `StreamsGroupDescribe` request, as of the last committed offset.
+/// A group of a `StreamsGroupDescribe` request, as of the high watermark.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[allow(clippy::exhaustive_structs, reason = "plain values, made by the host")]
 pub struct Described {
@@ -93,7 +93,7 @@ pub struct Described {
     pub error: ErrorCode,
     /// The epoch of the group's topology.
     pub current: Option<TopologyEpoch>,
-    /// The stored epoch, read at the same offset. `None` if that is unknown.
+    /// The stored epoch, from the same committed state as `current`. `None` if it is unknown.
     pub stored: Option<StoredEpoch>,
 }
 
@@ -195,9 +195,9 @@ impl TopologyManager {
     /// Handles the result of a plugin's `get` of this epoch. Returns the status for the response.
     /// O(1).
     ///
-    /// Deviation: if the plugin has lost a description that it should hold, the group becomes
-    /// uncertain, and a member's heartbeat response requests the description again. Kafka responds
-    /// "not stored" forever.
+    /// Deviation: if the plugin has lost a description that it should hold, the stored epoch is set
+    /// to uncertain, and a heartbeat response requests the description again. Kafka responds with
+    /// `NOT_STORED` forever.
     pub fn described(
         &mut self,
         group_id: &str,

@@ -18,11 +18,11 @@ use crate::time::Monotonic;
 /// The whole state of a [`TopologyManager`], for tests and for moving a shard within a process. Two
 /// managers that behave alike export equal states.
 ///
-/// It need not survive a restart. Every group with an operation in progress is "uncertain" in the
-/// log, and the next coordinator repairs them.
+/// The state need not survive a restart. Every group with an operation in progress has an uncertain
+/// stored epoch in the log, which the next coordinator resolves.
 ///
-/// With the feature `serde` it can be stored. Every later release reads what this one wrote. Its
-/// times are those of the host's monotonic clock, which has to continue from there.
+/// With the feature `serde` it can be serialized. Later releases can read the serialized form. Its
+/// deadlines refer to the host's monotonic clock, so the importing host must continue that clock.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[cfg_attr(feature = "serde", serde(into = "StoredTopology", from = "StoredTopology"))]
@@ -32,7 +32,7 @@ pub struct TopologyState {
     pub shard: Option<ShardState>,
     /// The token of the next call.
     pub next_token: Token,
-    /// The number of the next operation.
+    /// The sequence number of the next operation.
     pub next_operation: u64,
     /// The windows of pushes, by ascending group id.
     pub push_windows: Vec<(Box<str>, BackoffWindow)>,
@@ -80,7 +80,7 @@ pub struct TopologyCounters {
     pub gets: u64,
     /// `get-error`.
     pub failed_gets: u64,
-    /// `delete-success`, for any reason.
+    /// `delete-success`, whatever triggered the delete.
     pub deletes: u64,
     /// `delete-error`.
     pub failed_deletes: u64,
@@ -183,7 +183,7 @@ pub enum TopologyStateError {
         /// The list.
         list: &'static str,
     },
-    /// The calls do not match the calls that the operations wait for.
+    /// The plugin calls in the state are not the calls that this operation waits for.
     #[error("operation {} waits for other calls", .0.number())]
     Calls(OperationId),
     /// The parts of an operation contradict each other.
@@ -221,7 +221,8 @@ impl TopologyManager {
         self.conversions.get(group_id)
     }
 
-    /// The number of operations in progress, also of a shard that was unloaded.
+    /// The number of operations in progress, including operations from before the shard was
+    /// unloaded.
     pub fn operation_count(&self) -> usize {
         self.operations.len()
     }
@@ -377,7 +378,8 @@ impl TopologyState {
         }
         for (_, operation) in self.operations.iter().filter(|(_, it)| !it.is_lost) {
             for (_, group_id) in operation.unlocked_early() {
-                // Overtaken groups are not among these, since the operation no longer writes them.
+                // `unlocked_early` omits overtaken groups, since the operation no longer writes
+                // their records.
                 if !taken.insert(group_id.clone()) {
                     return Err(TopologyStateError::TwoOperations(group_id.clone()));
                 }
@@ -438,8 +440,8 @@ fn ascending<T: Ord>(
     }
 }
 
-/// The stored form of a [`TopologyState`]: a variant for each version that a release wrote. The
-/// newest is written, all are read.
+/// The serialized form of a [`TopologyState`], with a variant for each released format version.
+/// Serialization writes the newest version, and deserialization reads all versions.
 #[cfg(feature = "serde")]
 #[derive(serde::Serialize, serde::Deserialize)]
 enum StoredTopology {

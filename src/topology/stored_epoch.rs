@@ -6,8 +6,8 @@ use crate::group_record::StreamsGroupMetadataValue;
 
 /// The version of a group's topology, which its clients choose: 0 and above.
 ///
-/// Kafka's records have -1 where this crate has no `TopologyEpoch`: for a group without a topology,
-/// and for "none failed".
+/// Kafka's records have -1 where this crate has `None`: for a group without a topology, and for a
+/// group without a failed epoch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct TopologyEpoch(
@@ -85,8 +85,8 @@ impl StoredEpoch {
 
     /// Whether the description of the group's `current` topology is required from a member.
     ///
-    /// That is the case for every other stored epoch, also for a higher one, because the plugin is
-    /// only asked for the current epoch.
+    /// It is required unless the stored epoch equals `current`. That includes a higher stored
+    /// epoch, because the plugin is only asked for the current epoch.
     #[doc(alias = "is_description_required")]
     pub fn wants_push(self, current: TopologyEpoch) -> bool {
         self != Self::Held(current)
@@ -106,7 +106,7 @@ impl StoredEpoch {
         }
     }
 
-    /// Whether the group has to stay while a plugin is configured. If it expired, a description
+    /// Whether the group must not expire while a plugin is configured. If it expired, a description
     /// that the plugin may hold would be leaked.
     pub const fn blocks_expiry(self) -> bool {
         !matches!(self, Self::None)
@@ -136,14 +136,15 @@ impl StoredEpoch {
 }
 
 /// The stored and failed topology epochs: the two fields of a streams group's metadata record that
-/// concern its description. Every record of the group has to carry both, or they are lost.
+/// concern its description. Every metadata record of the group has to carry both fields, or their
+/// values are lost.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 #[allow(clippy::exhaustive_structs, reason = "the two fields of the record")]
 #[doc(alias("StoredDescriptionTopologyEpoch", "FailedDescriptionTopologyEpoch"))]
 pub struct Belief {
     /// What the plugin holds.
     pub stored: StoredEpoch,
-    /// The highest epoch whose description the plugin refused permanently. Kafka:
+    /// The highest epoch whose description the plugin rejected permanently. Kafka:
     /// `FailedDescriptionTopologyEpoch`.
     pub failed: Option<TopologyEpoch>,
 }
@@ -254,14 +255,14 @@ pub trait Groups {
     /// The latest state of the group, including uncommitted records.
     fn latest(&self, group_id: &str) -> Option<StreamsGroup>;
 
-    /// The group as of the last committed offset.
+    /// The committed state of the group, as of the high watermark.
     fn committed(&self, group_id: &str) -> Option<StreamsGroup>;
 
     /// Whether the latest state of the group has this member.
     fn has_member(&self, group_id: &str, member_id: &str) -> bool;
 
-    /// Whether the group has committed offsets, or offsets in an open transaction. Its description
-    /// is not cleaned up then.
+    /// Whether the group has committed offsets, or pending transactional offsets. The cleanup skips
+    /// such a group.
     fn has_offsets(&self, group_id: &str) -> bool;
 }
 
@@ -287,7 +288,7 @@ impl<G: Groups + ?Sized> Groups for &G {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[allow(clippy::exhaustive_enums, reason = "the plugin knows two calls that change it")]
 pub enum Caller {
-    /// A push, which will set a description. Its group may be live.
+    /// A push, which will set a description. Its group may have members.
     Push,
     /// A cleanup, `DeleteGroups` or conversion, which will delete the description of an empty
     /// group.
@@ -324,8 +325,8 @@ pub const fn mark(group: Option<&StreamsGroup>, caller: Caller) -> Mark {
 
 /// The epochs that are written after the plugin has stored the description of `pushed`.
 ///
-/// If a delete was finalized in the meantime, the order of the two calls is unknown, and the result
-/// is uncertain.
+/// If a delete was finalized in the meantime, the order of the two plugin calls is unknown, so the
+/// stored epoch becomes uncertain.
 pub fn after_set(belief: Belief, pushed: TopologyEpoch) -> Belief {
     let stored = match belief.stored {
         StoredEpoch::None => StoredEpoch::Uncertain,
@@ -335,8 +336,8 @@ pub fn after_set(belief: Belief, pushed: TopologyEpoch) -> Belief {
     Belief { stored, ..belief }
 }
 
-/// The epochs that are written after the plugin has refused the description of `pushed`
-/// permanently. The group stays uncertain, because the plugin may hold an older description.
+/// The epochs that are written after the plugin has rejected the description of `pushed`
+/// permanently. The stored epoch stays uncertain, because the plugin may hold an older description.
 pub fn after_refusal(belief: Belief, pushed: TopologyEpoch) -> Belief {
     Belief { failed: belief.failed.max(Some(pushed)), ..belief }
 }
@@ -344,8 +345,8 @@ pub fn after_refusal(belief: Belief, pushed: TopologyEpoch) -> Belief {
 /// The epochs that are written after the plugin has deleted the description. `None` if there is
 /// nothing to write.
 ///
-/// If a push was recorded in the meantime, the order of the two calls is unknown, and the result is
-/// uncertain.
+/// If a push was recorded in the meantime, the order of the two plugin calls is unknown, so the
+/// stored epoch becomes uncertain.
 pub const fn after_delete(belief: Belief) -> Option<Belief> {
     let stored = match belief.stored {
         StoredEpoch::None => return None,

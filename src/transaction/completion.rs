@@ -18,7 +18,7 @@ use crate::topic::TopicPartition;
 /// The initial and the maximum retry backoff, in milliseconds. The backoff doubles each time.
 const BACKOFF_MS: (i64, i64) = (50, 1_000);
 
-/// How many markers are retried without a backoff, for each partition of the transaction.
+/// The number of marker retries without a backoff, per partition of the transaction.
 const IMMEDIATE_RETRIES: usize = 16;
 
 /// A transaction in `PrepareCommit` or `PrepareAbort` that is being completed.
@@ -48,7 +48,7 @@ enum Step {
     Fenced,
 }
 
-/// The indexes of partitions that have their marker and are still in the entry's list.
+/// The indexes of partitions whose marker is written, but which are still in the entry's list.
 ///
 /// Removing each partition from a long list immediately would be quadratic in the partition count.
 #[derive(Clone, Debug, Default)]
@@ -57,7 +57,7 @@ struct Marked(BTreeSet<usize>);
 impl Marked {
     /// In lists up to this length, a marked partition is removed immediately.
     const EAGER_REMOVAL_MAX: usize = 256;
-    /// Longer lists are compacted when one in this many of their partitions is marked.
+    /// A longer list is compacted once 1 in `COMPACTION_RATIO` of its partitions is marked.
     const COMPACTION_RATIO: usize = 32;
 
     /// The index of a partition that still lacks its marker.
@@ -65,7 +65,8 @@ impl Marked {
         find_partition(list, topic, partition).ok().filter(|index| !self.0.contains(index))
     }
 
-    /// Marks a partition. The list is empty once all are marked. Amortized O(log partitions).
+    /// Records that a partition's marker is written. `list` is empty once all markers are written.
+    /// Amortized O(log partitions).
     fn insert(&mut self, list: &mut Vec<TopicPartition>, index: usize) {
         if list.len() <= Self::EAGER_REMOVAL_MAX {
             list.remove(index);
@@ -161,11 +162,11 @@ impl TransactionCoordinator {
     /// request that got no response. Partitions that are not listed are unaffected.
     ///
     /// After a retriable error, such as `NOT_LEADER_OR_FOLLOWER`, the coordinator emits the marker
-    /// again at once, and the host sends it to the current leader. The coordinator backs off, from
-    /// 50 ms up to a second, after 16 such retries for each partition of the transaction, and after
-    /// any other error, which it [counts](super::TransactionCounters::refused_markers). Deviation:
-    /// Kafka never backs off, and gives up after an unexpected error, which blocks the
-    /// transactional id until another broker coordinates it.
+    /// again at once, and the host sends it to the current leader. A transaction gets 16 such
+    /// immediate retries per partition. Further retries wait for a backoff, which grows from 50 ms
+    /// to a second. Any other error is [counted](super::TransactionCounters::refused_markers), and
+    /// retried after the backoff. Deviation: Kafka never backs off, and gives up after an
+    /// unexpected error, which blocks the transactional id until another broker coordinates it.
     ///
     /// Amortized O(log partitions) for each listed partition.
     pub fn marked<'p>(
@@ -205,7 +206,8 @@ impl TransactionCoordinator {
         if partitions.is_empty() {
             return self.write_completion(mark.0, env);
         }
-        // A partition that was listed twice is retried once, unless it has its marker by now.
+        // A partition that was listed twice is retried once, or not at all if either result was a
+        // success.
         sort_partitions(&mut retries);
         retries.retain(|it| marked.find_missing(partitions, &it.topic, it.partition).is_some());
         match completion.immediate_retries_left.checked_sub(retries.len()) {

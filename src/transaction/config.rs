@@ -97,18 +97,20 @@ impl TransactionConfig {
 
     /// Sets the size limit of a write, in bytes: the log's `max.message.bytes`, by default 1048588.
     ///
-    /// It decides how many tombstones share a write, and how many partitions a transaction can
-    /// have: about 260,000 by default, since each record lists them all with 4 bytes each.
+    /// The limit determines how many tombstones share a write, and how many partitions a
+    /// transaction can have: about 260,000 by default, since each record lists all partitions of
+    /// the transaction with 4 bytes each.
     #[must_use]
     pub const fn with_batch_max_bytes(mut self, bytes: usize) -> Self {
         self.batch_max_bytes = bytes;
         self
     }
 
-    /// Sets the limit on transactional ids, by default 1,000,000. Clients choose their ids, and
-    /// each id stays until it expires.
+    /// Sets the maximum number of transactional ids, by default 1,000,000. Clients choose their
+    /// transactional ids, and each takes memory until it expires.
     ///
-    /// Deviation: a new id beyond the limit is refused with `POLICY_VIOLATION`. Kafka has no limit.
+    /// Deviation: a new transactional id beyond the limit is rejected with `POLICY_VIOLATION`.
+    /// Kafka has no limit.
     #[must_use]
     pub const fn with_ids_max(mut self, ids: usize) -> Self {
         self.ids_max = ids;
@@ -117,10 +119,10 @@ impl TransactionConfig {
 
     /// Sets the limit on [`bytes`](super::TransactionStats::bytes), by default 256 MiB.
     ///
-    /// New partitions are rejected with `POLICY_VIOLATION` at the limit, and new transactional ids
-    /// at three quarters of it, so that idle ids leave room for the transactions of existing ids.
-    /// If the loaded ids alone exceed three quarters, partitions may use an additional third of the
-    /// ids' memory.
+    /// New partitions are rejected with `POLICY_VIOLATION` at the limit. New transactional ids are
+    /// rejected at three quarters of the limit, so that idle transactional ids leave room for
+    /// transactions. If the transactional ids loaded from the log already exceed three quarters,
+    /// partitions may still use a third as much memory as the transactional ids do.
     #[must_use]
     pub const fn with_bytes_max(mut self, bytes: usize) -> Self {
         self.bytes_max = bytes;
@@ -172,8 +174,10 @@ impl TransactionConfig {
     ///
     /// # Errors
     /// [`TransactionError::HalfProducer`], [`TransactionError::NoId`],
-    /// [`TransactionError::IdTooLong`], [`TransactionError::TwoPhaseCommit`],
-    /// [`TransactionError::KeepPrepared`] and [`TransactionError::Timeout`], the first that applies.
+    /// The first of these that applies: [`TransactionError::HalfProducer`],
+    /// [`TransactionError::NoId`], [`TransactionError::IdTooLong`],
+    /// [`TransactionError::TwoPhaseCommit`], [`TransactionError::KeepPrepared`],
+    /// [`TransactionError::Timeout`].
     pub const fn check(&self, request: &InitProducerId<'_>) -> Result<(), TransactionError> {
         let InitProducerId { timeout_ms, enable_two_phase_commit, expected, .. } = *request;
         if let Some(received) = expected

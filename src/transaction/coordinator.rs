@@ -36,9 +36,10 @@ pub(super) struct TransactionMetadata {
     pub(super) entry: TransactionEntry,
     /// When the coordinator checks whether the open transaction has timed out.
     pub(super) timeout: Monotonic,
-    /// The id's bucket in the [`ExpirationOrder`].
+    /// The transactional id's bucket in the [`ExpirationOrder`].
     pub(super) expiration_bucket: i32,
-    /// The pending state, which is being written or waits for markers. It blocks other transitions.
+    /// The target state of a transition that is being written or waits for markers. It blocks other
+    /// transitions. Kafka: `pendingState`.
     pub(super) pending: Option<TransactionState>,
     /// The epoch was bumped to fence the producer, and the write failed. Kafka:
     /// `hasFailedEpochFence`.
@@ -61,7 +62,7 @@ pub struct TransactionCoordinator {
     pub(super) epoch: i32,
     pub(super) status: Status,
     /// The log end offset of the replayed log, once it is known. Requests are served when the high
-    /// watermark reaches it.
+    /// watermark reaches this offset.
     pub(super) loaded_end_offset: Option<i64>,
     pub(super) high_watermark: i64,
     pub(super) ids: Registry<TransactionMetadata>,
@@ -113,7 +114,7 @@ impl TransactionCoordinator {
     ///
     /// Waiting and later requests get `NOT_COORDINATOR`. Execute the last outputs, then drop the
     /// coordinator. Discard write and marker results that arrive later. Deviation: Kafka applies
-    /// some of them to the next coordinator. O(waiting requests).
+    /// some of these late results to the next coordinator. O(waiting requests).
     pub fn close(&mut self) {
         info!(coordinator_epoch = self.epoch, "transaction coordinator closed");
         self.status = Status::Closed;
@@ -157,8 +158,9 @@ impl TransactionCoordinator {
     /// Handles the earliest deadline, if it is due. Call it until
     /// [`next_deadline`](Self::next_deadline) is in the future.
     ///
-    /// It aborts a transaction that has timed out, retries what has failed, fails a request whose
-    /// write is not committed in time, or checks up to 4,096 ids for expiration.
+    /// One call does one of these: it aborts a transaction that has timed out, retries failed
+    /// markers or a failed completion record, fails a request whose write is not committed in time,
+    /// or checks up to 4,096 transactional ids for expiration.
     pub fn handle_timeout(&mut self, env: &mut TransactionEnv<'_>) {
         let has_deadline = |id, at| self.ids.get(id).is_some_and(|it| it.timeout == at);
         match self.deadlines.take(env.now) {
@@ -207,7 +209,8 @@ impl TransactionCoordinator {
         if values.state != TransactionState::Ongoing {
             self.check_pending_writes()?;
         } else if metadata.has_failed_fence {
-            // The log still has the epoch before the bump. Its producer may retry the abort.
+            // The log still has the epoch from before the bump. A request with that epoch may retry
+            // the abort.
             let logged =
                 ProducerKey::new(values.producer_id, values.producer_epoch.saturating_sub(1));
             init.expected = init.expected.filter(|&expected| expected != logged);
@@ -291,14 +294,15 @@ impl TransactionCoordinator {
             return Ok(());
         };
         if let PartitionChange::Add(added) = &change.partitions {
-            // Deviation: Kafka leaves this to the log, which may accept the partitions and then
-            // refuse the slightly larger record that ends the transaction.
+            // Deviation: Kafka leaves this size check to the log, which may accept the record that
+            // adds the partitions, and then refuse the slightly larger record that ends the
+            // transaction.
             let bytes = batch_bytes_bound(&metadata.id, [&entry.partitions, added]);
             let max = self.config.batch_max_bytes;
             if bytes > max {
                 return Err(TransactionError::RecordTooLarge { bytes, max });
             }
-            // After a load, the ids alone may exceed three quarters of the limit.
+            // After a load, the transactional ids alone may exceed three quarters of the limit.
             let bytes_max = self.config.bytes_max.max(self.usage.id_bytes / 3 * 4);
             self.check_bytes(list_bytes(added), bytes_max)?;
         }
@@ -309,8 +313,8 @@ impl TransactionCoordinator {
 
     /// Handles `EndTxn`: commits or aborts the producer's transaction.
     ///
-    /// The response comes when the decision is committed, and the markers follow. O(partitions of
-    /// the transaction).
+    /// The response is emitted when the `PrepareCommit` or `PrepareAbort` record is committed, and
+    /// the markers follow. O(partitions of the transaction).
     pub fn end_transaction(
         &mut self,
         request: RequestId,
@@ -339,11 +343,11 @@ impl TransactionCoordinator {
     /// requests this before it appends a transactional batch, by `AddPartitionsToTxn` with
     /// `verifyOnly`.
     ///
-    /// A partition that is being added counts once its record is committed. O(log partitions) for
-    /// each partition.
+    /// A partition is in the transaction once the record that adds it is committed. O(log
+    /// partitions) for each partition.
     ///
     /// # Errors
-    /// [`TransactionError`], for all partitions.
+    /// A [`TransactionError`] that applies to the whole request.
     pub fn verify<'r>(
         &self,
         add: &AddPartitions<'r>,

@@ -2,8 +2,8 @@
 //! that keep entries in their own storage.
 //!
 //! A decision changes nothing. An [`EntryChange`] is written to the log first, and
-//! [applied](TransactionEntry::apply) once it is committed. Until then the id is *pending*, and
-//! further requests are validated against its old values.
+//! [applied](TransactionEntry::apply) once it is committed. In between, the transactional id is
+//! *pending*, and further requests are validated against the unchanged entry.
 
 use alloc::vec::Vec;
 
@@ -26,15 +26,15 @@ use crate::transaction_version::TransactionVersion;
 pub enum TransactionDecision {
     /// Write this change, apply it, then respond.
     Write(EntryChange),
-    /// Respond without an error, as nothing has to change. Contains the producer id and epoch if
-    /// the response has those fields.
+    /// Respond without an error, and write nothing. Contains the producer id and epoch if the
+    /// response has those fields.
     Answer(Option<ProducerKey>),
     /// [Abort](decide_abort) the open transaction first. The client gets `CONCURRENT_TRANSACTIONS`
     /// and retries.
     Abort,
 }
 
-/// Builds the change from `from` to `to`. The current producer id always becomes the previous one.
+/// Builds the change from `from` to `to`. Its previous producer id is the producer id of `from`.
 const fn change(
     from: &TransactionValues,
     to: TransactionValues,
@@ -46,8 +46,8 @@ const fn change(
 
 /// Decides on `InitProducerId`, for an existing or a [new](TransactionEntry::new) entry. O(1).
 ///
-/// `is_pending` is whether a change of the entry is being written, or markers are missing. The
-/// request must have passed [`check`](super::TransactionConfig::check).
+/// `is_pending` is whether a state transition of the entry is being written, or not all markers are
+/// written. The request must have passed [`check`](super::TransactionConfig::check).
 ///
 /// # Errors
 /// [`TransactionError`], and the request changes nothing.
@@ -72,8 +72,8 @@ pub fn decide_init(
         }
     }
     match (current.state, request.expected) {
-        // Deviation: Kafka aborts before it compares epochs, so that a fenced producer aborts and
-        // fences its successor.
+        // Deviation: Kafka aborts before it compares epochs, so a fenced producer can abort the
+        // transaction of its successor, and fence the successor.
         (TransactionState::Ongoing, Some(expected)) if expected != current.producer() => {
             return Err(fenced(expected));
         }
@@ -112,8 +112,9 @@ pub fn decide_init(
     };
     let mut change = change(current, values, PartitionChange::Clear);
     if request.expected.is_none() {
-        // The previous producer id lets its owner retry, so a new producer instance does not record
-        // it. This differs from Kafka only if the new instance gets a new producer id.
+        // A producer with the previous producer id may retry its request, so a new producer
+        // instance does not record that id. This differs from Kafka only if the new instance gets a
+        // new producer id.
         change.values.previous_producer_id = producer.id;
     }
     Ok(TransactionDecision::Write(change))
@@ -121,9 +122,9 @@ pub fn decide_init(
 
 /// The epoch with which a producer that missed the last epoch bump may retry.
 ///
-/// Deviation: the log does not store this epoch, so Kafka fences such a producer after a load. Here
-/// it is derived where the record allows: after a commit or abort that bumped the epoch, and after
-/// a change of the producer id.
+/// Deviation: the log does not store this epoch, so Kafka fences such a producer after a load. This
+/// function derives the epoch from the record where possible: after a commit or abort that bumped
+/// the epoch, and after a change of the producer id.
 const fn last_epoch(values: &TransactionValues) -> i16 {
     let previous = values.previous_producer_id;
     let is_complete =
@@ -175,7 +176,8 @@ pub(super) fn decide_add_with(
     added: &mut Vec<TopicPartition>,
 ) -> Result<TransactionDecision, TransactionError> {
     let current = &entry.values;
-    // Checked before the producer, because the client may already have its next id and epoch.
+    // This check comes before `check_producer`, because the client may already have the producer id
+    // and epoch of the pending state.
     if is_pending {
         return Err(TransactionError::Concurrent);
     }
@@ -202,7 +204,8 @@ pub(super) fn decide_add_with(
     )))
 }
 
-/// Adds the listed partitions that are not in the transaction, ordered and without duplicates.
+/// Appends to `added` the listed partitions that are not in the transaction, sorted and without
+/// duplicates.
 fn new_partitions(
     entry: &TransactionEntry,
     listed: &[TopicPartitions<'_>],
@@ -364,8 +367,8 @@ fn prepared_with_bump(
 ///
 /// Below level 2 of `transaction.version` the producer is fenced before the write: copy
 /// `producer_epoch` and `last_producer_epoch` from the change to the entry, and keep them if the
-/// write fails. `has_failed` means that such a write has failed before, so that the epoch is not
-/// bumped twice.
+/// write fails. Pass `true` for `has_failed` if such a write has failed before (Kafka:
+/// `hasFailedEpochFence`). The epoch is then not bumped a second time.
 ///
 /// # Errors
 /// [`TransactionError::NoProducerId`].

@@ -1,4 +1,4 @@
-//! What the coordinator asks of its host: writes, responses and markers.
+//! The outputs that the host executes: writes, responses and markers.
 
 use alloc::vec::Vec;
 
@@ -15,7 +15,7 @@ use crate::transaction_version::TransactionVersion;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct WriteId(pub(super) Key);
 
-/// The id of a transaction whose markers the coordinator waits for.
+/// The handle of a transaction whose markers the coordinator waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct MarkId(pub(super) Key);
 
@@ -37,7 +37,7 @@ pub enum TransactionOutput {
     /// Have a partition's leader write a marker, as for [`TransactionEffect::Mark`]. Then call
     /// [`marked`](super::TransactionCoordinator::marked).
     WriteMarker {
-        /// The id of the transaction, for `marked`.
+        /// The handle of the transaction, to pass to `marked`.
         mark: MarkId,
         /// The marker.
         marker: TransactionMarker,
@@ -46,7 +46,7 @@ pub enum TransactionOutput {
     },
 }
 
-/// The records of one batch for `__transaction_state`. It borrows nothing.
+/// The records of one batch for `__transaction_state`, as an owned value.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[must_use = "the ids of a write stay pending until its result is reported"]
 pub struct TransactionWrite {
@@ -119,11 +119,11 @@ pub enum TransactionEffect {
     /// batch many markers. Then call [`marked`](super::TransactionCoordinator::marked), once for
     /// each response.
     ///
-    /// If the partition has no leader, wait until it has one. Deviation: Kafka 4.4.0 treats such a
-    /// partition as deleted (KAFKA-20734). The transaction then stays open in that partition until
-    /// the marker of the producer's next transaction ends it.
+    /// If the partition has no leader, wait until a leader is elected. Deviation: Kafka 4.4.0
+    /// treats such a partition as deleted (KAFKA-20734). In Kafka the transaction then stays open
+    /// in that partition until the marker of the producer's next transaction ends it.
     Mark {
-        /// The id of the transaction, for `marked`.
+        /// The handle of the transaction, to pass to `marked`.
         mark: MarkId,
         /// The marker.
         marker: TransactionMarker,
@@ -158,8 +158,8 @@ pub struct TransactionMarker {
     pub commit: bool,
     /// The epoch of the coordinator.
     pub coordinator_epoch: i32,
-    /// The level of `transaction.version` at which the marker is written. `WriteTxnMarkers` has it
-    /// from version 2 on.
+    /// The level of `transaction.version` at which the marker is written. `WriteTxnMarkers` has
+    /// this field from version 2 on.
     pub transaction_version: TransactionVersion,
 }
 

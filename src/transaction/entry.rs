@@ -41,7 +41,8 @@ pub enum TransactionState {
     CompleteCommit = 4,
     /// The transaction is aborted, and every partition has the marker.
     CompleteAbort = 5,
-    /// The id is about to expire. No entry has this state; it is only ever pending.
+    /// The transactional id is about to expire. This is only ever a pending state, never the state
+    /// of an entry.
     Dead = 6,
     /// Kafka's transient state while it fences a producer, between two acquisitions of its lock.
     /// This coordinator never uses it.
@@ -136,8 +137,8 @@ impl ProducerKey {
 pub struct TransactionValues {
     /// The producer id.
     pub producer_id: i64,
-    /// The producer id before the last change. Most changes keep the producer id, and then both are
-    /// the same.
+    /// The producer id before the last state transition. It equals `producer_id` unless that
+    /// transition changed the producer id.
     pub previous_producer_id: i64,
     /// The producer id that the client gets when the transaction is complete. -1 if it keeps its
     /// current producer id.
@@ -167,7 +168,7 @@ impl Default for EntryChange {
 }
 
 impl TransactionValues {
-    /// The values of a new id, which has a producer id and no epoch yet.
+    /// The values of a new transactional id, which has a producer id and no epoch yet.
     pub const fn new(producer_id: i64, timeout_ms: i32, now: Timestamp) -> Self {
         Self {
             producer_id,
@@ -203,7 +204,7 @@ impl TransactionValues {
 
 /// The metadata of a transactional id. Kafka: `TransactionMetadata`.
 ///
-/// With the feature `serde` it can be stored. Every later release reads what this one wrote.
+/// With the feature `serde` it can be serialized. Later releases can read the serialized form.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[cfg_attr(feature = "serde", serde(into = "StoredEntry", from = "StoredEntry"))]
@@ -218,7 +219,7 @@ pub struct TransactionEntry {
 }
 
 impl TransactionEntry {
-    /// The entry of a new id.
+    /// Creates the entry of a new transactional id.
     pub const fn new(producer_id: i64, timeout_ms: i32, now: Timestamp) -> Self {
         Self {
             values: TransactionValues::new(producer_id, timeout_ms, now),
@@ -344,8 +345,8 @@ pub struct EntryChange {
     pub partitions: PartitionChange,
 }
 
-/// The stored form of a [`TransactionEntry`]: a variant for each version that a release wrote. The
-/// newest is written, all are read.
+/// The serialized form of a [`TransactionEntry`], with a variant for each released format version.
+/// Serialization writes the newest version, and deserialization reads all versions.
 #[cfg(feature = "serde")]
 #[derive(serde::Serialize, serde::Deserialize)]
 enum StoredEntry {

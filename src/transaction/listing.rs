@@ -8,23 +8,25 @@ use super::entry::{ProducerKey, TransactionEntry, TransactionState};
 use super::request::{TransactionEnv, TransactionError};
 use crate::time::Timestamp;
 
-/// The filters of `ListTransactions`. An id is listed if it passes all of them; the default passes
-/// every id.
+/// The filters of `ListTransactions`. A transactional id is listed if it passes all filters. The
+/// default lists every transactional id.
 #[derive(Clone, Copy, Default)]
 #[allow(clippy::exhaustive_structs, reason = "the fields of ListTransactionsRequest")]
 pub struct TransactionFilter<'a> {
-    /// Lists only ids with one of these producer ids, unless it is empty.
+    /// Lists only transactional ids with one of these producer ids. An empty slice does not filter.
     pub producer_ids: &'a [i64],
-    /// Lists only ids in one of these states. Clients send [names](TransactionState::from_name);
-    /// the response lists the unknown names.
+    /// Lists only transactional ids in one of these states. Clients send state
+    /// [names](TransactionState::from_name), and the response reports unknown names in
+    /// `UnknownStateFilters`.
     pub states: Option<&'a [TransactionState]>,
     /// Lists only ongoing or prepared transactions that began more than this many milliseconds ago.
     /// Kafka: `DurationFilter`.
     ///
-    /// Deviation: Kafka lists ids without such a transaction too.
+    /// Deviation: Kafka also lists transactional ids without an ongoing or prepared transaction.
     pub longer_than_ms: Option<i64>,
-    /// Lists only ids for which this function returns `true`. Clients send a regular expression in
-    /// RE2's syntax, which Kafka compiles with RE2J. Use an engine that does not backtrack.
+    /// Lists only transactional ids for which this function returns `true`. Clients send a regular
+    /// expression in RE2's syntax, which Kafka compiles with RE2J. Use an engine that does not
+    /// backtrack.
     pub matches: Option<&'a dyn Fn(&str) -> bool>,
 }
 
@@ -51,7 +53,7 @@ impl TransactionFilter<'_> {
 }
 
 impl TransactionCoordinator {
-    /// `DescribeTransactions` for one id: the committed state. O(1).
+    /// Handles `DescribeTransactions` for one transactional id: returns its committed entry. O(1).
     ///
     /// While markers are being written, the entry lists the partitions that lack a marker. Above
     /// 256 partitions the list is compacted lazily, so up to 1 in 32 listed partitions may already
@@ -70,8 +72,9 @@ impl TransactionCoordinator {
         metadata.map(|metadata| &metadata.entry).ok_or(TransactionError::UnknownId)
     }
 
-    /// `ListTransactions`: the ids that pass the filter, each with its producer and state. O(ids),
-    /// and O(log n) for each if the filter has n producer ids.
+    /// Handles `ListTransactions`: returns the transactional ids that pass the filter, each with
+    /// its producer and state. O(transactional ids), times O(log n) if the filter has n producer
+    /// ids.
     ///
     /// # Errors
     /// The coordinator is loading or closed.
@@ -104,7 +107,8 @@ impl TransactionCoordinator {
 pub struct Inspect<'c>(&'c mut TransactionCoordinator);
 
 impl Inspect<'_> {
-    /// All ids: entry, pending state, and whether fencing has failed.
+    /// Iterates over all transactional ids, each with its entry, its pending state and Kafka's
+    /// `hasFailedEpochFence`.
     pub fn entries(
         &self,
     ) -> impl Iterator<Item = (&str, &TransactionEntry, Option<TransactionState>, bool)> {
@@ -127,7 +131,7 @@ impl Inspect<'_> {
         }
     }
 
-    /// Expires ids that are not used.
+    /// Expires unused transactional ids.
     pub fn expire(&mut self, env: &TransactionEnv<'_>) {
         while !self.0.expire(env) {}
     }

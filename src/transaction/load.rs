@@ -56,15 +56,17 @@ impl TransactionCoordinator {
         Ok(())
     }
 
-    /// Reports that the partition was replayed up to `log_end_offset`, and its current high
-    /// watermark. O(ids).
+    /// Reports that the partition was replayed up to `log_end_offset`, and passes its current high
+    /// watermark. O(transactional ids).
     ///
-    /// The coordinator starts once all that it has replayed is committed: at once, or with the call
-    /// of [`committed`](Self::committed) that reaches `log_end_offset`. Until then requests get
-    /// `COORDINATOR_LOAD_IN_PROGRESS`. It starts by sending the markers of decided transactions.
+    /// The coordinator starts once the high watermark reaches `log_end_offset`: in this call, or in
+    /// a later call of [`committed`](Self::committed). Before it starts, requests get
+    /// `COORDINATOR_LOAD_IN_PROGRESS`. When it starts, it sends the markers of prepared
+    /// transactions.
     ///
-    /// Deviation: Kafka starts at once. If a decision is then lost in a failover, the partitions of
-    /// one transaction can get both commit and abort markers.
+    /// Deviation: Kafka starts at once. If an uncommitted `PrepareCommit` or `PrepareAbort` record
+    /// is then lost in a failover, the partitions of one transaction can get both commit and abort
+    /// markers.
     pub fn loaded_at(
         &mut self,
         log_end_offset: i64,
@@ -78,7 +80,8 @@ impl TransactionCoordinator {
     }
 
     /// Like [`loaded_at`](Self::loaded_at), for a log that is committed to its end. A new leader's
-    /// high watermark often lags its log end offset: call this only when it has caught up.
+    /// high watermark often lags its log end offset: call this only when the high watermark has
+    /// caught up.
     pub fn loaded(&mut self, env: &mut TransactionEnv<'_>) {
         if self.status != Status::Loading {
             return;

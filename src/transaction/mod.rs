@@ -2,10 +2,10 @@
 //! ends, and which partitions still lack its marker.
 //!
 //! Start at [`TransactionCoordinator`]. A producer is identified by its *transactional id*. The
-//! coordinator of that id
+//! coordinator of that transactional id
 //!
-//! 1. gives the producer an id and an epoch, which fence the producers that used the transactional
-//!    id before,
+//! 1. assigns a producer id and epoch, which fence earlier producers with the same
+//!    transactional id,
 //! 2. tracks which partitions belong to the open transaction,
 //! 3. ends the transaction: it logs the decision, then has a marker written to each of those
 //!    partitions,
@@ -13,26 +13,27 @@
 //!    longer used.
 //!
 //! All of this is stored in the topic `__transaction_state`. Each partition of that topic has a
-//! coordinator of its own, on the broker that leads the partition. How the log of a partition
-//! treats transactional batches and markers is decided by [`producer`](crate::producer).
+//! coordinator of its own, on the broker that leads the partition. The module
+//! [`producer`](crate::producer) handles the transactional batches and markers in the logs that
+//! producers write to.
 //!
 //! # Vocabulary
 //!
 //! | term | meaning |
 //! | --- | --- |
 //! | id | a transactional id, which a client chooses |
-//! | producer | a producer id with an epoch. The last epoch that a client gets is 32766; then a new producer id follows |
+//! | producer | a producer id with an epoch. The highest epoch that a client gets is 32766; after that it gets a new producer id |
 //! | decision | the `PrepareCommit` or `PrepareAbort` record. Once it is committed, the outcome does not change |
 //! | appended, committed | a write is appended when it is in the leader's log, and committed when the high watermark has passed it |
 //! | marker | the control record that ends a transaction in the log of one partition |
 //! | completion | the `CompleteCommit` or `CompleteAbort` record, written when every partition has the marker |
-//! | pending | a change of the id is being written, or markers are missing. Most requests get `CONCURRENT_TRANSACTIONS` until then |
+//! | pending | a state transition of the transactional id is being written (Kafka: `pendingState`), or not all markers are written. Most requests for a pending transactional id get `CONCURRENT_TRANSACTIONS` |
 //! | transaction version | the level of the cluster's feature `transaction.version`. From level 2 on each commit or abort bumps the epoch |
 //!
 //! # From the election to a committed transaction
 //!
-//! The coordinator does no I/O. Calls return at once, and what has to be done comes as
-//! [outputs](TransactionOutput). The host executes them in order and reports the results.
+//! The coordinator does no I/O. Its methods return at once, and queue the I/O as
+//! [outputs](TransactionOutput). The host executes the outputs in order and reports the results.
 //!
 //! ```
 //! use kafka_coordination::transaction::{
@@ -65,9 +66,9 @@
 //!                 // Without followers, the high watermark is the end of the log.
 //!                 coordinator.committed(log.len() as i64, env);
 //!             }
-//!             // To the client that sent the request.
+//!             // Send the response to the client.
 //!             TransactionOutput::Respond { response, .. } => responses.push(response),
-//!             // `WriteTxnMarkers` to the leader of the partition.
+//!             // Send `WriteTxnMarkers` to the leader of the partition.
 //!             TransactionOutput::WriteMarker { mark, partition, .. } => {
 //!                 let outcome = MarkOutcome::Answered(ErrorCode::None);
 //!                 let marked = (partition.topic.as_str(), partition.partition, outcome);
@@ -80,7 +81,7 @@
 //! }
 //!
 //! let mut log = Log::new();
-//! // An id that was never given out before. Fill the slot before each call.
+//! // An unused producer id. Refill this `ProducerIdSlot` before each call.
 //! let mut producer_id = Some(Ok(4_000));
 //! let env = &mut TransactionEnv {
 //!     now: Monotonic::from_millis(0),
@@ -89,11 +90,11 @@
 //!     producer_id: &mut producer_id,
 //! };
 //!
-//! // The broker is elected for the partition, in leader epoch 3, and reads its log.
+//! // The broker becomes the partition's leader in leader epoch 3, and replays the log.
 //! let mut coordinator = TransactionCoordinator::new(TransactionConfig::default(), 3);
 //! for (key, value) in &log {
 //!     if let Err(error) = coordinator.replay(key, value.as_deref()) {
-//!         eprintln!("left out: {error}");
+//!         eprintln!("skipped: {error}");
 //!     }
 //! }
 //! let (log_end_offset, high_watermark) = (0, 0);
@@ -113,7 +114,7 @@
 //! let producer = ProducerKey::new(4_000, 0);
 //! assert_eq!(responses, [TransactionResponse::InitProducerId(Ok(producer))]);
 //!
-//! // It writes to two partitions, and commits.
+//! // The producer adds two partitions to its transaction, and commits.
 //! let client_version = TransactionVersion::V2;
 //! let topic = &TopicName::from("orders");
 //! let partitions = &[TopicPartitions { topic, partitions: &[0, 1] }];
@@ -128,7 +129,7 @@
 //! // The client continues with the next epoch.
 //! let next = ProducerKey::new(4_000, 1);
 //! assert_eq!(responses, [TransactionResponse::EndTransaction(Ok(Some(next)))]);
-//! // The start, the partitions, the decision and the completion have a record each.
+//! // One record for each state: `Empty`, `Ongoing`, `PrepareCommit`, `CompleteCommit`.
 //! assert_eq!(log.len(), 4);
 //! ```
 //!
@@ -144,9 +145,9 @@
 //! | after each call | [poll](TransactionCoordinator::poll) the outputs, and execute them |
 //! | the log has appended or refused a write | call [`appended_at`](TransactionCoordinator::appended_at) |
 //! | the high watermark has moved, in this leader epoch | call [`committed`](TransactionCoordinator::committed) |
-//! | a leader has responded to `WriteTxnMarkers`, or did not | call [`marked`](TransactionCoordinator::marked) |
+//! | a `WriteTxnMarkers` request has got its response, or has failed | call [`marked`](TransactionCoordinator::marked) |
 //! | [`next_deadline`](TransactionCoordinator::next_deadline) has come | call [`handle_timeout`](TransactionCoordinator::handle_timeout) |
-//! | another broker is elected, or this one in a later epoch | call [`close`](TransactionCoordinator::close), execute the last outputs, and drop the coordinator |
+//! | another broker is elected, or this broker is re-elected in a later leader epoch | call [`close`](TransactionCoordinator::close), execute the last outputs, and drop the coordinator |
 //!
 //! With the feature `wire`, the module `wire::transaction` converts the messages of the crate
 //! `kafka-protocol`.
@@ -157,13 +158,14 @@
 //!
 //! # Invariants
 //!
-//! - TX-1: replaying the log yields the coordinator's entries, except for what is in memory only.
-//! - TX-2: at most one record of an id is being written.
-//! - TX-3: an id is pending exactly while a record is being written, or its transaction is prepared
-//!   and not complete.
+//! - TX-1: replaying the log yields the coordinator's entries, except for state that is not logged.
+//! - TX-2: at most one record of a transactional id is being written at a time.
+//! - TX-3: a transactional id is pending exactly while one of its records is being written, or its
+//!   transaction is prepared and not complete.
 //! - TX-4: `InitProducerId` returns a pair of producer id and epoch that was never returned before,
 //!   unless the request is a retry.
-//! - TX-5: the pairs that are returned for an id only grow: a higher epoch, or a new producer id.
+//! - TX-5: each new pair that is returned for a transactional id has a higher epoch, or a new
+//!   producer id.
 //! - TX-6: no client gets an epoch above 32766.
 //! - TX-7: all markers of a transaction have the same outcome, under every coordinator.
 //! - TX-8: each partition that was added gets the marker, unless it was deleted.
@@ -171,16 +173,17 @@
 //! - TX-10: from transaction version 2 on, the markers of two transactions of a producer id have
 //!   different epochs.
 //! - TX-11: once a producer is initialized, requests of earlier producers get an error.
-//! - TX-12: a refused request changes nothing that another request can see, except for what
-//!   [`TransactionError`] names.
-//! - TX-13: results of writes and markers of another coordinator change nothing.
+//! - TX-12: a rejected request changes nothing that another request can see, with the exception
+//!   that [`TransactionError`] documents.
+//! - TX-13: a coordinator ignores the results of writes and markers that another coordinator
+//!   requested.
 //! - TX-14: every request gets exactly one response.
 //! - TX-15: once failures stop, every prepared transaction becomes complete.
 //! - TX-16: state transitions are the same as in Kafka.
-//! - TX-17: an id with an open transaction does not expire; a transaction is aborted when it times
-//!   out.
-//! - TX-18: the previous producer id in a record is that of the entry before it, unless a new
-//!   producer has taken over.
+//! - TX-17: a transactional id with an open transaction does not expire; a transaction is aborted
+//!   when it times out.
+//! - TX-18: a record's previous producer id is the producer id that the entry had before that
+//!   record, unless a new producer instance has initialized the transactional id.
 //! - TX-19: records round-trip through encoding and decoding.
 //! - TX-20: equal inputs give equal outputs, in the same order.
 

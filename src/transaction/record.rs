@@ -18,7 +18,7 @@ use crate::transaction_version::TransactionVersion;
 /// The only version of a key.
 const KEY_VERSION: i16 = 0;
 
-/// The version of a value from level 1 of `transaction.version` on; below it is 0.
+/// The value version from level 1 of `transaction.version` on. Level 0 uses value version 0.
 const FLEXIBLE: i16 = 1;
 
 /// The tagged fields of a value.
@@ -92,9 +92,9 @@ pub fn decode_transaction_key(key: &[u8]) -> Result<&str, TransactionRecordError
 
 /// Appends to `out` the value of the record for a change of an entry. O(partitions).
 ///
-/// `version` is the cluster's level of `transaction.version`, which decides the format. At level 0
-/// the format lacks some fields, which are omitted. Deviation: Kafka fails to write an entry that
-/// uses them, and its transactional id is blocked permanently.
+/// `version` is the cluster's level of `transaction.version`, which determines the format. The
+/// format of level 0 has no tagged fields, so their values are omitted. Deviation: Kafka fails to
+/// write an entry that uses these fields, and the transactional id is blocked permanently.
 pub fn encode_transaction_value(
     entry: &TransactionEntry,
     change: &EntryChange,

@@ -11,9 +11,9 @@ use crate::transaction_version::TransactionVersion;
 /// The next producer id, or the reason why there is none.
 ///
 /// Before each call, the host refills the slot if it is empty or holds an error. Use a source that
-/// never returns an id twice, such as [`ProducerIds`](crate::producer::ProducerIds). A call takes
-/// at most one id, and most calls take none. If a call needs an id and the slot is empty, the
-/// client gets `COORDINATOR_LOAD_IN_PROGRESS` and retries.
+/// never returns a producer id twice, such as [`ProducerIds`](crate::producer::ProducerIds). A call
+/// takes at most one producer id, and most calls take none. If a call needs a producer id and the
+/// slot is empty, the client gets `COORDINATOR_LOAD_IN_PROGRESS` and retries.
 pub type ProducerIdSlot = Option<Result<i64, ErrorCode>>;
 
 /// The environment passed to each call: clocks, the transaction version and the next producer id.
@@ -50,7 +50,7 @@ pub struct InitProducerId<'a> {
     pub timeout_ms: i32,
     /// Whether the transactions belong to a two-phase commit and have no timeout.
     pub enable_two_phase_commit: bool,
-    /// Whether to keep a prepared transaction. Such a request is refused, as in Kafka 4.4.
+    /// Whether to keep a prepared transaction. Such a request is rejected, as in Kafka 4.4.
     pub keep_prepared: bool,
     /// The producer id and epoch in the request. `None` if both are -1.
     pub expected: Option<ProducerKey>,
@@ -67,7 +67,8 @@ impl InitProducerId<'_> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[allow(clippy::exhaustive_structs, reason = "a topic and its partitions")]
 pub struct TopicPartitions<'a> {
-    /// The topic's name from the host's metadata. The coordinator shares the string with it.
+    /// The topic's name from the host's metadata. The coordinator shares the string instead of
+    /// copying it.
     pub topic: &'a TopicName,
     /// The partition indexes.
     pub partitions: &'a [i32],
@@ -106,9 +107,9 @@ pub struct EndTransaction<'a> {
     pub client_version: TransactionVersion,
 }
 
-/// Why a request is refused.
+/// Why a request is rejected.
 ///
-/// A refused request changes nothing, with one exception: below level 2 of `transaction.version` a
+/// A rejected request changes nothing, with one exception: below level 2 of `transaction.version` a
 /// producer stays fenced if the abort of its transaction cannot be written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
@@ -142,7 +143,7 @@ pub enum TransactionError {
         /// The producer in the request.
         received: ProducerKey,
     },
-    /// A later producer with the same transactional id has fenced this one.
+    /// A later producer with the same transactional id has fenced the producer in the request.
     #[error("epoch {} of producer {} is fenced by {}", received.epoch, received.id, current.epoch)]
     Fenced {
         /// The producer in the request.
@@ -150,8 +151,8 @@ pub enum TransactionError {
         /// The current producer id and epoch of the transactional id.
         current: ProducerKey,
     },
-    /// The last transaction, or the last change of the id, is still in progress. The client
-    /// retries.
+    /// The previous transaction is still being completed, or a state transition of the
+    /// transactional id is being written. The client retries.
     #[error("a change of the transactional id is under way")]
     Concurrent,
     /// The state of the transaction does not allow the request.
@@ -172,10 +173,10 @@ pub enum TransactionError {
     /// The request would add a transactional id beyond the limit.
     #[error("{ids} transactional ids are known already")]
     TooManyIds {
-        /// The number of known ids.
+        /// The number of transactional ids that the coordinator has.
         ids: usize,
     },
-    /// `DescribeTransactions` names an id that is unknown.
+    /// The transactional id in `DescribeTransactions` is unknown.
     #[error("no such transactional id")]
     UnknownId,
     /// The coordinator is still being loaded.
@@ -213,13 +214,13 @@ pub enum TransactionError {
     /// The transactional id has more than 32,767 bytes, the limit of a request and of a record key.
     #[error("a transactional id of {bytes} bytes")]
     IdTooLong {
-        /// Its length.
+        /// The length of the transactional id, in bytes.
         bytes: usize,
     },
 }
 
 impl TransactionError {
-    /// The error of a coordinator that is closed, because another broker may coordinate the id.
+    /// The error of a closed coordinator. Another broker may now coordinate the transactional id.
     pub(super) const CLOSED: Self = Self::NotWritten { code: ErrorCode::NotCoordinator };
 
     /// The code that Kafka sends.

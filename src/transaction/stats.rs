@@ -35,18 +35,18 @@ pub struct TransactionStats {
     pub completing: usize,
     /// Writes that have neither been committed nor failed.
     pub pending_writes: usize,
-    /// An estimate of the memory of ids, their partitions and pending writes. Topic names are
-    /// shared with the host's metadata, and not counted.
+    /// The estimated memory usage of transactional ids, their partitions and pending writes, in
+    /// bytes. Topic names are shared with the host's metadata, and not counted.
     pub bytes: usize,
     /// Event counts since the coordinator was created.
     pub counters: TransactionCounters,
 }
 
-/// Sums over all ids and pending writes, updated with each change.
+/// Totals over all transactional ids and pending writes, updated with each change.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Usage {
     pub(super) bytes: usize,
-    /// The part of `bytes` that is not for partitions.
+    /// The part of `bytes` that transactional ids use, without their partitions.
     pub(super) id_bytes: usize,
     ongoing: usize,
 }
@@ -67,12 +67,12 @@ impl Usage {
 
 /// The estimated memory of a transactional id, without its partitions.
 pub(super) const fn id_bytes(id: &str) -> usize {
-    /// Its entries in the hash table, the expiration order and the heap of timeouts.
+    /// The bytes per transactional id in the hash table, the expiration order and the timeout heap.
     const INDEXES: usize = 48;
     size_of::<TransactionMetadata>() + INDEXES + id.len()
 }
 
-/// The memory of a list. Removing partitions from it does not change this.
+/// The allocated bytes of a partition list. Removing partitions does not reduce them.
 pub(super) const fn list_bytes(list: &Vec<TopicPartition>) -> usize {
     list.capacity() * size_of::<TopicPartition>()
 }

@@ -1,4 +1,4 @@
-//! Deadlines: transaction timeouts, retries, write timeouts and the expiration of ids.
+//! Deadlines: transaction timeouts, retries, write timeouts and transactional id expiration.
 
 use alloc::collections::{BTreeMap, BTreeSet, BinaryHeap, VecDeque};
 use alloc::vec::{self, Vec};
@@ -18,21 +18,22 @@ use crate::time::{Monotonic, Timestamp};
 /// The sentinel for no deadline.
 pub(super) const NEVER: Monotonic = Monotonic::from_millis(i64::MAX);
 
-/// The maximum number of ids that one call checks for expiration.
+/// The maximum number of transactional ids that one call checks for expiration.
 const EXPIRATION_CHUNK: usize = 4_096;
 
 /// The maximum size of a tombstone, excluding its transactional id: versions, lengths, offset and
 /// attributes. It has neither value nor headers.
 const TOMBSTONE_OVERHEAD: usize = 28;
 
-/// The backoff before the abort of a timed-out transaction is retried, if it needs a new producer
-/// id and none is available, in milliseconds.
+/// The retry backoff, in milliseconds, when the abort of a timed-out transaction needs a new
+/// producer id and none is available.
 const PRODUCER_ID_BACKOFF_MS: i64 = 1_000;
 
 /// An expired timer.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Due {
-    /// The open transaction of an id may have timed out: the id, and the time of its deadline.
+    /// An open transaction may have timed out. Contains the index of its transactional id, and the
+    /// deadline.
     Timeout(u32, Monotonic),
     /// The retry backoff of a completion has elapsed.
     Retry(Key),
@@ -45,7 +46,7 @@ pub(super) enum Due {
 /// The coordinator's timers, ordered by deadline.
 #[derive(Clone, Debug)]
 pub(super) struct Deadlines {
-    /// Transaction timeouts. An entry is valid if its id still has this deadline.
+    /// Transaction timeouts. An entry is valid if its transactional id still has this deadline.
     timeouts: BinaryHeap<Reverse<(Monotonic, u32)>>,
     /// How many entries of `timeouts` may be stale.
     replaced: usize,
@@ -103,8 +104,8 @@ impl Deadlines {
         self.retries.pop_first().map(|(_, completion)| completion)
     }
 
-    /// Sets the deadline of an id. `is_valid` returns whether an id still has a deadline that was
-    /// set before.
+    /// Sets the timeout deadline of a transactional id. `is_valid` returns whether an existing heap
+    /// entry is still the deadline of its transactional id.
     fn set_timeout(
         &mut self,
         at: Monotonic,
@@ -124,8 +125,8 @@ impl Deadlines {
 
 /// Transactional ids by the time of their last update, in buckets of some minutes.
 ///
-/// An id moves to its current bucket when an expiration pass checks it, not whenever it is used.
-/// Until then it is in an earlier bucket.
+/// A transactional id moves to the bucket of its last update only when an expiration pass checks
+/// it, not on each update. So it may be in an earlier bucket.
 #[derive(Clone, Debug)]
 pub(super) struct ExpirationOrder {
     /// A bucket spans 2^`width` milliseconds.
@@ -148,13 +149,15 @@ impl ExpirationOrder {
         i32::try_from(bucket).unwrap_or(if bucket < 0 { i32::MIN } else { i32::MAX })
     }
 
-    /// Puts an id into the bucket of its last update. Its entry in any other bucket is stale.
+    /// Puts a transactional id into the bucket of its last update. Its entries in other buckets
+    /// become stale.
     pub(super) fn put(&mut self, id: u32, metadata: &mut TransactionMetadata) {
         metadata.expiration_bucket = self.bucket(metadata.entry.values.updated);
         self.buckets.entry(metadata.expiration_bucket).or_default().push(id);
     }
 
-    /// Moves an id to an earlier bucket if the clock went back between two of its updates.
+    /// Moves a transactional id to an earlier bucket if the clock went back between two of its
+    /// updates.
     pub(super) fn move_to_earlier_bucket(&mut self, id: u32, metadata: &mut TransactionMetadata) {
         if self.bucket(metadata.entry.values.updated) < metadata.expiration_bucket {
             self.put(id, metadata);
@@ -173,7 +176,7 @@ impl ExpirationOrder {
         }
     }
 
-    /// Returns the next id of the pass, with the bucket that it was in.
+    /// Returns the next transactional id of the expiration pass, with the bucket that it was in.
     fn next_to_check(&mut self) -> Option<(i32, u32)> {
         loop {
             let (bucket, ids) = self.pending.front_mut()?;
@@ -186,8 +189,8 @@ impl ExpirationOrder {
 }
 
 impl TransactionCoordinator {
-    /// Aborts an open transaction whose id has no pending change. `request` is the `InitProducerId`
-    /// that causes the abort, or `None` if the transaction has timed out.
+    /// Aborts an open transaction. Its transactional id must not be pending. `request` is the
+    /// `InitProducerId` that causes the abort, or `None` if the transaction has timed out.
     pub(super) fn abort(
         &mut self,
         id: u32,
@@ -232,8 +235,9 @@ impl TransactionCoordinator {
         }
     }
 
-    /// Aborts a transaction if it has timed out. While the id has a pending change nothing happens:
-    /// a transaction that is open afterwards gets a new deadline.
+    /// Aborts a transaction if it has timed out. Does nothing while the transactional id is
+    /// pending: if the transaction is still open after the pending write, it gets a new deadline
+    /// then.
     pub(super) fn abort_if_timed_out(&mut self, id: u32, env: &mut TransactionEnv<'_>) {
         let Some(metadata) = self.ids.get_mut(id) else { return };
         metadata.timeout = NEVER;
@@ -252,7 +256,8 @@ impl TransactionCoordinator {
         }
     }
 
-    /// Writes tombstones for the next chunk of unused ids. Returns whether the pass is finished.
+    /// Writes tombstones for the next chunk of expired transactional ids. Returns whether the
+    /// expiration pass is finished.
     pub(super) fn expire(&mut self, env: &TransactionEnv<'_>) -> bool {
         let limit = env.time.saturating_add(self.config.expiration_ms.saturating_neg());
         let (mut expired, mut bytes) = (Vec::new(), BATCH_HEADER_SIZE);
@@ -263,7 +268,7 @@ impl TransactionCoordinator {
             else {
                 continue;
             };
-            // The id stays in a bucket until its tombstone is committed.
+            // The transactional id stays in a bucket until its tombstone is committed.
             self.expiration_order.put(id, metadata);
             let values = &metadata.entry.values;
             if values.updated > limit || metadata.pending.is_some() || !values.state.may_expire() {

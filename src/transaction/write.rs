@@ -27,7 +27,8 @@ pub(super) enum DeferredEvent {
     Initialized,
     Added,
     Ended,
-    /// The coordinator aborts the transaction. An `InitProducerId` that caused it has to retry.
+    /// The coordinator aborts the transaction. If an `InitProducerId` caused the abort, its client
+    /// has to retry.
     Aborted,
     /// The completion record of a transaction.
     Completed(Key),
@@ -43,11 +44,11 @@ pub(super) struct Write {
 #[derive(Clone, Debug)]
 enum Content {
     Change(Transition),
-    /// The ids that expire.
+    /// The indexes of the transactional ids that expire.
     Tombstones(Vec<u32>),
 }
 
-/// A pending change of one id.
+/// A pending state transition of one transactional id.
 #[derive(Clone, Debug)]
 struct Transition {
     id: u32,
@@ -73,7 +74,7 @@ impl Write {
 }
 
 impl TransactionCoordinator {
-    /// Starts writing a change. The id accepts no other change until the result is known.
+    /// Starts writing a change. The transactional id is pending until the result is known.
     pub(super) fn write(
         &mut self,
         id: u32,
@@ -143,10 +144,11 @@ impl TransactionCoordinator {
     }
 
     /// Reports that a write is *appended* to the leader's log, with the offset of its first record,
-    /// or that the log has refused it. It takes effect when it is [`committed`](Self::committed).
+    /// or that the log has refused it. An appended write takes effect when it is
+    /// [`committed`](Self::committed).
     ///
-    /// If neither is known, [close](Self::close) the coordinator and load the partition again.
-    /// Writes may be reported in any order. O(log pending writes).
+    /// If it is unknown whether the write was appended, [close](Self::close) the coordinator and
+    /// reload the partition. Writes may be reported in any order. O(log pending writes).
     pub fn appended_at(
         &mut self,
         write: WriteId,
@@ -174,9 +176,10 @@ impl TransactionCoordinator {
     /// Reports the partition's high watermark, whenever it moves. The writes below it are
     /// *committed*: their responses and markers follow. O(writes that are committed).
     ///
-    /// Only a high watermark of the coordinator's own leader epoch counts. A broker that has become
-    /// a follower truncates its log, and its high watermark then passes another leader's records.
-    /// Reporting that would acknowledge lost writes: [close](Self::close) the coordinator first.
+    /// Report only high watermarks of the coordinator's own leader epoch. A broker that has become
+    /// a follower truncates its log, and its high watermark then advances over another leader's
+    /// records. Reporting such a high watermark would acknowledge lost writes: [close](Self::close)
+    /// the coordinator first.
     pub fn committed(&mut self, high_watermark: i64, env: &mut TransactionEnv<'_>) {
         self.high_watermark = self.high_watermark.max(high_watermark);
         if self.loaded_end_offset.is_some_and(|end| end <= self.high_watermark) {
@@ -293,7 +296,8 @@ impl TransactionCoordinator {
         metadata.has_failed_fence |= is_abort && epoch == change.values.producer_epoch;
         self.fail(event, request, error);
         if event == DeferredEvent::Initialized && epoch == NO_EPOCH {
-            // Deviation: Kafka keeps a new id whose first record was refused, with epoch -1.
+            // Deviation: Kafka keeps a new transactional id whose first record was refused, with
+            // epoch -1.
             self.remove_id(id);
         } else {
             let backoff_ms = if is_abort { ABORT_BACKOFF_MS } else { 0 };

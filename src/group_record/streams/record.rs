@@ -77,8 +77,8 @@ impl<'a> StreamsGroupRecord<'a> {
     /// value's strings is replaced with `U+FFFD`.
     ///
     /// # Errors
-    /// [`GroupRecordError`]: `KeyType` for any other record type, and `Text` for an id that is not
-    /// UTF-8, which no client can refer to.
+    /// [`GroupRecordError`]: `KeyType` for any other record type, and `Text` for a group id or
+    /// member id that is not UTF-8. No client can refer to such an id.
     pub fn decode(key: &'a [u8], value: Option<&[u8]>) -> Result<Self, GroupRecordError> {
         use StreamsRecordValue as Value;
         let mut key = Reader::new(key);
@@ -128,7 +128,7 @@ impl<'a> StreamsGroupRecord<'a> {
             .inspect_err(|_| out.truncate(start))
     }
 
-    /// Appends the value to `out`. Returns whether there is one: a tombstone has none. O(bytes).
+    /// Appends the value to `out`. Returns `false` for a tombstone, which has no value. O(bytes).
     pub fn encode_value(&self, out: &mut Vec<u8>) -> bool {
         use StreamsRecordValue as Value;
         match &self.value {

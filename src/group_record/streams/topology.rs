@@ -47,14 +47,14 @@ pub struct InternalTopic {
     pub name: String,
     /// The partition count. In a topology, 0 lets the coordinator derive it.
     pub partitions: i32,
-    /// Its replication factor. For the broker's default it is 0 or -1 in a topology, and -1 in a
-    /// topic to create.
+    /// The replication factor. The broker's default is denoted by 0 or -1 in a topology, and by -1
+    /// in a request to create the topic.
     pub replication_factor: i16,
     /// Its configs, as keys and values.
     pub configs: Vec<(String, String)>,
 }
 
-/// Input topics of a subtopology that must be copartitioned, as indexes into its lists.
+/// Input topics that must be copartitioned, as indexes into the topic lists of their subtopology.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 #[allow(clippy::exhaustive_structs, reason = "the fields of the only version")]
 pub struct CopartitionGroup {
