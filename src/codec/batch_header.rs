@@ -13,7 +13,7 @@ pub(crate) const BATCH_HEADER_SIZE: usize = 61;
 pub(super) const LENGTH_END: usize = 12;
 
 /// The position of the CRC field.
-const CHECKSUM: usize = 17;
+const CRC_POSITION: usize = 17;
 
 /// The position of the first byte that the CRC covers. The base offset and the leader epoch come
 /// before it, because the broker sets them.
@@ -241,14 +241,14 @@ pub(crate) fn write_length_and_checksum(header: &mut [u8; BATCH_HEADER_SIZE], re
     let length = i32::try_from(BATCH_HEADER_SIZE - LENGTH_END + records.len()).unwrap_or(i32::MAX);
     put(header, LENGTH_END - 4, length.to_be_bytes());
     let checksum = crc32c(&[&header[CRC_COVERAGE_START..], records]);
-    put(header, CHECKSUM, checksum.to_be_bytes());
+    put(header, CRC_POSITION, checksum.to_be_bytes());
 }
 
 /// Returns the stored CRC and the computed CRC of a batch.
 pub(crate) fn checksums(batch: &[u8]) -> (u32, u32) {
-    let claimed = batch.get(CHECKSUM..).and_then(<[u8]>::first_chunk);
-    let claimed = claimed.map_or(0, |bytes| u32::from_be_bytes(*bytes));
-    (claimed, crc32c(&[batch.get(CRC_COVERAGE_START..).unwrap_or_default()]))
+    let stored_crc = batch.get(CRC_POSITION..).and_then(<[u8]>::first_chunk);
+    let stored_crc = stored_crc.map_or(0, |bytes| u32::from_be_bytes(*bytes));
+    (stored_crc, crc32c(&[batch.get(CRC_COVERAGE_START..).unwrap_or_default()]))
 }
 
 fn put(batch: &mut [u8], at: usize, field: [u8; 4]) {

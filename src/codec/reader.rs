@@ -185,35 +185,36 @@ impl<'a> Reader<'a> {
         self.nullable_compact_string(field)?.ok_or(Malformed::Length { field, length: -1 })
     }
 
-    /// The number of elements of an `ARRAY`, or null. Each element takes at least `least` bytes.
+    /// The number of elements of an `ARRAY`, or null. Each element takes at least
+    /// `min_element_size` bytes.
     pub(crate) fn count(
         &mut self,
-        least: usize,
+        min_element_size: usize,
         field: &'static str,
     ) -> Result<Option<usize>, Malformed> {
         let count = self.int32(field)?;
-        Self::length(count.into()).map(|count| self.check_count(count, least, field)).transpose()
+        Self::length(count.into()).map(|count| self.check_count(count, min_element_size, field)).transpose()
     }
 
-    /// The number of elements of a `COMPACT_ARRAY`, or null. Each element takes at least `least`
-    /// bytes.
+    /// The number of elements of a `COMPACT_ARRAY`, or null. Each element takes at least
+    /// `min_element_size` bytes.
     pub(crate) fn compact_count(
         &mut self,
-        least: usize,
+        min_element_size: usize,
         field: &'static str,
     ) -> Result<Option<usize>, Malformed> {
         let count = self.uvarint(field)?.checked_sub(1);
-        count.map(|count| self.check_count(count as usize, least, field)).transpose()
+        count.map(|count| self.check_count(count as usize, min_element_size, field)).transpose()
     }
 
     fn check_count(
         &self,
         count: usize,
-        least: usize,
+        min_element_size: usize,
         field: &'static str,
     ) -> Result<usize, Malformed> {
-        let fits = count <= self.0.len() / least.max(1);
-        if fits { Ok(count) } else { Err(self.truncated(count.saturating_mul(least), field)) }
+        let fits = count <= self.0.len() / min_element_size.max(1);
+        if fits { Ok(count) } else { Err(self.truncated(count.saturating_mul(min_element_size), field)) }
     }
 
     /// Passes each tagged field to `read`, which ignores unknown tags.

@@ -13,7 +13,7 @@ use crate::error_code::ErrorCode;
 use crate::time::Timestamp;
 
 /// The position of the magic byte, in older formats too.
-const MAGIC_AT: usize = 16;
+const MAGIC_POSITION: usize = 16;
 
 /// The minimum batch length in any record format, and the minimum in format 2.
 const MIN_BATCH_LENGTHS: (i32, i32) = (14, 49);
@@ -130,7 +130,7 @@ pub(crate) fn split_first(bytes: &[u8]) -> Result<(&[u8], &[u8]), RecordBatchErr
     if length < MIN_BATCH_LENGTHS.0 {
         return Err(RecordBatchError::BatchLength { length });
     }
-    let magic = bytes.get(MAGIC_AT).ok_or(incomplete)?.cast_signed();
+    let magic = bytes.get(MAGIC_POSITION).ok_or(incomplete)?.cast_signed();
     if magic != MAGIC {
         return Err(RecordBatchError::Magic { magic });
     }

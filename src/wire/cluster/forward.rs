@@ -118,7 +118,7 @@ impl ControllerConnection {
 ///
 /// `min.insync.replicas` of `__transaction_state` is 2, or 1 if there is only one replica.
 pub fn internal_topic(kind: CoordinatorType, partitions: i32, replicas: i16) -> CreatableTopic {
-    let own: &[_] = match kind {
+    let specific_configs: &[_] = match kind {
         CoordinatorType::Group => &[("compression.type", "producer")],
         CoordinatorType::Transaction => &[
             ("compression.type", "uncompressed"),
@@ -127,7 +127,7 @@ pub fn internal_topic(kind: CoordinatorType, partitions: i32, replicas: i16) -> 
         ],
     };
     let configs = [("cleanup.policy", "compact"), ("segment.bytes", "104857600")];
-    let configs = configs.iter().chain(own).map(|(name, value)| {
+    let configs = configs.iter().chain(specific_configs).map(|(name, value)| {
         CreatableTopicConfig::default()
             .with_name(str_bytes(name))
             .with_value(Some(str_bytes(value)))

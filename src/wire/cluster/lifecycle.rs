@@ -20,7 +20,7 @@ use kafka_protocol::messages::{
 use uuid::Uuid;
 
 /// The tag of `cordoned_log_dirs` in version 2 of `BrokerHeartbeat`, which `kafka-protocol` lacks.
-const CORDONED: i32 = 1;
+const CORDONED_DIRS_TAG: i32 = 1;
 
 /// The assignments that the controller rejected, or the top-level error.
 type AssignReplicasResult = Result<Vec<(DirectoryAssignment, ErrorCode)>, ErrorCode>;
@@ -87,7 +87,7 @@ impl ControllerConnection {
             let mut field = Vec::new();
             put_compact_count(Some(cordoned.len()), &mut field);
             field.extend(cordoned.iter().flat_map(|id| id.as_u128().to_be_bytes()));
-            request.unknown_tagged_fields.insert(CORDONED, field.into());
+            request.unknown_tagged_fields.insert(CORDONED_DIRS_TAG, field.into());
         }
         self.call(version, &request, |sent, bytes| {
             let it = decode::<BrokerHeartbeatRequest>(sent, bytes)?;

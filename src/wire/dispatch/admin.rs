@@ -91,12 +91,12 @@ impl IdsByPartition {
 
 pub(super) fn describe_classic(request: &DescribeGroupsRequest, context: &Context<'_>) -> Exchange {
     let (version, has_operations) = (context.version(), request.include_authorized_operations);
-    let split = IdsByPartition::groups(&request.groups, Operation::Describe, context);
-    let calls = split.queries(move |shard: &mut GroupShard, id, _| {
+    let partitioned_ids = IdsByPartition::groups(&request.groups, Operation::Describe, context);
+    let calls = partitioned_ids.queries(move |shard: &mut GroupShard, id, _| {
         described_group(id, shard.coordinator().describe(id), version)
     });
     Exchange::of(calls, move |replies, context| {
-        let mut groups = split.merge(replies.into_iter().map(Reply::into_value), |id, code| {
+        let mut groups = partitioned_ids.merge(replies.into_iter().map(Reply::into_value), |id, code| {
             described_group(id, Err(ClassicGroupError::Coordinator { code }), version)
         });
         for group in groups.iter_mut().filter(|group| has_operations && group.error_code == 0) {
@@ -113,8 +113,8 @@ pub(super) fn describe_consumer(
     const UNAUTHORIZED_TOPICS: &str =
         "The group has described topic(s) that the client is not authorized to describe.";
     let has_operations = request.include_authorized_operations;
-    let split = IdsByPartition::groups(&request.group_ids, Operation::Describe, context);
-    let calls = split.queries(|shard: &mut GroupShard, id, env| {
+    let partitioned_ids = IdsByPartition::groups(&request.group_ids, Operation::Describe, context);
+    let calls = partitioned_ids.queries(|shard: &mut GroupShard, id, env| {
         let group = shard.coordinator().describe_consumer_group(id, env.image);
         described_consumer_group(id, group, env.image)
     });
@@ -123,7 +123,7 @@ pub(super) fn describe_consumer(
         group.with_error_code(code.code())
     };
     Exchange::of(calls, move |replies, context| {
-        let mut groups = split.merge(replies.into_iter().map(Reply::into_value), error_result);
+        let mut groups = partitioned_ids.merge(replies.into_iter().map(Reply::into_value), error_result);
         for group in groups.iter_mut().filter(|group| group.error_code == 0) {
             let assignments =
                 group.members.iter().flat_map(|it| [&it.assignment, &it.target_assignment]);
@@ -141,8 +141,8 @@ pub(super) fn describe_consumer(
 }
 
 pub(super) fn delete_groups(request: &DeleteGroupsRequest, context: &Context<'_>) -> Exchange {
-    let split = IdsByPartition::groups(&request.groups_names, Operation::Delete, context);
-    let calls = split.by_partition.iter().cloned().map(|(partition, ids)| {
+    let partitioned_ids = IdsByPartition::groups(&request.groups_names, Operation::Delete, context);
+    let calls = partitioned_ids.by_partition.iter().cloned().map(|(partition, ids)| {
         GroupCall::deferred(partition, move |shard, request, env| {
             let ids: Vec<&str> = ids.iter().map(|id| &**id).collect();
             shard.coordinator().delete_groups(request, &ids, env);
@@ -155,7 +155,7 @@ pub(super) fn delete_groups(request: &DeleteGroupsRequest, context: &Context<'_>
             Outcome::Group(GroupResponse::DeleteGroups(results)) => Ok(results),
             other => Err(other.into_error_code()),
         });
-        let mut results = split
+        let mut results = partitioned_ids
             .merge(results, |id, code| (id.into(), Err(DeleteGroupError::Coordinator { code })));
         for (_, result) in
             results.iter_mut().filter(|_| context.version() < DELETION_FAILED_VERSION)
@@ -214,15 +214,15 @@ pub(super) fn describe_transactions(
 ) -> Exchange {
     let mut seen = BTreeSet::new();
     let ids = request.transactional_ids.iter().map(|id| id.as_str());
-    let split = IdsByPartition::new(ids.filter(|id| seen.insert(*id)), |id| {
+    let partitioned_ids = IdsByPartition::new(ids.filter(|id| seen.insert(*id)), |id| {
         context.authorize_transaction(Operation::Describe, id)
     });
-    let calls = split.queries(|shard: &mut TransactionShard, id, _| {
+    let calls = partitioned_ids.queries(|shard: &mut TransactionShard, id, _| {
         transaction_state(id, shard.coordinator().describe(id).map_err(|error| error.code()))
     });
     Exchange::of(calls, |replies, context| {
         let results = replies.into_iter().map(Reply::into_value);
-        let mut states = split.merge(results, |id, code| transaction_state(id, Err(code)));
+        let mut states = partitioned_ids.merge(results, |id, code| transaction_state(id, Err(code)));
         for state in &mut states {
             state.topics.retain(|it| context.may_describe(&it.topic));
         }

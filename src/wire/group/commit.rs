@@ -300,7 +300,7 @@ fn txn_commit_response(
     version: i16,
     code: impl Fn(usize) -> ErrorCode,
 ) -> TxnOffsetCommitResponse {
-    let known = |code| {
+    let compatible_code = |code| {
         let is_unknown = version < LOAD_IN_PROGRESS_VERSION
             && code == ErrorCode::CoordinatorLoadInProgress.code();
         if is_unknown { ErrorCode::CoordinatorNotAvailable.code() } else { code }
@@ -309,7 +309,7 @@ fn txn_commit_response(
         let partitions = topic.partitions.into_iter().map(|(partition, code)| {
             TxnOffsetCommitResponsePartition::default()
                 .with_partition_index(partition)
-                .with_error_code(known(code))
+                .with_error_code(compatible_code(code))
         });
         TxnOffsetCommitResponseTopic::default()
             .with_name(topic.name)

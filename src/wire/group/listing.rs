@@ -20,7 +20,7 @@ use crate::topology::DELETE_FAILED;
 use crate::wire::fields::ErrorMessageField as _;
 
 /// The first version of `DescribeGroups` that returns `GROUP_ID_NOT_FOUND` for an unknown group.
-const NOT_FOUND: i16 = 6;
+const NOT_FOUND_VERSION: i16 = 6;
 
 /// The distinct group ids of a `DescribeGroups`, `ConsumerGroupDescribe` or `DeleteGroups` request.
 /// O(n log n).
@@ -47,7 +47,7 @@ pub fn described_group(
         Ok(group) => group,
         Err(error @ (ClassicGroupError::NoSuchGroup | ClassicGroupError::NotClassic)) => {
             let dead = described.with_group_state(StrBytes::from_static_str("Dead"));
-            if version < NOT_FOUND {
+            if version < NOT_FOUND_VERSION {
                 return dead;
             }
             let exists = error == ClassicGroupError::NotClassic;

@@ -102,12 +102,12 @@ impl<P> RequestedTopics<P> {
         let (mut refused, mut results) = (Vec::new(), Vec::new());
         let mut position = 0;
         for topic in self.topics {
-            let (mut first, mut others) = (Vec::new(), Vec::new());
+            let (mut rejected_codes, mut accepted_codes) = (Vec::new(), Vec::new());
             for partition in topic.partitions {
                 if let Some(error) = partition.refused {
-                    first.push((partition.index, error.code()));
+                    rejected_codes.push((partition.index, error.code()));
                 } else {
-                    others.push((partition.index, code(position).code()));
+                    accepted_codes.push((partition.index, code(position).code()));
                     position += 1;
                 }
             }
@@ -116,11 +116,11 @@ impl<P> RequestedTopics<P> {
             } else {
                 (topic.name, Uuid::nil())
             };
-            if topic.is_refused || !first.is_empty() {
-                refused.push(TopicResult { name: name.clone(), id, partitions: first });
+            if topic.is_refused || !rejected_codes.is_empty() {
+                refused.push(TopicResult { name: name.clone(), id, partitions: rejected_codes });
             }
-            if !others.is_empty() {
-                results.push(TopicResult { name, id, partitions: others });
+            if !accepted_codes.is_empty() {
+                results.push(TopicResult { name, id, partitions: accepted_codes });
             }
         }
         if refused.is_empty() { results } else { merge(refused.into_iter().chain(results)) }

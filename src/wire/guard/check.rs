@@ -16,8 +16,8 @@ const MAX_STRING: usize = 32_767;
 ///
 /// O(fields and elements present); allocates nothing.
 pub(super) fn check(cursor: &mut Cursor<'_>, layout: &Layout) -> Result<CheckResult, WireError> {
-    let unknown = UnknownTagBudget::of(cursor.remaining());
-    let mut check = Check { cursor, layout, unknown, is_canonical: true, elements: 0 };
+    let tag_budget = UnknownTagBudget::of(cursor.remaining());
+    let mut check = Check { cursor, layout, tag_budget, is_canonical: true, elements: 0 };
     check.structure(layout.name, layout.fields)?;
     Ok(CheckResult { is_canonical: check.is_canonical, elements: check.elements })
 }
@@ -64,7 +64,7 @@ impl UnknownTagBudget {
 struct Check<'c, 'a> {
     cursor: &'c mut Cursor<'a>,
     layout: &'c Layout,
-    unknown: UnknownTagBudget,
+    tag_budget: UnknownTagBudget,
     is_canonical: bool,
     elements: usize,
 }
@@ -105,14 +105,14 @@ impl Check<'_, '_> {
             Kind::Struct(fields) => self.structure(name, fields),
             Kind::Option(fields) => match self.cursor.int8(name)? {
                 -1 => Ok(()),
-                is_there => {
-                    self.is_canonical &= is_there == 1;
-                    if is_there < 0 { Ok(()) } else { self.structure(name, fields) }
+                presence_byte => {
+                    self.is_canonical &= presence_byte == 1;
+                    if presence_byte < 0 { Ok(()) } else { self.structure(name, fields) }
                 }
             },
             Kind::String | Kind::ShortString => {
                 let length = self.cursor.string_length(name, kind)?;
-                let length = self.not_null(name, offset, length, is_nullable)?;
+                let length = self.check_length(name, offset, length, is_nullable)?;
                 if length > MAX_STRING {
                     return Err(WireError::TextTooLong { field: name, offset, length });
                 }
@@ -120,12 +120,12 @@ impl Check<'_, '_> {
             }
             Kind::Bytes => {
                 let length = self.cursor.length(name)?;
-                let length = self.not_null(name, offset, length, is_nullable)?;
+                let length = self.check_length(name, offset, length, is_nullable)?;
                 self.cursor.take(name, length).map(drop)
             }
             Kind::Array(element) => {
                 let count = self.cursor.length(name)?;
-                let count = self.not_null(name, offset, count, is_nullable)?;
+                let count = self.check_length(name, offset, count, is_nullable)?;
                 self.elements(name, offset, count, element)
             }
         }
@@ -169,7 +169,7 @@ impl Check<'_, '_> {
     }
 
     /// Validates a length, and returns it; 0 for null.
-    fn not_null(
+    fn check_length(
         &mut self,
         field: &'static str,
         offset: usize,
@@ -217,7 +217,7 @@ impl Check<'_, '_> {
             }
         }
         if has_unknown {
-            self.is_canonical &= self.unknown.admit();
+            self.is_canonical &= self.tag_budget.admit();
         }
         Ok(())
     }

@@ -12,7 +12,7 @@ use bytes::Bytes;
 use kafka_protocol::messages::ApiKey;
 
 /// The per-message allowance in addition to [`MAX_AMPLIFICATION`].
-const SLACK: u64 = 16 * 1024;
+const FIXED_ALLOWANCE: u64 = 16 * 1024;
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Side {
@@ -21,7 +21,7 @@ enum Side {
 }
 
 /// Builds a message that is minimal except for one array.
-struct Sparse {
+struct MessageBuilder {
     version: i16,
     flexible: bool,
     bytes: Vec<u8>,
@@ -52,7 +52,7 @@ fn arrays_in(kind: &Kind) -> usize {
     }
 }
 
-impl Sparse {
+impl MessageBuilder {
     fn message(
         side: Side,
         message: &'static Message,
@@ -211,7 +211,7 @@ fn check(side: Side, bytes: &[u8], message: &Message, version: i16) -> Result<()
 }
 
 #[test]
-fn messages_are_in_the_order_of_their_keys() {
+fn schemas_are_sorted_by_api_key() {
     assert!(REQUESTS.is_sorted_by(|a, b| a.api_key < b.api_key));
     assert!(RESPONSES.is_sorted_by(|a, b| a.api_key < b.api_key));
 }
@@ -223,7 +223,7 @@ fn the_smallest_elements_decode_within_the_bound() {
     for_each_message(|side, message, version| {
         for index in 0..arrays(message.fields) {
             let fill = Some((index, Fill::Elements(2_000)));
-            let bytes = Sparse::message(side, message, version, fill);
+            let bytes = MessageBuilder::message(side, message, version, fill);
             let length = u64::try_from(bytes.len()).unwrap();
             if length < 2_000 {
                 continue; // this version lacks the array
@@ -233,7 +233,7 @@ fn the_smallest_elements_decode_within_the_bound() {
                 allocation_counter::measure(|| decoded = decode(side, bytes, message, version));
             let context = format!("{} v{version} array {index}", message.api_key);
             decoded.unwrap_or_else(|error| panic!("{context}: {error}"));
-            let bound = length * u64::try_from(MAX_AMPLIFICATION).unwrap() + SLACK;
+            let bound = length * u64::try_from(MAX_AMPLIFICATION).unwrap() + FIXED_ALLOWANCE;
             assert!(memory.bytes_max <= bound, "{context}: {memory:?} for {length} bytes");
             worst = worst.max(memory.bytes_max / length);
             arrays_filled += 1;
@@ -244,20 +244,20 @@ fn the_smallest_elements_decode_within_the_bound() {
 }
 
 #[test]
-fn false_counts_are_refused_without_allocating() {
+fn oversized_counts_are_rejected_without_allocating() {
     for_each_message(|side, message, version| {
         for index in 0..arrays(message.fields) {
-            let honest = Sparse::message(side, message, version, Some((index, Fill::Elements(1))));
-            let empty = Sparse::message(side, message, version, Some((index, Fill::Elements(0))));
-            if honest == empty {
+            let one_element = MessageBuilder::message(side, message, version, Some((index, Fill::Elements(1))));
+            let empty = MessageBuilder::message(side, message, version, Some((index, Fill::Elements(0))));
+            if one_element == empty {
                 continue; // this version lacks the array
             }
             // The smallest count whose elements would not fit into the whole message.
-            let element = honest.len() - empty.len();
+            let element = one_element.len() - empty.len();
             let too_many = u32::try_from(empty.len() / element + 1).unwrap();
             for claim in [too_many, 1 << 20, i32::MAX.cast_unsigned()] {
                 let fill = Some((index, Fill::Claim(claim)));
-                let bytes = Bytes::from(Sparse::message(side, message, version, fill));
+                let bytes = Bytes::from(MessageBuilder::message(side, message, version, fill));
                 let mut result = Ok(());
                 let memory = allocation_counter::measure(|| {
                     result = check(side, &bytes, message, version);
@@ -279,8 +279,8 @@ fn unknown_tagged_fields_decode_within_the_bound() {
     for_each_message(|side, message, version| {
         for index in 0..arrays(message.fields) {
             let fill = Some((index, Fill::Tagged(2_000)));
-            let bytes = Sparse::message(side, message, version, fill);
-            let bound = bytes.len() * MAX_AMPLIFICATION + usize::try_from(SLACK).unwrap();
+            let bytes = MessageBuilder::message(side, message, version, fill);
+            let bound = bytes.len() * MAX_AMPLIFICATION + usize::try_from(FIXED_ALLOWANCE).unwrap();
             let mut decoded = Ok(());
             let memory =
                 allocation_counter::measure(|| decoded = decode(side, bytes, message, version));
@@ -299,7 +299,7 @@ fn a_section_has_ten_thousand_tagged_fields_at_most() {
         }
         // The section of tagged fields of the body comes last.
         let tags = |count: u16| {
-            let mut bytes = Sparse::message(side, message, version, None);
+            let mut bytes = MessageBuilder::message(side, message, version, None);
             assert_eq!(bytes.pop(), Some(0));
             let varint =
                 |value: u16| [value & 0x7f | 0x80, value >> 7].map(|byte| byte.to_le_bytes()[0]);
@@ -311,7 +311,7 @@ fn a_section_has_ten_thousand_tagged_fields_at_most() {
             bytes
         };
         let many = tags(10_000);
-        let bound = many.len() * MAX_AMPLIFICATION + usize::try_from(SLACK).unwrap();
+        let bound = many.len() * MAX_AMPLIFICATION + usize::try_from(FIXED_ALLOWANCE).unwrap();
         let mut decoded = Ok(());
         let memory = allocation_counter::measure(|| decoded = decode(side, many, message, version));
         assert_eq!(decoded, Ok(()));
@@ -325,9 +325,9 @@ fn a_section_has_ten_thousand_tagged_fields_at_most() {
 }
 
 #[test]
-fn the_walk_allocates_nothing() {
+fn validation_allocates_nothing() {
     for_each_message(|side, message, version| {
-        let bytes = Sparse::message(side, message, version, Some((0, Fill::Elements(100))));
+        let bytes = MessageBuilder::message(side, message, version, Some((0, Fill::Elements(100))));
         let memory = allocation_counter::measure(|| {
             check(side, &bytes, message, version).unwrap();
         });

@@ -35,11 +35,11 @@ fn translate(
     layout: &Layout,
     from: i16,
     to: i16,
-    unknown: UnknownTagBudget,
+    tag_budget: UnknownTagBudget,
 ) -> Result<Vec<u8>, WireError> {
     let cursor = Cursor::new(bytes, 0, layout.is_flexible);
     let out = Vec::with_capacity(bytes.len());
-    let mut translation = Translation { cursor, from, to, unknown, out };
+    let mut translation = Translation { cursor, from, to, tag_budget, out };
     translation.structure(layout.name, layout.fields)?;
     Ok(translation.out)
 }
@@ -51,13 +51,13 @@ struct Translation<'a> {
     cursor: Cursor<'a>,
     from: i16,
     to: i16,
-    unknown: UnknownTagBudget,
+    tag_budget: UnknownTagBudget,
     out: Vec<u8>,
 }
 
 /// The position in `out` at which to insert a field that is tagged in the input and untagged in the
 /// output.
-struct Gap {
+struct Insertion {
     at: usize,
     kind: &'static Kind,
     extra: &'static ExtraField,
@@ -66,13 +66,13 @@ struct Gap {
 impl<'a> Translation<'a> {
     fn structure(&mut self, name: &'static str, fields: &'static [Field]) -> Result<(), WireError> {
         let mut moved = Vec::new();
-        let mut gaps = Vec::new();
+        let mut insertions = Vec::new();
         for field in fields {
             match (field.is_untagged(self.from), field.is_untagged(self.to)) {
                 (true, true) => self.value(field)?,
                 (true, false) => moved.extend(self.move_to_tag(field)?),
                 (false, true) => match field.extra {
-                    Some(extra) => gaps.push(Gap { at: self.out.len(), kind: &field.kind, extra }),
+                    Some(extra) => insertions.push(Insertion { at: self.out.len(), kind: &field.kind, extra }),
                     // A topic name that the input version replaces with a topic id.
                     None => self.put_length(&field.kind, Some(0)),
                 },
@@ -80,7 +80,7 @@ impl<'a> Translation<'a> {
             }
         }
         if self.cursor.is_flexible() {
-            self.tags(name, fields, moved, &gaps)?;
+            self.tags(name, fields, moved, &insertions)?;
         }
         Ok(())
     }
@@ -143,7 +143,7 @@ impl<'a> Translation<'a> {
     /// amplification bound, so each string counts against the budget for unknown tagged fields.
     fn move_to_tag(&mut self, field: &'static Field) -> Result<Option<(u32, Vec<u8>)>, WireError> {
         let value = if let Kind::String = field.kind {
-            let string = self.string(field.name, &field.kind)?.filter(|_| self.unknown.admit());
+            let string = self.string(field.name, &field.kind)?.filter(|_| self.tag_budget.admit());
             string.map(|string| string.into_owned().into_bytes())
         } else {
             let value = self.capture(|this| this.value(field))?;
@@ -157,7 +157,7 @@ impl<'a> Translation<'a> {
         name: &'static str,
         fields: &'static [Field],
         mut tagged: Vec<(u32, Vec<u8>)>,
-        gaps: &[Gap],
+        insertions: &[Insertion],
     ) -> Result<(), WireError> {
         let mut unknown = Vec::new();
         for _ in 0..tag_count(&mut self.cursor, name)? {
@@ -169,8 +169,8 @@ impl<'a> Translation<'a> {
                 unknown.push((tag, self.cursor.take(name, to_usize(size))?));
             }
         }
-        // Fill the gaps in reverse order, since each insertion shifts the bytes after it.
-        for Gap { at, kind, extra } in gaps.iter().rev() {
+        // Insert the fields in reverse order, since each insertion shifts the bytes after it.
+        for Insertion { at, kind, extra } in insertions.iter().rev() {
             let value = unknown.iter().find(|(tag, _)| *tag == extra.tag).map(|(_, value)| *value);
             let value = self.capture(|this| {
                 if let (Kind::String, Some(string)) = (kind, value) {
@@ -182,7 +182,7 @@ impl<'a> Translation<'a> {
             self.out.splice(at..at, value);
         }
         unknown.retain(|(tag, _)| *tag < FIRST_PRIVATE_TAG);
-        if !unknown.is_empty() && !self.unknown.admit() {
+        if !unknown.is_empty() && !self.tag_budget.admit() {
             unknown.clear();
         }
         self.put_varint(tagged.len() + unknown.len());
@@ -200,9 +200,9 @@ impl<'a> Translation<'a> {
         &mut self,
         write: impl FnOnce(&mut Self) -> Result<(), WireError>,
     ) -> Result<Vec<u8>, WireError> {
-        let before = take(&mut self.out);
+        let outer_buffer = take(&mut self.out);
         let written = write(self);
-        let captured = replace(&mut self.out, before);
+        let captured = replace(&mut self.out, outer_buffer);
         written.map(|()| captured)
     }
 

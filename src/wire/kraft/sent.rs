@@ -3,7 +3,7 @@
 use super::partition::error;
 use super::vote::PRE_VOTE;
 use super::voters::{
-    ACKNOWLEDGE, add_voter_request, encode_add_voter, remove_voter_request, update_message,
+    ACK_WHEN_COMMITTED_VERSION, add_voter_request, encode_add_voter, remove_voter_request, update_message,
 };
 use super::{
     PeerVersions, begin_quorum_epoch, end_quorum_epoch, fetch, fetch_snapshot, updated_leader,
@@ -79,7 +79,7 @@ pub fn encode_request(
             let acknowledge = Acknowledge::Appended;
             let add = AddVoter { cluster_id, voter: *voter, endpoints, acknowledge };
             let message = add_voter_request(&add, *timeout_ms);
-            let out = at(ApiKey::AddRaftVoter, ACKNOWLEDGE)?;
+            let out = at(ApiKey::AddRaftVoter, ACK_WHEN_COMMITTED_VERSION)?;
             let (preamble, mut bytes) = out.header(0)?;
             encode_add_voter(&message, acknowledge, out.version, &mut bytes)?;
             Ok((preamble, bytes.freeze()))

@@ -104,10 +104,10 @@ pub fn api_versions_response(
 /// Same as [`ReplyTo::encode`]. These errors do not occur in practice.
 pub fn unsupported_api_versions(request: Preamble) -> Result<Bytes, WireError> {
     let key = ApiKey::ApiVersions as i16;
-    let known = served_versions().filter(|(served, _)| *served == key).map(api);
+    let supported_apis = served_versions().filter(|(served, _)| *served == key).map(api);
     let response = ApiVersionsResponse::default()
         .with_error_code(ErrorCode::UnsupportedVersion.code())
-        .with_api_keys(known.collect());
+        .with_api_keys(supported_apis.collect());
     ReplyTo::new(Preamble { api_version: 0, ..request }).encode(&response)
 }
 

@@ -170,7 +170,7 @@ fn error(result: &Result<(), ChangeError>) -> (i16, Option<StrBytes>) {
 }
 
 /// The first version of `AddRaftVoter` with `AckWhenCommitted`.
-pub(super) const ACKNOWLEDGE: i16 = 1;
+pub(super) const ACK_WHEN_COMMITTED_VERSION: i16 = 1;
 
 /// Decodes an `AddRaftVoter` request of version 0 or 1 like [`decode_request`], and also returns
 /// its `AckWhenCommitted`, which is [`Acknowledge::Committed`] at version 0. Unknown tagged fields

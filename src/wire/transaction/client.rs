@@ -21,8 +21,8 @@ const EPOCH_BUMP: i16 = 5;
 
 /// The first versions whose clients know `PRODUCER_FENCED`: 4 for `InitProducerId`, and 2 for the
 /// other APIs.
-pub(super) const FENCED: i16 = 2;
-const INIT_PRODUCER_ID_FENCED: i16 = 4;
+pub(super) const PRODUCER_FENCED_VERSION: i16 = 2;
+const INIT_PRODUCER_ID_FENCED_VERSION: i16 = 4;
 
 /// Kafka's `NO_PRODUCER_ID` and `NO_PRODUCER_EPOCH`.
 const NO_PRODUCER: ProducerKey = ProducerKey::new(-1, -1);
@@ -57,7 +57,7 @@ pub fn init_producer_id_response(
 ) -> InitProducerIdResponse {
     let (error, producer) = split_result(result, NO_PRODUCER);
     InitProducerIdResponse::default()
-        .with_error_code(code_for(error, version, INIT_PRODUCER_ID_FENCED))
+        .with_error_code(code_for(error, version, INIT_PRODUCER_ID_FENCED_VERSION))
         .with_producer_id(producer.id.into())
         .with_producer_epoch(producer.epoch)
 }
@@ -95,7 +95,7 @@ pub fn add_offsets_response(
     version: i16,
 ) -> AddOffsetsToTxnResponse {
     let (error, ()) = split_result(result, ());
-    AddOffsetsToTxnResponse::default().with_error_code(code_for(error, version, FENCED))
+    AddOffsetsToTxnResponse::default().with_error_code(code_for(error, version, PRODUCER_FENCED_VERSION))
 }
 
 /// Converts an `EndTxn` request of this version for the coordinator.
@@ -117,7 +117,7 @@ pub fn end_transaction_response(
     let (error, producer) = split_result(result, None);
     let producer = producer.unwrap_or(NO_PRODUCER);
     EndTxnResponse::default()
-        .with_error_code(code_for(error, version, FENCED))
+        .with_error_code(code_for(error, version, PRODUCER_FENCED_VERSION))
         .with_producer_id(producer.id.into())
         .with_producer_epoch(producer.epoch)
 }

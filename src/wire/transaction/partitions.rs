@@ -11,7 +11,7 @@ use kafka_protocol::messages::add_partitions_to_txn_response::{
 };
 use kafka_protocol::messages::{AddPartitionsToTxnRequest, AddPartitionsToTxnResponse};
 
-use super::client::{FENCED, id};
+use super::client::{PRODUCER_FENCED_VERSION, id};
 use super::{code_for, error_of, str_bytes};
 use crate::error_code::ErrorCode;
 use crate::topic::TopicName;
@@ -224,14 +224,14 @@ impl AddPartitionsReply {
         number: usize,
         results: impl IntoIterator<Item = Result<(), ErrorCode>>,
     ) {
-        let Some((answer, is_known @ false)) = self.results.get_mut(number) else { return };
-        *is_known = true;
+        let Some((answer, has_results @ false)) = self.results.get_mut(number) else { return };
+        *has_results = true;
         self.missing -= 1;
         let partitions =
             { answer.topic_results.iter_mut() }.flat_map(|topic| &mut topic.results_by_partition);
         for (partition, result) in partitions.zip(results) {
             let error = result.err().unwrap_or(ErrorCode::None);
-            partition.partition_error_code = code_for(error, self.version, FENCED);
+            partition.partition_error_code = code_for(error, self.version, PRODUCER_FENCED_VERSION);
         }
     }
 
@@ -271,15 +271,15 @@ pub fn add_partitions_request<'a>(
         let index = *indexes.entry(add.transactional_id).or_insert(merged.len());
         match merged.get_mut(index) {
             None => merged.push((add, verify_only, add.partitions.to_vec())),
-            Some((known, verifies, topics))
-                if known.producer == add.producer && *verifies == verify_only =>
+            Some((existing, verifies, topics))
+                if existing.producer == add.producer && *verifies == verify_only =>
             {
                 topics.extend(add.partitions);
             }
-            Some((known, ..))
-                if known.producer.id == add.producer.id
-                    && known.producer.epoch > add.producer.epoch => {}
-            Some(known) => *known = (add, verify_only, add.partitions.to_vec()),
+            Some((existing, ..))
+                if existing.producer.id == add.producer.id
+                    && existing.producer.epoch > add.producer.epoch => {}
+            Some(existing) => *existing = (add, verify_only, add.partitions.to_vec()),
         }
     }
     let transactions = merged.into_iter().map(|(add, verify_only, topics)| {

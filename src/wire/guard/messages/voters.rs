@@ -29,7 +29,7 @@ const LISTENERS: Field = Field::new(
     ])),
 );
 
-const OUTCOME: &[Field] = &[
+const VOTER_CHANGE_RESPONSE: &[Field] = &[
     Field::new("throttle_time_ms", INT32),
     Field::new("error_code", INT16),
     Field::new("error_message", String).nullable(),
@@ -49,7 +49,7 @@ pub(in crate::wire::guard) const ADD_RAFT_VOTER: Message = Message {
 };
 
 pub(in crate::wire::guard) const ADD_RAFT_VOTER_RESPONSE: Message =
-    Message { last_version: 1, fields: OUTCOME, ..response::<AddRaftVoterRequest>() };
+    Message { last_version: 1, fields: VOTER_CHANGE_RESPONSE, ..response::<AddRaftVoterRequest>() };
 
 pub(in crate::wire::guard) const REMOVE_RAFT_VOTER: Message = Message {
     fields: &[
@@ -61,7 +61,7 @@ pub(in crate::wire::guard) const REMOVE_RAFT_VOTER: Message = Message {
 };
 
 pub(in crate::wire::guard) const REMOVE_RAFT_VOTER_RESPONSE: Message =
-    Message { fields: OUTCOME, ..response::<RemoveRaftVoterRequest>() };
+    Message { fields: VOTER_CHANGE_RESPONSE, ..response::<RemoveRaftVoterRequest>() };
 
 pub(in crate::wire::guard) const UPDATE_RAFT_VOTER: Message = Message {
     fields: &[
