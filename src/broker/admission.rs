@@ -1,6 +1,6 @@
-//! Transaction verification (KIP-890): before a producer's first transactional write to a
-//! partition, the coordinator verifies or adds the partition, so that the transaction gets its
-//! marker there.
+//! Transaction verification (KIP-890). Before a producer's first transactional write to a
+//! partition, the transaction coordinator verifies that the partition is in the transaction, or
+//! adds it. This ensures that the partition later receives the transaction's marker.
 
 use super::batch::LogError;
 use super::log::PartitionLog;
@@ -37,7 +37,7 @@ pub struct Admission {
 }
 
 /// A verification guard that the coordinator has confirmed, for one producer in one partition and
-/// leader epoch. It is invalid once that transaction has ended.
+/// leader epoch. It becomes invalid when the producer's transaction ends.
 #[doc(alias = "VerificationGuard")]
 #[derive(Debug)]
 #[must_use = "the append has to present it"]
@@ -97,7 +97,7 @@ impl PartitionLog {
     /// [`stage_offsets`](super::GroupShard::stage_offsets).
     ///
     /// # Errors
-    /// [`LogError::NotAdmitted`], with the code for that request.
+    /// [`LogError::NotAdmitted`], with the error code for the `TxnOffsetCommit` response.
     pub fn offset_commit_admission(
         &mut self,
         producer: ProducerKey,

@@ -41,8 +41,8 @@ pub enum LogError {
     /// The host's [`RecordCodec`](super::RecordCodec) cannot decode or encode the records.
     #[error("{message}")]
     Codec {
-        /// `INVALID_RECORD`, or `MESSAGE_TOO_LARGE` at a limit of the host: producers then split
-        /// the batch.
+        /// `INVALID_RECORD`, or `MESSAGE_TOO_LARGE` if the batch exceeds a limit of the host.
+        /// Producers split the batch after `MESSAGE_TOO_LARGE`.
         code: ErrorCode,
         /// The cause.
         message: String,
@@ -59,7 +59,7 @@ pub enum LogError {
         /// The coordinator's error, translated for the client's request.
         code: ErrorCode,
     },
-    /// This broker does not lead the partition, or not in the epoch of the request.
+    /// This broker does not lead the partition, or leads it in another epoch than the request's.
     #[error("this broker is not the leader")]
     NotLeader,
     /// The host's storage failed to store the batch.
@@ -131,7 +131,7 @@ impl EncodedHeader {
         }
     }
 
-    /// Sets the two fields that the checksum does not cover.
+    /// Sets the base offset and the partition leader epoch, which the checksum does not cover.
     pub(super) fn set_offset_and_epoch(&mut self, base_offset: i64, leader_epoch: i32) {
         (self.fields.base_offset, self.fields.partition_leader_epoch) = (base_offset, leader_epoch);
         self.bytes[..8].copy_from_slice(&base_offset.to_be_bytes());
@@ -166,8 +166,8 @@ impl<'a> LogBatch<'a> {
         [&self.header.bytes, self.records]
     }
 
-    /// The log as it is before this batch. If the batch starts a segment, take the segment's
-    /// producer snapshot from this log.
+    /// The log's state before this batch is appended. If the batch starts a segment, take the
+    /// segment's producer snapshot from this state.
     pub const fn log(&self) -> &'a PartitionLog {
         self.log
     }

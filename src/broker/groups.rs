@@ -52,8 +52,8 @@ impl GroupShard {
     /// Like [`new`](Self::new), for a host whose [plugin](TopologyConfig::with_plugin) stores the
     /// topology descriptions of streams groups. The shard runs the [topology
     /// manager](crate::topology), and the host executes the [plugin calls](Self::poll_plugin_call).
-    ///
-    /// Fencing tokens begin with the leader epoch, so a plugin that stores tokens needs a higher
+    /// The plugin's fencing tokens begin with the leader epoch. If the plugin stores these tokens,
+    /// each new shard of a partition needs a higher leader epoch than the previous shard.
     /// leader epoch for each new shard of a partition.
     pub fn with_topology(
         mut config: GroupConfig,
@@ -115,8 +115,9 @@ impl GroupShard {
         self.replayed_end_offset = self.replayed_end_offset.max(log_end_offset);
     }
 
-    /// The coordinator, for requests outside of transactions and for metadata changes. Leave
-    /// its loading, writes, outputs and timeouts to this shard.
+    /// Returns the coordinator, to which the host passes non-transactional requests and metadata
+    /// changes. Do not load it, complete its writes, poll it or run its timeouts directly: this
+    /// shard does that.
     pub const fn coordinator(&mut self) -> &mut GroupCoordinator {
         &mut self.coordinator
     }
@@ -177,7 +178,8 @@ impl GroupShard {
                 return Some(GroupOutput::Respond { request, response });
             }
             let Some(output) = self.coordinator.poll() else {
-                // These requests wrote nothing. A later write must not use their guards or markers.
+                // The remaining requests wrote nothing. A later write must not use their
+                // verification guards or markers.
                 self.commits.clear();
                 self.markers.clear();
                 return None;

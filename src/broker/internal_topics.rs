@@ -19,8 +19,8 @@ const MAX_ERRORS: usize = 3;
 /// The attempts of one broker to create changelog and repartition topics. Kafka:
 /// `AutoTopicCreationManager.createStreamsInternalTopics`.
 ///
-/// Each heartbeat response lists the group's missing internal topics. This type limits the attempts
-/// to one per topic in two heartbeat intervals, and reports the errors to the application.
+/// Each heartbeat response lists the group's missing internal topics. This type allows one attempt
+/// per topic every two heartbeat intervals, and reports the errors to the streams application.
 #[doc(alias = "AutoTopicCreationManager")]
 #[derive(Debug, Default)]
 pub struct InternalTopics {
@@ -36,8 +36,8 @@ struct Attempt {
 
 impl InternalTopics {
     /// Returns the topics to create now, as if the heartbeat's client had sent `CreateTopics`. The
-    /// response need not wait for them. Recent errors are added to the response's status. O(missing
-    /// topics + 1,000); O(1) if none is missing.
+    /// response can be sent before the topics exist. Recent creation errors are added to the
+    /// response's status. O(missing topics + 1,000); O(1) if no topic is missing.
     #[must_use = "the group waits for these topics"]
     pub fn to_create(
         &mut self,

@@ -48,7 +48,8 @@ pub struct AbortedTransaction {
     pub first_offset: i64,
     /// The offset of the abort marker.
     pub last_offset: i64,
-    /// The last stable offset when the transaction ended. No later entry starts below it.
+    /// The last stable offset when the transaction ended. No later entry of the index has a first
+    /// offset below this value.
     pub last_stable_offset: i64,
 }
 
@@ -58,7 +59,7 @@ pub struct AbortedTransaction {
 pub enum IsolationLevel {
     /// Records below the high watermark.
     ReadUncommitted,
-    /// Records below the last stable offset, without those of aborted transactions.
+    /// Records below the last stable offset, except the records of aborted transactions.
     ReadCommitted,
 }
 
@@ -100,11 +101,12 @@ pub struct Checkpoint {
     pub aborted_transactions: Vec<AbortedTransaction>,
 }
 
-/// Why a [`Checkpoint`] cannot be restored. Use an older one, or replay the whole log.
+/// Why a [`Checkpoint`] cannot be restored. Use an older checkpoint, or replay the whole log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum CheckpointError {
-    /// Markers in the checkpoint would count as replicated before they are.
+    /// The checkpoint is above the high watermark, so its markers would be treated as replicated
+    /// too early.
     #[error("the checkpoint at {offset} is above the high watermark {high_watermark}")]
     AboveHighWatermark {
         /// The offset of the checkpoint.
@@ -121,9 +123,10 @@ pub enum CheckpointError {
 /// `UnifiedLog`.
 ///
 /// Each append calls the host's `store` at most once. `Ok` means that the batch is *appended*: it
-/// is in the leader's log, or in a queue that keeps its order. `Err` means that it never will be.
-/// If a queued batch is lost, [recover](Self::replay) the log. The batch is *committed* when the
-/// host [advances the high watermark](Self::advance_high_watermark) past it.
+/// is in the leader's log, or in a write queue that preserves the order of batches. `Err` means
+/// that the batch will never be in the log. If a queued batch is lost, [recover](Self::replay) the
+/// log. The batch is *committed* when the host [advances the high
+/// watermark](Self::advance_high_watermark) past it.
 #[doc(alias = "UnifiedLog")]
 #[derive(Debug)]
 pub struct PartitionLog {
@@ -275,8 +278,8 @@ impl PartitionLog {
         self.shrink_aborted();
     }
 
-    /// The aborted transactions whose markers have these offsets, in the order of the markers: the
-    /// transaction index of a segment. O(log n).
+    /// Returns the aborted transactions whose marker offsets are in `markers`, in offset order. For
+    /// the offsets of a segment, this is its transaction index. O(log n).
     pub fn transaction_index(
         &self,
         markers: Range<i64>,
@@ -298,12 +301,13 @@ impl PartitionLog {
         }
     }
 
-    /// Serves a consumer's fetch. `read` gets the range of offsets that the consumer may read. It
-    /// returns whole batches that end within that range, or their position in a file, and the
-    /// offset after the last batch.
+    /// Serves a consumer's fetch. `read` is called with the range of offsets that the consumer may
+    /// read. It must return the whole batches that end within that range (or their position in a
+    /// file), and the offset after the last batch.
     ///
-    /// O(log n) in the aborted transactions, plus O(1) for each aborted transaction that ends
-    /// within the batches, or before a transaction that overlaps them ends.
+    /// O(log n) in the aborted transactions, plus O(1) for each aborted transaction that is
+    /// scanned. The scan starts at `offset`, and stops once every transaction that overlaps the
+    /// batches has ended.
     ///
     /// # Errors
     /// `OFFSET_OUT_OF_RANGE`.
@@ -360,7 +364,8 @@ impl PartitionLog {
         self.append_records((batch.header, &batch.records), Origin::Client, admitted, now, store)
     }
 
-    /// Appends a transaction's marker. Report its result to the coordinator once it is committed.
+    /// Appends a transaction marker. Report the result to the transaction coordinator once the high
+    /// watermark has passed the marker.
     ///
     /// # Errors
     /// [`LogError`]. A marker for `__consumer_offsets` is rejected: pass it to
@@ -470,7 +475,7 @@ impl PartitionLog {
         self.append_as_follower(batch, now, |_| Ok(()))
     }
 
-    /// Appends a batch whose checksum is valid. `store` gets the log as it is before the batch.
+    /// Appends a batch whose checksum is valid. `store` receives the log's state before the append.
     pub(super) fn append_as_follower(
         &mut self,
         batch: &RecordBatch<'_>,

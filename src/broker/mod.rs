@@ -1,18 +1,20 @@
-//! The state machines wired together, so that a broker gets exactly-once by construction.
+//! Connects the state machines to each other, so that a broker built on them has exactly-once
+//! semantics.
 //!
 //! Like the state machines, this layer does no I/O. The host stores and reads bytes, advances the
-//! high watermark, and delivers requests and markers, each of which may cross the network.
+//! high watermark, and delivers requests and transaction markers, locally or over the network.
 //!
-//! | one for each | type | Kafka's class |
+//! | one instance per | type | Kafka's class |
 //! | --- | --- | --- |
 //! | topic | [`LogValidator`] | `LogValidator` |
-//! | partition, also of the two topics below | [`PartitionLog`] | `UnifiedLog` |
-//! | led partition of `__consumer_offsets` | [`GroupShard`] | `GroupCoordinatorShard` in its runtime |
-//! | led partition of `__transaction_state` | [`TransactionShard`] | `TransactionStateManager` |
+//! | partition, including those of the two internal topics | [`PartitionLog`] | `UnifiedLog` |
+//! | `__consumer_offsets` partition that the broker leads | [`GroupShard`] | `GroupCoordinatorShard` in its runtime |
+//! | `__transaction_state` partition that the broker leads | [`TransactionShard`] | `TransactionStateManager` |
 //!
-//! Keep a shard under the lock of its partition's log, and find it with
-//! [`Coordinators`](crate::Coordinators). Both shard types implement [`Shard`], so one loop can
-//! host them. With the feature `wire`, `wire::dispatch` turns their requests into calls.
+//! A shard is a coordinator on one partition of its internal topic. Keep it under the lock of that
+//! partition's log, and find it with [`Coordinators`](crate::Coordinators). Both shard types
+//! implement [`Shard`], so one loop can host them. With the feature `wire`, `wire::dispatch` turns
+//! requests into calls to the shards.
 //!
 //! # A produced batch
 //!
@@ -30,10 +32,10 @@
 //! (header.producer_id, header.producer_epoch, header.base_sequence) = (7, 0, 0);
 //! let records = encode_records(header, [(&b"key"[..], Some(&b"value"[..]))])?;
 //!
-//! // The client sends it twice, in version 12 of Produce. It is stored once.
+//! // The client sends the batch twice, in version 12 of Produce. The log stores it once.
 //! for _ in 0..2 {
 //!     let batch = LogValidator::default().validate(&records, 12, now, &mut |_, _| None)?;
-//!     // The first batch of a transaction would have to be admitted by its coordinator.
+//!     // The batch is not transactional, so it needs no transaction verification.
 //!     assert!(log.admission(&batch, now)?.is_none());
 //!     let appended = log.append(&batch, None, now, |batch| {
 //!         stored.push(batch.parts().concat());
@@ -43,7 +45,7 @@
 //! }
 //! assert_eq!(stored.len(), 1);
 //!
-//! // Consumers see it once the followers have it.
+//! // Consumers see the batch once the high watermark has passed it.
 //! assert_eq!(log.latest_offset(IsolationLevel::ReadCommitted), 0);
 //! log.advance_high_watermark(1);
 //! assert_eq!(log.latest_offset(IsolationLevel::ReadCommitted), 1);
@@ -54,13 +56,13 @@
 //!
 //! | when | call |
 //! | --- | --- |
-//! | `Produce` | [`validate`](LogValidator::validate), [`admission`](PartitionLog::admission), if there is one [`TransactionShard::admit`] and [`PartitionLog::admit`], then [`append`](PartitionLog::append) |
-//! | `TxnOffsetCommit` | [`offset_commit_admission`](PartitionLog::offset_commit_admission), the same two calls of `admit`, then [`stage_offsets`](GroupShard::stage_offsets) |
+//! | `Produce` | [`validate`](LogValidator::validate), [`admission`](PartitionLog::admission); if the batch needs verification, [`TransactionShard::admit`] and [`PartitionLog::admit`]; then [`append`](PartitionLog::append) |
+//! | `TxnOffsetCommit` | [`offset_commit_admission`](PartitionLog::offset_commit_admission); if the request needs verification, the same two `admit` calls; then [`stage_offsets`](GroupShard::stage_offsets) |
 //! | `Fetch`, `ListOffsets` | [`fetch`](PartitionLog::fetch), [`latest_offset`](PartitionLog::latest_offset) |
-//! | a marker arrives | [`append_marker`](PartitionLog::append_marker), or for `__consumer_offsets` [`write_marker`](GroupShard::write_marker) |
-//! | a follower fetches a batch, or the log is recovered | [`replay`](PartitionLog::replay), after a truncation on a [restored](PartitionLog::restore) log |
+//! | a transaction marker arrives | [`append_marker`](PartitionLog::append_marker), or for `__consumer_offsets` [`write_marker`](GroupShard::write_marker) |
+//! | a follower fetches a batch, or the log is recovered | [`replay`](PartitionLog::replay); after a truncation, [`restore`](PartitionLog::restore) the log first |
 //! | a streams group has a [plugin](GroupShard::with_topology) for its topology description | [`poll_plugin_call`](GroupShard::poll_plugin_call) after each poll, and report the result of each call |
-//! | internal topics of a streams group are missing | [`InternalTopics::to_create`] with the response to its heartbeat |
+//! | internal topics of a streams group are missing | [`InternalTopics::to_create`] with the group's heartbeat response |
 //! | the leader changes | [`set_leader_epoch`](PartitionLog::set_leader_epoch); poll the old shard until `None`, replay the log into a new shard, and call [`end_replay`](Shard::end_replay) |
 //! | the high watermark moves | [`advance_high_watermark`](PartitionLog::advance_high_watermark), then poll the shard |
 //!
@@ -70,9 +72,9 @@
     doc = "
 # In a cluster
 
-With the feature `cluster`, one [`Replication`] for each broker takes over the last three rows. It
-turns metadata updates into steps, serves and sends the fetches of replicas, truncates, and moves
-the high watermark. A single node is a cluster of one.
+With the feature `cluster`, each broker has one [`Replication`], which handles follower appends,
+leader changes and the high watermark. It turns metadata updates into steps for the host, serves and
+sends replica fetches, and truncates logs. A single node is a cluster of one broker.
 "
 )]
 

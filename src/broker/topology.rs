@@ -103,8 +103,8 @@ enum Waiting {
 
 impl GroupShard {
     /// Handles `StreamsGroupHeartbeat`. Unlike the coordinator's method, it requests the topology
-    /// description from the member if the plugin needs it. That adds O(1), and allocates nothing
-    /// while the description is stored.
+    /// description from the member if the plugin needs it. The extra cost is O(1), with no
+    /// allocation if the description is already stored.
     pub fn streams_heartbeat(
         &mut self,
         request: RequestId,
@@ -212,8 +212,9 @@ impl GroupShard {
     }
 
     /// Reports the result of a [`PluginCall::Get`]: the description, `None` if the plugin has no
-    /// description for that epoch, or the plugin's error, which is logged. After `None` a member's
-    /// heartbeat response requests the description again. The shard does not time out this call.
+    /// description for that epoch, or the plugin's error, which is logged. After `None`, a
+    /// heartbeat response asks a member to send the description again. The shard does not time out
+    /// this call.
     pub fn get_ended(
         &mut self,
         call: GetCall,
@@ -356,7 +357,7 @@ impl Descriptions {
                 }
             }
             TopologyEffect::DeleteGroups { operation, remaining, .. } => {
-                // The groups whose plugin call has failed keep their first result.
+                // A group whose plugin call has failed keeps the result of the first attempt.
                 if let Some((request, Waiting::Deletion(first))) = self.waiting.remove(&operation) {
                     self.intercepted.insert(request, Intercepted::Deletion(first));
                     let group_ids: Vec<&str> = remaining.iter().map(Arc::as_ref).collect();
@@ -374,11 +375,11 @@ impl Descriptions {
         }
     }
 
-    /// Intercepts a response of the coordinator. Returns it, unless the request is retried or waits
-    /// for the manager.
+    /// Intercepts a response of the coordinator. Returns the response to send, or `None` if the
+    /// request is retried or waits for the manager.
     ///
-    /// Deviation: `DeleteGroups` deletes the groups without a description first. In Kafka they fail
-    /// too if the barrier record of another group cannot be written.
+    /// Deviation: `DeleteGroups` first deletes the groups that have no description. In Kafka those
+    /// groups also fail if the barrier record of another group cannot be written.
     pub(super) fn on_response(
         &mut self,
         request: RequestId,
@@ -526,7 +527,7 @@ impl Groups for CoordinatorGroups<'_> {
 
 fn streams_group(epochs: TopologyEpochs) -> StreamsGroup {
     let DescriptionEpochs { stored, failed } = epochs.description;
-    // An unknown sentinel of a later version does not rule out a stored description.
+    // An unknown sentinel value, written by a later version, may mean that a description is stored.
     let stored = StoredEpoch::from_record(stored).unwrap_or(StoredEpoch::Uncertain);
     StreamsGroup {
         current: TopologyEpoch::new(epochs.current),

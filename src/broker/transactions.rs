@@ -14,8 +14,8 @@ use crate::transaction::{
 
 /// A [`TransactionCoordinator`] that writes to a [`PartitionLog`], under one leader epoch.
 ///
-/// [Replay](Self::replay) the stored batches, call [`end_replay`](Self::end_replay), then
-/// [poll](Self::poll). Pass requests, the results of markers and timeouts to the
+/// [poll](Self::poll). Pass requests, marker results and timeouts to the
+/// [`coordinator`](Self::coordinator), and poll after each call.
 /// [`coordinator`](Self::coordinator), and poll after each.
 #[doc(alias = "TransactionStateManager")]
 #[derive(Debug)]
@@ -70,8 +70,8 @@ impl TransactionShard {
         self.replayed_end_offset = self.replayed_end_offset.max(log_end_offset);
     }
 
-    /// The coordinator, for requests, results of markers and timeouts. Leave its loading, writes
-    /// and outputs to this shard.
+    /// Returns the coordinator, to which the host passes requests, marker results and timeouts. Do
+    /// not load it, complete its writes or poll it directly: this shard does that.
     pub const fn coordinator(&mut self) -> &mut TransactionCoordinator {
         &mut self.coordinator
     }
@@ -145,8 +145,8 @@ impl TransactionShard {
 /// Maps the error of a failed append to the error code for the coordinator.
 ///
 /// After `KAFKA_STORAGE_ERROR` or `NOT_LEADER_OR_FOLLOWER` the coordinator leaves an unfinished
-/// transaction to the next leader. But while the shard is open this broker is still the leader, for
-/// example with a full disk, so the coordinator has to retry.
+/// transaction to the next leader. But while the shard is open, this broker is still the leader,
+/// even if its disk is full. These errors are therefore mapped to one that the coordinator retries.
 const fn append_error_code(error: &LogError) -> ErrorCode {
     match error.code() {
         ErrorCode::KafkaStorageError | ErrorCode::NotLeaderOrFollower => {

@@ -43,13 +43,13 @@ pub(super) fn with_records<T>(
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[allow(clippy::exhaustive_structs, reason = "constructed by hosts")]
 pub struct RecordSummary {
-    /// Its offset, relative to the base offset of its batch.
+    /// The record's offset, relative to the base offset of its batch.
     pub offset_delta: i32,
-    /// Its timestamp.
+    /// The record's timestamp.
     pub timestamp: Timestamp,
-    /// Whether its key is not null.
+    /// Whether the record has a non-null key.
     pub has_key: bool,
-    /// Its uncompressed size.
+    /// The record's uncompressed size.
     pub size_bytes: usize,
 }
 
@@ -204,7 +204,7 @@ impl RecordCheck<'_> {
 
 impl LogValidator {
     /// Validates the records of one partition in a `Produce` request of this version. It needs no
-    /// lock on the log, and allocates nothing but what `decompress` does. O(bytes).
+    /// lock on the log, and only `decompress` allocates. O(bytes).
     ///
     /// # Errors
     /// [`LogError`]. A batch that would have to be [re-encoded](Self::validate_with) is rejected.

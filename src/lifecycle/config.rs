@@ -14,8 +14,9 @@ use uuid::Uuid;
 
 /// The features of Kafka 4.4.0, with the levels that its brokers support.
 ///
-/// A new cluster enables all of them, and rejects a broker that lacks one. A broker without share
-/// groups either lists `share.version` anyway, or the operator lowers that feature's level to 0.
+/// A new cluster enables all these features, and rejects a broker that does not support one of
+/// them. A broker without share groups must either list `share.version` anyway, or the operator
+/// must lower that feature's level to 0.
 pub fn kafka_features() -> Vec<SupportedFeature> {
     let features = [
         (METADATA_VERSION, METADATA_VERSIONS),
@@ -54,7 +55,8 @@ impl AdvertisedListener {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Registration {
-    /// `node.id`. It must differ from the node ids of the controllers, which do not check that.
+    /// `node.id`. It must differ from the node ids of the controllers. The controllers do not check
+    /// this.
     pub broker_id: i32,
     /// The cluster id.
     pub cluster_id: String,
@@ -88,7 +90,7 @@ impl Registration {
         }
     }
 
-    /// The features whose level in the cluster this broker does not support, with that level.
+    /// Returns each feature whose finalized level this broker does not support, with that level.
     ///
     /// The controller rejects such a registration with `UNSUPPORTED_VERSION` and names no feature.
     /// A broker can fetch the metadata log without being registered, so it can report these
@@ -119,7 +121,7 @@ pub struct LifecycleConfig {
 }
 
 impl LifecycleConfig {
-    /// Kafka's defaults for this broker.
+    /// Creates the config for this registration, with Kafka's default timeouts.
     pub const fn new(registration: Registration) -> Self {
         Self {
             registration,

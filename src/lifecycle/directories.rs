@@ -16,14 +16,14 @@ pub struct DirectoryAssignment {
     pub partition: TopicIdPartition,
 }
 
-/// Returns the assignments for `AssignReplicasToDirs`: the broker's replicas in an update whose
-/// directory in the image differs from their actual directory, which `directory_of` returns.
-/// O(changed partitions).
+/// Returns the assignments for `AssignReplicasToDirs`. `directory_of` returns the directory that
+/// actually holds a replica. Each of the broker's replicas in the update gets an assignment if the
+/// image has a different directory for it. O(changed partitions).
 ///
 /// Such a replica is offline until the controller has the assignment, so retry the request after an
-/// error. A broker with one directory needs this too, whenever that directory has a new id. An
-/// assignment triggers no leader election, but unfencing does: wait for the initial assignments
-/// before calling [`ready`](super::BrokerLifecycle::ready).
+/// error. A broker with only one directory must also send assignments whenever that directory has a
+/// new id. An assignment triggers no leader election, but unfencing does: wait until the initial
+/// assignments are acknowledged before calling [`ready`](super::BrokerLifecycle::ready).
 pub fn directory_assignments(
     update: &ImageUpdate,
     broker: i32,

@@ -16,7 +16,7 @@ pub enum BrokerState {
     /// The broker has been unfenced. The controller may fence it again, which does not change this
     /// state.
     Running,
-    /// Waiting for the controller to move its partitions.
+    /// Waiting for the controller to move the leadership of this broker's partitions.
     PendingControlledShutdown,
     /// The final state: no more requests are sent, and all inputs are ignored.
     ShuttingDown,
@@ -46,7 +46,7 @@ pub struct Heartbeat {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct HeartbeatResponse {
-    /// Whether the broker's image has its own registration.
+    /// Whether the broker has loaded the metadata log up to its own registration record.
     pub is_caught_up: bool,
     /// Whether the broker is fenced.
     pub is_fenced: bool,
@@ -86,7 +86,8 @@ pub enum LifecycleEffect {
     /// operator.
     Failed(ErrorCode),
     /// The controller has not acknowledged a failed log directory within
-    /// `log.dir.failure.timeout.ms`, and will not move its partitions. Shut the broker down.
+    /// `log.dir.failure.timeout.ms`, and will not elect new leaders for the partitions in that
+    /// directory. Shut the broker down.
     Halt {
         /// The directory.
         directory: LogDirectoryId,

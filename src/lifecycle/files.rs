@@ -83,7 +83,8 @@ impl MetaProperties {
 
 /// `.kafka_cleanshutdown`: all records of the incarnation with this epoch are on the disk.
 ///
-/// Write and sync it after all logs are synced. Delete it, durably, before any log is written.
+/// Write and sync this file after all logs are synced. Delete it, durably, before any log is
+/// written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[allow(clippy::exhaustive_structs, reason = "the field of version 0")]
 pub struct CleanShutdown {
@@ -111,9 +112,10 @@ impl CleanShutdown {
         format!("{{\"version\":0,\"brokerEpoch\":{}}}", self.broker_epoch)
     }
 
-    /// Returns the previous broker epoch for a registration, given the file of each log directory:
-    /// the files' epoch, if all have the same epoch. Without a previous epoch, the controller
-    /// removes the broker from all ELRs.
+    /// Returns the previous broker epoch for a registration, given the clean shutdown file of each
+    /// log directory. Returns `None` unless every directory has the file, with the same epoch.
+    /// Without a previous epoch, the controller removes the broker from the eligible leader
+    /// replicas of all partitions.
     pub fn previous_epoch(files: impl IntoIterator<Item = Option<Self>>) -> Option<i64> {
         let mut files = files.into_iter();
         let first = files.next()??;

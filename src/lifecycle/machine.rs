@@ -185,10 +185,11 @@ impl BrokerLifecycle {
         self.schedule(delay_ms, now);
     }
 
-    /// Reports an update after the host has applied it. Heartbeats carry its offset from now on.
+    /// Reports a metadata update after the host has applied it. Heartbeats carry the update's
+    /// offset from now on.
     ///
-    /// The broker re-registers if `metadata.version` now supports directory ids and its
-    /// registration has none (KAFKA-16162).
+    /// The broker re-registers if `metadata.version` now supports directory ids and the broker's
+    /// registration in the image has no directories (KAFKA-16162).
     pub fn handle_update(&mut self, update: &ImageUpdate, now: Monotonic) {
         let image = update.image();
         self.published(update.offset(), image.metadata_version().unwrap_or(0));
@@ -210,7 +211,7 @@ impl BrokerLifecycle {
         (self.metadata_offset, self.metadata_version) = (offset, metadata_version);
     }
 
-    /// Re-registers the broker. It keeps its epoch and its state.
+    /// Re-registers the broker. The broker keeps its epoch and its state.
     pub fn register_again(&mut self, now: Monotonic) {
         self.is_registered = false;
         self.schedule(0, now);
@@ -222,11 +223,12 @@ impl BrokerLifecycle {
         self.schedule(0, now);
     }
 
-    /// Reports that a log directory has failed. A broker with only one directory just stops.
+    /// Reports that a log directory has failed. A broker with only one directory should stop
+    /// instead.
     ///
     /// Deviation: each failure has its own timeout, which is cancelled only by the response to a
-    /// heartbeat that reported the failure. In Kafka any heartbeat in flight cancels it, and so
-    /// does a second failure.
+    /// heartbeat that reported the failure. In Kafka, any in-flight heartbeat or a second failure
+    /// also cancels the timeout.
     pub fn directory_failed(&mut self, id: LogDirectoryId, now: Monotonic) {
         if self.state == BrokerState::ShuttingDown {
             return;
@@ -241,8 +243,8 @@ impl BrokerLifecycle {
         }
     }
 
-    /// Replaces the set of directories that take no new replicas (KIP-1066). It is ignored unless
-    /// the published `metadata.version` is at least 30.
+    /// Replaces the set of cordoned directories, which take no new replicas (KIP-1066). The call is
+    /// ignored unless the published `metadata.version` is at least 30.
     pub fn cordon(&mut self, directories: &[LogDirectoryId], now: Monotonic) {
         if self.metadata_version < CORDONING {
             return;

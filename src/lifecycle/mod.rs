@@ -10,11 +10,11 @@
 //! | `Starting` | follows the metadata log, and passes each update to [`handle_update`](BrokerLifecycle::handle_update) without acting on it |
 //! | `Recovery` | opens its logs, applies [`from_empty`](crate::metadata::ImageUpdate::from_empty), sends its [`directory_assignments`], and calls [`ready`](BrokerLifecycle::ready) |
 //! | `Running` | serves requests |
-//! | `PendingControlledShutdown` | keeps serving and applying updates while its partitions move |
+//! | `PendingControlledShutdown` | keeps serving and applying updates while the controller moves the leadership of its partitions |
 //! | `ShuttingDown` | stops, flushes its logs, and writes the [`CleanShutdown`] file |
 //!
-//! Requests go to the active controller, `Replica::leader_node`, on a dedicated connection. The
-//! host allows each request one heartbeat interval in total, and then reports `REQUEST_TIMED_OUT`.
+//! Send the requests to the active controller (`Replica::leader_node`) on a dedicated connection.
+//! If a request takes longer than one heartbeat interval in total, report `REQUEST_TIMED_OUT`.
 //!
 //! ```
 //! use kafka_coordination::lifecycle::{

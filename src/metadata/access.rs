@@ -13,7 +13,8 @@ use rpds::RedBlackTreeMapSync;
 
 /// The key of an entry: the encoded record that would remove it.
 ///
-/// So keys sort by record type, in the order of a snapshot: quotas, ACLs, credentials, tokens.
+/// Keys therefore sort by record type, in the order of a snapshot: quotas, ACLs, credentials,
+/// tokens.
 pub(super) type Key = Arc<[u8]>;
 
 /// The encoded record that set each entry. It has no `Debug`, since credentials are secret.

@@ -14,9 +14,9 @@ use rpds::{RedBlackTreeMapSync, VectorSync};
 
 /// The cluster's metadata in memory, changed by [`ImageDelta`]s.
 ///
-/// A clone is O(1), shares all its data, and does not change with the original. A delta copies only
-/// the tree paths to what it changes, so its cost grows only logarithmically with the image, even
-/// at 100,000 topics.
+/// A clone is O(1), shares all its data, and does not change with the original. The image consists
+/// of persistent trees, and a delta copies only the paths to the entries that it changes. The cost
+/// of a delta therefore grows only logarithmically with the image, even at 100,000 topics.
 ///
 /// With the feature `cluster` the image holds the whole content of the metadata log, and a
 /// `MetadataLoader` builds it. Partitions and brokers that a delta creates then get default values:
@@ -148,7 +148,7 @@ impl ClusterImage {
         Ok(())
     }
 
-    /// Returns the topic's name.
+    /// Deletes a topic, and returns its name.
     pub(super) fn delete_topic(&mut self, id: TopicId) -> Result<TopicName, ImageError> {
         let name = self.topics.get(&id).ok_or(ImageError::UnknownTopic { id })?.name.clone();
         self.ids.remove_mut(&name);
@@ -281,7 +281,7 @@ impl TopicNames for ClusterImage {
     }
 }
 
-/// Sizes only: an image may hold hundreds of thousands of topics.
+/// Prints only the offset and the counts: an image may hold hundreds of thousands of topics.
 impl fmt::Debug for ClusterImage {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("ClusterImage")

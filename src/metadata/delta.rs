@@ -9,8 +9,9 @@ use crate::topic::{TopicId, TopicName};
 
 /// Changes that lead from one image to a later one, in the order of the metadata log.
 ///
-/// Each method stands for a record of Kafka's metadata log, so a host calls them while it reads
-/// records. [`ClusterImage::apply`](super::ClusterImage::apply) checks all changes together.
+/// Each method corresponds to a record type of Kafka's metadata log, so a host calls one method for
+/// each record that it reads. [`ClusterImage::apply`](super::ClusterImage::apply) checks all
+/// changes together.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[must_use]
 #[doc(alias = "MetadataDelta")]
@@ -103,8 +104,8 @@ impl ImageChanges {
         &self.created
     }
 
-    /// Topics with new partitions or changed replicas, even if the delta has undone the change of
-    /// replicas.
+    /// Topics with new partitions or changed replicas. A topic is listed even if the same delta
+    /// later restores its previous replicas.
     pub fn changed(&self) -> &[ChangedTopic] {
         &self.changed
     }
@@ -200,7 +201,7 @@ pub enum ImageError {
         /// The topic's partition count.
         count: i32,
     },
-    /// A partition has a replica on a negative broker id, or two on one broker.
+    /// A partition has a replica with a negative broker id, or two replicas on the same broker.
     #[error(
         "partition {partition} of topic {id} cannot have a replica on broker {broker}: negative, or there twice"
     )]

@@ -56,7 +56,8 @@ pub struct Fault {
 #[allow(missing_docs, reason = "the message of each variant explains its fields")]
 #[non_exhaustive]
 pub enum ReplayError {
-    /// The record refers to a topic, partition or broker that does not exist, or conflicts with one.
+    /// The record refers to a topic, partition or broker that does not exist, or conflicts with the
+    /// content of the image.
     ///
     /// Deviation: Kafka overwrites a topic whose id or name is in use, and accepts a zero topic id,
     /// an empty name, gaps between partitions, and negative or duplicate replicas.
@@ -89,7 +90,7 @@ pub enum ReplayError {
     /// not contain transactions.
     #[error("it does not fit the state of the metadata transaction")]
     Transaction,
-    /// A string is too long once U+FFFD replaces its bytes that are not UTF-8.
+    /// A string is too long after its invalid UTF-8 is replaced with U+FFFD.
     #[error(transparent)]
     Unencodable(#[from] MetadataRecordError),
 }

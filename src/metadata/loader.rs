@@ -18,8 +18,8 @@ use tracing::{error, info};
 /// | `Deliver` | [`load_batches`](Self::load_batches), then [`publish`](Self::publish) |
 /// | `LoadSnapshot` | [`load_snapshot`](Self::load_snapshot), then [`publish`](Self::publish) |
 ///
-/// A batch is one operation of the controller, and takes effect atomically. So does a metadata
-/// transaction (KIP-868), which may span batches. The loader verifies the checksums of batches.
+/// A batch is one operation of the controller, and takes effect atomically. A metadata transaction
+/// (KIP-868) is also atomic, and may span batches. The loader verifies the checksums of batches.
 ///
 /// ```
 /// use kafka_coordination::kraft::log::encode_data_batch;
@@ -54,7 +54,7 @@ pub struct MetadataLoader {
     published: ClusterImage,
     /// The image with all loaded records, except the records of the open transaction.
     committed: Draft,
-    /// Where `committed` ends; `None` before the first record.
+    /// The log position of the last record in `committed`; `None` before the first record.
     position: Option<Position>,
     is_unpublished: bool,
     /// `committed` with the records of the open transaction.
@@ -125,8 +125,8 @@ impl MetadataLoader {
     /// Replaces the image by the content of a snapshot file, and drops an open transaction.
     /// `end_offset` and `epoch` are the snapshot's id. Returns the records that had to be skipped.
     ///
-    /// A snapshot that ends before [`next_offset`](Self::next_offset) is ignored, and so is the
-    /// bootstrap checkpoint, which was never committed. O(bytes + *n* log *n*).
+    /// A snapshot that ends before [`next_offset`](Self::next_offset) is ignored. The bootstrap
+    /// checkpoint is also ignored, because it was never committed. O(bytes + *n* log *n*).
     ///
     /// # Errors
     /// [`LoadError`].
@@ -152,8 +152,8 @@ impl MetadataLoader {
     /// They count as one batch that ends at `offset`, or at [`next_offset`](Self::next_offset) if
     /// that is higher. Returns the records that had to be skipped. O(log *n*) for each record.
     ///
-    /// Groups store the offsets of images, so offsets must keep increasing across restarts. A
-    /// timestamp is a suitable `offset`.
+    /// Group coordinators persist the metadata offsets of images, so `offset` must keep increasing
+    /// across restarts. A timestamp is a suitable value.
     pub fn load_records<'a>(
         &mut self,
         offset: i64,
@@ -171,9 +171,9 @@ impl MetadataLoader {
         self.report(faults)
     }
 
-    /// Publishes what was loaded since the last call, if anything was. O(1).
+    /// Publishes the records loaded since the last call. Returns `None` if there are none. O(1).
     ///
-    /// While a metadata transaction is open, the published image is the image from before it began.
+    /// While a metadata transaction is open, the published image does not include its records.
     pub fn publish(&mut self) -> Option<ImageUpdate> {
         let position = self.position.filter(|_| mem::take(&mut self.is_unpublished))?;
         let Draft { image, dirty } = &mut self.committed;

@@ -5,9 +5,9 @@
 //! and brokers with their racks, as of one offset of the metadata log. Both are borrowed for a call
 //! and never stored.
 //!
-//! [`ClusterImage`] is an image for hosts that have none. A clone is O(1) and does not change when
-//! [`ImageDelta`]s change the original, so each reader can keep the image that it started with.
-//! [`ImageChanges`] lists what a delta changed.
+//! [`ClusterImage`] implements both traits, for hosts without their own metadata image. A clone is
+//! O(1) and does not change when [`ImageDelta`]s change the original, so each reader can keep the
+//! image that it started with. [`ImageChanges`] lists what a delta changed.
 //!
 //! ```
 //! use kafka_coordination::TopicId;
@@ -35,7 +35,7 @@
 
 With the feature `cluster`, a [`MetadataLoader`] builds the image from the batches and snapshots
 that a `kraft::Replica` fetches from Kafka's controllers. Each [`ImageUpdate`]
-lists what has changed: for this broker's replicas, for group coordinators, and in configs. A
+lists the changes to this broker's replicas, to topics (for group coordinators), and to configs. A
 [`ListenerView`] finds leaders and coordinators. [`record`] has the records of the log.
 "
 )]

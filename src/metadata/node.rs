@@ -84,7 +84,7 @@ pub struct BrokerRegistration {
 }
 
 impl BrokerRegistration {
-    /// The broker epoch. Each incarnation gets a new one.
+    /// The broker epoch. Each incarnation of the broker gets a new epoch.
     pub const fn epoch(&self) -> i64 {
         self.epoch
     }
@@ -120,7 +120,7 @@ impl BrokerRegistration {
         self.is_fenced
     }
 
-    /// Whether the broker is in controlled shutdown. It is still alive then.
+    /// Whether the broker is in controlled shutdown. Such a broker still counts as alive.
     pub const fn is_in_controlled_shutdown(&self) -> bool {
         self.is_in_controlled_shutdown
     }

@@ -162,7 +162,7 @@ impl PartitionRegistration {
         }
     }
 
-    /// The log directory of this broker's replica, if it has one.
+    /// The log directory of the replica on `broker`, if that broker has a replica.
     pub fn directory(&self, broker: i32) -> Option<LogDirectoryId> {
         let index = self.replicas().iter().position(|&replica| replica == broker)?;
         self.directories().get(index).copied()

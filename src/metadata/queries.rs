@@ -1,4 +1,4 @@
-//! What the feature `cluster` adds to the image, and its accessors.
+//! The state that the feature `cluster` adds to the image, and the accessors for that state.
 
 use super::access::AccessRecords;
 use super::cluster::ClusterImage;
@@ -70,7 +70,7 @@ impl ClusterImage {
 
     /// The finalized level of a feature; 0 if it is not enabled.
     ///
-    /// `kraft.version` is not in the image. The control records of the log have it.
+    /// `kraft.version` is not in the image: it is stored in the control records of the log.
     pub fn feature(&self, name: &str) -> i16 {
         self.state.features.get(name).copied().unwrap_or(0)
     }
@@ -116,7 +116,7 @@ impl ClusterImage {
 
     /// A broker's dynamic config: the per-broker value, or else the cluster-wide default.
     ///
-    /// A topic without an override inherits this value, from the synonymous broker config, such as
+    /// A topic without an override inherits the value of the corresponding broker config, such as
     /// `log.retention.ms` for `retention.ms`. The host's static config has the lowest precedence.
     pub fn broker_config(&self, broker: i32, key: &str) -> Option<&str> {
         let mut id = ArrayString::<11>::new();
@@ -136,8 +136,8 @@ impl ClusterImage {
         self.state.access.records()
     }
 
-    /// Whether the cluster has ACLs. A broker without an authorizer would then open its partitions
-    /// to all clients, and should not become ready.
+    /// Whether the cluster has ACLs. If so, a broker without an authorizer should not become ready,
+    /// because it would give all clients access to its partitions.
     pub fn has_acls(&self) -> bool {
         self.state.access.has_acls()
     }

@@ -20,8 +20,8 @@ impl ClusterImage {
     /// Applies a record, and adds to `dirty` what it may have changed. An error changes nothing.
     ///
     /// Deviation: after a partition record of an unknown topic, Kafka loses all records since the
-    /// last published image. It also keeps the configs of a removed topic that were set since that
-    /// image.
+    /// last published image. When a topic is removed, Kafka also keeps any of its configs that were
+    /// set since that image.
     pub(super) fn replay(
         &mut self,
         record: &MetadataRecord<'_>,
@@ -113,7 +113,8 @@ impl ClusterImage {
         Ok(())
     }
 
-    /// O(partitions of the topic), or of all topics if the name is empty.
+    /// Clears the eligible leader replicas of a topic, or of all topics if `name` is empty.
+    /// O(partitions of those topics).
     fn clear_elr(&mut self, name: Text<'_>, dirty: &mut Dirty) -> Result<(), ReplayError> {
         let topics: Vec<TopicId> = if name.is_empty() {
             self.topics.keys().copied().collect()

@@ -112,12 +112,13 @@ fn encode<'a>(record: impl Into<MetadataRecord<'a>>, version: i16) -> Encoded {
 
 #[cfg_attr(docsrs, doc(cfg(feature = "cluster")))]
 impl ClusterImage {
-    /// The values of the data records of a snapshot of this image, in Kafka's order and in the
-    /// versions of its `metadata.version`. O(*n*) in total. Kafka: `MetadataImage.write`.
+    /// Encodes this image as the record values of a snapshot, in Kafka's order. The record versions
+    /// follow the image's `metadata.version`. O(*n*) in total. Kafka: `MetadataImage.write`.
     ///
     /// [`ImageUpdate::snapshot_id`](super::ImageUpdate::snapshot_id) decides whether a snapshot may
-    /// be written, and [`kraft::log`](crate::kraft::log) encodes its header, batches and footer. As
-    /// in Kafka, ELRs are left out unless their feature is enabled.
+    /// be written, and [`kraft::log`](crate::kraft::log) encodes the snapshot's header, batches and
+    /// footer. As in Kafka, eligible leader replicas are omitted unless
+    /// `eligible.leader.replicas.version` is enabled.
     ///
     /// An item is an error only if a string has more than 32,767 bytes.
     pub fn snapshot_records(&self) -> impl Iterator<Item = Result<Vec<u8>, MetadataRecordError>> {

@@ -48,7 +48,7 @@ impl Dirty {
         }
     }
 
-    /// O(`other`).
+    /// Adds the entries of `other`. O(`other`).
     pub(super) fn extend(&mut self, other: Self) {
         for (id, indexes) in other.topics {
             match indexes {
@@ -80,9 +80,9 @@ pub(super) struct Position {
 /// An image that the [`MetadataLoader`](super::MetadataLoader) published, with what has changed
 /// since the previous one. Kafka: the arguments of `MetadataPublisher.onMetadataUpdate`.
 ///
-/// States between the two images are not visible: epochs may jump, and a topic that was created
-/// and deleted in between does not appear. Each list costs O(*c* log *n*) for *c* changes. After a
-/// snapshot, and in [`from_empty`](Self::from_empty), it costs O(*n*).
+/// States between the two images are not visible: epochs may jump, and a topic that was created and
+/// deleted in between does not appear. Each method that lists changes costs O(*c* log *n*) for *c*
+/// changes. After a snapshot, and in [`from_empty`](Self::from_empty), the cost is O(*n*).
 #[derive(Clone)]
 #[must_use = "the next update lists only the changes since this one"]
 pub struct ImageUpdate {
@@ -126,7 +126,8 @@ pub struct LocalChanges<'a> {
 }
 
 impl<'a> LocalChanges<'a> {
-    /// The [`leaders`](Self::leaders) with a new leader epoch. Only these load a coordinator.
+    /// The [`leaders`](Self::leaders) with a new leader epoch. A coordinator is loaded only for
+    /// these partitions.
     pub fn elected(&self) -> impl Iterator<Item = &LocalReplica<'a>> {
         self.leaders.iter().filter(|replica| replica.has_new_leader_epoch)
     }
@@ -162,7 +163,8 @@ impl ImageUpdate {
     /// Returns an update from an empty image to this update's image.
     ///
     /// A starting broker ignores updates until it has caught up, since they would make it create,
-    /// lead and delete replicas according to stale assignments. Then it applies this update.
+    /// lead and delete replicas according to stale assignments. Once it has caught up, it applies
+    /// the update that this method returns.
     #[allow(clippy::wrong_self_convention, reason = "it names where the difference starts")]
     pub fn from_empty(&self) -> Self {
         let previous = ClusterImage::new();
@@ -226,7 +228,7 @@ impl ImageUpdate {
     pub fn partitions(&self) -> impl Iterator<Item = ChangedPartition<'_>> {
         self.dirty.topics.iter().flat_map(|(&id, indexes)| {
             let (before, after) = (self.previous.topics.get(&id), self.image.topics.get(&id));
-            // An id that now has another name belongs to another topic.
+            // If the topic id now has another name, the id was reused for a different topic.
             let is_reused = before.zip(after).is_some_and(|(old, new)| old.name != new.name);
             let replaced = compare(id, before.filter(|_| is_reused), None, None);
             replaced.chain(compare(id, before.filter(|_| !is_reused), after, indexes.as_ref()))

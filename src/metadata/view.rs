@@ -54,8 +54,9 @@ impl CoordinatorType {
 /// transactional ids to coordinators.
 ///
 /// A broker keeps one instance, and passes each image that it applies to
-/// [`observe`](Self::observe). Ids then keep their coordinators even if an operator adds partitions
-/// to an internal topic. The default value uses the image's current partition counts.
+/// [`observe`](Self::observe). Group ids and transactional ids then keep their coordinators even if
+/// an operator adds partitions to an internal topic. The default value uses the image's current
+/// partition counts.
 ///
 /// Deviation: Kafka pins the partition counts when a broker starts, from the broker's config if a
 /// topic does not exist yet. Brokers with different configs then disagree about coordinators.
@@ -100,7 +101,8 @@ impl<'a> ListenerView<'a> {
         self.image
     }
 
-    /// A broker's address, if it is registered with this listener. It may be fenced.
+    /// A broker's address, if the broker is registered with this listener. The broker may be
+    /// fenced.
     pub fn node(self, id: i32) -> Option<BrokerNode<'a>> {
         self.node_of(id, self.image.broker(id)?)
     }
@@ -115,13 +117,14 @@ impl<'a> ListenerView<'a> {
         self.image.broker_registrations().filter_map(move |(id, broker)| self.node_of(id, broker))
     }
 
-    /// The address of a partition's leader. As in Kafka, it may be fenced.
+    /// The address of a partition's leader. As in Kafka, the leader may be fenced.
     pub fn leader(self, topic: &str, partition: i32) -> Option<BrokerNode<'a>> {
         let id = self.image.topic_by_name(topic).map(TopicView::id)?;
         self.node(self.image.partition(id, partition)?.leader()?)
     }
 
-    /// The coordinator of a group id or a transactional id, if it is alive.
+    /// The coordinator of a group id or a transactional id, if that broker is alive on this
+    /// listener.
     pub fn coordinator(
         self,
         kind: CoordinatorType,

@@ -52,8 +52,8 @@ pub struct IsrProposal {
 pub struct IsrMember {
     /// The broker id.
     pub broker_id: i32,
-    /// The broker epoch of the follower's last fetch, or -1. With it the controller rejects a
-    /// follower that has restarted, and may have lost data, since that fetch (KIP-903).
+    /// The broker epoch of the follower's last fetch, or -1. The controller uses it to reject a
+    /// follower that has restarted since that fetch, and so may have lost data (KIP-903).
     pub broker_epoch: i64,
 }
 
@@ -158,8 +158,9 @@ impl Partition {
 
     /// Applies the controller's result for the pending ISR change. Returns whether to retry it.
     ///
-    /// Unless the result shows whether the change was applied, it stays pending, and the high
-    /// watermark keeps waiting for the maximal ISR, until a newer registration arrives.
+    /// If the result does not show whether the controller applied the change, the change stays
+    /// pending until a newer registration arrives. Meanwhile the high watermark keeps waiting for
+    /// the maximal ISR.
     fn resolve_isr_change(
         &mut self,
         result: Result<AcceptedIsr, ErrorCode>,
@@ -214,8 +215,8 @@ impl Partition {
         self.update_watermarks(cx, now);
     }
 
-    /// Sets a leader's ISR, which is sorted. Returns whether a follower joined, and whether one
-    /// left.
+    /// Sets a leader's ISR. `isr` must be sorted. Returns whether the ISR has expanded, and whether
+    /// it has shrunk.
     pub(super) fn set_isr(&mut self, isr: &[i32], cx: &mut Context) -> (bool, bool) {
         let (mut has_expanded, mut has_shrunk) = (false, false);
         if let Role::Leader(leader) = &mut self.role {

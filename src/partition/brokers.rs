@@ -19,7 +19,8 @@ pub struct BrokerState<'a> {
     pub rack: Option<&'a str>,
 }
 
-/// The broker epoch of a fetch below version 15, and of a follower that has not fetched.
+/// The broker epoch that is used for a fetch below version 15, and for a follower that has not
+/// fetched.
 pub(super) const NO_BROKER_EPOCH: i64 = -1;
 
 /// A broker that is registered, or is a replica of a partition that this broker leads.

@@ -54,7 +54,7 @@ pub enum CheckpointError {
     WrongCount {
         /// The count in the second line.
         declared: i32,
-        /// The number of lines after it.
+        /// The number of lines after the count.
         found: usize,
     },
     /// This topic name is empty or contains whitespace, so the file could not be read back.
@@ -128,12 +128,12 @@ pub fn encode_partition_metadata(topic_id: TopicId) -> String {
     format!("version: 0\ntopic_id: {topic_id}")
 }
 
-/// Decodes [`PARTITION_METADATA_FILE`]. Like Kafka it accepts later versions, and ignores the keys
-/// and any further lines.
+/// Decodes [`PARTITION_METADATA_FILE`]. Like Kafka, it accepts later versions, and ignores the key
+/// before each colon and any lines after the second.
 ///
 /// # Errors
 ///
-/// The file is malformed, or has the zero id.
+/// The file is malformed, or its topic id is zero.
 pub fn decode_partition_metadata(text: &str) -> Result<TopicId, CheckpointError> {
     let mut values = lines(text).map(|line| {
         let (_, value) = line.split_once(':')?;

@@ -55,7 +55,7 @@ pub enum ReplicaSelector {
 pub struct ConfigError {
     /// The field of [`ReplicationConfig`].
     pub name: &'static str,
-    /// Its value.
+    /// The field's value.
     pub value: i64,
     /// The smallest valid value.
     pub min: i64,

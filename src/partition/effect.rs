@@ -17,7 +17,8 @@ use core::mem;
 pub enum Effect {
     /// A partition has changed; read its new state with [`ReplicaManager::partition`].
     ///
-    /// Changes are merged until the effect is polled. It precedes the responses that depend on it.
+    /// A partition's changes are merged until this effect is polled. The effect precedes the
+    /// responses that depend on those changes.
     Changed {
         /// The partition.
         key: PartitionKey,

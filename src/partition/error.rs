@@ -10,7 +10,7 @@ pub enum PartitionError {
     /// The key belongs to a partition that has been removed.
     #[error("the partition is not open on this broker")]
     NotOpen,
-    /// The request needs the leader, or a leader epoch that has ended.
+    /// This broker is not the leader, or the request is for a leader epoch that has ended.
     #[error("this broker is not the leader of the partition")]
     NotLeader,
     /// The request has an older leader epoch than this broker.
@@ -92,10 +92,12 @@ pub enum OpenError {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Error)]
 #[non_exhaustive]
 pub enum LogWriteError {
-    /// The partition was removed, or got a new leader epoch or another append, after the decision.
+    /// The partition was removed, got a new leader epoch, or had another append after this write
+    /// began.
     #[error("the partition changed between the decision and its completion")]
     Superseded,
-    /// The offsets fit neither an append at the log end offset nor a duplicate within the log.
+    /// The offsets are invalid: an append must start at the log end offset, and a duplicate must be
+    /// within the log.
     #[error("a batch cannot have the offsets {base_offset} to {last_offset}")]
     InvalidOffsets {
         /// The offset of the first record.

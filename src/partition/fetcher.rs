@@ -31,9 +31,9 @@ impl PendingFetch {
 /// The partitions of a fetch request, in full and as a difference from the previous request to the
 /// same leader.
 ///
-/// With one `fetch::FetcherSession` for each leader, apply [`removed`](Self::removed) and then
-/// [`changed`](Self::changed) to it, and check [`has_readded`](Self::has_readded). Without a
-/// session, or with a new one, send [`all`](Self::all).
+/// Keep one `fetch::FetcherSession` for each leader. Apply [`removed`](Self::removed) and then
+/// [`changed`](Self::changed) to the session, and check [`has_readded`](Self::has_readded). If
+/// there is no session, or the session is new, send [`all`](Self::all).
 #[derive(Clone, Copy, Debug)]
 pub struct FetchPartitions<'a> {
     partitions: &'a PartitionTable,
@@ -108,7 +108,7 @@ pub(super) enum FetchState {
     Stopped,
     /// The next request contains the partition.
     Ready,
-    /// Left out of requests until this time, after an error.
+    /// Omitted from fetch requests until this time, after an error.
     BackingOff(Monotonic),
     /// Waiting for the host to update the log, or for a `ListOffsets` response.
     Busy,
@@ -123,8 +123,8 @@ pub(super) struct FollowerState {
     has_unsent_change: bool,
     /// Whether the last request to the leader contained the partition.
     is_in_request: bool,
-    /// Whether the partition has also stayed ready since that request, so that the response applies
-    /// to it.
+    /// Whether the last request contained the partition and the partition has stayed `Ready` since,
+    /// so that the response applies to it.
     is_request_current: bool,
 }
 
@@ -141,7 +141,7 @@ struct Fetcher {
     /// The number of partitions in the state `Ready`.
     ready: usize,
     unsent: RequestDelta,
-    /// What the last request changed.
+    /// The changes that the last request carried.
     sent: RequestDelta,
     is_in_flight: bool,
     is_wakeup_queued: bool,
@@ -235,7 +235,8 @@ impl Partition {
         }
     }
 
-    /// Sets a follower's state. The response to the request in flight no longer applies to it.
+    /// Sets a follower's fetch state. The response to the in-flight request no longer applies to
+    /// this partition.
     pub(super) fn set_fetch_state(&mut self, state: FetchState, cx: &mut Context) {
         let Some(leader_id) = self.leader_id else { return };
         let Some((follower, fetcher)) = self.fetcher(&mut cx.fetchers) else { return };
@@ -267,8 +268,8 @@ impl Partition {
         self.set_fetch_state(FetchState::BackingOff(deadline), cx);
     }
 
-    /// Whether the response to `fetch` applies to this partition: the request contains it, and it
-    /// has not changed since.
+    /// Whether the response to `fetch` applies to this partition: the request contains the
+    /// partition, and its fetch state has not changed since the request began.
     pub fn awaits(&self, fetch: &PendingFetch) -> bool {
         self.leader_id == Some(fetch.leader_id)
             && self.follower().is_some_and(|follower| follower.is_request_current)

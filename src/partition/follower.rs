@@ -31,21 +31,21 @@ pub struct FetchedPartition {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[allow(clippy::exhaustive_structs, reason = "fields of a batch header, constructed by hosts")]
 pub struct FetchedBatch {
-    /// The offset of its first record.
+    /// The offset of the batch's first record.
     pub base_offset: i64,
-    /// The offset of its last record.
+    /// The offset of the batch's last record.
     pub last_offset: i64,
-    /// Its partition leader epoch.
+    /// The batch's partition leader epoch.
     pub leader_epoch: i32,
-    /// Whether its checksum matches.
+    /// Whether the batch's checksum matches.
     pub is_valid: bool,
 }
 
 /// The decision to modify a follower's log.
 ///
 /// The partition is not fetched until the update is passed to [`ReplicaManager::log_updated`] or
-/// [`ReplicaManager::log_update_failed`]. Until then, apply no registration to the partition; the
-/// lock of its log ensures that.
+/// [`ReplicaManager::log_update_failed`]. Do not apply a registration to the partition before that
+/// call. Holding the log's lock ensures this.
 #[derive(Debug)]
 #[must_use = "the partition is not fetched until this is passed to `log_updated`"]
 pub struct LogUpdate {
@@ -53,7 +53,7 @@ pub struct LogUpdate {
     leader_epoch: i32,
     operation: LogOperation,
     append: Option<Append>,
-    /// -1 unless it is [set](Self::with_leader_start_offset).
+    /// The leader's log start offset, or -1 if it is not [set](Self::with_leader_start_offset).
     leader_start_offset: i64,
 }
 
@@ -67,7 +67,7 @@ pub enum LogOperation {
         batches: usize,
     },
     /// Remove each batch that has a record at or above `end_offset`, which becomes the log end
-    /// offset. A log start offset above it is lowered to it.
+    /// offset. If the log start offset is higher, it is lowered to `end_offset`.
     Truncate {
         /// The new log end offset. It may equal the current one.
         end_offset: i64,
@@ -98,7 +98,8 @@ impl LogUpdate {
         self.key
     }
 
-    /// The leader epoch in which the update was decided. It must not be executed in another.
+    /// The leader epoch in which the update was created. Do not execute the update in another
+    /// epoch.
     pub const fn leader_epoch(&self) -> i32 {
         self.leader_epoch
     }
@@ -108,8 +109,8 @@ impl LogUpdate {
         self.operation
     }
 
-    /// The leader epochs that the appended batches start. A host that does not recover epochs from
-    /// its batches must store these before it appends.
+    /// The leader epochs that begin in the appended batches. A host that does not recover epochs
+    /// from its stored batches must store these epochs before it appends.
     pub fn new_epochs(&self) -> &[EpochEntry] {
         self.append.as_ref().map_or(&[], |append| &append.new_epochs)
     }
@@ -118,9 +119,9 @@ impl LogUpdate {
     /// truncates the log to that offset or below, the log start offset also moves to the new log
     /// end offset.
     ///
-    /// A leader has no epochs below its log start offset, so the follower's records there may never
-    /// have been committed. The follower may join the ISR with its next fetch, and be elected with
-    /// those records.
+    /// A leader has no epochs below its log start offset, so it cannot validate the follower's
+    /// records below that offset, which may never have been committed. If the follower kept those
+    /// records, it could join the ISR with its next fetch, and be elected leader with them.
     ///
     /// Deviation: Kafka's follower keeps those records until it processes the next response.
     pub const fn with_leader_start_offset(mut self, offset: i64) -> Self {
@@ -139,7 +140,7 @@ impl LogUpdate {
 /// broker's id as the replica id.
 ///
 /// The partition is not fetched until this request is passed to
-/// [`ReplicaManager::handle_list_offsets_response`]; other partitions are.
+/// [`ReplicaManager::handle_list_offsets_response`]. Other partitions are still fetched.
 #[derive(Debug)]
 #[must_use = "the partition is not fetched until this is passed to `handle_list_offsets_response`"]
 pub struct PendingListOffsets {
@@ -214,7 +215,8 @@ impl ReplicaManager {
         let partition = self.partitions.get_mut(key).filter(|partition| partition.awaits(fetch))?;
         match (response.error, response.diverging_epoch.filter(|it| it.epoch != -1)) {
             (ErrorCode::None, None) => return partition.handle_records(response, batches, cx, now),
-            // The response's other offsets are those of a different log (KAFKA-14704).
+            // The response's high watermark and log start offset are ignored: they refer to a log
+            // that differs from this replica's log (KAFKA-14704).
             (ErrorCode::None, Some(diverging)) => {
                 match partition.log.truncation_offset(diverging) {
                     ..0 => partition.fail("the diverging epoch has a negative end offset", cx),
@@ -250,7 +252,7 @@ impl ReplicaManager {
         match (request.target, result) {
             (_, Err(error)) => partition.handle_error(error, cx, now),
             (_, Ok(..0)) => partition.handle_error(ErrorCode::OffsetNotAvailable, cx, now),
-            // The leader lacks records of this log, as after an unclean election.
+            // The leader lacks records that this follower has, as after an unclean election.
             (ListOffsetsTarget::Latest, Ok(offset)) if offset < end_offset => {
                 let operation = LogOperation::Truncate { end_offset: offset };
                 return Some(partition.begin_update(operation, None, cx));
@@ -322,9 +324,9 @@ impl ReplicaManager {
         Ok(())
     }
 
-    /// Reports that the host has executed a log update, but has appended only the batches below
-    /// `end_offset`, or none, as when it lacks space. The partition backs off, and then fetches the
-    /// rest again.
+    /// Reports that the host has executed a log update but appended only the batches below
+    /// `end_offset`, possibly none, for example because the disk is full. The partition backs off,
+    /// and then fetches the remaining batches again.
     ///
     /// # Errors
     ///
@@ -362,7 +364,8 @@ impl ReplicaManager {
     pub fn log_update_refused(&mut self, update: LogUpdate, now: Monotonic) {
         let partition = self.partitions.get_mut(update.key);
         match partition.filter(|it| it.is_busy_in(update.leader_epoch)) {
-            // Without epochs no fetch would show that the log's records diverge.
+            // Without leader epochs, no later fetch would detect the divergence, so the truncation
+            // would never be retried.
             Some(partition)
                 if partition.log.epochs().latest().is_none()
                     && partition.log.start_offset() < partition.log.end_offset()
@@ -499,8 +502,9 @@ fn plan_append(
 
     // The first batch overlaps this log if the leader's log starts inside that batch.
     //
-    // Deviation: Kafka replaces only an empty log. A follower that has truncated to the leader's
-    // log start offset then fails in every leader epoch, though it has no records worth keeping.
+    // Deviation: Kafka replaces the log only if it is empty. A Kafka follower that has truncated to
+    // the leader's log start offset then fails in every leader epoch, though it has no records
+    // worth keeping.
     let is_obsolete = log.start_offset().max(response.log_start_offset) >= log.end_offset();
     let operation = if !overlaps {
         LogOperation::Append { batches: count }

@@ -57,7 +57,7 @@ impl LeaderState {
         self.followers.binary_search_by_key(&replica_id, RemoteReplica::id).ok()
     }
 
-    /// `min.insync.replicas` is capped by the number of replicas.
+    /// Whether the ISR is smaller than `min.insync.replicas`, capped at the number of replicas.
     #[inline]
     pub(super) fn is_under_min_isr(&self, min_insync_replicas: u32) -> bool {
         let isr = 1 + self.followers.iter().filter(|follower| follower.is_in_isr).count();
@@ -73,8 +73,9 @@ impl LeaderState {
 
     /// The smallest log end offset of the replicas that the high watermark waits for.
     ///
-    /// These are the maximal ISR, and the caught-up followers that are eligible to join the ISR.
-    /// Otherwise such a follower might never reach the high watermark.
+    /// These replicas are the maximal ISR, and the caught-up followers that are eligible to join
+    /// the ISR. If the high watermark did not wait for such a follower, the follower might never
+    /// reach it.
     #[inline]
     fn replicated_offset(&self, log_end_offset: i64, cx: &Context, now: Monotonic) -> i64 {
         let max_lag_ms = cx.config.replica_lag_time_max_ms;
@@ -120,7 +121,8 @@ impl Partition {
             cx.complete_reached(&mut leader.deletes, low_watermark);
         }
 
-        // Only in these cases can time or the state of a broker change anything in this partition.
+        // The lag check watches the partition only if elapsed time or a change of a broker's state
+        // can affect it.
         let is_behind = |it: &RemoteReplica| it.is_in_isr && it.log_end_offset != end_offset;
         if !self.is_watched
             && (can_commit && high_watermark < end_offset

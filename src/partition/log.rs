@@ -45,8 +45,9 @@ impl LogState {
     /// for a new log.
     ///
     /// `epochs` is the content of `leader-epoch-checkpoint`, plus each epoch of the recovered
-    /// batches that is above the file's latest epoch. It is trimmed to the log. `high_watermark` is
-    /// the entry of `replication-offset-checkpoint`, which may be stale. O(epochs).
+    /// batches that is above the file's latest epoch. The epochs are trimmed to the log's offset
+    /// range. `high_watermark` is the entry of `replication-offset-checkpoint`, which may be stale.
+    /// O(epochs).
     ///
     /// # Errors
     ///
@@ -145,7 +146,7 @@ impl LogState {
         changes.appended = true;
     }
 
-    /// Sets the high watermark, clamped to the log.
+    /// Sets the high watermark, clamped between the log start offset and the log end offset.
     pub(super) fn set_high_watermark(&mut self, offset: i64, changes: &mut Changes) {
         let offset = offset.clamp(self.start_offset, self.end_offset);
         changes.high_watermark |= offset != self.high_watermark;

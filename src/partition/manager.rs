@@ -20,8 +20,9 @@ use core::mem;
 /// `ReplicaManager`.
 ///
 /// The [module](super) describes how a host drives it. A host may split its partitions among
-/// several managers. They share nothing: each needs every [`update_broker`](Self::update_broker)
-/// and [`record_fetch_request`](Self::record_fetch_request), and sends requests of its own.
+/// several managers. They share no state: call [`update_broker`](Self::update_broker) and
+/// [`record_fetch_request`](Self::record_fetch_request) on every manager. Each manager sends its
+/// own requests.
 #[derive(Debug)]
 pub struct ReplicaManager {
     pub(super) partitions: PartitionTable,
@@ -69,11 +70,12 @@ pub struct ReplicationStats {
     pub watched_partitions: usize,
     /// The requests that wait for replication. Kafka: `NumDelayedOperations`.
     pub delayed_operations: usize,
-    /// Accepted proposals that added a follower. Kafka: `IsrExpandsPerSec`.
+    /// Accepted ISR changes that added a follower. Kafka: `IsrExpandsPerSec`.
     pub isr_expands: u64,
-    /// Accepted proposals that removed followers. Kafka: `IsrShrinksPerSec`.
+    /// Accepted ISR changes that removed followers. Kafka: `IsrShrinksPerSec`.
     pub isr_shrinks: u64,
-    /// Proposals that got an error or an unusable result. Kafka: `FailedIsrUpdatesPerSec`.
+    /// Proposed ISR changes that got an error or an unusable result. Kafka:
+    /// `FailedIsrUpdatesPerSec`.
     pub failed_isr_updates: u64,
 }
 
@@ -126,9 +128,9 @@ impl ReplicaManager {
         &self.cx.config
     }
 
-    /// Applies a change of a broker, which may be this broker. `None` means that it is not
-    /// registered. O(partitions that the lag check watches): idle partitions do not depend on
-    /// brokers.
+    /// Updates the state of a broker, which may be this broker. `None` means that the broker is not
+    /// registered. O(partitions that the lag check watches), because a broker's state does not
+    /// affect idle partitions.
     pub fn update_broker(&mut self, id: i32, state: Option<BrokerState<'_>>, now: Monotonic) {
         let index = self.cx.brokers.intern(id);
         self.cx.brokers.get_mut(index).update(state);

@@ -31,7 +31,7 @@
 //!
 //! The host itself responds for a partition that is not open: `NOT_LEADER_OR_FOLLOWER` if the
 //! partition is in the metadata, otherwise `UNKNOWN_TOPIC_OR_PARTITION`. The host also keeps the
-//! delayed fetches, since only it can count bytes.
+//! delayed fetches, since only the host knows the sizes of the records.
 //!
 //! # Example
 //!
@@ -86,11 +86,12 @@
 //!
 //! # Idle partitions
 //!
-//! A partition without writes costs no time. The lag check visits only partitions in which a
-//! replica is behind. A leader with `fetch::ChangeTracking::On` does not visit an idle partition of
-//! a follower's session, and [`record_fetch_request`](ReplicaManager::record_fetch_request) keeps
-//! the follower in sync for all of them at once. A follower gets only the
-//! [changed](FetchPartitions::changed) partitions for its next request.
+//! A partition without writes costs no CPU time. The lag check visits only partitions in which a
+//! replica is behind. A leader with `fetch::ChangeTracking::On` skips the idle partitions of a
+//! follower's fetch session. One call to
+//! [`record_fetch_request`](ReplicaManager::record_fetch_request) keeps the follower in the ISRs of
+//! all those partitions. A follower builds its next request from only the
+//! [changed](FetchPartitions::changed) partitions.
 //!
 //! # Without the manager
 //!

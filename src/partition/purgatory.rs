@@ -44,8 +44,8 @@ impl DelayedOperation {
     }
 }
 
-/// A partition's operations of one kind, by ascending required offset: a list that is linked
-/// through the [`Purgatory`], so that a partition allocates nothing for it.
+/// A partition's delayed operations of one kind, by ascending required offset. It is a linked list
+/// whose nodes are stored in the [`Purgatory`], so that the partition needs no allocation for it.
 #[derive(Debug)]
 pub(super) struct WaitList {
     head: u32,

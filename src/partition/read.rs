@@ -53,7 +53,7 @@ pub struct FetchRead {
     pub high_watermark: i64,
     /// The log start offset.
     pub log_start_offset: i64,
-    /// The records, or what the fetcher gets instead.
+    /// The offsets to read, a diverging epoch, or a preferred read replica.
     pub data: FetchData,
     /// Whether a fetch session with change tracking must visit the partition again even if it is
     /// not marked as changed: pass the flag on with `fetch::PartitionRead::with_revisit`. A
@@ -144,15 +144,15 @@ impl ReplicaManager {
         self.partitions.get(key).ok_or(PartitionError::NotOpen)?.read_for_follower(fetch)
     }
 
-    /// Records that a follower sent a fetch request, which counts for each idle partition that the
-    /// request did not visit. O(log brokers).
+    /// Records that a follower sent a fetch request. The request counts as a fetch of each idle
+    /// partition that it did not read. O(log brokers).
     ///
     /// With change tracking, call this after the first read of *every* request of a follower, even
     /// one that visits no partition. Without change tracking, never call it.
     ///
-    /// Deviation: Kafka reads every partition of the session instead. A follower that drops an idle
-    /// partition from its session, and still fetches other partitions, leaves that ISR up to
-    /// `replica.lag.time.max.ms` later than in Kafka.
+    /// Deviation: Kafka reads every partition of the session instead. If a follower drops an idle
+    /// partition from its session and still fetches other partitions, it leaves the dropped
+    /// partition's ISR up to `replica.lag.time.max.ms` later than in Kafka.
     pub fn record_fetch_request(&mut self, replica_id: i32, broker_epoch: i64, now: Monotonic) {
         if let Some(index) = self.cx.brokers.find(replica_id) {
             self.cx.brokers.get_mut(index).last_fetch = Some((broker_epoch, now));
@@ -185,8 +185,8 @@ impl ReplicaManager {
         Ok(partition.fetch_read(data, rack.is_some()))
     }
 
-    /// Handles one partition of `ListOffsets`. Returns the offset and its leader epoch, which is -1
-    /// if it is unknown; or `None`, which is -1 for both on the wire. O(1).
+    /// Handles one partition of `ListOffsets`. Returns the offset and its leader epoch, or -1 for
+    /// an unknown epoch. For `None`, respond with -1 as the offset and the epoch. O(1).
     ///
     /// # Errors
     ///
@@ -224,7 +224,7 @@ impl ReplicaManager {
     }
 
     /// Handles one partition of `OffsetForLeaderEpoch` (KIP-320). Returns the largest epoch up to
-    /// `leader_epoch` and its end offset; or `None`, which is -1 for both on the wire.
+    /// `leader_epoch`, and its end offset. For `None`, respond with -1 as the epoch and the offset.
     /// O(log epochs).
     ///
     /// # Errors
@@ -328,7 +328,8 @@ impl Partition {
         let offsets = fetch.fetch_offset..self.log.end_offset();
         let data = self.fetch_data(offsets, fetch.last_fetched_epoch)?;
         // The high watermark may be waiting for a follower outside the ISR. Once that follower has
-        // fallen behind, any other follower's fetch advances it, so the partition is not idle yet.
+        // fallen behind, a fetch by any other follower advances the high watermark, so the
+        // partition is not idle yet.
         let is_committing = self.log.high_watermark() < self.log.end_offset()
             && !leader.is_under_min_isr(self.min_insync_replicas);
         Ok(self.fetch_read(data, !follower.is_in_isr || is_committing))

@@ -65,7 +65,8 @@ pub enum RegistrationError {
     /// This leader is not in the ISR.
     #[error("leader {0} is not in the ISR")]
     LeaderNotInIsr(i32),
-    /// This leader epoch is negative, is below the partition's, or has had another leader.
+    /// This leader epoch is negative, is below the partition's current leader epoch, or already has
+    /// a different leader.
     #[error("leader epoch {0} conflicts with the partition's leader and epoch")]
     InvalidLeaderEpoch(i32),
 }
@@ -105,9 +106,9 @@ impl ReplicaManager {
     /// Applies a partition's changed registration. Registrations may be skipped, as when one
     /// metadata delta contains several. O(replicas · log replicas + operations that complete).
     ///
-    /// From one delta, pass the changed brokers first, then the deleted topics, then the partition
-    /// registrations. After a restart, pass none of these until the metadata contains this broker's
-    /// new broker registration.
+    /// For each metadata delta, pass the changed brokers first, then the deleted topics, then the
+    /// partition registrations. After a restart, pass no changes until the metadata contains this
+    /// broker's new broker registration.
     ///
     /// # Errors
     ///
@@ -163,12 +164,14 @@ impl Partition {
         now: Monotonic,
     ) {
         let is_new_epoch = registration.leader_epoch > self.leader_epoch;
-        // Deviation: Kafka drops the pending ISR change even if both epochs are unchanged, as when
-        // the metadata of the previous change arrives. It then acknowledges writes without a
-        // follower that the controller is about to add to the ISR, and may elect.
+        // Deviation: Kafka drops the pending ISR change even if the leader epoch and the partition
+        // epoch are unchanged, as when the metadata of the previous change arrives. Kafka then
+        // acknowledges writes without waiting for a follower that the controller is about to add to
+        // the ISR, and may elect as leader.
         let is_newer = is_new_epoch || registration.partition_epoch > self.partition_epoch;
-        // Deviation: Kafka keeps the followers' positions whenever it led before. If epochs were
-        // skipped, another broker may have led, and the followers may have truncated.
+        // Deviation: Kafka keeps the followers' positions whenever this broker was already the
+        // leader. If epochs were skipped, another broker may have led, and the followers may have
+        // truncated.
         let keeps_positions =
             self.is_leader() && registration.leader_epoch - 1 == self.leader_epoch;
         self.set_epochs(registration);
@@ -211,8 +214,9 @@ impl Partition {
         if is_leaving || registration.leader_id.is_none() {
             self.set_fetch_state(FetchState::Stopped, cx);
         } else if is_new_epoch {
-            // With epochs, a follower truncates only where its leader reports a diverging epoch.
-            // Its own high watermark may be behind what is committed (KIP-101).
+            // A follower whose log has leader epochs truncates only when its leader reports a
+            // diverging epoch, because the follower's high watermark may be below the committed
+            // offset (KIP-101).
             let log = &self.log;
             if log.epochs().latest().is_none() && log.high_watermark() < log.end_offset() {
                 let Self { key, leader_epoch, .. } = *self;

@@ -4,11 +4,11 @@ use super::brokers::{Broker, BrokerIndex, NO_BROKER_EPOCH};
 use super::read::FollowerFetch;
 use crate::time::Monotonic;
 
-/// A time before all others. Kafka uses 0, but a monotonic clock may start at 0.
+/// The earliest possible time. Kafka uses 0, but a monotonic clock may start at 0.
 const NEVER: Monotonic = Monotonic::from_millis(i64::MIN);
 
-/// An offset of a follower that has not fetched. It is below all others, so it holds back the high
-/// watermark and the low watermark.
+/// The log start offset and log end offset of a follower that has not fetched. It is below every
+/// real offset, so it holds back the high watermark and the low watermark.
 const UNKNOWN_OFFSET: i64 = -1;
 
 /// The leader's state of a follower. Kafka: `Replica`, `ReplicaState`.
@@ -25,8 +25,8 @@ pub struct RemoteReplica {
     pub(super) is_in_isr: bool,
     /// Whether the pending ISR change adds this follower.
     pub(super) is_joining: bool,
-    /// Whether the last fetch was at the log end, and nothing has been appended since. A fetch
-    /// session with change tracking does not visit the partition then.
+    /// Whether the last fetch was at the log end offset, and nothing has been appended since. A
+    /// fetch session with change tracking skips an idle partition.
     is_idle: bool,
 }
 
@@ -36,27 +36,27 @@ impl RemoteReplica {
         self.id
     }
 
-    /// The log start offset of its last fetch, or -1.
+    /// The log start offset in the follower's last fetch, or -1.
     pub const fn log_start_offset(&self) -> i64 {
         self.log_start_offset
     }
 
-    /// The offset of its last fetch, or -1.
+    /// The fetch offset of the follower's last fetch, or -1.
     pub const fn log_end_offset(&self) -> i64 {
         self.log_end_offset
     }
 
-    /// The broker epoch of its last fetch, or -1.
+    /// The broker epoch in the follower's last fetch, or -1.
     pub const fn broker_epoch(&self) -> i64 {
         self.broker_epoch
     }
 
-    /// Whether it is in the ISR that the controller has confirmed.
+    /// Whether the follower is in the ISR that the controller has confirmed.
     pub const fn is_in_isr(&self) -> bool {
         self.is_in_isr
     }
 
-    /// Whether it is in the ISR, or a pending ISR change adds it (KIP-497).
+    /// Whether the follower is in the ISR, or is added by a pending ISR change (KIP-497).
     pub const fn is_in_maximal_isr(&self) -> bool {
         self.is_in_isr || self.is_joining
     }

@@ -44,7 +44,7 @@ pub struct Partition {
 #[derive(Debug)]
 pub(super) enum Role {
     Leader(LeaderState),
-    /// Also the role of a partition without a leader, and of one without a registration.
+    /// Also the role of a partition that has no leader, or no registration yet.
     Follower(FollowerState),
 }
 

@@ -45,8 +45,9 @@ impl Acks {
 
 /// The decision that the leader may append. Dropping it changes nothing.
 ///
-/// Until it is passed to [`ReplicaManager::appended`] or [`ReplicaManager::duplicate`], begin no
-/// other append to the partition and apply no registration to it. The lock of its log ensures both.
+/// Until it is passed to [`ReplicaManager::appended`] or [`ReplicaManager::duplicate`], do not
+/// begin another append to the partition or apply a registration to the partition. Holding the
+/// log's lock ensures this.
 #[derive(Debug)]
 #[must_use = "pass it to `appended` once the records are in the log"]
 pub struct PendingAppend {
@@ -164,9 +165,10 @@ impl ReplicaManager {
     /// if `offset` is -1.
     ///
     /// One [`Effect::DeleteRecordsResponse`](super::Effect::DeleteRecordsResponse) follows when all
-    /// live replicas have done the same. At the limit of delayed operations the records are still
-    /// deleted, but the request does not wait. Reject internal topics, and topics that are only
-    /// compacted, before this call. O(replicas + epochs + delayed deletions of the partition).
+    /// live replicas have raised their log start offsets. If `max_delayed_operations` is reached,
+    /// the records are still deleted, but the request does not wait. Before this call, reject
+    /// requests for internal topics and for topics whose `cleanup.policy` is only `compact`.
+    /// O(replicas + epochs + delayed deletions of the partition).
     ///
     /// # Errors
     ///

@@ -15,8 +15,8 @@ use crate::topic::{TopicIdPartition, TopicName};
 #[must_use = "replication stalls unless each effect is executed"]
 pub enum ReplicationEffect {
     /// A partition has changed. [Mark](PartitionChange::mark) it in the fetch sessions, and persist
-    /// the changes that require it. If it has a coordinator shard, [sync](Replication::sync) its
-    /// log and poll the shard.
+    /// its log start offset or leader epochs if they have changed. If the partition has a
+    /// coordinator shard, [sync](Replication::sync) the log and poll the shard.
     Changed(PartitionChange),
     /// An `acks=all` write has completed. After an error its records may still be committed.
     ProduceResponse {
@@ -69,8 +69,8 @@ impl PartitionChange {
         let Changes {
             leadership, isr, truncated, appended, high_watermark, log_start_offset, ..
         } = self.changes;
-        // Every change but an append affects all sessions. The last stable offset moves only with
-        // such a change.
+        // Every change except an append affects all sessions. An append alone never moves the last
+        // stable offset.
         let change = if leadership || isr || truncated || high_watermark || log_start_offset {
             Change::Unspecified
         } else if appended {

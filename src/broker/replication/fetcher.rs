@@ -60,7 +60,7 @@ impl<'a> FetchedRecords<'a> {
         Self { partition, valid, corrupt_epoch }
     }
 
-    /// The leader's high watermark. A log that ends below it is outside the ISR.
+    /// The leader's high watermark. A replica whose log ends below it is not in the ISR.
     pub const fn high_watermark(&self) -> i64 {
         self.partition.high_watermark
     }
@@ -133,8 +133,8 @@ impl Replication {
     /// session has the same partitions.
     ///
     /// Deviation: the request is a full fetch if a partition was removed from the session and
-    /// re-added since the last request. Until the next write, Kafka's follower may keep the lower
-    /// high watermark of the leader that it followed in between.
+    /// re-added since the last request. The follower may have had another leader in between, with a
+    /// lower high watermark. Kafka's follower may keep that lower value until the next write.
     #[must_use = "fetching from this leader stalls until the request is finished"]
     pub fn begin_fetch(
         &mut self,

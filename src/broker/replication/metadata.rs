@@ -29,7 +29,7 @@ pub enum MetadataStep {
     /// Delete or rename the stored logs that are [stray](Replication::is_stray). This is the
     /// first step of the first update.
     DeleteStrayLogs,
-    /// Call [`Replication::remove`] if the log is open, and then delete it.
+    /// Call [`Replication::remove`] if the log is open, and then delete the log.
     Remove {
         /// The topic id and the partition index.
         id: TopicIdPartition,
@@ -119,8 +119,9 @@ impl Replication {
         steps
     }
 
-    /// Whether a stored log is not a replica of this broker in the image, which must be the one
-    /// that was applied last. No log is stray before the first update is applied. O(log *n*).
+    /// Whether a stored log is stray: `image` does not assign its partition to this broker. `image`
+    /// must be the last applied image. No log is stray before the first update is applied. O(log
+    /// *n*).
     pub fn is_stray(&self, image: &ClusterImage, id: TopicIdPartition) -> bool {
         let partition = image.partition(id.topic_id, id.partition);
         self.has_metadata
@@ -157,7 +158,8 @@ impl Replication {
         let is_trimmed = *state.epochs() != epochs;
         let key = self.manager.open(change.id, change.topic.clone(), state, u32::MAX)?;
         if is_trimmed {
-            // The file has epochs of lost records, which would look valid once the log has grown.
+            // The checkpoint file has epochs of lost records. They would look valid once the log
+            // has grown, so the file must be rewritten.
             let changes = Changes { leader_epochs: true, ..Changes::default() };
             let (id, topic) = (change.id, change.topic.clone());
             self.changes.push_back(PartitionChange { id, topic, changes });
@@ -190,9 +192,9 @@ impl Replication {
             isr: change.registration.isr(),
         };
         self.sync(log, now);
-        // One update may change both the ISR and `min.insync.replicas`. Nothing may be committed
-        // under the new value of one and the old value of the other, so a full ISR is required in
-        // between.
+        // One update may change both the ISR and `min.insync.replicas`. No record may be committed
+        // while only one of the two changes is applied, so all replicas are required to be in the
+        // ISR until both are applied.
         let _ = self.manager.set_min_insync_replicas(key, u32::MAX, now);
         let applied = self.manager.apply_registration(key, &registration, now);
         let _ = self.manager.set_min_insync_replicas(key, change.min_insync_replicas, now);
@@ -269,7 +271,8 @@ impl Replication {
             if self.manager.find(id).is_some() {
                 steps.push(MetadataStep::Update(change));
             } else if replica.has_new_leader_epoch || self.is_stray(update.previous(), id) {
-                // A log that has failed may have lost records of its leader epoch.
+                // After a storage failure the log may have lost records of the current leader
+                // epoch, so it is reopened only in a new epoch.
                 steps.push(MetadataStep::Open(change));
             }
         }

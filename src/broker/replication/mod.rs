@@ -28,15 +28,15 @@ use alloc::collections::{BTreeMap, VecDeque};
 /// The replicas of one broker (feature `cluster`): a [`ReplicaManager`], whose state is copied to
 /// each [`PartitionLog`], and a fetch session with each leader.
 ///
-/// A host has one instance, behind one lock. A call that takes a log needs that log's lock too,
-/// which is taken first. No call does I/O: storage is accessed by methods of the log, between two
-/// calls.
+/// A host has one instance, behind one lock. A call that takes a log also needs that log's lock;
+/// acquire the log's lock first. No method of this type does I/O. Only methods of [`PartitionLog`]
+/// access the storage, and the host calls them between two calls to this type.
 ///
 /// | when | call |
 /// | --- | --- |
 /// | the broker has registered | [`set_broker_epoch`](Self::set_broker_epoch) |
 /// | a metadata update | [`apply`](Self::apply), then execute each [`MetadataStep`] |
-/// | `Produce`, a marker | [`begin_append`](Self::begin_append), the log's append, [`appended`](Self::appended) |
+/// | `Produce`, or a transaction marker | [`begin_append`](Self::begin_append), [`PartitionLog::append`] or [`PartitionLog::append_marker`], [`appended`](Self::appended) |
 /// | a coordinator shard was polled | [`sync`](Self::sync) |
 /// | `Fetch` | for each partition [`read`](Self::read) and [`PartitionLog::read`], then [`finish_read`](Self::finish_read) |
 /// | other requests | [`list_offsets`](Self::list_offsets), [`offset_for_leader_epoch`](Self::offset_for_leader_epoch), [`delete_records`](Self::delete_records) |
@@ -108,7 +108,8 @@ impl Replication {
     /// epoch, high watermark and start offset. O(replicas).
     ///
     /// Returns whether the log's high watermark or leader epoch has changed. If so, poll the shard
-    /// and call this again. Every other call that takes a `&mut PartitionLog` updates it too.
+    /// and call this again. Every other method that takes a `&mut PartitionLog` also updates the
+    /// log.
     pub fn sync(&mut self, log: &mut PartitionLog, now: Monotonic) -> bool {
         if let Ok(append) = self.begin_append(log, Acks::Leader)
             && append.base_offset() < log.end_offset()

@@ -71,7 +71,7 @@ pub struct PendingRead {
 pub struct ReadRecords<R> {
     /// The batches, or their position in a file.
     pub records: R,
-    /// Their size.
+    /// The total size of the batches.
     pub size_bytes: u32,
     /// The offset after the last batch; the fetch offset if there is none.
     pub end_offset: i64,
@@ -191,11 +191,12 @@ impl Replication {
         PendingRead { result, is_read_committed, current_leader }
     }
 
-    /// Ends one pass over the partitions of a fetch, even one that visited none. O(log brokers).
+    /// Ends one pass over the partitions of a fetch. Call it even if the pass read no partition.
+    /// O(log brokers).
     ///
-    /// It keeps a follower in sync for the idle partitions that its fetch session skips. The later
-    /// passes of a delayed fetch acknowledge nothing, since the follower may have died in the
-    /// meantime.
+    /// The first pass keeps a follower in the ISR of the idle partitions that its fetch session
+    /// skips. The later passes of a delayed fetch acknowledge nothing, since the follower may have
+    /// died in the meantime.
     pub fn finish_read(&mut self, origin: &mut FetchOrigin, now: Monotonic) {
         if let Sender::Follower { replica_id, broker_epoch } = origin.sender
             && !origin.is_delayed

@@ -21,11 +21,13 @@ pub trait LogStorage {
     /// segment.
     ///
     /// # Errors
-    /// The batch is not stored. The follower backs off and fetches it again, so a lack of space
-    /// only pauses it. The crate logs that at the debug level, so log the cause yourself.
+    /// The batch is not stored. The follower backs off and fetches it again, so a full disk only
+    /// pauses replication. The crate logs the error only at the debug level, so log the cause
+    /// yourself.
     fn append(&mut self, batch: &RecordBatch<'_>, log: &PartitionLog) -> Result<(), ErrorCode>;
 
-    /// Removes each batch that has a record at or above `end_offset`, and each checkpoint above it.
+    /// Removes each batch that has a record at or above `end_offset`, and each checkpoint above
+    /// `end_offset`.
     ///
     /// # Errors
     /// Nothing is removed. The follower backs off and tries again.
@@ -37,8 +39,8 @@ pub trait LogStorage {
     /// Nothing is removed. The follower backs off and tries again.
     fn truncate_fully(&mut self, start_offset: i64) -> Result<(), ErrorCode>;
 
-    /// Returns a checkpoint at or below `at_most` after which no batch has been deleted, if there
-    /// is one.
+    /// Returns a checkpoint at or below `at_most`, if there is one. All batches after the
+    /// checkpoint must still be stored.
     ///
     /// Keep a checkpoint at the first stored batch, or the producer state of deleted batches is
     /// lost. A checkpoint has only the last batch of each producer, so replaying from an older
@@ -93,8 +95,8 @@ impl<'a> FollowerUpdate<'a> {
         self.update.operation()
     }
 
-    /// The leader epochs that the appended batches start. A host that does not recover epochs from
-    /// its batches must store these first.
+    /// The leader epochs that begin in the appended batches. A host that does not recover epochs
+    /// from its stored batches must store these epochs before the batches.
     pub fn new_epochs(&self) -> &[EpochEntry] {
         self.update.new_epochs()
     }
@@ -152,8 +154,8 @@ impl PartitionLog {
         Ok(())
     }
 
-    /// Executes a follower's update on the storage, and on the producers and the aborted
-    /// transactions. O(batches); a truncation [recovers](Self::recover) the log.
+    /// Applies a follower's update to the storage, the producer state and the aborted transactions.
+    /// O(batches); a truncation [recovers](Self::recover) the log.
     pub fn update(
         &mut self,
         update: FollowerUpdate<'_>,
@@ -214,7 +216,7 @@ impl PartitionLog {
             let high_watermark = self.high_watermark().min(end_offset);
             self.recover(storage, self.start_offset(), high_watermark, now)
                 .map_err(|error| Outcome::Failed(error.code()))?;
-            // The last batch may end below the offset, as in a compacted log.
+            // The last batch may end below `end_offset`, as in a compacted log.
             (self.aborted, self.end_offset) = (aborted, end_offset);
         }
         Ok(())

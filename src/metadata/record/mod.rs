@@ -1,8 +1,8 @@
 //! The records of the metadata log, in every version of Kafka 4.4.0. Kafka: `MetadataRecordSerde`.
 //!
-//! A record's value is a frame (frame version, type, version) and its fields in the flexible
-//! encoding. Decoding allocates nothing: strings and lists borrow the bytes. A field that the
-//! version lacks has its default.
+//! A record's value is a frame (frame version, type, version), followed by the record's fields in
+//! the flexible encoding. Decoding allocates nothing: strings and lists borrow the bytes. A field
+//! that the record's version lacks gets its default value.
 //!
 //! ```
 //! use kafka_coordination::TopicId;
@@ -36,8 +36,8 @@ impl<'a> MetadataRecord<'a> {
     ///
     /// Unknown tagged fields are skipped.
     ///
-    /// Deviation: Kafka reads a version above the highest as if it were the highest, and so
-    /// misreads or drops its new fields. It is rejected here.
+    /// Deviation: Kafka reads an unknown higher version as the highest version that it knows, and
+    /// so misreads or drops the new fields. This method rejects such a record.
     ///
     /// # Errors
     /// [`MetadataRecordError`].
@@ -66,8 +66,8 @@ impl<'a> MetadataRecord<'a> {
     /// Bytes of a string that are not UTF-8 are written as U+FFFD.
     ///
     /// # Errors
-    /// The version is unknown, it lacks a field that differs from its default, or a string is too
-    /// long. Nothing is appended then.
+    /// The version is unknown, a field that the version lacks has a non-default value, or a string
+    /// is too long. Nothing is appended after an error.
     pub fn encode(&self, version: i16, out: &mut Vec<u8>) -> Result<(), MetadataRecordError> {
         let record_type = self.record_type();
         record_type.check_version(version.into())?;
@@ -143,7 +143,7 @@ pub enum FieldError {
     /// A varint has more than five bytes.
     #[error("{field} has a malformed encoding")]
     Encoding { field: &'static str },
-    /// The field is null (length -1) and not nullable, or a string of more than 32,767 bytes.
+    /// The field is null (length -1) but not nullable, or it is a string of more than 32,767 bytes.
     #[error("{field} cannot have the length {length}")]
     Length { field: &'static str, length: i64 },
     /// The field is set in a version that lacks it.

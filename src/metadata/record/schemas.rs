@@ -280,7 +280,7 @@ records! {
         3 => cordoned_log_dirs [since 3]: Option<List<'a, LogDirectoryId>>,
     }
 
-    /// Creates an ACL. The codes are those of the `CreateAcls` request.
+    /// Creates an ACL. The codes are the same as in the `CreateAcls` request.
     AccessControlEntry = 18, ..=0, AccessControlEntryRecord<'a> {
         /// The ACL's id.
         id: Uuid,
@@ -306,7 +306,7 @@ records! {
         id: Uuid,
     }
 
-    /// Changes nothing. An idle controller writes one every 500 ms.
+    /// Changes nothing. An idle controller writes this record every 500 ms.
     NoOp = 20, ..=0, NoOpRecord {}
 
     /// A step of a migration from `ZooKeeper`. Kafka 4 ignores it.
