@@ -24,8 +24,8 @@ use crate::time::Monotonic;
 ///
 /// 1. [`begin`](Self::begin) classifies the request and applies its requested and forgotten
 ///    partitions to the session.
-/// 2. [`visit`](Self::visit) returns the partitions to read. If it is called again for a delayed
-///    fetch, the last result applies.
+/// 2. [`visit`](Self::visit) returns the partitions to read. A delayed fetch may call it again,
+///    and then uses the result of the last call.
 /// 3. [`finish`](Self::finish) decides which partitions the response includes, and stores the
 ///    reported offsets. [`throttle`](Self::throttle) returns an empty, throttled response instead.
 ///
@@ -45,7 +45,7 @@ pub struct FetchCache {
     pub(super) principals: HashMap<u64, u32, FixedState>,
     pub(super) shards: Shards,
     pub(super) stats: CacheStats,
-    /// What the current request changes in its session. Reused to avoid allocations.
+    /// The changes that the current request makes to its session. Reused to avoid allocations.
     delta: TableDelta,
 }
 
@@ -158,7 +158,7 @@ impl FetchCache {
     }
 
     /// Applies a request's requested and forgotten partitions to its session. Returns whether a
-    /// partition was added, or `None` if the session is empty now.
+    /// partition was added, or `None` if the session is now empty.
     #[inline(never)]
     fn update(
         &mut self,
@@ -197,9 +197,9 @@ impl FetchCache {
 
     /// Returns the partitions to read, in the order of the session.
     ///
-    /// With [`ChangeTracking::On`](super::ChangeTracking::On) these are the partitions that may
-    /// have changed, and the cache clears their marks. If the session has accepted a later request
-    /// since, no partitions are returned, and the response will be an error.
+    /// With [`ChangeTracking::On`](super::ChangeTracking::On) it returns only the partitions that
+    /// may have changed, and clears their marks. If the session has accepted a later request in the
+    /// meantime, no partitions are returned, and the response will be an error.
     ///
     /// O(partitions visited); O(changed · log changed) with change tracking.
     #[doc(alias = "foreachPartition")]
@@ -330,8 +330,8 @@ impl FetchCache {
     /// client to wait for `throttle_time_ms`.
     ///
     /// As in Kafka, the response does not even carry the error of [`ContextKind::Error`]. The
-    /// session keeps the request's changes, and the next response reports what this response
-    /// omitted.
+    /// session keeps the request's changes, and the next response includes the partitions that this
+    /// response omitted.
     #[doc(alias = "getThrottledResponse")]
     #[allow(clippy::needless_pass_by_value, reason = "a context is finished once")]
     pub fn throttle(&mut self, context: FetchContext, throttle_time_ms: i32) -> FetchAnswer {
@@ -371,10 +371,10 @@ pub struct CacheStats {
     pub bytes: u64,
     /// Sessions created.
     pub created: u64,
-    /// Sessions that were not created, because of a limit or because there was no room and none
-    /// could be evicted.
+    /// Requested sessions that were not created, because a limit was reached, or because the shard
+    /// was full and no session could be evicted.
     pub refused: u64,
-    /// Sessions closed by a full request with their id, or because their last partition was
+    /// Sessions closed by a full request with their session id, or because their last partition was
     /// removed.
     pub closed: u64,
     /// Sessions removed because they went beyond a limit.

@@ -21,7 +21,7 @@ pub struct CacheConfig {
     pub(super) limits: Limits,
 }
 
-/// The limits that Kafka does not have. The last two apply per shard.
+/// The limits that Kafka does not have. The `detached_*` limits apply per shard.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Limits {
     pub(super) session_partitions: u32,
@@ -121,8 +121,8 @@ impl CacheConfig {
     }
 
     /// Sets the eviction threshold in milliseconds: 0 or more, by default 120000. A session is
-    /// stale after being idle for this long, and can be evicted by a larger session once it is this
-    /// old.
+    /// stale if it has been idle for longer than the threshold. A session that is older than the
+    /// threshold can be evicted for a session with more partitions.
     ///
     /// # Errors
     /// [`ConfigError::OutOfRange`].
@@ -150,7 +150,7 @@ impl CacheConfig {
         self
     }
 
-    /// Whether the host marks changes. By default it does not.
+    /// Sets whether the host marks changed partitions. Off by default.
     #[must_use]
     pub const fn with_change_tracking(mut self, tracking: ChangeTracking) -> Self {
         self.tracking = tracking;
@@ -191,7 +191,7 @@ impl CacheConfig {
     ///
     /// The limit does not count topic names shared with the host's metadata, removed sessions
     /// ([`with_detached_max`](Self::with_detached_max)), or the partitions of full requests that
-    /// await their response. It is not enforced when a state is imported.
+    /// await their response. It is not enforced when a cache state is imported.
     ///
     /// [`CacheStats::bytes`]: super::CacheStats::bytes
     #[must_use]
@@ -203,11 +203,12 @@ impl CacheConfig {
     /// The maximum number of unchanged partitions that an incremental response may repeat: by
     /// default 1000.
     ///
-    /// Every response repeats a partition for as long as it has an error, a preferred read replica
-    /// or a diverging epoch. If more partitions than the limit are repeated, the response is
-    /// complete and the session is removed. The next request gets `FETCH_SESSION_ID_NOT_FOUND`
-    /// (70), and the client sends a full request. Partitions with records or with changed offsets
-    /// do not count, so neither does the first response with an error.
+    /// Every response repeats a partition for as long as the partition has an error, a preferred
+    /// read replica or a diverging epoch. If more partitions than the limit are repeated, the
+    /// response is complete and the session is removed. The next request gets
+    /// `FETCH_SESSION_ID_NOT_FOUND` (70), and the client sends a full request. Partitions with
+    /// records or with changed offsets do not count. The first response with a partition's error
+    /// changes its reported offsets, so it does not count either.
     ///
     /// Deviation: Kafka has no such limit. There, a session of 100,000 topics that do not exist
     /// gets a response of 5 MB to each request of 50 bytes. Ordinary clients stop asking for such
@@ -226,8 +227,8 @@ impl CacheConfig {
         self
     }
 
-    /// The maximum number of removed sessions that each shard keeps to finish their delayed
-    /// fetches, and of their partitions in total: by default 32 and 131072. Beyond that the oldest
+    /// Limits the removed sessions that each shard keeps to finish their delayed fetches: by
+    /// default 32 sessions, with 131072 partitions in total. Beyond either limit the oldest
     /// sessions are dropped, and their fetches fail with `INVALID_FETCH_SESSION_EPOCH` (71).
     #[must_use]
     pub const fn with_detached_max(mut self, sessions: u32, partitions: u32) -> Self {
@@ -238,7 +239,7 @@ impl CacheConfig {
 
     /// Checks that each shard has a slot, unless sessions are disabled with 0 slots. With fewer
     /// slots than shards the cache would silently hold no session. The setters validate everything
-    /// else. Call it at startup.
+    /// else. Call this method at startup.
     ///
     /// # Errors
     /// [`ConfigError::OutOfRange`].

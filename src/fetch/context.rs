@@ -13,8 +13,8 @@ use crate::topic::{TopicId, TopicName};
 
 /// A fetch in progress, between its request and its response. Kafka: `FetchContext`.
 ///
-/// It owns what it needs, so the host can keep it while a delayed fetch waits for data. Pass it to
-/// [`FetchCache::finish`](super::FetchCache::finish) or
+/// It does not borrow the request or the cache, so the host can keep it while a delayed fetch waits
+/// for data. Pass it to [`FetchCache::finish`](super::FetchCache::finish) or
 /// [`FetchCache::throttle`](super::FetchCache::throttle).
 ///
 /// Dropping it does not undo the fetch: the session keeps the request's changes and expects the
@@ -93,8 +93,8 @@ impl FetchContext {
         Self { version, fetch: Fetch::Uncached(uncached) }
     }
 
-    /// A full request. `closed` is the table of the session that it closed. O(partitions in the
-    /// request).
+    /// Creates the context of a full request. `closed` is the table of the session that the request
+    /// closed. O(partitions in the request).
     pub(super) fn full(
         request: &FetchRequest<'_>,
         names: &impl TopicNames,
@@ -112,7 +112,7 @@ impl FetchContext {
         )
     }
 
-    /// A request that closes its session, or has no session.
+    /// Creates the context of a request that closes its session, or has no session.
     pub(super) fn sessionless(
         request: &FetchRequest<'_>,
         names: &impl TopicNames,
@@ -176,7 +176,7 @@ impl FetchContext {
     /// The number of partitions in the fetch. A visit may return fewer, since it omits unchanged
     /// partitions.
     ///
-    /// A fetch need not be delayed if none of these partitions can be read. Use this count for that
+    /// A fetch need not be delayed if none of its partitions can be read. Use this count for that
     /// check, not the number of visited partitions.
     pub fn partition_count(&self) -> usize {
         match &self.fetch {
@@ -246,7 +246,7 @@ impl<'a> Iterator for Visit<'a> {
     fn next(&mut self) -> Option<FetchPartition<'a>> {
         loop {
             let slot = Slot(*self.slots.next()?);
-            // The order has holes.
+            // Skip the holes that removed partitions left in the order.
             let Some(entry) = self.entries.get(slot.as_usize()) else { continue };
             // A free slot has no topic.
             let Some(topic) = self.topics.get(entry.topic() as usize) else { continue };
@@ -284,8 +284,8 @@ impl<'a> SlotFinder<'a> {
         Self { table, topic: None, next: Slot(0) }
     }
 
-    /// The slot of a partition, if the context has it. The topic is identified by id from version
-    /// 13 on, and by name before.
+    /// Returns the slot of a partition, if the context contains the partition. The topic is
+    /// identified by id from version 13 on, and by name in older versions.
     #[inline]
     pub fn find(&mut self, topic_id: TopicId, topic: &str, partition: i32) -> Option<Slot> {
         let table = self.table?;

@@ -14,7 +14,7 @@ use crate::time::Monotonic;
 
 impl FetchCache {
     /// Checks the limits for a new session, and evicts a session if the shard is full. Returns the
-    /// shard's id range, or `None` if a limit is reached or no session can be evicted.
+    /// shard's session id range, or `None` if a limit is reached or no session can be evicted.
     pub(super) fn make_room(
         &mut self,
         new: &NewSession,
@@ -92,17 +92,17 @@ impl FetchCache {
     }
 }
 
-/// The sort key for eviction by priority, lowest first: privilege, size, id.
+/// The sort key for eviction by priority, lowest first: privilege, partition count, session id.
 type Rank = (bool, u32, i32);
 
 /// The orders in which the sessions of a shard are evicted.
 ///
-/// The orders are maintained from the time when the shard is full until it is half empty. Building
+/// The orders are built when the shard is full, and maintained until it is half empty. Building
 /// them costs O(log sessions) for each session that was created while they were not maintained.
 ///
-/// Using a session changes nothing here unless its size changes or its age passes the threshold.
-/// The order by last use is updated lazily: an outdated time is corrected when it would make the
-/// session stale.
+/// A request changes the orders only if its session's size changes, or the session's age passes the
+/// eviction threshold. The order by last use is updated lazily: an outdated timestamp is corrected
+/// only when it would make the session look stale.
 #[derive(Clone, Debug)]
 pub(super) struct EvictionOrder {
     threshold_ms: i64,
@@ -118,7 +118,7 @@ struct Orders {
     for_privileged: BTreeSet<Rank>,
 }
 
-/// A session's keys in the orders, while those are maintained.
+/// A session's sort keys in the eviction orders. Valid while the orders are maintained.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct EvictionKey {
     /// The session's timestamp in the order by last use.
@@ -207,7 +207,7 @@ impl EvictionOrder {
     }
 
     /// Returns the least recently used session, if it is stale by its stored timestamp. If the
-    /// session was used since, [`renew`](Self::renew) it and call this again.
+    /// session was used after that timestamp, call [`renew`](Self::renew) and retry.
     pub(super) fn stale(&self, now: Monotonic) -> Option<(Monotonic, i32)> {
         let &(used, id) = self.orders.as_ref()?.uses.first()?;
         self.exceeds_threshold(used, now).then_some((used, id))
@@ -222,7 +222,8 @@ impl EvictionOrder {
         eviction_key.used = last_used;
     }
 
-    /// The session that a new session with this privilege and size evicts if no session is stale.
+    /// Selects the session to evict for a new session with this privilege and size, if no session
+    /// is stale.
     pub(super) fn victim_by_priority(
         &self,
         is_privileged: bool,
@@ -231,7 +232,7 @@ impl EvictionOrder {
         let orders = self.orders.as_ref()?;
         let order = if is_privileged { &orders.for_privileged } else { &orders.for_all };
         let &(victim_is_privileged, victim_size, id) = order.first()?;
-        // Ids are positive, so that a session of equal privilege and size stays.
+        // Session ids are positive, so a session of equal privilege and size is not evicted.
         if (is_privileged, size, 0) < (victim_is_privileged, victim_size, id) {
             return None;
         }

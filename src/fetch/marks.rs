@@ -38,13 +38,12 @@ pub enum Change {
     LogStartOffset,
     /// The log was truncated, replaced or moved to another directory.
     Truncated,
-    /// The leader, its epoch, the replicas, or whether they are online changed.
+    /// The leader, the leader epoch, the replicas, or the replicas' online state changed.
     Leadership,
-    /// The topic or partition was created, deleted or created again, or the topic's id became
-    /// known.
+    /// The topic or partition was created, deleted or re-created, or the topic id became known.
     Metadata,
-    /// In-sync replicas, their log ranges or their racks changed, from which the host selects the
-    /// preferred read replica.
+    /// An input of the replica selector changed: the in-sync replicas, their log ranges or their
+    /// racks. The host selects the preferred read replica from these inputs.
     ReplicaSelection,
     /// The follower's in-sync state, broker epoch or fencing changed.
     FollowerState,
@@ -73,8 +72,7 @@ pub struct Marked {
     /// The kind of the session's fetcher.
     pub fetcher: FetcherKind,
     /// The time of the last request during which the partition was quiet (unchanged, and so not
-    /// visited). `None` if it was due for a visit already. [`FetchCache::quiet_at`] explains its
-    /// use.
+    /// visited). `None` if the partition was already due for a visit. See [`FetchCache::quiet_at`].
     pub quiet_at: Option<Monotonic>,
     /// Whether the session has a delayed fetch. If so, wake the fetch, so that it visits the
     /// partition.
@@ -82,9 +80,9 @@ pub struct Marked {
 }
 
 impl FetchCache {
-    /// Marks a partition as changed in all sessions that have it. Sessions that use topic ids are
-    /// matched by `topic_id`, the others by `topic`. Calls `on_marked` for each session that the
-    /// change affects.
+    /// Marks a partition as changed in all sessions that contain it. Sessions that use topic ids
+    /// are matched by `topic_id`, and sessions that use topic names by `topic`. Calls `on_marked`
+    /// for each session that the change affects.
     ///
     /// Does nothing without [`ChangeTracking::On`]. O(sessions that have partitions of the topic).
     pub fn mark(
@@ -115,12 +113,14 @@ impl FetchCache {
     /// to report and was not visited. `None` if the partition is due for a visit or unknown. O(1).
     ///
     /// At that time a follower was caught up on the partition. The host did not read the partition
-    /// for that fetch, so its own `lastCaughtUpTimeMs` may be older. A host that checks follower
-    /// lag queries this time for the check, and also before it is overwritten:
+    /// for that fetch, so the host's `lastCaughtUpTimeMs` may be older. A host that checks follower
+    /// lag queries this time during the check. It also queries the time before the cache overwrites
+    /// it:
     ///
     /// - before [`begin`](Self::begin), for the partitions that a follower's request lists or
-    ///   forgets, and for those of a session that it closes;
-    /// - for each partition that a [`visit`](Self::visit) returns, since it may return all of them.
+    ///   forgets, and for the partitions of a session that the request closes;
+    /// - for each partition that a [`visit`](Self::visit) returns, since a visit may return all
+    ///   partitions of the session.
     ///
     /// A [`mark`](Self::mark) of a quiet partition returns this time in [`Marked::quiet_at`].
     pub fn quiet_at(
@@ -161,7 +161,7 @@ impl FetchCache {
         }
     }
 
-    /// Frees the memory that a session holds for partitions that it forgot.
+    /// Frees the memory that a session still holds for forgotten partitions.
     fn compact(&mut self, session_key: u32) {
         self.unwatch_all(session_key);
         let Some(session) = self.sessions.get_mut(session_key) else { return };
@@ -188,7 +188,8 @@ impl FetchCache {
         }
     }
 
-    /// Adds a partition of the session to the index, so that marks of it find the session.
+    /// Adds a partition of the session to the index, so that marking the partition finds the
+    /// session.
     fn watch(&mut self, session_key: u32, slot: Slot) {
         let Some(session) = self.sessions.get_mut(session_key) else { return };
         let Some(entry) = session.table.entry(slot) else { return };
@@ -213,7 +214,8 @@ impl FetchCache {
 }
 
 impl Session {
-    /// Marks a partition of this topic, if the session has it and the change affects it.
+    /// Marks a partition of this topic, if the session contains the partition and the change
+    /// affects the session.
     #[inline]
     fn mark(&mut self, topic: u32, partition: i32, change: Change) -> Option<Marked> {
         let visits = self.visits.as_mut()?;
@@ -222,8 +224,8 @@ impl Session {
         }
         let slot = self.table.find_in_topic(topic, partition)?;
         let entry = self.table.entry_mut(slot)?;
-        // If the table has two topics with this id, one resolved and one not, the partition is
-        // marked only through the topic that it belongs to.
+        // The table may have two topics with this topic id, one resolved and one unresolved. The
+        // partition is marked only through the topic that it belongs to.
         if entry.topic() != topic {
             return None;
         }
@@ -237,7 +239,8 @@ impl Session {
     }
 }
 
-/// The index of watched topics, by which a mark finds its sessions.
+/// An index from topics to the sessions that contain them. `FetchCache::mark` looks up the affected
+/// sessions here.
 ///
 /// It takes 24 bytes for each topic of a session, however many partitions of the topic there are.
 #[derive(Clone, Debug)]
@@ -262,7 +265,7 @@ struct WatchedTopic {
     first: u32,
 }
 
-/// A topic of a session.
+/// The index entry for one topic of one session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Watcher {
     /// The session's key.
@@ -327,14 +330,14 @@ impl WatchIndex {
         }
     }
 
-    /// Adds a partition to a topic of a session.
+    /// Adds a partition to a watcher's Bloom filter.
     fn cover(&mut self, watch: u32, partition: i32) {
         if let Some(watcher) = self.watchers.get_mut(watch) {
             watcher.partitions |= bit_of(partition);
         }
     }
 
-    /// Removes a topic of a session, which was added with this key.
+    /// Removes a watcher. `key` is the topic key with which it was inserted.
     fn remove(&mut self, watch: u32, key: &WatchKey) {
         let Some(Watcher { next, previous, .. }) = self.watchers.remove(watch) else { return };
         self.link(previous, next);

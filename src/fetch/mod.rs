@@ -1,14 +1,15 @@
 //! Fetch sessions (KIP-227): which partitions a fetch reads, and which of them its response
 //! includes.
 //!
-//! Without a session, each fetch request lists every partition that the fetcher wants, and each
-//! response includes them all. With a session, a request lists what has changed in that list, and a
-//! response includes only the partitions that have changed.
+//! Without a session, each fetch request lists every partition to fetch, and each response includes
+//! them all. With a session, a request lists only the changes to that list, and a response includes
+//! only the partitions that have changed.
 //!
 //! Start at [`FetchCache`], the broker's side. [`FetcherSession`] is the side of a consumer or a
-//! follower. Both handle Fetch v4 to v18; below v7 there are no sessions. A broker that decodes its
-//! requests with the crate `kafka-protocol` finds the conversions in the module `wire::fetch`. For
-//! wire types of its own, [`FetchRequest::with_lists`] has an example.
+//! follower. Both types handle Fetch v4 to v18; below v7 there are no sessions. A broker that
+//! decodes its requests with the crate `kafka-protocol` finds the conversions in the module
+//! `wire::fetch`. For a broker with its own wire types, [`FetchRequest::with_lists`] has an
+//! example.
 //!
 //! # Vocabulary
 //!
@@ -18,7 +19,7 @@
 //! | incremental request | lists the partitions to add to its session, to change and to forget; its epoch is 1 or higher |
 //! | session by id, by name | a session created by a request of v13 or higher uses topic ids (KIP-516), any other uses topic names; this never changes |
 //! | unresolved partition | a partition whose topic id the metadata does not know (KAFKA-13111): it fails with `UNKNOWN_TOPIC_ID` until the topic is known |
-//! | privileged session | a follower's session: a consumer's session evicts it only when it is stale |
+//! | privileged session | a follower's session: it is evicted for a consumer's session only when it is stale |
 //! | context | a fetch between its request and its response: [`FetchContext`] |
 //! | visit | the iteration over the partitions that the host reads for a fetch: Kafka's `foreachPartition` |
 //! | report | the values that a response contains for a partition; the session stores the high watermark and log start offset |
@@ -26,8 +27,8 @@
 //!
 //! # A fetch
 //!
-//! A fetch takes three steps. The host reads its logs between the second and the third, and the
-//! cache is not borrowed meanwhile.
+//! A fetch takes three steps. The host reads its logs between the second and the third step, and
+//! the cache is not borrowed meanwhile.
 //!
 //! ```
 //! use kafka_coordination::fetch::{
@@ -40,17 +41,17 @@
 //! let orders = TopicId::from_u128(7);
 //! let names = |id: TopicId| (id == orders).then(|| TopicName::from("orders"));
 //! let mut cache = FetchCache::new(CacheConfig::default());
-//! // Session ids are drawn from it: a broker uses a generator that clients cannot predict.
+//! // Generates the session ids. A real broker uses a generator that clients cannot predict.
 //! let mut random = SeededRandom::new(1);
 //! let now = Monotonic::from_millis(0);
 //!
-//! // A consumer asks for a new session and lists what it wants: partition 0 from offset 0 on.
+//! // A consumer asks for a new session and fetches partition 0 from offset 0 on.
 //! let partitions = [PartitionRequest { partition: 0, params: FetchParams::new(0, 1 << 20) }];
 //! let topics = [RequestTopic { id: orders, name: "", partitions: &partitions }];
 //! let mut request = FetchRequest::new(18, FetchMetadata::INITIAL);
 //! request.topics = &topics;
 //!
-//! // 1. Begin: the cache classifies the request and applies its lists.
+//! // 1. Begin: the cache classifies the request and applies its requested and forgotten partitions.
 //! let context = cache.begin(&request, &names, now);
 //! assert_eq!(context.kind(), ContextKind::Full);
 //!
@@ -58,9 +59,9 @@
 //! //    has a high watermark of 100, and returns 512 bytes of records.
 //! let mut reads: Vec<PartitionRead> = cache
 //!     .visit(&context)
-//!     .map(|wanted| match wanted.topic {
-//!         Some(_name) => PartitionRead::new(wanted.slot, 100, 0).with_records(512),
-//!         None => PartitionRead::failed(wanted.slot, ErrorCode::UnknownTopicId),
+//!     .map(|partition| match partition.topic {
+//!         Some(_name) => PartitionRead::new(partition.slot, 100, 0).with_records(512),
+//!         None => PartitionRead::failed(partition.slot, ErrorCode::UnknownTopicId),
 //!     })
 //!     .collect();
 //!
@@ -75,7 +76,7 @@
 //! let context = cache.begin(&request, &names, now);
 //! let visited = cache.visit(&context);
 //! let mut reads: Vec<_> =
-//!     visited.map(|wanted| PartitionRead::new(wanted.slot, 100, 0)).collect();
+//!     visited.map(|partition| PartitionRead::new(partition.slot, 100, 0)).collect();
 //! cache.finish(context, &mut reads, &mut random, now);
 //! assert!(!reads[0].is_included());
 //! ```
@@ -83,23 +84,25 @@
 //! Reads may be passed to the third step in any order, such as the order in which concurrent reads
 //! complete. Partitions that returned records move to the end of the session, in that order.
 //!
-//! A delayed fetch reads again when it is woken. With change tracking, see below, it also calls
-//! `visit` again, and the last result applies. Otherwise the first visit is enough.
+//! A delayed fetch reads the logs again when it is woken. With change tracking (see below) it also
+//! calls `visit` again, and uses the result of the last call. Otherwise the first visit is enough.
 //!
-//! A broker with quotas asks for the [size](FetchCache::response_size) of the response before the
-//! third step, and [throttles](FetchCache::throttle) the fetch instead if it is too large.
+//! A broker with quotas gets the [size](FetchCache::response_size) of the response before the third
+//! step. If that size exceeds the quota, the broker [throttles](FetchCache::throttle) the fetch
+//! instead of finishing it.
 //!
 //! Dropping a fetch between the steps does not undo it: the session keeps the request's changes and
-//! expects the next epoch. Nothing is lost, since the next response reports what was not reported.
+//! expects the next epoch. No update is lost, since the next response includes the partitions that
+//! the dropped response would have included.
 //!
-//! `examples/fetch.rs` shows a session request by request, with both of its sides.
-//! `examples/fetch_host.rs` connects the cache to a broker with wire types of its own, asynchronous
+//! `examples/fetch.rs` shows a session request by request, on the broker and on the fetcher.
+//! `examples/fetch_host.rs` connects the cache to a broker with its own wire types, asynchronous
 //! reads and many connections, in 40 lines.
 //!
 //! # What an incremental response includes
 //!
-//! Partitions that returned records move to the end of the session, so that others come first in
-//! the next response.
+//! Partitions that returned records move to the end of the session, so that the other partitions
+//! come first in the next response.
 //!
 //! | the read has | included | high watermark that the session stores | moves to the end |
 //! | --- | --- | --- | --- |
@@ -107,13 +110,14 @@
 //! | a high watermark or log start offset that was not reported yet | yes | the read's | no |
 //! | a preferred replica or a diverging epoch | yes, each time | the read's | no |
 //! | an error | yes, each time | -1, so that the next read without an error is included too | only with records |
-//! | none of these | no | as it was | no |
+//! | none of these | no | unchanged | no |
 //!
 //! # Change tracking
 //!
 //! By default a fetch visits every partition of its session, though most are unchanged. With
-//! [`ChangeTracking::On`] the host marks what changes ([`FetchCache::mark`]), and a fetch visits
-//! only the partitions that may have changed. The responses are the same, in the same order.
+//! [`ChangeTracking::On`] the host marks the partitions that change ([`FetchCache::mark`]), and a
+//! fetch visits only the partitions that may have changed. The responses are the same as without
+//! change tracking, including the order of their partitions.
 //!
 //! | event on a partition | [`Change`] to mark | affects followers | affects consumers |
 //! | --- | --- | --- | --- |
@@ -123,9 +127,9 @@
 //! | log start offset moved | `LogStartOffset` | yes | yes |
 //! | log truncated, replaced, moved to another directory | `Truncated` | yes | yes |
 //! | leader, leader epoch, replicas or log directory changed | `Leadership` | yes | yes |
-//! | topic or partition created, deleted, created again; topic id learnt | `Metadata` | yes | yes |
+//! | topic or partition created, deleted, re-created; topic id became known | `Metadata` | yes | yes |
 //! | in-sync replicas, broker epoch or fencing of the follower changed | `FollowerState` | yes | no |
-//! | anything changed that a replica selector looks at | `ReplicaSelection` | no | yes |
+//! | an input of the replica selector changed | `ReplicaSelection` | no | yes |
 //! | ACLs changed, or anything else that the reads of a session depend on | [`FetchCache::mark_all`], or another [`Profile`] | yes | yes |
 //!
 //! The cache itself marks the partitions that a request lists. It keeps visiting a partition while

@@ -8,8 +8,8 @@ use super::table::{NIL, as_u32};
 
 /// An ordered list of slots. A removal leaves a hole, so that other slots keep their positions.
 ///
-/// Partitions are removed anywhere and appended at the end. Those that are served round-robin are
-/// removed from the front, where holes cost nothing.
+/// Partitions are removed anywhere and appended at the end. Partitions that are served round-robin
+/// are removed from the front, where holes cost nothing.
 #[derive(Clone, Debug)]
 pub(super) struct Order {
     slots: Vec<u32>,

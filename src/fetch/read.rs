@@ -139,7 +139,7 @@ impl PartitionRead {
         self.has(DIVERGING_EPOCH | CURRENT_LEADER | SNAPSHOT_ID | ABORTED_TRANSACTIONS)
     }
 
-    /// Which partition of the context was read.
+    /// The slot of the partition that was read.
     pub const fn slot(&self) -> Slot {
         self.slot
     }
@@ -234,12 +234,12 @@ impl FetchAnswer {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub struct Evicted {
-    /// The id that the session had. If the session has a delayed fetch, finish that fetch now:
-    /// marks no longer reach the session.
+    /// The session id. If the session has a delayed fetch, finish that fetch now: `mark` no longer
+    /// finds the session, so it cannot wake the fetch.
     pub session_id: i32,
-    /// The principal that created it.
+    /// The principal that created the session.
     pub principal: u64,
-    /// Why it was chosen.
+    /// Why the session was chosen for eviction.
     pub reason: EvictionReason,
 }
 
@@ -267,12 +267,12 @@ pub struct ResponseTopic<T> {
     pub partitions: Vec<T>,
 }
 
-/// Returns the topics of a response, once [`FetchCache::finish`](super::FetchCache::finish) has
-/// decided which of the `reads` it includes.
+/// Groups the included `reads` into the topics of a response. Call it after
+/// [`FetchCache::finish`](super::FetchCache::finish).
 ///
-/// `found` has an item for each read, in the same order: the topic's id and name, and whatever the
-/// host puts on the wire for the partition. Adjacent partitions of one topic share an element.
-/// O(reads).
+/// `found` has an item for each read, in the same order: the topic's id and name, and the host's
+/// response data for the partition. Adjacent partitions of one topic are grouped into one
+/// [`ResponseTopic`]. O(reads).
 ///
 /// [`FetchRequest::with_lists`](super::FetchRequest::with_lists) has an example.
 pub fn response_topics<T>(

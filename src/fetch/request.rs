@@ -1,4 +1,4 @@
-//! A fetch request as the host decoded it, and the epochs of sessions.
+//! A decoded fetch request, and session epochs.
 
 use alloc::vec::Vec;
 
@@ -52,19 +52,19 @@ impl FetchMetadata {
         Self { session_id, epoch: 1 }
     }
 
-    /// The incremental request after this one.
+    /// The metadata of the next incremental request.
     #[must_use]
     pub const fn next_incremental(self) -> Self {
         Self { session_id: self.session_id, epoch: Self::next_epoch(self.epoch) }
     }
 
-    /// The request that closes this session.
+    /// The metadata of a request that closes this session.
     #[must_use]
     pub const fn next_close_existing(self) -> Self {
         Self { session_id: self.session_id, epoch: Self::FINAL_EPOCH }
     }
 
-    /// The request that closes this session and asks for a new one.
+    /// The metadata of a request that closes this session and asks for a new session.
     #[must_use]
     pub const fn next_close_existing_attempt_new(self) -> Self {
         Self { session_id: self.session_id, epoch: Self::INITIAL_EPOCH }
@@ -155,7 +155,8 @@ pub struct ForgottenTopic<'a> {
 
 /// The request-level settings that affect reads, in addition to each partition's parameters.
 ///
-/// If the profile differs from that of the session's previous request, all partitions are visited.
+/// If a request's profile differs from the profile of the session's previous request, all
+/// partitions are visited.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[allow(clippy::exhaustive_structs, reason = "constructed by hosts")]
@@ -167,7 +168,7 @@ pub struct Profile {
     pub host: u64,
 }
 
-/// A fetch request, borrowed from what the host decoded.
+/// A fetch request that borrows from the host's decoded message.
 ///
 /// [`with_lists`](Self::with_lists) builds a request from any list of partitions, and has an
 /// example. For the messages of the crate `kafka-protocol`, use `wire::fetch::with_request`.
@@ -218,7 +219,7 @@ impl FetchRequest<'_> {
     /// };
     /// use kafka_coordination::{Monotonic, SeededRandom, TopicId};
     ///
-    /// // A host has types of its own. Its topics have names, since it serves version 12.
+    /// // The host's own request types. Topics are identified by name, as this is version 12.
     /// struct Partition {
     ///     index: i32,
     ///     offset: i64,
@@ -228,15 +229,15 @@ impl FetchRequest<'_> {
     /// let mut cache = FetchCache::new(CacheConfig::default());
     /// let now = Monotonic::from_millis(0);
     ///
-    /// // In: the partitions of the request, one after the other.
-    /// let wanted = topics.iter().flat_map(|(name, partitions)| {
+    /// // Flatten the request into a list of partitions.
+    /// let requested = topics.iter().flat_map(|(name, partitions)| {
     ///     partitions.iter().map(|it| {
     ///         let params = FetchParams::new(it.offset, 1 << 20);
     ///         (TopicId::ZERO, *name, PartitionRequest { partition: it.index, params })
     ///     })
     /// });
     /// let request = FetchRequest::new(12, FetchMetadata::INITIAL);
-    /// let context = request.with_lists(wanted, [], |request| cache.begin(request, &(), now));
+    /// let context = request.with_lists(requested, [], |request| cache.begin(request, &(), now));
     ///
     /// // The cache gets each read. The data for the client is kept in a parallel list.
     /// let (mut reads, mut found) = (Vec::new(), Vec::new());
@@ -244,11 +245,11 @@ impl FetchRequest<'_> {
     ///     reads.push(PartitionRead::new(it.slot, 100, 0));
     ///     found.push((it.topic_id, it.topic.cloned(), format!("partition {}", it.partition)));
     /// }
-    /// let answer = cache.finish(context, &mut reads, &mut SeededRandom::new(1), now);
+    /// let response = cache.finish(context, &mut reads, &mut SeededRandom::new(1), now);
     ///
-    /// // Out: what the response includes, topic by topic.
+    /// // Group the included partitions by topic.
     /// let topics = response_topics(12, &reads, found);
-    /// assert_ne!(answer.session_id, 0);
+    /// assert_ne!(response.session_id, 0);
     /// assert_eq!(topics[0].name.as_deref(), Some("orders"));
     /// assert_eq!(topics[0].partitions, ["partition 0", "partition 1"]);
     /// ```

@@ -1,5 +1,5 @@
-//! From reads to a response: which partitions it includes, what the session stores of them, and how
-//! many bytes it takes.
+//! Building a response from reads: which partitions the response includes, which offsets the
+//! session stores, and the size of the response.
 //!
 //! [`inclusion`] and [`retention`] are pure functions of one partition, for hosts that store
 //! sessions themselves.
@@ -36,12 +36,12 @@ impl Reported {
 /// ```
 /// use kafka_coordination::fetch::{PartitionRead, Reported, Slot, inclusion};
 ///
-/// fn high_watermark_goes_back(slot: Slot) {
+/// fn high_watermark_decreases(slot: Slot) {
 ///     let reported = Reported { high_watermark: 10, log_start_offset: 0 };
-///     let (is_carried, _) = inclusion(reported, &PartitionRead::new(slot, 10, 0));
-///     assert!(!is_carried);
-///     let (is_carried, reported) = inclusion(reported, &PartitionRead::new(slot, 9, 0));
-///     assert!(is_carried);
+///     let (is_included, _) = inclusion(reported, &PartitionRead::new(slot, 10, 0));
+///     assert!(!is_included);
+///     let (is_included, reported) = inclusion(reported, &PartitionRead::new(slot, 9, 0));
+///     assert!(is_included);
 ///     assert_eq!(reported.high_watermark, 9);
 /// }
 /// ```
@@ -87,8 +87,8 @@ pub enum Retention {
     Untold,
 }
 
-/// Returns why the next fetch has to visit a partition even if it is not marked, given the read and
-/// the offsets reported after it.
+/// Returns why the next fetch has to visit a partition even if it is not marked. `reported` holds
+/// the partition's reported offsets after the response to `read`.
 ///
 /// `None` means that another read would find nothing to report unless the partition changes.
 #[inline]
@@ -118,8 +118,8 @@ impl PartitionTable {
         reads: &mut [PartitionRead],
         mut done: impl FnMut(&mut Entry, &PartitionRead),
     ) -> usize {
-        // Partitions that return records in every fetch already form one contiguous run at the end,
-        // in the order of the reads, and need not move.
+        // Partitions that return records in every fetch are already contiguous at the end of the
+        // order, in the order of the reads, and need not move.
         let end = self.order.end();
         let (mut runs, mut run_end, mut repeated) = (0_usize, end, 0);
         for read in &mut *reads {
@@ -163,8 +163,8 @@ impl PartitionTable {
         self.pack();
     }
 
-    /// Turns this into the table of a new session: keeps the partitions that were read, in the
-    /// order of the reads, and stores their reported offsets. The response includes all of them.
+    /// Prepares the table for a new session: keeps the partitions that were read, in the order of
+    /// the reads, and stores their reported offsets. The response includes all of these partitions.
     pub(super) fn report_all(&mut self, reads: &mut [PartitionRead]) {
         let mut in_order = self.order.as_slice().iter();
         let mut is_in_order = true;
@@ -356,7 +356,7 @@ impl PartitionTable {
                 if !entry.is_live() {
                     continue;
                 }
-                // Partitions of one topic may differ in whether its name is known.
+                // One topic id may have two indexes in the table, one resolved and one unresolved.
                 if !self.topics.is_same(current_topic, topic) {
                     bytes += self.topic_size(*sizes, topic)
                         + sizes.extra_length_bytes(partitions - before);

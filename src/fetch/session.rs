@@ -22,7 +22,7 @@ use crate::time::Monotonic;
 #[derive(Debug)]
 #[repr(C)]
 pub(super) struct Session {
-    /// Its key in [`Sessions`]. The generation distinguishes sessions that reuse the key.
+    /// The session's key in [`Sessions`]. The generation distinguishes sessions that reuse the key.
     key: u32,
     generation: u32,
     pub(super) id: i32,
@@ -49,7 +49,7 @@ pub(super) struct Session {
     pub(super) principal: u64,
     pub(super) created: Monotonic,
     pub(super) eviction_key: EvictionKey,
-    /// The bytes that count against the limit.
+    /// The session's memory in bytes, as counted against the `cached_bytes` limit.
     pub(super) bytes: u64,
 }
 
@@ -79,7 +79,7 @@ impl Session {
     }
 
     /// An upper bound on the memory of a session with this table, including its entries in the
-    /// indexes. Vectors that sessions share may be half empty.
+    /// indexes. It assumes that the vectors that all sessions share are half empty.
     pub(super) fn bytes(table: &PartitionTable, tracks_changes: bool) -> u64 {
         let mut bytes = 2 * size_of::<Option<Self>>() + SessionIds::BYTES + table.bytes();
         if tracks_changes {

@@ -1,4 +1,4 @@
-//! How sessions are created and removed, each in its shard.
+//! The shards of the cache, and the creation and removal of sessions.
 
 use alloc::boxed::Box;
 use alloc::collections::VecDeque;
@@ -44,7 +44,7 @@ impl ShardRouter {
         Self { shards, range: i32::MAX.cast_unsigned() / shards, counter }
     }
 
-    /// The ids of each shard.
+    /// The session id range of each shard.
     fn ranges(&self) -> impl Iterator<Item = Range<i32>> + use<> {
         let first = |shard: u32, range: u32| (shard * range).cast_signed();
         let range = self.range;
@@ -81,7 +81,7 @@ pub(super) struct Shard {
     detached: DetachedSessions,
 }
 
-/// The shards of a cache, or one of them.
+/// The shards of a cache: all shards, or only one for a cache from `FetchCache::of_shard`.
 #[derive(Debug)]
 pub(super) struct Shards {
     pub(super) all: Vec<Shard>,
@@ -104,7 +104,7 @@ impl Shards {
         Self { all: router.ranges().map(new).collect(), first: 0, router, are_ordered: false }
     }
 
-    /// Drops all shards except this one. Returns `None` if there is no such shard.
+    /// Drops all shards except `shard`. Returns `None` if there is no such shard.
     pub(super) fn only(&mut self, shard: usize) -> Option<()> {
         let only = self.all.drain(..).nth(shard)?;
         self.all.push(only);
@@ -241,8 +241,8 @@ impl FetchCache {
         self.watch_all(key);
     }
 
-    /// Closes a session if it exists, like a full request with its id. A pending fetch of the
-    /// session still gets its response.
+    /// Closes a session if it exists, as a full request with its session id would. A pending fetch
+    /// of the session still gets its response.
     pub fn close(&mut self, session_id: i32) {
         if let Some(key) = self.sessions.find(session_id) {
             self.remove(key, Removal::Closed);
@@ -259,7 +259,7 @@ impl FetchCache {
         None
     }
 
-    /// Removes a session from the cache, its orders and its indexes.
+    /// Removes a session from the cache, the eviction orders and the indexes.
     pub(super) fn take(&mut self, key: u32, why: Removal) -> Option<Session> {
         self.unwatch_all(key);
         let session = self.sessions.remove(key)?;

@@ -1,4 +1,4 @@
-//! The exact state of a cache, exported and imported.
+//! Export and import of the exact state of a cache.
 
 use crate::sort::sort_by_key;
 use alloc::boxed::Box;
@@ -22,8 +22,8 @@ use crate::topic::{TopicId, TopicName};
 
 /// Everything that a cache keeps between fetches, except its counters.
 ///
-/// With the feature `serde` it can be stored, and every later release can read it. Its times come
-/// from the host's monotonic clock, which must continue from those values after an import.
+/// With the feature `serde` it can be stored, and every later release can read it. Its timestamps
+/// come from the host's monotonic clock, which must continue from those values after an import.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[cfg_attr(feature = "serde", serde(into = "StoredCache", from = "StoredCache"))]
@@ -51,15 +51,15 @@ pub struct SessionState {
     /// Whether the last request came from a consumer or a follower. Any client that knows the
     /// session id may use the session.
     pub asked_by: FetcherKind,
-    /// The principal that created it.
+    /// The principal that created the session.
     pub principal: u64,
     /// The profile of the last request.
     pub profile: Profile,
-    /// When it was created.
+    /// When the session was created.
     pub created: Monotonic,
     /// When the session last accepted a request.
     pub last_used: Monotonic,
-    /// Whether the next fetch visits all partitions. Always so without change tracking.
+    /// Whether the next fetch visits all partitions. Always `true` without change tracking.
     pub visits_all: bool,
     /// The time of the last request during which all unchanged partitions were quiet (not visited).
     /// `None` if there is no such time.
@@ -178,8 +178,8 @@ pub enum StateError {
 impl FetchCache {
     /// Returns everything that the cache keeps between fetches. O(cached partitions).
     ///
-    /// Fetches in progress are not exported. A cache that imports the state finishes their contexts
-    /// with an error, after which their clients ask for new sessions.
+    /// Fetches in progress are not exported. If their contexts are finished in a cache that
+    /// imported the state, the responses are errors, and the clients ask for new sessions.
     pub fn export(&self) -> CacheState {
         let sessions = self.sessions.iter().map(|session| session.export(self.marked_all));
         let mut sessions: Vec<_> = sessions.collect();

@@ -142,7 +142,7 @@ impl TableDelta {
 /// bytes, a partition or topic takes 16 of them, and a session is limited to 2^27 partitions.
 #[derive(Clone, Debug)]
 pub(super) struct PartitionTable {
-    /// By slot. Some may be free.
+    /// The entries, indexed by slot. Some entries may be free.
     pub(super) entries: Vec<Entry>,
     pub(super) order: Order,
     pub(super) topics: TopicTable,
@@ -297,7 +297,7 @@ impl PartitionTable {
         slot
     }
 
-    /// Removes the partitions that the request forgets. Unknown ones are skipped.
+    /// Removes the request's forgotten partitions. Unknown partitions are skipped.
     pub(super) fn remove_all(&mut self, request: &FetchRequest<'_>, delta: &mut TableDelta) {
         for topic in request.forgotten {
             let key = Key::new(self.topics.uses_ids, &topic.id, topic.name);
@@ -365,10 +365,10 @@ impl PartitionTable {
             + self.topics.bytes()
     }
 
-    /// Whether most of the memory is held for partitions or topics that are gone.
+    /// Whether most of the table's memory is held for partitions or topics that were removed.
     ///
-    /// By then, enough entries were added since the last compaction to amortise the cost of
-    /// [`compacted`](Self::compacted).
+    /// When this is true, enough entries were added since the last compaction to amortise the cost
+    /// of [`compacted`](Self::compacted).
     pub(super) fn is_sparse(&self) -> bool {
         let (topics, topic_capacity) = self.topics.usage();
         self.entries.capacity() > 4 * self.len() + SPARE
@@ -422,7 +422,7 @@ impl PartitionTable {
         }
     }
 
-    /// A topic with this key.
+    /// Returns the index of any topic with this key.
     pub(super) fn find_topic(&self, key: Key<'_>) -> Option<u32> {
         self.topics.find(key, key.hash(&self.hasher))
     }
@@ -475,7 +475,7 @@ fn slot_hash(hasher: &FixedState, topic_hash: u32, partition: i32) -> u64 {
     hasher.hash_one(u64::from(topic_hash) << 32 | u64::from(partition.cast_unsigned()))
 }
 
-/// A length as a slot, a topic index or a count; see [`PartitionTable`] for why it fits.
+/// Casts a length to a slot, a topic index or a count. See [`PartitionTable`] for why it fits.
 #[allow(clippy::cast_possible_truncation, reason = "nothing here can grow so far")]
 pub(super) const fn as_u32(len: usize) -> u32 {
     len as u32

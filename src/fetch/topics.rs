@@ -20,8 +20,8 @@ pub(super) const UNWATCHED: u32 = NIL;
 const UNINDEXED: usize = 8;
 
 /// A topic of a session. One topic id can have several `Topic`s, one for each name that it resolved
-/// to: partitions added before and after the name became known belong to different ones. A lookup
-/// by id returns any of them.
+/// to: partitions added before and after the name became known belong to different `Topic`s. A
+/// lookup by topic id returns any of them.
 #[derive(Clone, Debug)]
 pub(super) struct Topic {
     pub(super) id: TopicId,
@@ -48,8 +48,9 @@ impl Topic {
     }
 }
 
-/// Partitions of a topic in consecutive slots whose indexes have a constant stride, like the
-/// partitions that one of several brokers leads. They are found without a hash lookup.
+/// Partitions of one topic that are in consecutive slots, and whose partition indexes have a
+/// constant stride. The partitions that one of several brokers leads often form a run. Their slots
+/// are computed without a hash lookup.
 ///
 /// After a partition is removed, its slot may hold another partition.
 #[derive(Clone, Copy, Debug, Default)]
@@ -122,7 +123,7 @@ impl<'a> Key<'a> {
 #[derive(Clone, Debug)]
 pub(super) struct TopicTable {
     topics: Vec<Topic>,
-    /// Used with more than [`UNINDEXED`] topics, and empty before.
+    /// The hash index. Empty until there are more than [`UNINDEXED`] topics.
     index: HashTable<u32>,
     free: Vec<u32>,
     /// A superset of the indexes of unresolved topics.
@@ -206,8 +207,8 @@ impl TopicTable {
         self.index.find(spread(hash), is_match).copied()
     }
 
-    /// The index of the topic with this key and the name that the metadata knows now. It is
-    /// inserted if it is absent. `known` is any topic with this key.
+    /// Returns the index of the topic with this key and with its name in the current metadata.
+    /// Inserts the topic if it is absent. `known` is the index of any topic with this key.
     pub(super) fn intern(
         &mut self,
         key: Key<'_>,
@@ -313,7 +314,7 @@ impl TopicTable {
     }
 }
 
-/// The all-zero id never has a name.
+/// Looks up a topic's name in the metadata. The all-zero topic id never has a name.
 fn name_of(id: TopicId, names: &impl TopicNames) -> Option<TopicName> {
     if id.is_zero() { None } else { names.topic_name(id) }
 }

@@ -1,4 +1,4 @@
-//! Which partitions the next fetch of a session visits, if the host marks what changes.
+//! Change tracking within a session: which partitions its next fetch visits.
 
 use alloc::vec::Vec;
 
@@ -11,31 +11,32 @@ use crate::time::Monotonic;
 
 /// The change tracking state of a partition, or of a whole session.
 ///
-/// | state | listed | after a mark | after a visit | after a response that leaves nothing to report | after one that leaves something |
+/// | state | listed | after a mark | after a visit | after a response that leaves nothing to report | after any other response |
 /// | --- | --- | --- | --- | --- | --- |
 /// | `Quiet` | no | `Marked` | `Quiet` | `Quiet` | `Due` |
 /// | `Settled` | yes | `Marked` | `Quiet` | `Settled` | `Due` |
 /// | `Due` | yes | `Marked` | `Due` | `Settled` | `Due` |
 /// | `Marked` | yes | `Marked` | `Due` | `Marked` | `Marked` |
 ///
-/// "Listed" means in the [`VisitList`]. A response reports what was read after the visit, so it
+/// "Listed" means in the [`VisitList`]. A response covers only the changes up to its visit, so it
 /// never clears a mark that came after the visit. A visit of the whole session leaves `Settled`
-/// unchanged, and its response makes every partition `Quiet` that has nothing left to report.
+/// unchanged. The response to that visit makes each partition `Quiet` if the partition has nothing
+/// left to report.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub(super) enum Tracked {
-    /// It has nothing to report and is not visited.
+    /// The partition has nothing to report and is not visited.
     Quiet,
-    /// The last response left nothing to report. From the next request on it is quiet.
+    /// The last response left nothing to report. From the next request on the partition is quiet.
     Settled,
-    /// The next fetch visits it.
+    /// The next fetch visits the partition.
     Due,
-    /// The next fetch visits it, whatever the response in progress reports.
+    /// The next fetch visits the partition, whatever the response in progress reports.
     Marked,
 }
 
 impl Tracked {
-    /// Whether the next fetch visits it.
+    /// Whether the next fetch visits the partition.
     pub(super) const fn is_due(self) -> bool {
         matches!(self, Self::Due | Self::Marked)
     }
@@ -44,12 +45,12 @@ impl Tracked {
 /// The partitions of a session that its next response may have to include.
 #[derive(Clone, Debug)]
 pub(super) struct VisitList {
-    /// The slots of all partitions that are not quiet, each once. Some may be free by now. After a
-    /// visit they are in the order of the session.
+    /// The slots of all partitions that are not quiet, without duplicates. Some slots may have been
+    /// freed since they were added. After a visit the slots are in the order of the session.
     slots: Vec<u32>,
     /// `Due` or `Marked` if the next fetch visits all partitions, listed or not; else `Quiet`.
     all: Tracked,
-    /// The time of the last request during which every quiet partition was quiet.
+    /// The time of the last request that skipped all partitions that are now quiet.
     quiet_at: Option<Monotonic>,
     /// The number of calls to `FetchCache::mark_all` that this session has observed.
     marked_all: u64,
@@ -61,7 +62,7 @@ impl VisitList {
         Self { slots: Vec::new(), all: Tracked::Marked, quiet_at: None, marked_all }
     }
 
-    /// The list of an imported session, whose partitions store which of them are due.
+    /// Builds the list of an imported session from the partitions that are due in `table`.
     pub(super) fn import(state: &SessionState, table: &PartitionTable, marked_all: u64) -> Self {
         Self {
             slots: due(table).collect(),
@@ -98,8 +99,8 @@ impl VisitList {
         }
     }
 
-    /// Rebuilds the list after the partitions got new slots. No request that has visited them may
-    /// be waiting for its response.
+    /// Rebuilds the list after the partitions got new slots. Must not be called between a visit and
+    /// its response.
     pub(super) fn renumber(&mut self, table: &PartitionTable) {
         self.slots = due(table).collect();
     }
@@ -117,7 +118,8 @@ impl VisitList {
         self.quiet_at
     }
 
-    /// The partitions that a request accepted at that time visits, in the order of the session.
+    /// Returns the partitions to visit, in the order of the session. `accepted` is the time at
+    /// which the session accepted the request.
     pub(super) fn visit<'a>(
         &'a mut self,
         table: &'a mut PartitionTable,

@@ -19,7 +19,8 @@ use crate::transaction_version::TransactionVersion;
 ///
 /// [`ProducerStates::begin`] creates it, [`ProducerStates::push`] validates each batch, and
 /// [`ProducerStates::commit`] applies the changes after the log write. It borrows nothing, so it
-/// may be held across a wait or moved to another thread. Dropping it is a clean abort.
+/// may be held across a wait or moved to another thread. Dropping it leaves the producer state
+/// unchanged.
 #[derive(Debug)]
 #[must_use = "an append that is not committed changes nothing"]
 pub struct Append {
@@ -81,7 +82,7 @@ impl Append {
 /// An append that borrows the producer state until it is committed, so that its commit cannot fail.
 ///
 /// Returned by [`ProducerStates::append`], for hosts that hold the log's lock during the write.
-/// Dropping it is a clean abort.
+/// Dropping it leaves the producer state unchanged.
 #[derive(Debug)]
 #[must_use = "an append that is not committed changes nothing"]
 pub struct HeldAppend<'a> {
@@ -141,7 +142,8 @@ pub(super) enum Staged {
     Many(Box<Stage>),
 }
 
-/// An accepted batch in packed form, since the append is moved into `commit`.
+/// An accepted batch. It is packed to keep `Append` small, since `commit` takes the append by
+/// value.
 ///
 /// It is copied field by field. The caller has just written the batch's fields, and wider loads
 /// would stall on those stores.
@@ -269,7 +271,8 @@ impl Stage {
         self.producers.get(*self.by_id.get(&producer_id)?)
     }
 
-    /// Applies a batch to the copy of its producer, whose entry is `committed`.
+    /// Applies a batch to the staged copy of its producer. `committed` is the producer's entry
+    /// before the append.
     pub(super) fn push(&mut self, packed: &PackedBatch, committed: &ProducerEntry) {
         let (id, batch, slot, verified) =
             (packed.producer_id, packed.batch(), packed.slot(), packed.verified);

@@ -16,7 +16,7 @@ pub enum Origin {
     Client,
     /// A group, share or transaction coordinator on the leader.
     Coordinator,
-    /// The leader, through this follower's fetches; or the log itself, when it is replayed.
+    /// A follower's fetch from the leader, or a replay of the local log.
     Replication,
     /// The leader of the metadata log.
     RaftLeader,
@@ -121,7 +121,8 @@ impl ProducerBatch {
         !matches!(self.content, Content::Data { is_transactional: false, .. })
     }
 
-    /// Whether the batch ends a transaction, or did before its record was removed.
+    /// Whether the batch is a transaction marker, including a marker whose record the log cleaner
+    /// removed.
     pub const fn is_marker(&self) -> bool {
         !matches!(self.content, Content::Data { .. })
     }
@@ -137,7 +138,7 @@ impl ProducerBatch {
     }
 }
 
-/// The highest sequence. 0 follows it.
+/// The highest sequence number. The next sequence number wraps around to 0.
 pub const MAX_SEQUENCE: i32 = i32::MAX;
 
 /// The sequence of a batch that has none: a batch without a producer, a marker, or a transactional
@@ -182,7 +183,7 @@ pub const fn follows(last: i32, next: i32) -> bool {
 /// `other`. -1 is less than every sequence.
 ///
 /// Deviation: Kafka compares plain integers. If a producer has a pending batch on each side of the
-/// wrap-around, Kafka rejects the first batch forever.
+/// wrap-around, Kafka rejects the earlier batch forever.
 pub const fn compare(one: i32, other: i32) -> Ordering {
     if one == other {
         return Ordering::Equal;
@@ -199,12 +200,12 @@ const ABORT: i16 = 0;
 const COMMIT: i16 = 1;
 
 impl RecordBatch<'_> {
-    /// Returns the input of [`ProducerStates::push`](super::ProducerStates::push), using the base
-    /// offset in the header: for a replicated or replayed batch. O(1).
+    /// Converts the batch to the input of [`ProducerStates::push`](super::ProducerStates::push),
+    /// with the base offset in its header. Use it for a replicated or replayed batch. O(1).
     ///
     /// A control batch with a producer id is parsed as a transaction marker. A control batch
-    /// without one belongs to the metadata quorum: it is returned as data without a producer, and
-    /// its records are not read.
+    /// without a producer id belongs to the metadata quorum: it is returned as data without a
+    /// producer, and its records are not read.
     ///
     /// # Errors
     /// [`RecordBatchError`], if a control batch of a producer does not end a transaction.
@@ -240,7 +241,8 @@ impl RecordBatch<'_> {
         })
     }
 
-    /// The marker in the only record; `None` if the log cleaner removed the record.
+    /// Parses the marker from the batch's only record; `None` if the log cleaner removed the
+    /// record.
     fn end_marker(&self) -> Result<Option<EndMarker>, RecordBatchError> {
         let &BatchHeader { count, last_offset_delta, .. } = self.header();
         if count > 1 {
@@ -288,8 +290,8 @@ fn versioned<'a>(
 /// length-prefixed key of 4 bytes and value of 6 bytes, and no headers.
 const MARKER_RECORD: usize = 17;
 
-/// Returns the control batch that ends a transaction of that producer, equal to what Kafka's
-/// coordinator appends to a log at this offset.
+/// Encodes the control batch that ends a transaction of this producer. The bytes are the same as
+/// Kafka would append to a log at this offset.
 ///
 /// ```
 /// use kafka_coordination::Timestamp;

@@ -11,13 +11,13 @@ use super::verification::Guard;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 #[allow(clippy::exhaustive_enums, reason = "the record's time or the host's")]
 pub enum ExpiryTime {
-    /// The timestamp of its last batch or marker, as in Kafka. In `CreateTime` topics, an old
-    /// timestamp lets a producer expire at once, and a future timestamp keeps it forever.
+    /// The timestamp of the producer's last batch or marker, as in Kafka. In `CreateTime` topics,
+    /// an old timestamp lets a producer expire at once, and a future timestamp keeps it forever.
     #[default]
     Record,
-    /// The host's time when its last batch or marker was appended. Snapshots do not store this
-    /// time: after loading, it is the record's timestamp, or the time of loading if that is
-    /// earlier.
+    /// The host's time when the producer's last batch or marker was appended. Snapshots do not
+    /// store this time. After a snapshot is loaded, the record's timestamp or the time of loading
+    /// is used, whichever is earlier.
     Append,
 }
 
@@ -63,9 +63,9 @@ impl Default for ProducerConfig {
 }
 
 impl ProducerConfig {
-    /// Sets how long producers without an open transaction are kept after their last batch, and
-    /// verifications after they were started: Kafka's `producer.id.expiration.ms`. One day by
-    /// default (KIP-854). [`Duration::MAX`] keeps them forever.
+    /// Sets Kafka's `producer.id.expiration.ms`: one day by default (KIP-854). A producer without
+    /// an open transaction expires this long after its last batch. A pending verification expires
+    /// this long after it started. With [`Duration::MAX`] nothing expires.
     #[must_use]
     pub fn with_expiration(mut self, expiration: Duration) -> Self {
         self.expiration_ms = i64::try_from(expiration.as_millis()).unwrap_or(i64::MAX);
@@ -117,16 +117,16 @@ impl ProducerConfig {
         self
     }
 
-    /// Sets the maximum number of producers of the partition, and of pending verifications: 1 and
-    /// above. No limit by default.
+    /// Sets the maximum number of producers of the partition: 1 and above. The same limit applies
+    /// to pending verifications. No limit by default.
     ///
     /// When a new producer would exceed the limit, the producers that would expire first are
     /// evicted: a sixteenth of the limit, but at least one.
     /// [`next_forgotten`](super::ProducerStates::next_forgotten) returns their ids. A producer with
-    /// an open transaction is never evicted. If all producers have one, a new producer is rejected
-    /// ([`TooManyProducers`](super::ProducerAppendError::TooManyProducers)). A follower accepts it,
-    /// as its leader did, and exceeds the limit until transactions end. The same can happen after
-    /// loading.
+    /// an open transaction is never evicted. If all producers have an open transaction, a new
+    /// producer is rejected ([`TooManyProducers`](super::ProducerAppendError::TooManyProducers)). A
+    /// follower accepts the new producer, as its leader did, and exceeds the limit until
+    /// transactions end. Loading a snapshot can exceed the limit in the same way.
     ///
     /// # Errors
     /// [`ProducerConfigError::OutOfRange`].
@@ -143,7 +143,7 @@ impl ProducerConfig {
     /// Sets whether [`ProducerStates::next_forgotten`](super::ProducerStates::next_forgotten)
     /// returns the ids of removed producers. Off by default.
     ///
-    /// Their ids are kept until the host asks for them, 8 bytes each.
+    /// The ids are kept until `next_forgotten` returns them, and take 8 bytes each.
     #[must_use]
     pub const fn with_forgotten_named(mut self, named: bool) -> Self {
         self.names_forgotten = named;

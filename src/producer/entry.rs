@@ -20,9 +20,9 @@ pub(super) const NO_OFFSET: i64 = -1;
 
 /// The state of one producer: Kafka's `ProducerStateEntry`.
 ///
-/// A plain value of about 150 bytes. Hosts that keep producers in storage of their own read it with
-/// [`from_bytes`](Self::from_bytes), validate a batch with [`judge`](super::judge()), update the
-/// entry with [`apply`](Self::apply), and write it atomically with the batch.
+/// A plain value of about 150 bytes. Hosts that keep producers in their own storage read the entry
+/// with [`from_bytes`](Self::from_bytes), validate a batch with [`judge`](super::judge()), update
+/// the entry with [`apply`](Self::apply), and write it atomically with the batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[cfg_attr(
@@ -118,9 +118,9 @@ impl ProducerEntry {
 
     /// Applies an accepted batch. The result is the producer's state once the batch is written.
     ///
-    /// Deviation: an empty control batch bumps the epoch. Kafka ignores it for a known producer, so
-    /// a log that is replayed after compaction fences fewer epochs than before. For an unknown
-    /// producer Kafka creates an entry without an epoch.
+    /// Deviation: an empty control batch bumps the producer epoch. Kafka ignores such a batch for a
+    /// known producer, so after a compacted log is replayed, Kafka accepts epochs that were fenced
+    /// before. For an unknown producer Kafka creates an entry without an epoch.
     #[inline]
     pub fn apply(&mut self, batch: &ProducerBatch) -> TransactionChange {
         match batch.content {
@@ -170,8 +170,8 @@ impl ProducerEntry {
         change
     }
 
-    /// Sets the epoch, which may be lower. The cached batches of another epoch are dropped; an open
-    /// transaction stays.
+    /// Sets the producer epoch, which may decrease. If the epoch changes, the cached batches are
+    /// dropped. An open transaction stays open.
     #[inline]
     fn set_epoch(&mut self, epoch: i16) {
         if self.epoch != epoch {
@@ -180,12 +180,13 @@ impl ProducerEntry {
         }
     }
 
-    /// Sets the epoch of this staged copy of `committed` to the epoch of a batch that is about to
-    /// be applied.
+    /// Sets the epoch of this staged entry to the epoch of `batch`, which is about to be applied.
+    /// `committed` is the producer's entry before the append.
     ///
-    /// An append may leave the committed epoch and return to it. The committed batches are then
-    /// restored, as in Kafka, which merges the staged entry into the committed entry. This happens
-    /// only on a follower whose leader had lost its producer state.
+    /// The batches of one append may change the epoch and then change it back to the committed
+    /// epoch. The cached batches of `committed` are then restored, as in Kafka, which merges the
+    /// staged entry into the committed entry. This happens only on a follower whose leader had lost
+    /// its producer state.
     pub(super) fn restage(&mut self, batch: &ProducerBatch, committed: &Self) {
         let is_emptied = matches!(batch.content, Content::EmptiedMarker { .. });
         if self.epoch != batch.producer_epoch && !is_emptied {
@@ -232,7 +233,7 @@ impl From<Malformed> for ProducerEntryError {
 /// Serialization.
 impl ProducerEntry {
     /// Serializes the entry, with all batches of its window, to about 20 to 60 bytes. Every later
-    /// release can read them.
+    /// release can read these bytes.
     ///
     /// ```
     /// use kafka_coordination::producer::{ProducerEntry, ProducerEntryError};
@@ -379,13 +380,14 @@ impl CachedBatch {
 /// The last batches of a producer, used to detect duplicates: at most [`WINDOW`], oldest first,
 /// stored inline.
 ///
-/// The fields that identify a duplicate come first, for all batches; the rest follows, batch by
-/// batch. With many producers, cache misses dominate the cost of a lookup.
+/// With many producers, cache misses dominate the cost of a lookup. The fields that identify a
+/// duplicate are therefore stored together for all batches, before the offsets and timestamps.
 #[derive(Clone, Copy)]
 #[repr(C)]
 pub struct BatchWindow {
     last_sequences: [i32; WINDOW],
-    /// The ring position of the next batch. With fewer than five batches, all are below it.
+    /// The ring position of the next batch. With fewer than five batches, all batches are at lower
+    /// positions.
     next: u8,
     len: u8,
     offset_deltas: [i32; WINDOW],
@@ -428,8 +430,8 @@ impl BatchWindow {
         if !self.last_sequences.contains(&last_sequence) {
             return None;
         }
-        // The ends of all batches are read, and non-matching ones are masked out. Their cache lines
-        // are then requested in parallel, before the match is known.
+        // Read `ends` at all positions, and mask out the positions that do not match. The CPU then
+        // loads their cache lines in parallel, before the match is known.
         let (mut matches, mut end) = (0_u32, End { offset: 0, timestamp: 0 });
         for position in 0..WINDOW {
             if let (Some(&last), Some(it)) =

@@ -43,13 +43,15 @@ impl ProducerStates {
         due
     }
 
-    /// Returns the id of the next producer that was removed and has not written since, whether by
-    /// expiration, eviction, truncation, or loading a snapshot. `None` when all ids were returned.
+    /// Returns the id of the next producer that was removed by expiration, eviction, truncation, or
+    /// loading a snapshot. Producers that have written again since are skipped. `None` when all ids
+    /// were returned.
     ///
-    /// Hosts that store producers delete the stored entry. Call it after each commit, expiration
-    /// and truncation, but not between the write of an append and its commit. Nothing is returned
-    /// unless [`ProducerConfig::with_forgotten_named`](super::ProducerConfig::with_forgotten_named)
-    /// is set.
+    /// Hosts that store producers delete the stored entry of each returned id. Call this method
+    /// after each commit, expiration and truncation, but not between the write of an append and its
+    /// commit. Nothing is returned unless
+    /// [`ProducerConfig::with_forgotten_named`](super::ProducerConfig::with_forgotten_named) is
+    /// set.
     pub fn next_forgotten(&mut self) -> Option<i64> {
         while let Some(producer_id) = self.forgotten.pop() {
             if self.table.find(producer_id).is_none() {
@@ -71,8 +73,8 @@ impl ProducerStates {
         (self.table.len() + new).saturating_sub(self.config.producers_max as usize)
     }
 
-    /// Evicts enough producers to fit `new` more, as far as producers can be evicted. Amortised
-    /// O(log n) per producer, however many transactions are open.
+    /// Evicts producers until `new` more producers fit, or until no producer can be evicted.
+    /// Amortised O(log n) per producer, however many transactions are open.
     pub(super) fn make_room(&mut self, new: usize) {
         let excess = self.excess(new);
         if excess == 0 {
@@ -115,7 +117,7 @@ impl ProducerStates {
 /// the producer's timestamp, and is corrected when it reaches the top. An entry is pushed only for
 /// a producer that is new, or whose timestamp decreases.
 ///
-/// Invariant: for each producer that can expire, the heap has its timestamp or a lower one.
+/// Invariant: each producer that can expire has a heap entry at or below its timestamp.
 #[derive(Debug)]
 pub(super) struct EvictionHeap {
     /// Timestamps and producer ids.
@@ -123,7 +125,7 @@ pub(super) struct EvictionHeap {
 }
 
 impl EvictionHeap {
-    /// With fewer heap entries, a rebuild to drop the outdated ones is not worthwhile.
+    /// Below this number of heap entries, a rebuild to drop outdated entries is not worthwhile.
     const MIN_ENTRIES: usize = 64;
 
     /// Builds the heap of all producers that can expire. O(n).
@@ -160,8 +162,8 @@ impl EvictionHeap {
                     if stamp == Some(heap_stamp) {
                         return slot;
                     }
-                    // The producer was removed, or cannot expire now. Once it can, its timestamp
-                    // decreases and it is pushed again.
+                    // The producer was removed, or has an open transaction. When the transaction
+                    // ends, the timestamp decreases from `NEVER` and the producer is pushed again.
                 }
             }
             corrections = corrections.saturating_sub(1);

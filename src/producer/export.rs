@@ -28,7 +28,7 @@ pub struct ExportedProducers {
     pub producers: Vec<ProducerRow>,
     /// The transactions that have no marker or whose completion is not confirmed, by first offset.
     pub ongoing: Vec<OngoingTransaction>,
-    /// The transactions that ended and are not confirmed, in the order of the log.
+    /// The completed transactions for which `confirm_completed` has not been called, in log order.
     pub unconfirmed: Vec<CompletedTransaction>,
     /// The transactions whose marker is not replicated, by first offset.
     pub unreplicated: Vec<UnreplicatedTransaction>,
@@ -55,8 +55,8 @@ pub struct ProducerRow {
     pub producer_id: i64,
     /// The producer's state.
     pub entry: ProducerEntry,
-    /// The time from which the producer's age is counted. It equals the entry's last timestamp with
-    /// [`ExpiryTime::Record`], and while a transaction is open.
+    /// The time from which the producer's age is counted. It equals the entry's last timestamp if
+    /// the config has [`ExpiryTime::Record`], or if a transaction is open.
     pub heard_of: Timestamp,
 }
 
@@ -65,7 +65,7 @@ pub struct ProducerRow {
 #[allow(missing_docs, reason = "the message of each variant explains its fields")]
 #[non_exhaustive]
 pub enum ProducerStateError {
-    /// The id of a producer is negative, or its epoch is below -1.
+    /// A producer id is negative, or a producer epoch is below -1.
     #[error("producer {producer_id} has epoch {epoch}")]
     Producer { producer_id: i64, epoch: i16 },
     /// Two producers have the same id.

@@ -51,7 +51,7 @@ impl ProducerIdBlock {
         self.end
     }
 
-    /// The id at which the next block is requested, after nine tenths of this one.
+    /// The producer id at which the next block is prefetched: nine tenths into this block.
     fn prefetch_at(&self) -> i64 {
         let length = i128::from(self.end) - i128::from(self.first);
         self.first + i64::try_from(length * 9 / 10).unwrap_or_default()
@@ -75,7 +75,7 @@ impl ProducerIdBlock {
 ///     let id = ids.take(now);
 ///     if ids.poll_request() {
 ///         let block = ProducerIdBlock::new(stored, ProducerIdBlock::LENGTH)?;
-///         stored = block.end(); // To the disk, before the block is used.
+///         stored = block.end(); // Persist this before the block is used.
 ///         ids.granted(block, now);
 ///     }
 ///     if let Ok(id) = id {

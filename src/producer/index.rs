@@ -86,7 +86,8 @@ impl Index {
         self.try_insert(hash, slot, |_| false);
     }
 
-    /// Inserts a slot unless `matches` is true for one with this hash. Returns whether it did.
+    /// Inserts a slot, unless `matches` is true for an existing slot with this hash. Returns
+    /// whether the slot was inserted.
     #[inline]
     pub(super) fn try_insert(
         &mut self,
@@ -156,8 +157,8 @@ const PAGE: usize = 4096;
 
 /// A vector in pages, which grows without copying its elements.
 ///
-/// A vector that doubles wastes up to half of its memory; this one wastes at most an eighth, or
-/// four elements.
+/// A `Vec` that doubles its capacity wastes up to half of its memory. `Pages` wastes at most an
+/// eighth, or four elements.
 #[derive(Clone, Debug)]
 pub(super) struct Pages<T> {
     pages: Vec<Vec<T>>,
@@ -183,7 +184,7 @@ impl<T: Copy> Pages<T> {
         self.pages.get_mut(at / PAGE)?.get_mut(at % PAGE)
     }
 
-    /// Appends an element after the `len` existing ones.
+    /// Appends an element. `len` is the current number of elements.
     #[inline]
     pub(super) fn push(&mut self, len: usize, element: T) {
         let page = len / PAGE;

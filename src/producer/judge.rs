@@ -18,15 +18,15 @@ use crate::transaction_version::TransactionVersion;
 #[allow(clippy::exhaustive_enums, reason = "written or known")]
 #[must_use = "a duplicate must not be written again"]
 pub enum ProducerVerdict {
-    /// Write it.
+    /// Write the batch.
     New,
-    /// Write it. It has no producer id, and changes no producer state.
+    /// Write the batch. It has no producer id, and changes no producer state.
     NoProducer,
-    /// Do not write it: it is a duplicate. Respond with success and these offsets, once the last
-    /// offset is replicated as the request's `acks` requires.
+    /// Do not write the batch: it is a duplicate. Respond with success and the offsets of the
+    /// original batch, once its last offset is replicated as the request's `acks` requires.
     ///
-    /// For a `CreateTime` topic, the log append time in the response is -1, as it was the first
-    /// time. Kafka returns the timestamp of the batch.
+    /// For a `CreateTime` topic, the log append time in the response is -1, as in the response to
+    /// the original batch. Kafka returns the timestamp of the batch.
     Duplicate(CachedBatch),
 }
 
@@ -41,7 +41,7 @@ pub enum FirstSequence {
     /// sequence (KAFKA-15591).
     ///
     /// The first of several in-flight batches to a new partition may be rejected because the
-    /// broker's metadata lags. This rule keeps the second batch from being accepted as the first.
+    /// broker's metadata lags. This rule keeps the second batch from being accepted out of order.
     ZeroInNewLog,
     /// At sequence 0. A producer that expired can only continue with a new epoch.
     Zero,
@@ -100,16 +100,17 @@ impl Circumstances<'_> {
 /// | valid offsets, sequence and epoch | 87 | 87 | 87 | 87 |
 /// | same sequences as one of the last five batches of this epoch | duplicate | | | |
 /// | transaction not open: stale epoch, then guard | 47, 48 | 47, 48 | | |
-/// | epoch below the known one | 47 | 47 | | 47 |
+/// | epoch below the producer's current epoch | 47 | 47 | | 47 |
 /// | sequence | 45 | | | |
-/// | open transaction: not transactional, or of a later epoch | 48 | 48 | | 48 |
+/// | transaction open: the batch is not transactional, or has a later epoch | 48 | 48 | | 48 |
 ///
 /// The cells are error codes: see [`ProducerAppendError::code`]. For a marker, the producer epoch
 /// is checked by the rule of its transaction version (47), then the coordinator epoch (52).
 /// Replication accepts any epoch.
 ///
-/// Deviation: a follower accepts a batch outside its producer's open transaction, as the leader
-/// did. Kafka's follower rejects it, and can no longer load such a log.
+/// Deviation: if a producer has an open transaction, a follower accepts a batch that does not
+/// belong to the transaction, as the leader did. Kafka's follower rejects the batch, and can no
+/// longer load such a log.
 ///
 /// # Errors
 /// [`ProducerAppendError`], except [`TransactionOffset`](ProducerAppendError::TransactionOffset),
@@ -332,7 +333,8 @@ fn judge_marker(
         return Ok(ProducerVerdict::New);
     };
     let verdict = match circumstances.transaction_version {
-        // The record does not store the version. The leader has already validated the marker.
+        // The record does not store the transaction version. The leader has already validated the
+        // marker.
         None if circumstances.origin == Origin::Replication => Ok(()),
         None => return Err(ProducerAppendError::NoTransactionVersion { producer_id }),
         Some(version) => check_marker_epoch(entry, batch, version),
@@ -375,7 +377,7 @@ const fn check_marker_epoch(
 #[allow(missing_docs, reason = "the message of each variant explains its fields")]
 #[non_exhaustive]
 pub enum ProducerAppendError {
-    /// The offsets are negative, decrease, or span more than a batch can.
+    /// The offsets are negative, decrease, or span more than the maximum offset delta of a batch.
     #[error("a batch from offset {base_offset} to {last_offset} is not possible here")]
     Offsets { base_offset: i64, last_offset: i64 },
     /// A client's batch has a producer but no sequence, or the sequence is below -1.
@@ -383,7 +385,7 @@ pub enum ProducerAppendError {
     Sequence { producer_id: i64, base_sequence: i32 },
     /// A client's batch has a producer but no epoch.
     ///
-    /// Deviation: Kafka accepts it, and from then on any sequence of that producer.
+    /// Deviation: Kafka accepts the batch, and afterwards accepts any sequence from that producer.
     #[error("producer {producer_id} sent epoch {epoch}")]
     Epoch { producer_id: i64, epoch: i16 },
     /// A client sent a control batch.
@@ -417,10 +419,11 @@ pub enum ProducerAppendError {
     OutsideTransaction { producer_id: i64, first_offset: i64 },
     /// A batch of a later epoch would join the open transaction.
     ///
-    /// Deviation: Kafka accepts it and rejects the marker later, so that the transaction hangs.
+    /// Deviation: Kafka accepts the batch and rejects the marker later, so that the transaction
+    /// hangs.
     #[error("epoch {epoch} of producer {producer_id} would join the transaction of {current}")]
     EpochInTransaction { producer_id: i64, epoch: i16, current: i16 },
-    /// A later coordinator has replaced the one that sent the marker.
+    /// The marker's coordinator epoch is fenced by a higher coordinator epoch.
     #[error("coordinator epoch {coordinator_epoch} is fenced by {current}")]
     CoordinatorFenced { coordinator_epoch: i32, current: i32 },
     /// Misuse: a marker without a transaction version, which only replication may append.

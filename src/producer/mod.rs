@@ -1,24 +1,24 @@
 //! Idempotent and transactional producers (KIP-98): the producer state of a partition's log.
 //!
-//! Start at [`ProducerStates`]. Each partition log has one, on leaders and followers. It decides
-//! whether a batch is new, a duplicate, or an error: a sequence gap, a fenced epoch, a transaction
-//! that was not verified. It tracks the open transactions, and with them the last stable offset. It
-//! expires idle producers. After a restart it is rebuilt from a snapshot, in Kafka's file format,
-//! and from the log after the snapshot.
+//! Start at [`ProducerStates`]. Each partition log has one instance, on leaders and followers. It
+//! decides whether a batch is new, a duplicate, or invalid because of a sequence gap, a fenced
+//! epoch or an unverified transaction. It tracks the open transactions, which determine the last
+//! stable offset. It expires idle producers. After a restart it is rebuilt from a snapshot, in
+//! Kafka's file format, and from the log after the snapshot.
 //!
 //! # Vocabulary
 //!
 //! | term | meaning |
 //! | --- | --- |
-//! | producer id, epoch | identify a producer; a higher epoch fences the lower ones. -1: the batch has no producer |
+//! | producer id, epoch | identify a producer; a higher epoch fences lower epochs. -1: the batch has no producer |
 //! | sequence | numbers the records of a producer's epoch in a partition; after 2147483647 comes 0 |
 //! | window | the last five batches of a producer's epoch, cached to detect duplicates |
 //! | origin | where an append comes from: a client, a coordinator, or the leader's log through replication |
 //! | marker | the control record that ends a transaction in this log |
-//! | ongoing transaction | has no marker yet, or one that the host has not confirmed |
+//! | ongoing transaction | has no marker yet, or `confirm_completed` has not been called for it |
 //! | unreplicated transaction | has a marker that the high watermark has not passed |
 //! | last stable offset | where `read_committed` consumers stop: at the first offset of an ongoing or unreplicated transaction |
-//! | verification, guard | the request that asks the coordinator whether a transaction may start in this partition (KIP-890), and the token that ties the append to it |
+//! | verification, guard | the request that asks the coordinator whether a transaction may start in this partition (KIP-890), and the token that ties the append to that request |
 //! | map end offset | the exclusive end of the log prefix that the state covers |
 //! | snapshot offset | the map end offset at which a snapshot was taken; also the number in its file name |
 //!
@@ -40,17 +40,18 @@
 //!     batch: &ProducerBatch,
 //!     now: Timestamp,
 //! ) -> Result<i64, ProducerAppendError> {
-//!     if let ProducerVerdict::Duplicate(known) = states.push(&mut append, batch)? {
-//!         // A retry: the log has the batch, and the response carries its offset there.
-//!         return Ok(known.first_offset());
+//!     if let ProducerVerdict::Duplicate(original) = states.push(&mut append, batch)? {
+//!         // A retry: the log already has the batch, so respond with its original offset.
+//!         return Ok(original.first_offset());
 //!     }
 //!     // The log writes the batch here. If it fails, return: dropping `append` changes nothing.
 //!     states.commit(append, now).map_err(|_| ProducerAppendError::Superseded)?;
-//!     // A transaction that the batch ended holds the last stable offset until it is confirmed
-//!     // here, and then until `on_high_watermark` reports that its marker is replicated.
+//!     // If the batch ended a transaction, the last stable offset advances only after the
+//!     // transaction is confirmed here and `on_high_watermark` reports its marker as replicated.
 //!     while let Some((transaction, _last_stable_offset)) = states.next_completed() {
 //!         if transaction.is_aborted {
-//!             // The log writes both to its transaction index here.
+//!             // Here the log appends the aborted transaction and the last stable offset to its
+//!             // transaction index.
 //!         }
 //!         states.confirm_completed();
 //!     }
@@ -59,7 +60,7 @@
 //!
 //! let mut states = ProducerStates::default();
 //! let now = Timestamp::from_millis(1_000);
-//! // The header of a batch of ten records, with the offsets that the log gives to them.
+//! // The header of a batch of ten records, with the offsets that the log assigns to them.
 //! let batch = |base_sequence: i32, base_offset: i64, is_transactional: bool| ProducerBatch {
 //!     producer_id: 7,
 //!     producer_epoch: 0,
@@ -79,7 +80,8 @@
 //! let gap = write(&mut states, append, &batch(20, 110, false), now);
 //! assert!(matches!(gap, Err(ProducerAppendError::OutOfOrder { last_sequence: 9, .. })));
 //!
-//! // A transaction starts. The host has its coordinator verify it, and presents the guard.
+//! // A transaction starts. The host verifies it with the transaction coordinator, and passes
+//! // the verification guard to the append.
 //! let guard = states.start_verification(7, 10, 0, EpochBump::Unsupported, now)?;
 //! let append = states.begin(Origin::Client).with_guard(guard);
 //! assert_eq!(write(&mut states, append, &batch(10, 110, true), now), Ok(110));
@@ -92,19 +94,19 @@
 //! let append = states.begin(Origin::Coordinator);
 //! let append = append.with_transaction_version(TransactionVersion::V0);
 //! assert_eq!(write(&mut states, append, &marker, now), Ok(120));
-//! // Readers pass it once the marker is replicated.
+//! // The last stable offset advances past the transaction once the marker is replicated.
 //! states.on_high_watermark(121);
 //! assert_eq!(states.last_stable_offset(121, 0), 121);
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 //!
-//! Appends to a log are sequential. Commit or drop an append before you begin the next one, or its
-//! commit fails. Any other call may happen in between. Only a verification guard outlives an
-//! append. A host that holds the log's lock during the write uses [`ProducerStates::append`], whose
-//! commit cannot fail.
+//! Appends to a log are sequential. Commit or drop an append before you begin the next append;
+//! otherwise the later commit fails. Any other call may happen in between. Only a verification
+//! guard outlives an append. A host that holds the log's lock during the write uses
+//! [`ProducerStates::append`], whose commit cannot fail.
 //!
 //! [`RecordBatch`] reads a [`ProducerBatch`] from the bytes of a record batch. [`ProducerIds`]
-//! assigns producer ids. An id must never be assigned twice, not even after a restart.
+//! assigns producer ids. A producer id must never be assigned twice, not even after a restart.
 //!
 //! # Other log events
 //!
@@ -118,17 +120,17 @@
 //! | the broker starts, or the log is truncated | [`rebuild`](ProducerStates::rebuild) |
 //! | the broker no longer leads the partition | [`clear_verifications`](ProducerStates::clear_verifications) |
 //!
-//! A snapshot holds only the last batch of each producer. After a rebuild from the newest snapshot,
-//! the default as in Kafka, a retry of an older batch is rejected, and an idempotent client writes
-//! that batch a second time. The other variants of [`ReloadFrom`] replay more of the log and avoid
-//! this. `examples/producer.rs` is a log with segments and snapshots, which is rebuilt after a
-//! crash.
+//! A snapshot holds only the last batch of each producer. By default the state is rebuilt from the
+//! newest snapshot, as in Kafka. A retry of an older batch is then not detected as a duplicate: it
+//! is rejected, and an idempotent client writes that batch a second time. The other variants of
+//! [`ReloadFrom`] replay more of the log and avoid this. `examples/producer.rs` is a log with
+//! segments and snapshots, which is rebuilt after a crash.
 //!
 //! # Producers stored with the log
 //!
 //! A host whose storage has atomic multi-key writes needs neither snapshots nor a rebuild. It
-//! writes the producers that an append changes together with the batches. Between push and commit,
-//! [`staged`](ProducerStates::staged) returns their entries as they will be after the commit.
+//! writes the entries of the changed producers together with the batches. Between push and commit,
+//! [`staged`](ProducerStates::staged) returns these entries as they will be after the commit.
 //!
 //! ```
 //! use kafka_coordination::Timestamp;
@@ -152,8 +154,8 @@
 //!     now: Timestamp,
 //! ) -> Result<i64, ProducerAppendError> {
 //!     let mut append = states.append(Origin::Client);
-//!     if let ProducerVerdict::Duplicate(known) = append.push(&batch)? {
-//!         return Ok(known.first_offset());
+//!     if let ProducerVerdict::Duplicate(original) = append.push(&batch)? {
+//!         return Ok(original.first_offset());
 //!     }
 //!     // One atomic write. If it fails, return.
 //!     storage.batches.push(batch);
@@ -161,13 +163,13 @@
 //!         storage.producers.insert(producer_id, entry.to_bytes());
 //!     }
 //!     append.commit(now);
-//!     // A limit on producers may have made room for a new one.
-//!     delete_forgotten(storage, states);
+//!     // With a limit on producers, the commit may have evicted a producer.
+//!     delete_removed(storage, states);
 //!     Ok(batch.base_offset)
 //! }
 //!
-//! /// Deletes what the states have forgotten: after each append and each expiry.
-//! fn delete_forgotten(storage: &mut Storage, states: &mut ProducerStates) {
+//! /// Deletes evicted and expired producers. Called after each append and each expiration.
+//! fn delete_removed(storage: &mut Storage, states: &mut ProducerStates) {
 //!     while let Some(producer_id) = states.next_forgotten() {
 //!         storage.producers.remove(&producer_id);
 //!     }
@@ -187,24 +189,24 @@
 //! };
 //! assert_eq!(write(&mut storage, &mut states, batch, now), Ok(100));
 //!
-//! // The broker crashes and starts again. The client repeats the batch.
+//! // The broker crashes and restarts. The client retries the batch.
 //! let mut producers = Vec::new();
 //! for (&producer_id, bytes) in &storage.producers {
 //!     producers.push((producer_id, ProducerEntry::from_bytes(bytes)?));
 //! }
 //! let mut states = ProducerStates::with_producers(config, producers)?;
-//! let again = ProducerBatch { base_offset: 110, last_offset: 119, ..batch };
-//! assert_eq!(write(&mut storage, &mut states, again, now), Ok(100));
+//! let retry = ProducerBatch { base_offset: 110, last_offset: 119, ..batch };
+//! assert_eq!(write(&mut storage, &mut states, retry, now), Ok(100));
 //!
-//! // A day later the producer is forgotten, here and in the storage.
+//! // A day later the producer expires, and is deleted from the storage.
 //! states.expire(Timestamp::from_millis(86_401_000));
-//! delete_forgotten(&mut storage, &mut states);
+//! delete_removed(&mut storage, &mut states);
 //! assert!(storage.producers.is_empty());
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 //!
 //! After truncation, delete the producers that [`next_forgotten`](ProducerStates::next_forgotten)
-//! returns and rewrite the others: their entries may have been rolled back.
+//! returns. Rewrite all other producers, since their entries may have been rolled back.
 //!
 //! Hosts that do not keep producers in memory use only the validation: [`judge()`] validates one
 //! batch against one [`ProducerEntry`]. `examples/sql_rows.rs` does this with rows of an SQL

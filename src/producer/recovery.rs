@@ -13,8 +13,8 @@ use super::table::ProducerTable;
 use super::transactions::OngoingTransaction;
 use crate::time::Timestamp;
 
-/// The snapshot from which a state is rebuilt. The older it is, the more of the log is read after
-/// it.
+/// The snapshot from which the producer state is rebuilt. The older the snapshot, the more of the
+/// log is replayed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 #[allow(clippy::exhaustive_enums, reason = "the newest, an older one, by offset, or none")]
 pub enum ReloadFrom {
@@ -23,18 +23,18 @@ pub enum ReloadFrom {
     /// writes that batch a second time.
     #[default]
     Newest,
-    /// The second newest snapshot, if there is one. Replaying the log after it fills the windows of
-    /// the producers that wrote since.
+    /// The second newest snapshot, if there is one. Replaying the log restores the cached batches
+    /// of the producers that wrote after that snapshot.
     OneBefore,
     /// The newest snapshot at or below this offset. If there is none, the oldest snapshot, after
     /// which most of the log is replayed.
     ///
-    /// With the high watermark as the offset, no transaction counts as replicated before its marker
-    /// is. With an offset at or below the fifth last batch of each producer that may have batches
-    /// in flight, all their duplicates are detected.
+    /// If the offset is the high watermark, no transaction counts as replicated before its marker
+    /// is replicated. To detect all duplicates from a producer that may have batches in flight, the
+    /// offset must be at or below that producer's fifth last batch.
     AtMost(i64),
-    /// No snapshot: the log is replayed from its start, which fills all windows as far as the log
-    /// allows. Producers whose batches are all below the log start offset are lost.
+    /// No snapshot: the log is replayed from its start, which restores all cached batches that are
+    /// still in the log. Producers whose batches are all below the log start offset are lost.
     LogStart,
 }
 
@@ -56,7 +56,7 @@ pub struct Truncation {
 pub enum ProducerLoadError {
     /// Two entries have the same producer id.
     ///
-    /// Deviation: Kafka takes the later entry, and the transactions of both.
+    /// Deviation: Kafka loads the later entry, and the transactions of both entries.
     #[error("producer {producer_id} occurs twice")]
     DuplicateProducer { producer_id: i64 },
     /// The transactions of two producers start at the same offset.
@@ -83,9 +83,9 @@ impl ProducerStates {
     /// The offset at which a snapshot should be written. `None` if the last snapshot is up to date,
     /// or a completed transaction is not confirmed.
     ///
-    /// Kafka writes one when a segment is rolled (after
-    /// [`set_map_end_offset`](Self::set_map_end_offset) with its base offset), when the log is
-    /// closed, and after each rebuild.
+    /// Kafka writes a snapshot when a segment is rolled (after
+    /// [`set_map_end_offset`](Self::set_map_end_offset) with the new segment's base offset), when
+    /// the log is closed, and after each rebuild.
     pub fn snapshot_due(&self) -> Option<i64> {
         let end = self.map_end_offset();
         let is_due = end > self.snapshots.last_taken() && !self.transactions.has_ended();
@@ -103,9 +103,10 @@ impl ProducerStates {
         &self.snapshots
     }
 
-    /// Drops the snapshot of a deleted segment. Returns whether there was one. The host renames its
-    /// file to [`deleted_snapshot_file_name`](super::deleted_snapshot_file_name) at once and
-    /// deletes it later (KAFKA-12964).
+    /// Drops the snapshot of a deleted segment. Returns whether the snapshot existed. The host
+    /// renames the snapshot file to
+    /// [`deleted_snapshot_file_name`](super::deleted_snapshot_file_name) at once and deletes it
+    /// later (KAFKA-12964).
     pub fn forget_snapshot(&mut self, offset: i64) -> bool {
         self.snapshots.remove(offset)
     }
@@ -145,8 +146,8 @@ impl ProducerStates {
     /// `log_end` is not above the high watermark.
     ///
     /// Snapshots outside of the log or at `log_start` are dropped. If the map end offset equals
-    /// `log_end`, the state stays. Otherwise it is cleared: load a snapshot, and replay the log
-    /// after it. Pending verifications stay.
+    /// `log_end`, the producer state is kept. Otherwise it is cleared: load a snapshot, and replay
+    /// the log after the snapshot. Pending verifications are kept in both cases.
     #[doc(alias = "truncateAndReload")]
     pub fn truncate(&mut self, log_start: i64, log_end: i64) -> Truncation {
         let deleted = self.snapshots.remove_all(|offset| offset > log_end || offset <= log_start);
@@ -303,7 +304,7 @@ pub enum RebuildStep {
     Replay {
         /// The base offset of the segment.
         segment: i64,
-        /// The lowest base offset of a batch.
+        /// The inclusive start: every batch to replay has its base offset at or above it.
         from: i64,
         /// The exclusive end: every batch to replay has its last offset below it.
         until: i64,
@@ -312,9 +313,10 @@ pub enum RebuildStep {
 
 /// A rebuild in progress, which the host polls for the next step.
 ///
-/// It restores the state up to the end of the log, except for what a snapshot does not hold: all
-/// but the newest batch of a producer that did not write since the snapshot, expired producers, and
-/// unreplicated transactions whose marker is below the snapshot's offset.
+/// It restores the producer state up to the end of the log. Three things are not restored, because
+/// a snapshot does not hold them: the older cached batches of a producer that has not written since
+/// the snapshot, expired producers, and unreplicated transactions whose marker is below the
+/// snapshot's offset.
 #[derive(Clone, Debug)]
 pub struct Rebuild {
     /// The base offsets of the segments, ascending.
@@ -334,20 +336,20 @@ enum Phase {
     Truncate,
     /// Load a snapshot. The field is the offset of the previous attempt.
     Load(Option<i64>),
-    /// Continue with the segment at this index. The flag means that its snapshot was written, if it
-    /// was due.
+    /// Continue with the segment at this index. The flag is set once the snapshot at the segment's
+    /// base offset has been written.
     Replay(usize, bool),
     Finish,
     Done,
 }
 
 impl ProducerStates {
-    /// Starts to rebuild the state of a log from `log_start` to `log_end`, exclusive, with segments
-    /// of these base offsets. For use after truncation, and at start-up after
-    /// [`list_snapshots`](Self::list_snapshots) and
+    /// Starts to rebuild the producer state of a log from `log_start` to `log_end`, exclusive.
+    /// `segments` are the base offsets of the log's segments. Call it after truncation, and at
+    /// startup after [`list_snapshots`](Self::list_snapshots) and
     /// [`forget_stray_snapshots`](Self::forget_stray_snapshots).
     ///
-    /// The log is not read if the state covered all of it and had no producer.
+    /// The log is not read if the state already covers the whole log and has no producers.
     #[doc(alias = "rebuildProducerState")]
     pub fn rebuild(
         &self,
@@ -399,8 +401,8 @@ impl Rebuild {
                 }
                 Phase::Load(tried) => {
                     let is_loaded = tried == Some(states.map_end_offset());
-                    // A snapshot that was neither loaded nor dropped is skipped, with all older
-                    // ones.
+                    // If the host neither loaded nor dropped the last snapshot, skip that snapshot
+                    // and all older snapshots.
                     let next = { states.snapshot_to_load(self.from) }
                         .filter(|&offset| !is_loaded && tried != Some(offset));
                     let Some(offset) = next else {
@@ -464,7 +466,7 @@ impl Rebuild {
     }
 }
 
-/// The offsets of a partition's snapshot files, as the host has them in the log's directory.
+/// The offsets of the snapshot files in a partition's log directory.
 ///
 /// A snapshot covers the log up to its offset, exclusive. The offset is the number in the file's
 /// name.
@@ -491,7 +493,8 @@ impl Snapshots {
         self.offsets.last().copied()
     }
 
-    /// Whether there is a snapshot of exactly this offset. Logs from before Kafka 2.8 lack some.
+    /// Whether there is a snapshot at exactly this offset. In logs from before Kafka 2.8, some
+    /// segments have no snapshot.
     pub fn contains(&self, offset: i64) -> bool {
         self.offsets.contains(&offset)
     }

@@ -159,7 +159,8 @@ pub struct Snapshot<'a> {
 impl<'a> Snapshot<'a> {
     /// Checks the bytes of a snapshot file. Copies and allocates nothing. O(bytes).
     ///
-    /// [`ProducerStates::load_snapshot`] finds producers that contradict one another.
+    /// Each entry is checked on its own. [`ProducerStates::load_snapshot`] checks for duplicate
+    /// producer ids, and for transactions with the same first offset.
     ///
     /// # Errors
     /// [`ProducerSnapshotError`].
@@ -251,9 +252,10 @@ impl ProducerStates {
     /// the same bytes for these producers in that order. O(n) if the producers were added in id
     /// order, else O(n log n).
     ///
-    /// The host writes the bytes to a file with the [name](snapshot_file_name) of the offset that
-    /// is [due](Self::snapshot_due), and then calls [`snapshot_written`](Self::snapshot_written).
-    /// It need not hold the log's lock while it writes the file.
+    /// The host gets the offset from [`snapshot_due`](Self::snapshot_due), writes the bytes to the
+    /// file that [`snapshot_file_name`] names, and then calls
+    /// [`snapshot_written`](Self::snapshot_written). The host need not hold the log's lock while it
+    /// writes the file.
     pub fn encode_snapshot(&self, out: &mut Vec<u8>) {
         let slots = self.table.sorted();
         let entries = slots.iter().map(|&slot| {

@@ -35,18 +35,18 @@ pub struct ProducerStates {
     pub(super) transactions: Transactions,
     pub(super) verifications: Verifications,
     pub(super) snapshots: Snapshots,
-    /// The end of the log prefix that this state covers, once all ended transactions are confirmed.
+    /// The map end offset once all completed transactions are confirmed.
     pub(super) end_offset: i64,
-    /// The end of the log prefix that this state covers now.
+    /// The current map end offset: the exclusive end of the log prefix that this state covers.
     pub(super) confirmed_end_offset: i64,
-    /// Counts changes of producers, so that an outdated append is recognized.
+    /// Incremented whenever a producer changes, to detect an outdated append.
     pub(super) revision: u64,
     /// The stage of the last append of several batches. Reused to avoid allocations.
     pub(super) spare: Option<Box<Stage>>,
 }
 
 /// Misuse: an append cannot be committed, because the producer state changed after the append
-/// began, or belongs to another partition. Nothing changed.
+/// began, or because the append belongs to another partition. Nothing changed.
 ///
 /// A host that serializes its appends to a log never gets this error, and
 /// [`ProducerStates::append`] rules it out. If the batches are already written, rebuild the state
@@ -103,8 +103,8 @@ impl ProducerStates {
     ///     now: Timestamp,
     /// ) -> Result<i64, ProducerAppendError> {
     ///     let mut append = states.append(Origin::Client);
-    ///     if let ProducerVerdict::Duplicate(known) = append.push(batch)? {
-    ///         return Ok(known.first_offset());
+    ///     if let ProducerVerdict::Duplicate(original) = append.push(batch)? {
+    ///         return Ok(original.first_offset());
     ///     }
     ///     // The log writes the batch here. If it fails, return.
     ///     append.commit(now);
@@ -123,8 +123,9 @@ impl ProducerStates {
     /// Kafka does, drop the append in that case.
     ///
     /// Deviation: each batch is validated against the state after the preceding batches. Kafka
-    /// validates partly against the state before the append, and would accept a client's gap or
-    /// duplicate within one append. Its broker accepts only one batch from a client.
+    /// validates partly against the state before the append, and would accept a client's sequence
+    /// gap or duplicate within one append. However, a Kafka broker accepts only one batch per
+    /// append from a client.
     ///
     /// # Errors
     /// [`ProducerAppendError`].
@@ -414,7 +415,8 @@ impl ProducerStates {
         Ok(())
     }
 
-    /// Advances the confirmed end offset, unless an ended transaction is not confirmed.
+    /// Advances the map end offset, unless a completed transaction still awaits
+    /// `confirm_completed`.
     #[inline]
     pub(super) fn advance_confirmed_end(&mut self) {
         if !self.transactions.has_ended() {
@@ -460,8 +462,9 @@ impl ProducerStates {
         self.confirmed_end_offset
     }
 
-    /// Extends the covered log prefix to `offset`, exclusive, when no batch up to there has a
-    /// producer. Before the snapshot of a rolled segment, set it to the segment's base offset.
+    /// Extends the covered log prefix to `offset`, exclusive. Use it when no batch in the added
+    /// range has a producer id. When a segment is rolled, pass the new segment's base offset before
+    /// taking the snapshot.
     pub fn set_map_end_offset(&mut self, offset: i64) {
         self.end_offset = offset;
         self.advance_confirmed_end();
@@ -472,9 +475,9 @@ impl ProducerStates {
         &self.config
     }
 
-    /// Changes the config. A lower limit or a shorter expiration takes effect with the next new
-    /// producer, call of [`expire`](Self::expire), or snapshot load. The first guard and the hash
-    /// seed are unchanged.
+    /// Changes the config. A lower producer limit or a shorter expiration takes effect when the
+    /// next producer is added, [`expire`](Self::expire) is called, or a snapshot is loaded. The
+    /// first guard and the hash seed are unchanged.
     pub fn reconfigure(&mut self, config: ProducerConfig) {
         self.config = config;
     }

@@ -4,10 +4,11 @@
 use super::verification::EpochBump;
 use crate::error_code::ErrorCode;
 
-/// What a client supports of KIP-890, by the version of its request.
+/// Which parts of KIP-890 a client supports, derived from the version of its request.
 ///
-/// Before the first transactional batch of a partition, its leader sends `AddPartitionsToTxn` to
-/// the transaction coordinator. This type decides on `verifyOnly`, and translates a failure. Pass
+/// Before the first transactional batch of a partition, the partition's leader sends
+/// `AddPartitionsToTxn` to the transaction coordinator. This type decides that request's
+/// `verifyOnly` flag, and maps the coordinator's error to the error for the client. Pass
 /// `NETWORK_EXCEPTION` if there was no response.
 ///
 /// | coordinator's error | `Produce` | `TxnOffsetCommit` |
@@ -15,9 +16,9 @@ use crate::error_code::ErrorCode;
 /// | no response | `NOT_ENOUGH_REPLICAS` | `COORDINATOR_LOAD_IN_PROGRESS` |
 /// | `COORDINATOR_LOAD_IN_PROGRESS`, `COORDINATOR_NOT_AVAILABLE`, `NOT_COORDINATOR` | `NOT_ENOUGH_REPLICAS` | unchanged |
 /// | `CONCURRENT_TRANSACTIONS` | `NOT_ENOUGH_REPLICAS` up to version 11 | unchanged |
-/// | `PRODUCER_FENCED` | `INVALID_PRODUCER_EPOCH` | the same |
+/// | `PRODUCER_FENCED` | `INVALID_PRODUCER_EPOCH` | same as `Produce` |
 /// | `TRANSACTION_ABORTABLE` | `INVALID_TXN_STATE` up to version 10 | `INVALID_TXN_STATE` up to version 3 |
-/// | `CLUSTER_AUTHORIZATION_FAILED` | `INVALID_TXN_STATE` | the same |
+/// | `CLUSTER_AUTHORIZATION_FAILED` | `INVALID_TXN_STATE` | same as `Produce` |
 ///
 /// From `Produce` 12 on, Kafka's leader retries `CONCURRENT_TRANSACTIONS` every 20 ms, for 100 ms,
 /// before it returns that error. This only saves the client its own, longer backoff.
@@ -65,7 +66,7 @@ impl TransactionSupport {
     /// The error in the `Produce` response for this error of the coordinator.
     pub const fn produce_error(self, error: ErrorCode) -> ErrorCode {
         match error {
-            // Clients retry it without a metadata refresh.
+            // Clients retry `NOT_ENOUGH_REPLICAS` without a metadata refresh.
             ErrorCode::NetworkException
             | ErrorCode::CoordinatorLoadInProgress
             | ErrorCode::CoordinatorNotAvailable
@@ -80,7 +81,8 @@ impl TransactionSupport {
     /// The error in the `TxnOffsetCommit` response for this error of the coordinator.
     pub const fn offset_commit_error(self, error: ErrorCode) -> ErrorCode {
         match error {
-            // Clients retry it without another `FindCoordinator` request.
+            // Clients retry `COORDINATOR_LOAD_IN_PROGRESS` without another `FindCoordinator`
+            // request.
             ErrorCode::NetworkException => ErrorCode::CoordinatorLoadInProgress,
             other => self.known_error(other),
         }

@@ -31,7 +31,8 @@ pub struct CompletedTransaction {
     pub is_aborted: bool,
 }
 
-/// A transaction without a marker, or whose completion the host has not confirmed.
+/// A transaction that has no marker, or for which [`ProducerStates::confirm_completed`] has not
+/// been called.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[allow(clippy::exhaustive_structs, reason = "what is known of one")]
@@ -85,9 +86,9 @@ impl ProducerStates {
     /// Returns the oldest completed transaction that is not confirmed, with the last stable offset
     /// at its completion. An aborted transaction goes into the transaction index with that offset.
     ///
-    /// The transaction is ongoing until [`confirm_completed`](Self::confirm_completed) is called,
-    /// after the index was written (KAFKA-7866). A host that has no index to write, for example
-    /// during a replay, confirms at once.
+    /// The transaction is ongoing until [`confirm_completed`](Self::confirm_completed) is called.
+    /// Call that method after writing the transaction index (KAFKA-7866). A host that has no index
+    /// to write, for example during a replay, confirms at once.
     pub fn next_completed(&self) -> Option<(CompletedTransaction, i64)> {
         self.transactions.next_ended()
     }
@@ -100,7 +101,8 @@ impl ProducerStates {
         self.advance_confirmed_end();
     }
 
-    /// Releases the transactions whose marker is below the high watermark. O(released).
+    /// Removes the unreplicated transactions whose marker is below the high watermark, so that the
+    /// last stable offset can advance past them. O(removed transactions).
     #[doc(alias = "onHighWatermarkUpdated")]
     pub fn on_high_watermark(&mut self, high_watermark: i64) {
         self.transactions.release_below(high_watermark);
@@ -213,9 +215,9 @@ impl Transactions {
     /// lowest first offset of any other ongoing transaction, but at most the offset after its
     /// marker.
     ///
-    /// Deviation: Kafka ignores all transactions of the same producer. A follower that gets the
-    /// marker and that producer's next transaction in one append then indexes too large an offset,
-    /// and readers miss aborted transactions.
+    /// Deviation: Kafka ignores all transactions of the same producer. If a follower gets the
+    /// marker and that producer's next transaction in one append, it then writes too high a last
+    /// stable offset to the transaction index, and consumers miss aborted transactions.
     pub(super) fn next_ended(&self) -> Option<(CompletedTransaction, i64)> {
         let completed = *self.ended.front()?;
         let others = self.ongoing.iter().map(|(first_offset, _)| first_offset);
@@ -224,7 +226,7 @@ impl Transactions {
         Some((completed, first.map_or(after, |first| first.min(after))))
     }
 
-    /// Completes the transaction that ended first.
+    /// Confirms the oldest completed transaction, which makes it an unreplicated transaction.
     pub(super) fn confirm_ended(&mut self) {
         let Some(CompletedTransaction { first_offset, last_offset, .. }) = self.ended.pop_front()
         else {
@@ -246,7 +248,7 @@ impl Transactions {
         self.unreplicated.add(transaction);
     }
 
-    /// Releases the transactions whose marker is below this offset. O(released).
+    /// Removes the unreplicated transactions whose marker is below this offset. O(removed).
     pub(super) fn release_below(&mut self, offset: i64) {
         self.unreplicated.release_below(offset);
     }
@@ -412,7 +414,7 @@ impl Unreplicated {
         self.lowest.push_back(transaction);
     }
 
-    /// Releases the transactions whose marker is below this offset.
+    /// Removes the transactions whose marker is below this offset.
     fn release_below(&mut self, offset: i64) {
         while let Some(&UnreplicatedTransaction { first_offset, last_offset, .. }) =
             self.by_marker.front()

@@ -52,9 +52,9 @@ impl Default for Guard {
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[allow(clippy::exhaustive_enums, reason = "it does or does not")]
 pub enum EpochBump {
-    /// The client supports it.
+    /// The client supports transaction version 2.
     Supported,
-    /// The client is older.
+    /// The client does not support transaction version 2.
     Unsupported,
 }
 
@@ -83,12 +83,12 @@ impl Verification {
         Self { created, guard, lowest_sequence: sequence, epoch, epoch_bump }
     }
 
-    /// The time of the first request. Later requests do not renew it.
+    /// The time of the first verification request. Later requests do not update it.
     pub const fn created(&self) -> Timestamp {
         self.created
     }
 
-    /// The guard that an append must present.
+    /// The guard that must be passed to the append.
     pub const fn guard(&self) -> Guard {
         self.guard
     }
@@ -119,9 +119,9 @@ impl Verification {
         }
     }
 
-    /// Whether the verification stays pending after this accepted batch. It does if the batch is
-    /// not transactional, or is the marker of the transaction that precedes the one being verified
-    /// (KAFKA-18575).
+    /// Whether the verification stays pending after this accepted batch. It stays pending if the
+    /// batch is not transactional, or if the batch is the marker of the producer's previous
+    /// transaction (KAFKA-18575).
     pub const fn outlives(&self, batch: &ProducerBatch) -> bool {
         !batch.is_transactional()
             || (batch.is_marker()
@@ -218,8 +218,8 @@ impl ProducerStates {
         self.verifications.remove(producer_id);
     }
 
-    /// Removes all pending verifications: for a broker that no longer leads the partition.
-    /// Truncating and loading keep them, as in Kafka.
+    /// Removes all pending verifications. Call it when the broker no longer leads the partition.
+    /// Truncation and snapshot loading keep the verifications, as in Kafka.
     pub fn clear_verifications(&mut self) {
         self.verifications.clear();
     }

@@ -1,4 +1,4 @@
-//! The request builder: compares the partitions to fetch with those in the session.
+//! The request builder: compares the partitions to fetch with the partitions in the session.
 
 use super::entries::{Entries, Entry, NO_SLOT, PartitionData, Pending};
 use super::plan::{FetchPlan, SessionPartition};
@@ -28,16 +28,16 @@ pub struct WishList<'a> {
     id: TopicId,
     /// The entry that was added last.
     last: u32,
-    /// Whether the list of changes is insufficient: an entry was added twice and may be unchanged
-    /// after all, or its topic id changed.
+    /// Whether `build` must compare all entries with their previous data: an entry was added twice
+    /// and may be unchanged after all, or its topic id changed.
     needs_full_diff: bool,
 }
 
 impl FetcherSession {
     /// Returns the builder of the next request.
     ///
-    /// Add *all* partitions that are to be fetched, changed or not. The session forgets those that
-    /// are missing. The same order each time is fastest.
+    /// Add *all* partitions that are to be fetched, changed or not. The session forgets the
+    /// partitions that are not added. Adding them in the same order each time is fastest.
     #[doc(alias = "newBuilder")]
     pub fn wish(&mut self) -> WishList<'_> {
         self.roll_back_open_builder();
@@ -63,10 +63,10 @@ impl FetcherSession {
     /// Builds the next request from the partitions of the previous request, minus `removed`, plus
     /// the new or modified partitions in `changed`.
     ///
-    /// This is the incremental counterpart of [`wish`](Self::wish), for a fetcher that knows what
-    /// has changed. It also builds a full request when one is needed. A partition in both lists
-    /// stays. A removal is ignored if its topic id differs from the session's. The plan may list
-    /// the changed partitions in any order.
+    /// This is the incremental counterpart of [`wish`](Self::wish), for a fetcher that knows which
+    /// partitions have changed. It also builds a full request when one is needed. A partition in
+    /// both lists stays in the session. A removal is ignored if its topic id differs from the topic
+    /// id in the session. The plan may list the changed partitions in any order.
     ///
     /// O(changed · log changed) without allocation, if only parameters change and all topics have
     /// ids. Otherwise O(partitions of the session).
@@ -127,11 +127,11 @@ impl FetcherSession {
 }
 
 impl<'a> WishList<'a> {
-    /// Adds a partition of the topic `name`; `id` is [`TopicId::ZERO`] if the fetcher does not know
-    /// it.
+    /// Adds a partition of the topic `name`. `id` is [`TopicId::ZERO`] if the fetcher does not know
+    /// the topic id.
     ///
-    /// If the partition was added before, the last id and parameters win. A single addition without
-    /// an id keeps the request from using topic ids. O(1).
+    /// If the partition was added before, the last topic id and parameters win. If any partition is
+    /// added without a topic id, the request cannot use topic ids. O(1).
     #[inline]
     pub fn add(&mut self, id: TopicId, name: &str, request: &PartitionRequest) {
         self.select_topic(id, name);
@@ -179,14 +179,15 @@ impl<'a> WishList<'a> {
         let session = self.session;
         session.requested.clear();
         session.changes.move_slots_to(&mut session.requested);
-        // Partitions of one topic usually have adjacent slots, and then share its header.
+        // Partitions of one topic usually have adjacent slots. Sorted, they share one topic element
+        // in the request.
         session.requested.sort_unstable();
         session.is_open = false;
         FetchPlan::new(session, true)
     }
 
-    /// Adds, unchanged, the session's partitions that were neither added nor stamped with
-    /// `removal`.
+    /// Adds the session's remaining partitions, unchanged. Skips the partitions that were already
+    /// added, and the removed partitions, whose `seen` generation is `removal`.
     fn add_remaining(&mut self, removal: u32) {
         let order = mem::take(&mut self.session.order);
         for &slot in &order {
@@ -235,7 +236,7 @@ impl<'a> WishList<'a> {
     /// Adds a partition to the current topic.
     #[inline]
     fn add_to_topic(&mut self, request: &PartitionRequest) {
-        // Most likely it is in the next slot and has unchanged parameters.
+        // Fast path: the partition is usually in the next slot, with unchanged parameters.
         let slot = self.last.wrapping_add(1);
         let session = &mut *self.session;
         match session.entries.try_get_mut(slot) {
@@ -258,7 +259,7 @@ impl<'a> WishList<'a> {
         }
     }
 
-    /// Adds a partition that is not where it is expected.
+    /// Adds a partition that the fast path of `add_to_topic` did not handle.
     #[inline(never)]
     fn add_by_lookup(&mut self, request: &PartitionRequest) {
         let session = &mut *self.session;
@@ -302,8 +303,8 @@ impl<'a> WishList<'a> {
 }
 
 impl FetcherSession {
-    /// Replaces the session's partitions by those of the builder `generation`, of which `kept` are
-    /// in the session already.
+    /// Replaces the session's partitions with the partitions of the builder `generation`. `kept` is
+    /// the number of the builder's partitions that are already in the session.
     pub(super) fn replace_partitions(&mut self, generation: u32, kept: usize) {
         self.changes.clear();
         let has_added = self.requested.len() > kept;

@@ -41,7 +41,7 @@ impl PartitionData {
         }
     }
 
-    /// Whether `request` under `id` equals this data.
+    /// Whether this data equals `request` with the topic id `id`.
     ///
     /// Compared field by field: the request was just written, and wider loads would stall on those
     /// stores.
@@ -100,8 +100,8 @@ pub(super) struct Entry {
     /// The generation of the last builder or response that contained the entry.
     pub(super) seen: u32,
     pub(super) pending: Pending,
-    /// A hint: the entry that last followed this entry in a builder, unless it is in the next slot.
-    /// In a free entry, the next free slot.
+    /// A lookup hint: the slot of the entry that was added after this entry in the last builder.
+    /// Not updated if that entry is in the adjacent slot. In a free entry, the next free slot.
     pub(super) next: u32,
 }
 
@@ -149,7 +149,7 @@ impl Changes {
     #[inline]
     pub(super) fn record(&mut self, slot: u32, previous: &PartitionData) {
         self.slots.push(slot);
-        // A push would copy it twice.
+        // `push` would copy the data twice.
         self.previous.extend_from_slice(slice::from_ref(previous));
     }
 
@@ -170,7 +170,7 @@ impl Changes {
     }
 }
 
-/// Entries by slot, with an index.
+/// A slab of entries, with a hash index by topic and partition.
 #[derive(Clone, Debug)]
 pub(super) struct Entries {
     slots: Vec<Entry>,

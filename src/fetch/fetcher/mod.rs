@@ -1,5 +1,5 @@
-//! The fetcher's side of a session: what a consumer or a follower stores of its session with one
-//! broker.
+//! The fetcher's side of a session: the state that a consumer or a follower keeps for its session
+//! with one broker.
 //!
 //! Kafka: `FetchSessionHandler` (KIP-227, KIP-516, KAFKA-13079, KAFKA-13111).
 
@@ -62,9 +62,9 @@ use topics::{KnownIds, Topics};
 /// let request = PartitionRequest { partition: 0, params: FetchParams::new(100, 1 << 20) };
 /// let mut session = FetcherSession::new(0x5eed);
 ///
-/// let mut wish = session.wish();
-/// wish.add(id, "orders", &request);
-/// let plan = wish.build();
+/// let mut builder = session.wish();
+/// builder.add(id, "orders", &request);
+/// let plan = builder.build();
 /// assert!(plan.metadata().is_full() && plan.can_use_topic_ids());
 /// assert_eq!(plan.topics(13).count(), 1);
 ///
@@ -75,9 +75,9 @@ use topics::{KnownIds, Topics};
 /// assert_eq!(session.handle_response(head, [response]), ResponseVerdict::Opened);
 ///
 /// // Nothing changed: the next request names no partition at all.
-/// let mut wish = session.wish();
-/// wish.add(id, "orders", &request);
-/// let plan = wish.build();
+/// let mut builder = session.wish();
+/// builder.add(id, "orders", &request);
+/// let plan = builder.build();
 /// assert_eq!((plan.metadata().session_id, plan.metadata().epoch), (7, 1));
 /// assert_eq!(plan.to_send().len(), 0);
 /// ```
@@ -86,16 +86,16 @@ use topics::{KnownIds, Topics};
 ///
 /// The session is keyed by topic *name* and partition, even if requests use topic ids.
 ///
-/// | id in the session | id in the builder | other fields | the partition is | topic ids can be used |
+/// | topic id in the session | topic id in the builder | other fields | the partition is | topic ids can be used |
 /// | --- | --- | --- | --- | --- |
 /// | none | none | equal | unchanged: omitted | no |
-/// | none | X | any | altered: sent | if all others have ids |
+/// | none | X | any | altered: sent | if all other partitions have ids |
 /// | X | none | any | altered: sent | no |
 /// | X | X | equal | unchanged: omitted | yes |
 /// | X | X | differs | altered: sent | yes |
 /// | X | Y | any | replaced: sent, and X is forgotten from version 13 on | yes |
 /// | – | any | | added: sent | if it has an id |
-/// | X | – | | removed: forgotten | if all others have ids |
+/// | X | – | | removed: forgotten | if all other partitions have ids |
 /// | none | – | | removed: forgotten | no, it can only be forgotten by name (KAFKA-13079) |
 ///
 /// # What a response does to the metadata of the next request
@@ -123,12 +123,12 @@ pub struct FetcherSession {
     entries: Entries,
     topics: Topics,
     known_ids: KnownIds,
-    /// The session's partitions, as slots of `entries`, in its order.
+    /// The session's partitions in session order, as slots of `entries`.
     order: Vec<u32>,
     /// Whether `order` is sorted by slot, so that comparing two slots compares their positions.
     order_ascends: bool,
-    /// The generation of the last builder or response. The entries that it contained store this
-    /// value.
+    /// The generation of the last builder or response. Each entry that was in that builder or
+    /// response has this value in `seen`.
     generation: u32,
     /// Whether a builder was created and not built.
     is_open: bool,
@@ -143,7 +143,7 @@ pub struct FetcherSession {
     replaced: Vec<Dropped>,
     /// The number of `toForget` partitions in `dropped`.
     forgotten: usize,
-    /// The counters of [`stats`](Self::stats), without its gauge.
+    /// The counters that [`stats`](Self::stats) returns. The `partitions` gauge is not set here.
     counters: FetcherStats,
 }
 
@@ -197,7 +197,7 @@ impl FetcherSession {
         self.next
     }
 
-    /// The session's partitions in its order, as of the last plan.
+    /// The session's partitions in session order, as of the last plan.
     pub fn partitions(&self) -> PlannedPartitions<'_> {
         PlannedPartitions::new(self, &self.order)
     }
@@ -241,7 +241,7 @@ impl FetcherSession {
         entry.recorded(slot, &self.changes).unwrap_or(&entry.data)
     }
 
-    /// The generation of a new builder or response, which no entry has yet.
+    /// Returns the generation for a new builder or response. No entry has this generation yet.
     fn next_generation(&mut self) -> u32 {
         if self.generation == u32::MAX {
             self.entries.reset_seen();

@@ -93,7 +93,7 @@ impl<'a> FetchPlan<'a> {
         PlannedPartitions::new(self.session, self.slots_to_send())
     }
 
-    /// The partitions that the builder left out, in the order of the session.
+    /// The session's partitions that were not added to the builder, in the order of the session.
     pub fn to_forget(&self) -> ForgottenPartitions<'a> {
         let (forgotten, _) = self.dropped();
         self.forgotten_partitions(forgotten)
@@ -106,7 +106,7 @@ impl<'a> FetchPlan<'a> {
         self.forgotten_partitions(replaced)
     }
 
-    /// All partitions of the session, in its order.
+    /// All partitions of the session, in the order of the session.
     pub fn partitions(&self) -> PlannedPartitions<'a> {
         self.session.partitions()
     }
@@ -117,8 +117,8 @@ impl<'a> FetchPlan<'a> {
     }
 
     /// The topics of the request at `version`, in wire order. Adjacent partitions in
-    /// [`to_send`](Self::to_send) share an element if they have the same name, and from version 13
-    /// on the same id.
+    /// [`to_send`](Self::to_send) are grouped into one topic if they have the same topic name and,
+    /// from version 13 on, the same topic id.
     pub fn topics(
         &self,
         version: i16,
@@ -143,11 +143,11 @@ impl<'a> FetchPlan<'a> {
     }
 
     /// The request's `forgottenTopicsData` at `version`, ordered by each topic's first partition.
-    /// Partitions with the same topic name and id share an element, unless a partition with that
-    /// name and another id lies between them.
+    /// Partitions with the same topic name and topic id are grouped into one topic, unless a
+    /// partition with that name and another topic id lies between them.
     ///
-    /// From version 13 on it includes the replaced partitions. In older versions it must not: the
-    /// broker would forget the partition that the same request adds.
+    /// From version 13 on the list includes the replaced partitions. In older versions it must not
+    /// include them: the broker would forget the partition that the same request adds.
     ///
     /// Deviation: Kafka lists all partitions of a topic name under the first partition's id, even
     /// if they had another id.

@@ -1,4 +1,5 @@
-//! Responses: whether they match the request, and which request follows.
+//! Response handling: whether a response matches its request, and the session id and epoch of the
+//! next request.
 
 use super::FetcherSession;
 use super::entries::Pending;
@@ -34,8 +35,7 @@ pub struct AnsweredTopic<'a, P> {
     pub partitions: P,
 }
 
-/// How to handle a session that the broker created with a full response that does not match the
-/// request.
+/// How to handle a new session on the broker if its first response does not match the request.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum LeakedSession {
@@ -53,7 +53,7 @@ pub enum LeakedSession {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub struct Mismatch {
-    /// Partitions of the session that a full response leaves out.
+    /// Partitions of the session that are missing from a full response.
     pub missing_partitions: usize,
     /// Partitions of the response that are not in the session, including duplicates.
     pub extra_partitions: usize,
@@ -110,8 +110,8 @@ impl ResponseVerdict {
 
 impl FetcherSession {
     /// Handles the response to the last plan. Returns whether its partitions may be processed, and
-    /// sets the [metadata](Self::next_metadata) of the next request: [`FetcherSession`] has the
-    /// table.
+    /// sets the [metadata](Self::next_metadata) of the next request, as listed in the docs of
+    /// [`FetcherSession`].
     ///
     /// `topics` are the topics of the response. They are not read if there is a top-level error.
     /// O(partitions in the response).

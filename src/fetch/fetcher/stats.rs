@@ -9,7 +9,8 @@ use super::{FetcherSession, ResponseVerdict};
 pub struct FetcherStats {
     /// The partitions of the last plan.
     pub partitions: u64,
-    /// The full responses that opened a session. If it keeps rising, sessions are evicted or fail.
+    /// The full responses that opened a session. If this count keeps rising, sessions are being
+    /// evicted or are failing.
     pub sessions_opened: u64,
     /// The full responses without a session, as from a broker whose session cache is full.
     pub sessionless_responses: u64,

@@ -14,7 +14,7 @@ struct Topic {
     name: TopicName,
     /// The number of entries of this topic.
     entries: u32,
-    /// A hint: the index of the topic's id among the known ids when it was last added.
+    /// A lookup hint: the index of the topic's id in `KnownIds` when the topic was last added.
     id_index: u32,
     /// The index of the topic's last dropped partition. It may be left over from an earlier plan.
     last_dropped: u32,
@@ -109,8 +109,8 @@ impl Topics {
     }
 }
 
-/// Whether two names are equal. Most are short, and are compared as two machine words, without a
-/// call.
+/// Whether two names are equal. Short names, the common case, are compared as two machine words
+/// without a function call.
 #[inline]
 fn is_same(one: &str, other: &str) -> bool {
     const WORD: usize = size_of::<u64>();
@@ -133,7 +133,7 @@ fn is_same(one: &str, other: &str) -> bool {
 /// The number of unused ids that is tolerated without a clean-up.
 const SLACK: usize = 16;
 
-/// A topic id and its topic in two builders: the last finished one, and the one in progress.
+/// A topic id, with its topic in the last finished builder and in the builder in progress.
 #[derive(Clone, Copy, Debug)]
 struct KnownId {
     id: TopicId,
@@ -156,7 +156,7 @@ impl KnownId {
 
 /// The map from topic ids to topics, for the last finished builder and for the builder in progress.
 ///
-/// Each builder has its own generation. 0 means none.
+/// Each builder has its own generation. Generation 0 means no builder.
 #[derive(Clone, Debug)]
 pub(super) struct KnownIds {
     ids: Vec<KnownId>,
@@ -208,8 +208,8 @@ impl KnownIds {
         }
     }
 
-    /// Binds `id` to `topic` in the builder `generation`, unless it is bound there already. Returns
-    /// the id's index, which is found without hashing if it is `guess`.
+    /// Binds `id` to `topic` in the builder `generation`, unless that builder has already bound
+    /// `id`. Returns the index of `id`. If `guess` is that index, no hash lookup is needed.
     pub(super) fn bind(&mut self, id: TopicId, guess: u32, topic: u32, generation: u32) -> u32 {
         let binding = Binding { generation, topic };
         let guessed = self.ids.get(guess as usize).filter(|known| known.id == id);
@@ -224,7 +224,7 @@ impl KnownIds {
         index
     }
 
-    /// Finishes the builder `generation`. `None` if its request does not use topic ids.
+    /// Finishes the builder `generation`. Pass `None` if its request does not use topic ids.
     pub(super) fn finish(&mut self, generation: Option<u32>) {
         self.built = generation.unwrap_or(0);
         self.live = generation.map_or(0, |_| self.bound);
