@@ -14,7 +14,7 @@ pub(crate) struct Decoded {
     /// The id, most significant half first.
     pub(crate) bits: u128,
     /// The 4 padding bits of the last character. Kafka writes them as 0.
-    pub(crate) beyond: u8,
+    pub(crate) padding_bits: u8,
 }
 
 /// A byte that is not in the base64 alphabet.
@@ -32,19 +32,19 @@ pub(crate) fn random(random: &mut (impl Random + ?Sized)) -> NonZeroU128 {
     const HALF_WORD: NonZeroU32 = NonZeroU32::new(1 << 16).unwrap();
     // One id in 64 starts with `-`, so only a broken generator reaches this limit.
     const MAX_ATTEMPTS: usize = 16;
-    let draw = || {
-        let draws = (0..8).map(|_| u128::from(random.below(HALF_WORD)));
-        FIXED | draws.fold(0, |bits, draw| bits << 16 | draw) & RANDOM_BITS
+    let generate = || {
+        let samples = (0..8).map(|_| u128::from(random.below(HALF_WORD)));
+        FIXED | samples.fold(0, |bits, sample| bits << 16 | sample) & RANDOM_BITS
     };
-    let mut draws = core::iter::repeat_with(draw).take(MAX_ATTEMPTS);
-    draws.find(|id| !write(id.get()).starts_with(b"-")).unwrap_or(FIXED)
+    let mut candidates = core::iter::repeat_with(generate).take(MAX_ATTEMPTS);
+    candidates.find(|id| !write(id.get()).starts_with(b"-")).unwrap_or(FIXED)
 }
 
 /// Encodes an id.
 pub(crate) fn write(mut bits: u128) -> [u8; LEN] {
     // 22 characters of 6 bits are 132: the last four bits of the last character are padding.
-    let mut text = [0; LEN];
-    for (position, character) in text.iter_mut().rev().enumerate() {
+    let mut characters = [0; LEN];
+    for (position, character) in characters.iter_mut().rev().enumerate() {
         let sextet = if position == 0 {
             let sextet = (bits & 0b11) << 4;
             bits >>= 2;
@@ -60,23 +60,23 @@ pub(crate) fn write(mut bits: u128) -> [u8; LEN] {
             .copied()
             .unwrap_or_default();
     }
-    text
+    characters
 }
 
 /// Decodes an id.
-pub(crate) fn read(text: &[u8; LEN]) -> Result<Decoded, WrongCharacter> {
+pub(crate) fn read(characters: &[u8; LEN]) -> Result<Decoded, WrongCharacter> {
     let mut bits = 0_u128;
-    let mut beyond = 0;
-    for (position, &byte) in text.iter().enumerate() {
+    let mut padding_bits = 0;
+    for (position, &byte) in characters.iter().enumerate() {
         let sextet = sextet(byte).ok_or(WrongCharacter { byte, position })?;
         if position + 1 < LEN {
             bits = bits << 6 | u128::from(sextet);
         } else {
             bits = bits << 2 | u128::from(sextet >> 4);
-            beyond = sextet & 0b1111;
+            padding_bits = sextet & 0b1111;
         }
     }
-    Ok(Decoded { bits, beyond })
+    Ok(Decoded { bits, padding_bits })
 }
 
 /// The six bits that a character stands for.

@@ -26,8 +26,8 @@ pub fn partition_of(id: &str, partitions: u32) -> u32 {
 }
 
 /// Java's `String.hashCode`. O(length).
-pub(crate) fn java_hash(text: &str) -> i32 {
-    let units = text.encode_utf16();
+pub(crate) fn java_hash(string: &str) -> i32 {
+    let units = string.encode_utf16();
     units.fold(0_i32, |hash, unit| hash.wrapping_mul(31).wrapping_add(i32::from(unit)))
 }
 

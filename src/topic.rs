@@ -134,7 +134,7 @@ impl FromStr for TopicId {
                 position,
             },
         )?;
-        if id.beyond != 0 {
+        if id.padding_bits != 0 {
             return Err(ParseTopicIdError::TrailingBits);
         }
         Ok(Self::from_u128(id.bits))

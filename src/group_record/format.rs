@@ -28,7 +28,7 @@ impl<'a> Reader<'a> {
         Ok(bytes)
     }
 
-    pub(super) fn text(&mut self, length: usize) -> Result<&'a str, GroupRecordError> {
+    pub(super) fn string(&mut self, length: usize) -> Result<&'a str, GroupRecordError> {
         str::from_utf8(self.bytes(length)?).map_err(|_| GroupRecordError::Text)
     }
 
@@ -69,13 +69,13 @@ impl<'a> Reader<'a> {
         &mut self,
         mut read: impl FnMut(u32, &mut Self) -> Result<bool, GroupRecordError>,
     ) -> Result<(), GroupRecordError> {
-        let mut least = 0_u64;
+        let mut min_tag = 0_u64;
         for _ in 0..self.uvarint()? {
             let tag = self.uvarint()?;
-            if u64::from(tag) < least {
+            if u64::from(tag) < min_tag {
                 return Err(GroupRecordError::TagOrder { tag });
             }
-            least = u64::from(tag) + 1;
+            min_tag = u64::from(tag) + 1;
             let size = self.uvarint()?;
             let mut field = Self(self.bytes(usize::try_from(size).unwrap_or(usize::MAX))?);
             let wrong_size = GroupRecordError::TagSize { tag, size };
@@ -92,7 +92,7 @@ impl<'a> Reader<'a> {
 
     pub(super) fn compact_string(&mut self) -> Result<&'a str, GroupRecordError> {
         let length = self.length()?.ok_or(GroupRecordError::Length)?;
-        self.text(length)
+        self.string(length)
     }
 
     pub(super) fn end(&self) -> Result<(), GroupRecordError> {

@@ -23,7 +23,7 @@ pub enum GroupRecordType {
 }
 
 impl GroupRecordType {
-    const fn number(self) -> i16 {
+    const fn key_type(self) -> i16 {
         match self {
             Self::ConsumerGroupMetadata => 3,
             Self::ConsumerGroupPartitionMetadata => 4,
@@ -51,7 +51,7 @@ impl<'a> GroupRecordKey<'a> {
     pub fn encode(&self, out: &mut Vec<u8>) -> Result<(), GroupIdTooLong> {
         let bytes = self.group_id.len();
         let length = i16::try_from(bytes).map_err(|_| GroupIdTooLong { bytes })?;
-        out.extend_from_slice(&self.record_type.number().to_be_bytes());
+        out.extend_from_slice(&self.record_type.key_type().to_be_bytes());
         out.extend_from_slice(&length.to_be_bytes());
         out.extend_from_slice(self.group_id.as_bytes());
         Ok(())
@@ -72,7 +72,7 @@ impl<'a> GroupRecordKey<'a> {
         };
         let length = i16::from_be_bytes(reader.array()?);
         let length = usize::try_from(length).map_err(|_| GroupRecordError::Length)?;
-        let group_id = reader.text(length)?;
+        let group_id = reader.string(length)?;
         reader.end()?;
         Ok(Self { record_type, group_id })
     }

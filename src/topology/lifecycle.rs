@@ -44,7 +44,7 @@ impl TopologyManager {
         while let Some(token) = self.calls.first_timed_out(now) {
             debug!(token = token.number(), "topology description plugin call timed out");
             let ending = Ending::Failed(Some("Topology description plugin did not answer.".into()));
-            self.ended(token, ending, groups, random, now);
+            self.on_call_result(token, ending, groups, random, now);
             has_timed_out = true;
         }
         if has_timed_out {

@@ -173,8 +173,8 @@ impl TopologyManager {
     /// Begins an operation, which locks its groups.
     pub(super) fn begin(&mut self, id: OperationId, kind: Kind) {
         let operation = Operation { kind, is_lost: false };
-        for group_id in operation.held() {
-            self.overtake(&group_id);
+        for group_id in operation.locked_groups() {
+            self.mark_overtaken(&group_id);
             self.busy.insert(group_id, id);
         }
         trace!(operation = id.0, "operation on topology descriptions begun");
@@ -183,7 +183,7 @@ impl TopologyManager {
 
     /// Marks a group as overtaken in the deletion that unlocked it early, if there is such a
     /// deletion.
-    fn overtake(&mut self, group_id: &str) {
+    fn mark_overtaken(&mut self, group_id: &str) {
         if let Some((id, index)) = self.unlocked_early.remove(group_id)
             && let Some(Operation { kind: Kind::Deletion(deletion), .. }) =
                 self.operations.get_mut(&id)
@@ -196,16 +196,16 @@ impl TopologyManager {
 
     /// Unlocks a group if operation `id` holds its lock. After the shard was unloaded, another
     /// operation may hold the lock.
-    fn free(&mut self, group_id: &str, id: OperationId) {
+    fn unlock(&mut self, group_id: &str, id: OperationId) {
         if self.busy.get(group_id) == Some(&id) {
             self.busy.remove(group_id);
         }
     }
 
     /// Ends an operation, and unlocks its groups.
-    pub(super) fn finish(&mut self, id: OperationId, held: &[Arc<str>]) {
-        for group_id in held {
-            self.free(group_id, id);
+    pub(super) fn finish(&mut self, id: OperationId, locked_groups: &[Arc<str>]) {
+        for group_id in locked_groups {
+            self.unlock(group_id, id);
         }
         if self.cycle == Some(id) {
             self.cycle = None;

@@ -244,7 +244,7 @@ pub(super) enum Progress {
 
 impl Operation {
     /// The groups that the operation keeps locked after its effects are polled.
-    pub(super) fn held(&self) -> Vec<Arc<str>> {
+    pub(super) fn locked_groups(&self) -> Vec<Arc<str>> {
         match &self.kind {
             Kind::Push(Push { step: PushStep::Recording(_), .. }) | Kind::MarkUncertain(_) => {
                 Vec::new()
@@ -263,7 +263,7 @@ impl Operation {
     }
 
     /// The groups for which the operation is writing its final record.
-    pub(super) fn recorded(&self) -> impl Iterator<Item = &Arc<str>> {
+    pub(super) fn finalizing_groups(&self) -> impl Iterator<Item = &Arc<str>> {
         let (pushed, deleted) = match &self.kind {
             Kind::Push(Push { group_id, step: PushStep::Recording(_), .. }) => {
                 (Some(group_id), None)
@@ -299,15 +299,15 @@ impl Operation {
     }
 
     /// Whether the operation waits for the plugin to store this epoch's description for this group.
-    pub(super) fn awaits_set(&self, of: &Arc<str>, set: TopologyEpoch) -> bool {
+    pub(super) fn awaits_set(&self, expected_group: &Arc<str>, expected_epoch: TopologyEpoch) -> bool {
         matches!(&self.kind, Kind::Push(Push { group_id, epoch, step: PushStep::Calling })
-            if group_id == of && *epoch == set)
+            if group_id == expected_group && *epoch == expected_epoch)
     }
 
     /// Whether the operation is calling the plugin to delete, and has this group at `index`.
-    pub(super) fn awaits_delete(&self, of: &Arc<str>, index: usize) -> bool {
+    pub(super) fn awaits_delete(&self, expected_group: &Arc<str>, index: usize) -> bool {
         matches!(&self.kind, Kind::Deletion(Deletion { step: DeletionStep::Calling { groups, .. }, .. })
-            if groups.get(index).is_some_and(|it| it.group_id == *of))
+            if groups.get(index).is_some_and(|it| it.group_id == *expected_group))
     }
 
     /// The groups that the operation has unlocked early, each with its index.
@@ -355,7 +355,7 @@ impl TopologyManager {
         if let TopologyEffect::Write { operation, .. } | TopologyEffect::AwaitCommit { operation } =
             &effect
         {
-            self.release(*operation);
+            self.unlock_finalizing_groups(*operation);
         }
         Some(effect)
     }
@@ -363,9 +363,9 @@ impl TopologyManager {
     /// Unlocks the groups whose final record the operation is appending. The next operation sees
     /// that record, and the log preserves the order, so the next operation need not wait for the
     /// commit.
-    fn release(&mut self, id: OperationId) {
+    fn unlock_finalizing_groups(&mut self, id: OperationId) {
         let Self { operations, busy, .. } = self;
-        for group_id in operations.get(&id).into_iter().flat_map(Operation::recorded) {
+        for group_id in operations.get(&id).into_iter().flat_map(Operation::finalizing_groups) {
             if busy.get(group_id) == Some(&id) {
                 busy.remove(group_id);
             }
@@ -386,11 +386,11 @@ impl TopologyManager {
         random: &mut (impl Random + ?Sized),
         now: Monotonic,
     ) {
-        let Some(whole) = self.operations.remove(&operation) else {
+        let Some(entry) = self.operations.remove(&operation) else {
             return;
         };
-        let (held, is_lost) = (whole.held(), whole.is_lost);
-        let next = match whole.kind {
+        let (locked_groups, is_lost) = (entry.locked_groups(), entry.is_lost);
+        let next = match entry.kind {
             Kind::MarkUncertain(_) => None,
             Kind::Push(push) => {
                 self.push_written(operation, push, result, groups, random, now).map(Kind::Push)
@@ -400,7 +400,7 @@ impl TopologyManager {
                 .map(Kind::Deletion),
         };
         let next = next.map(|kind| Operation { kind, is_lost });
-        self.advance(operation, next, &held);
+        self.advance(operation, next, &locked_groups);
     }
 
     /// Reports the result of a [`SetCall`]. It is ignored if the call has timed out, or belongs to
@@ -413,9 +413,9 @@ impl TopologyManager {
         random: &mut (impl Random + ?Sized),
         now: Monotonic,
     ) {
-        let waits = self.waits_for(call.token());
-        if waits.is_some_and(|(operation, _)| operation.awaits_set(call.group_id(), call.epoch())) {
-            self.ended(call.token(), ending, groups, random, now);
+        let waiting = self.waiting_operation(call.token());
+        if waiting.is_some_and(|(operation, _)| operation.awaits_set(call.group_id(), call.epoch())) {
+            self.on_call_result(call.token(), ending, groups, random, now);
         }
     }
 
@@ -430,21 +430,21 @@ impl TopologyManager {
         random: &mut (impl Random + ?Sized),
         now: Monotonic,
     ) {
-        let waits = self.waits_for(call.token());
-        if waits.is_some_and(|(operation, index)| operation.awaits_delete(call.group_id(), index)) {
-            self.ended(call.token(), ending, groups, random, now);
+        let waiting = self.waiting_operation(call.token());
+        if waiting.is_some_and(|(operation, index)| operation.awaits_delete(call.group_id(), index)) {
+            self.on_call_result(call.token(), ending, groups, random, now);
         }
     }
 
     /// Returns the operation that waits for a call, and the call's index in that operation. The
     /// token alone does not identify a call, because the managers of other shards issue the same
     /// tokens.
-    fn waits_for(&self, token: Token) -> Option<(&Operation, usize)> {
+    fn waiting_operation(&self, token: Token) -> Option<(&Operation, usize)> {
         let call = self.calls.get(token)?;
         Some((self.operations.get(&call.operation)?, call.index))
     }
 
-    pub(super) fn ended(
+    pub(super) fn on_call_result(
         &mut self,
         token: Token,
         ending: Ending,
@@ -466,10 +466,10 @@ impl TopologyManager {
                 if is_lost {
                     self.respond_to_unloaded_push(id, outcome);
                 } else {
-                    let held = push.group_id.clone();
+                    let group_id = push.group_id.clone();
                     let next = self.on_set_result(id, push, outcome, groups, random, now);
                     let next = next.map(|push| Operation { kind: Kind::Push(push), is_lost });
-                    self.advance(id, next, &[held]);
+                    self.advance(id, next, &[group_id]);
                 }
             }
             Kind::Deletion(deletion) => {
@@ -503,12 +503,12 @@ impl TopologyManager {
 
     /// Stores `next` if the operation continues. Otherwise ends the operation and unlocks its
     /// groups.
-    fn advance(&mut self, id: OperationId, next: Option<Operation>, held: &[Arc<str>]) {
+    fn advance(&mut self, id: OperationId, next: Option<Operation>, locked_groups: &[Arc<str>]) {
         match next {
             Some(operation) => {
                 self.operations.insert(id, operation);
             }
-            None => self.finish(id, held),
+            None => self.finish(id, locked_groups),
         }
     }
 }

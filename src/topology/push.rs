@@ -120,8 +120,8 @@ impl PushRequest<'_> {
 }
 
 /// Whether Java's `trim` leaves nothing of a string: it has only spaces and control characters.
-fn is_blank(text: &str) -> bool {
-    text.chars().all(|char| char <= ' ')
+fn is_blank(string: &str) -> bool {
+    string.chars().all(|char| char <= ' ')
 }
 
 /// The reason why a push failed.

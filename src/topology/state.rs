@@ -298,7 +298,7 @@ impl TopologyManager {
         manager.uncleaned.extend(state.uncleaned.iter().cloned());
         for (id, operation) in &state.operations {
             if !operation.is_lost {
-                manager.busy.extend(operation.held().into_iter().map(|group_id| (group_id, *id)));
+                manager.busy.extend(operation.locked_groups().into_iter().map(|group_id| (group_id, *id)));
                 let unlocked_early = operation.unlocked_early();
                 manager
                     .unlocked_early
@@ -346,12 +346,12 @@ impl TopologyState {
         if self.shard.is_some() {
             return Ok(());
         }
-        let operates = self.operations.iter().any(|(_, it)| !it.is_lost);
+        let has_operations = self.operations.iter().any(|(_, it)| !it.is_lost);
         for (list, is_kept) in [
             ("push windows", !self.push_windows.is_empty()),
             ("conversion windows", !self.conversion_windows.is_empty()),
             ("uncleaned groups", !self.uncleaned.is_empty()),
-            ("operations", operates || self.cycle.is_some()),
+            ("operations", has_operations || self.cycle.is_some()),
         ] {
             if is_kept {
                 return Err(TopologyStateError::NotLoaded { list });
@@ -361,17 +361,17 @@ impl TopologyState {
     }
 
     fn check_operations(&self) -> Result<(), TopologyStateError> {
-        let is_past = |(id, _): &(OperationId, _)| id.number() < self.next_operation;
-        if self.next_operation > SEQUENCE_MAX || !self.operations.last().is_none_or(is_past) {
+        let is_issued = |(id, _): &(OperationId, _)| id.number() < self.next_operation;
+        if self.next_operation > SEQUENCE_MAX || !self.operations.last().is_none_or(is_issued) {
             return Err(TopologyStateError::Numbers { list: "operations" });
         }
         if let Some((id, _)) = self.operations.iter().find(|(_, it)| !it.is_consistent()) {
             return Err(TopologyStateError::Operation(*id));
         }
-        let mut taken = BTreeSet::new();
+        let mut locked_groups = BTreeSet::new();
         for (_, operation) in self.operations.iter().filter(|(_, it)| !it.is_lost) {
-            for group_id in operation.held() {
-                if !taken.insert(group_id.clone()) {
+            for group_id in operation.locked_groups() {
+                if !locked_groups.insert(group_id.clone()) {
                     return Err(TopologyStateError::TwoOperations(group_id));
                 }
             }
@@ -380,7 +380,7 @@ impl TopologyState {
             for (_, group_id) in operation.unlocked_early() {
                 // `unlocked_early` omits overtaken groups, since the operation no longer writes
                 // their records.
-                if !taken.insert(group_id.clone()) {
+                if !locked_groups.insert(group_id.clone()) {
                     return Err(TopologyStateError::TwoOperations(group_id.clone()));
                 }
             }
@@ -400,8 +400,8 @@ impl TopologyState {
     fn check_calls(&self) -> Result<(), TopologyStateError> {
         let next = self.next_token;
         let is_numbered = self.shard.is_none() || next.leader_epoch() >= 0;
-        let is_past = |call: &CallState| call.token < next;
-        if !is_numbered || next.number() > SEQUENCE_MAX || !self.calls.last().is_none_or(is_past) {
+        let is_issued = |call: &CallState| call.token < next;
+        if !is_numbered || next.number() > SEQUENCE_MAX || !self.calls.last().is_none_or(is_issued) {
             return Err(TopologyStateError::Numbers { list: "calls" });
         }
         let mut calls: Vec<_> = self.calls.iter().map(|it| (it.operation, it.index)).collect();

@@ -110,7 +110,7 @@ pub fn encode_transaction_value(
         | u128::from(values.timeout_ms.cast_unsigned());
     out.extend_from_slice(&start.to_be_bytes());
     out.extend_from_slice(&values.state.number().to_be_bytes());
-    let (kept, added) = match &change.partitions {
+    let (existing, added) = match &change.partitions {
         PartitionChange::Keep => (entry.partitions.as_slice(), [].as_slice()),
         PartitionChange::Clear => ([].as_slice(), [].as_slice()),
         PartitionChange::Add(added) => (entry.partitions.as_slice(), added.as_slice()),
@@ -118,8 +118,8 @@ pub fn encode_transaction_value(
     match (values.state, is_flexible) {
         (TransactionState::Empty, true) => put_compact_count(None, out),
         (TransactionState::Empty, false) => out.extend_from_slice(&(-1_i32).to_be_bytes()),
-        (_, true) => put_partitions::<true>(kept, added, out),
-        (_, false) => put_partitions::<false>(kept, added, out),
+        (_, true) => put_partitions::<true>(existing, added, out),
+        (_, false) => put_partitions::<false>(existing, added, out),
     }
     out.extend_from_slice(&values.updated.as_millis().to_be_bytes());
     out.extend_from_slice(&values.started.as_millis().to_be_bytes());
@@ -162,7 +162,7 @@ fn put_tagged_fields(values: &TransactionValues, out: &mut Vec<u8>) {
 
 /// Merges two sorted lists, and writes them grouped by topic.
 fn put_partitions<const FLEXIBLE: bool>(
-    mut kept: &[TopicPartition],
+    mut existing: &[TopicPartition],
     mut added: &[TopicPartition],
     out: &mut Vec<u8>,
 ) {
@@ -170,16 +170,16 @@ fn put_partitions<const FLEXIBLE: bool>(
     let (start, mut topics) = (out.len(), 0);
     put_length::<FLEXIBLE>(topics, out);
     let first = out.len();
-    while let Some(topic) = first_topic(kept, added) {
+    while let Some(topic) = first_topic(existing, added) {
         topics += 1;
         if FLEXIBLE {
             put_compact_string(Some(topic), out);
         } else {
             put_string(Some(topic.as_bytes()), out);
         }
-        let (kept, added) = (split_topic(&mut kept, topic), split_topic(&mut added, topic));
-        put_length::<FLEXIBLE>(kept.len() + added.len(), out);
-        put_indexes(kept, added, out);
+        let (existing, added) = (split_topic(&mut existing, topic), split_topic(&mut added, topic));
+        put_length::<FLEXIBLE>(existing.len() + added.len(), out);
+        put_indexes(existing, added, out);
         if FLEXIBLE {
             // No tagged fields.
             put_uvarint(0, out);
@@ -204,10 +204,10 @@ fn put_length<const FLEXIBLE: bool>(length: usize, out: &mut Vec<u8>) {
 
 /// The first topic of two ordered lists.
 fn first_topic<'a>(
-    kept: &'a [TopicPartition],
+    existing: &'a [TopicPartition],
     added: &'a [TopicPartition],
 ) -> Option<&'a TopicName> {
-    match (kept.first(), added.first()) {
+    match (existing.first(), added.first()) {
         (Some(one), Some(other)) if other.topic < one.topic => Some(&other.topic),
         (one, other) => one.or(other).map(|it| &it.topic),
     }
@@ -222,10 +222,10 @@ fn split_topic<'a>(list: &mut &'a [TopicPartition], topic: &TopicName) -> &'a [T
 }
 
 /// Merges two sorted lists of one topic, and writes their partition indexes.
-fn put_indexes(mut kept: &[TopicPartition], mut added: &[TopicPartition], out: &mut Vec<u8>) {
-    while let ([one, kept_rest @ ..], [other, added_rest @ ..]) = (kept, added) {
+fn put_indexes(mut existing: &[TopicPartition], mut added: &[TopicPartition], out: &mut Vec<u8>) {
+    while let ([one, existing_rest @ ..], [other, added_rest @ ..]) = (existing, added) {
         let next = if one.partition < other.partition {
-            kept = kept_rest;
+            existing = existing_rest;
             one
         } else {
             added = added_rest;
@@ -233,7 +233,7 @@ fn put_indexes(mut kept: &[TopicPartition], mut added: &[TopicPartition], out: &
         };
         out.extend_from_slice(&next.partition.to_be_bytes());
     }
-    let rest = if kept.is_empty() { added } else { kept };
+    let rest = if existing.is_empty() { added } else { existing };
     for it in rest {
         out.extend_from_slice(&it.partition.to_be_bytes());
     }
