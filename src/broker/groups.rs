@@ -52,9 +52,9 @@ impl GroupShard {
     /// Like [`new`](Self::new), for a host whose [plugin](TopologyConfig::with_plugin) stores the
     /// topology descriptions of streams groups. The shard runs the [topology
     /// manager](crate::topology), and the host executes the [plugin calls](Self::poll_plugin_call).
+    ///
     /// The plugin's fencing tokens begin with the leader epoch. If the plugin stores these tokens,
     /// each new shard of a partition needs a higher leader epoch than the previous shard.
-    /// leader epoch for each new shard of a partition.
     pub fn with_topology(
         mut config: GroupConfig,
         topology: TopologyConfig,

@@ -14,9 +14,9 @@ use crate::transaction::{
 
 /// A [`TransactionCoordinator`] that writes to a [`PartitionLog`], under one leader epoch.
 ///
+/// [Replay](Self::replay) the stored batches, call [`end_replay`](Self::end_replay), then
 /// [poll](Self::poll). Pass requests, marker results and timeouts to the
 /// [`coordinator`](Self::coordinator), and poll after each call.
-/// [`coordinator`](Self::coordinator), and poll after each.
 #[doc(alias = "TransactionStateManager")]
 #[derive(Debug)]
 pub struct TransactionShard {
