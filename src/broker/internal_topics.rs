@@ -12,7 +12,7 @@ use crate::time::Monotonic;
 
 /// The maximum number of topics with a tracked backoff. Further topics are retried with each
 /// heartbeat.
-const MAX_ATTEMPTS: usize = 1_000;
+const MAX_TRACKED_TOPICS: usize = 1_000;
 /// The maximum number of errors that one response lists.
 const MAX_ERRORS: usize = 3;
 
@@ -56,7 +56,7 @@ impl InternalTopics {
                 continue;
             }
             due.push(topic.clone());
-            if self.attempts.len() < MAX_ATTEMPTS {
+            if self.attempts.len() < MAX_TRACKED_TOPICS {
                 let retry_at = now.saturating_add(backoff_ms);
                 let attempt = Attempt { backoff_ms, retry_at, error: None };
                 self.attempts.insert(topic.name.clone(), attempt);

@@ -454,9 +454,9 @@ impl PartitionLog {
             content,
             position: None,
         };
-        if let ProducerVerdict::Duplicate(known) = self.producers.push(&mut append, &pushed)? {
-            let offsets = known.first_offset()..known.last_offset.saturating_add(1);
-            return Ok(Appended { offsets, max_timestamp: known.timestamp, is_duplicate: true });
+        if let ProducerVerdict::Duplicate(original) = self.producers.push(&mut append, &pushed)? {
+            let offsets = original.first_offset()..original.last_offset.saturating_add(1);
+            return Ok(Appended { offsets, max_timestamp: original.timestamp, is_duplicate: true });
         }
         let batch = LogBatch { header: &encoded, records, log: self };
         let offsets = batch.offsets();

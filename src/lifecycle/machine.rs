@@ -53,7 +53,7 @@ struct InFlight {
     request: RequestId,
     /// For a heartbeat, the number of offline directories that it reports. `None` for a
     /// registration.
-    reported: Option<usize>,
+    offline_count: Option<usize>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -135,7 +135,7 @@ impl BrokerLifecycle {
         result: Result<i64, ErrorCode>,
         now: Monotonic,
     ) {
-        if self.in_flight.take_if(|it| it.request == request && it.reported.is_none()).is_none() {
+        if self.in_flight.take_if(|it| it.request == request && it.offline_count.is_none()).is_none() {
             return;
         }
         match result {
@@ -157,13 +157,13 @@ impl BrokerLifecycle {
         result: Result<HeartbeatResponse, ErrorCode>,
         now: Monotonic,
     ) {
-        let in_flight = self.in_flight.take_if(|it| it.request == request && it.reported.is_some());
-        let Some(InFlight { reported: Some(reported), .. }) = in_flight else { return };
+        let in_flight = self.in_flight.take_if(|it| it.request == request && it.offline_count.is_some());
+        let Some(InFlight { offline_count: Some(offline_count), .. }) = in_flight else { return };
         let response = match result {
             Ok(response) => response,
             Err(error) => return self.fail("BrokerHeartbeat", error, now),
         };
-        for directory in self.offline.iter_mut().take(reported) {
+        for directory in self.offline.iter_mut().take(offline_count) {
             directory.deadline = None;
         }
         let mut delay_ms = self.config.heartbeat_interval_ms;
@@ -341,7 +341,7 @@ impl BrokerLifecycle {
         let request = RequestId(self.stats.registrations + self.stats.heartbeats);
         let Some(broker_epoch) = self.epoch.filter(|_| self.is_registered) else {
             self.stats.registrations += 1;
-            self.in_flight = Some(InFlight { request, reported: None });
+            self.in_flight = Some(InFlight { request, offline_count: None });
             return self.effects.push_back(LifecycleEffect::Register { request });
         };
         let mut offline_directories: Vec<_> = self.offline.iter().map(|it| it.id).collect();
@@ -358,7 +358,7 @@ impl BrokerLifecycle {
             cordoned_directories: has_cordoning.then(|| self.cordoned.clone()),
         };
         self.stats.heartbeats += 1;
-        self.in_flight = Some(InFlight { request, reported: Some(self.offline.len()) });
+        self.in_flight = Some(InFlight { request, offline_count: Some(self.offline.len()) });
         self.effects.push_back(LifecycleEffect::Heartbeat { request, heartbeat });
     }
 }

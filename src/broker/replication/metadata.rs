@@ -108,10 +108,10 @@ impl Replication {
     #[must_use = "the broker acts on old metadata unless each step is executed"]
     pub fn apply(&mut self, update: &ImageUpdate, now: Monotonic) -> Vec<MetadataStep> {
         let mut steps = Vec::new();
-        let own = update.image().broker(self.manager.broker_id());
+        let registration = update.image().broker(self.manager.broker_id());
         if self.has_metadata {
             self.plan(update, &mut steps, now);
-        } else if own.is_some_and(|own| own.epoch() == self.manager.broker_epoch()) {
+        } else if registration.is_some_and(|it| it.epoch() == self.manager.broker_epoch()) {
             self.has_metadata = true;
             steps.push(MetadataStep::DeleteStrayLogs);
             self.plan(&update.from_empty(), &mut steps, now);
@@ -120,8 +120,8 @@ impl Replication {
     }
 
     /// Whether a stored log is stray: `image` does not assign its partition to this broker. `image`
-    /// must be the last applied image. No log is stray before the first update is applied. O(log
-    /// *n*).
+    /// must be the last applied image. No log is stray before the first update is applied.
+    /// O(log *n*).
     pub fn is_stray(&self, image: &ClusterImage, id: TopicIdPartition) -> bool {
         let partition = image.partition(id.topic_id, id.partition);
         self.has_metadata
@@ -144,8 +144,8 @@ impl Replication {
         epochs: LeaderEpochs,
         now: Monotonic,
     ) -> Result<(), ReplicaError> {
-        let own = log.partition();
-        if own.topic != change.topic || own.partition != change.id.partition {
+        let partition = log.partition();
+        if partition.topic != change.topic || partition.partition != change.id.partition {
             return Err(ReplicaError::WrongLog);
         }
         let high_watermark = Some(log.high_watermark());
@@ -263,7 +263,7 @@ impl Replication {
             registration: registration.clone(),
             min_insync_replicas: self.min_insync_replicas(image, Some(topic)),
         };
-        let mut reconfigured = self.reconfigured(update);
+        let mut reconfigured = self.reconfigured_partitions(update);
         for replica in local.leaders.iter().chain(&local.followers) {
             let id = TopicIdPartition::new(replica.topic_id, replica.partition);
             reconfigured.remove(&id);
@@ -285,7 +285,7 @@ impl Replication {
     }
 
     /// The partitions whose `min.insync.replicas` may have changed.
-    fn reconfigured(&self, update: &ImageUpdate) -> BTreeSet<TopicIdPartition> {
+    fn reconfigured_partitions(&self, update: &ImageUpdate) -> BTreeSet<TopicIdPartition> {
         let image = update.image();
         let has_changed = |topic| {
             self.min_insync_replicas(update.previous(), topic)
