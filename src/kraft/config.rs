@@ -82,11 +82,11 @@ pub struct ReplicaConfig {
     pub retry_backoff_ms: u32,
     /// `controller.quorum.request.timeout.ms`: 2,000 by default.
     pub request_timeout_ms: u32,
-    /// `controller.quorum.election.backoff.max.ms`: the longest that a voter waits for an election
-    /// after its leader has resigned. 1,000 by default.
+    /// `controller.quorum.election.backoff.max.ms`: the maximum backoff before a voter starts an
+    /// election after its leader has resigned. 1,000 by default.
     pub election_backoff_max_ms: u32,
-    /// `controller.quorum.append.linger.ms`, how long appended records wait for their batch to
-    /// fill: 25 by default.
+    /// `controller.quorum.append.linger.ms`: how long the leader accumulates records in a batch
+    /// before it writes the batch. 25 by default.
     pub append_linger_ms: u32,
     /// The maximum size of a batch, in bytes: 8 MiB by default.
     pub max_batch_bytes: usize,

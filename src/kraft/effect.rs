@@ -19,7 +19,7 @@ pub struct Persist {
     pub version: KRaftVersion,
 }
 
-/// The log range to read for a `Fetch` response: batches from the one that contains `from` on.
+/// The log range to read for a `Fetch` response. It starts with the batch that contains `from`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ReadRecords {
@@ -75,8 +75,9 @@ pub enum Reply {
 /// An action that the host executes for the replica. Each effect must be complete before the next
 /// one is executed.
 ///
-/// The host has to report the completion of some effects. Until it does, the replica does nothing
-/// that depends on them, and [`Replica::waits_for`](crate::kraft::Replica::waits_for) returns them:
+/// The host has to report the completion of the effects in this table. While such an effect is
+/// outstanding, [`Replica::waits_for`](crate::kraft::Replica::waits_for) returns it, and the
+/// replica does nothing that depends on it:
 ///
 /// | effect | reported by |
 /// | --- | --- |
@@ -85,7 +86,7 @@ pub enum Reply {
 /// | [`InstallSnapshot`](Self::InstallSnapshot) | [`snapshot_installed`](crate::kraft::Replica::snapshot_installed) |
 /// | [`Deliver`](Self::Deliver), [`LoadSnapshot`](Self::LoadSnapshot) | [`applied`](crate::kraft::Replica::applied) |
 ///
-/// The response to a [`Send`](Self::Send), or its failure, goes to
+/// Pass the response to a [`Send`](Self::Send), or the request's failure, to
 /// [`handle_response`](crate::kraft::Replica::handle_response).
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[must_use = "an effect is to be carried out"]
@@ -93,7 +94,7 @@ pub enum Reply {
 pub enum ReplicaEffect {
     /// Make this election state durable before executing any later effect.
     Persist(Persist),
-    /// Send a request. Its response, or its failure, goes to
+    /// Send a request. Pass its response, or its failure, to
     /// [`Replica::handle_response`](crate::kraft::Replica::handle_response).
     Send {
         /// The correlation id of the request.
@@ -129,18 +130,18 @@ pub enum ReplicaEffect {
     },
     /// The log is committed up to this offset, exclusive. The offset never decreases.
     HighWatermark(i64),
-    /// Begin to receive a snapshot. An unfinished one is dropped.
+    /// Start the download of a snapshot. Discard any partially downloaded snapshot.
     OpenSnapshot(OffsetAndEpoch),
-    /// Add bytes to the snapshot that is being received.
+    /// Append bytes to the snapshot that is being downloaded.
     WriteSnapshot(Bytes),
-    /// The snapshot that is being received is complete, and ahead of the whole log.
+    /// Install the downloaded snapshot, which is complete and is ahead of the whole local log.
     ///
     /// Read the whole snapshot first, since a corrupt one must not replace the log. Make it
     /// durable, replace the log by an empty one that starts at the snapshot's end offset, then call
     /// [`Replica::snapshot_installed`](crate::kraft::Replica::snapshot_installed) with the
     /// snapshot's control records.
     InstallSnapshot(OffsetAndEpoch),
-    /// Drop the snapshot that is being received.
+    /// Discard the partially downloaded snapshot.
     DropSnapshot,
     /// Apply committed records to the state machine, then call
     /// [`Replica::applied`](crate::kraft::Replica::applied).
@@ -154,11 +155,11 @@ pub enum ReplicaEffect {
     /// [`Replica::applied`](crate::kraft::Replica::applied) with its offset.
     ///
     /// On a formatted quorum the first snapshot is the bootstrap checkpoint, which was never
-    /// committed. Call `applied` even if the state machine ignores it: records are delivered only
-    /// after that.
+    /// committed. Call `applied` even if the state machine ignores that checkpoint: no records are
+    /// delivered before the call.
     LoadSnapshot(OffsetAndEpoch),
-    /// The leader has changed. The state machine of a new leader is notified of its own leadership
-    /// only when it has applied all records that were committed before.
+    /// The leader has changed. If this replica is the new leader, the effect is delayed until the
+    /// state machine has applied all records of earlier epochs.
     LeaderChanged {
         /// The leader, if it is known.
         leader_id: Option<i32>,

@@ -47,8 +47,8 @@ impl ElectionState {
         Ok(Self::new(epoch, None, Some(voted_key), voters))
     }
 
-    /// An epoch led by `leader_id`. A vote of the same epoch is kept too, even if it was for
-    /// another replica.
+    /// An epoch led by `leader_id`. `voted_key` is the replica's vote in this epoch, which may be
+    /// for a replica other than the leader.
     ///
     /// # Errors
     ///

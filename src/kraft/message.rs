@@ -48,8 +48,8 @@ pub struct RequestHeader<'a> {
     /// The cluster id of the request; `None` matches every cluster. An empty string is not treated
     /// as `None`, and does not match.
     pub cluster_id: Option<&'a str>,
-    /// Whether the request names partition 0 of the metadata topic and nothing else. `Fetch` names
-    /// the topic by id, the others by name.
+    /// Whether the request names partition 0 of the metadata topic and nothing else. `Fetch`
+    /// identifies the topic by id, the other APIs by name.
     pub is_metadata_partition: bool,
     /// The version of the request.
     pub version: i16,
@@ -118,7 +118,8 @@ pub enum KnownHighWatermark {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[allow(clippy::exhaustive_structs, reason = "released as exhaustive")]
 pub struct FetchRecordsRequest {
-    /// The sender. A tool has a negative id, and is not tracked.
+    /// The sender. A fetcher without a node id sends a negative id, and the leader does not track
+    /// it.
     pub replica: ReplicaKey,
     /// The sender's current leader epoch.
     pub leader_epoch: i32,
@@ -259,7 +260,8 @@ pub enum Request {
     ApiVersions,
 }
 
-/// The partition data of a response: the fields that all APIs have in common, and the API's own.
+/// The partition data of a response: the fields that all APIs have in common, and an API-specific
+/// body.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[doc(alias = "PartitionData")]
 #[allow(clippy::exhaustive_structs, reason = "released as exhaustive")]
@@ -270,7 +272,7 @@ pub struct PartitionAnswer<T> {
     pub leader_id: Option<i32>,
     /// The responder's epoch.
     pub epoch: i32,
-    /// The API's own fields.
+    /// The API-specific fields.
     pub body: T,
 }
 
@@ -408,7 +410,7 @@ impl Response {
     /// The response to `ApiVersions` from a node that serves the APIs with these keys.
     ///
     /// Both brokers and controllers advertise levels of `kraft.version`. But only controllers serve
-    /// `Vote`, so a node that does not is a broker.
+    /// `Vote`, so a node without that API is a broker.
     ///
     /// ```
     /// use kafka_coordination::ErrorCode;

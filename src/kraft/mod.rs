@@ -8,15 +8,15 @@
 //! | [`message`] | the requests and responses of the quorum |
 //! | [`log`] | the index of a replica's log, and the serialisation of control records and snapshots |
 //! | [`voters`] | replica keys, endpoints and voter sets |
-//! | [`format`] | what a node's directories contain before its first start |
+//! | [`format`] | storage formatting, and validation of the quorum configs |
 //! | [`voter_changes`] | adding, removing and updating voters without a [`Replica`] |
 //!
 //! # Vocabulary
 //!
 //! | term | meaning |
 //! | --- | --- |
-//! | replica key | a replica's id and the id of its metadata directory: with another disk it is another replica |
-//! | voter | a replica that votes and counts for commits |
+//! | replica key | a node id and the id of the node's metadata directory: a node with a new disk is a different replica |
+//! | voter | a replica that votes, and counts towards the high watermark |
 //! | observer | any other replica that fetches |
 //! | static voters | the voters of `controller.quorum.voters`, without directory ids; in effect while the log has no `VotersRecord` |
 //! | voters in effect | the voters of the log's last `VotersRecord`, committed or not |
@@ -37,10 +37,10 @@
 //! };
 //! use kafka_coordination::kraft::voters::{KRaftVersion, ListenerName, VoterSet};
 //!
-//! // The operator formats the nodes of a new quorum with its first voters.
-//! let first = "1@a:9093:AAAAAAAAAAcAAAAAAAAAZQ,2@b:9093:AAAAAAAAAAcAAAAAAAAAyQ";
-//! let first: DynamicVoters = first.parse()?;
-//! let voters = first.to_voter_set(&ListenerName::new("CONTROLLER"));
+//! // The operator formats the nodes of a new quorum with the initial voters.
+//! let option = "1@a:9093:AAAAAAAAAAcAAAAAAAAAZQ,2@b:9093:AAAAAAAAAAcAAAAAAAAAyQ";
+//! let initial_voters: DynamicVoters = option.parse()?;
+//! let voters = initial_voters.to_voter_set(&ListenerName::new("CONTROLLER"));
 //! let now = Timestamp::from_millis(1_000);
 //! let header = SnapshotHeader {
 //!     last_contained_log_timestamp: now,

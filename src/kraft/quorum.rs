@@ -171,8 +171,8 @@ impl QuorumState {
         &mut self.state
     }
 
-    /// A counter that every transition increments, so that a response to a request of an earlier
-    /// state can be recognised.
+    /// A counter that every transition increments. It is used to recognise a response to a request
+    /// that was sent in an earlier state.
     pub const fn generation(&self) -> u64 {
         self.generation
     }
@@ -223,9 +223,9 @@ impl QuorumState {
     /// Transitions to [`Unattached`] in a higher epoch. A [`Prospective`] replica that has lost its
     /// election may stay in its current epoch.
     ///
-    /// A running election timeout continues, so that messages of ever higher epochs do not postpone
-    /// an election forever. A follower, a leader and a rejected prospective replica get a new
-    /// random timeout.
+    /// A running election timeout is not reset, so that messages with ever higher epochs cannot
+    /// postpone an election forever. A follower, a leader, and a prospective replica whose pre-vote
+    /// was rejected get a new random timeout.
     ///
     /// # Errors
     ///
@@ -273,7 +273,7 @@ impl QuorumState {
     ///
     /// # Errors
     ///
-    /// A leader is known, or the new one is the replica itself.
+    /// A leader is already known, or `leader_id` is the local node id.
     pub fn note_leader(
         &mut self,
         leader_id: i32,
@@ -461,13 +461,13 @@ impl QuorumState {
     /// Transitions to [`Follower`] of `leader_id`: in a higher epoch, or in the same one if no
     /// leader is known. A follower may also receive more endpoints of its leader (KAFKA-16927).
     ///
-    /// This does not check which leader an epoch has: a host that sees two leaders of one epoch has
-    /// to stop.
+    /// This does not check that `leader_id` matches the epoch's known leader: a host that sees two
+    /// leaders in one epoch has to stop.
     ///
     /// # Errors
     ///
-    /// The epoch is too low, there are no endpoints or no more than are known, or the leader is the
-    /// replica itself.
+    /// The epoch is too low, `leader_endpoints` is empty or has no more entries than the follower
+    /// already knows, or the leader is the replica itself.
     pub fn become_follower(
         &mut self,
         epoch: i32,
@@ -529,8 +529,9 @@ impl QuorumState {
 }
 
 impl EpochState {
-    /// Whether a replica in this state may grant its vote, or its pre-vote, to `key`, given whether
-    /// the log of `key` is at least as up to date as the local log.
+    /// Whether a replica in this state may grant its vote, or its pre-vote, to the candidate `key`.
+    /// `is_log_up_to_date` is whether the candidate's log is at least as up to date as the local
+    /// log.
     ///
     /// Neither replica needs to be a voter: each may be in a voter set that the other does not
     /// know.

@@ -22,7 +22,7 @@ const NO_NODE: i32 = -1;
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum QuorumStateError {
-    /// The first line is longer than that of any valid file.
+    /// The first line exceeds the maximum length of a valid file.
     #[error("the first line has {length} bytes, at most {MAX_LEN} are read")]
     Length {
         /// The first line's length.
@@ -55,9 +55,10 @@ pub enum QuorumStateError {
 }
 
 impl ElectionState {
-    /// Serialises the quorum-state file: version 0 at `kraft.version` 0, version 1 from 1 on.
+    /// Serialises the quorum-state file: in file version 0 at `kraft.version` 0, and in file
+    /// version 1 otherwise.
     ///
-    /// Version 0 has no field for the directory id of the vote, and version 1 none for the voters.
+    /// Version 0 does not store the voted directory id. Version 1 does not store the voter ids.
     pub fn to_file(&self, version: KRaftVersion) -> String {
         let leader_id = self.leader_id.unwrap_or(NO_NODE);
         let epoch = self.epoch;

@@ -154,7 +154,7 @@ impl QuorumState {
     /// See [`note_leader`](Self::note_leader).
     ///
     /// # Errors
-    /// A leader is known, or the new one is the replica itself.
+    /// A leader is already known, or `leader_id` is the local node id.
     pub fn learn_leader(
         &self,
         leader_id: i32,
@@ -221,8 +221,8 @@ impl QuorumState {
     /// See [`become_follower`](Self::become_follower).
     ///
     /// # Errors
-    /// The epoch is too low, there are no endpoints or no more than are known, or the leader is the
-    /// replica itself.
+    /// The epoch is too low, `leader_endpoints` is empty or has no more entries than the follower
+    /// already knows, or the leader is the replica itself.
     pub fn to_follower(
         &self,
         epoch: i32,

@@ -2,7 +2,8 @@
 
 use crate::time::Monotonic;
 
-/// A deadline, and the time at which it was set. An earlier `now` is clamped to that time.
+/// A deadline, and the time at which it was set. A `now` before that time is clamped to it, so time
+/// never goes backwards.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Timer {
     set: Monotonic,
@@ -19,7 +20,7 @@ impl Timer {
         self.deadline
     }
 
-    /// Milliseconds until it expires; 0 if it has.
+    /// Milliseconds until the timer expires; 0 if it has expired.
     pub(super) fn remaining_ms(self, now: Monotonic) -> i64 {
         self.deadline.millis_since(self.set.max(now))
     }

@@ -19,8 +19,8 @@ pub enum VoterAnswer {
     Rejected,
 }
 
-/// The votes of one election, over the voter set at its start. A later voter set does not change
-/// them. Kafka: `EpochElection`.
+/// The votes of one election. The voter set is fixed when the election starts: later voter changes
+/// do not affect the tally. Kafka: `EpochElection`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[doc(alias = "EpochElection")]
 pub struct VoteTally {
@@ -40,7 +40,7 @@ pub struct UnknownVoter {
 }
 
 impl VoteTally {
-    /// The local replica's own vote, and no others yet.
+    /// Creates a tally that contains only the local replica's own vote.
     pub(in crate::kraft) fn with_own_vote(voters: &VoterSet, local_id: i32) -> Self {
         let vote = |id| {
             if id == local_id { VoterAnswer::Granted } else { VoterAnswer::Unrecorded }
@@ -64,7 +64,8 @@ impl VoteTally {
         self.votes.get(index).map(|(_, vote)| *vote).ok_or(UnknownVoter { id })
     }
 
-    /// Records a response, in place of an earlier one. Returns whether it is the voter's first.
+    /// Records a voter's response, replacing any earlier response. Returns whether it is the
+    /// voter's first response.
     fn record(&mut self, id: i32, granted: bool) -> Result<bool, UnknownVoter> {
         let index = self.index(id)?;
         let (_, vote) = self.votes.get_mut(index).ok_or(UnknownVoter { id })?;
@@ -108,7 +109,7 @@ pub enum RecordVoteError {
     /// The id is not in the election's voter set.
     #[error(transparent)]
     UnknownVoter(#[from] UnknownVoter),
-    /// The voter has given a candidate the opposite response before.
+    /// The response contradicts the voter's earlier response to this candidate.
     #[error("voter {id} has voted differently before")]
     Contradiction {
         /// The voter's id.
@@ -144,7 +145,7 @@ impl Prospective {
         self.election_timer.remaining_ms(now)
     }
 
-    /// A voter may change its response: a pre-vote is not binding.
+    /// Records a pre-vote. A voter may change its response: a pre-vote is not binding.
     pub(super) fn record_vote(&mut self, id: i32, granted: bool) -> Result<bool, RecordVoteError> {
         if id == self.local_id && !granted {
             return Err(RecordVoteError::OwnVote);
@@ -174,7 +175,8 @@ impl Candidate {
         self.election_timer.remaining_ms(now)
     }
 
-    /// A voter has one vote per epoch, so a second response that differs is an error.
+    /// Records a vote. A voter has one vote per epoch, so a second response that differs is an
+    /// error.
     pub(super) fn record_vote(&mut self, id: i32, granted: bool) -> Result<bool, RecordVoteError> {
         let opposite = if granted { VoterAnswer::Rejected } else { VoterAnswer::Granted };
         if self.tally.verdict(id)? == opposite {

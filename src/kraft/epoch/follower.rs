@@ -11,7 +11,7 @@ use thiserror::Error;
 /// may have voted.
 ///
 /// When the election timeout expires, a voter becomes
-/// [`Prospective`](crate::kraft::inside::Prospective); an observer continues as before.
+/// [`Prospective`](crate::kraft::inside::Prospective); an observer stays unattached.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Unattached {
     pub(in crate::kraft) epoch: i32,
@@ -36,7 +36,8 @@ impl Unattached {
     }
 }
 
-/// A follower received a lower high watermark than it knows. Committed records stay committed.
+/// A follower received a high watermark below its current high watermark, which must never
+/// decrease.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[error("high watermark {new:?} does not follow on the known {known}")]
 #[allow(clippy::exhaustive_structs, reason = "released as exhaustive")]
@@ -68,7 +69,8 @@ pub struct Follower {
 }
 
 impl Follower {
-    /// A follower considers an `UpdateRaftVoter` once in this many fetch timeouts.
+    /// The period of the update-voter timer, as a multiple of the fetch timeout. Once per period, a
+    /// follower checks whether it must send `UpdateRaftVoter`.
     pub(in crate::kraft) const UPDATE_VOTER_PERIOD: i64 = 2;
 
     /// The leader's id.
@@ -137,8 +139,8 @@ impl Follower {
         self.high_watermark
     }
 
-    /// Applies the leader's high watermark; `None` is unknown. Returns whether it differs from the
-    /// known one.
+    /// Applies the leader's high watermark; `None` means unknown. Returns whether it differs from
+    /// the follower's previous high watermark.
     ///
     /// # Errors
     ///
@@ -161,8 +163,8 @@ impl Follower {
 
 /// A replica that led this epoch and will neither lead nor vote in it again.
 ///
-/// The persisted state still names it as leader. When the election timeout expires, it moves on to
-/// the next epoch, so that no peer can name it as its own leader.
+/// The persisted state still names this replica as leader. When the election timeout expires, the
+/// replica moves on to the next epoch, so that no peer's response can tell it to follow itself.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Resigned {
     pub(in crate::kraft) epoch: i32,

@@ -121,8 +121,8 @@ impl EpochState {
         }
     }
 
-    /// The election state to persist. Its voters are those at the time when the state was entered:
-    /// only version 0 of the quorum-state file stores them.
+    /// The election state to persist. It contains the voter ids from the time of the transition to
+    /// this state. Only version 0 of the quorum-state file stores the voter ids.
     pub fn election(&self) -> ElectionState {
         let (epoch, leader_id, voted_key) = (self.epoch(), self.leader_id(), self.voted_key());
         let with = |voters: &[i32]| {
@@ -148,8 +148,8 @@ impl EpochState {
     ///
     /// # Errors
     ///
-    /// The replica requests no votes, the id is not a voter's, or a binding vote contradicts an
-    /// earlier response.
+    /// The replica is neither prospective nor a candidate, `id` is not a voter, or a binding vote
+    /// contradicts the voter's earlier response.
     pub fn record_vote(&mut self, id: i32, granted: bool) -> Result<bool, RecordVoteError> {
         match self {
             Self::Prospective(state) => state.record_vote(id, granted),

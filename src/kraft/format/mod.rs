@@ -1,5 +1,4 @@
-//! What a node's directories contain before its first start, and the configuration that they must
-//! match.
+//! Storage formatting, as in `kafka-storage format`, and validation of a node's quorum configs.
 //!
 //! Start at [`FormatRequest`]: its [`plan`](FormatRequest::plan) decides which directories are
 //! formatted, with which ids, and what the first snapshot of the metadata log holds. [`NodeConfig`]
@@ -64,8 +63,8 @@ pub struct FormatRequest<'a> {
     pub kraft_version: Option<i16>,
     /// All directories.
     pub directories: Vec<LogDirectory<'a>>,
-    /// The directory that holds the metadata log. `None` if none of them does; then none gets a
-    /// bootstrap checkpoint.
+    /// The directory that holds the metadata log. If this is `None`, no bootstrap checkpoint is
+    /// written.
     pub metadata_directory: Option<&'a str>,
     /// What to do with directories that are formatted already.
     pub formatted: Formatted,
@@ -78,7 +77,7 @@ pub enum Formatted {
     /// Fail if any directory is formatted already.
     #[default]
     Refuse,
-    /// Leave them as they are, with their ids. Kafka: `--ignore-formatted`.
+    /// Skip the formatted directories, which keep their ids. Kafka: `--ignore-formatted`.
     Ignore,
 }
 
@@ -135,8 +134,8 @@ impl FormatPlan {
         }
     }
 
-    /// The directory that gets the bootstrap checkpoint: the metadata log's, on a controller, if it
-    /// is not formatted yet.
+    /// The directory to write the bootstrap checkpoint to: the metadata log directory. `None` if
+    /// the node is not a controller, or that directory is already formatted.
     pub fn checkpoint_directory(&self) -> Option<&NewDirectory> {
         let mut directories = self.directories.iter();
         directories.find(|it| self.has_controller && it.kind != DirectoryKind::Data)
@@ -192,7 +191,8 @@ impl FormatRequest<'_> {
         Ok(DynamicVoters::new([voter])?)
     }
 
-    /// Checks what every node needs; returns the default controller listener.
+    /// Validates the node id, the cluster id and the directories. Returns the default controller
+    /// listener.
     fn check_node(&self) -> Result<ListenerName, FormatError> {
         let node_id = self.node.node_id;
         if node_id < 0 {
@@ -266,7 +266,7 @@ pub enum FormatError {
     /// The node is neither broker nor controller.
     #[error("process.roles is empty: only nodes of a KRaft cluster are formatted")]
     NoRoles,
-    /// There would be two sets of voters (KAFKA-19489).
+    /// Both initial voters and static voters are specified (KAFKA-19489).
     #[error("initial controllers are given, but controller.quorum.voters has static voters")]
     StaticVoters,
     /// A broker cannot be the only voter.

@@ -42,7 +42,7 @@ pub struct NodeConfig {
     pub controller_listener_names: Vec<String>,
     /// `listeners`, with the names upper-cased; a host may be empty.
     pub listeners: Vec<Endpoint>,
-    /// `advertised.listeners`, likewise; empty if the property is not set.
+    /// `advertised.listeners`, with the names upper-cased; empty if the property is not set.
     pub advertised_listeners: Vec<Endpoint>,
     /// `inter.broker.listener.name`, upper-cased, if the property is set.
     pub inter_broker_listener: Option<ListenerName>,
@@ -102,9 +102,9 @@ impl NodeConfig {
     /// The advertised addresses of a controller, in the order of `controller.listener.names`. An
     /// empty host stands for the machine's own name.
     ///
-    /// Each is the advertised listener of that name, or else the entry in `listeners`. If the
-    /// default listener's host is empty or `0.0.0.0`, the node's address in the static voters is
-    /// used (KAFKA-20380).
+    /// For each name, the entry in `advertised.listeners` is used, or else the entry in
+    /// `listeners`. If the default listener's host is empty or `0.0.0.0`, the node's address in the
+    /// static voters is used (KAFKA-20380).
     pub fn advertised_controller_listeners(&self) -> Vec<Endpoint> {
         let names = self.controller_listener_names.iter().enumerate();
         let listeners = names.filter_map(|(index, name)| {
@@ -225,7 +225,7 @@ pub enum NodeConfigError {
         /// The listener.
         listener: ListenerName,
     },
-    /// Brokers would reach each other by a controller listener.
+    /// The inter-broker listener is a controller listener.
     #[error("inter.broker.listener.name {listener} is in controller.listener.names")]
     InterBrokerListener {
         /// The listener.

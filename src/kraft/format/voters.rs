@@ -17,8 +17,8 @@ use thiserror::Error;
 /// The wildcard address: a socket can bind to it, but no node can connect to it.
 pub(super) const NON_ROUTABLE: &str = "0.0.0.0";
 
-/// A host and a port. As a string `host:port`, with brackets around an IPv6 address or not; a
-/// scheme before it is skipped.
+/// A host and a port, parsed from `host:port`. Brackets around an IPv6 address are optional, and a
+/// leading scheme is skipped.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 #[allow(clippy::exhaustive_structs, reason = "released as exhaustive")]
 pub struct Address {
@@ -64,7 +64,7 @@ impl BootstrapServers {
         })
     }
 
-    /// Whether there are none.
+    /// Whether no bootstrap servers are configured.
     pub const fn is_empty(&self) -> bool {
         self.addresses.is_empty()
     }
@@ -86,7 +86,7 @@ pub struct StaticVoters {
 }
 
 impl StaticVoters {
-    /// Whether there are none: then the quorum is dynamic.
+    /// Whether no static voters are configured, which means that the quorum is dynamic.
     pub fn is_empty(&self) -> bool {
         self.addresses.is_empty()
     }
@@ -167,7 +167,7 @@ pub enum AddressError {
         /// The string.
         text: String,
     },
-    /// No node can connect to a voter.
+    /// A voter's host is the wildcard address `0.0.0.0`.
     #[error("the host of voter {id} is {NON_ROUTABLE}, to which no node can connect")]
     NonRoutable {
         /// The voter.
@@ -214,7 +214,7 @@ impl DynamicVoter {
         Ok(Self { node_id, host: host.into(), port, directory_id })
     }
 
-    /// The node's id, from 0.
+    /// The node id, at least 0.
     pub const fn node_id(&self) -> i32 {
         self.node_id
     }
@@ -224,7 +224,7 @@ impl DynamicVoter {
         &self.host
     }
 
-    /// The port, from 1.
+    /// The port, at least 1.
     pub const fn port(&self) -> u16 {
         self.port
     }
@@ -297,7 +297,7 @@ pub struct DynamicVoters {
 }
 
 impl DynamicVoters {
-    /// These voters.
+    /// Collects the initial voters.
     ///
     /// # Errors
     /// [`ParseVotersError::NoVoters`], [`ParseVotersError::DuplicateNodeId`].
@@ -417,7 +417,7 @@ pub enum ParseVoterError {
     DirectoryId(#[from] ParseDirectoryIdError),
 }
 
-/// Why a string is not the voters of a quorum.
+/// Why a string is not a valid list of initial voters.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum ParseVotersError {

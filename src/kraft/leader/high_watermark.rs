@@ -5,9 +5,9 @@ use alloc::vec::Vec;
 /// Returns the largest end offset that a majority of voters has reached, given each voter's end
 /// offset in `ends`. -1 stands for an unknown offset; `None` if no majority has a known offset.
 ///
-/// A leader commits this offset if a record of its own epoch lies below it: see
-/// [`Leader::high_watermark`](super::Leader::high_watermark). Reorders `ends`, so that nothing is
-/// allocated. O(voters).
+/// The leader advances its high watermark to this offset only if that commits a record of its own
+/// epoch: see [`Leader::high_watermark`](super::Leader::high_watermark). Reorders `ends`, so that
+/// nothing is allocated. O(voters).
 ///
 /// ```
 /// use kafka_coordination::kraft::voter_changes::majority_end_offset;
@@ -30,7 +30,7 @@ pub fn majority_end_offset(ends: &mut [i64]) -> Option<i64> {
 pub(super) struct HighWatermark {
     epoch_start_offset: i64,
     offset: Option<i64>,
-    /// The buffer of end offsets that the selection reorders; reused, so that it is allocated once.
+    /// The buffer that `majority_end_offset` reorders. It is reused, so that it is allocated once.
     scratch: Vec<i64>,
 }
 
@@ -48,9 +48,9 @@ impl HighWatermark {
         self.offset
     }
 
-    /// Advances to the offset that a majority of voters has reached, if it is higher and a record
-    /// of the leader's own epoch lies below it. Returns the new offset if it moved. For `ends`, see
-    /// [`majority_end_offset`].
+    /// Advances the high watermark to the offset that a majority of voters has reached, if that
+    /// offset is above both the high watermark and the epoch start offset. Returns the high
+    /// watermark if it moved. For `ends`, see [`majority_end_offset`].
     pub(super) fn advance(&mut self, ends: impl Iterator<Item = i64>) -> Option<i64> {
         self.scratch.clear();
         self.scratch.extend(ends);

@@ -32,11 +32,11 @@ pub struct Election {
     pub epoch: i32,
     /// The log end offset, which is the offset of the epoch's first record.
     pub epoch_start_offset: i64,
-    /// The latest voters of its log, or the static ones.
+    /// The latest voter set in the leader's log, or else the static voters.
     pub voters: VoterSet,
-    /// The latest level of `kraft.version` in its log.
+    /// The latest level of `kraft.version` in the leader's log.
     pub kraft_version: KRaftVersion,
-    /// The ids of the voters that granted it their votes.
+    /// The ids of the voters that voted for the leader.
     pub granting_voters: Vec<i32>,
     /// `controller.quorum.fetch.timeout.ms`.
     pub fetch_timeout_ms: u32,
@@ -163,7 +163,7 @@ impl PeriodicTimer {
 /// leader.appended(11, &voters)?;
 /// leader.flushed(11)?;
 /// assert_eq!(leader.high_watermark(), None);
-/// // A follower that fetches from 10 has everything below; one that fetches from 11 has the batch.
+/// // A fetch from offset 11 shows that the follower has the batch; a fetch from 10 does not.
 /// assert_eq!(leader.fetched(voter(2).key, 10, now)?, None);
 /// assert_eq!(leader.fetched(voter(2).key, 11, now)?, Some(11));
 /// # Ok::<(), LeaderError>(())
@@ -175,9 +175,9 @@ pub struct Leader {
     epoch: i32,
     granting_voters: Vec<i32>,
     replicas: Replicas,
-    /// The last reported log end offset of the leader. The leader's own replica state may lag
-    /// behind it: a voter that is added again without a directory id starts at the offset that it
-    /// had when it was removed.
+    /// The last reported log end offset of the leader. The end offset in the leader's own
+    /// `ReplicaState` may be lower: a voter that is re-added without a directory id starts at the
+    /// offset that it had when it was removed.
     appended: i64,
     /// The leader's flushed offset, up to which its own log counts towards the high watermark.
     flushed: Option<i64>,
@@ -251,7 +251,7 @@ impl Leader {
         self.high_watermark.epoch_start_offset()
     }
 
-    /// The ids of the voters that granted it their votes.
+    /// The ids of the voters that voted for the leader.
     pub fn granting_voters(&self) -> &[i32] {
         &self.granting_voters
     }
@@ -259,11 +259,11 @@ impl Leader {
     /// Records the leader's log end offset after an append. `voters` is the log's latest voter set,
     /// which the append may have changed. Returns the high watermark if it moved.
     ///
-    /// `voters` is compared with the known voter set, cheaply if it is a clone of that set. O(1) if
-    /// the voters stay the same, O(voters²) otherwise.
+    /// `voters` is compared with the current voter set; the comparison is cheap if it is a clone of
+    /// that set. O(1) if the voters stay the same, O(voters²) otherwise.
     ///
     /// # Errors
-    /// - [`LeaderError::EndOffsetWentBack`]: a leader's log does not get shorter.
+    /// - [`LeaderError::EndOffsetWentBack`]: the offset is below the previous log end offset.
     pub fn appended(
         &mut self,
         end_offset: i64,
@@ -308,9 +308,10 @@ impl Leader {
     /// Records a valid fetch from `offset`: one whose response has neither a diverging epoch nor a
     /// snapshot id. Returns the high watermark if it moved.
     ///
-    /// A negative id is not a replica, and is not recorded. An offset below the replica's previous
-    /// fetch offset is accepted: the replica has lost its disk. O(voters + log observers), and no
-    /// allocation except for a new observer; once a minute a new observer costs O(observers).
+    /// A fetch with a negative replica id is not recorded. An offset below the replica's previous
+    /// fetch offset is accepted: the replica has lost its disk. O(voters + log observers), and
+    /// allocates only for a new observer. At most once a minute, a new observer triggers an
+    /// O(observers) scan for expired observers.
     ///
     /// # Errors
     /// - [`LeaderError::IsLeader`]: the leader does not fetch from itself.
@@ -368,8 +369,8 @@ impl Leader {
 
     /// Records that the voter with this id has responded to `BeginQuorumEpoch`.
     ///
-    /// `Deviation:` the id of a non-voter, such as a voter that was removed meanwhile, is ignored;
-    /// it terminates Kafka.
+    /// `Deviation:` the id of a non-voter, such as a voter that was removed meanwhile, is ignored.
+    /// Kafka terminates on such a response.
     #[doc(alias = "addAcknowledgementFrom")]
     pub fn acknowledged(&mut self, voter_id: i32) {
         if let Some(voter) = self.replicas.voter_mut(voter_id) {
@@ -517,8 +518,9 @@ impl Leader {
         is_current
     }
 
-    /// The level to which an upgrade was accepted in this epoch. `UpdateFeatures` and `ApiVersions`
-    /// report it at once; voter changes use the level in the log.
+    /// The `kraft.version` level of the upgrade that was accepted in this epoch, if any.
+    /// `UpdateFeatures` and `ApiVersions` report this level at once; voter changes use the level in
+    /// the log.
     pub const fn requested_version(&self) -> Option<KRaftVersion> {
         match self.upgrade {
             Upgrade::Requested(level) => Some(level),

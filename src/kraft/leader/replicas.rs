@@ -21,7 +21,7 @@ pub struct ReplicaState {
 }
 
 impl ReplicaState {
-    /// A replica of which nothing is known.
+    /// Creates the state of a replica that has not fetched yet.
     pub(super) fn new(key: ReplicaKey, endpoints: Endpoints) -> Self {
         Self {
             key,
@@ -111,7 +111,7 @@ pub(super) struct Voter {
 }
 
 impl Replicas {
-    /// The voters of a set, of which nothing is known, and no observers.
+    /// Creates the initial state of each voter in `set`. There are no observers yet.
     pub(super) fn new(set: VoterSet, leader: ReplicaKey, now: Monotonic) -> Self {
         let voters = set.iter().map(|node| {
             let mut state = ReplicaState::new(node.key, node.endpoints.clone());
@@ -155,8 +155,8 @@ impl Replicas {
     /// Switches to another voter set. The state of each replica is kept, and a voter that was
     /// removed becomes an observer.
     ///
-    /// Voters that remain keep their fetches of the current check-quorum interval. Returns whether
-    /// the set has changed.
+    /// Voters that remain keep their `has_fetched` flag for check-quorum. Returns whether the set
+    /// has changed.
     pub(super) fn set_voters(&mut self, set: &VoterSet) -> bool {
         if self.set == *set {
             return false;
@@ -184,7 +184,8 @@ impl Replicas {
     }
 }
 
-/// How long an observer that stopped fetching is tracked, in milliseconds.
+/// The observer session timeout, in milliseconds: an observer expires this long after its last
+/// fetch.
 pub const OBSERVER_SESSION_MS: i64 = 300_000;
 
 /// The maximum number of observers that a leader tracks.
@@ -193,16 +194,16 @@ pub const OBSERVER_SESSION_MS: i64 = 300_000;
 /// `DescribeQuorum` omits it, and it cannot be added to the voters. So a replica that fetches
 /// regularly is never evicted, however many others fetch.
 ///
-/// `Deviation:` Kafka tracks any number, each until a `DescribeQuorum` is served after it has
-/// expired.
+/// `Deviation:` Kafka has no limit, and removes expired observers only when it serves a
+/// `DescribeQuorum`.
 pub const OBSERVERS_MAX: usize = 10_000;
 
 /// The minimum interval between scans for expired observers, in milliseconds. A new observer
 /// triggers the scan, so its cost is amortised.
 const EXPIRY_INTERVAL_MS: i64 = 60_000;
 
-/// The observers of a leader, by key. The leader itself, if it does not vote, is one of them and
-/// never expires.
+/// The observers of a leader, by key. A leader that is not a voter is tracked here too, and never
+/// expires.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Observers {
     leader: ReplicaKey,
@@ -228,7 +229,7 @@ impl Observers {
         self.states.remove(key)
     }
 
-    /// Adds a replica, unless one with its key is there.
+    /// Adds an observer, unless its key is already tracked.
     pub(super) fn insert(&mut self, state: ReplicaState) {
         self.states.entry(state.key).or_insert(state);
     }

@@ -25,9 +25,9 @@ impl Leader {
 ///
 /// `candidates` are the request's preferred candidates, in order, with directory ids if the request
 /// has them; `backoff_max_ms` is `controller.quorum.election.backoff.max.ms`. The first candidate
-/// does not wait. The last one waits half of the maximum, and each one before it half as long. A
-/// voter that is not listed waits for the maximum, or not at all if the list is empty.
-/// O(candidates).
+/// does not wait. For the other candidates the backoff doubles with each position, up to half of
+/// the maximum for the last candidate. A voter that is not listed uses the maximum backoff, or 0 if
+/// the list is empty. O(candidates).
 ///
 /// ```
 /// use kafka_coordination::kraft::inside::end_quorum_backoff_ms;

@@ -150,8 +150,7 @@ fn read_key_or_value<'a>(
     }
 }
 
-/// A batch that is being written at the end of a buffer. All its records have its timestamp, and no
-/// headers.
+/// Encodes a batch at the end of a buffer. All records have the batch's timestamp, and no headers.
 #[derive(Debug)]
 pub(super) struct Encoder<'o> {
     out: &'o mut Vec<u8>,
@@ -302,9 +301,9 @@ pub fn encode_data_batch<V: AsRef<[u8]>>(
     })
 }
 
-/// Appends a batch of the metadata log to `out`. Data and control records are encoded as Kafka's
-/// leaders do, with this timestamp and without compression; a batch from a leader is copied
-/// unchanged. O(bytes).
+/// Appends a batch of the metadata log to `out`. Data and control records are encoded as a Kafka
+/// leader encodes them, with this timestamp and without compression. A batch that was fetched from
+/// the leader is copied unchanged. O(bytes).
 ///
 /// # Errors
 /// [`EncodeError`] if the batch is too large or empty, or its record count does not match its
@@ -350,7 +349,7 @@ pub enum BatchError {
         /// The length.
         length: i32,
     },
-    /// The record format is not the one with magic number 2.
+    /// The batch's magic is not 2.
     #[error("a batch of magic {magic}")]
     Magic {
         /// The magic number.

@@ -23,7 +23,7 @@ use thiserror::Error;
 /// use kafka_coordination::kraft::voters::{KRaftVersion, VoterSet};
 ///
 /// let mut log = ControlLog::new(VoterSet::empty());
-/// // At the start: what is to be read, of a log from 0 to 2 without snapshot?
+/// // At startup, the log has the offsets 0 and 1, and there is no snapshot.
 /// assert_eq!(log.next_read(None, 0, 2), NextRead::Log { from: 0 });
 /// log.on_control_batch(0, &[ControlRecord::KRaftVersion(KRaftVersion::V1)])?;
 /// log.on_data(1, 1)?;
@@ -70,7 +70,8 @@ impl<'a> From<&'a ControlLog> for LogVoters<'a> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[allow(clippy::exhaustive_enums, reason = "released as exhaustive")]
 pub enum NextRead {
-    /// The snapshot with this id: its control records go to [`ControlLog::load_snapshot`].
+    /// Read the snapshot with this id, and pass its control records to
+    /// [`ControlLog::load_snapshot`].
     Snapshot(OffsetAndEpoch),
     /// The batches of the log that start at this offset.
     Log {
@@ -85,7 +86,8 @@ pub enum NextRead {
 const NOTHING_READ: i64 = -1;
 
 impl ControlLog {
-    /// Nothing is read yet; the voters are the static ones of the configuration, which may be none.
+    /// Creates an empty history. The static voters, which may be empty, apply until a voter set is
+    /// read.
     pub const fn new(static_voters: VoterSet) -> Self {
         Self {
             voters: VoterHistory::new(static_voters),
@@ -119,8 +121,8 @@ impl ControlLog {
     }
 
     /// Replaces the whole history by the control records of the snapshot that ends at `end_offset`.
-    /// Wherever they are in the file, they take effect at `end_offset - 1`, which is -1 for the
-    /// bootstrap checkpoint.
+    /// Regardless of their offsets in the snapshot file, the records take effect at log offset
+    /// `end_offset - 1`, which is -1 for the bootstrap checkpoint.
     ///
     /// # Errors
     /// [`ControlLogError`]; nothing changes then.
@@ -143,8 +145,8 @@ impl ControlLog {
     /// O(records), plus O(voters) for each `VotersRecord`.
     ///
     /// # Errors
-    /// [`ControlLogError::Position`] if it is not the batch that is to be read next; nothing
-    /// changes then.
+    /// [`ControlLogError::Position`] if the batch does not start at the next offset to read;
+    /// nothing changes then.
     pub fn on_control_batch(
         &mut self,
         base_offset: i64,
@@ -163,8 +165,8 @@ impl ControlLog {
     /// Skips a data batch, or several consecutive ones, from `base_offset` to `last_offset`. O(1).
     ///
     /// # Errors
-    /// [`ControlLogError::Position`] if it is not the batch that is to be read next; nothing
-    /// changes then.
+    /// [`ControlLogError::Position`] if the batch does not start at the next offset to read;
+    /// nothing changes then.
     pub fn on_data(&mut self, base_offset: i64, last_offset: i64) -> Result<(), ControlLogError> {
         self.next_offset = self.advance(base_offset, last_offset.checked_add(1))?;
         Ok(())
@@ -184,7 +186,7 @@ impl ControlLog {
     }
 
     /// Reports that the log was truncated and now ends at `end_offset`. That may be below the
-    /// requested offset, as a log drops whole batches. The next batch is read from there.
+    /// requested offset, since a log drops whole batches. The next batch is read from `end_offset`.
     ///
     /// `Deviation:` Kafka continues reading at its old position, and never reads the records that
     /// replace the truncated ones, such as a new leader's voters.
@@ -197,11 +199,11 @@ impl ControlLog {
         self.next_offset = self.next_offset.min(end_offset);
     }
 
-    /// Reports that a snapshot that ends at `end_offset` is complete. Entries that were superseded
-    /// before its last record are dropped.
+    /// Reports that a snapshot that ends at `end_offset` is complete. Drops the history entries
+    /// that are already superseded at the snapshot's last offset, `end_offset - 1`.
     ///
-    /// `Deviation:` Kafka keeps the entry that is in effect one record later, and so may drop
-    /// voters that a snapshot with the same end must contain.
+    /// `Deviation:` Kafka trims the history at `end_offset` instead, and so may drop the voter set
+    /// that another snapshot with the same end offset must contain.
     pub fn on_snapshot(&mut self, end_offset: i64) {
         let last = end_offset.saturating_sub(1);
         self.voters.truncate_old_entries(last);
@@ -214,7 +216,7 @@ impl ControlLog {
         self.next_offset
     }
 
-    /// The voter set in effect: the last one of the log, else the static one. O(1).
+    /// The voter set in effect: the log's last voter set, or else the static voters. O(1).
     pub fn voters(&self) -> &VoterSet {
         self.voters.last_value()
     }
@@ -322,14 +324,15 @@ impl ControlLog {
 }
 
 impl ControlLog {
-    /// The control records with which a leader starts its epoch. They are its first batch.
+    /// The control records of the first batch in a leader's epoch. The first record is always a
+    /// `LeaderChangeMessage`.
     ///
-    /// | `kraft.version` | voters | the leader's entry | after the leader change |
+    /// | `kraft.version` | source of the voter set | the leader's entry | further records |
     /// | --- | --- | --- | --- |
-    /// | 0 | | | nothing |
-    /// | 1 | from the bootstrap checkpoint | | version and voters: so the content of the checkpoint, which no leader serves, gets into the log |
-    /// | 1 | from a record of the log | differs from `local` | version and voters, with the entry updated |
-    /// | 1 | from a record of the log | is `local` | nothing |
+    /// | 0 | | | none |
+    /// | 1 | the bootstrap checkpoint | | `KRaftVersionRecord` and `VotersRecord`, since the checkpoint itself is never replicated |
+    /// | 1 | a record of the log | differs from `local` | `KRaftVersionRecord`, and `VotersRecord` with the entry updated |
+    /// | 1 | a record of the log | equals `local` | none |
     ///
     /// O(voters).
     ///

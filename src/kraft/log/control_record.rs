@@ -93,7 +93,7 @@ pub enum ControlRecord {
     Voters(VoterSet),
 }
 
-/// The leader of a new epoch, and the voters that elected it, by id.
+/// The node ids of a new epoch's leader and of the voters that elected it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[allow(clippy::exhaustive_structs, reason = "released as exhaustive")]
 pub struct LeaderChange {

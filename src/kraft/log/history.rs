@@ -1,16 +1,16 @@
-//! The history of a value along the offsets of a log.
+//! Values indexed by log offset: Kafka's `LogHistory`.
 
 use crate::kraft::voters::VoterSet;
 use alloc::vec::Vec;
 use thiserror::Error;
 
-/// A history of values by log offset: each is in effect from its record until the next one. Kafka:
-/// `TreeMapLogHistory`.
+/// Values indexed by log offset. Each value is in effect from its offset until the offset of the
+/// next value. Kafka: `TreeMapLogHistory`.
 ///
 /// Offsets start at -1, which is the offset of the bootstrap checkpoint's content.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LogHistory<T> {
-    /// By ascending offset, each once.
+    /// Sorted by offset, without duplicate offsets.
     entries: Vec<(i64, T)>,
 }
 
@@ -109,8 +109,8 @@ pub enum HistoryError {
     },
 }
 
-/// The voter sets of a log, and the static one that is in effect while there are none. Kafka:
-/// `VoterSetHistory`.
+/// The voter sets of a log, and the static voters, which are in effect while the log has no voter
+/// set. Kafka: `VoterSetHistory`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct VoterHistory {
     static_voters: VoterSet,
@@ -123,10 +123,11 @@ impl VoterHistory {
         Self { static_voters, history: LogHistory::new() }
     }
 
-    /// Adds the voter set of the record at `offset`. O(1), and O(n) for the voters.
+    /// Adds the voter set of the record at `offset`. The insertion is O(1). The comparison with the
+    /// previous set is O(voters · log voters).
     ///
-    /// A set is accepted even if its majorities do not overlap those of the set before. That is how
-    /// a quorum is rebuilt after a disaster (KAFKA-17973).
+    /// A set is accepted even if its majorities do not overlap the majorities of the previous set.
+    /// Disaster recovery of a quorum relies on this (KAFKA-17973).
     ///
     /// # Errors
     /// [`HistoryError`].
@@ -157,7 +158,7 @@ impl VoterHistory {
         self.last_entry().map(|(offset, _)| offset)
     }
 
-    /// The last set of the log, else the static one: the set in effect.
+    /// The voter set in effect: the log's last voter set, or else the static voters.
     pub fn last_value(&self) -> &VoterSet {
         self.last_entry().map_or(&self.static_voters, |(_, voters)| voters)
     }

@@ -24,7 +24,7 @@ pub enum LogPosition {
 pub struct BelowHighWatermark {
     /// The requested log end offset.
     pub offset: i64,
-    /// The end of the committed part.
+    /// The offset below which records are committed: see [`LogIndex::committed_offset`].
     pub high_watermark: i64,
 }
 
@@ -75,7 +75,8 @@ impl LogIndex {
         self.end_offset
     }
 
-    /// The end of the part that is known to be committed, exclusive. It never decreases.
+    /// The high watermark: the offset below which the log is known to be committed. It never
+    /// decreases.
     pub const fn high_watermark(&self) -> i64 {
         self.high_watermark
     }
@@ -90,8 +91,8 @@ impl LogIndex {
         self.snapshots.last().copied()
     }
 
-    /// The epoch at the end of the log: the epoch of its last record, or the epoch of a leader that
-    /// has not written yet.
+    /// The epoch at the end of the log: the epoch of the last record, or a later epoch that has
+    /// started but has no records yet.
     pub fn last_fetched_epoch(&self) -> i32 {
         let snapshot = || self.latest_snapshot().map_or(0, |snapshot| snapshot.epoch);
         self.epochs.latest().map_or_else(snapshot, |latest| latest.epoch)
@@ -158,9 +159,10 @@ impl LogIndex {
         self.end_offset = last_offset.saturating_add(1);
     }
 
-    /// The end of the part that must not be truncated, exclusive: the records that are known to be
-    /// committed or are in a snapshot, since snapshots have committed records only. After a restart
-    /// only the snapshots are known.
+    /// The offset below which the log must not be truncated: the high watermark or the end offset
+    /// of the latest snapshot, whichever is higher. Snapshots contain only committed records. After
+    /// a restart the high watermark is unknown, so only the snapshot counts. A snapshot that ends
+    /// beyond the log end offset is ignored.
     ///
     /// `Deviation:` Kafka truncates records that a snapshot contains, and then knows neither the
     /// earlier voters nor the earlier `kraft.version`.
@@ -200,21 +202,20 @@ impl LogIndex {
         }
     }
 
-    /// Whether the log is behind a snapshot that does not exist here yet, so that installing the
-    /// snapshot would replace the log. Such a snapshot is ahead of the whole log and of all local
-    /// snapshots, and has all committed records.
+    /// Whether installing this new snapshot would replace the log. That is the case if the snapshot
+    /// is ahead of the whole log and of all local snapshots, and contains all committed records.
     pub fn is_behind(&self, snapshot: OffsetAndEpoch) -> bool {
         self.latest_snapshot().is_none_or(|latest| latest < snapshot)
             && self.high_watermark <= snapshot.offset
             && Self::is_ahead(snapshot, self.end())
     }
 
-    /// Whether a snapshot has records that a log with this end lacks: it is of a later epoch, or
-    /// differs from that end and is not shorter.
+    /// Whether a snapshot has records that a log ending at `end` lacks. Either the snapshot's epoch
+    /// is later, or its id differs from `end` and its end offset is at least `end.offset`.
     ///
-    /// `Deviation:` in Kafka a snapshot of an earlier epoch is never ahead, however long it is. A
-    /// replica that has led a later epoch, in which nothing was committed, then never gets the
-    /// records that its leader has only in a snapshot.
+    /// `Deviation:` in Kafka a snapshot of an earlier epoch is never ahead, whatever its end
+    /// offset. A replica that has led a later epoch, in which nothing was committed, then never
+    /// gets the records that its leader has only in a snapshot.
     fn is_ahead(snapshot: OffsetAndEpoch, end: OffsetAndEpoch) -> bool {
         snapshot.epoch > end.epoch || snapshot != end && snapshot.offset >= end.offset
     }

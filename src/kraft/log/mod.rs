@@ -2,11 +2,11 @@
 //!
 //! | | |
 //! | --- | --- |
-//! | [`LogIndex`] | where the log starts and ends, its epochs, its snapshots, what is committed |
+//! | [`LogIndex`] | the log's start and end offsets, epochs, snapshots and high watermark |
 //! | [`ControlLog`] | the history of the voter set and of `kraft.version` in the log |
 //! | [`ControlRecord`] | one control record |
-//! | `encode_log_batch`, `MetadataBatches` | the bytes of batches, equal to Kafka's |
-//! | `encode_snapshot_header`, `encode_snapshot_footer`, `SnapshotReader` | the bytes of snapshots |
+//! | `encode_log_batch`, `MetadataBatches` | encoding and decoding of batches, byte-identical to Kafka's |
+//! | `encode_snapshot_header`, `encode_snapshot_footer`, `SnapshotReader` | encoding and decoding of snapshots |
 //! | [`ControlMessage`], [`VotersRecord`] and others | control records as decoded, valid or not |
 
 mod batch;

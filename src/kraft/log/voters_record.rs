@@ -26,7 +26,7 @@ const MIN_ENDPOINT_BYTES: usize = 1 + 1 + 2 + 1;
 pub struct VotersRecord<'a> {
     version: i16,
     count: usize,
-    /// From the first voter on. Invariant: `count` voters can be read.
+    /// Positioned at the first voter. Invariant: `count` voters can be read.
     voters: Reader<'a>,
 }
 
@@ -148,7 +148,8 @@ fn read_voter<'a, E, F: From<RecordError> + From<Malformed>>(
     Ok(RecordVoter { key, endpoints, min_supported_version, max_supported_version })
 }
 
-/// Reads an endpoint: its name, which `name` converts, its host and its port.
+/// Reads an endpoint's listener name, host and port. `name` converts the bytes of the listener
+/// name.
 fn read_endpoint<'a, N, F: From<RecordError> + From<Malformed>>(
     reader: &mut Reader<'a>,
     name: impl FnOnce(&'a [u8]) -> Result<N, F>,
@@ -176,8 +177,8 @@ fn read_voter_set(reader: &mut Reader<'_>, count: usize) -> Result<VoterSet, Inv
     Ok(VoterSet::new(voters))
 }
 
-/// Reads the endpoints of a voter. Names are shared with those at the same indexes of `previous`,
-/// since voters mostly have the same listeners.
+/// Reads the endpoints of a voter. A listener name that equals the name at the same index of
+/// `previous` is shared instead of allocated, since voters mostly have the same listeners.
 fn read_endpoints(
     reader: &mut Reader<'_>,
     count: usize,
@@ -252,8 +253,8 @@ impl VoterSet {
         Ok(voters)
     }
 
-    /// Appends to `out` the `VotersRecord` of these voters: by ascending id, each one's endpoints
-    /// by ascending name. O(bytes).
+    /// Appends to `out` the `VotersRecord` of this set. Voters are sorted by id, and endpoints by
+    /// listener name. O(bytes).
     ///
     /// # Errors
     /// [`EncodeError::StringTooLong`]. Nothing is appended then.

@@ -16,9 +16,9 @@ use alloc::vec::Vec;
 impl Replica {
     /// Handles a `Vote`.
     ///
-    /// The replica moves on to the request's epoch even if it does not grant the vote, also for a
-    /// pre-vote or a request that is meant for another directory. A granted vote is durable before
-    /// the response is sent.
+    /// The replica moves on to the request's epoch even if it does not grant the vote. It does so
+    /// for a pre-vote too, and for a request that is addressed to another directory id. A granted
+    /// vote is durable before the response is sent.
     pub fn handle_vote(
         &mut self,
         id: RequestId,
@@ -87,10 +87,11 @@ impl Replica {
 
     /// Whether this is a follower whose fetch timeout has expired.
     ///
-    /// `Deviation:` an observer grants pre-votes then. In Kafka it rejects them forever, since it
-    /// never stops following its leader. If that leader is gone permanently, and had made the
-    /// observer a voter without the observer's knowledge, that pre-vote may be needed to elect any
-    /// replica.
+    /// `Deviation:` an observer grants pre-votes once its fetch timeout has expired. In Kafka an
+    /// observer rejects pre-votes forever, since it never stops following its leader. But the
+    /// leader may have added the observer to the voters and then failed permanently, before the
+    /// observer fetched that change. An election may then be impossible without the observer's
+    /// pre-vote.
     fn has_fetch_timed_out(&self, now: Monotonic) -> bool {
         matches!(self.quorum.state(), EpochState::Follower(state) if state.remaining_fetch_ms(now) == 0)
     }
@@ -147,8 +148,8 @@ impl Replica {
         self.count_votes(context)
     }
 
-    /// Sends `Vote` to each voter that has not responded yet. Returns the milliseconds until there
-    /// is more to send.
+    /// Sends `Vote` to each voter that has not responded yet. Returns the milliseconds until the
+    /// next request may be sent.
     pub(super) fn request_votes(&mut self, context: &Context<'_>) -> i64 {
         let (tally, is_pre_vote) = match self.quorum.state() {
             EpochState::Prospective(state) => (state.tally(), true),

@@ -19,8 +19,8 @@ use crate::time::Monotonic;
 use alloc::vec::Vec;
 
 impl Replica {
-    /// Handles a `BeginQuorumEpoch`. The replica follows the sender, but its fetch timeout keeps
-    /// running: this is not a fetch response.
+    /// Handles a `BeginQuorumEpoch`. The replica follows the sender. A running fetch timeout is not
+    /// reset, because the request is not a fetch response.
     pub fn handle_begin_quorum_epoch(
         &mut self,
         id: RequestId,
@@ -82,10 +82,10 @@ impl Replica {
     }
 
     /// Applies the leader and epoch of a `BeginQuorumEpoch` or `EndQuorumEpoch`. Returns the error
-    /// if the request is rejected, as it is if the sender is this replica or contradicts the known
-    /// leader.
+    /// code if the request is rejected, for example because it names this replica as leader or
+    /// contradicts the known leader.
     ///
-    /// `Deviation:` such a request terminates Kafka.
+    /// `Deviation:` Kafka terminates in these two cases.
     fn handle_leader_request(
         &mut self,
         leader_id: i32,
@@ -111,7 +111,8 @@ impl Replica {
         epoch == self.quorum.epoch() && named.is_some() && known.is_some() && named != known
     }
 
-    /// Returns the leader's endpoints: those in the message, or else those in the latest voter set.
+    /// Returns the leader's endpoints from the message or, if it has none, from the latest voter
+    /// set.
     pub(super) fn resolve_leader_endpoints(&self, leader_id: i32, named: &Endpoints) -> Endpoints {
         if named.is_empty() { self.control.voters().endpoints(leader_id) } else { named.clone() }
     }
@@ -145,7 +146,7 @@ impl Replica {
         Ok(())
     }
 
-    /// Applies the leader of this epoch, which had no known leader.
+    /// Records the leader of the current epoch, which was unknown so far.
     pub(super) fn learn_leader(
         &mut self,
         leader_id: i32,
@@ -243,7 +244,8 @@ impl Replica {
         let Some(local) = self.config.quorum.local_node().filter(|_| may_join) else {
             return self.fetch_from_best_node(context);
         };
-        // Another directory of this node may still be a voter. It has to be removed first.
+        // This node id may still be a voter with another directory id. That voter has to be removed
+        // first.
         let request = match self.control.voters().get(local.key.id) {
             Some(old) => Request::RemoveVoter(old.key),
             None => Request::AddVoter(AddVoterRequest {
@@ -373,8 +375,8 @@ impl Replica {
             if let Some(high_watermark) = fetched.high_watermark.filter(|offset| *offset >= 0) {
                 self.commit_as_follower(high_watermark)?;
             }
-            // Records from another server may have caught the log up with the snapshot, which then
-            // must not replace the log.
+            // Records fetched from another server may have brought the log up to the snapshot's end
+            // offset. The snapshot must not replace the log in that case.
             if self.download.is_some_and(|download| !self.log.is_behind(download.snapshot)) {
                 self.drop_download();
             }
@@ -385,9 +387,9 @@ impl Replica {
         Ok(if made_progress { Connection::Free } else { Connection::BackOff })
     }
 
-    /// Appends whole batches in order, stopping at one whose epoch is above the current epoch
-    /// (KAFKA-18723). Returns `false` if there are batches and none was appended, so that the fetch
-    /// is retried only after a backoff.
+    /// Appends whole batches in order, and stops at the first batch whose epoch is above the
+    /// current epoch (KAFKA-18723). Returns `false` if there are batches and none was appended, so
+    /// that the fetch is retried only after a backoff.
     fn append_fetched(&mut self, batches: Vec<LogBatch>) -> bool {
         let epoch = self.quorum.epoch();
         let (is_empty, before) = (batches.is_empty(), self.log.end_offset());

@@ -23,7 +23,8 @@ use alloc::vec::Vec;
 /// The body of a `Fetch` response; the host reads the records.
 type FetchResponseBody = FetchedRecords<Option<ReadRecords>>;
 
-/// A run of fetches from replicas in later epochs, which the leader has rejected.
+/// A series of fetches that the leader has rejected with `UNKNOWN_LEADER_EPOCH`, because the
+/// fetchers are in later epochs.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct RejectedFetches {
     /// The leader's own epoch.
@@ -60,9 +61,9 @@ impl DelayedFetches {
         self.fetches.len()
     }
 
-    /// Delays a fetch. If there are too many, evicts and returns the one with the latest deadline,
-    /// so that peers which would wait for days cannot displace the fetches of replicas, which wait
-    /// for half a second.
+    /// Delays a fetch. If the limit is exceeded, evicts and returns the fetch with the latest
+    /// deadline. So fetches with a very long `max_wait_ms` cannot displace the fetches of replicas,
+    /// which wait for 500 ms.
     fn delay(&mut self, fetch: DelayedFetch) -> Option<DelayedFetch> {
         let sequence = self.next;
         self.next = sequence.wrapping_add(1);
@@ -97,8 +98,8 @@ impl Replica {
     /// `batch_base` is the base offset of the batch that contains the fetch offset. Pass the fetch
     /// offset itself if it is the log end offset or is not in the log.
     ///
-    /// O(voters + log observers), and O(log n) for a fetch that waits with n others. A new high
-    /// watermark completes all delayed fetches.
+    /// O(voters + log observers), plus O(log n) to delay the fetch if n fetches are already
+    /// delayed. A new high watermark completes all delayed fetches.
     pub fn handle_fetch(
         &mut self,
         id: RequestId,
@@ -201,7 +202,7 @@ impl Replica {
         if let Some(high_watermark) = moved.map_err(|_| ErrorCode::UnknownServerError)?
             && let Err(fatal) = self.commit_as_leader(high_watermark, context)
         {
-            // Committed records cannot be delivered to the state machine, which stops the replica.
+            // The committed records could not be delivered to the state machine, which is fatal.
             self.fatal = Some(fatal);
         }
         Ok(())
@@ -221,15 +222,16 @@ impl Replica {
     /// for a whole fetch timeout. By then an ordinary election would be over. Epochs never
     /// decrease, so this is the only way to serve that fetcher.
     ///
-    /// `Deviation:` Kafka's leader only rejects the replica, and sees later epochs only in `Vote`
-    /// requests. But a voter that was removed and does not know it may send those to replicas other
-    /// than this leader. Then neither that voter nor those replicas get any more records.
+    /// `Deviation:` Kafka's leader only rejects the fetch, and adopts later epochs only from `Vote`
+    /// requests. But a voter that is unaware of its removal may send `Vote` only to replicas other
+    /// than the leader. Then neither that voter nor those replicas get any more records.
     ///
     /// The leader keeps its epoch
-    /// - until a record of its own epoch is committed, so that the log grows however often this
-    ///   happens;
-    /// - if it has written its own removal, which others may not be able to commit without it;
-    /// - if the replica's log is ahead of its own, since there is another leader then.
+    /// - until a record of its own epoch is committed, so that repeated elections cannot stall the
+    ///   log;
+    /// - if it has written its own removal, which the other voters may be unable to commit without
+    ///   it;
+    /// - if the fetcher's log is ahead of the leader's log, since there is another leader then.
     fn lead_later_epoch(
         &mut self,
         request: &FetchRecordsRequest,
@@ -268,8 +270,8 @@ impl Replica {
         }
     }
 
-    /// Completing a fetch does not show that the fetcher is alive, so its position is not recorded
-    /// again.
+    /// Responds to a delayed fetch. The fetcher's position is not recorded again, because
+    /// completing the fetch does not show that the fetcher is still alive.
     fn complete_fetch(&mut self, delayed: &DelayedFetch, context: &mut Context<'_>) {
         let (error, body) = self.serve_fetch(&delayed.request, None, context);
         let response = self.response_since(&delayed.header, Self::FETCH_WITH_NODES, error, body);
@@ -300,7 +302,7 @@ impl Replica {
         self.log.start_epoch(epoch);
         self.effect(ReplicaEffect::StartEpoch { epoch });
         let mut accumulator = Accumulator::new(epoch, end_offset, &self.config);
-        // At the maximum offset nothing can be written, and no replica can lead.
+        // If the log's offsets are exhausted, the epoch's first batch cannot be written, so resign.
         if accumulator.control(records).is_err()
             && let Some(leader) = self.leader_mut()
         {

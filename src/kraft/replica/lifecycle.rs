@@ -25,8 +25,8 @@ use thiserror::Error;
 pub struct Storage {
     /// The election state that was persisted last; `None` if there is none.
     pub election: Option<ElectionState>,
-    /// The bounds of the log, all of which is durable, and the snapshots that exist. The bootstrap
-    /// checkpoint is one of them, if the node was formatted with one.
+    /// The bounds of the log, which must be fully flushed, and the existing snapshots. The
+    /// snapshots include the bootstrap checkpoint, if formatting wrote one.
     pub log: LogIndex,
     /// The control records of the latest snapshot and of the log, up to the end of the log, with
     /// the static voters of the configuration.
@@ -157,11 +157,11 @@ impl Replica {
         self.effects.pop_front()
     }
 
-    /// The effects whose completion the host [has to report](ReplicaEffect) and has not yet. They
-    /// show why a replica makes no progress: for example, nothing more is delivered until the state
-    /// machine has applied the last delivery.
+    /// The outstanding effects, whose completion the host still [has to report](ReplicaEffect).
+    /// They show why a replica makes no progress: for example, nothing more is delivered until the
+    /// state machine has applied the last delivery.
     ///
-    /// A `Send` is not among them, since a request times out.
+    /// `Send` effects are not included, since a request without a response times out.
     pub fn waits_for(&self) -> impl Iterator<Item = ReplicaEffect> {
         let end_offset = self.flushing.min(self.log.end_offset());
         let flush = (self.flushed < end_offset).then_some(ReplicaEffect::Flush { end_offset });
@@ -177,8 +177,8 @@ impl Replica {
 
     /// Runs the work that is due: expires timeouts, sends requests, writes records.
     ///
-    /// O(1), some nanoseconds, if nothing is due. An expired fetch costs O(log n) if n are delayed.
-    /// New records complete all delayed fetches, 10,000 at most: O(n).
+    /// O(1), a few nanoseconds, if nothing is due. With n delayed fetches (at most 10,000),
+    /// expiring one is O(log n), and writing new records completes all of them in O(n).
     pub fn handle_timeout(&mut self, random: &mut dyn Random, now: Monotonic) {
         if self.is_idle(now) {
             return;

@@ -6,7 +6,8 @@ use crate::kraft::epoch::EpochState;
 use crate::random::Random;
 use crate::time::Monotonic;
 
-/// What has been delivered to the state machine. Kafka: `ListenerContext`.
+/// Tracks the records and leader changes that were delivered to the state machine. Kafka:
+/// `ListenerContext`.
 #[derive(Clone, Debug)]
 pub(super) struct ListenerContext {
     /// The next offset to deliver; `None` if the state machine has applied nothing, not even the
@@ -85,9 +86,9 @@ impl Replica {
         self.effect(effect);
     }
 
-    /// Notifies the state machine of a new leader. It is notified of this replica's own leadership
-    /// only when it has applied all that was committed before, and never of a leadership that has
-    /// ended.
+    /// Notifies the state machine of a new leader. If this replica is the leader, the notification
+    /// waits until the state machine has applied all records of earlier epochs. If this replica
+    /// resigns before that, its leadership is never announced.
     pub(super) fn notify_leader_change(&mut self) {
         let state = self.quorum.state();
         let (leader_id, epoch) = (state.leader_id(), state.epoch());

@@ -48,14 +48,14 @@ use voter_changes::Leading;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum Fatal {
-    /// The leader's log diverges from the committed part of this one.
+    /// The leader's log diverges from the local log below the high watermark.
     #[error(
         "the leader's log diverges from this one at {offset}, below the high watermark {high_watermark}"
     )]
     Diverged {
-        /// The offset at which they diverge.
+        /// The offset at which the logs diverge.
         offset: i64,
-        /// The end of the committed part.
+        /// The offset below which the local log is committed.
         high_watermark: i64,
     },
     /// A peer has responded with `CLUSTER_AUTHORIZATION_FAILED`.
@@ -91,11 +91,11 @@ struct Context<'a> {
 
 /// One replica of the metadata quorum. Kafka: `KafkaRaftClient`.
 ///
-/// The host passes in requests, responses, the time and the outcomes of I/O. After each, it
-/// executes the effects that [`poll_effect`](Self::poll_effect) returns, in their order.
+/// The host passes in requests, responses, the time and the outcomes of I/O. After each input, it
+/// executes the effects that [`poll_effect`](Self::poll_effect) returns, in order.
 /// [`next_deadline`](Self::next_deadline) returns when to call
-/// [`handle_timeout`](Self::handle_timeout); calling it early or twice is harmless. First pass in
-/// the messages that have arrived by then: a timeout that is due takes effect even if an
+/// [`handle_timeout`](Self::handle_timeout); calling it early or twice is harmless. Pass in all
+/// received messages before calling `handle_timeout`: a timeout that is due takes effect even if an
 /// unprocessed response would have prevented it.
 ///
 /// # A host
@@ -127,21 +127,21 @@ struct Context<'a> {
 ///     /// The disk: the log, and the snapshot that is being received.
 ///     log: Vec<LogBatch>,
 ///     snapshot: Vec<u8>,
-///     /// The state machine: all that was committed.
+///     /// The state machine: all committed batches.
 ///     machine: Vec<LogBatch>,
 /// }
 ///
 /// impl Host {
-///     /// Carries out the effects, each before the next one. A report may bring more of them.
-///     fn carry_out(&mut self) -> Result<(), Failure> {
+///     /// Executes the effects in order. Reporting a completion may queue further effects.
+///     fn execute_effects(&mut self) -> Result<(), Failure> {
 ///         let (replica, random, now) = (&mut self.replica, &mut self.random, self.now);
 ///         while let Some(effect) = replica.poll_effect() {
 ///             match effect {
-///                 // To the disk, with an fsync, before anything else.
+///                 // A real host writes the quorum-state file here, and syncs it.
 ///                 ReplicaEffect::Persist(_election) => {}
-///                 // `encode_log_batch` has its bytes.
+///                 // A real host encodes the batch with `encode_log_batch`.
 ///                 ReplicaEffect::Append(batch) => self.log.push(batch),
-///                 // After an fsync of the log.
+///                 // A real host syncs the log first.
 ///                 ReplicaEffect::Flush { end_offset } => replica.flushed(end_offset, random, now),
 ///                 ReplicaEffect::Truncate { end_offset } => {
 ///                     self.log.retain(|batch| batch.last_offset < end_offset);
@@ -162,7 +162,7 @@ struct Context<'a> {
 ///                     replica.applied(id.offset, random, now);
 ///                 }
 ///
-///                 // From a leader that has a part of the log only in a snapshot.
+///                 // A snapshot download: the leader has deleted the records to be fetched.
 ///                 ReplicaEffect::OpenSnapshot(_) | ReplicaEffect::DropSnapshot => {
 ///                     self.snapshot.clear();
 ///                 }
@@ -173,12 +173,12 @@ struct Context<'a> {
 ///                     replica.snapshot_installed(id, records, random, now);
 ///                 }
 ///
-///                 // Over the network. Here no other node can be reached.
+///                 // A real host sends the request. Here no other node can be reached.
 ///                 ReplicaEffect::Send { correlation, .. } => {
 ///                     let failed = Response::Failed(ErrorCode::BrokerNotAvailable);
 ///                     replica.handle_response(correlation, failed, random, now);
 ///                 }
-///                 // To the sender of the request with this id.
+///                 // A real host sends the response to the sender of the request.
 ///                 ReplicaEffect::Reply { .. } => {}
 ///
 ///                 // Notifications that a host may use.
@@ -192,12 +192,12 @@ struct Context<'a> {
 ///         Ok(())
 ///     }
 ///
-///     /// What a host does between two requests or responses, and when a deadline has come.
+///     /// Executes effects and due timeouts. Call it after each input, and at each deadline.
 ///     fn run_due(&mut self) -> Result<(), Failure> {
-///         self.carry_out()?;
+///         self.execute_effects()?;
 ///         while self.replica.next_deadline().is_some_and(|deadline| deadline <= self.now) {
 ///             self.replica.handle_timeout(&mut self.random, self.now);
-///             self.carry_out()?;
+///             self.execute_effects()?;
 ///         }
 ///         Ok(())
 ///     }
@@ -206,8 +206,8 @@ struct Context<'a> {
 /// # fn main() -> Result<(), Box<dyn std::error::Error>> {
 /// // The disk of a new node: the bootstrap checkpoint, with the voters that it was formatted with.
 /// let listener = ListenerName::new("CONTROLLER");
-/// let first: DynamicVoters = "1@localhost:9093:AAAAAAAAAAcAAAAAAAAAZQ".parse()?;
-/// let voters = first.to_voter_set(&listener);
+/// let initial_voters: DynamicVoters = "1@localhost:9093:AAAAAAAAAAcAAAAAAAAAZQ".parse()?;
+/// let voters = initial_voters.to_voter_set(&listener);
 /// let local = voters.get(1).ok_or("not a voter")?.clone();
 /// let mut log = LogIndex::new();
 /// log.add_snapshot(OffsetAndEpoch::BOOTSTRAP);
@@ -233,7 +233,7 @@ struct Context<'a> {
 /// let mut host = Host { replica, random, now, log, snapshot, machine };
 /// host.run_due()?;
 ///
-/// // The only voter leads. Its records wait for others to share their batch.
+/// // The only voter is the leader. It writes a batch after the linger time of 25 ms.
 /// let epoch = host.replica.epoch();
 /// let last_offset = host.replica.prepare_append(epoch, vec!["a record".into()], host.now)?;
 /// host.replica.schedule_append(host.now)?;
@@ -291,23 +291,26 @@ impl Replica {
     /// Whether the replica is an observer: it is not among the latest voters of its log, committed
     /// or not.
     ///
-    /// An observer does not start an election. In three cases replicas therefore stop permanently
-    /// although all of them are up. No committed record is lost, and an operator can recover them:
+    /// An observer does not start an election. So in three cases replicas make no more progress,
+    /// although all of them are running. No committed record is lost, and an operator can recover
+    /// the quorum:
     ///
     /// - **No replica leads.** A leader wrote its own removal, and crashed before enough of the
-    ///   other voters had replicated that record. They need its vote, which it does not grant to a
-    ///   replica with a shorter log. Stop one of the remaining voters, replace its log and its
-    ///   snapshots by those of the removed replica, keep its quorum-state file, and start it. To
-    ///   avoid this, stop a leader by [`shut_down`](Self::shut_down) before it is removed.
-    /// - **One of Kafka's controllers rejects pre-votes in favour of a leader that is gone
-    ///   permanently.** That leader had made the controller a voter without the controller's
-    ///   knowledge, and no replica is elected without its pre-vote. Restart the controller. An
-    ///   observer of this crate grants pre-votes once its fetch timeout has expired.
-    /// - **A leader that is one of Kafka's controllers rejects some replicas** with
+    ///   other voters had replicated that record. Those voters need the removed replica's vote,
+    ///   which it does not grant to a candidate with a shorter log. Stop one of the remaining
+    ///   voters, replace its log and snapshots by the removed replica's, keep its quorum-state
+    ///   file, and start it. To avoid this case, stop a leader with
+    ///   [`shut_down`](Self::shut_down) before removing it.
+    /// - **An Apache Kafka controller rejects pre-votes, because it still follows a leader that has
+    ///   failed permanently.** That leader had added the controller to the voters, but the
+    ///   controller has not fetched the change. No replica can be elected without the controller's
+    ///   pre-vote. Restart the controller. An observer built on this crate grants pre-votes once
+    ///   its fetch timeout has expired.
+    /// - **The leader is an Apache Kafka controller, and rejects some replicas' fetches** with
     ///   `UNKNOWN_LEADER_EPOCH`. A voter that was removed while it was unreachable has started an
-    ///   election. It and the replicas that received its `Vote` requests are in a later epoch,
-    ///   which the leader never sees. Stop them all, and then start them with empty disks. A leader
-    ///   of this crate moves on to the later epoch by itself.
+    ///   election. That voter and the replicas that received its `Vote` requests are in a later
+    ///   epoch, which the leader never sees. Stop all these replicas, and then start them with
+    ///   empty disks. A leader built on this crate moves on to the later epoch by itself.
     pub fn is_observer(&self) -> bool {
         self.quorum.is_observer(self.latest_voters())
     }

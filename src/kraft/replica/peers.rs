@@ -109,7 +109,8 @@ impl Connections {
         self.busy.values().any(|busy| matches!(busy, Busy::Awaiting { .. }))
     }
 
-    /// Keeps the map small if the replica contacts nodes only once.
+    /// Removes the entries whose backoff or request timeout has expired, so that nodes that were
+    /// contacted only once do not accumulate.
     pub(super) fn remove_idle(&mut self, now: Monotonic) {
         let mut busy = core::mem::take(&mut self.busy);
         busy.retain(|_, busy| self.remaining_ms(*busy, now) > 0);
@@ -325,8 +326,8 @@ impl Replica {
         endpoints: Endpoints,
         context: &mut Context<'_>,
     ) -> Result<(), Stop> {
-        // A former leader that restarted with an empty disk is still named as leader by the others.
-        // It treats the leader as unknown: it does not lead, and cannot follow itself. Kafka
+        // After a leader restarts with an empty disk, the other replicas still name it as leader.
+        // It does not lead and cannot follow itself, so it treats the leader as unknown. Kafka
         // terminates on such a response until another leader is elected.
         let leader_id = leader_id.filter(|leader| Some(*leader) != self.config.quorum.local_id);
         let endpoints = match leader_id {
@@ -444,7 +445,7 @@ impl Replica {
     }
 
     /// As [`response`](Self::response), for an API whose response has the leader's address from
-    /// this version on.
+    /// version `with_nodes_from` on.
     pub(super) fn response_since<T>(
         &self,
         header: &RequestHeader<'_>,
@@ -474,8 +475,9 @@ impl Replica {
         self.effects.push_back(effect);
     }
 
-    /// Queues a `Persist` effect. Of consecutive election states only the last one is written,
-    /// since it supersedes the others. Responses that were queued in between are sent after it.
+    /// Queues a `Persist` effect. Of consecutive election states only the last is written, since it
+    /// supersedes the earlier states. Responses that were queued in between are sent after that
+    /// write.
     pub(super) fn persist(&mut self, persist: Persist) {
         let is_outgoing = |effect: &ReplicaEffect| {
             matches!(effect, ReplicaEffect::Reply { .. } | ReplicaEffect::LeaderChanged { .. })
@@ -486,8 +488,8 @@ impl Replica {
         }
     }
 
-    /// Runs a handler, unless the replica has stopped. Stops it if the handler fails; the effects
-    /// that the handler has queued before that remain.
+    /// Runs a handler, unless the replica has stopped. If the handler fails, the replica stops;
+    /// effects that the handler has already queued stay in the queue.
     pub(super) fn run(
         &mut self,
         now: Monotonic,

@@ -186,9 +186,9 @@ impl Replica {
             && !self.log.snapshots().contains(&snapshot)
     }
 
-    /// Reports that the host has created this snapshot and made it durable. Returns whether it is
-    /// accepted, which it is if [`may_make_snapshot`](Self::may_make_snapshot) allows it. The
-    /// history of control records before the snapshot is dropped.
+    /// Reports that the host has created this snapshot and made it durable. Returns `false`, and
+    /// ignores the snapshot, unless [`may_make_snapshot`](Self::may_make_snapshot) allows it. If it
+    /// is accepted, the history of control records before the snapshot is dropped.
     pub fn snapshot_made(&mut self, snapshot: OffsetAndEpoch) -> bool {
         let is_allowed = self.may_make_snapshot(snapshot);
         if is_allowed {
@@ -199,8 +199,8 @@ impl Replica {
     }
 
     /// Returns whether the host may delete the records and the older snapshots before this
-    /// snapshot: it exists, and is within the committed part of the log. If so, the replica treats
-    /// them as deleted.
+    /// snapshot. The snapshot must exist, and must not end above the high watermark. If the result
+    /// is `true`, the replica treats those records and snapshots as deleted.
     #[doc(alias = "deleteBeforeSnapshot")]
     pub fn delete_before(&mut self, snapshot: OffsetAndEpoch) -> bool {
         self.log.delete_before(snapshot)

@@ -37,8 +37,8 @@ impl Leading {
     }
 }
 
-/// Executes a change: responses go to the effects, records to the accumulator, and probes to the
-/// network.
+/// Executes the effects of a voter change: it queues responses as replica effects, passes records
+/// to the accumulator, and sends probes (`ApiVersions` requests).
 struct ReplicaSink<'a> {
     effects: &'a mut VecDeque<ReplicaEffect>,
     connections: &'a mut Connections,
@@ -62,8 +62,8 @@ impl EffectSink for ReplicaSink<'_> {
 
     fn probe(&mut self, voter_id: i32, endpoint: Endpoint) -> bool {
         if let Some(last) = self.probe.take() {
-            // The change that sent this probe is over. Its voter may not even be reachable at that
-            // address.
+            // The change that sent the previous probe has ended, so free its connection. The voter
+            // may not even be reachable at the probed address.
             self.connections.received(last, Connection::Free, self.now);
         }
         // Each id that a request names gets a connection entry, so prune the idle entries.
@@ -125,7 +125,7 @@ impl Replica {
     }
 
     /// Handles an `UpdateRaftVoter`. Responds at once if it is rejected, else when the voter has
-    /// responded to `ApiVersions`, as in the release after 4.4 (KAFKA-20661).
+    /// responded to `ApiVersions`, as in the Kafka release after 4.4 (KAFKA-20661).
     pub fn handle_update_voter(
         &mut self,
         id: RequestId,
@@ -205,7 +205,8 @@ impl Replica {
         Some(result)
     }
 
-    /// Expires a change that has timed out. Returns the milliseconds until the current one does.
+    /// Expires a voter change that has timed out. Returns the milliseconds until the change in
+    /// progress times out.
     pub(super) fn poll_changes(&mut self, now: Monotonic) -> i64 {
         let deadline = self.with_changes(now, |changes, leader, _, sink| {
             changes.expire(leader, now, sink);
@@ -288,8 +289,8 @@ impl Replica {
     }
 
     /// Upgrades `kraft.version`; `epoch` is the caller's leader epoch. Returns whether an upgrade
-    /// is needed. Its records are written by the next [`handle_timeout`](Self::handle_timeout),
-    /// which is due at once.
+    /// is needed. The upgrade's control records are written by the next
+    /// [`handle_timeout`](Self::handle_timeout), which is due at once.
     ///
     /// # Errors
     ///

@@ -67,8 +67,9 @@ struct OpenBatch {
 
 /// The batches that a leader has yet to write in its epoch. Kafka: `BatchAccumulator`.
 ///
-/// The records of one append go into one batch. Prepared records wait until they are scheduled, and
-/// so do all later records. Both the number of waiting batches and the size of each are bounded.
+/// The records of one append go into one batch. Prepared records are not written until they are
+/// scheduled, and they hold back all later records. The number of waiting batches and the size of
+/// each batch are bounded.
 #[derive(Clone, Debug)]
 pub(super) struct Accumulator {
     epoch: i32,
@@ -79,7 +80,8 @@ pub(super) struct Accumulator {
     open: Option<OpenBatch>,
     completed: VecDeque<LogBatch>,
     linger: Option<Timer>,
-    /// The first offset that is prepared and not scheduled: nothing is written from there on.
+    /// The first offset that is prepared but not scheduled. Batches that reach this offset are not
+    /// drained.
     prepared: Option<i64>,
 }
 
@@ -226,8 +228,8 @@ impl Accumulator {
 
 impl Replica {
     /// Accepts records of the state machine, to be written in one batch once
-    /// [`schedule_append`](Self::schedule_append) is called. Returns the offset of the last record,
-    /// which is valid if this replica is still the leader then.
+    /// [`schedule_append`](Self::schedule_append) is called. Returns the offset of the last record.
+    /// That offset is valid only if this replica is still the leader when the batch is written.
     ///
     /// # Errors
     ///

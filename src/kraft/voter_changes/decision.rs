@@ -63,7 +63,7 @@ pub fn admit_add<'a>(
 /// Checks whether a `RemoveRaftVoter` is for this replica and is valid.
 ///
 /// # Errors
-/// Those of [`admit_add`], except for the errors of endpoints.
+/// The same errors as [`admit_add`], except for `EndpointTooLong` and `NoDefaultListener`.
 pub fn admit_remove(request: &RemoveVoter<'_>, receiver: &Receiver<'_>) -> Result<(), ChangeError> {
     check_cluster(request.cluster_id, receiver)?;
     check_is_leader(receiver)?;
@@ -243,7 +243,7 @@ pub enum Progress {
 /// Returns the voter set with the voter removed.
 ///
 /// # Errors
-/// Those of [`check_add`] up to [`ChangeError::UncommittedVoters`], and last:
+/// The errors of [`check_add`] up to [`ChangeError::UncommittedVoters`], followed by:
 /// - [`ChangeError::Voters`]: the key is not exactly a voter's, or it is the only voter.
 pub fn decide_remove(
     situation: &Situation<'_>,
@@ -293,12 +293,13 @@ pub enum UpdatedVoters {
 ///
 /// # Errors
 /// In this order:
-/// - [`ChangeError::OtherVersions`]: it supports other levels than it claims.
+/// - [`ChangeError::OtherVersions`]: the voter's `ApiVersions` response and its request have
+///   different levels.
 /// - [`ChangeError::LevelUnsupported`].
 /// - [`ChangeError::HighWatermarkUnknown`].
 /// - [`ChangeError::VotersNotInLog`], [`ChangeError::UncommittedVoters`], at level 0
 ///   [`ChangeError::UpgradeUnderWay`].
-/// - [`ChangeError::Voters`]: it is not a voter.
+/// - [`ChangeError::Voters`]: the replica is not a voter.
 pub fn decide_update(
     situation: &Situation<'_>,
     collected: Option<&VoterSet>,

@@ -7,10 +7,11 @@ use crate::kraft::voters::{
 use alloc::boxed::Box;
 use thiserror::Error;
 
-/// Why a voter change is rejected or aborted. The response has [`code`](Self::code) and, if it has
-/// a message field, this error's message, whose wording is not Kafka's.
+/// Why a voter change is rejected or aborted. [`code`](Self::code) is the response's error code. If
+/// the response has an error message field, use this error's message; its wording differs from
+/// Kafka's.
 ///
-/// `REQUEST_TIMED_OUT` is Kafka's "try again later".
+/// Kafka uses `REQUEST_TIMED_OUT` for conditions in which the client should retry later.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum ChangeError {
@@ -110,7 +111,7 @@ pub enum ChangeError {
         /// The error of its response, or the request's failure.
         error: ErrorCode,
     },
-    /// The node responded as a broker does, and brokers do not vote.
+    /// The node's `ApiVersions` response shows that it is a broker, which cannot be a voter.
     #[error("node {id} is a broker, not a controller")]
     IsBroker {
         /// The node's id.
@@ -126,12 +127,13 @@ pub enum ChangeError {
         /// The levels that it supports; `None` if its response has none.
         supported: Option<SupportedVersions>,
     },
-    /// The voter supports other levels than it claims.
+    /// The levels in the voter's `ApiVersions` response differ from the levels in its
+    /// `UpdateRaftVoter` request.
     #[error("replica {id} supports other levels of kraft.version than it claimed")]
     OtherVersions {
         /// The voter's id.
         id: i32,
-        /// The levels that it claims.
+        /// The levels in the `UpdateRaftVoter` request.
         claimed: SupportedVersions,
         /// The levels that it supports; `None` if its response has none.
         supported: Option<SupportedVersions>,
@@ -151,8 +153,9 @@ pub enum ChangeError {
     /// The leader resigned. If the change's record was written it may still be committed.
     #[error("the leader stepped down")]
     LeadershipLost,
-    /// A listener name or a host has more than 32,767 bytes, the limit of a voters record. A name
-    /// within the limit of a request can exceed it once it is upper-cased.
+    /// A listener name or a host has more than 32,767 bytes, the limit of a `VotersRecord`.
+    /// Upper-casing can lengthen a listener name, so a name that fits in a request can still exceed
+    /// the limit.
     #[error("an endpoint has a listener name or a host of {bytes} bytes")]
     EndpointTooLong {
         /// The length of the string.

@@ -1,9 +1,9 @@
 //! Adding, removing and updating voters (KIP-853), for a host that has a log and elections of its
 //! own.
 //!
-//! A [`Replica`](crate::kraft::Replica) does all of this itself. Without one, start at
-//! [`VoterChanges`]: it decides on the requests to a leader, one change at a time. [`Leader`]
-//! supplies its inputs: the log end offset of each replica, and the high watermark.
+//! A [`Replica`](crate::kraft::Replica) handles voter changes itself. If you do not use `Replica`,
+//! start at [`VoterChanges`]: it handles the requests that a leader receives, one change at a time.
+//! [`Leader`] supplies its inputs: the log end offset of each replica, and the high watermark.
 
 mod decision;
 mod error;

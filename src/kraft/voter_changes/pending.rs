@@ -87,11 +87,11 @@ enum Probed {
 
 /// The voters record that this leader wrote last, until it is committed.
 ///
-/// It outlives the change that it belongs to: the record of a change that has timed out may still
-/// be on its way to the log.
+/// This state outlives the voter change: the record of a change that has timed out may still be
+/// queued for the log.
 ///
-/// `Deviation:` Kafka does not track this record, and may follow it with a voter set that differs
-/// in two voters.
+/// `Deviation:` Kafka does not track this record. Its next `VotersRecord` may therefore differ from
+/// this record in two voters.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 enum LastVotersRecord {
     Nothing,
@@ -110,8 +110,8 @@ impl Probed {
 }
 
 impl Pending {
-    /// Whether an addition or a removal may preempt this change: it has written nothing yet, and
-    /// the replica that requested it for itself will retry.
+    /// Whether an addition or a removal may preempt this change. That is allowed if the change has
+    /// written nothing yet and was requested by the affected replica itself, which will retry.
     const fn is_preemptible(&self) -> bool {
         let Stage::Probing(probed) = &self.stage else { return false };
         matches!(probed, Probed::Update(_) | Probed::Add { acknowledge: Acknowledge::Appended, .. })
@@ -147,7 +147,8 @@ impl Changes {
         }
     }
 
-    /// Adds a voter: unless [`check_add`] fails, it is probed at `endpoint` with `ApiVersions`.
+    /// Starts adding a voter. Unless [`check_add`] fails, the voter is probed at `endpoint` with
+    /// `ApiVersions`.
     pub(in crate::kraft) fn add(
         &mut self,
         request: RequestId,
@@ -398,8 +399,9 @@ impl Changes {
         self.finish(Err(ChangeError::LeadershipLost), leader, sink);
     }
 
-    /// Whether a change in progress blocks an addition or a removal. A preemptible change does not
-    /// block if an addition or a removal was rejected before, even because of an earlier change.
+    /// Whether the change in progress blocks an addition or a removal. A preemptible change does
+    /// not block once an addition or a removal has been rejected with `ChangePending`, even if an
+    /// earlier change caused that rejection.
     fn blocking_change(&self, now: Monotonic) -> PendingChange {
         let is_preemptible = self.pending.as_ref().is_some_and(Pending::is_preemptible);
         if is_preemptible && self.first_blocked.is_some_and(|before| before < now) {

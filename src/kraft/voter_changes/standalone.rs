@@ -48,15 +48,15 @@ impl ChangeConfig {
         self
     }
 
-    /// The maximum lag of a new voter, in records. Unlimited by default, as in Kafka (KAFKA-19933);
-    /// but a voter that lags far delays commits until it has caught up.
+    /// The maximum lag of a new voter, in records. Unlimited by default, as in Kafka (KAFKA-19933).
+    /// A voter with a large lag delays commits until it has caught up.
     #[must_use]
     pub fn with_lag_max(mut self, records: u64) -> Self {
         self.lag_max = records;
         self
     }
 
-    /// Checks that a change has time to complete. Call it at startup.
+    /// Checks that the request timeout is positive. Call it at startup.
     ///
     /// # Errors
     /// [`ReplicaConfigError::OutOfRange`] for a request timeout of 0.
@@ -120,8 +120,8 @@ pub enum ProbeOutcome {
     /// `UNSUPPORTED_VERSION` for no version in common.
     Failed(ErrorCode),
     /// The levels of `kraft.version` in the response; `None` if it has none, or no valid range.
-    /// `ApiVersions` has features from version 3 on, and those whose minimum is 0 from version 4
-    /// on.
+    /// `ApiVersions` responses list features from version 3 on. Features whose minimum level is 0
+    /// are listed only from version 4 on.
     Supports(Option<SupportedVersions>),
 }
 
@@ -136,7 +136,7 @@ pub enum Connection {
     BackOff,
 }
 
-/// The effects that wait for the host, and the ids of those whose outcome is expected.
+/// The effects that the host has not polled yet, and the ids of the outstanding probe and append.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Queue {
     effects: VecDeque<ChangeEffect>,
@@ -196,23 +196,24 @@ impl EffectSink for Queue {
 /// The changes of voters in one leader's epoch. Kafka: `AddVoterHandler`, `RemoveVoterHandler`,
 /// `UpdateVoterHandler`, `ChangeVoterHandlerState`.
 ///
-/// A [`Replica`](crate::kraft::Replica) changes its voters itself. This is for a host that has a
-/// log and elections of its own. Inputs are requests, outcomes of effects, the high watermark and
-/// time. After each, the host executes the effects that [`poll_effect`](Self::poll_effect) returns,
-/// in their order. The [`Leader`] and the last voters of its log are arguments. They have to be up
-/// to date: report every append to the leader before the next call.
+/// A [`Replica`](crate::kraft::Replica) changes its voters itself. This type is for a host that has
+/// a log and elections of its own. Inputs are requests, outcomes of effects, the high watermark and
+/// time. After each input, the host executes the effects that [`poll_effect`](Self::poll_effect)
+/// returns, in order. The methods take the [`Leader`] and the log's latest voters as arguments.
+/// Both must be up to date: report every append to the `Leader` before the next call.
 ///
 /// | state | a request arrives | the voter responds | the probe fails | committed | timed out | the leader resigns |
 /// | --- | --- | --- | --- | --- | --- | --- |
-/// | no change | is checked | | | | | |
-/// | adding or updating, the voter is probed | 7, or [the change is preempted](#preemption) | written, or 7, 42, 127 | 7 | | 7 | 6 |
-/// | added or removed, written | 7 | | | success | 7 | 6 |
-/// | updated, written and acknowledged | 7 | | | over | over | over |
+/// | no change in progress | the request is validated | | | | | |
+/// | adding or updating, the voter is probed | 7, or [the change is preempted](#preemption) | the record is written, or 7, 42, 127 | 7 | | 7 | 6 |
+/// | adding or removing, the record is written | 7 | | | success | 7 | 6 |
+/// | updating, the record is written and the response sent | 7 | | | ends | ends | ends |
 ///
-/// Numbers are codes of [`ErrorCode`]: 6 is `NOT_LEADER_OR_FOLLOWER`, 7 `REQUEST_TIMED_OUT`, 42
-/// `INVALID_REQUEST` and 127 `VOTER_NOT_FOUND`. Under "a request arrives" they are the response to
-/// the new request. In the other columns they end the change, and are the response to its request
-/// unless that was sent before. A record that was written stays in the log.
+/// The numbers are values of [`ErrorCode`]: 6 is `NOT_LEADER_OR_FOLLOWER`, 7 `REQUEST_TIMED_OUT`,
+/// 42 `INVALID_REQUEST` and 127 `VOTER_NOT_FOUND`. In the column "a request arrives", the code is
+/// the response to the new request. In the other columns the change in progress ends, and the code
+/// is the response to its request. A cell with "ends" has no response left to send. A record that
+/// was written stays in the log.
 ///
 /// ```
 /// use kafka_coordination::kraft::message::{Acknowledge, AddVoter};
@@ -248,7 +249,7 @@ impl EffectSink for Queue {
 /// leader.flushed(4)?;
 /// leader.fetched(voter(2).key, 4, now)?;
 ///
-/// // Replica 2 has caught up, and is to vote.
+/// // Replica 2 has caught up, and is added to the voters.
 /// let mut changes = VoterChanges::new(ChangeConfig::new("cluster", listener));
 /// let log = LogVoters { voters: &one, offset: Some(2), kraft_version: KRaftVersion::V1 };
 /// let add = AddVoter {
@@ -272,7 +273,7 @@ impl EffectSink for Queue {
 /// leader.flushed(5)?;
 /// assert_eq!(changes.poll_effect(), None);
 ///
-/// // Both have the record: it is committed, and the request gets its response.
+/// // Both voters have the record: it is committed, and the request gets its response.
 /// assert_eq!(leader.fetched(voter(2).key, 5, now)?, Some(5));
 /// let log = LogVoters { voters: two, offset: Some(4), kraft_version: KRaftVersion::V1 };
 /// changes.high_watermark_moved(&mut leader, log);
@@ -364,7 +365,8 @@ impl VoterChanges {
     /// Handles an `UpdateRaftVoter`. Unless it is rejected, the voter is probed at its new endpoint
     /// with `ApiVersions`, as in the Kafka release after 4.4 (KAFKA-20661).
     ///
-    /// `Deviation:` the leader's own id is rejected as an invalid request. It terminates Kafka.
+    /// `Deviation:` an update with the leader's own id is rejected as an invalid request. Kafka
+    /// terminates on such a request.
     pub fn update_voter(
         &mut self,
         request: RequestId,
@@ -408,8 +410,8 @@ impl VoterChanges {
     /// Reports that a broker has responded to a probe, so the change is rejected. An unexpected
     /// response is ignored.
     ///
-    /// `Deviation:` Kafka accepts any node that has `kraft.version` as a voter. A broker never
-    /// votes, and the quorum waits for it (KAFKA-19021, KAFKA-21771).
+    /// `Deviation:` Kafka accepts any node that advertises `kraft.version` as a voter. A broker
+    /// never votes, so the quorum waits for its vote in vain (KAFKA-19021, KAFKA-21771).
     pub fn probed_broker(&mut self, id: ProbeId, leader: &Leader, now: Monotonic) {
         if self.queue.probe != Some(id) {
             return self.handle_timeout(leader, now);
@@ -457,8 +459,8 @@ impl VoterChanges {
     }
 
     /// Upgrades `kraft.version` to `level`; `epoch` is the caller's leader epoch. Returns whether
-    /// an upgrade is needed. An `Append` effect writes it, and it takes effect once it is in the
-    /// log. The high watermark need not be known.
+    /// an upgrade is needed. An `Append` effect writes the new level, which takes effect once its
+    /// record is in the log. The high watermark need not be known.
     ///
     /// # Errors
     /// In this order: [`UpgradeError::StaleEpoch`], [`FutureEpoch`](UpgradeError::FutureEpoch),

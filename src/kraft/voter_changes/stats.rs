@@ -2,8 +2,8 @@
 
 use super::ChangeError;
 
-/// The metrics of [`VoterChanges`](super::VoterChanges). Counters start at 0 with the leader's
-/// epoch. A request that is rejected at once counts in none of them.
+/// The metrics of [`VoterChanges`](super::VoterChanges). Counters start at 0 in each leader epoch.
+/// A request that is rejected at once is not counted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ChangeStats {

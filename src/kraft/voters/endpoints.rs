@@ -44,10 +44,10 @@ impl fmt::Display for Endpoint {
 /// The endpoints of a replica, each under its listener's name; cloning shares them, in O(1). Kafka:
 /// `Endpoints`.
 ///
-/// An empty set means that they are unknown.
+/// An empty set means that the endpoints are unknown.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Endpoints {
-    /// By ascending name, each once.
+    /// Sorted by listener name, without duplicate names.
     entries: Arc<[Endpoint]>,
 }
 
@@ -67,8 +67,8 @@ impl Endpoints {
     /// The endpoints of a request or a `VotersRecord`, given as name, host and port. Names are
     /// upper-cased, and for duplicate names the last wins.
     ///
-    /// These requests are `BeginQuorumEpoch`, `EndQuorumEpoch`, `AddRaftVoter` and
-    /// `UpdateRaftVoter`.
+    /// Used for `BeginQuorumEpoch`, `EndQuorumEpoch`, `AddRaftVoter` and `UpdateRaftVoter`
+    /// requests.
     ///
     /// # Errors
     /// [`BlankListenerName`].
@@ -96,8 +96,8 @@ impl Endpoints {
     /// The leader's endpoint in a response, whose nodes are given as id, host and port. `listener`
     /// is the listener that the request was sent to. Empty if the leader is not among the nodes.
     ///
-    /// These responses are those of `Vote`, `Fetch`, `FetchSnapshot`, `BeginQuorumEpoch` and
-    /// `EndQuorumEpoch`.
+    /// Used for `Vote`, `Fetch`, `FetchSnapshot`, `BeginQuorumEpoch` and `EndQuorumEpoch`
+    /// responses.
     pub fn from_response<'a>(
         listener: &ListenerName,
         leader_id: i32,
@@ -162,7 +162,7 @@ impl FromIterator<Endpoint> for Endpoints {
         let mut entries = Vec::from([first, second]);
         entries.extend(endpoints);
         if !entries.is_sorted_by(|a, b| a.listener < b.listener) {
-            // A stable sort of the reverse: the last of a name comes first, and is kept.
+            // Reverse before the stable sort, so that `dedup_by` keeps the last entry of each name.
             entries.reverse();
             sort_by(&mut entries, |a, b| a.listener.cmp(&b.listener));
             entries.dedup_by(|a, b| a.listener == b.listener);
@@ -247,8 +247,8 @@ impl From<&str> for ListenerName {
 
 /// A host as it was configured: a name or an address, never resolved; cloning shares it, in O(1).
 ///
-/// Hosts that differ only in the case of letters are equal, as in Kafka (`InetSocketAddress`). A
-/// name and its address, or two spellings of one address, are not.
+/// Hosts are compared case-insensitively, as in Kafka (`InetSocketAddress`). A host name does not
+/// equal its IP address, and two spellings of one address are not equal.
 #[derive(Clone)]
 pub struct Host(Arc<str>);
 

@@ -17,7 +17,8 @@ use uuid::Uuid;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[allow(clippy::exhaustive_structs, reason = "released as exhaustive")]
 pub struct ReplicaKey {
-    /// The node id, from 0. -1 is no replica, and lower ids stand for bootstrap servers.
+    /// The node id. A real node's id is at least 0; -1 means no replica, and lower ids stand for
+    /// bootstrap servers.
     pub id: i32,
     /// The directory id; `None`: unknown.
     pub directory_id: Option<DirectoryId>,
@@ -217,8 +218,8 @@ pub enum ParseDirectoryIdError {
     },
     /// The id is all zero, which stands for "none".
     ///
-    /// `Deviation:` where it reads voters from a command line, Kafka treats it as a voter without
-    /// directory id.
+    /// `Deviation:` when Kafka parses voters from a command line, it treats the zero id as a voter
+    /// without a directory id.
     #[error("the directory id is all zero")]
     Zero,
 }

@@ -53,8 +53,8 @@ impl VoterNode {
 /// assert!(three.has_overlapping_majority(&two));
 /// assert_eq!(three.remove_voter(&voter(3, 0xc).key)?, two);
 ///
-/// // Replica 3 has another disk. To replace it in one step could lose what was committed: 1 and 3
-/// // are a majority before, 2 and the new 3 one after.
+/// // Replica 3 has a new disk. Replacing it in one step could lose committed records: the old
+/// // majority {1, old 3} and the new majority {2, new 3} do not overlap.
 /// assert!(three.add_voter(voter(3, 0xd)).is_err());
 /// let replaced = VoterSet::new([voter(1, 0xa), voter(2, 0xb), voter(3, 0xd)]);
 /// assert!(!three.has_overlapping_majority(&replaced));
@@ -62,7 +62,7 @@ impl VoterNode {
 /// ```
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct VoterSet {
-    /// By ascending id, each once.
+    /// Sorted by id, without duplicate ids.
     voters: Arc<[VoterNode]>,
 }
 
@@ -151,8 +151,8 @@ impl VoterSet {
         self.iter().all(|voter| voter.supported_versions.contains(version))
     }
 
-    /// Whether the voter is in the set with other endpoints or versions, or without its directory
-    /// id.
+    /// Whether the voter's entry in the set is out of date: it has different endpoints or supported
+    /// versions, or lacks the directory id.
     pub fn voter_needs_update(&self, voter: &VoterNode) -> bool {
         self.get(voter.key.id).is_some_and(|own| own.is_voter(&voter.key) && own != voter)
     }
@@ -187,7 +187,8 @@ impl VoterSet {
         Ok(self.replaced(index..index + 1, None))
     }
 
-    /// The set with this entry in place of the voter's old one. It may add the directory id.
+    /// Returns the set with the voter's entry replaced by `voter`. The new entry may add a missing
+    /// directory id.
     ///
     /// # Errors
     /// [`VoterChangeError::NotFound`] if the replica [is not](Self::is_voter) in the set.
@@ -219,8 +220,8 @@ impl VoterSet {
     ///
     /// Adding one voter or removing one always keeps the overlap. O(n log n).
     ///
-    /// `Deviation:` Kafka, which uses this only for a log message, reports an overlap when a voter
-    /// is replaced in one step, and none when two voters are added to a set of two.
+    /// `Deviation:` Kafka uses this check only for a log message. It reports an overlap when a
+    /// voter is replaced in one step, and no overlap when two voters are added to a set of two.
     pub fn has_overlapping_majority(&self, other: &Self) -> bool {
         let common =
             self.iter().filter(|v| other.get(v.key.id).is_some_and(|o| o.key == v.key)).count();
@@ -259,7 +260,8 @@ impl FromIterator<VoterNode> for VoterSet {
     fn from_iter<I: IntoIterator<Item = VoterNode>>(voters: I) -> Self {
         let mut voters: Vec<_> = voters.into_iter().collect();
         if !voters.is_sorted_by(|a, b| a.key.id < b.key.id) {
-            // A stable sort of the reverse: the last of an id comes first, and is kept.
+            // Reverse before the stable sort, so that `dedup_by_key` keeps the last entry of each
+            // id.
             voters.reverse();
             sort_by_key(&mut voters, |voter| voter.key.id);
             voters.dedup_by_key(|voter| voter.key.id);
