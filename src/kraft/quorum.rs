@@ -243,7 +243,7 @@ impl QuorumState {
         if epoch <= current && !stays {
             return Err(TransitionError::Epoch { current, new: epoch });
         }
-        let running = match &self.state {
+        let kept_timeout_ms = match &self.state {
             _ if self.is_observer(log) => Some(i64::MAX),
             EpochState::Candidate(state) => Some(state.remaining_election_ms(now)),
             EpochState::Unattached(state) => Some(state.remaining_election_ms(now)),
@@ -253,7 +253,7 @@ impl QuorumState {
             EpochState::Resigned(state) => Some(state.remaining_election_ms(now)),
             EpochState::Prospective(_) | EpochState::Follower(_) | EpochState::Leader(_) => None,
         };
-        let timeout_ms = running.unwrap_or_else(|| self.config.random_election_timeout(random));
+        let timeout_ms = kept_timeout_ms.unwrap_or_else(|| self.config.random_election_timeout(random));
         let next = Unattached {
             epoch,
             leader_id,

@@ -241,18 +241,18 @@ impl FormatRequest<'_> {
         {
             return Err(FormatError::AlreadyFormatted { path: directory.path.into() });
         }
-        let own = controllers.and_then(|controllers| controllers.get(self.node.node_id));
+        let local_voter = controllers.and_then(|controllers| controllers.get(self.node.node_id));
         let mut seen = BTreeSet::new();
         let new = self.directories.iter().filter(|it| !it.is_formatted && seen.insert(it.path));
         let directories = new.map(|directory| {
-            let kind = match (controllers, own) {
+            let kind = match (controllers, local_voter) {
                 _ if self.metadata_directory != Some(directory.path) => DirectoryKind::Data,
                 (None, _) => DirectoryKind::StaticMetadata,
                 (Some(_), Some(_)) => DirectoryKind::DynamicMetadataVoter,
                 (Some(_), None) => DirectoryKind::DynamicMetadataNonVoter,
             };
-            let own = own.filter(|_| kind == DirectoryKind::DynamicMetadataVoter);
-            let id = own.map_or_else(|| DirectoryId::random(random), DynamicVoter::directory_id);
+            let local_voter = local_voter.filter(|_| kind == DirectoryKind::DynamicMetadataVoter);
+            let id = local_voter.map_or_else(|| DirectoryId::random(random), DynamicVoter::directory_id);
             NewDirectory { path: directory.path.to_string(), id, kind }
         });
         Ok(directories.collect())

@@ -76,10 +76,10 @@ impl ReplicaState {
     pub(super) fn fetched(&mut self, offset: i64, leader_end: Option<i64>, now: Monotonic) {
         if let Some(leader_end) = leader_end {
             // Caught up: at the leader's log end offset, now or as of the previous fetch.
-            let had = |end: i64| end > 0 && offset >= end;
+            let has_reached = |end: i64| end > 0 && offset >= end;
             if offset >= leader_end {
                 self.last_caught_up = self.last_caught_up.max(Some(now));
-            } else if self.leader_end_at_last_fetch.is_some_and(had) {
+            } else if self.leader_end_at_last_fetch.is_some_and(has_reached) {
                 self.last_caught_up = self.last_caught_up.max(self.last_fetch);
             }
             self.leader_end_at_last_fetch = Some(leader_end);

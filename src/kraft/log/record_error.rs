@@ -174,8 +174,8 @@ pub(super) fn read_string<'a>(
 
 /// The string that these bytes encode.
 #[inline]
-pub(super) fn utf8<'a>(field: &'static str, text: &'a [u8]) -> Result<&'a str, RecordError> {
-    core::str::from_utf8(text).map_err(|_| RecordError::NotUtf8 { field })
+pub(super) fn utf8<'a>(field: &'static str, bytes: &'a [u8]) -> Result<&'a str, RecordError> {
+    core::str::from_utf8(bytes).map_err(|_| RecordError::NotUtf8 { field })
 }
 
 /// Writes the length of a compact array or string.
@@ -187,13 +187,13 @@ pub(super) fn put_length(length: usize, out: &mut Vec<u8>) -> Result<(), EncodeE
 }
 
 /// Writes a string.
-pub(super) fn put_string(text: &str, out: &mut Vec<u8>) -> Result<(), EncodeError> {
-    let length = text.len();
+pub(super) fn put_string(string: &str, out: &mut Vec<u8>) -> Result<(), EncodeError> {
+    let length = string.len();
     if length > MAX_STRING {
         return Err(EncodeError::StringTooLong { length });
     }
     put_length(length, out)?;
-    out.extend_from_slice(text.as_bytes());
+    out.extend_from_slice(string.as_bytes());
     Ok(())
 }
 

@@ -97,7 +97,7 @@ impl Replica {
             return Ok(Some(error));
         }
         let is_itself = Some(leader_id) == self.config.quorum.local_id;
-        if is_itself || self.is_contradicted_by(Some(leader_id), epoch) {
+        if is_itself || self.contradicts_known_leader(Some(leader_id), epoch) {
             return Ok(Some(ErrorCode::InvalidRequest));
         }
         let endpoints = self.resolve_leader_endpoints(leader_id, endpoints);
@@ -106,7 +106,7 @@ impl Replica {
     }
 
     /// Whether a message names a different leader for the current epoch than the known leader.
-    pub(super) fn is_contradicted_by(&self, named: Option<i32>, epoch: i32) -> bool {
+    pub(super) fn contradicts_known_leader(&self, named: Option<i32>, epoch: i32) -> bool {
         let known = self.leader_id();
         epoch == self.quorum.epoch() && named.is_some() && known.is_some() && named != known
     }
@@ -340,10 +340,10 @@ impl Replica {
     /// only durable records.
     fn may_report_log_end(&self) -> bool {
         self.log_change.is_none()
-            && (!self.flushes_what_it_fetches() || self.flushed >= self.log.end_offset())
+            && (!self.must_flush_fetched_records() || self.flushed >= self.log.end_offset())
     }
 
-    fn flushes_what_it_fetches(&self) -> bool {
+    fn must_flush_fetched_records(&self) -> bool {
         self.config.can_become_voter || !self.is_observer()
     }
 
@@ -392,15 +392,15 @@ impl Replica {
     /// that the fetch is retried only after a backoff.
     fn append_fetched(&mut self, batches: Vec<LogBatch>) -> bool {
         let epoch = self.quorum.epoch();
-        let (is_empty, before) = (batches.is_empty(), self.log.end_offset());
+        let (is_empty, old_end_offset) = (batches.is_empty(), self.log.end_offset());
         for batch in batches {
             let end_offset = self.log.end_offset();
-            let follows = batch.base_offset == end_offset
+            let continues_log = batch.base_offset == end_offset
                 && batch.last_offset >= batch.base_offset
                 && batch.last_offset < i64::MAX
                 && batch.epoch >= self.log.last_fetched_epoch();
             // A batch that does not continue the log is ignored, along with the remaining batches.
-            if !follows || batch.epoch > epoch || !self.record_batch(&batch) {
+            if !continues_log || batch.epoch > epoch || !self.record_batch(&batch) {
                 tracing::debug!(
                     base_offset = batch.base_offset,
                     epoch = batch.epoch,
@@ -411,10 +411,10 @@ impl Replica {
             }
             self.effect(ReplicaEffect::Append(batch));
         }
-        if self.flushes_what_it_fetches() {
+        if self.must_flush_fetched_records() {
             self.flush();
         }
-        is_empty || before < self.log.end_offset()
+        is_empty || old_end_offset < self.log.end_offset()
     }
 
     fn truncate(&mut self, end_offset: i64) -> Result<(), Fatal> {

@@ -147,7 +147,7 @@ impl Replica {
             let response = replica.response_since(header, Self::FETCH_WITH_NODES, error, body);
             replica.reply(id, Reply::Fetch(response));
             if error == ErrorCode::UnknownLeaderEpoch {
-                return replica.lead_later_epoch(request, context);
+                return replica.maybe_start_election_in_fetcher_epoch(request, context);
             }
             Ok(())
         });
@@ -232,7 +232,7 @@ impl Replica {
     /// - if it has written its own removal, which the other voters may be unable to commit without
     ///   it;
     /// - if the fetcher's log is ahead of the leader's log, since there is another leader then.
-    fn lead_later_epoch(
+    fn maybe_start_election_in_fetcher_epoch(
         &mut self,
         request: &FetchRecordsRequest,
         context: &mut Context<'_>,

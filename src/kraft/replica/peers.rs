@@ -343,7 +343,7 @@ impl Replica {
             || matches!(error, ErrorCode::FencedLeaderEpoch | ErrorCode::NotLeaderOrFollower)
         {
             // `Deviation:` Kafka terminates here. One faulty peer must not stop a replica.
-            if self.is_contradicted_by(leader_id, epoch) {
+            if self.contradicts_known_leader(leader_id, epoch) {
                 tracing::warn!(epoch, ?leader_id, "a response names another leader of the epoch");
                 return Err(Stop::Handled(Connection::BackOff));
             }
@@ -353,17 +353,17 @@ impl Replica {
             return Err(Stop::Handled(if is_new { Connection::Free } else { Connection::BackOff }));
         }
         if let Some(leader_id) = leader_id {
-            let known = self.leader_id();
-            let is_found = known == Some(leader_id)
+            let known_leader = self.leader_id();
+            let found_endpoints = known_leader == Some(leader_id)
                 && self.role() == ReplicaRole::Unattached
                 && !endpoints.is_empty();
-            if known.is_none() {
+            if known_leader.is_none() {
                 self.learn_leader(leader_id, endpoints, context)?;
-            } else if is_found {
+            } else if found_endpoints {
                 // Only the leader's id was known.
                 self.become_follower(epoch, leader_id, endpoints, context)?;
             }
-            if known.is_none() || is_found {
+            if known_leader.is_none() || found_endpoints {
                 return if error.is_none() { Ok(()) } else { Err(Stop::Handled(Connection::Free)) };
             }
         }

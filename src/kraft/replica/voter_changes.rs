@@ -143,10 +143,10 @@ impl Replica {
                 }
                 Err(error) => {
                     let state = replica.quorum.state();
-                    let (id_of_leader, epoch) = (state.leader_id().unwrap_or(-1), state.epoch());
+                    let (leader_id, epoch) = (state.leader_id().unwrap_or(-1), state.epoch());
                     let endpoints = state.leader_endpoints();
                     let leader =
-                        CurrentLeader::new(id_of_leader, epoch, endpoints, &request.listener);
+                        CurrentLeader::new(leader_id, epoch, endpoints, &request.listener);
                     replica.reject_change(id, error, Some(leader));
                 }
             }
@@ -176,10 +176,10 @@ impl Replica {
     fn start_change(
         &mut self,
         now: Monotonic,
-        take: impl FnOnce(&mut Changes, View<'_>, &mut ReplicaSink<'_>),
+        handler: impl FnOnce(&mut Changes, View<'_>, &mut ReplicaSink<'_>),
     ) {
         self.with_changes(now, |changes, leader, log, sink| {
-            take(changes, View { leader, log, now }, sink);
+            handler(changes, View { leader, log, now }, sink);
         });
         self.wake = Some(now);
     }
