@@ -150,7 +150,7 @@ pub(crate) struct Args {
     pub(crate) self_test: bool,
 }
 
-// The options of a member of a cluster. A doc comment would replace that of the command.
+// The options of a broker in a cluster. A doc comment here would replace the command's help text.
 #[derive(Clone, Debug, clap::Args)]
 #[allow(clippy::doc_markdown, reason = "the doc comments are printed as plain text")]
 pub(crate) struct ClusterArgs {

@@ -108,7 +108,7 @@ pub(crate) fn fatal(error: impl Display) {
     STDERR.send(format!("error: {error}\n"));
 }
 
-/// Waits until the queued lines are written, if they are being read.
+/// Waits until the queued lines are written, or until `FLUSH_TIMEOUT` expires.
 pub(crate) fn finish() {
     for stream in [&STDOUT, &STDERR] {
         let (done, is_done) = sync_channel(1);

@@ -5,8 +5,8 @@
 //! cargo run --release --example broker --features wire -- --listen 127.0.0.1:9092 --topic demo:12
 //! ```
 //!
-//! Ordinary clients produce to it, also idempotently and in transactions, and consume from it, by
-//! themselves or in groups; see `--help` for what else it can do. `broker.rs` creates and connects the
+//! Kafka clients can produce to it, also idempotently and in transactions, and consume from it,
+//! with or without a group. See `--help` for its options. `broker.rs` creates and connects the
 //! parts. Where to start reading, by state machine:
 //!
 //! - fetch sessions: `fetch/mod.rs`, which hands every fetch to the crate;
@@ -153,8 +153,8 @@ async fn bind(option: &str, address: &str) -> Result<TcpListener, String> {
     })
 }
 
-/// Runs as a member of a cluster. The first signal starts a controlled shutdown, and the second one
-/// ends the wait for it.
+/// Runs as a member of a cluster. The first signal starts a controlled shutdown. A second signal
+/// stops the broker without waiting for the controlled shutdown to complete.
 async fn join(
     broker: &Broker,
     quorum: &Quorum,

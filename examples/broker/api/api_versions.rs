@@ -17,7 +17,7 @@ use kafka_protocol::messages::{ApiKey, ApiVersionsRequest, ApiVersionsResponse, 
 const FIRST_WITH_SOFTWARE: i16 = 3;
 /// The first version with the cluster id and node id that the client expects (KIP-1242).
 const FIRST_WITH_INTENDED_NODE: i16 = 5;
-/// No API that is forwarded has a higher key.
+/// An upper bound on the keys of the APIs that are forwarded.
 const MAX_API_KEY: i16 = 127;
 /// The maximum length of a software name or version in the counters.
 const MAX_NAME: usize = 64;
@@ -81,8 +81,8 @@ fn shortened(name: &str) -> &str {
     name.get(..MAX_NAME).unwrap_or(name)
 }
 
-/// Whether this is a valid software name or version (KIP-511): letters, digits, `-` and `.`, the
-/// latter two not at an end.
+/// Whether this is a valid software name or version (KIP-511): letters, digits, `-` and `.`, with a
+/// letter or digit first and last.
 fn is_valid_software_name(name: &str) -> bool {
     let inner = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'.');
     let bytes = name.as_bytes();

@@ -1,5 +1,5 @@
 //! `Metadata`, `DescribeCluster` and `FindCoordinator`. The crate builds their responses from one
-//! image; the broker auto-creates missing topics.
+//! metadata image; the broker auto-creates missing topics.
 
 use crate::args::Endpoint;
 use crate::metadata::MetadataSource;
@@ -31,8 +31,8 @@ impl ClusterHandler<'_> {
     pub(super) fn view<'a>(&'a self, topics: &'a Topics) -> ClusterView<'a> {
         let node = &self.source.cache().node;
         let mut view = ClusterView::new(topics.image(), &node.listener, &node.cluster_id);
-        // Clients send admin requests to `controller_id`. This broker is known to be reachable, and
-        // forwards them.
+        // Clients send admin requests to `controller_id`. This broker reports its own id, since the
+        // client can reach it, and forwards those requests.
         let own = view.view.alive_node(node.id);
         view.controller_id = own.map(|node| node.id).or(view.controller_id);
         view.auto_create_topics = self.auto_create_topics;
@@ -102,8 +102,8 @@ impl ClusterHandler<'_> {
         response
     }
 
-    /// Fills in the address of a single node, which is registered with port 0: it is `--advertised`, or
-    /// else the local address of the client's connection.
+    /// Fills in the address of a single node, which is registered with port 0. The address is
+    /// `--advertised`, or else the local address of the client's connection.
     fn advertise(&self, peer: &Peer, host: &mut StrBytes, port: &mut i32) {
         if *port == 0 {
             let (name, advertised_port) = match self.advertised {

@@ -1,4 +1,5 @@
-//! The APIs of groups and transactions, which the crate's dispatch turns into calls.
+//! The group and transaction APIs. The crate's `dispatch` turns their requests into calls to the
+//! coordinators.
 
 use crate::coordinator::{Coordinators, is_valid_regex};
 use crate::internal::OFFSETS_TOPIC;
@@ -101,7 +102,7 @@ const fn needs_offsets_topic(request: &RequestKind) -> bool {
 /// broker's storage is full.
 fn priority(coordinators: &Coordinators, topics: &Topics, request: &RequestKind) -> Priority {
     let releases = match request {
-        // The deletion of a streams group writes the barrier of its description before its
+        // Deleting a streams group writes a barrier record for its topology description before the
         // tombstones.
         RequestKind::LeaveGroup(_) | RequestKind::EndTxn(_) | RequestKind::DeleteGroups(_) => true,
         RequestKind::ConsumerGroupHeartbeat(heartbeat) => heartbeat.member_epoch < 0,

@@ -4,8 +4,8 @@ use kafka_protocol::indexmap::IndexMap;
 use std::collections::HashMap;
 use std::hash::Hash;
 
-/// Deduplicates the entries of a request, keeping their order. The flag is set if an entry was
-/// repeated.
+/// Deduplicates the entries of a request, keeping their order. Each entry comes with a flag that is
+/// true if it was repeated.
 pub(super) fn dedup<T, K: Eq + Hash>(
     requested: Vec<T>,
     key: impl Fn(&T) -> K,

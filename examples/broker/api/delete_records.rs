@@ -28,7 +28,7 @@ pub(super) async fn handle(
         });
         (partitions.collect::<Vec<_>>(), name)
     });
-    // All partitions wait at the same time, and keep no deleted topic alive meanwhile.
+    // All partitions wait concurrently. The waits must not keep a deleted topic in memory.
     let deleted: Vec<_> = deleted.collect();
     drop(topics);
     let mut response = DeleteRecordsResponse::default();

@@ -77,7 +77,7 @@ pub(super) fn for_leader_epoch(
     })
 }
 
-/// Whether a request of this version may have the timestamp.
+/// Whether this version of `ListOffsets` supports the timestamp, which may be a special value.
 const fn is_supported(timestamp: i64, version: i16) -> bool {
     match timestamp {
         EARLIEST.. => true,
@@ -89,7 +89,7 @@ const fn is_supported(timestamp: i64, version: i16) -> bool {
     }
 }
 
-/// The timestamp, the offset and the leader epoch of the response.
+/// Looks up `timestamp`, and returns the timestamp, offset and leader epoch for the response.
 fn find(
     partition: &Partition,
     timestamp: i64,

@@ -64,7 +64,8 @@ impl Handler for Broker {
         if !fits(&self.limits, decoded) {
             return RequestOutcome::Close;
         }
-        // Records are copied once. Other bytes also become state, a write, and a batch.
+        // Produced records are copied once. The bytes of other requests may also be copied into a
+        // coordinator's state, its pending write, and a record batch.
         let copies = if key == Some(ApiKey::Produce) { 2 } else { 4 };
         let mut work = Some(network.work.reserve(decoded + copies * frame.len()).await);
         drop(received);
@@ -79,7 +80,8 @@ impl Handler for Broker {
             work = peer.work.take().map(|(reservation, _)| reservation);
             outcome
         } else {
-            // These requests wait for other members, and have freed their bytes by then.
+            // These requests wait for other members. They have freed their buffers by then, so the
+            // reservation is released after the first poll.
             let waits = matches!(key, Some(ApiKey::JoinGroup | ApiKey::SyncGroup));
             let mut outcome = pin!(super::route(self, peer, frame));
             poll_fn(|context| {
@@ -103,8 +105,8 @@ impl Handler for Broker {
 /// Handles a [query](is_query), one at a time. If its response does not fit into memory, the
 /// response is dropped, and rebuilt once memory is reserved.
 ///
-/// An `OffsetFetch` for stable offsets waits for replication, and must not hold up `Metadata`
-/// meanwhile: clients need that most when a replica has failed.
+/// An `OffsetFetch` for stable offsets waits for replication. It must not block `Metadata` requests
+/// meanwhile, which clients need most when a replica has failed.
 async fn query(broker: &Broker, peer: &mut Peer, frame: &Bytes) -> RequestOutcome {
     let arrived = Instant::now();
     let may_wait =

@@ -1,4 +1,4 @@
-//! The APIs that the broker serves: which, in which versions, and their handlers.
+//! The APIs that the broker serves, their versions, and their handlers.
 
 mod acls;
 mod api_versions;
@@ -151,7 +151,7 @@ async fn route(broker: &Broker, peer: &mut Peer, frame: Bytes) -> RequestOutcome
     }
 }
 
-/// The header, without references to the bytes of its request.
+/// Returns the header without references to the request's buffer.
 fn detached(mut header: RequestHeader) -> RequestHeader {
     header.client_id = header.client_id.map(|id| StrBytes::from_string(id.to_string()));
     header.unknown_tagged_fields.clear();

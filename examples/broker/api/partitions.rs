@@ -1,4 +1,4 @@
-//! `CreatePartitions`: more partitions for topics that exist.
+//! `CreatePartitions`: adds partitions to existing topics.
 
 use super::configs::string;
 use super::dedup::dedup;

@@ -28,11 +28,11 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use tokio::sync::{Semaphore, SemaphorePermit};
 
-/// The first versions that name the current leader (KIP-951), and that name topics by id.
+/// The first versions with the current leader in the response (KIP-951), and with topic ids.
 const FIRST_WITH_LEADER: i16 = 10;
 const FIRST_WITH_IDS: i16 = 13;
 
-/// The most invalid records that one response lists.
+/// The maximum number of record errors in one response.
 pub(crate) const MAX_RECORD_ERRORS: usize = 10_000;
 
 /// The parts of the broker that serve a `Produce` request.
@@ -69,8 +69,8 @@ struct Entry<'a> {
 struct Unadmitted<'a> {
     entry: &'a Entry<'a>,
     partition: &'a Partition,
-    /// `None` if the batch was re-encoded: that memory is accounted for only while a decompression
-    /// permit is held.
+    /// `None` if the batch was re-encoded. The re-encoded copy is not kept, since its memory is
+    /// accounted for only while a decompression permit is held.
     batch: Option<ValidBatch<'a>>,
     admission: Admission,
 }
@@ -225,8 +225,8 @@ impl<'a> Appender<'a> {
         self.respond(entry, response);
     }
 
-    /// Sets an error that includes the log start offset where Kafka's response does. A producer
-    /// uses that offset to distinguish lost records from deleted records.
+    /// Sets the partition's error, and the log start offset if Kafka's response would include it. A
+    /// producer uses that offset to distinguish lost records from deleted records.
     fn reject_with_log_start(
         &mut self,
         entry: &Entry<'_>,

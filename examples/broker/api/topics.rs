@@ -19,9 +19,9 @@ use kafka_protocol::messages::{
 };
 use kafka_protocol::protocol::StrBytes;
 
-/// The first version that deletes by id too.
+/// The first version of `DeleteTopics` that accepts topic ids.
 const FIRST_WITH_IDS: i16 = 6;
-/// The most partitions that a request may create.
+/// The maximum number of partitions that one request may create.
 const MAX_NEW_PARTITIONS: i64 = 10_000;
 
 pub(super) fn create(
@@ -92,7 +92,7 @@ pub(super) fn delete(
     } else {
         request.topics
     };
-    // A topic that is named once by its name and once by its id is repeated too.
+    // A topic that is given once by name and once by id also counts as a duplicate.
     let topics = local.topics();
     let requested = dedup(requested, |requested| {
         let name = requested.name.as_ref().filter(|_| requested.topic_id.is_nil());

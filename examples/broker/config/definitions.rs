@@ -9,7 +9,7 @@ pub(crate) struct Definition {
     pub(crate) kind: Kind,
     /// The value without an override, unless a broker config replaces it.
     pub(crate) default: &'static str,
-    /// The broker's config that is the default of its topics.
+    /// The broker config that supplies the default value.
     pub(crate) broker_synonym: Option<&'static str>,
     /// The name and value of the `DEFAULT_CONFIG` synonym in `DescribeConfigs`, if there is one.
     pub(crate) inherited: Option<(&'static str, &'static str)>,
@@ -137,7 +137,7 @@ pub(crate) const DEFINITIONS: &[Definition] = &[
 const COMPRESSIONS: &[&str] = &["uncompressed", "zstd", "lz4", "snappy", "gzip", "producer"];
 const TIMESTAMPS: &[&str] = &["CreateTime", "LogAppendTime"];
 
-/// The config of this name.
+/// Finds a topic config by name.
 pub(crate) fn find(name: &str) -> Option<&'static Definition> {
     Definition::find(DEFINITIONS, name)
 }
@@ -158,7 +158,7 @@ pub(super) const fn with_synonym(
 }
 
 impl Definition {
-    /// The config of this name among definitions that are sorted by name.
+    /// Finds a config by name. `among` must be sorted by name.
     pub(crate) fn find(among: &'static [Self], name: &str) -> Option<&'static Self> {
         among.get(among.binary_search_by_key(&name, |definition| definition.name).ok()?)
     }

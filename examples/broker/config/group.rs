@@ -1,7 +1,7 @@
 //! The configs that a group of Apache Kafka 4.4.0 may have.
 //!
-//! Those of consumer groups and streams groups go to the coordinator. Those of share groups are
-//! validated and described, and have no effect: the broker has no such groups.
+//! The configs of consumer groups and streams groups are passed to the group coordinator. Share
+//! group configs are validated and described, but have no effect: the broker has no share groups.
 
 use super::definitions::{Definition, new, with_synonym};
 use super::value::Kind::{AnyString, Boolean, Bounded, Int, ListOf, OffsetReset, OneOf};
@@ -109,7 +109,7 @@ pub(crate) const DEFINITIONS: &[Definition] = &[
 
 const ISOLATION_LEVELS: &[&str] = &["read_committed", "read_uncommitted"];
 
-/// The heartbeat intervals that a group may set: Kafka's range, widened to include the broker's.
+/// The bounds of a group's heartbeat interval: Kafka's range, widened to include `heartbeat_ms`.
 pub(crate) fn heartbeat_bounds(heartbeat_ms: i32) -> (i32, i32) {
     (HEARTBEAT_BOUNDS.0.min(heartbeat_ms), HEARTBEAT_BOUNDS.1.max(heartbeat_ms))
 }

@@ -1,8 +1,8 @@
-//! The configs of topics: their overrides, their effective values, and what those mean for a log.
+//! Topic configs: their overrides, their effective values, and the log config derived from them.
 //!
-//! All configs of Apache Kafka's topics are known ([`definitions`]). Those that have an effect here
+//! [`definitions`] lists all topic configs of Apache Kafka. The configs that have an effect here
 //! are enforced by [`LogValidator`] on append, and by [`LogConfig`] in retention and compaction.
-//! [`group`] has the configs of groups.
+//! [`group`] has the group configs.
 
 pub(crate) mod alter;
 pub(crate) mod definitions;
@@ -51,7 +51,7 @@ pub(crate) enum Source {
     /// A dynamic config of this broker. `DynamicDefault` is the cluster-wide dynamic default.
     DynamicBroker,
     DynamicDefault,
-    /// A static config or an option of the broker.
+    /// A static config or a command-line option of the broker.
     Broker,
     Default,
 }
@@ -88,7 +88,7 @@ impl Defaults {
     }
 
     /// The broker's values that override Kafka's default, by precedence. The controller does not
-    /// validate the dynamic ones, so those that are invalid are skipped.
+    /// validate dynamic broker configs, so invalid values are skipped.
     pub(crate) fn overrides(
         &self,
         definition: &Definition,
@@ -120,7 +120,8 @@ impl Defaults {
         self.static_config.default_of(definition.broker_synonym?)
     }
 
-    /// The effective value for a topic or a group, and its source: `source` for an override.
+    /// The effective value for a topic or a group, and its source. An override is reported with
+    /// `source`.
     pub(crate) fn resolve(
         &self,
         overrides: &ConfigOverrides,
@@ -200,7 +201,7 @@ impl TopicConfig {
     pub(crate) fn ignored(&self) -> impl Iterator<Item = &str> {
         let ignored = self.overrides.iter().filter(|(name, value)| {
             let is_default = find(name).is_some_and(|it| it.kind.canonical(value) == it.default);
-            // The controller applies this one.
+            // The controller applies this config.
             let is_applied = *name == "unclean.leader.election.enable";
             !(is_default || is_applied || TOPIC_CONFIGS.contains(&name.as_str()))
         });
@@ -276,8 +277,8 @@ impl Values<'_> {
         }
     }
 
-    /// `--retention-bytes` is enforced batch by batch. As in Kafka, a topic's `retention.bytes` is
-    /// a minimum: the excess stays until it fills a segment.
+    /// The size limit of the log. `--retention-bytes` is enforced batch by batch. As in Kafka, a
+    /// topic's `retention.bytes` is a minimum: the excess stays until it fills a segment.
     fn retention_bytes(&self, segment_bytes: u64) -> Option<usize> {
         let is_option = |it: &Definition| {
             self.defaults.value(it).1 == Source::Broker && self.defaults.configured(it).is_none()

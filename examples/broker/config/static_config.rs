@@ -1,7 +1,7 @@
 //! Kafka's static broker configs, from `--config KEY=VALUE`.
 //!
-//! A config that has an effect here is validated. Any other is accepted and named in a warning, so
-//! that the lines of a `server.properties` can be passed as they are.
+//! A config that has an effect here is validated. Any other config is accepted with a warning, so
+//! that the lines of a `server.properties` can be passed unchanged.
 
 use super::definitions::DEFINITIONS;
 use super::group::heartbeat_bounds;
@@ -145,7 +145,7 @@ impl StaticConfig {
         }
     }
 
-    /// `config`, changed by `with` if the config is set.
+    /// Returns `with(config, value)` if the broker config `name` is set, otherwise `config`.
     pub(crate) fn with<C, T: FromStr>(&self, config: C, name: &str, with: fn(C, T) -> C) -> C {
         match self.get(name) {
             Some(value) => with(config, value),

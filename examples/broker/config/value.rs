@@ -21,7 +21,7 @@ pub(crate) enum Kind {
     OneOf(&'static [&'static str]),
     /// Any string.
     AnyString,
-    /// `earliest`, `latest` or `by_duration:` and a duration, of which only the `P` is checked.
+    /// `earliest`, `latest` or `by_duration:DURATION`. Only the duration's leading `P` is checked.
     OffsetReset,
     /// A comma-separated list of these strings, or of any strings if the slice is empty.
     ListOf(&'static [&'static str]),
@@ -42,7 +42,7 @@ impl Kind {
         }
     }
 
-    /// Whether `APPEND` and `SUBTRACT` apply to it.
+    /// Whether the `APPEND` and `SUBTRACT` operations apply to this type.
     pub(crate) const fn is_list(self) -> bool {
         matches!(self, Self::ListOf(_) | Self::Replicas)
     }

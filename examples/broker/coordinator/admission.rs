@@ -26,7 +26,8 @@ const VERSION: i16 = 5;
 
 impl Coordinators {
     /// Verifies or adds the partitions of one `Produce` request, in one `AddPartitionsToTxn` call
-    /// to the transaction coordinator. Returns an error code for each, for `PartitionLog::admit`.
+    /// to the transaction coordinator. Returns an error code for each partition, to be passed to
+    /// `PartitionLog::admit`.
     ///
     /// At transaction version 2, a producer starts its next transaction while the markers of the
     /// previous one are still being written. So the call is retried briefly (KAFKA-18654).

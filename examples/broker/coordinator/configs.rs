@@ -9,7 +9,7 @@ use kafka_coordination::transaction::{TransactionConfig, TransactionConfigError}
 /// The maximum number of transactional ids per coordinator, since clients choose the ids.
 const MAX_IDS: usize = 100_000;
 
-/// How long a call that `--stall-plugin` has stopped blocks its group.
+/// How long a plugin call that `--stall-plugin` has stalled blocks its group.
 const PLUGIN_TIMEOUT_MS: u32 = 600_000;
 
 /// The least memory that a coordinator may use, however many partitions share a limit.

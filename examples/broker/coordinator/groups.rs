@@ -1,4 +1,4 @@
-//! A group coordinator: the metadata that it sees, and the outputs that are not responses.
+//! A group coordinator: applying metadata updates, and executing outputs other than responses.
 
 use super::configs::share;
 use super::host::{Coordinator, Hosted};
@@ -32,7 +32,7 @@ pub(super) struct Shared {
 #[derive(Debug)]
 pub(super) struct Groups {
     shard: GroupShard,
-    /// The image after the last change that the shard has received.
+    /// The latest metadata image that the shard has received.
     image: ClusterImage,
     random: HostRandom,
     clock: SystemClock,
@@ -91,7 +91,7 @@ impl Coordinator for Groups {
             clock,
         };
         groups.configure(image, image.config_resources());
-        // The first image decides whether regular expressions are resolved again.
+        // With the first image, the shard decides whether to re-resolve regular expressions.
         groups.set_image(image, &ImageChanges::default());
         groups
     }

@@ -1,11 +1,13 @@
-//! The lifecycle of a coordinator of either kind: election, load, calls, timers and resignation.
+//! The lifecycle of a group or transaction coordinator: election, load, calls, timers and
+//! resignation.
 //!
 //! A coordinator runs under a mutex, on whichever task has input for it: a request, a metadata
 //! update, or its own task for deadlines and for the high watermark. That task then polls the
 //! coordinator. So a write that needs no follower is committed, and its response ready, when the
 //! call returns.
 //!
-//! The mutex is taken before the partition's, and never together with another coordinator's.
+//! A coordinator's mutex is locked before its partition's mutex, and never together with the mutex
+//! of another coordinator.
 
 use crate::partition::Partition;
 use crate::storage::Priority;
@@ -66,12 +68,12 @@ pub(super) trait Coordinator: Debug + Send + Sized + 'static {
     /// Converts a response output into its reply. Any other output is returned as `Err`.
     fn into_reply(output: Output<Self>) -> Result<(RequestId, Reply), Output<Self>>;
 
-    /// Executes the outputs that are not responses, without the lock. Returns the new outputs from
-    /// [reporting](Hosted::poll_after) their results.
+    /// Executes the outputs that are not responses, without the lock. [Reports](Hosted::poll_after)
+    /// their results to the shard, and returns the new outputs that this produces.
     fn execute(hosted: &Arc<Hosted<Self>>, outputs: Vec<Output<Self>>) -> Vec<Output<Self>>;
 }
 
-/// The coordinators of one kind.
+/// All group coordinators, or all transaction coordinators, of this broker.
 #[derive(Debug)]
 pub(super) struct Host<C: Coordinator> {
     pub(super) shared: Arc<C::Shared>,
@@ -107,7 +109,7 @@ struct State<C> {
 
 impl<C: Coordinator> Host<C> {
     pub(super) fn new(shared: C::Shared, clock: SystemClock, spawner: Spawner) -> Arc<Self> {
-        // Calls name their partition, so the number of partitions is not needed here.
+        // Each call specifies its partition, so the partition count is not needed here.
         let coordinators = Mutex::new(Coordinators::new(0));
         Arc::new(Self { shared: Arc::new(shared), clock, spawner, coordinators })
     }
@@ -166,7 +168,7 @@ impl<C: Coordinator> Host<C> {
         lock(&self.coordinators).get(index).map(|it| Arc::clone(it)).map_err(|error| error.code())
     }
 
-    /// Passes a call to the coordinator of its partition. Its writes have this priority.
+    /// Passes a call to the coordinator of its partition. The resulting writes have `priority`.
     pub(super) fn start(
         &self,
         call: ShardCall<C::Shard>,
@@ -277,12 +279,12 @@ impl<C: Coordinator> Hosted<C> {
         self.wakeup.notify_one();
     }
 
-    /// Makes a call that has no outputs. `None` if the coordinator has resigned.
+    /// Runs `call`, which must produce no outputs. Returns `None` if the coordinator has resigned.
     pub(super) fn inspect<T>(&self, call: impl FnOnce(&mut C) -> T) -> Option<T> {
         lock(&self.state).as_mut().map(|state| call(&mut state.coordinator))
     }
 
-    /// Makes a call, unless the coordinator has resigned, and executes all resulting outputs.
+    /// Runs `call`, unless the coordinator has resigned, and executes all resulting outputs.
     pub(super) fn update(self: &Arc<Self>, priority: Priority, call: impl FnOnce(&mut C)) {
         self.execute(self.poll_after(priority, call));
     }
@@ -293,7 +295,7 @@ impl<C: Coordinator> Hosted<C> {
         }
     }
 
-    /// Makes a call, appends the writes, and sends the responses. Returns the other outputs.
+    /// Runs `call`, appends the shard's writes, and sends its responses. Returns the other outputs.
     #[must_use]
     pub(super) fn poll_after(
         &self,

@@ -38,8 +38,9 @@ pub(super) struct MarkerRouter {
 }
 
 impl MarkerRouter {
-    /// Appends the markers of the partitions that this broker leads, and queues the others for
-    /// their leaders. Returns the coordinator's outputs after the results that are known at once.
+    /// Appends the markers of the partitions that this broker leads, and queues the other markers
+    /// for their leaders. Reports the results that are known immediately to the coordinator, and
+    /// returns its new outputs.
     pub(super) fn send(
         &self,
         hosted: &Arc<Hosted<Transactions>>,

@@ -1,7 +1,8 @@
 //! Imports the journal of version 0.1.0, which had no `__transaction_state`, into that topic.
 //!
-//! The transactions are served only when all of them are in the log and the journal is deleted. A
-//! broker that is killed earlier re-imports them: the last record of a transactional id wins.
+//! The transactions are served only when all of them are in the log and the journal is deleted. If
+//! the broker is killed before that, it re-imports them at the next start: the last record of a
+//! transactional id wins.
 
 use super::Coordinators;
 use crate::internal::TRANSACTION_STATE_TOPIC;
@@ -37,7 +38,7 @@ pub(super) fn import_transactions(
         let refused = |error| io::Error::other(format!("{TRANSACTION_STATE_TOPIC}: {error}"));
         ensure_topic(TRANSACTION_STATE_TOPIC).map_err(refused)?;
         let topics = coordinators.cache.topics();
-        // A directory of that version has one partition for each internal topic.
+        // A data directory of version 0.1.0 has one partition for each internal topic.
         let partition = topics.partition(TRANSACTION_STATE_TOPIC, 0).map_err(refused)?;
         for (id, entry) in transactions {
             let change = EntryChange { values: entry.values, partitions: PartitionChange::Keep };
@@ -51,7 +52,7 @@ pub(super) fn import_transactions(
             );
             partition.append_unchecked(&[(&key, &value)]).map_err(refused)?;
         }
-        // The coordinator of the empty log has not seen these records.
+        // The running coordinator loaded an empty log, and has not seen these records.
         let epoch = partition.with_log(|log| log.leader_epoch()).unwrap_or_default();
         coordinators.elect(CoordinatorType::Transaction, 0, epoch);
     }

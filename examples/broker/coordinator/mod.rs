@@ -1,13 +1,15 @@
 //! The group and transaction coordinators: one for each partition of `__consumer_offsets` and
 //! `__transaction_state` that this broker leads.
 //!
-//! The crate decides, and turns requests into [`Call`]s. This module adds locks, tasks and waiting:
+//! The crate has the coordinator logic, and turns requests into [`Call`]s. This module adds locks,
+//! tasks and waiting:
 //!
-//! - [`host`] elects, loads, polls and resigns a coordinator of either kind;
-//! - [`groups`] and [`transactions`] have what differs: the environment and the outputs;
-//! - [`markers`] and [`admission`] reach a partition's leader and a transaction's coordinator, here or
-//!   on a peer;
-//! - [`configs`] has their static configs, and [`regexes`] resolves subscriptions;
+//! - [`host`] elects, loads, polls and resigns both kinds of coordinator;
+//! - [`groups`] and [`transactions`] have the environment and the outputs of each kind;
+//! - [`markers`] sends transaction markers to partition leaders, and [`admission`] sends
+//!   `AddPartitionsToTxn` to transaction coordinators, on this broker or another;
+//! - [`configs`] has the coordinators' static configs, and [`regexes`] resolves regex
+//!   subscriptions;
 //! - [`plugin`] stores the topology descriptions of streams groups;
 //! - [`migration`] imports the transactions that version 0.1.0 has stored.
 
@@ -195,8 +197,8 @@ impl Coordinators {
         sum
     }
 
-    /// Runs the calls of a request until each has its reply. All start before any is awaited, so
-    /// that their writes are replicated together.
+    /// Runs the calls of a request until each has its reply. All calls start before any is awaited,
+    /// so that their writes are replicated together.
     pub(crate) async fn run<R>(&self, exchange: &mut Exchange<R>, priority: Priority) {
         while !exchange.is_complete() {
             let calls = std::iter::from_fn(|| exchange.next_call());

@@ -1,12 +1,12 @@
 //! The plugin that stores the topology descriptions of streams groups (KIP-1331): in memory, and on
 //! a single node with `--data-dir` in files too.
 //!
-//! A call runs under the lock of its shard, so none can take effect after the shard has resigned,
-//! and the plugin needs no fencing tokens.
+//! A plugin call runs under the lock of its shard. So no call can take effect after the shard has
+//! resigned, and the plugin needs no fencing tokens.
 //!
-//! In a cluster each broker has its own plugin, which forgets the groups of a partition whose
-//! leader changes. The first `StreamsGroupDescribe` on the new leader then finds nothing, and makes
-//! the coordinator request the description again.
+//! In a cluster each broker has its own plugin, which evicts a partition's descriptions when the
+//! partition's leader changes. The first `StreamsGroupDescribe` on the new leader then finds no
+//! description, and makes the coordinator request it again.
 
 use crate::storage::disk;
 use crate::sync::lock;
@@ -27,7 +27,7 @@ const MAX_TOTAL_BYTES: usize = 32 << 20;
 /// The memory overhead that is counted for each description.
 const OVERHEAD: usize = 256;
 
-/// Where `--stall-plugin` stops a call that stores or deletes.
+/// When `--stall-plugin` stalls a call that stores or deletes a description.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Stall {
     Before,
@@ -130,8 +130,8 @@ impl Plugin {
         }
     }
 
-    /// Forgets the descriptions of these groups, which another broker may change. Only for a plugin
-    /// without files.
+    /// Evicts the descriptions of the matching groups, which another broker may change. Only for a
+    /// plugin without files.
     pub(super) fn forget(&self, is_forgotten: impl Fn(&str) -> bool) {
         let State { groups, bytes, .. } = &mut *lock(&self.state);
         for (group_id, stored) in groups.extract_if(|group_id, _| is_forgotten(group_id)) {

@@ -1,5 +1,6 @@
-//! Resolves the regular expressions that members subscribe to. The coordinator decides when; the
-//! broker matches them against the topics, without holding the coordinator's lock.
+//! Resolves the regular expressions that members subscribe to. The coordinator requests a
+//! resolution, and the broker matches the expressions against the topic names without holding the
+//! coordinator's lock.
 
 use crate::console::RateLimitedWarning;
 use crate::pattern::{Alphabet, Pattern, literal_prefix};

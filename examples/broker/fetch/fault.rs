@@ -1,4 +1,5 @@
-//! Injected faults: session errors from which a client must recover. The cache itself returns them.
+//! Fault injection: fetch session errors from which a client must recover. The session cache itself
+//! returns the errors.
 
 use super::FetchHandler;
 use crate::stats::Client;

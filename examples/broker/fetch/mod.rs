@@ -1,16 +1,18 @@
-//! `Fetch`, of consumers and of followers: how a broker embeds the session cache.
+//! `Fetch` from consumers and followers. Shows how a broker embeds the fetch session cache.
 //!
 //! 1. [`FetchCache::begin`] classifies the request: a new session, an incremental fetch, a fetch
 //!    without a session, or an error.
-//! 2. [`FetchCache::visit`] lists the partitions to read; of an idle session only those marked as
-//!    changed.
-//! 3. The host [`read`]s them, and may be [`waiting`] for more; then it visits and reads again.
+//! 2. [`FetchCache::visit`] lists the partitions to read. For an idle session it lists only the
+//!    partitions that are marked as changed.
+//! 3. The broker [`read`]s the partitions. If there are too few records it waits ([`waiting`]), and
+//!    repeats steps 2 and 3.
 //! 4. [`FetchCache::finish`] selects the partitions of the response ([`respond`]), and updates the
 //!    session.
 //!
 //! The cache is locked for each of these calls, and never while the broker reads or waits. Between
-//! them the request owns a [`FetchContext`]. If that is dropped, as when the client disconnects,
-//! its changes to the session stay, and the next response reports what this one would have.
+//! the calls the request owns a [`FetchContext`]. If the context is dropped, as when the client
+//! disconnects, the request's changes to the session stay, and the next response includes what the
+//! unsent response would have reported.
 
 mod fault;
 mod read;
@@ -59,7 +61,7 @@ pub(crate) struct FetchHandler<'a> {
 pub(crate) struct Fetched {
     /// The response, without records.
     pub(crate) response: FetchResponse,
-    /// The records of each of its partitions, in pieces that are shared with the logs.
+    /// The records of each partition in `response`, in buffers that are shared with the logs.
     pub(crate) records: Vec<Vec<Bytes>>,
 }
 
@@ -77,8 +79,9 @@ struct Visit {
 }
 
 impl Visit {
-    /// `topics` must be taken under the cache's lock: topics change first and are marked
-    /// afterwards, so a visit that has consumed a mark must see the change.
+    /// Get `topics` while the cache is locked. A metadata update publishes the topics first and
+    /// marks the changed partitions afterwards, so a visit that has consumed a mark must see the
+    /// new topics.
     fn new(cache: &mut FetchCache, context: &FetchContext, topics: Arc<Topics>) -> Self {
         Self { topics, to_read: cache.visit(context).map(PartitionToRead::from).collect() }
     }
@@ -156,8 +159,8 @@ impl FetchHandler<'_> {
                 reader.read(self.replicas, &visit.topics, &visit.to_read, self.network.share())
             });
             self.stats.partitions_read.add(pass.reads.len());
-            // A partition that is missing from the start does not end the wait, but one that has
-            // been deleted meanwhile does.
+            // A partition that was already missing at the first read does not end the wait. A
+            // partition that was deleted during the wait does.
             let is_over = waiter.as_ref().is_some_and(Waiter::is_closed)
                 || *missing.get_or_insert(pass.missing) < pass.missing;
             let is_due =
@@ -184,7 +187,7 @@ impl FetchHandler<'_> {
                     drop((pass, visit));
                     tokio::select! {
                         () = waiter.woken() => {}
-                        // Other requests need the memory that this one holds.
+                        // Other requests need the memory that this fetch holds.
                         () = self.network.work.shortage() => must_respond = true,
                         () = tokio::time::sleep_until(deadline) => {}
                     }

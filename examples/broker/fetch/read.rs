@@ -51,7 +51,7 @@ pub(super) struct ReadPass {
     pub(super) found: Vec<ReadResult>,
     bytes: usize,
     min_bytes: usize,
-    /// How many partitions the metadata lacks. They do not shorten the wait.
+    /// The number of partitions that are missing from the metadata. They do not shorten the wait.
     pub(super) missing: usize,
     /// Whether a result has to reach the client at once.
     is_urgent: bool,
@@ -82,8 +82,9 @@ impl Reader {
         }
     }
 
-    /// Reads the partitions in their order. The first batch may exceed the limits. Missing
-    /// partitions come last, unresolved ids first. `share` is the broker's limit for the response.
+    /// Reads the partitions in order. The first batch may exceed the limits. Missing partitions
+    /// come last in the results: first those with an unknown topic id, then the others.
+    /// `broker_limit` is the broker's limit on the record bytes of the response.
     pub(super) fn read(
         &mut self,
         replicas: &Replicas,
@@ -164,9 +165,9 @@ impl ReadPass {
         FIXED_FIELDS_BYTES + self.bytes + self.found.iter().map(of_partition).sum::<usize>()
     }
 
-    /// Whether to respond now. `partitions` counts the whole session: an idle session has nothing
-    /// to read, which is a reason to wait. Partitions with errors are visited each time, so all
-    /// missing ones are in the pass.
+    /// Whether to respond now. `partitions` is the partition count of the whole session, not of
+    /// this pass: an idle session has nothing to read, and must wait. Partitions with errors are
+    /// visited every time, so the pass includes all missing partitions.
     pub(super) fn is_due(&self, partitions: usize) -> bool {
         self.missing >= partitions || self.is_urgent || self.bytes >= self.min_bytes
     }

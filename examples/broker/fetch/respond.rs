@@ -1,4 +1,5 @@
-//! Building the `Fetch` response from the partitions that the cache selects, and counting it.
+//! Builds the `Fetch` response from the partitions that the cache selects, and updates the
+//! counters.
 
 use super::read::{ReadPass, ReadResult};
 use super::{FetchHandler, Fetched};

@@ -15,7 +15,7 @@ use std::sync::Mutex;
 pub(crate) struct Sessions {
     /// Locked for single calls, never while the broker reads or waits.
     pub(super) cache: Mutex<FetchCache>,
-    /// Generates session ids. Locked only while the cache is.
+    /// Generates session ids. Locked only while the cache is locked.
     pub(super) random: Mutex<HostRandom>,
     pub(super) waiting: Waiting,
     /// Hashes a client's address and id to the principal that owns its sessions.
@@ -25,8 +25,8 @@ pub(crate) struct Sessions {
 impl Sessions {
     pub(crate) fn new(max_sessions: u32, max_bytes: usize) -> Result<Self, ConfigError> {
         let mut random = HostRandom::new();
-        // One lock guards the cache, so one shard is enough. One principal gets at most half of the
-        // sessions, in case it leaks them.
+        // One lock guards the cache, so one shard is enough. A principal gets at most half of the
+        // session slots, in case its client leaks sessions.
         let config = CacheConfig::default()
             .with_shards(1)?
             .with_slots(max_sessions)?

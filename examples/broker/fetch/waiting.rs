@@ -1,7 +1,7 @@
 //! Delayed fetches, which wait for records, and how they are woken. Kafka: `DelayedFetch`.
 //!
-//! An incremental fetch waits for a mark on its session, which the cache reports. A full fetch, or
-//! one without a session, waits for each of its partitions.
+//! An incremental fetch waits until the cache reports that a partition of its session has changed.
+//! A full or sessionless fetch registers for each of its partitions.
 
 use super::read::PartitionToRead;
 use crate::sync::lock;
@@ -93,7 +93,7 @@ impl Waiting {
         self.wake(&Key::Session(marked.session_id));
     }
 
-    /// Ends the wait in a session that is closed, since no mark will wake it any more.
+    /// Ends the wait of the fetch in a closed session, since no partition change would wake it.
     pub(super) fn end_session(&self, id: i32) {
         let waiters = lock(&self.waiters);
         for signal in waiters.at(&Key::Session(id)) {

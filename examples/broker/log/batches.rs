@@ -47,7 +47,7 @@ pub(super) struct Batches {
     start: i64,
     end: i64,
     end_at: usize,
-    /// The byte position from which each piece holds a single batch.
+    /// The byte position up to which batches are concatenated. Each later piece holds one batch.
     packed_until: usize,
     memory: Allocation,
 }
@@ -178,7 +178,7 @@ impl Batches {
         self.shrink();
     }
 
-    /// The lowest start offset that leaves at most `max_bytes`, or only the last batch.
+    /// The lowest start offset that retains at most `max_bytes`. The last batch is always retained.
     pub(super) fn start_within(&self, max_bytes: usize) -> i64 {
         let too_early = self.index.partition_point(|batch| self.end_at - batch.at > max_bytes);
         let dropped = too_early.min(self.len().saturating_sub(1));
@@ -244,8 +244,8 @@ impl Batches {
         self.account();
     }
 
-    /// The batches that end after `offset` and not after `until`, within `max_bytes`. With
-    /// `min_one_batch` the first may exceed that.
+    /// Reads the batches whose end offset is above `offset` and at most `until`, within
+    /// `max_bytes`. With `min_one_batch` the first batch may exceed `max_bytes`.
     pub(super) fn read(
         &self,
         offset: i64,

@@ -67,7 +67,7 @@ impl LocalLog {
         self.write_epochs(priority)
     }
 
-    /// Brings the file up to date.
+    /// Writes the leader epoch checkpoint file, if it is stale.
     pub(super) fn write_epochs(&mut self, priority: Priority) -> io::Result<()> {
         let is_due = self.space.is_replicated && !self.epochs.is_stored;
         if let Some(files) = self.files.as_ref().filter(|_| is_due) {

@@ -1,5 +1,5 @@
-//! The files of a log: segments, their transaction indexes, and snapshots of the producers. These
-//! have Kafka's names and bytes.
+//! The files of a log: segments, transaction indexes and producer snapshots, with Kafka's file
+//! names and formats.
 //!
 //! Neither segment names nor the file `start` have a checksum. Empty marker files detect damage
 //! instead: `OFFSET.exists` for each segment, and `OFFSET.start` for the value in `start`. Logs
@@ -40,7 +40,7 @@ pub(super) struct Found {
 }
 
 impl Files {
-    /// The files in a directory, which is created with the first batch.
+    /// Creates a handle to a log directory. The directory itself is created with the first batch.
     pub(super) const fn new(directory: PathBuf, reserve: Arc<Reserve>) -> Self {
         Self { directory, reserve }
     }
@@ -65,14 +65,13 @@ impl Files {
         Ok(Found { segments, snapshots, start: self.read_start(&names)? })
     }
 
-    /// Repairs the files `start` and `cleaned`, if a power failure has kept their names and lost
-    /// their content.
+    /// Repairs the files `start` and `cleaned`, if a power failure has left them empty or zeroed.
     pub(super) fn repair_unflushed(&self) -> io::Result<()> {
         let is_lost = |name| -> io::Result<_> {
             Ok(disk::read(&self.named(name))?.is_some_and(|it| it.iter().all(|byte| *byte == 0)))
         };
         if is_lost(START)? {
-            // With two markers, the deletion was not complete.
+            // Two `.start` markers mean that `DeleteRecords` did not complete, so use the lower.
             let start = offsets(&self.names()?, START).min().unwrap_or(0);
             disk::replace(&self.named(START), start.to_string().as_bytes())?;
         }
@@ -83,7 +82,8 @@ impl Files {
         Ok(())
     }
 
-    /// Finishes or removes what a crash has interrupted, in a log with these segments.
+    /// Finishes or undoes the file operations that a crash interrupted, in a log with these
+    /// segments.
     pub(super) fn clean_up(&self, segments: &[i64]) -> io::Result<()> {
         replacement::finish(self)?;
         let names = self.names()?;
@@ -190,7 +190,7 @@ impl Files {
     pub(super) fn sync(&self) -> io::Result<()> {
         let names = self.names()?;
         names.iter().try_for_each(|name| disk::sync(&self.named(name)))?;
-        // The partition, its topic, and `topics`.
+        // The partition's directory, the topic's directory, and `topics`.
         let directories = if names.is_empty() { 0 } else { 3 };
         self.directory.ancestors().take(directories).try_for_each(disk::sync)
     }
@@ -209,7 +209,7 @@ impl Files {
     }
 }
 
-/// The offsets in the names with this extension.
+/// Parses the offsets from the file names that have this extension.
 fn offsets(names: &[String], extension: &str) -> impl Iterator<Item = i64> {
     names.iter().filter_map(move |name| {
         let digits = name.strip_suffix(extension)?.strip_suffix('.')?;

@@ -29,7 +29,7 @@ pub(super) struct Storage<'a> {
 }
 
 impl Log {
-    /// Executes the decision to append fetched batches, or to truncate.
+    /// Executes the crate's decision to append fetched batches or to truncate.
     pub(crate) fn update(
         &mut self,
         update: FollowerUpdate<'_>,
@@ -92,7 +92,7 @@ impl LogStorage for Storage<'_> {
         }
         loop {
             let offset = self.local.snapshot_to_load(at_most)?;
-            // A compaction may have deleted it just now.
+            // A compaction may have just deleted the snapshot.
             let bytes = disk::read(&files.snapshot(offset)).ok().flatten().unwrap_or_default();
             if let Ok(snapshot) = Snapshot::parse(&bytes) {
                 self.loaded = Some(offset);
@@ -118,8 +118,8 @@ impl LogStorage for Storage<'_> {
 }
 
 impl LocalLog {
-    /// Removes the batches that have a record at or above an offset. Files are deleted from the
-    /// end, so a crash leaves a valid log that is only longer.
+    /// Removes the batches that have a record at or above `end_offset`. Files are deleted from the
+    /// end, so a crash leaves a valid, partly truncated log.
     fn truncate(&mut self, end_offset: i64, now: Timestamp) -> io::Result<()> {
         let Some(segment) = self.segments.of(end_offset) else {
             return self.truncate_fully(end_offset, now);

@@ -37,7 +37,7 @@ pub(super) struct LocalLog {
     pub(super) cleaned_until: i64,
     /// The end offset of a running compaction. No segment below it is deleted or truncated.
     pub(super) compacting_until: Option<i64>,
-    /// Whether a truncation has failed halfway. Nothing is appended until one succeeds.
+    /// Whether a truncation has failed halfway. Nothing is appended until a truncation succeeds.
     pub(super) is_truncating: bool,
     pub(super) is_closed: bool,
 }
@@ -74,7 +74,7 @@ impl LocalLog {
         self.batches.end()
     }
 
-    /// Stores a batch. On error readers see no change. `state` is the log before the batch.
+    /// Stores a batch. On error readers see no change. `state` does not include the batch yet.
     pub(super) fn append(
         &mut self,
         bytes: Bytes,
@@ -121,7 +121,7 @@ impl LocalLog {
         has_tombstone.then_some(Priority::Cleanup)
     }
 
-    /// Writes a batch to the active segment, or to a new one if that is full.
+    /// Writes a batch to the active segment, after rolling the segment if it is full.
     fn write(
         &mut self,
         bytes: &[u8],

@@ -24,7 +24,7 @@ const PRODUCER_BYTES: usize = 256;
 #[derive(Debug)]
 pub(crate) struct LogManager {
     producers: ProducerConfig,
-    /// The limits shared by the logs of client topics, and by those of each internal topic.
+    /// The resources that the logs of client topics share. Each internal topic has its own.
     pub(crate) clients: Arc<LogResources>,
     groups: Arc<LogResources>,
     transactions: Arc<LogResources>,
@@ -33,10 +33,10 @@ pub(crate) struct LogManager {
     checkpoint_failed: Mutex<bool>,
 }
 
-/// A log that is known to be valid, and whose files are unchanged so far.
+/// A log that has been verified but not recovered. Its files are still unchanged.
 #[derive(Debug)]
 pub(crate) enum Unopened {
-    /// Boxed, so that each is freed as its log is opened.
+    /// Boxed, so that its memory is freed as soon as the log is opened.
     InFiles(Box<Verified>),
     InMemory(TopicPartition, LogContext),
 }
@@ -78,8 +78,9 @@ impl LogManager {
             let records = Arc::new(Budget::new(bytes));
             Arc::new(LogResources { records, is_internal: true, ..LogResources::clone(&clients) })
         };
-        // Producers expire by append time. Record timestamps are chosen by the client, and with old
-        // timestamps its state would expire early and its retries would be stored as new batches.
+        // Producers expire by append time, not by record timestamp, which the client chooses. With
+        // old timestamps a producer would expire early, and its retries would be stored as new
+        // batches.
         Self {
             producers: producers.with_expiry_time(ExpiryTime::Append),
             groups: internal(limits.group_log),
@@ -112,7 +113,7 @@ impl LogManager {
         };
         let partition = TopicPartition::new(topic.clone(), id.partition);
         let Some(store) = &self.store else { return Ok(Unopened::InMemory(partition, context)) };
-        // All that a single node has stored is committed.
+        // On a single node every stored record is committed.
         let unknown = if self.clients.is_replicated { 0 } else { i64::MAX };
         let high_watermark = high_watermarks.get(&partition).copied().unwrap_or(unknown);
         let directory = store.log_directory(id);

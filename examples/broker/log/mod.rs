@@ -2,8 +2,9 @@
 //! a [`LocalLog`], which stores whole record batches. All batches are in memory. With `--data-dir`
 //! they are also in files, from which [`recovery`] reopens the log.
 //!
-//! [`local`] appends, [`follower`] lets the crate append and truncate for a follower, [`retention`]
-//! and [`compaction`] remove records, and [`space`] rejects batches that do not fit.
+//! [`local`] appends batches. [`follower`] implements the crate's `LogStorage`, through which a
+//! follower's log is appended to and truncated. [`retention`] and [`compaction`] remove records,
+//! and [`space`] rejects batches that do not fit in memory or on disk.
 
 mod batches;
 mod compaction;
@@ -59,8 +60,8 @@ impl Log {
         log
     }
 
-    /// Lets `write` append as the leader. Its batches may use the space that `priority` allows;
-    /// markers and tombstones have their own priority.
+    /// Calls `write` to append batches as the leader. `priority` determines how much memory and
+    /// disk reserve the batches may use. Markers and tombstones have their own priority.
     pub(crate) fn write<T>(
         &mut self,
         priority: Priority,

@@ -5,10 +5,11 @@
 //! 2. [`Verified::recover`] removes the torn write, and rebuilds what is derived from the batches:
 //!    the transaction indexes, the leader epochs and the producers.
 //!
-//! A replica of a cluster may also have lost the end of its log, as after a power failure. What
-//! follows the first missing record is quarantined, and fetched again from the leader. Such a
-//! failure can also leave zeros anywhere in a file. So a broker that has registered as unclean cuts
-//! the log at the first invalid batch, and repairs files without content before it reads them.
+//! A replica in a cluster may also have lost the end of its log, as after a power failure. The
+//! segments after the first missing record are quarantined, and their records are re-fetched from
+//! the leader. A power failure can also leave zeros anywhere in a file. So a broker that has
+//! registered after an unclean shutdown truncates the log at the first invalid batch, and repairs
+//! empty or zeroed files before it reads them.
 
 use super::epochs::EpochCheckpoint;
 use super::files::{Files, Found, INDEX, LOG};
@@ -43,12 +44,12 @@ pub(crate) struct Recovered {
     pub(crate) truncated_bytes: usize,
 }
 
-/// A log whose batches are all read and valid, and whose files are as they were found.
+/// A log whose batches have all been read and validated. Its files are still unchanged.
 #[derive(Debug)]
 pub(crate) struct Verified {
     log: Log,
     files: Files,
-    /// The log start offset in the files, and the high watermark of the checkpoint.
+    /// The stored log start offset, and the checkpointed high watermark.
     start: i64,
     high_watermark: i64,
     snapshots: Vec<i64>,
@@ -218,7 +219,7 @@ impl Verified {
         Ok(())
     }
 
-    /// Repairs what a crash has left, and makes the log ready for use.
+    /// Repairs the files after a crash, and makes the log ready for use.
     pub(crate) fn recover(self, now: Timestamp) -> io::Result<(Log, Recovered)> {
         let truncated_bytes = self.repair_segments()?;
         self.rebuild_indexes()?;
@@ -293,7 +294,7 @@ impl Verified {
             if self.is_complete && !expected.starts_with(&found) && !is_of_lost_tail {
                 quarantine(&path, "it does not match its segment")?;
             }
-            // On a full disk it stays as it is until the next start.
+            // On a full disk the index file stays unchanged until the next startup.
             let _ = disk::replace(&path, &expected);
         }
         Ok(())
@@ -339,7 +340,7 @@ fn check_batch(bytes: &[u8], end: i64, next: Option<i64>) -> Result<RecordBatch<
     Ok(batch)
 }
 
-/// The snapshots that are intact and within the log. Quarantines the others.
+/// Returns the snapshots that are intact and within the log. Quarantines the other snapshots.
 fn usable_snapshots(files: &Files, offsets: Vec<i64>, local: &LocalLog) -> io::Result<Vec<i64>> {
     let (mut usable, end) = (Vec::new(), local.end());
     for offset in offsets {

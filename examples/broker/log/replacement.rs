@@ -1,9 +1,9 @@
-//! Replacing segments by a compacted one, atomically even if the process crashes.
+//! Replaces segments with one compacted segment, atomically even if the process crashes.
 //!
 //! 1. The new segment and its index are written next to the old files, as `NAME.cleaned`.
-//! 2. The file `cleaned` lists the segments that it replaces. This commits the replacement.
-//! 3. The old segments are deleted, the new files renamed, and the list is deleted. If that is
-//!    interrupted, it is repeated when the log is opened, or before a segment is changed.
+//! 2. The segments to replace are listed in the file `cleaned`. This commits the replacement.
+//! 3. The old segments are deleted, the new files are renamed, and the list is deleted. An
+//!    interrupted step 3 is repeated when the log is opened, or before a segment is changed.
 
 use super::files::{Files, INDEX, LOG};
 use super::index;
@@ -15,7 +15,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::path::PathBuf;
 
-/// The name of the list, and the extension of the new files.
+/// The name of the file that lists the replaced segments, and the extension of the new files.
 pub(super) const CLEANED: &str = "cleaned";
 
 /// Replaces consecutive segments with one that has the first segment's name. After an error the old
@@ -45,7 +45,7 @@ fn cleaned(files: &Files, segment: i64, extension: &str) -> PathBuf {
     with_suffix(&files.path(segment, extension), CLEANED)
 }
 
-/// The segment that keeps its name, and the others that it replaces.
+/// The base offset of the compacted segment, and the base offsets of the other replaced segments.
 type Replacement = (i64, Vec<i64>);
 
 /// The replacements in the list, if there is one.
@@ -66,7 +66,7 @@ fn read_list(files: &Files) -> io::Result<Option<Vec<Replacement>>> {
 pub(super) fn preview(files: &Files, segments: &mut BTreeMap<i64, PathBuf>) -> io::Result<()> {
     let last = segments.keys().next_back().copied();
     for (first, others) in read_list(files)?.into_iter().flatten() {
-        // The last segment is never compacted, so the records of all others must be accounted for.
+        // The first listed segment must exist, and the active segment is never compacted.
         if !segments.contains_key(&first) || Some(*others.last().unwrap_or(&first)) >= last {
             return Err(damaged(&files.named(CLEANED), "it does not match the segments"));
         }

@@ -1,7 +1,8 @@
 //! Deleting the start of a log: by `retention.bytes`, by `retention.ms`, and for `DeleteRecords`.
 //!
 //! The crate owns the log start offset. This module proposes a new value, never above the high
-//! watermark, and [deletes](Log::delete_below_start) the records below it once it has advanced.
+//! watermark. Once the log start offset has advanced, it [deletes](Log::delete_below_start) the
+//! records below that offset.
 
 use super::Log;
 use super::space::storage_error;
@@ -12,14 +13,14 @@ use std::io;
 const NO_TIMESTAMP: i64 = -1;
 
 impl Log {
-    /// The log start offset that `retention.bytes` calls for, if it is above the current one.
+    /// The log start offset that `retention.bytes` requires, if the offset has to advance.
     pub(crate) fn start_by_size(&self) -> Option<i64> {
         let start = self.local.batches.start_within(self.local.config.retention_bytes?);
         Some(start.min(self.state.high_watermark())).filter(|start| *start > self.local.start())
     }
 
-    /// The log start offset that `retention.bytes` and `retention.ms` call for, if it is above the
-    /// current one.
+    /// The log start offset that `retention.bytes` and `retention.ms` require, if the offset has to
+    /// advance.
     pub(crate) fn start_by_retention(&mut self, now: Timestamp) -> Option<i64> {
         let by_size = self.start_by_size();
         let from = by_size.unwrap_or_else(|| self.local.start());
@@ -27,7 +28,7 @@ impl Log {
         if by_age == from {
             return by_size;
         }
-        // Some producers could only be rebuilt from the records that are about to be deleted.
+        // Take a snapshot: the state of some producers is only in the records about to be deleted.
         self.local.save_producers(&self.state);
         Some(by_age)
     }
@@ -61,7 +62,8 @@ impl Log {
     pub(crate) fn store_start(&mut self, offset: i64) -> Result<(), ErrorCode> {
         let local = &mut self.local;
         let offset = offset.min(local.end());
-        // Retention may have passed the offset in memory, and failed to delete the files.
+        // Retention may have advanced the in-memory start offset past `offset` but failed to delete
+        // the files.
         if offset <= local.stored_start {
             return Ok(());
         }

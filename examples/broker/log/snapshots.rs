@@ -9,11 +9,11 @@ use kafka_coordination::producer::{RecordBatch, WINDOW};
 use std::collections::HashMap;
 use std::io;
 
-/// The most batches between two snapshots. It bounds what is replayed after a crash.
+/// The maximum number of batches between two snapshots. It bounds the replay after a crash.
 const SNAPSHOT_INTERVAL_BATCHES: usize = 10_000;
 
 impl LocalLog {
-    /// Takes a snapshot at the end of the log, unless there is one.
+    /// Takes a snapshot at the log end offset, unless one exists at that offset.
     pub(super) fn take_snapshot(&mut self, state: &PartitionLog) {
         self.batches_since_snapshot = 0;
         let offset = self.end();
@@ -66,7 +66,7 @@ impl LocalLog {
     pub(super) fn snapshot_to_load(&self, at_most: i64) -> Option<i64> {
         let usable = || self.snapshots.range(self.start()..).copied().filter(|it| *it <= at_most);
         let needed = self.windows_start(usable().nth_back(1).unwrap_or_else(|| self.start()));
-        // Only a snapshot has the producers whose batches are deleted.
+        // The state of a producer whose batches were deleted exists only in a snapshot.
         let oldest = usable().next().filter(|_| self.start() > 0);
         usable().rfind(|offset| *offset <= needed).or(oldest)
     }

@@ -11,14 +11,14 @@ use kafka_coordination::producer::BatchHeader;
 use std::io;
 use std::sync::Arc;
 
-/// The producers that a partition keeps even when the memory for producers is used up.
+/// The number of producers that a partition keeps even when the producer memory is used up.
 const MIN_PRODUCERS: usize = 8;
 /// The size of a transaction marker.
 const MARKER_BYTES: usize = 78;
-/// The disk space that deleting records needs before it frees any: `start` and a snapshot.
+/// The disk space that deleting records needs before it frees any: the file `start` and a snapshot.
 const DELETION_BYTES: usize = 2 * BLOCK;
 
-/// A full log of a coordinator is compacted once its dirty ratio reaches the inverse of this.
+/// A coordinator's full log is compacted once its dirty ratio reaches one over this value.
 const MIN_DIRTY_RATIO_INVERSE: usize = 8;
 
 static FULL: RateLimitedWarning = RateLimitedWarning::new();
@@ -40,7 +40,7 @@ pub(crate) struct LogResources {
     pub(crate) reserve: Arc<Reserve>,
     /// Keeps the data directory locked as long as a log can write to it.
     pub(crate) _store: Option<Arc<Store>>,
-    /// Whether the logs are a coordinator's, in which deleting takes a tombstone for each key.
+    /// Whether the logs belong to an internal topic, where deleting a key appends a tombstone.
     pub(crate) is_internal: bool,
     /// Whether the logs belong to a cluster, in which they have leader epochs and other replicas.
     pub(crate) is_replicated: bool,
@@ -99,7 +99,7 @@ impl Backlog {
 }
 
 impl Log {
-    /// Brings the usage up to date.
+    /// Recomputes the log's memory use and its claim on the disk reserve.
     pub(super) fn account(&mut self) {
         let (local, producers) = (&mut self.local, self.state.producers());
         // The index's capacity may be twice its length.
@@ -121,8 +121,8 @@ impl Log {
         local.usage.reserve.set(for_compaction + for_markers + for_deletion);
     }
 
-    /// While the memory for producers is used up, a new producer replaces the one that has been
-    /// idle for the longest time.
+    /// Updates the limit on the producer count. While the producer memory is used up, a new
+    /// producer evicts the producer that has been idle longest.
     pub(super) fn limit_producers(&mut self) {
         let (local, producers) = (&mut self.local, self.state.producers());
         let is_full = local.space.producers.available() == 0;
@@ -185,7 +185,7 @@ impl LocalLog {
         }
     }
 
-    /// Refuses a fetched batch that would take the memory which the broker's other partitions need.
+    /// Rejects a fetched batch that would take memory which the broker's other partitions need.
     ///
     /// Followers leave a sixteenth of the memory to leaders. A lagging replica, which is outside
     /// the ISR, may use the last quarter only if its whole lag fits. A coordinator's log is
@@ -248,7 +248,8 @@ impl LocalLog {
         let memory = &self.space.records;
         let with_margin = memory.max().saturating_add(memory.max() / 16);
         let max = match (priority, self.over_retention(bytes)) {
-            // These writes are bounded by what they delete or end, which was within the limit.
+            // These writes are bounded by the data that they delete or the transaction that they
+            // end, which was within the limit.
             (Priority::Cleanup, _) => usize::MAX,
             (Priority::Fence, _) => with_margin,
             (Priority::Normal, 0) => memory.max(),

@@ -1,8 +1,9 @@
 //! How `--memory-bytes` is divided.
 //!
-//! Records take all of it. Everything else that clients can make the broker hold has a limit of a
-//! fraction of it plus a constant, chosen so that the process stays within twice `--memory-bytes`
-//! plus 64 MiB. `docs/broker.md` has the same table.
+//! Records may use all of `--memory-bytes`. Every other kind of memory that clients can make the
+//! broker hold has its own limit: a fraction of `--memory-bytes` plus a constant. The limits are
+//! chosen so that the process stays within twice `--memory-bytes` plus 64 MiB. `docs/broker.md` has
+//! the same table.
 
 pub(crate) mod budget;
 pub(crate) mod machine;
@@ -18,18 +19,18 @@ const CONNECTION_BYTES: usize = 3 << 10;
 pub(crate) struct Limits {
     /// The batches of clients' topics.
     pub(crate) records: usize,
-    /// The log of each coordinator.
+    /// The logs of `__consumer_offsets`, and of `__transaction_state`.
     pub(crate) group_log: usize,
     pub(crate) transaction_log: usize,
     /// The producer states of all partitions.
     pub(crate) producers: usize,
-    /// The keys of a compaction, and the segment that it copies.
+    /// A compaction's offset map, and the segment that it rewrites.
     pub(crate) compaction: usize,
     /// The window of one decompressor, and a recompressed batch.
     pub(crate) codec: usize,
     /// The overhead of topics. Any excess counts against `records`.
     pub(crate) topics: usize,
-    /// The state of each coordinator, and the fetch sessions.
+    /// The state of the group coordinators, of the transaction coordinators, and of fetch sessions.
     pub(crate) groups: usize,
     pub(crate) transactions: usize,
     pub(crate) sessions: usize,
@@ -66,7 +67,7 @@ impl Limits {
         }
     }
 
-    /// How many requests decompress at once.
+    /// The maximum number of requests that decompress concurrently.
     pub(crate) const fn decoders(&self) -> usize {
         1 + self.records / 32 / self.codec
     }

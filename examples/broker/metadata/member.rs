@@ -2,10 +2,10 @@
 //!
 //! 1. It follows the metadata log to its end, and [checks](super::membership_error) that it is
 //!    compatible with the cluster.
-//! 2. It registers, and sends heartbeats from then on. They never wait for an update.
-//! 3. With the first image that has its registration it opens its logs, and reports which directory
-//!    holds them. Older images would make it lead and delete replicas by stale assignments.
-//! 4. It requests to be unfenced, and serves requests once its own image shows that it is.
+//! 2. It registers, and sends heartbeats from then on. Heartbeats never wait for a metadata update.
+//! 3. With the first image that has its registration, it opens its logs and reports which directory
+//!    holds them. An older image would make it lead and delete replicas based on stale assignments.
+//! 4. It asks to be unfenced, and serves requests once its own image shows it as unfenced.
 //! 5. In a controlled shutdown it keeps serving until its partitions have other leaders. Then it
 //!    flushes its logs, and only after that records a clean shutdown.
 
@@ -132,8 +132,8 @@ fn lifecycle_config(quorum: &Quorum, advertised: &Endpoint) -> LifecycleConfig {
     config
 }
 
-/// Waits until the image has reached the leader's high watermark, and checks it. It gives up when
-/// nothing has arrived for the registration timeout.
+/// Waits until the image has reached the quorum leader's high watermark, and checks that the
+/// cluster is compatible. Fails if no metadata arrives within the registration timeout.
 async fn catch_up(quorum: &Quorum, config: &LifecycleConfig) -> Result<(), MembershipError> {
     let (state, timeout_ms) = (&quorum.controller.quorum, config.registration_timeout_ms);
     let registration_timeout = Duration::from_millis(timeout_ms.into());
@@ -296,7 +296,8 @@ impl Member<'_> {
         until(&self.epoch, Option::is_some).await;
         let Some(epoch) = *self.epoch.borrow() else { return };
         let ready = async {
-            // Unfencing elects leaders and a directory assignment does not, so assign first.
+            // Unfencing triggers leader elections and a directory assignment does not, so assign
+            // the directories first.
             until(&self.quorum.assignments, |pending| pending.first().is_none()).await;
             self.input(BrokerLifecycle::ready);
             until(&self.state, |state| *state == BrokerState::Running).await;

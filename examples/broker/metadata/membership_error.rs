@@ -10,7 +10,7 @@ use std::io;
 use thiserror::Error;
 use tracing::warn;
 
-/// The features that the broker lacks, and claims only with `--ignore-feature`.
+/// The features that the broker lacks. It advertises them only with `--ignore-feature`.
 pub(crate) const MISSING_FEATURES: &[&str] = &["share.version"];
 
 #[derive(Debug, Error)]
@@ -111,7 +111,8 @@ pub(super) fn check_cluster(
     check_listener(args, own, image)
 }
 
-/// Checks the listeners of the unfenced brokers, or of the fenced ones if all others are down.
+/// Checks the listeners of the other unfenced brokers, or of the fenced brokers if none is
+/// unfenced.
 fn check_listener(
     args: &ClusterArgs,
     own: i32,

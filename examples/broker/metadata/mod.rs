@@ -3,8 +3,9 @@
 //! The broker acts only on images that a `MetadataLoader` has built from records, and
 //! [applies](publisher) their updates one at a time. The records have one of two sources:
 //!
-//! - A single node is a cluster of one, whose [`local`] controller writes them.
-//! - A [`member`] of a cluster gets them from Kafka's controllers, as an [`observer`] of their log.
+//! - A single node is a cluster of one broker, whose [`local`] controller writes the records.
+//! - A [`member`] of a cluster fetches the records from Kafka's controllers, as an [`observer`] of
+//!   the metadata log.
 
 mod journal;
 pub(crate) mod local;
@@ -162,7 +163,7 @@ impl MetadataSource {
         }
     }
 
-    /// How many committed records of the metadata log the broker has not applied.
+    /// The number of committed metadata records that the broker has not applied.
     pub(crate) fn lag(&self) -> i64 {
         let high_watermark = self.controller().and_then(|it| it.quorum.borrow().high_watermark);
         high_watermark.map_or(0, |end| (end - 1 - self.cache().topics().image().offset()).max(0))

@@ -1,8 +1,8 @@
 //! Following the metadata log of Kafka's controllers, as an observer without a disk.
 //!
-//! Each start fetches the latest snapshot and the log after it. Committed records go to the loader,
-//! from which the [member](super::member) publishes at its own pace, so a slow update never delays
-//! the search for the active controller.
+//! At each startup the broker fetches the latest snapshot and the log after it. Committed records
+//! go to the loader. The [member](super::member) applies the loader's updates independently, so a
+//! slow update never delays the discovery of the active controller.
 
 use super::membership_error::MembershipError;
 use super::{ClusterArgs, Quorum};
@@ -33,7 +33,7 @@ struct Observer<'a> {
     state: QuorumState,
     /// The batches that are not committed yet.
     log: Vec<LogBatch>,
-    /// The snapshot that is being fetched, and the one that waits to be loaded.
+    /// The snapshot that is being fetched, and the complete snapshot that waits to be loaded.
     incoming: Vec<u8>,
     snapshot: Vec<u8>,
 }
@@ -66,7 +66,7 @@ pub(super) async fn run(quorum: &Quorum) -> Result<Infallible, MembershipError> 
 }
 
 fn config(args: &ClusterArgs, cluster_id: &str, random: &mut HostRandom) -> ReplicaConfig {
-    // Without a replica id, a fetch cannot be mistaken for that of a voter with the same id.
+    // Without a replica id, this broker cannot be mistaken for a voter with the same id.
     let quorum = QuorumConfig {
         local_id: None,
         local_directory_id: DirectoryId::random(random),
@@ -162,8 +162,8 @@ impl Observer<'_> {
         let sent = self.connection.call(to, request, self.replica.config()).await;
         let failure = match &sent {
             Ok(Response::Fetch(fetched)) if fetched.error == ErrorCode::InconsistentClusterId => {
-                // Fatal only before the first high watermark. After that, this controller is the
-                // misconfigured node.
+                // A wrong cluster id is fatal only until the first high watermark is known. After
+                // that, the responding controller is the misconfigured node.
                 if self.state.high_watermark.is_none() {
                     return Err(MembershipError::ClusterId { address: address() });
                 }

@@ -2,8 +2,9 @@
 //! `BrokerMetadataPublisher`.
 //!
 //! The [source](crate::metadata) of the metadata applies one update at a time, in order. The crate
-//! turns it into [steps](MetadataStep). Logs are opened first, then the new topics are published,
-//! and then the steps are executed. In between, a new leader responds `NOT_LEADER_OR_FOLLOWER`.
+//! turns each update into [steps](MetadataStep). Logs are opened first, then the new topics are
+//! published, and then the steps are executed. Until its step is executed, a new leader responds
+//! with `NOT_LEADER_OR_FOLLOWER`.
 
 use crate::config::{Defaults, TopicConfig, overrides_in};
 use crate::coordinator::Coordinators;
@@ -45,7 +46,7 @@ pub(crate) struct Publisher {
     pub(crate) defaults: Defaults,
     /// The memory limit for topics without their records.
     pub(crate) topic_bytes_max: usize,
-    /// The memory that topics take beyond that limit, which counts as records.
+    /// The topic memory beyond `topic_bytes_max`, which counts against the memory for records.
     pub(crate) topic_memory: Mutex<Allocation>,
 }
 
@@ -262,13 +263,14 @@ impl Publisher {
     fn rename_stray_logs(&self, image: &ClusterImage) {
         let is_stray = |id| self.replicas.inspect(|replication| replication.is_stray(image, id));
         if let Some(Err(error)) = self.store.as_ref().map(|it| it.rename_stray_logs(is_stray)) {
-            // If the replica returns to this broker, it is truncated by leader epoch.
+            // If the replica is reassigned to this broker, its log is truncated by leader epoch.
             warn!("logs of other brokers' replicas stay: {error}");
         }
     }
 }
 
-/// Warns about configs without effect when a topic gets its first replica here, or they change.
+/// Warns about configs that have no effect, when a topic gets its first replica on this broker or
+/// its configs change.
 fn warn_of_ignored_configs(topic: &Topic, before: Option<&Topic>) {
     let ignored = |topic: &Topic| {
         let is_here = topic.replicas.iter().any(Option::is_some);

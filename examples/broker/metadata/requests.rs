@@ -14,7 +14,7 @@ use kafka_protocol::protocol::StrBytes;
 use std::time::Duration;
 use tokio::time::sleep;
 
-/// The most assignments of one request, as in Kafka.
+/// The maximum number of directory assignments in one request, as in Kafka.
 const MAX_ASSIGNMENTS: usize = 2_250;
 /// The maximum number of topics queued for creation. A skipped topic is retried on the client's
 /// next request.
@@ -25,7 +25,7 @@ const RETRY_BACKOFF: Duration = Duration::from_millis(500);
 static UNASSIGNED: RateLimitedWarning = RateLimitedWarning::new();
 static NOT_CREATED: RateLimitedWarning = RateLimitedWarning::new();
 
-/// Sends the requests of the broker with this epoch, forever.
+/// Sends the background requests with this broker epoch, forever.
 pub(super) async fn run(quorum: &Quorum, epoch: i64) {
     let sender = (quorum.node().id, epoch);
     tokio::join!(
@@ -36,7 +36,7 @@ pub(super) async fn run(quorum: &Quorum, epoch: i64) {
 }
 
 impl Quorum {
-    /// Has the controller create a topic, without waiting for it.
+    /// Queues a topic for creation by the controller, without waiting for the result.
     pub(super) fn request_topic(&self, name: &str) {
         self.missing_topics.send_if_modified(|names| {
             names.len() < MAX_MISSING_TOPICS && names.insert(name.to_owned())

@@ -1,8 +1,8 @@
 //! The limit on connections (`max.connections`), and the eviction of idle connections.
 //!
-//! Each connection takes a file descriptor, and some descriptors are left to the logs. At the
-//! limit, the connection that has been idle for the longest time is closed for a new one. Its
-//! client reconnects with its next request.
+//! Each connection takes a file descriptor, and some descriptors are reserved for the logs. At the
+//! limit, the connection that has been idle longest is closed to admit a new connection. The
+//! evicted client reconnects with its next request.
 
 use crate::console::RateLimitedWarning;
 use crate::memory::machine;
@@ -15,7 +15,7 @@ use tokio::time::timeout;
 
 /// How long a connection must have been idle to be closed.
 const MIN_IDLE: Duration = Duration::from_secs(1);
-/// How often an idle connection is looked for while a new one waits.
+/// The interval between searches for an idle connection while a new connection waits for a slot.
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 /// How long a new connection waits for a slot before a warning is logged.
 const WARN_AFTER: Duration = Duration::from_secs(5);

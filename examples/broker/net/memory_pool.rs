@@ -1,8 +1,8 @@
 //! Memory for requests and responses in flight, which is reserved before it is used.
 //!
-//! A connection whose reservation does not fit waits. That puts the pool under pressure, and
-//! holders that make no progress then lose their reservation. The newest waiter is served first, so
-//! that a client does not queue behind many clients that never read.
+//! A connection whose reservation does not fit waits. The pool is then under pressure, and
+//! connections that hold a reservation but make no progress are closed. The newest waiter is served
+//! first, so that a client does not queue behind many clients that never read their responses.
 
 use crate::memory::budget::{Allocation, Budget};
 use crate::sync::lock;

@@ -1,7 +1,7 @@
 //! Reading requests from connections, and writing responses.
 //!
-//! Both hold memory until their transfer ends, so each has a reservation in a [`MemoryPool`]. While
-//! others wait for that memory, slow peers lose their connection.
+//! A request or response holds memory until its transfer ends, so each has a reservation in a
+//! [`MemoryPool`]. While other connections wait for that memory, slow peers are disconnected.
 
 mod connections;
 pub(crate) mod frame;
@@ -31,7 +31,7 @@ const STALL: Duration = Duration::from_secs(2);
 /// Under memory pressure, a transfer older than `GRACE` must average `BYTES_PER_SECOND`.
 const GRACE: Duration = Duration::from_secs(5);
 const BYTES_PER_SECOND: u64 = 64 << 10;
-/// The most bytes of one write to a socket. After each, the task yields to other connections.
+/// The maximum size of one socket write. After each write, the task yields to other connections.
 const MAX_WRITE: usize = 256 << 10;
 /// How often a stalled transfer is checked.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
@@ -123,8 +123,7 @@ impl Transfer {
         Self { reservation, begun: Instant::now(), done: 0 }
     }
 
-    /// Waits until some bytes are transferred, and returns their number. Fails if that takes too
-    /// long.
+    /// Waits until some bytes are transferred, and returns the byte count. Fails on a timeout.
     async fn step(&mut self, io: impl Future<Output = io::Result<usize>>) -> io::Result<usize> {
         let mut io = pin!(io);
         let waits_since = Instant::now();

@@ -32,7 +32,7 @@ pub(crate) struct Peer {
     pub(crate) client: Arc<Client>,
     /// The memory for the response to the current request.
     pub(crate) response: Option<Reservation>,
-    /// The memory for the work on the current request, and how much of it is not for records.
+    /// The working memory of the current request, and the size of its part that is not for records.
     pub(crate) work: Option<(Reservation, usize)>,
 }
 
@@ -60,8 +60,8 @@ pub(crate) enum RequestOutcome {
 
 /// Turns requests into responses.
 pub(crate) trait Handler: Send + Sync + 'static {
-    /// Handles the request in `frame`, whose memory is `received`. The reservation for the response
-    /// is left in `peer`.
+    /// Handles the request in `frame`. `received` is the frame's memory reservation. The
+    /// reservation for the response is stored in `peer`.
     fn handle(
         &self,
         peer: &mut Peer,

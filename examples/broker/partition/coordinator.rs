@@ -1,4 +1,4 @@
-//! What a coordinator needs of its partition: loading, writing, and learning of changes.
+//! A coordinator's access to its partition: loading, appending, and change notifications.
 
 use super::{Partition, Replicas};
 use crate::console::RateLimitedWarning;
@@ -23,8 +23,9 @@ const HEADROOM: usize = 16 << 10;
 static STAYS_FULL: RateLimitedWarning = RateLimitedWarning::new();
 
 impl Partition {
-    /// Polls a coordinator's shard, whose writes get this priority. It polls again while its own
-    /// appends move the high watermark, so the writes of a sole replica complete within the call.
+    /// Polls a coordinator's shard, and appends its writes with this priority. Polls again while
+    /// those appends advance the high watermark, so the writes of a sole replica complete within
+    /// the call.
     pub(crate) fn poll<T>(
         &self,
         priority: Priority,
@@ -55,8 +56,9 @@ impl Partition {
         self.log()
     }
 
-    /// Completes when the high watermark or the leader epoch has changed other than in a
-    /// [poll](Self::poll), also if that was before the call. One task may wait at a time.
+    /// Completes when the high watermark or the leader epoch has changed outside a
+    /// [poll](Self::poll), even if the change happened before this call. Only one task may wait at
+    /// a time.
     pub(crate) async fn changed(&self) {
         self.changed.notified().await;
     }
@@ -92,8 +94,8 @@ impl Partition {
         }
     }
 
-    /// Appends keys and values that an earlier release has stored elsewhere, before the coordinator
-    /// is loaded. No limit applies to what is stored already.
+    /// Appends keys and values that an earlier release stored elsewhere, before the coordinator is
+    /// loaded. The space limits do not apply, since the data was already accepted.
     pub(crate) fn append_unchecked(&self, records: &[(&[u8], &[u8])]) -> Result<(), ErrorCode> {
         let (mut log, now) = (self.log(), self.replicas.timestamp());
         let mut header = BatchHeader::new(now);

@@ -1,13 +1,13 @@
-//! This broker's replicas. A [`Partition`] is the handle of one: its log behind a lock, and the
-//! [`Replicas`] that decide which broker leads it and what is committed.
+//! This broker's replicas. A [`Partition`] is the handle of one replica. It has the replica's log
+//! behind a lock, and refers to the shared [`Replicas`], which track leaders and high watermarks.
 //!
 //! Locks are taken in this order: a coordinator's shard, a log, the replicas, the fetch sessions.
 //! Only the lock of a log is held during I/O.
 //!
 //! | file | has |
 //! | --- | --- |
-//! | this one | the leader's appends, which complete at the high watermark, and reads |
-//! | [`coordinator`] | what a coordinator needs of its partition |
+//! | `mod.rs` | the leader's appends, which complete at the high watermark, and reads |
+//! | [`coordinator`] | a coordinator's access to its partition |
 //! | [`retention`] | moving the log start offset, and compaction |
 //! | [`replicas`] | the crate's `Replication`, its effects and its deadlines |
 
@@ -44,8 +44,8 @@ pub(crate) struct Partition {
     pub(crate) id: TopicIdPartition,
     pub(crate) topic: TopicName,
     log: Mutex<Log>,
-    /// Held during a compaction, which changes files while the log is not locked. It is taken
-    /// before the log.
+    /// Held during a compaction, which changes files while the log is not locked. Lock it before
+    /// the log.
     compacting: Mutex<()>,
     replicas: Arc<Replicas>,
     /// Wakes the partition's coordinator.
@@ -121,8 +121,8 @@ impl Partition {
         log.write(Priority::Normal, self.replicas.timestamp(), |state, _| act(state))
     }
 
-    /// Appends a produced batch. With a timeout it is committed as with `acks=all`, otherwise at
-    /// once.
+    /// Appends a produced batch. With `timeout_ms` the write waits for replication (`acks=all`).
+    /// Without it the write completes immediately.
     pub(crate) fn append(
         &self,
         batch: &ValidBatch<'_>,

@@ -123,12 +123,12 @@ impl Replicas {
         self.inspect(|replication| replication.manager().stats())
     }
 
-    /// Makes a call that has no effects.
+    /// Runs a read-only `call` on the replication state.
     pub(crate) fn inspect<T>(&self, call: impl FnOnce(&Replication) -> T) -> T {
         call(&lock(&self.state).replication)
     }
 
-    /// Makes a call, and executes its effects.
+    /// Runs `call` on the replication state, and executes the resulting effects.
     pub(crate) fn update<T>(&self, call: impl FnOnce(&mut Replication, Monotonic) -> T) -> T {
         self.call(None, |state, now| call(&mut state.replication, now))
     }
@@ -139,7 +139,7 @@ impl Replicas {
         self.call(Some(id), |state, now| state.replication.sync(log, now))
     }
 
-    /// Decides whether the leader may append: with `acks=all` if there is a timeout.
+    /// Checks that the leader may append. `timeout_ms` is `Some` for `acks=all`.
     pub(super) fn begin_append(
         &self,
         log: &PartitionLog,
@@ -152,7 +152,7 @@ impl Replicas {
         Ok((pending, acks))
     }
 
-    /// Reports an append. It allocates only if the write has to wait.
+    /// Reports an append to `Replication`. Allocates only if the write has to wait.
     pub(super) fn appended(
         &self,
         (pending, acks): (PendingAppend, Acks),
@@ -162,7 +162,7 @@ impl Replicas {
         self.call(None, |state, now| {
             let reported = state.replication.appended(pending, log, appended, now);
             match acks {
-                // The broker has closed its replicas meanwhile, and this fails at once.
+                // The broker has closed its replicas meanwhile, so the commit fails immediately.
                 _ if reported.is_err() => Commit(Some(oneshot::channel().1)),
                 Acks::All { request, .. } if log.high_watermark() < appended.offsets.end => {
                     state.wait_for(request)
@@ -172,7 +172,8 @@ impl Replicas {
         })
     }
 
-    /// Raises the leader's log start offset. The result completes when all replicas have done so.
+    /// Advances the leader's log start offset. The result completes when all replicas have advanced
+    /// theirs.
     pub(super) fn delete_records(
         &self,
         log: &mut PartitionLog,
@@ -210,7 +211,7 @@ impl Replicas {
         }
     }
 
-    /// Runs the timeouts of delayed requests, the lag check and the ends of backoffs, forever.
+    /// Drives the timeouts of delayed requests, the replica lag check and the backoffs, forever.
     pub(crate) async fn run_timer(&self) {
         loop {
             let deadline = self.call(None, |state, now| {
@@ -224,8 +225,8 @@ impl Replicas {
         }
     }
 
-    /// Makes a call, and executes its effects. The coordinator of `polled` is not woken, since the
-    /// caller polls it.
+    /// Runs `call`, and executes the resulting effects. The coordinator of the partition `polled`
+    /// is not woken, since the caller polls it.
     fn call<T>(
         &self,
         polled: Option<TopicIdPartition>,

@@ -1,4 +1,4 @@
-//! Moving the log start offset, and compaction. Neither passes the high watermark.
+//! Advancing the log start offset, and compaction. Both stop at the high watermark.
 
 use super::{Commit, Partition};
 use crate::log::{Log, compact};

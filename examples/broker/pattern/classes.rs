@@ -9,7 +9,7 @@ const CATEGORIES: [&str; 35] = [
     "Zl", "Zp", "Zs",
 ];
 
-/// The code points from `first` to `last`. Surrogates are left out: no string has them.
+/// The code points from `first` to `last`. Surrogates are skipped: no string contains them.
 pub(super) fn range(first: u32, last: u32) -> ClassUnicode {
     let first = char::from_u32(first).unwrap_or('\u{e000}');
     let last = char::from_u32(last).unwrap_or('\u{d7ff}');

@@ -1,8 +1,8 @@
 //! Regular expressions that clients send: subscriptions, and filters of `ListTransactions`.
 //!
-//! Kafka compiles them with RE2J, whose syntax differs from that of the crate `regex` in both
-//! directions (`\Q…\E` and `[\w-.]` are valid, `a**` and `(?x)` are not). So [`parser`] reads
-//! RE2J's syntax, and the engine of `regex` matches what it builds, in linear time.
+//! Kafka compiles them with RE2J. RE2J and the `regex` crate each accept syntax that the other
+//! rejects: in RE2J, `\Q…\E` and `[\w-.]` are valid, and `a**` and `(?x)` are not. So [`parser`]
+//! parses RE2J's syntax, and the `regex` engine matches the parsed expression in linear time.
 
 mod classes;
 mod parser;

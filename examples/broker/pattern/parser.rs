@@ -35,7 +35,7 @@ struct Parser<'a> {
 pub(super) fn parse(regex: &str, alphabet: Alphabet) -> Option<Hir> {
     let alphabet = match alphabet {
         Alphabet::Ascii => {
-            // With the long s and the Kelvin sign, which fold to ASCII letters.
+            // Include the long s and the Kelvin sign, which case-fold to ASCII letters.
             let mut ascii = range(0, 0x7f);
             ascii.case_fold_simple();
             ascii
@@ -82,7 +82,7 @@ impl<'a> Parser<'a> {
         let (mut follows_repetition, mut repeated) = (false, 0);
         while !self.rest.is_empty() && !self.rest.starts_with(['|', ')']) {
             let Some((min, max)) = self.repetition() else {
-                // RE2J refuses to repeat a literal `{` too.
+                // RE2J also rejects a repetition of a literal `{`.
                 follows_repetition = self.rest.starts_with('{');
                 self.atom(&mut parts)?;
                 continue;
@@ -131,7 +131,8 @@ impl<'a> Parser<'a> {
         Some(bounds)
     }
 
-    /// Parses the next atom into one part, none for flags, or one for each quoted character.
+    /// Parses the next atom, and appends it to `parts`. A flag group appends nothing, and `\Q…\E`
+    /// appends one part for each character.
     fn atom(&mut self, parts: &mut Vec<Hir>) -> Option<()> {
         let (start, end) = if self.flags.multi_line {
             (Look::StartLF, Look::EndLF)

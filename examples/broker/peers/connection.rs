@@ -14,7 +14,7 @@ use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-/// The largest response. A fetch may exceed its own limit by one batch.
+/// The maximum response size. A fetch response may exceed the request's limit by one batch.
 const MAX_RESPONSE: usize = 256 << 20;
 
 /// A connection that sends one request at a time. It connects on first use, and reconnects after an
@@ -39,8 +39,8 @@ impl PeerConnection {
         Self { client_id: client_id.to_owned(), session: None }
     }
 
-    /// Sends the request that `build` returns for the latest of `versions` that the peer supports.
-    /// Returns the response and that version.
+    /// Picks the latest of `versions` that the peer supports, and sends the request that `build`
+    /// returns for that version. Returns the response and the version.
     pub(crate) async fn call<R: Request + Into<RequestKind>>(
         &mut self,
         to: (&str, u16),

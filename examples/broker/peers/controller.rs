@@ -1,7 +1,8 @@
 //! Requests to the active controller. Kafka: `NodeToControllerChannelManager`.
 //!
-//! A controller serves each connection in order, so a slow forwarded request must not share one
-//! with heartbeats or ISR changes. A request may be executed twice, if its response is lost.
+//! A controller serves each connection in order, so a slow forwarded request must not share a
+//! connection with heartbeats or ISR changes. A request may be executed twice, if its response is
+//! lost.
 
 use super::connection::PeerConnection;
 use crate::sync::lock;

@@ -1,8 +1,9 @@
 //! The requests of replication: a follower's `Fetch` and `ListOffsets` to its leaders, and a
 //! leader's `AlterPartition` to the controller. Kafka: `ReplicaFetcherManager`.
 //!
-//! Each leader gets two tasks with a connection each, so that a fetch that waits for records holds
-//! up no `ListOffsets` request. The crate decides when to send what, and backs off after errors.
+//! Each leader gets two tasks, each with its own connection, so that a fetch that waits for records
+//! does not block `ListOffsets`. The crate decides which request to send when, and backs off after
+//! errors.
 
 use super::{Controller, PeerConnection};
 use crate::console::RateLimitedWarning;

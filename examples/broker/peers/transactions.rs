@@ -98,7 +98,8 @@ impl<S: MarkerSource> TransactionChannels<S> {
         }))
     }
 
-    /// Queues markers for the leader of their partitions. Their source gets the results.
+    /// Queues markers for the leader of their partitions. The results are reported to the
+    /// coordinator that sent them.
     pub(crate) fn send_markers(
         &self,
         leader_id: i32,

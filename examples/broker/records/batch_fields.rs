@@ -6,7 +6,7 @@ pub(crate) struct Field<const N: usize>(usize);
 
 pub(crate) const BASE_OFFSET: Field<8> = Field(0);
 pub(crate) const LENGTH: Field<4> = Field(8);
-/// The length counts the bytes from here on.
+/// The end of the length field. The batch length counts the bytes after this position.
 pub(crate) const LENGTH_END: usize = 12;
 pub(crate) const LEADER_EPOCH: Field<4> = Field(12);
 const CHECKSUM: Field<4> = Field(17);

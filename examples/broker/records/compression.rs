@@ -1,7 +1,7 @@
 //! The codecs of record batches, as streams.
 //!
-//! Each decoder accepts what Kafka's Java reader accepts, because a batch that this reader fails on
-//! stops every Java consumer of its partition for good.
+//! Each decoder accepts the same input as Kafka's Java reader. A batch that the Java reader cannot
+//! decode would permanently block every Java consumer of its partition.
 
 use flate2::bufread::GzDecoder;
 use flate2::write::GzEncoder;
@@ -13,7 +13,7 @@ use std::cell::RefCell;
 use std::error::Error;
 use std::io::{self, BufRead, Read, Write};
 
-/// The most bytes that the records of a batch may decompress to, which bounds the work.
+/// The maximum decompressed size of a batch's records, which bounds the work.
 const MAX_TOTAL: u64 = 1 << 31;
 /// How many bytes a decoder produces at a time, where the format leaves a choice.
 const CHUNK: usize = 32 << 10;
@@ -29,7 +29,7 @@ const LZ4_BLOCK_CHECKSUMS: u8 = 1 << 4;
 const LZ4_CONTENT_SIZE: u8 = 1 << 3;
 const LZ4_CONTENT_CHECKSUM: u8 = 1 << 2;
 
-/// The magics of skippable zstd frames differ from this one in their lowest four bits.
+/// The magic number of skippable zstd frames. Its lowest four bits may have any value.
 const ZSTD_SKIPPABLE: u32 = 0x184d_2a50;
 /// Bits of the descriptor of a zstd frame. Any of the first three implies a content size.
 const ZSTD_CONTENT_SIZE: u8 = 0b1110_0000;
@@ -89,7 +89,7 @@ pub(crate) fn invalid(error: impl Into<Box<dyn Error + Send + Sync>>) -> io::Err
     io::Error::new(io::ErrorKind::InvalidData, error)
 }
 
-/// The error for something valid that does not fit into memory.
+/// The error for valid input that exceeds the memory limit.
 pub(crate) fn too_large(what: &str, limit: usize) -> io::Error {
     let message =
         format!("{what} exceeds {limit} bytes, the limit that --memory-bytes leaves for it");
@@ -236,8 +236,8 @@ impl ZstdFrame {
     fn read(&mut self, input: &mut &[u8], out: &mut Vec<u8>, limit: usize) -> io::Result<bool> {
         let decoder = &mut self.decoder;
         while decoder.can_collect() == 0 && !decoder.is_finished() {
-            // Encoders that stream declare a large window for any content, so what counts is how
-            // much of it may be in use.
+            // Streaming encoders declare a large window whatever the content size, so the limit
+            // applies to the part of the window that may be in use.
             if self.window > limit as u64 && decoder.blocks_decoded() >= limit / ZSTD_MAX_BLOCK {
                 return Err(too_large("the window of a zstd frame", limit));
             }
@@ -267,7 +267,8 @@ fn take<const N: usize>(input: &mut &[u8]) -> io::Result<[u8; N]> {
     Ok(*taken)
 }
 
-/// Compresses what `fill` produces, and appends it to `head`. Fails once that exceeds `max` bytes.
+/// Compresses what `fill` produces, and appends it to `head`. Fails once the output exceeds `max`
+/// bytes.
 pub(crate) fn compress(
     head: Vec<u8>,
     compression: Compression,
@@ -275,7 +276,8 @@ pub(crate) fn compress(
     mut fill: impl Fill,
 ) -> io::Result<Vec<u8>> {
     let (output, mut failure) = (RefCell::new(head), None);
-    // The encoder of zstd panics on errors, so the source ends instead, and keeps the error.
+    // The zstd encoder panics on I/O errors, so the source stores its error and reports the end of
+    // the stream.
     let mut source = Chunks::new(|out: &mut Vec<u8>| {
         let fits = output.borrow().len() <= max;
         let filled = if fits { fill(out) } else { Err(too_large("the rewritten batch", max)) };

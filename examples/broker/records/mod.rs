@@ -1,7 +1,7 @@
 //! The records of a batch, compressed or not, read and rewritten one at a time.
 //!
-//! No batch is ever decompressed as a whole. `limit` bounds the window of the decoder, and a record
-//! that has to be in memory. Beyond it the error is [`io::ErrorKind::OutOfMemory`].
+//! No batch is ever decompressed as a whole. `limit` bounds the decoder's window, and the size of a
+//! record that has to be in memory. Exceeding it fails with [`io::ErrorKind::OutOfMemory`].
 
 pub(crate) mod batch_fields;
 pub(crate) mod compression;

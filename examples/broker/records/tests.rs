@@ -1,4 +1,5 @@
-//! Which batches are stored, against what Apache Kafka 4.4.0 stores and its consumers can read.
+//! Checks that the broker stores the batches that Apache Kafka 4.4.0 stores and its consumers can
+//! read.
 
 use crate::args::Args;
 use crate::config::{ConfigOverrides, Defaults, TopicConfig};
@@ -238,7 +239,7 @@ proptest! {
     fn compressed_records_are_checked_as_the_crate_checks_plain_ones(
         changes in prop::collection::vec((any::<prop::sample::Index>(), 0_u8..12), 0..3),
     ) {
-        // The second has a key, no value, and a header.
+        // The second record has a key, no value, and a header.
         let mut records = [&record(0), &b"\x14\0\x02\x02\x02k\x01\x02\x02h\x01"[..]].concat();
         for (at, byte) in changes {
             *at.get_mut(&mut records) = byte;

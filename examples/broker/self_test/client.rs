@@ -196,7 +196,8 @@ pub(crate) fn batch_of(
             delete_horizon: false,
             timestamp_type: TimestampType::Creation,
             offset,
-            // The encoder puts records into one batch whose sequences rise with their offsets.
+            // The encoder only puts records into one batch if their sequences rise with their
+            // offsets.
             sequence: writer.sequence + i32::try_from(offset).unwrap_or(0),
             timestamp: *timestamp,
             key: None,

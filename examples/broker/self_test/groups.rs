@@ -93,7 +93,7 @@ async fn describe_and_list(checks: &mut Checks, member: &mut Member) -> Result<(
     Ok(())
 }
 
-/// The first leaves, and the second gets all partitions.
+/// The group leader leaves, and the second member gets all partitions.
 async fn leader_leaves(
     checks: &mut Checks,
     first: &mut Member,

@@ -14,7 +14,7 @@ const INVALID_PRODUCER_EPOCH: i16 = 47;
 const INVALID_TXN_STATE: i16 = 48;
 const INVALID_PRODUCER_ID_MAPPING: i16 = 49;
 
-/// Longer than anything here takes, shorter than its fetches would wait.
+/// Longer than any step of these tests takes, and shorter than the `max_wait_ms` of their fetches.
 const TIMEOUT: Duration = Duration::from_secs(10);
 const MINUTE_MS: i32 = 60_000;
 

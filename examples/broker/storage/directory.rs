@@ -65,7 +65,8 @@ impl DataDir {
         Ok(names.iter().filter_map(|name| name.parse().ok()).collect())
     }
 
-    /// Finds a partition directory of `topic` that has a segment and an index of at least `first`.
+    /// Finds a partition directory of `topic` that has a segment, and whose partition index is at
+    /// least `first`.
     pub(super) fn log_from(&self, topic: TopicId, first: usize) -> io::Result<Option<PathBuf>> {
         let names = disk::names(&self.topic(topic))?;
         for partition in

@@ -68,8 +68,8 @@ pub(crate) fn touch(path: &Path) -> io::Result<()> {
         .map_err(with_path(path))
 }
 
-/// Appends to a file that has `len` valid bytes. After an error it has the same valid bytes; what
-/// may be left after them is removed by the next append, or by recovery.
+/// Appends to a file that has `len` valid bytes. After an error those bytes are intact. Any partial
+/// write after them is removed by the next append, or by recovery.
 pub(crate) fn append(path: &Path, len: u64, bytes: &[u8]) -> io::Result<()> {
     let appended = (|| {
         let mut file = change(|| OpenOptions::new().create(len == 0).append(true).open(path))?;

@@ -79,8 +79,8 @@ impl Identity {
         })
     }
 
-    /// Writes `meta.properties` and deletes the clean shutdown file, before any log is written. A
-    /// broker that the cluster rejects never gets here, so a mistyped id is not persisted.
+    /// Writes `meta.properties` and deletes the clean shutdown file, before any log is written.
+    /// This is not called if the cluster rejects the broker, so a mistyped id is not persisted.
     pub(crate) fn begin(&self) -> io::Result<()> {
         if let Some(content) = &self.unwritten {
             self.write(MetaProperties::FILE, content)?;

@@ -89,7 +89,7 @@ fn parse(line: &[u8]) -> Option<Value> {
     serde_json::from_str(record).ok().filter(|_| is_right)
 }
 
-/// Whether this is only the start of a line.
+/// Whether `line` is a torn write: only a prefix of a line.
 fn is_torn(line: &[u8]) -> bool {
     let (checksum, rest) = line.split_at(CHECKSUM_DIGITS.min(line.len()));
     let is_unfinished = |json| serde_json::from_slice::<Value>(json).is_err_and(|it| it.is_eof());

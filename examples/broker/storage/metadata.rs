@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::ops::Range;
 
-/// How many producer ids are allocated at once. Those left when the process ends are never used.
+/// The size of a producer id block. Ids that are unassigned when the process ends are never used.
 const BLOCK: i64 = 1_000;
 
 /// A topic, without its records.
@@ -69,7 +69,8 @@ impl Metadata {
     /// Finishes the deletions that a crash has interrupted, and shortens the journal.
     pub(crate) fn recover(&mut self, store: &Store) -> io::Result<()> {
         self.deleted.retain(|id| store.delete_logs(*id).is_err());
-        // Only a new cluster needs the rewrite, to store its id. A full disk can still be read.
+        // Only a new cluster needs the rewrite, to store its id. An existing cluster starts even on
+        // a full disk.
         self.rewrite().or_else(|error| if self.is_new { Err(error) } else { Ok(()) })
     }
 
@@ -100,7 +101,8 @@ impl Metadata {
         Ok(())
     }
 
-    /// Deletes the logs of a deleted topic, and forgets it. On failure the next startup retries.
+    /// Deletes the logs of a deleted topic, and removes it from `deleted`. On failure the next
+    /// startup retries.
     pub(crate) fn finish_deletion(&mut self, id: TopicId, store: &Store) {
         if store.delete_logs(id).is_ok() {
             self.deleted.remove(&id);
@@ -142,7 +144,7 @@ impl Metadata {
 
     fn rewrite_if_needed(&mut self) {
         if self.journal.needs_rewrite() {
-            // If it fails, the journal only stays longer than it need be.
+            // If the rewrite fails, the journal only keeps its obsolete records.
             let _ = self.rewrite();
         }
     }

@@ -17,8 +17,8 @@
 //!
 //! A topic's directory is named by its id, because names are reused. Every change is written before
 //! it is acknowledged, so it survives a process crash. Files are fsynced only when a broker in a
-//! cluster shuts down. So a write takes microseconds, and is made under the lock of what it
-//! changes.
+//! cluster shuts down. So a write takes microseconds, and is made under the lock that guards the
+//! changed state.
 
 mod directory;
 pub(crate) mod disk;
@@ -82,8 +82,9 @@ impl Store {
         Ok(())
     }
 
-    /// Renames the logs that are not this broker's any more, and finishes interrupted deletions.
-    /// As in Kafka such a log is kept, in case the metadata is wrong.
+    /// Renames the logs of stray replicas, which are no longer assigned to this broker, and
+    /// finishes interrupted deletions. As in Kafka a stray log is kept, in case the metadata is
+    /// wrong.
     pub(crate) fn rename_stray_logs(
         &self,
         is_stray: impl Fn(TopicIdPartition) -> bool,

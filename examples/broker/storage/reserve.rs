@@ -1,9 +1,10 @@
 //! Disk space that is reserved for recovering from a full disk.
 //!
-//! Deleting takes space before it frees any: for a tombstone, a line in the journal, or the copy
-//! that compaction makes. So does the end of a transaction. The file `reserve` holds that space, as
-//! zeros. Logs claim what they may need, and records are accepted only while the file covers all
-//! claims. On a full disk the file is truncated for the writes that it is kept for.
+//! Deleting data needs disk space before it frees any: for a tombstone, a line in the journal, or
+//! the copy that compaction makes. Ending a transaction needs space too. The file `reserve`, filled
+//! with zeros, holds that space. Each log claims the space that it may need, and records are
+//! accepted only while the file covers all claims. On a full disk the file is truncated to make
+//! room for those writes.
 
 use super::disk::{self, BLOCK, with_path};
 use crate::memory::budget::{Allocation, Budget};
@@ -21,9 +22,9 @@ const STEP: usize = 4 * BLOCK;
 /// How much of the reserve a write may take.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Priority {
-    /// Only the excess over the base and the claims.
+    /// Only the part of the file that exceeds `BASE` plus the claims of the logs.
     Normal,
-    /// Up to half of the base, but no log's claim. For a marker that ends no transaction.
+    /// Also half of `BASE`, but no log's claim. For a marker that ends no transaction.
     Fence,
     /// The whole reserve. For a write that deletes data or ends a transaction.
     Cleanup,
@@ -94,7 +95,7 @@ impl Reserve {
             Priority::Cleanup => 0,
         };
         let mut len = lock(&self.len);
-        // No more than needed at first: other programs may take whatever is free.
+        // Free only what this write needs at first, since other programs may take any free space.
         for target in [len.saturating_sub(bytes + BLOCK).max(floor), floor] {
             if is_full(&written) && self.shrink(&mut len, target) {
                 written = write();

@@ -1,4 +1,4 @@
-//! The configs of topics on the wire: set, altered, described and refused, and what they do to
+//! Topic configs on the wire: setting, altering, describing and rejecting them, and their effect on
 //! records.
 
 use super::client::{Client, Failure, TestTopic, batch, produce};
@@ -155,7 +155,7 @@ pub(super) async fn alter(
     Ok(response.responses.first().ok_or("the response has no resource")?.error_code)
 }
 
-/// Replaces all configs of a topic by one. Returns the error code.
+/// Replaces all configs of a topic with a single config. Returns the error code.
 async fn replace(
     client: &mut Client,
     version: i16,
@@ -239,7 +239,7 @@ async fn refused(checks: &mut Checks, client: &mut Client) -> Result<(), Failure
     Ok(())
 }
 
-/// Produced batches are validated against the configs as soon as those change.
+/// A config change applies immediately to the validation of produced batches.
 async fn enforced(checks: &mut Checks, client: &mut Client) -> Result<(), Failure> {
     let topic = create_with(client, "obeyed", &[("max.message.bytes", "200")]).await?;
     let large = batch(&[1], 200)?;

@@ -35,8 +35,7 @@ impl Directory {
         found.into_iter().map(|path| (path.clone(), fs::read(path).unwrap())).collect()
     }
 
-    /// The files with this extension, by path, so that those of a log are in the order of their
-    /// offsets.
+    /// The files with this extension, sorted by path, so that a log's files are in offset order.
     pub(crate) fn files(&self, extension: &str) -> Result<Vec<PathBuf>, Failure> {
         let mut found = Vec::new();
         find(&self.0, &|path| path.extension().is_some_and(|it| it == extension), &mut found)?;

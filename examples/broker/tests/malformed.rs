@@ -131,8 +131,8 @@ impl Sender<'_> {
 
 pub(super) type Sample = fn(i16) -> Result<Vec<u8>, Failure>;
 
-/// For each API a request of each version, with an element in each of its arrays. None changes
-/// anything that would take memory.
+/// A sample request for each API and version, with an element in each array. No sample creates
+/// state that would take memory.
 fn samples() -> [(&'static str, RangeInclusive<i16>, Sample); 11] {
     [
         ("Produce", 3..=13, |version| {

@@ -161,7 +161,7 @@ async fn directories(checks: &mut Checks, client: &mut Client) -> Result<(), Fai
     let size = i64::try_from(records.len())?;
     let wanted = DescribableLogDirTopic::default()
         .with_topic(topic.name.clone().into())
-        // The last one does not exist.
+        // Partition 2 does not exist.
         .with_partitions(vec![0, 1, 2]);
     let one = DescribeLogDirsRequest::default().with_topics(Some(vec![wanted]));
     let all = DescribeLogDirsRequest::default().with_topics(None);

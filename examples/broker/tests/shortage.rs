@@ -102,7 +102,7 @@ async fn write_while_failing(successes: usize, failures: usize) {
     let what = format!("{failures} failures after {successes} changes");
     assert_eq!(offsets(&mut client, "g").await, [if is_committed { 99 } else { 10 }], "{what}");
     assert_eq!(offsets(&mut client, "keep").await.is_empty(), is_deleted, "{what}");
-    // A restart may repeat a marker, so the offsets prove nothing.
+    // A restart may repeat a marker, so log offsets cannot be compared.
     let read =
         test_broker.broker.topics().partition("t", 0).unwrap().log().read(0..i64::MAX, MIB, true);
     let (bytes, mut plain) = (read.pieces.concat(), 0);
@@ -138,7 +138,7 @@ async fn a_full_disk_allows_deleting_groups_and_topics_and_then_writing() {
     let directory = Directory::new("reserve-groups").unwrap();
     let (_subject, mut client) = start(stored(&directory)).await;
     let topic = client.create("t", 200).await.unwrap();
-    // The tombstones repeat the id, and take more than the base of the reserve.
+    // Each tombstone repeats the group id, so together they exceed the reserve's `BASE`.
     let id = "g".repeat(500);
     assert!(commit(&mut client, &id, &topic, 200, 1).await);
     let filler = fill_disk(&mut client, &directory).await;

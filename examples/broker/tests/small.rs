@@ -11,7 +11,7 @@ use kafka_protocol::protocol::StrBytes;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
-/// Longer than anything here takes, shorter than its fetches would wait.
+/// Longer than any step of these tests takes, and shorter than the `max_wait_ms` of their fetches.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(super) async fn check(checks: &mut Checks) -> Result<(), Failure> {
@@ -52,7 +52,7 @@ async fn retention(
     Ok(())
 }
 
-/// A follower's session evicts a consumer's, whose fetch waits.
+/// A follower's session evicts the session of a consumer whose fetch is waiting.
 async fn eviction(
     checks: &mut Checks,
     test_broker: &TestBroker,

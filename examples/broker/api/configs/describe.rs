@@ -109,7 +109,7 @@ fn topic_configs(
     Ok(resource_configs(defaults, DEFINITIONS, config.overrides(), Source::Topic, options))
 }
 
-/// The configs of a topic or a group. Its overrides have the source `own`.
+/// Describes the configs of a topic or a group. Overrides are reported with `override_source`.
 fn resource_configs(
     defaults: &Defaults,
     definitions: &[Definition],
@@ -145,7 +145,7 @@ fn broker_configs(
     DEFINITIONS.iter().chain(group::DEFINITIONS).filter_map(config).collect()
 }
 
-/// A dynamic config of a broker. As in Kafka, one of an unknown type counts as a password.
+/// Describes a dynamic broker config. As in Kafka, a config of unknown type is sensitive.
 fn dynamic(
     key: &str,
     value: &str,

@@ -5,8 +5,8 @@
 //!    cleanable batches: whole segments, except the active segment and those from the last
 //!    stable offset on.
 //! 2. Each group of segments is rewritten in turn, without the lock, while the log is in use.
-//! 3. [`Log::replace`] swaps each result in, under the lock. So the copy takes no more memory and
-//!    disk space than one segment.
+//! 3. [`Log::replace`] swaps each rewritten group in, under the lock. So compaction needs extra
+//!    memory and disk space for only one segment.
 //!
 //! Offsets never change. Removed batches leave gaps. A rewritten segment keeps its last batch,
 //! empty if necessary, so that it still ends at the next segment's base offset.
@@ -116,7 +116,7 @@ impl Pass {
         Some(Self { groups: groups.into(), cleaner, until, files })
     }
 
-    /// Rewrites the next group in which anything changes, and replaces its files.
+    /// Rewrites the next segment group that compaction changes, and replaces its files.
     fn rewrite_next(&mut self) -> io::Result<Option<Rewritten>> {
         while let Some(group) = self.groups.pop_front() {
             // The new batches count against the memory budget only once they are swapped in.
@@ -137,7 +137,8 @@ impl Pass {
                 continue;
             }
             if let Some(files) = &self.files {
-                // A snapshot may list a transaction as ongoing whose marker is being removed.
+                // A snapshot may list a transaction as ongoing, and this pass may remove its
+                // marker.
                 files.delete_snapshots_before(group.end)?;
                 let all = batches.read(group.base(), group.end, usize::MAX, true);
                 replacement::replace(files, &group.segments, &all.pieces, &aborted)?;
@@ -147,7 +148,8 @@ impl Pass {
         Ok(None)
     }
 
-    /// Swaps in `begun` and all remaining groups. Returns the new first dirty offset.
+    /// Swaps in the already rewritten group `begun`, then rewrites and swaps in all remaining
+    /// groups. Returns the new first dirty offset.
     fn finish(mut self, log: &Mutex<Log>, begun: io::Result<Option<Rewritten>>) -> io::Result<i64> {
         let mut next = begun.transpose().or_else(|| self.rewrite_next().transpose());
         let mut locked = lock(log);

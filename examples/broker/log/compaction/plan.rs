@@ -1,4 +1,4 @@
-//! Whether a log is due for compaction, and which part of it.
+//! Decides whether a log is due for compaction, and which segments to compact.
 
 use super::Cause;
 use crate::log::batches::Slice;
@@ -131,7 +131,7 @@ impl LocalLog {
         dirty > 0.0 && (dirty / all > config.min_dirty_ratio || age > config.max_lag_ms)
     }
 
-    /// Groups consecutive segments that fit into one. Kafka: `groupSegmentsBySize`.
+    /// Groups consecutive segments that fit into one segment. Kafka: `groupSegmentsBySize`.
     fn groups(&self, until: i64) -> Vec<Group> {
         let mut groups: Vec<Group> = Vec::new();
         for (segment, end) in self.segments.within(until) {

@@ -110,7 +110,7 @@ fn the_log_survives_a_crash_before_any_file_operation() {
     }
 }
 
-/// Only a snapshot has this producer's sequence number, and it is at no segment's base offset.
+/// The producer's sequence number is only in a snapshot that is not at a segment's base offset.
 #[test]
 fn a_crash_in_a_roll_keeps_a_producer_whose_records_were_deleted() {
     for changes in 0..20 {

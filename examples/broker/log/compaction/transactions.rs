@@ -30,7 +30,7 @@ impl Transactions {
         }
     }
 
-    /// Takes the next batch. Returns whether it may be discarded: it was aborted, or it is the
+    /// Processes the next batch. Returns whether it may be discarded: it was aborted, or it is the
     /// marker of a transaction that has no batches left.
     pub(super) fn may_discard(&mut self, batch: &RecordBatch<'_>) -> bool {
         let header = batch.header();

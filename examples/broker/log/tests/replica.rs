@@ -114,7 +114,7 @@ fn a_log_that_is_truncated_fully_starts_again_above_or_below() {
     }
 }
 
-/// After a power failure any file may lack its end, whatever was written after it.
+/// After a power failure any file may have lost its tail, even if later writes have survived.
 #[test]
 fn recovery_drops_all_state_beyond_a_lost_tail() {
     let directory = Directory::new("lost-tail").unwrap();

@@ -109,7 +109,7 @@ impl LocalController {
         &self.publisher.defaults
     }
 
-    /// Creates or updates the topic that `decide` returns, given the current topics.
+    /// Calls `decide` with the current topics, and creates or updates the topic that it returns.
     fn put_topic<E: From<ErrorCode>>(
         &self,
         decide: impl FnOnce(&Topics) -> Result<(TopicId, StoredTopic), E>,
@@ -140,7 +140,7 @@ impl LocalController {
         self.create_topic_with(name, partitions, config::internal_topic_overrides(name))
     }
 
-    /// Creates a topic with configs that are valid.
+    /// Creates a topic with configs that the caller has validated.
     pub(crate) fn create_topic_with(
         &self,
         name: &str,

@@ -7,7 +7,8 @@ use kafka_coordination::{ErrorCode, TopicId, TopicName};
 use kafka_protocol::messages::create_partitions_request::CreatePartitionsTopic;
 use kafka_protocol::messages::create_topics_request::CreatableTopic;
 
-/// Stands for the broker's default, in every version: kafkajs sends it in version 3.
+/// Stands for the broker's default. It is accepted in every version, since kafkajs sends it in
+/// version 3.
 pub(crate) const DEFAULT: i32 = -1;
 
 /// Creates a topic. Returns its id, its partition count and its configs.

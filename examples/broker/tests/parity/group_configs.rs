@@ -21,7 +21,8 @@ async fn set_heartbeat(client: &mut Client, value: Option<&'static str>) {
     assert_eq!(alter(client, 1, (GROUP, "readers"), &[change], false).await.unwrap(), 0);
 }
 
-/// The value and the source of that config, and the interval that a member gets.
+/// The value and source of the group's heartbeat interval config, and the interval that a member
+/// gets.
 async fn heartbeat(client: &mut Client, group: &'static str) -> (String, i8, i32) {
     let (value, source) = described(client, 4, GROUP, group, HEARTBEAT).await.unwrap().unwrap();
     (value, source, client.call(1, &join(group)).await.unwrap().heartbeat_interval_ms)
@@ -65,7 +66,7 @@ async fn the_configs_of_a_group_outlive_the_broker_and_the_offsets_topic() {
     let altered = ("7000".to_owned(), 8, 7_000);
     let first = Directory::new("group-configs").unwrap();
     set_heartbeat(&mut start_with(args(&first)).await.1, Some("7000")).await;
-    // The second start rewrites the journal, which the third one reads.
+    // The second startup rewrites the journal, and the third startup reads the rewritten journal.
     let second = first.crash("group-configs-2").unwrap();
     start_with(args(&second)).await;
     let third = second.crash("group-configs-3").unwrap();

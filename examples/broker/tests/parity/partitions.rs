@@ -157,7 +157,7 @@ async fn the_last_entry_of_a_repeated_partition_counts() {
 async fn list_offsets_refuses_what_kafka_refuses() {
     let mut client = start().await;
     let topic = client.create("topic", 2).await.unwrap();
-    // Version 11 has the fields of 10, which is the last that the test's encoder knows.
+    // Version 11 has the same fields as version 10, the latest that the test can encode.
     for (timestamp, first_version) in [(-2, 1), (-3, 7), (-4, 8), (-5, 9), (-6, 11), (-7, 11)] {
         for version in 1..=10 {
             let found = list_offsets(&mut client, version, &topic, vec![at(timestamp)]).await;

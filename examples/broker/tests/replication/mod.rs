@@ -105,7 +105,7 @@ async fn a_deposed_leader_fails_its_writes_and_truncates_them() {
     let (mut old, mut new) = (cluster.nodes[0].client().await, cluster.nodes[1].client().await);
     assert_eq!(send(&mut old, &topic, nth_batch(0), Some(MINUTE_MS)).await, (0, 0));
 
-    // The old leader learns of the election last, and takes writes until then.
+    // The old leader learns of the election last, and accepts writes until it does.
     cluster.nodes[1].apply(&change(&topic, Some(1), BOTH, BOTH));
     assert_eq!(send(&mut old, &topic, nth_batch(1), None).await, (0, 1));
     assert_eq!(send(&mut new, &topic, record(), None).await, (0, 1));
@@ -118,7 +118,7 @@ async fn a_deposed_leader_fails_its_writes_and_truncates_them() {
     assert_eq!(failed.0, ErrorCode::NotLeaderOrFollower.code());
     cluster.converge([0, 1], 2).await;
 
-    // The truncated batches are no duplicates when the old leader leads again.
+    // When the old leader is re-elected, retries of the truncated batches are not duplicates.
     cluster.commit(&change(&topic, Some(0), BOTH, BOTH));
     assert_eq!(send(&mut old, &topic, nth_batch(0), Some(MINUTE_MS)).await, (0, 0));
     assert_eq!(send(&mut old, &topic, nth_batch(1), Some(MINUTE_MS)).await, (0, 2));

@@ -52,13 +52,13 @@ pub(super) enum Step {
     /// Compaction with concurrent steps: before the first new segment is written, and after.
     CompactConcurrently(Vec<Self>, Vec<Self>),
     DeleteOld,
-    /// Deletes the records below this share of the log, in percent.
+    /// Deletes the records in the first given percent of the log.
     DeleteRecords(i64),
     Wait(i64),
     Restart,
     /// Crashes the process after this many file operations.
     CrashAfter(usize),
-    /// Lets the first count of file operations succeed and the second fail, without a crash.
+    /// `Fail(n, m)` lets `n` file operations succeed and the next `m` fail, without a crash.
     Fail(usize, usize),
 }
 
