@@ -120,15 +120,15 @@ impl FetchCache {
         }
         let Some((key, session)) = found.and_then(|it| Some((it, self.sessions.get(it)?))) else {
             self.stats.not_found += 1;
-            return refused(request, ErrorCode::FetchSessionIdNotFound);
+            return rejected(request, ErrorCode::FetchSessionIdNotFound);
         };
         if session.epoch != request.metadata.epoch {
             self.stats.invalid_epoch += 1;
-            return refused(request, ErrorCode::InvalidFetchSessionEpoch);
+            return rejected(request, ErrorCode::InvalidFetchSessionEpoch);
         }
         if session.uses_topic_ids != request.uses_topic_ids() {
             self.stats.topic_id_error += 1;
-            return refused(request, ErrorCode::FetchSessionTopicIdError);
+            return rejected(request, ErrorCode::FetchSessionTopicIdError);
         }
         let has_changes = !request.topics.is_empty() || !request.forgotten.is_empty();
         let mut has_grown = false;
@@ -140,7 +140,7 @@ impl FetchCache {
             has_grown = has_added;
         }
         let Some(session) = self.sessions.get_mut(key) else {
-            return refused(request, ErrorCode::FetchSessionIdNotFound);
+            return rejected(request, ErrorCode::FetchSessionIdNotFound);
         };
         if session.has_unresolved_topics {
             session.table.topics.resolve(names);
@@ -353,10 +353,10 @@ impl FetchCache {
 }
 
 #[cold]
-fn refused(request: &FetchRequest<'_>, error: ErrorCode) -> FetchContext {
+fn rejected(request: &FetchRequest<'_>, error: ErrorCode) -> FetchContext {
     let FetchMetadata { session_id, epoch } = request.metadata;
     debug!(session_id, epoch, %error, "fetch refused");
-    FetchContext::refused(request.version, error)
+    FetchContext::rejected(request.version, error)
 }
 
 /// A cache's size, and its counters since it was created.

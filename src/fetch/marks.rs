@@ -433,10 +433,10 @@ mod tests {
     }
 
     /// Three ids and three names.
-    fn key(number: u8) -> WatchKey {
-        match number {
-            0..3 => WatchKey::Id(TopicId::from_u128(number.into())),
-            _ => WatchKey::Name(TopicName::from(["foo", "bar", ""][usize::from(number) - 3])),
+    fn key(key_index: u8) -> WatchKey {
+        match key_index {
+            0..3 => WatchKey::Id(TopicId::from_u128(key_index.into())),
+            _ => WatchKey::Name(TopicName::from(["foo", "bar", ""][usize::from(key_index) - 3])),
         }
     }
 
@@ -457,10 +457,10 @@ mod tests {
             let mut listed = Listed::new();
             for (topic, operation) in (0..).zip(operations) {
                 match operation {
-                    Operation::Insert { key: number, session, partition } => {
-                        let watch = index.insert(key(number), session, topic, partition);
+                    Operation::Insert { key: key_index, session, partition } => {
+                        let watch = index.insert(key(key_index), session, topic, partition);
                         let covered = BTreeSet::from([partition]);
-                        listed.insert((session, topic), (number, watch, covered));
+                        listed.insert((session, topic), (key_index, watch, covered));
                     }
                     Operation::Cover { which, partition } => {
                         let Some(at) = nth(&listed, which) else { continue };
@@ -470,12 +470,12 @@ mod tests {
                     }
                     Operation::Remove { which } => {
                         let Some(at) = nth(&listed, which) else { continue };
-                        let (number, watch, _) = listed.remove(&at).unwrap();
-                        index.remove(watch, &key(number));
+                        let (key_index, watch, _) = listed.remove(&at).unwrap();
+                        index.remove(watch, &key(key_index));
                     }
                 }
-                for (number, partition) in (0..6).flat_map(|key| [(key, 0), (key, 3), (key, -1), (key, 64)]) {
-                    let (id, name) = match key(number) {
+                for (key_index, partition) in (0..6).flat_map(|key| [(key, 0), (key, 3), (key, -1), (key, 64)]) {
+                    let (id, name) = match key(key_index) {
                         WatchKey::Id(id) => (id, TopicName::from("none")),
                         WatchKey::Name(name) => (TopicId::from_u128(99), name),
                     };
@@ -485,7 +485,7 @@ mod tests {
                     prop_assert_eq!(found.len(), distinct.len());
                     for (at, (key, _, covered)) in &listed {
                         let may_cover = covered.iter().any(|it| it & 63 == partition & 63);
-                        prop_assert_eq!(distinct.contains(at), *key == number && may_cover);
+                        prop_assert_eq!(distinct.contains(at), *key == key_index && may_cover);
                     }
                     prop_assert!(distinct.iter().all(|at| listed.contains_key(at)));
                 }

@@ -51,7 +51,7 @@
 //! let mut request = FetchRequest::new(18, FetchMetadata::INITIAL);
 //! request.topics = &topics;
 //!
-//! // 1. Begin: the cache classifies the request and applies its requested and forgotten partitions.
+//! // 1. Begin: the cache classifies the request and applies its partition lists.
 //! let context = cache.begin(&request, &names, now);
 //! assert_eq!(context.kind(), ContextKind::Full);
 //!

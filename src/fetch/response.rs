@@ -347,7 +347,7 @@ impl PartitionTable {
         let sizes = Sizes::of(version);
         let (mut bytes, mut topics, mut partitions) = (0, 0, 0);
         // The current topic of the response, and the number of partitions before it.
-        let (mut current_topic, mut before) = (NIL, 0);
+        let (mut current_topic, mut topic_start) = (NIL, 0);
         for read in reads {
             let entry = self.entries.get(read.slot().as_usize());
             let Some(entry) = entry.filter(|entry| must_respond(entry, read)) else { continue };
@@ -359,8 +359,8 @@ impl PartitionTable {
                 // One topic id may have two indexes in the table, one resolved and one unresolved.
                 if !self.topics.is_same(current_topic, topic) {
                     bytes += self.topic_size(*sizes, topic)
-                        + sizes.extra_length_bytes(partitions - before);
-                    before = partitions;
+                        + sizes.extra_length_bytes(partitions - topic_start);
+                    topic_start = partitions;
                     topics += 1;
                 }
                 current_topic = topic;
@@ -375,7 +375,7 @@ impl PartitionTable {
                 bytes += sizes.rare_fields(read);
             }
         }
-        bytes += sizes.extra_length_bytes(partitions - before) + sizes.extra_length_bytes(topics);
+        bytes += sizes.extra_length_bytes(partitions - topic_start) + sizes.extra_length_bytes(topics);
         u64::from(sizes.empty) + partitions * u64::from(sizes.partition) + bytes
     }
 

@@ -212,21 +212,21 @@ impl PartitionTable {
         for topic in request.topics {
             let key = Key::new(self.topics.uses_ids, &topic.id, topic.name);
             let hash = key.hash(&self.hasher);
-            // `known` is any topic with this key. `current` is the topic for new partitions. It has
-            // the name from the current metadata, which is looked up once, and only if a partition
-            // is new.
-            let mut known = self.topics.find(key, hash);
+            // `any_topic` is any topic with this key. `current` is the topic for new partitions. It
+            // has the name from the current metadata, which is looked up once, and only if a
+            // partition is new.
+            let mut any_topic = self.topics.find(key, hash);
             let mut current = None;
             let mut partitions = topic.partitions;
-            if known.is_none() && self.free_entry == NIL && !partitions.is_empty() {
-                let index = self.topics.intern(key, hash, known, names);
-                (known, current) = (Some(index), Some(index));
+            if any_topic.is_none() && self.free_entry == NIL && !partitions.is_empty() {
+                let index = self.topics.intern(key, hash, any_topic, names);
+                (any_topic, current) = (Some(index), Some(index));
                 let (run, rest) = partitions.split_at(Run::length(partitions));
                 self.append_run(index, run, delta.as_deref_mut());
                 partitions = rest;
             }
             for requested in partitions {
-                let found = known.and_then(|topic| self.find_in_topic(topic, requested.partition));
+                let found = any_topic.and_then(|topic| self.find_in_topic(topic, requested.partition));
                 if let Some(entry) = found.and_then(|slot| self.entry_mut(slot)) {
                     entry.set_params(&requested.params);
                     if let Some((delta, slot)) = delta.as_deref_mut().zip(found) {
@@ -236,9 +236,9 @@ impl PartitionTable {
                 }
                 let index = match current {
                     Some(index) => index,
-                    None => *current.insert(self.topics.intern(key, hash, known, names)),
+                    None => *current.insert(self.topics.intern(key, hash, any_topic, names)),
                 };
-                known = known.or(current);
+                any_topic = any_topic.or(current);
                 let slot = self.append(index, hash, requested);
                 if let Some(delta) = delta.as_deref_mut() {
                     delta.added.push(slot);

@@ -208,18 +208,18 @@ impl TopicTable {
     }
 
     /// Returns the index of the topic with this key and with its name in the current metadata.
-    /// Inserts the topic if it is absent. `known` is the index of any topic with this key.
+    /// Inserts the topic if it is absent. `any_topic` is the index of any topic with this key.
     pub(super) fn intern(
         &mut self,
         key: Key<'_>,
         hash: u32,
-        known: Option<u32>,
+        any_topic: Option<u32>,
         names: &impl TopicNames,
     ) -> u32 {
-        match (key, known) {
+        match (key, any_topic) {
             (Key::Id(&id), None) => self.insert(id, name_of(id, names), hash),
-            (Key::Id(&id), Some(known)) => {
-                let run = self.get(known).map_or_else(Run::default, |known| known.run);
+            (Key::Id(&id), Some(any_topic)) => {
+                let run = self.get(any_topic).map_or_else(Run::default, |any_topic| any_topic.run);
                 let index = self.intern_named(id, name_of(id, names), hash);
                 if let Some(topic) = self.get_mut(index) {
                     topic.run = run;

@@ -114,7 +114,7 @@ impl<'a> HeldAppend<'a> {
     /// [`ProducerAppendError`].
     pub fn push(&mut self, batch: &ProducerBatch) -> Result<ProducerVerdict, ProducerAppendError> {
         if matches!(self.append.staged, Staged::One(_)) {
-            let stage = self.states.spare.take().unwrap_or_default();
+            let stage = self.states.spare_stage.take().unwrap_or_default();
             self.states.stage(&mut self.append, stage);
         }
         self.states.push(&mut self.append, batch)

@@ -31,7 +31,7 @@ pub struct ProducerConfig {
     pub(super) expiry_time: ExpiryTime,
     pub(super) first_sequence: FirstSequence,
     pub(super) producers_max: u32,
-    pub(super) names_forgotten: bool,
+    pub(super) reports_removed_ids: bool,
     pub(super) first_guard: Guard,
     pub(super) hash_seed: u64,
 }
@@ -55,7 +55,7 @@ impl Default for ProducerConfig {
             expiry_time: ExpiryTime::Record,
             first_sequence: FirstSequence::Any,
             producers_max: u32::MAX,
-            names_forgotten: false,
+            reports_removed_ids: false,
             first_guard: Guard::default(),
             hash_seed: 0,
         }
@@ -146,7 +146,7 @@ impl ProducerConfig {
     /// The ids are kept until `next_forgotten` returns them, and take 8 bytes each.
     #[must_use]
     pub const fn with_forgotten_named(mut self, named: bool) -> Self {
-        self.names_forgotten = named;
+        self.reports_removed_ids = named;
         self
     }
 

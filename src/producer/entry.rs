@@ -250,17 +250,17 @@ impl ProducerEntry {
         put_varlong(self.last_timestamp.as_millis(), &mut out);
         put_varlong(self.transaction, &mut out);
         put_varlong(self.window.len.into(), &mut out);
-        let mut before = self.before_window();
+        let mut previous = self.before_window();
         for batch in self.window.iter() {
             // Each field is delta-encoded against its expected value, which usually takes one byte.
-            let expected = before.next(batch.offset_delta);
+            let expected = previous.next(batch.offset_delta);
             put_varlong(batch.offset_delta.into(), &mut out);
             put_varlong(batch.last_offset.wrapping_sub(expected.last_offset), &mut out);
             let sequences = i64::from(batch.last_sequence) - i64::from(expected.last_sequence);
             put_varlong(sequences, &mut out);
             let times = (batch.timestamp.as_millis(), expected.timestamp.as_millis());
             put_varlong(times.0.wrapping_sub(times.1), &mut out);
-            before = batch;
+            previous = batch;
         }
         out
     }
@@ -290,21 +290,21 @@ impl ProducerEntry {
             let (field, value) = ("number of batches", batches);
             return Err(ProducerEntryError::Value { field, value });
         }
-        let mut before = entry.before_window();
+        let mut previous = entry.before_window();
         for _ in 0..batches {
             let offset_delta = checked_field(reader.varlong("offset delta")?, "offset delta", 0)?;
-            let expected = before.next(offset_delta);
+            let expected = previous.next(offset_delta);
             let last_offset = expected.last_offset.wrapping_add(reader.varlong("last offset")?);
             let last_sequence =
                 i64::from(expected.last_sequence).saturating_add(reader.varlong("last sequence")?);
             let times = (expected.timestamp.as_millis(), reader.varlong("batch timestamp")?);
-            before = CachedBatch {
+            previous = CachedBatch {
                 last_sequence: checked_field(last_sequence, "last sequence", -1)?,
                 last_offset: checked_field(last_offset, "last offset", i64::from(offset_delta))?,
                 offset_delta,
                 timestamp: Timestamp::from_millis(times.0.wrapping_add(times.1)),
             };
-            entry.window.push(before);
+            entry.window.push(previous);
         }
         match reader.len() {
             0 => Ok(entry),

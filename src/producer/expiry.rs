@@ -32,7 +32,7 @@ impl ProducerStates {
         let due = self.table.count(is_due);
         if due > 0 {
             debug!(count = due, "producers expired");
-            if self.config.names_forgotten {
+            if self.config.reports_removed_ids {
                 self.forgotten.extend(self.table.due(is_due));
             }
             self.table.remove_due(is_due, due);
@@ -87,7 +87,7 @@ impl ProducerStates {
         while count < excess.max(max / EVICTION_DIVISOR)
             && let Some(slot) = eviction_heap.next(table)
         {
-            if self.config.names_forgotten {
+            if self.config.reports_removed_ids {
                 self.forgotten.extend(table.id(slot));
             }
             table.remove(slot);
@@ -99,12 +99,12 @@ impl ProducerStates {
         }
     }
 
-    /// Records a change of a producer's timestamp in the eviction heap. `before` is [`NEVER`] for a
-    /// new producer.
+    /// Records a change of a producer's timestamp in the eviction heap. `previous` is [`NEVER`] for
+    /// a new producer.
     #[inline]
-    pub(super) fn track_timestamp(&mut self, producer_id: i64, before: i64, stamp: i64) {
+    pub(super) fn track_timestamp(&mut self, producer_id: i64, previous: i64, stamp: i64) {
         if let Some(eviction_heap) = &mut self.eviction_heap
-            && stamp < before
+            && stamp < previous
         {
             eviction_heap.push(producer_id, stamp, &self.table);
         }

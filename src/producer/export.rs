@@ -135,7 +135,7 @@ impl ProducerStates {
         ExportedProducers {
             producers: producers.collect(),
             ongoing: self.transactions.ongoing().copied().collect(),
-            unconfirmed: self.transactions.ended().copied().collect(),
+            unconfirmed: self.transactions.unconfirmed().copied().collect(),
             unreplicated: self.transactions.unreplicated().copied().collect(),
             verifications,
             next_guard: self.verifications.next_guard(),

@@ -61,7 +61,7 @@ impl Index {
         self.probe(hash, matches).ok().map(|(_, slot)| slot)
     }
 
-    /// The position and the slot of the first match, or else the position of the first empty bucket.
+    /// The position and slot of the first match, or else the position of the first empty bucket.
     #[inline(always)]
     fn probe(
         &self,

@@ -155,8 +155,8 @@ pub(super) fn judge_fast_path(
         return None;
     }
     let last = last_sequence(base_sequence, batch.offset_delta()?);
-    if let Some(known) = entry.window().find(base_sequence, last) {
-        return Some(ProducerVerdict::Duplicate(known));
+    if let Some(original) = entry.window().find(base_sequence, last) {
+        return Some(ProducerVerdict::Duplicate(original));
     }
     let is_next = !is_transactional
         && entry.current_transaction().is_none()
@@ -183,8 +183,8 @@ fn judge_data(
     check_sequence_and_epoch_range(batch, data.base_sequence, origin)?;
     if origin == Origin::Client && entry.epoch() == epoch {
         let last = last_sequence(data.base_sequence, data.offset_delta);
-        if let Some(known) = entry.window().find(data.base_sequence, last) {
-            return Ok(ProducerVerdict::Duplicate(known));
+        if let Some(original) = entry.window().find(data.base_sequence, last) {
+            return Ok(ProducerVerdict::Duplicate(original));
         }
     }
     let is_checked = matches!(origin, Origin::Client | Origin::Coordinator);

@@ -88,7 +88,7 @@ impl ProducerStates {
     /// the log is closed, and after each rebuild.
     pub fn snapshot_due(&self) -> Option<i64> {
         let end = self.map_end_offset();
-        let is_due = end > self.snapshots.last_taken() && !self.transactions.has_ended();
+        let is_due = end > self.snapshots.last_taken() && !self.transactions.has_unconfirmed();
         is_due.then_some(end)
     }
 
@@ -172,7 +172,7 @@ impl ProducerStates {
     }
 
     fn clear(&mut self, end_offset: i64) {
-        if self.config.names_forgotten {
+        if self.config.reports_removed_ids {
             self.forgotten.extend(self.table.due(|_| true));
         }
         self.table.clear();
@@ -247,7 +247,7 @@ impl ProducerStates {
         let expired = table.count(is_due);
 
         self.clear(offset);
-        if self.config.names_forgotten {
+        if self.config.reports_removed_ids {
             self.forgotten.extend(table.due(is_due));
         }
         table.remove_due(is_due, expired);

@@ -42,7 +42,7 @@ pub struct ProducerStates {
     /// Incremented whenever a producer changes, to detect an outdated append.
     pub(super) revision: u64,
     /// The stage of the last append of several batches. Reused to avoid allocations.
-    pub(super) spare: Option<Box<Stage>>,
+    pub(super) spare_stage: Option<Box<Stage>>,
 }
 
 /// Misuse: an append cannot be committed, because the producer state changed after the append
@@ -76,7 +76,7 @@ impl ProducerStates {
             end_offset: 0,
             confirmed_end_offset: 0,
             revision: 0,
-            spare: None,
+            spare_stage: None,
             config,
         }
     }
@@ -169,8 +169,8 @@ impl ProducerStates {
             ProducerVerdict::Duplicate(_) => return Ok(verdict),
             ProducerVerdict::NoProducer => {}
             ProducerVerdict::New => {
-                let ends = verification.filter(|it| !it.outlives(batch));
-                let packed = PackedBatch::new(batch, slot, ends.map(Verification::guard));
+                let completed = verification.filter(|it| !it.outlives(batch));
+                let packed = PackedBatch::new(batch, slot, completed.map(Verification::guard));
                 append.staged = Staged::One(packed);
             }
         }
@@ -209,8 +209,8 @@ impl ProducerStates {
             ProducerVerdict::Duplicate(_) => return Ok(verdict),
             ProducerVerdict::NoProducer => {}
             ProducerVerdict::New => {
-                let ends = verification.filter(|it| !it.outlives(batch));
-                let packed = PackedBatch::new(batch, slot, ends.map(Verification::guard));
+                let completed = verification.filter(|it| !it.outlives(batch));
+                let packed = PackedBatch::new(batch, slot, completed.map(Verification::guard));
                 if let Staged::Many(stage) = &mut append.staged {
                     stage.push(&packed, self.entry(slot));
                 }
@@ -306,7 +306,7 @@ impl ProducerStates {
     /// Applies an append after its log write. O(1) per batch; allocates nothing for one batch of a
     /// known producer. `now` matters only with [`ExpiryTime::Append`].
     ///
-    /// Then confirm the transactions that ended: [`next_completed`](Self::next_completed).
+    /// Then confirm the completed transactions: [`next_completed`](Self::next_completed).
     ///
     /// # Errors
     /// [`CommitError`] if the producer state changed after the append began.
@@ -342,8 +342,8 @@ impl ProducerStates {
             let (entry, stamp) = found.ok_or(CommitError)?;
             let change = entry.apply(batch);
             let last_seen = expiry_timestamp(&self.config, entry, now);
-            let before = mem::replace(stamp, last_seen);
-            self.track_timestamp(batch.producer_id, before, last_seen);
+            let previous = mem::replace(stamp, last_seen);
+            self.track_timestamp(batch.producer_id, previous, last_seen);
             change
         } else {
             if self.excess(1) > 0 {
@@ -388,8 +388,8 @@ impl ProducerStates {
             {
                 *entry = staged.entry;
                 let last_seen = expiry_timestamp(&self.config, entry, now);
-                let before = mem::replace(stamp, last_seen);
-                self.track_timestamp(staged.id, before, last_seen);
+                let previous = mem::replace(stamp, last_seen);
+                self.track_timestamp(staged.id, previous, last_seen);
             }
         }
         // Eviction moves slots, so it must follow the updates by slot.
@@ -411,7 +411,7 @@ impl ProducerStates {
             self.transactions.end(completed);
         }
         stage.clear();
-        self.spare = Some(stage);
+        self.spare_stage = Some(stage);
         Ok(())
     }
 
@@ -419,7 +419,7 @@ impl ProducerStates {
     /// `confirm_completed`.
     #[inline]
     pub(super) fn advance_confirmed_end(&mut self) {
-        if !self.transactions.has_ended() {
+        if !self.transactions.has_unconfirmed() {
             self.confirmed_end_offset = self.end_offset;
         }
     }

@@ -90,14 +90,14 @@ impl ProducerStates {
     /// Call that method after writing the transaction index (KAFKA-7866). A host that has no index
     /// to write, for example during a replay, confirms at once.
     pub fn next_completed(&self) -> Option<(CompletedTransaction, i64)> {
-        self.transactions.next_ended()
+        self.transactions.next_unconfirmed()
     }
 
     /// Completes the transaction of [`next_completed`](Self::next_completed): it becomes stable
     /// when its marker is replicated. O(log n) in the ongoing transactions.
     #[doc(alias = "completeTxn")]
     pub fn confirm_completed(&mut self) {
-        self.transactions.confirm_ended();
+        self.transactions.confirm_oldest();
         self.advance_confirmed_end();
     }
 
@@ -156,18 +156,18 @@ pub(super) struct Transactions {
     unreplicated: Unreplicated,
     /// The completed transactions, in log order. They stay ongoing until the host has written the
     /// transaction index.
-    ended: VecDeque<CompletedTransaction>,
+    unconfirmed: VecDeque<CompletedTransaction>,
 }
 
 impl Transactions {
     pub(super) const fn new() -> Self {
-        Self { ongoing: Ordered::new(), unreplicated: Unreplicated::new(), ended: VecDeque::new() }
+        Self { ongoing: Ordered::new(), unreplicated: Unreplicated::new(), unconfirmed: VecDeque::new() }
     }
 
     pub(super) fn clear(&mut self) {
         self.ongoing.clear();
         self.unreplicated.clear();
-        self.ended.clear();
+        self.unconfirmed.clear();
     }
 
     /// Whether a transaction starts at this offset.
@@ -195,12 +195,12 @@ impl Transactions {
         self.unreplicated.iter()
     }
 
-    pub(super) fn ended(&self) -> impl Iterator<Item = &CompletedTransaction> {
-        self.ended.iter()
+    pub(super) fn unconfirmed(&self) -> impl Iterator<Item = &CompletedTransaction> {
+        self.unconfirmed.iter()
     }
 
-    pub(super) fn has_ended(&self) -> bool {
-        !self.ended.is_empty()
+    pub(super) fn has_unconfirmed(&self) -> bool {
+        !self.unconfirmed.is_empty()
     }
 
     pub(super) fn start(&mut self, transaction: OngoingTransaction) {
@@ -208,7 +208,7 @@ impl Transactions {
     }
 
     pub(super) fn end(&mut self, completed: CompletedTransaction) {
-        self.ended.push_back(completed);
+        self.unconfirmed.push_back(completed);
     }
 
     /// The oldest completed transaction that is not confirmed, with its last stable offset: the
@@ -218,8 +218,8 @@ impl Transactions {
     /// Deviation: Kafka ignores all transactions of the same producer. If a follower gets the
     /// marker and that producer's next transaction in one append, it then writes too high a last
     /// stable offset to the transaction index, and consumers miss aborted transactions.
-    pub(super) fn next_ended(&self) -> Option<(CompletedTransaction, i64)> {
-        let completed = *self.ended.front()?;
+    pub(super) fn next_unconfirmed(&self) -> Option<(CompletedTransaction, i64)> {
+        let completed = *self.unconfirmed.front()?;
         let others = self.ongoing.iter().map(|(first_offset, _)| first_offset);
         let first = { others }.find(|&first_offset| first_offset != completed.first_offset);
         let after = completed.last_offset + 1;
@@ -227,8 +227,8 @@ impl Transactions {
     }
 
     /// Confirms the oldest completed transaction, which makes it an unreplicated transaction.
-    pub(super) fn confirm_ended(&mut self) {
-        let Some(CompletedTransaction { first_offset, last_offset, .. }) = self.ended.pop_front()
+    pub(super) fn confirm_oldest(&mut self) {
+        let Some(CompletedTransaction { first_offset, last_offset, .. }) = self.unconfirmed.pop_front()
         else {
             return;
         };

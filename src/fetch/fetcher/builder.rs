@@ -22,7 +22,7 @@ pub struct WishList<'a> {
     /// Whether a partition was added without a topic id.
     lacks_ids: bool,
     /// The number of the session's existing entries that were added to this builder so far.
-    kept: usize,
+    existing_count: usize,
     /// The topic that was added last, and its id.
     topic: u32,
     id: TopicId,
@@ -51,7 +51,7 @@ impl FetcherSession {
             generation: self.next_generation(),
             is_full: self.next.is_full(),
             lacks_ids: false,
-            kept: 0,
+            existing_count: 0,
             topic: NO_SLOT,
             id: TopicId::ZERO,
             last: NO_SLOT,
@@ -92,8 +92,8 @@ impl FetcherSession {
             count += 1;
         }
 
-        let has_same_partitions = !has_removed && builder.kept == count && !builder.needs_full_diff;
-        if has_same_partitions && builder.session.known_ids.is_built() {
+        let has_same_partitions = !has_removed && builder.existing_count == count && !builder.needs_full_diff;
+        if has_same_partitions && builder.session.known_ids.uses_topic_ids() {
             return builder.build_alterations();
         }
         builder.add_remaining(removal);
@@ -160,12 +160,12 @@ impl<'a> WishList<'a> {
     ///
     /// O(1) if nothing changed, else O(partitions of the session).
     pub fn build(self) -> FetchPlan<'a> {
-        let Self { session, generation, is_full, lacks_ids, kept, needs_full_diff, .. } = self;
+        let Self { session, generation, is_full, lacks_ids, existing_count, needs_full_diff, .. } = self;
         let can_forget_by_id = if is_full {
-            session.replace_partitions(generation, kept);
+            session.replace_partitions(generation, existing_count);
             true
         } else {
-            session.update_partitions(generation, kept, needs_full_diff)
+            session.update_partitions(generation, existing_count, needs_full_diff)
         };
         let can_use_ids = can_forget_by_id && !lacks_ids;
         session.known_ids.finish(can_use_ids.then_some(generation));
@@ -247,7 +247,7 @@ impl<'a> WishList<'a> {
                     && !self.is_full =>
             {
                 entry.seen = self.generation;
-                self.kept += 1;
+                self.existing_count += 1;
                 self.last = slot;
                 if !entry.data.is(self.id, request) {
                     self.needs_full_diff |= entry.data.id != self.id;
@@ -286,7 +286,7 @@ impl<'a> WishList<'a> {
             self.needs_full_diff = true;
         } else {
             entry.seen = self.generation;
-            self.kept += usize::from(!is_new);
+            self.existing_count += usize::from(!is_new);
             if is_new || self.is_full {
                 session.requested.push(slot);
             }
@@ -303,12 +303,12 @@ impl<'a> WishList<'a> {
 }
 
 impl FetcherSession {
-    /// Replaces the session's partitions with the partitions of the builder `generation`. `kept` is
-    /// the number of the builder's partitions that are already in the session.
-    pub(super) fn replace_partitions(&mut self, generation: u32, kept: usize) {
+    /// Replaces the session's partitions with the partitions of the builder `generation`.
+    /// `existing_count` is the number of the builder's partitions that are already in the session.
+    pub(super) fn replace_partitions(&mut self, generation: u32, existing_count: usize) {
         self.changes.clear();
-        let has_added = self.requested.len() > kept;
-        let has_removed = self.order.len() > kept;
+        let has_added = self.requested.len() > existing_count;
+        let has_removed = self.order.len() > existing_count;
         mem::swap(&mut self.order, &mut self.requested);
         self.order_ascends = self.order.is_sorted();
         if has_added {
@@ -326,13 +326,13 @@ impl FetcherSession {
         self.requested.clear();
     }
 
-    /// Applies the builder `generation`, which contains `kept` of the session's partitions. Returns
-    /// whether all removed partitions can be forgotten by topic id. Unless `needs_full_diff` is
-    /// set, every recorded change is a real change of fetch parameters.
+    /// Applies the builder `generation`, which contains `existing_count` of the session's
+    /// partitions. Returns whether all removed partitions can be forgotten by topic id. Unless
+    /// `needs_full_diff` is set, every recorded change is a real change of fetch parameters.
     pub(super) fn update_partitions(
         &mut self,
         generation: u32,
-        kept: usize,
+        existing_count: usize,
         needs_full_diff: bool,
     ) -> bool {
         let added = self.requested.len();
@@ -340,7 +340,7 @@ impl FetcherSession {
             self.entries.get_mut(slot).pending = Pending::NOTHING;
         }
         let mut can_forget_by_id = true;
-        let has_removed = kept < self.order.len();
+        let has_removed = existing_count < self.order.len();
         let can_skip_diff =
             self.changes.slots().is_empty() || (!needs_full_diff && self.changes_are_in_order());
         if can_skip_diff && !has_removed {
@@ -406,15 +406,15 @@ impl FetcherSession {
             // There are at most twice as many dropped partitions as entries, but the relevant
             // indexes fit into 32 bits: see `Pending`.
             let index = u32::try_from(position).unwrap_or(NO_SLOT);
-            let before = self.topics.record_dropped(dropped.topic, index);
+            let previous = self.topics.record_dropped(dropped.topic, index);
             let (earlier, later) = self.dropped.split_at_mut(position);
-            let before = earlier.get_mut(before as usize);
-            let Some(before) =
-                before.filter(|before| before.topic == dropped.topic && before.id == dropped.id)
+            let previous = earlier.get_mut(previous as usize);
+            let Some(previous) =
+                previous.filter(|previous| previous.topic == dropped.topic && previous.id == dropped.id)
             else {
                 continue;
             };
-            before.next = index;
+            previous.next = index;
             if let Some(dropped) = later.first_mut() {
                 dropped.is_first = false;
             }

@@ -156,7 +156,7 @@ impl FetcherSession {
             return (ResponseVerdict::Throttled, FetchMetadata::INITIAL);
         }
         let mismatch =
-            Mismatch { missing_partitions: self.order.len() - contents.known, ..contents.extra };
+            Mismatch { missing_partitions: self.order.len() - contents.in_session, ..contents.extra };
         if !mismatch.is_none() {
             let next = match self.leaked_session {
                 LeakedSession::Leave => FetchMetadata::INITIAL,
@@ -217,7 +217,7 @@ impl FetcherSession {
                     continue;
                 };
                 let entry = self.entries.get_mut(slot);
-                contents.known += usize::from(entry.seen != generation);
+                contents.in_session += usize::from(entry.seen != generation);
                 entry.seen = generation;
                 debug_assert!(entry.pending != Pending::NEW, "no request builder is open");
             }
@@ -232,6 +232,6 @@ struct Contents {
     /// Partitions whose topic name is known, including duplicates.
     partitions: usize,
     /// Distinct partitions that are in the session.
-    known: usize,
+    in_session: usize,
     extra: Mismatch,
 }

@@ -241,7 +241,7 @@ impl KnownIds {
     }
 
     /// Whether the request built last uses topic ids.
-    pub(super) const fn is_built(&self) -> bool {
+    pub(super) const fn uses_topic_ids(&self) -> bool {
         self.built != 0
     }
 
