@@ -17,12 +17,12 @@ impl Probability {
     /// Parses a probability from 0 to 1.
     pub(crate) fn parse(argument: &str) -> Result<Self, String> {
         let wrong = || format!("{argument:?} is no number from 0 to 1");
-        let share: f64 = argument.parse().map_err(|_| wrong())?;
-        if !(0.0..=1.0).contains(&share) {
+        let probability: f64 = argument.parse().map_err(|_| wrong())?;
+        if !(0.0..=1.0).contains(&probability) {
             return Err(wrong());
         }
         #[allow(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "0 to 1000000")]
-        Ok(Self((share * f64::from(MILLION.get())).round() as u32))
+        Ok(Self((probability * f64::from(MILLION.get())).round() as u32))
     }
 }
 

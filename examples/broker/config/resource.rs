@@ -15,14 +15,14 @@ pub(crate) fn group_configs(image: &ClusterImage, group_id: &str) -> ConfigOverr
 }
 
 /// Checks that a `BROKER` resource name is this broker's id, or empty for the cluster-wide default.
-pub(crate) fn check_broker(own: i32, name: &str) -> Result<(), ApiError> {
-    let refuse = |reason: String| Err(ApiError::of(ErrorCode::InvalidRequest, &reason));
+pub(crate) fn check_broker(own_id: i32, name: &str) -> Result<(), ApiError> {
+    let reject = |reason: String| Err(ApiError::of(ErrorCode::InvalidRequest, &reason));
     match name.parse::<i32>() {
         _ if name.is_empty() => Ok(()),
-        Ok(id) if id == own => Ok(()),
-        Ok(_) => refuse(format!(
-            "Unexpected broker id, expected {own} or empty string, but received {name}"
+        Ok(id) if id == own_id => Ok(()),
+        Ok(_) => reject(format!(
+            "Unexpected broker id, expected {own_id} or empty string, but received {name}"
         )),
-        Err(_) => refuse(format!("Broker id must be an integer, but it is: {name}")),
+        Err(_) => reject(format!("Broker id must be an integer, but it is: {name}")),
     }
 }

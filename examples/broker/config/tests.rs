@@ -191,7 +191,7 @@ fn retention_follows_the_cleanup_policy() {
 }
 
 #[test]
-fn the_logs_of_coordinators_are_compacted_whatever_the_broker_keeps() {
+fn internal_topics_are_compacted_regardless_of_broker_retention() {
     let defaults = Defaults::of(&Args { retention_bytes: Some(1), ..Args::default() });
     for name in [OFFSETS_TOPIC, TRANSACTION_STATE_TOPIC] {
         let log = TopicConfig::new(&defaults, internal_topic_overrides(name)).unwrap().log;
@@ -201,7 +201,7 @@ fn the_logs_of_coordinators_are_compacted_whatever_the_broker_keeps() {
 }
 
 #[test]
-fn a_batch_has_the_size_that_the_topic_allows() {
+fn a_batch_is_limited_by_max_message_bytes() {
     let batch = batch(&[0; 100], 0);
     let size = batch.len();
     let limit = |bytes: usize| admit(&[("max.message.bytes", &bytes.to_string())], batch.clone());
@@ -220,7 +220,7 @@ fn a_record_may_not_hide_its_size_in_its_compression() {
 }
 
 #[test]
-fn timestamps_are_the_producers_or_the_brokers() {
+fn timestamps_are_create_time_or_log_append_time() {
     let limits =
         [("message.timestamp.before.max.ms", "10"), ("message.timestamp.after.max.ms", "20")];
     for (later, is_accepted) in [(-11, false), (-10, true), (20, true), (21, false)] {
@@ -238,7 +238,7 @@ fn timestamps_are_the_producers_or_the_brokers() {
 }
 
 #[test]
-fn a_compacted_topic_takes_no_record_without_a_key() {
+fn a_compacted_topic_rejects_records_without_a_key() {
     let compacts = [("cleanup.policy", "compact")];
     assert!(admit(&compacts, batch(b"v", 0)).is_ok());
     let without_key = client::batch(&[NOW.as_millis()], 1).unwrap();

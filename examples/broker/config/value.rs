@@ -49,67 +49,67 @@ impl Kind {
 
     /// Validates a value for the config of this name.
     pub(crate) fn check(self, name: &str, input: &str) -> Result<(), String> {
-        let refuse = |value: &str, reason: &str| {
+        let reject = |value: &str, reason: &str| {
             Err(format!("Invalid value {value} for configuration {name}: {reason}"))
         };
         let trimmed = input.trim();
         match self {
             Self::Boolean => match trimmed.to_ascii_lowercase().as_str() {
                 "true" | "false" => Ok(()),
-                _ => refuse(input, "Expected value to be either true or false"),
+                _ => reject(input, "Expected value to be either true or false"),
             },
             Self::Int(min, max) => match trimmed.parse::<i32>() {
                 Ok(value) if value < min => {
-                    refuse(trimmed, &format!("Value must be at least {min}"))
+                    reject(trimmed, &format!("Value must be at least {min}"))
                 }
                 Ok(value) if value > max => {
-                    refuse(trimmed, &format!("Value must be no more than {max}"))
+                    reject(trimmed, &format!("Value must be no more than {max}"))
                 }
                 Ok(_) => Ok(()),
-                Err(_) => refuse(input, "Not a number of type INT"),
+                Err(_) => reject(input, "Not a number of type INT"),
             },
             Self::Bounded(min, max) => match trimmed.parse::<i32>() {
                 Ok(value) if (min..=max).contains(&value) => Ok(()),
                 Ok(_) => Err(format!("{name} must be in the range {min} to {max} inclusive.")),
-                Err(_) => refuse(input, "Not a number of type INT"),
+                Err(_) => reject(input, "Not a number of type INT"),
             },
             Self::GzipLevel => match trimmed.parse::<i32>() {
                 Ok(-1 | 1..=9) => Ok(()),
-                Ok(_) => refuse(trimmed, "Value must be between 1 and 9 or equal to -1"),
-                Err(_) => refuse(input, "Not a number of type INT"),
+                Ok(_) => reject(trimmed, "Value must be between 1 and 9 or equal to -1"),
+                Err(_) => reject(input, "Not a number of type INT"),
             },
             Self::Long(min) => match trimmed.parse::<i64>() {
                 Ok(value) if value < min => {
-                    refuse(trimmed, &format!("Value must be at least {min}"))
+                    reject(trimmed, &format!("Value must be at least {min}"))
                 }
                 Ok(_) => Ok(()),
-                Err(_) => refuse(input, "Not a number of type LONG"),
+                Err(_) => reject(input, "Not a number of type LONG"),
             },
             Self::Ratio => match trimmed.parse::<f64>() {
                 Ok(value) if value < 0.0 => {
-                    refuse(&format!("{value:?}"), "Value must be at least 0")
+                    reject(&format!("{value:?}"), "Value must be at least 0")
                 }
                 Ok(value) if value > 1.0 => {
-                    refuse(&format!("{value:?}"), "Value must be no more than 1")
+                    reject(&format!("{value:?}"), "Value must be no more than 1")
                 }
                 Ok(_) => Ok(()),
-                Err(_) => refuse(input, "Not a number of type DOUBLE"),
+                Err(_) => reject(input, "Not a number of type DOUBLE"),
             },
             Self::OneOf(allowed) if allowed.contains(&trimmed) => Ok(()),
             Self::OneOf(allowed) => {
-                refuse(trimmed, &format!("String must be one of: {}", allowed.join(", ")))
+                reject(trimmed, &format!("String must be one of: {}", allowed.join(", ")))
             }
             Self::AnyString => Ok(()),
             Self::OffsetReset if matches!(trimmed, "earliest" | "latest") => Ok(()),
             Self::OffsetReset if trimmed.starts_with("by_duration:P") => Ok(()),
-            Self::OffsetReset => refuse(
+            Self::OffsetReset => reject(
                 trimmed,
                 "The value must be either 'earliest', 'latest' or of the format \
                  'by_duration:<PnDTnHnMn.nS>'.",
             ),
             Self::ListOf(allowed) => check_list(name, trimmed, allowed),
             Self::Replicas if trimmed == "*" || list_items(trimmed).all(is_replica) => Ok(()),
-            Self::Replicas => refuse(
+            Self::Replicas => reject(
                 &format!("[{}]", list_items(trimmed).collect::<Vec<_>>().join(", ")),
                 &format!(
                     "{name} must be the literal '*' or a list of replicas in the following format: \

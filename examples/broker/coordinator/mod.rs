@@ -104,7 +104,7 @@ impl Coordinators {
             self.transactions.elect(&self.cache.topics(), partition, epoch);
         } else {
             self.groups.elect(&self.cache.topics(), partition, epoch);
-            self.forget_descriptions(partition);
+            self.evict_descriptions(partition);
         }
     }
 
@@ -115,20 +115,20 @@ impl Coordinators {
             self.transactions.resign(partition, epoch);
         } else {
             self.groups.resign(partition, epoch);
-            self.forget_descriptions(partition);
+            self.evict_descriptions(partition);
         }
     }
 
     /// Evicts the topology descriptions of a partition's groups in a cluster, where another leader
     /// may delete or replace them.
-    fn forget_descriptions(&self, partition: u32) {
+    fn evict_descriptions(&self, partition: u32) {
         if self.is_member {
             let partitions =
                 self.cache.topics().coordinator_partition_count(CoordinatorType::Group);
             self.groups
                 .shared
                 .plugin
-                .forget(|group_id| partition_of(group_id, partitions) == partition);
+                .evict(|group_id| partition_of(group_id, partitions) == partition);
         }
     }
 

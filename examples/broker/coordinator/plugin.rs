@@ -132,9 +132,9 @@ impl Plugin {
 
     /// Evicts the descriptions of the matching groups, which another broker may change. Only for a
     /// plugin without files.
-    pub(super) fn forget(&self, is_forgotten: impl Fn(&str) -> bool) {
+    pub(super) fn evict(&self, should_evict: impl Fn(&str) -> bool) {
         let State { groups, bytes, .. } = &mut *lock(&self.state);
-        for (group_id, stored) in groups.extract_if(|group_id, _| is_forgotten(group_id)) {
+        for (group_id, stored) in groups.extract_if(|group_id, _| should_evict(group_id)) {
             *bytes -= stored.size(&group_id);
         }
     }
@@ -254,7 +254,7 @@ mod tests {
         assert!(matches!(set(32, large), Ending::Failed(_)));
         assert_eq!(set(0, large), Ending::Done, "a description replaces its predecessor");
         plugin.delete("0");
-        plugin.forget(|group_id| group_id == "1");
+        plugin.evict(|group_id| group_id == "1");
         assert_eq!([set(32, large), set(33, large)], [Ending::Done, Ending::Done]);
         assert_eq!(plugin.get("1", epoch(0)), None);
     }

@@ -98,7 +98,7 @@ impl FetchHandler<'_> {
     ) -> Fetched {
         // A session stores its topic names, so reject names that are too long to be valid.
         if request.topics.iter().any(|topic| topic.topic.len() > TopicName::MAX_LEN) {
-            return self.refuse(peer, ErrorCode::InvalidRequest);
+            return self.reject(peer, ErrorCode::InvalidRequest);
         }
         self.inject_fault(&peer.client, version, &mut request);
         let max_wait = Duration::from_millis(request.max_wait_ms.max(0).unsigned_abs().into());
@@ -156,7 +156,7 @@ impl FetchHandler<'_> {
         let (mut missing, mut reserved, mut must_respond) = (None, None::<Reservation>, false);
         loop {
             let pass = block_if_large(visit.to_read.len() * PARTITION_COST, || {
-                reader.read(self.replicas, &visit.topics, &visit.to_read, self.network.share())
+                reader.read(self.replicas, &visit.topics, &visit.to_read, self.network.max_record_bytes())
             });
             self.stats.partitions_read.add(pass.reads.len());
             // A partition that was already missing at the first read does not end the wait. A

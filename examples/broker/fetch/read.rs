@@ -90,9 +90,9 @@ impl Reader {
         replicas: &Replicas,
         topics: &Topics,
         to_read: &[PartitionToRead],
-        share: usize,
+        broker_limit: usize,
     ) -> ReadPass {
-        let max_bytes = self.max_bytes.min(share);
+        let max_bytes = self.max_bytes.min(broker_limit);
         let mut pass = ReadPass { min_bytes: self.min_bytes.min(max_bytes), ..ReadPass::default() };
         let mut missing = Vec::new();
         for to_read in to_read {

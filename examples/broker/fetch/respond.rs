@@ -18,7 +18,7 @@ const FIRST_WITH_IDS: i16 = 13;
 
 impl FetchHandler<'_> {
     /// Builds the error response for a request that is rejected before it reaches the cache.
-    pub(super) fn refuse(&self, peer: &Peer, error: ErrorCode) -> Fetched {
+    pub(super) fn reject(&self, peer: &Peer, error: ErrorCode) -> Fetched {
         self.stats.fetches.error.add(1);
         peer.client.fetches.error.add(1);
         let response = FetchResponse::default().with_error_code(error.code());

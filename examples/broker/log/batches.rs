@@ -80,7 +80,7 @@ impl Batches {
     pub(super) fn reset(&mut self, start: i64) {
         (self.index, self.pieces) = (VecDeque::new(), VecDeque::new());
         (self.start, self.end, self.packed_until) = (start, start, self.end_at);
-        self.account();
+        self.update_usage();
     }
 
     /// The first offset that can be read.
@@ -124,11 +124,11 @@ impl Batches {
         if is_large || self.end_at - self.packed_until >= PIECE_BYTES {
             self.end_piece();
         }
-        self.account();
+        self.update_usage();
     }
 
     /// Updates the memory accounting, which includes deleted batches in the first piece.
-    fn account(&mut self) {
+    fn update_usage(&mut self) {
         let bytes = self.end_at - self.pieces.front().map_or(self.end_at, |piece| piece.at);
         let pieces =
             self.pieces.capacity() * size_of::<Piece>() + self.pieces.len() * PIECE_OVERHEAD;
@@ -241,7 +241,7 @@ impl Batches {
         if self.pieces.capacity() / 4 > self.pieces.len() {
             self.pieces.shrink_to_fit();
         }
-        self.account();
+        self.update_usage();
     }
 
     /// Reads the batches whose end offset is above `offset` and at most `until`, within

@@ -45,7 +45,7 @@ impl Log {
             local.rewrite_active_index(state);
         }
         local.index_last_batch(state);
-        self.account();
+        self.update_usage();
         updated
     }
 }

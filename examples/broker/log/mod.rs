@@ -75,7 +75,7 @@ impl Log {
             local.append(bytes, batch.header(), batch.log(), priority, now)
         });
         local.index_last_batch(state);
-        self.account();
+        self.update_usage();
         written
     }
 
@@ -100,13 +100,13 @@ impl Log {
 
     pub(crate) fn update_config(&mut self, config: LogConfig) {
         self.local.config = config;
-        self.account();
+        self.update_usage();
     }
 
     /// Removes the producers that have expired.
     pub(crate) fn expire_producers(&mut self, now: Timestamp) {
         self.state.expire_producers(now);
-        self.account();
+        self.update_usage();
     }
 
     /// Fsyncs all files of the log.
@@ -118,6 +118,6 @@ impl Log {
     pub(crate) fn close(&mut self) {
         self.local.is_closed = true;
         self.local.files = None;
-        self.account();
+        self.update_usage();
     }
 }

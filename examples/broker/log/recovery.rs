@@ -56,7 +56,7 @@ pub(crate) struct Verified {
     /// The transaction index of all segments.
     aborted: Vec<AbortedTransaction>,
     /// The segment tails to truncate.
-    cuts: Vec<Cut>,
+    invalid_tails: Vec<InvalidTail>,
     /// The segments after the first missing record.
     lost: Vec<i64>,
     /// Whether all records from offset 0 are present, so that they determine the indexes exactly.
@@ -66,7 +66,7 @@ pub(crate) struct Verified {
 
 /// The end of a segment, from its first invalid batch on.
 #[derive(Debug)]
-struct Cut {
+struct InvalidTail {
     segment: i64,
     position: u64,
     bytes: usize,
@@ -103,7 +103,7 @@ impl Log {
             high_watermark,
             snapshots,
             aborted: Vec::new(),
-            cuts: Vec::new(),
+            invalid_tails: Vec::new(),
             lost: Vec::new(),
             is_complete: first == 0,
             is_unclean,
@@ -158,7 +158,7 @@ impl Verified {
                         _ if self.is_unclean => Some(damaged_at(position, end, invalid)),
                         _ => return Err(damaged_at(position, end, invalid)),
                     };
-                    self.cuts.push(Cut { segment: base, position, bytes: bytes.len(), damage });
+                    self.invalid_tails.push(InvalidTail { segment: base, position, bytes: bytes.len(), damage });
                     break;
                 }
             };
@@ -248,7 +248,7 @@ impl Verified {
         // Stray snapshots are deleted only now: after a crash during a roll, one may be the only
         // trace of a producer whose records were deleted.
         log.local.save_producers(&log.state);
-        log.account();
+        log.update_usage();
         Ok((log, recovered))
     }
 
@@ -262,7 +262,7 @@ impl Verified {
             let (path, end) = (files.path(*segment, LOG), local.end());
             quarantine(&path, format_args!("the log has lost its records from offset {end} on"))?;
         }
-        for Cut { segment, position, bytes, damage } in &self.cuts {
+        for InvalidTail { segment, position, bytes, damage } in &self.invalid_tails {
             let path = files.path(*segment, LOG);
             disk::truncate(&path, *position)?;
             let path = path.display();
@@ -272,7 +272,7 @@ impl Verified {
                 warn!("{path}: {bytes} bytes of a torn write are removed");
             }
         }
-        Ok(self.cuts.iter().map(|cut| cut.bytes).sum())
+        Ok(self.invalid_tails.iter().map(|tail| tail.bytes).sum())
     }
 
     /// Makes each transaction index match its segment.

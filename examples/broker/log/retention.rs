@@ -85,7 +85,7 @@ impl Log {
         let start = self.state.start_offset().min(self.local.end());
         self.local.batches.begin_at(start);
         self.local.epochs.trim(start, i64::MAX);
-        self.account();
+        self.update_usage();
         let local = &mut self.local;
         local.delete_old_segments()?;
         if start == local.end() && local.segments.last_bytes() > 0 && !local.is_closed {

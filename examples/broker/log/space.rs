@@ -100,7 +100,7 @@ impl Backlog {
 
 impl Log {
     /// Recomputes the log's memory use and its claim on the disk reserve.
-    pub(super) fn account(&mut self) {
+    pub(super) fn update_usage(&mut self) {
         let (local, producers) = (&mut self.local, self.state.producers());
         // The index's capacity may be twice its length.
         let aborted = 2 * self.state.transaction_index(0..i64::MAX).len();

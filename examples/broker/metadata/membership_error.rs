@@ -88,9 +88,9 @@ pub(super) fn check_cluster(
     image: &ClusterImage,
     (leader_id, address): (i32, String),
 ) -> Result<(), MembershipError> {
-    let own = registration.broker_id;
-    if own == leader_id || image.controllers().any(|(id, _)| id == own) {
-        return Err(MembershipError::ControllerId { id: own });
+    let own_id = registration.broker_id;
+    if own_id == leader_id || image.controllers().any(|(id, _)| id == own_id) {
+        return Err(MembershipError::ControllerId { id: own_id });
     }
     if let Some(&(name, level)) = registration.unsupported_features(image).first() {
         let (is_missing, name) = (MISSING_FEATURES.contains(&name), name.to_owned());
@@ -108,18 +108,18 @@ pub(super) fn check_cluster(
         );
     }
     check_acls(args, image)?;
-    check_listener(args, own, image)
+    check_listener(args, own_id, image)
 }
 
 /// Checks the listeners of the other unfenced brokers, or of the fenced brokers if none is
 /// unfenced.
 fn check_listener(
     args: &ClusterArgs,
-    own: i32,
+    own_id: i32,
     image: &ClusterImage,
 ) -> Result<(), MembershipError> {
     let plaintext = SecurityProtocol::Plaintext.id();
-    let others = || image.broker_registrations().filter(|(id, _)| *id != own);
+    let others = || image.broker_registrations().filter(|(id, _)| *id != own_id);
     let are_all_fenced = others().all(|(_, it)| it.is_fenced());
     let lacking =
         others().filter(|(_, it)| are_all_fenced || !it.is_fenced()).find(|(_, broker)| {

@@ -79,7 +79,7 @@ impl Network {
     }
 
     /// The limit on record bytes for the next response: a quarter of the free response memory.
-    pub(crate) fn share(&self) -> usize {
+    pub(crate) fn max_record_bytes(&self) -> usize {
         self.responses.available() / 4
     }
 

@@ -40,7 +40,7 @@ fn only_the_flag_s_lets_a_dot_match_a_newline() {
 }
 
 #[test]
-fn expressions_that_would_exhaust_the_broker_are_refused() {
+fn expressions_that_would_exhaust_the_broker_are_rejected() {
     let nested = |depth| format!("{}a{}", "(b".repeat(depth), ")*".repeat(depth));
     assert!(Pattern::new(&nested(100), Alphabet::Ascii).is_some());
     assert!(Pattern::new(r"\pL{1000}", Alphabet::Ascii).is_some());

@@ -105,7 +105,7 @@ fn whitespace_edits_lose_no_record() {
 }
 
 #[test]
-fn a_rewritten_journal_has_its_new_records_and_takes_more() {
+fn a_rewritten_journal_has_its_new_records_and_accepts_appends() {
     let file = TempJournal::new("rewritten");
     let (mut journal, _) = file.open().unwrap();
     for number in 0..30_000 {

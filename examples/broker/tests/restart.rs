@@ -171,7 +171,7 @@ async fn transactions(
     for id in [topic.id, states.id] {
         let of_topic = |path: &PathBuf| path.to_string_lossy().contains(&id.to_string());
         let log = image.files("log")?.into_iter().rfind(of_topic).ok_or("no log")?;
-        cut_last_batch(&log)?;
+        truncate_last_batch(&log)?;
     }
     for image in [image, decided] {
         let (test_broker, server) = start(&image).await?;
@@ -183,7 +183,7 @@ async fn transactions(
 }
 
 /// Removes the last batch of a segment, as if the broker had crashed before writing it.
-fn cut_last_batch(log: &Path) -> Result<(), Failure> {
+fn truncate_last_batch(log: &Path) -> Result<(), Failure> {
     let bytes = fs::read(log)?;
     let (mut rest, mut last) = (&bytes[..], 0);
     while !rest.is_empty() {

@@ -256,7 +256,7 @@ async fn unread_responses_do_not_block_other_clients() {
 }
 
 #[tokio::test]
-async fn requests_and_topics_that_do_not_fit_are_refused() {
+async fn requests_and_topics_that_do_not_fit_are_rejected() {
     let (_subject, mut client) = start(small()).await;
     assert!(client.create("wide", 10_000).await.unwrap_err().to_string().ends_with("error 44"));
     let names =

@@ -114,13 +114,13 @@ fn resource_configs(
     defaults: &Defaults,
     definitions: &[Definition],
     overrides: &ConfigOverrides,
-    own: Source,
+    override_source: Source,
     options: DescribeOptions,
 ) -> Vec<DescribeConfigsResourceResult> {
     let config = |definition: &Definition| {
-        let (value, source) = defaults.resolve(overrides, own, definition);
+        let (value, source) = defaults.resolve(overrides, override_source, definition);
         let mut synonyms = Vec::new();
-        if source == own {
+        if source == override_source {
             synonyms.push(synonym(definition.name, value.clone(), source));
         }
         synonyms.extend(broker_synonyms(defaults, definition));

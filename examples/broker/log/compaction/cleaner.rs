@@ -40,7 +40,7 @@ impl Cleaner {
     ) -> Option<Cow<'b, [u8]>> {
         let may_discard = self.transactions.may_discard(batch);
         match self.filter(batch, may_discard) {
-            Ok(Some(kept)) => Some(kept),
+            Ok(Some(retained)) => Some(retained),
             Ok(None) if !is_last && !self.is_last_of_producer(batch) => None,
             Ok(None) if batch.header().count > 0 => Some(Cow::Owned(emptied(batch.bytes()))),
             Ok(None) | Err(_) => Some(Cow::Borrowed(batch.bytes())),
@@ -63,20 +63,20 @@ impl Cleaner {
             return Ok(None);
         }
         let should_retain = |record: &Record<'_>| self.should_retain(header, record, is_expired);
-        let (mut kept, mut needs_horizon) = (0, may_discard);
+        let (mut retained, mut needs_horizon) = (0, may_discard);
         let mut records = Records::of(batch, self.codec_bytes);
         while let Some(record) = records.next()? {
             if should_retain(&record) {
-                kept += 1;
+                retained += 1;
                 needs_horizon |= record.value.is_none() && !header.is_control;
             }
         }
         drop(records);
         let retention_ms = self.delete_retention_ms.filter(|_| needs_horizon && horizon.is_none());
         let new_horizon = retention_ms.map(|ms| self.now.saturating_add(ms));
-        Ok(match kept {
+        Ok(match retained {
             0 => None,
-            _ if kept == header.count && new_horizon.is_none() => {
+            _ if retained == header.count && new_horizon.is_none() => {
                 Some(Cow::Borrowed(batch.bytes()))
             }
             _ => {

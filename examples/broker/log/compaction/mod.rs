@@ -132,7 +132,7 @@ impl Pass {
                 }
             }
             batches.end_piece();
-            let aborted = self.cleaner.transactions.take_kept();
+            let aborted = self.cleaner.transactions.take_retained();
             if !has_changed || batches.len() == 0 {
                 continue;
             }
@@ -217,6 +217,6 @@ impl Log {
             !offsets.contains(&it.last_offset)
                 || aborted.binary_search_by_key(&it.last_offset, |kept| kept.last_offset).is_ok()
         });
-        self.account();
+        self.update_usage();
     }
 }

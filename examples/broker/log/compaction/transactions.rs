@@ -15,7 +15,7 @@ pub(super) struct Transactions {
     /// The producers with a batch in an ongoing transaction that is not aborted.
     in_committed: HashSet<i64>,
     /// The aborted transactions that stay in the transaction index.
-    kept: Vec<AbortedTransaction>,
+    retained: Vec<AbortedTransaction>,
 }
 
 impl Transactions {
@@ -26,7 +26,7 @@ impl Transactions {
             aborted: aborted.into(),
             in_aborted: HashMap::new(),
             in_committed: HashSet::new(),
-            kept: Vec::new(),
+            retained: Vec::new(),
         }
     }
 
@@ -63,7 +63,7 @@ impl Transactions {
             }
             Ok(Content::Marker(_)) => match self.in_aborted.remove(&producer) {
                 Some((aborted, true)) => {
-                    self.kept.push(aborted);
+                    self.retained.push(aborted);
                     false
                 }
                 _ => true,
@@ -75,7 +75,7 @@ impl Transactions {
     }
 
     /// Takes the aborted transactions whose markers were retained since the last call.
-    pub(super) fn take_kept(&mut self) -> Vec<AbortedTransaction> {
-        std::mem::take(&mut self.kept)
+    pub(super) fn take_retained(&mut self) -> Vec<AbortedTransaction> {
+        std::mem::take(&mut self.retained)
     }
 }

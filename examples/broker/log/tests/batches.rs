@@ -21,7 +21,7 @@ struct ModelBatch {
 
 struct Model {
     random: Pcg32,
-    known: Vec<ModelBatch>,
+    batches: Vec<ModelBatch>,
     end: i64,
 }
 
@@ -45,22 +45,22 @@ impl Model {
         let marker = encode_marker(self.end, 0, 1, 0, marker);
         let mut header = *RecordBatch::read(&marker).unwrap().header();
         header.last_offset_delta = records;
-        let bytes: Vec<_> = (0..=u8::MAX).cycle().skip(self.known.len() % 256).take(size).collect();
+        let bytes: Vec<_> = (0..=u8::MAX).cycle().skip(self.batches.len() % 256).take(size).collect();
         let bytes = Bytes::from(bytes);
         let next = self.end + i64::from(records) + 1;
-        self.known.push(ModelBatch { base: self.end, next, timestamp, bytes: bytes.clone() });
+        self.batches.push(ModelBatch { base: self.end, next, timestamp, bytes: bytes.clone() });
         self.end = next;
         (bytes, header)
     }
 
     fn size(&self) -> usize {
-        self.known.iter().map(|batch| batch.bytes.len()).sum()
+        self.batches.iter().map(|batch| batch.bytes.len()).sum()
     }
 
     /// The expected result of a read: the bytes, and the offset after them.
     fn read(&self, offset: i64, until: i64, max: usize, one: bool) -> (Vec<u8>, i64) {
         let (mut bytes, mut end) = (Vec::new(), offset);
-        for batch in self.known.iter().filter(|batch| batch.next > offset && batch.next <= until) {
+        for batch in self.batches.iter().filter(|batch| batch.next > offset && batch.next <= until) {
             if bytes.len() + batch.bytes.len() > max && !(one && bytes.is_empty()) {
                 break;
             }
@@ -72,15 +72,15 @@ impl Model {
 }
 
 fn assert_equal(batches: &Batches, model: &mut Model) {
-    assert_eq!((batches.len(), batches.size()), (model.known.len(), model.size()));
+    assert_eq!((batches.len(), batches.size()), (model.batches.len(), model.size()));
     assert_eq!(batches.end(), model.end);
-    let start = model.known.first().map_or(model.end, |batch| batch.base);
+    let start = model.batches.first().map_or(model.end, |batch| batch.base);
     assert_eq!(batches.start(), start);
 
     let offset = start
         + i64::try_from(model.below(usize::try_from(model.end - start).unwrap() + 1)).unwrap();
     let ends: Vec<_> =
-        model.known.iter().map(|batch| batch.next).filter(|end| *end >= offset).collect();
+        model.batches.iter().map(|batch| batch.next).filter(|end| *end >= offset).collect();
     let until = if ends.is_empty() { model.end } else { ends[model.below(ends.len())] };
     let (max, one) = (model.below(200_000), model.below(2) == 0);
     let slice = batches.read(offset, until, max, one);
@@ -90,15 +90,15 @@ fn assert_equal(batches: &Batches, model: &mut Model) {
     assert!(slice.pieces.iter().all(|piece| !piece.is_empty()));
 
     let timestamp = i64::try_from(model.below(1_100)).unwrap();
-    let found = model.known.iter().position(|batch| batch.timestamp >= timestamp);
+    let found = model.batches.iter().position(|batch| batch.timestamp >= timestamp);
     assert_eq!(batches.find_timestamp(timestamp).next(), found, "timestamp {timestamp}");
-    let largest = model.known.iter().map(|batch| batch.timestamp).max();
+    let largest = model.batches.iter().map(|batch| batch.timestamp).max();
     assert_eq!(batches.max_timestamp(), largest);
-    if !model.known.is_empty() {
-        let number = model.below(model.known.len());
-        let batch = &model.known[number];
-        assert_eq!(batches.get(number), Some(batch.bytes.clone()));
-        assert_eq!(batches.first_from(batch.base), number);
+    if !model.batches.is_empty() {
+        let index = model.below(model.batches.len());
+        let batch = &model.batches[index];
+        assert_eq!(batches.get(index), Some(batch.bytes.clone()));
+        assert_eq!(batches.first_from(batch.base), index);
     }
 }
 
@@ -107,20 +107,20 @@ fn reads_match_the_model() {
     for seed in super::seed::seeds(4) {
         let memory = Arc::new(Budget::new(usize::MAX));
         let mut batches = Batches::new(7, &memory);
-        let mut model = Model { random: Pcg32::new(seed, 0), known: Vec::new(), end: 7 };
+        let mut model = Model { random: Pcg32::new(seed, 0), batches: Vec::new(), end: 7 };
         for _ in 0..600 {
             match model.below(20) {
                 0 => batches.end_piece(),
                 1 => {
                     let most = model.below(400_000);
                     batches.begin_at(batches.start_within(most));
-                    while model.size() > most && model.known.len() > 1 {
-                        model.known.remove(0);
+                    while model.size() > most && model.batches.len() > 1 {
+                        model.batches.remove(0);
                     }
                 }
-                2 if model.known.len() > 3 => {
-                    let kept = model.known.len() - model.below(3) - 1;
-                    let first_removed = model.known.drain(kept..).next().unwrap();
+                2 if model.batches.len() > 3 => {
+                    let kept = model.batches.len() - model.below(3) - 1;
+                    let first_removed = model.batches.drain(kept..).next().unwrap();
                     model.end = batches.end_below(first_removed.next - 1);
                     assert_eq!(model.end, first_removed.base);
                     batches.truncate(model.end);
@@ -142,7 +142,7 @@ fn reads_match_the_model() {
 #[test]
 fn small_batches_are_concatenated_into_large_pieces() {
     let mut batches = Batches::new(0, &Arc::new(Budget::new(usize::MAX)));
-    let mut model = Model { random: Pcg32::new(0, 0), known: Vec::new(), end: 0 };
+    let mut model = Model { random: Pcg32::new(0, 0), batches: Vec::new(), end: 0 };
     let (_, mut header) = model.next();
     let count = 10_000;
     for _ in 0..count {

@@ -24,12 +24,12 @@ pub(super) fn config(retention_bytes: Option<usize>) -> LogContext {
 }
 
 /// Producers that write to a log at random.
-pub(super) struct Writers {
+pub(super) struct RandomProducers {
     random: Pcg32,
     sequences: BTreeMap<i64, i32>,
 }
 
-impl Writers {
+impl RandomProducers {
     fn below(&mut self, bound: u32) -> u32 {
         self.random.below(NonZeroU32::new(bound).unwrap())
     }
@@ -96,8 +96,8 @@ fn open(directory: &Directory, config: &LogContext) -> (Log, Recovered) {
     Log::open(config, directory.path(), NOW).unwrap()
 }
 
-pub(super) fn writers(seed: u64) -> Writers {
-    Writers { random: Pcg32::new(seed, 0), sequences: BTreeMap::new() }
+pub(super) fn writers(seed: u64) -> RandomProducers {
+    RandomProducers { random: Pcg32::new(seed, 0), sequences: BTreeMap::new() }
 }
 
 /// The oldest snapshot that recovery may load. It depends on the fifth-last batch of the slowest

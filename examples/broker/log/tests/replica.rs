@@ -60,14 +60,14 @@ fn truncate(log: &mut Log, end_offset: i64) -> Result<(), ErrorCode> {
 }
 
 #[test]
-fn a_truncated_log_is_the_log_that_never_had_the_records() {
+fn a_truncated_log_equals_a_log_that_never_had_the_records() {
     for seed in super::seed::seeds(2) {
-        for kept in (0..40).step_by(3) {
+        for steps in (0..40).step_by(3) {
             let [short, whole] =
                 ["short", "long"].map(|it| Directory::new(&format!("truncated-{it}")).unwrap());
-            let (expected, mut log) = (written(&short, seed, kept), written(&whole, seed, 40));
+            let (expected, mut log) = (written(&short, seed, steps), written(&whole, seed, 40));
             truncate(&mut log, expected.end()).unwrap();
-            let what = format!("seed {seed}, {kept} steps");
+            let what = format!("seed {seed}, {steps} steps");
             assert!(bytes(&log) == bytes(&expected), "{what}");
             assert!(snapshots_end_at(&whole, expected.end()), "{what}");
             assert_same(&open(&whole), &expected, &what);
@@ -101,7 +101,7 @@ fn a_crash_in_a_truncation_leaves_a_prefix_of_the_log() {
 }
 
 #[test]
-fn a_log_that_is_truncated_fully_starts_again_above_or_below() {
+fn a_fully_truncated_log_restarts_at_a_higher_or_lower_offset() {
     for start in [0, 3, 1_000] {
         let directory = Directory::new("truncated-fully").unwrap();
         let mut log = written(&directory, 1, 30);
@@ -119,28 +119,28 @@ fn a_log_that_is_truncated_fully_starts_again_above_or_below() {
 fn recovery_drops_all_state_beyond_a_lost_tail() {
     let directory = Directory::new("lost-tail").unwrap();
     written(&directory, 1, 40);
-    for kept in 0..40 {
+    for steps in 0..40 {
         let (image, short) = (
             directory.crash("lost-tail-image").unwrap(),
             Directory::new("lost-tail-short").unwrap(),
         );
-        let expected = written(&short, 1, kept);
+        let expected = written(&short, 1, steps);
         let (segments, lengths) = (image.files("log").unwrap(), files(&short, "log"));
         let (cut, length) = (lengths.len().saturating_sub(1), lengths.last().map_or(0, Vec::len));
         let file = OpenOptions::new().write(true).open(&segments[cut]).unwrap();
         let is_whole = file.metadata().unwrap().len() == length as u64;
         file.set_len(length as u64 + if is_whole { 0 } else { 5 }).unwrap();
-        if is_whole || kept % 2 == 0 {
+        if is_whole || steps % 2 == 0 {
             segments[cut + 1..].iter().for_each(|path| fs::remove_file(path).unwrap());
         }
         for _ in 0..2 {
-            assert_same(&open(&image), &expected, &format!("{kept} steps"));
+            assert_same(&open(&image), &expected, &format!("{steps} steps"));
         }
         assert!(snapshots_end_at(&image, expected.end()));
         assert_eq!(files(&image, "txnindex"), files(&short, "txnindex"));
         let epochs = fs::read_to_string(image.path().join("leader-epoch-checkpoint")).unwrap();
         assert!(
-            kept == 0 || epochs.lines().count() == 2 + expected.leader_epochs().entries().len()
+            steps == 0 || epochs.lines().count() == 2 + expected.leader_epochs().entries().len()
         );
     }
 }
@@ -159,11 +159,11 @@ fn open_unclean(directory: &Directory) -> Log {
 fn an_unclean_replica_ends_at_the_first_batch_with_lost_bytes() {
     let directory = Directory::new("zeroed").unwrap();
     written(&directory, 1, 40);
-    for kept in 1..40 {
+    for steps in 1..40 {
         let [short, longer] =
             ["short", "longer"].map(|it| Directory::new(&format!("zeroed-{it}")).unwrap());
-        let expected = written(&short, 1, kept);
-        let size = bytes(&written(&longer, 1, kept + 1)).len() - bytes(&expected).len();
+        let expected = written(&short, 1, steps);
+        let size = bytes(&written(&longer, 1, steps + 1)).len() - bytes(&expected).len();
         if size == 0 {
             continue;
         }
@@ -172,10 +172,10 @@ fn an_unclean_replica_ends_at_the_first_batch_with_lost_bytes() {
         let (mut content, start) =
             (fs::read(&path).unwrap(), segments.last().unwrap().len() - size);
         // The base offset, or the checksum.
-        content[start..][if kept % 2 == 0 { 0..8 } else { 17..21 }].fill(0);
+        content[start..][if steps % 2 == 0 { 0..8 } else { 17..21 }].fill(0);
         fs::write(&path, content).unwrap();
-        assert_same(&open_unclean(&image), &expected, &format!("{kept} steps"));
-        assert_same(&open(&image), &expected, &format!("{kept} steps, again"));
+        assert_same(&open_unclean(&image), &expected, &format!("{steps} steps"));
+        assert_same(&open(&image), &expected, &format!("{steps} steps, again"));
     }
 }
 

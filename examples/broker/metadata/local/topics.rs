@@ -69,7 +69,7 @@ fn partitions(local: &LocalController, requested: &CreatableTopic) -> Result<i32
     if !requested.assignments.is_empty() {
         return assigned(requested);
     }
-    let refuse = |code, message| Err(ApiError::new(code, message));
+    let reject = |code, message| Err(ApiError::new(code, message));
     match requested.replication_factor {
         1 | -1 => {}
         2.. => {
@@ -84,7 +84,7 @@ fn partitions(local: &LocalController, requested: &CreatableTopic) -> Result<i32
         _ => {
             let message =
                 "Replication factor must be larger than 0, or -1 to use the default value.";
-            return refuse(ErrorCode::InvalidReplicationFactor, message);
+            return reject(ErrorCode::InvalidReplicationFactor, message);
         }
     }
     match requested.num_partitions {
@@ -92,7 +92,7 @@ fn partitions(local: &LocalController, requested: &CreatableTopic) -> Result<i32
         partitions @ 1.. => Ok(partitions),
         _ => {
             let message = "Number of partitions was set to an invalid non-positive value.";
-            refuse(ErrorCode::InvalidPartitions, message)
+            reject(ErrorCode::InvalidPartitions, message)
         }
     }
 }
@@ -100,26 +100,26 @@ fn partitions(local: &LocalController, requested: &CreatableTopic) -> Result<i32
 /// Validates a manual replica assignment, and returns its partition count. It must place partitions
 /// 0, 1, … on this broker.
 fn assigned(requested: &CreatableTopic) -> Result<i32, ApiError> {
-    let refuse = |code, message| Err(ApiError::new(code, message));
+    let reject = |code, message| Err(ApiError::new(code, message));
     if requested.replication_factor != -1 {
         let message = "A manual partition assignment was specified, but replication factor was not set to -1.";
-        return refuse(ErrorCode::InvalidRequest, message);
+        return reject(ErrorCode::InvalidRequest, message);
     }
     if requested.num_partitions != DEFAULT {
         let message =
             "A manual partition assignment was specified, but numPartitions was not set to -1.";
-        return refuse(ErrorCode::InvalidRequest, message);
+        return reject(ErrorCode::InvalidRequest, message);
     }
     let mut indexes: Vec<i32> =
         requested.assignments.iter().map(|one| one.partition_index).collect();
     indexes.sort_unstable();
     if !indexes.iter().copied().eq(0..indexes.len().try_into().unwrap_or(i32::MAX)) {
         let message = "partitions should be a consecutive 0-based integer sequence";
-        return refuse(ErrorCode::InvalidReplicaAssignment, message);
+        return reject(ErrorCode::InvalidReplicaAssignment, message);
     }
     if !requested.assignments.iter().all(|one| one.broker_ids == [NODE_ID]) {
         let message = "The manual partition assignment names brokers that are not there.";
-        return refuse(ErrorCode::InvalidReplicaAssignment, message);
+        return reject(ErrorCode::InvalidReplicaAssignment, message);
     }
     let too_many = |_| ApiError::new(ErrorCode::InvalidPartitions, "too many partitions");
     indexes.len().try_into().map_err(too_many)

@@ -147,7 +147,7 @@ async fn every_response_that_names_the_broker_has_the_advertised_address() {
 
 /// Earlier releases accepted these values.
 #[tokio::test]
-async fn a_stored_topic_opens_with_configs_that_are_refused_now() {
+async fn a_stored_topic_opens_with_configs_that_are_now_rejected() {
     let directory = Directory::new("refused-configs").unwrap();
     let configs: ConfigOverrides = ["compression.gzip.level", "max.decompressed.message.bytes"]
         .map(|name| (name.to_owned(), "0".to_owned()))

@@ -41,7 +41,7 @@ async fn the_coordinator_applies_the_configs_of_a_group() {
 }
 
 #[tokio::test]
-async fn a_refused_or_validated_change_changes_nothing() {
+async fn a_rejected_or_validate_only_change_has_no_effect() {
     let mut client = start().await;
     let valid = (SESSION, SET, Some("50000"));
     for (group, other, validate_only, expected) in [

@@ -154,7 +154,7 @@ async fn the_last_entry_of_a_repeated_partition_counts() {
 }
 
 #[tokio::test]
-async fn list_offsets_refuses_what_kafka_refuses() {
+async fn list_offsets_rejects_what_kafka_rejects() {
     let mut client = start().await;
     let topic = client.create("topic", 2).await.unwrap();
     // Version 11 has the same fields as version 10, the latest that the test can encode.

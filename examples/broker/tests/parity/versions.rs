@@ -13,7 +13,7 @@ fn named(name: &str) -> ApiVersionsRequest {
 }
 
 #[tokio::test]
-async fn features_with_level_0_are_left_out_before_version_4() {
+async fn features_with_level_0_are_omitted_before_version_4() {
     let mut client = start().await;
     for (version, supported) in [(3, &[][..]), (4, &[(0, 1), (0, 1), (0, 2)])] {
         let response = client.call(version, &named("client")).await.unwrap();

@@ -42,7 +42,7 @@ async fn eventually(what: &str, mut holds: impl AsyncFnMut() -> bool) {
 }
 
 #[tokio::test]
-async fn a_coordinator_shows_no_offset_that_its_follower_lacks() {
+async fn offset_fetch_returns_no_unreplicated_offset() {
     let mut cluster = Cluster::start(TWO).await;
     let topic = cluster.create(BOTH, &[]);
     cluster.commit(&topic_records(&OFFSETS, BOTH, &[]));
