@@ -73,7 +73,7 @@ impl ProducerStates {
         (self.table.len() + new).saturating_sub(self.config.producers_max as usize)
     }
 
-    /// Evicts producers until `new` more producers fit, or until no producer can be evicted.
+    /// Evicts at least enough producers to fit `new` more, unless too few producers can be evicted.
     /// Amortised O(log n) per producer, however many transactions are open.
     pub(super) fn make_room(&mut self, new: usize) {
         let excess = self.excess(new);
