@@ -11,7 +11,7 @@ use super::view::{ClassicState, ClassicView, ConsumerView, ExpiryBase, GroupView
 use crate::codec::{Text, check_short_string};
 use crate::error_code::ErrorCode;
 use crate::group::heap;
-use crate::group::runtime::{GroupLimit, GroupWriteKind, Quota, Records, Usage, WriteFailure};
+use crate::group::runtime::{GroupWriteKind, Quota, Records, Usage, WriteFailure};
 use crate::group_record::{OffsetCommitKey, OffsetCommitValue};
 use crate::time::Timestamp;
 
@@ -73,9 +73,11 @@ impl OffsetStore {
             let bytes = context.new_group_bytes + Self::new_group_bytes(commit.group_id);
             Usage { groups: 1, bytes, ..Usage::NONE }
         };
-        self.check_commit(commit, found, producer_id.is_some(), new_group, &context.quota)
-            .map_err(OffsetsError::Limit)
-            .inspect_err(log)?;
+        let growth = |group| self.growth(commit, group, producer_id.is_some()) + new_group;
+        // Fast path: far from the limits, counting all offsets as new saves their lookups.
+        let checked =
+            context.quota.check(growth(None)).or_else(|_| context.quota.check(growth(found)));
+        checked.map_err(OffsetsError::Limit).inspect_err(log)?;
         // Deviation: Kafka's sum overflows instead of saturating, so an offset that is to be kept
         // forever expires at once.
         let retention = commit.retention_ms.filter(|&ms| ms != -1 && producer_id.is_none());
@@ -124,22 +126,7 @@ impl OffsetStore {
         Ok((refused, renews_session))
     }
 
-    /// Checks a commit against the limits. `group` is the key of its group in the store, and
-    /// `new_group` what the group adds if the commit creates it. O(partitions).
-    fn check_commit(
-        &self,
-        commit: &CommitOffsets<'_>,
-        group: Option<u32>,
-        is_transactional: bool,
-        new_group: Usage,
-        quota: &Quota,
-    ) -> Result<(), GroupLimit> {
-        let check = |group| quota.check(self.growth(commit, group, is_transactional) + new_group);
-        // Fast path: far from the limits, counting all offsets as new saves their lookups.
-        check(None).or_else(|_| check(group))
-    }
-
-    /// Returns the usage that a commit adds to a group.
+    /// Returns the usage that a commit adds to the group with this key. O(partitions).
     fn growth(
         &self,
         commit: &CommitOffsets<'_>,
@@ -289,12 +276,9 @@ fn check_classic<'a>(
     }
     if caller.epoch >= 0 || !caller.member_id.is_empty() || caller.instance_id.is_some() {
         if caller.instance_id.is_some() {
-            match group.instance_member {
-                None => return Err(OffsetsError::UnknownMember),
-                Some(member) if member != caller.member_id => {
-                    return Err(OffsetsError::FencedInstance);
-                }
-                Some(_) => {}
+            let owner = group.instance_member.ok_or(OffsetsError::UnknownMember)?;
+            if owner != caller.member_id {
+                return Err(OffsetsError::FencedInstance);
             }
         }
         if !group.has_member {

@@ -109,14 +109,10 @@ impl OffsetsConfig {
     pub fn validate(&self) -> Result<(), GroupConfigError> {
         GroupConfigError::at_least("retention_ms", self.retention_ms, 1)?;
         GroupConfigError::at_least("offsets.commit.timeout.ms", self.commit_timeout_ms, 1)?;
-        [
-            ("batch_max_bytes", self.batch_max_bytes),
-            ("groups_max", self.limits.max.groups),
-            ("members_max", self.limits.max.members),
-            ("offsets_max", self.limits.max.offsets),
-            ("bytes_max", self.limits.max.bytes),
-        ]
-        .into_iter()
-        .try_for_each(|(name, value)| GroupConfigError::at_least(name, value, 1))
+        GroupConfigError::at_least("batch_max_bytes", self.batch_max_bytes, 1)?;
+        GroupConfigError::at_least("groups_max", self.limits.max.groups, 1)?;
+        GroupConfigError::at_least("members_max", self.limits.max.members, 1)?;
+        GroupConfigError::at_least("offsets_max", self.limits.max.offsets, 1)?;
+        GroupConfigError::at_least("bytes_max", self.limits.max.bytes, 1)
     }
 }

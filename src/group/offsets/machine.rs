@@ -7,8 +7,7 @@ use super::commit::CommitContext;
 use super::config::OffsetsConfig;
 use super::fetch::InspectOffsets;
 use super::request::{
-    CommitOffsets, FetchOffsets, FetchedOffsets, OffsetsAnswer, OffsetsError, Producer,
-    TransactionEnd,
+    CommitOffsets, FetchOffsets, OffsetsAnswer, OffsetsError, Producer, TransactionEnd,
 };
 use super::store::OffsetStore;
 use super::view::GroupView;
@@ -89,7 +88,6 @@ impl<U: HeapSize, T, E> Runtime<U, T, E, OffsetStore> {
         response
     }
 
-    /// Writes the tombstone of a classic group.
     pub(in crate::group) fn put_classic_tombstone(&mut self, group_id: &str) {
         let record = GroupRecord::GroupMetadata { group_id: group_id.into(), value: None };
         // A group id that is too long to encode cannot be in the log, and needs no tombstone.
@@ -279,11 +277,7 @@ impl Offsets {
         now: Monotonic,
         time: Timestamp,
     ) {
-        let fetched = self
-            .runtime
-            .serve_offsets()
-            .and_then(|()| self.runtime.journal.store.fetch(fetch, group, None));
-        self.respond_to_fetch(request, fetch, fetched, now, time);
+        self.read(request, fetch, group, None, now, time);
     }
 
     /// Like [`fetch`](Self::fetch), for a host that has the cluster's metadata. A fetch of all
@@ -297,22 +291,20 @@ impl Offsets {
         now: Monotonic,
         time: Timestamp,
     ) {
-        let fetched = self
-            .runtime
-            .serve_offsets()
-            .and_then(|()| self.runtime.journal.store.fetch(fetch, group, Some(image)));
-        self.respond_to_fetch(request, fetch, fetched, now, time);
+        self.read(request, fetch, group, Some(image), now, time);
     }
 
-    fn respond_to_fetch(
+    fn read(
         &mut self,
         request: RequestId,
         fetch: &FetchOffsets<'_>,
-        fetched: Result<FetchedOffsets, OffsetsError>,
+        group: Option<&GroupView<'_>>,
+        image: Option<&dyn MetadataImage>,
         now: Monotonic,
         time: Timestamp,
     ) {
-        let answer = OffsetsAnswer::Fetch(fetched);
+        let read = |()| self.runtime.journal.store.fetch(fetch, group, image);
+        let answer = OffsetsAnswer::Fetch(self.runtime.serve_offsets().and_then(read));
         if fetch.require_stable {
             self.finish_operation(GroupWriteKind::Plain, request, answer, now, time);
         } else {
@@ -439,10 +431,9 @@ impl Offsets {
     /// [close](Self::close) this instance and reload the partition.
     pub fn appended(&mut self, write: GroupWriteId, result: Result<i64, ErrorCode>) {
         if let Some(refusal) = self.runtime.journal.appended(write, result) {
-            let restored = refusal.undo.into_iter();
-            self.runtime
-                .effects
-                .extend(restored.map(|it| OffsetsEffect::RestoreGroup { group_id: it.0 }));
+            for DeletedGroup(group_id) in refusal.undo {
+                self.runtime.effects.push_back(OffsetsEffect::RestoreGroup { group_id });
+            }
         }
         self.complete_deferred();
     }
@@ -492,7 +483,7 @@ impl Offsets {
     fn complete_deferred(&mut self) {
         while let Some(((request, mut answer), result)) = self.runtime.journal.poll_completed() {
             if let Err(failure) = result {
-                answer = answer.failed(failure.into());
+                answer = answer.failed(OffsetsError::NotWritten { code: failure.code() });
             }
             self.runtime.effects.push_back(OffsetsEffect::Answer { request, answer });
         }

@@ -44,7 +44,6 @@ pub(super) struct Slot {
 }
 
 impl Slot {
-    /// Returns a vacant slot.
     pub(super) const fn vacant(partition: i32) -> Self {
         Self {
             offset: 0,
@@ -61,7 +60,6 @@ impl Slot {
         self.metadata == VACANT
     }
 
-    /// Whether two partitions of a topic are in one page.
     pub(super) const fn share_page(one: i32, other: i32) -> bool {
         one >> PAGE_BITS == other >> PAGE_BITS
     }

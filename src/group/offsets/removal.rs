@@ -108,9 +108,8 @@ impl<U: HeapSize, T> Journal<U, T, OffsetStore> {
         partitions: &[(&str, i32)],
         group: Option<&GroupView<'_>>,
     ) -> Result<RefusedPartitions, OffsetsError> {
-        let is_simple = group.is_none() && self.store.knows(group_id.into());
         match group {
-            None if !is_simple => return Err(OffsetsError::UnknownGroup),
+            None if !self.store.knows(group_id.into()) => return Err(OffsetsError::UnknownGroup),
             Some(GroupView::Share) => return Err(OffsetsError::UnknownGroup),
             Some(GroupView::Classic(group)) => match group.state {
                 ClassicState::Dead => return Err(OffsetsError::UnknownGroup),

@@ -7,7 +7,7 @@ use thiserror::Error;
 use super::view::ClassicState;
 use crate::codec::TextTooLong;
 use crate::error_code::ErrorCode;
-use crate::group::runtime::{GroupLimit, GroupWriteKind, WriteFailure};
+use crate::group::runtime::{GroupLimit, GroupWriteKind};
 use crate::topic::TopicId;
 
 /// The member that commits, as the request identifies it.
@@ -326,11 +326,5 @@ impl OffsetsError {
             Self::Limit(limit) => limit.code(ErrorCode::PolicyViolation),
             Self::NotWritten { code } => *code,
         }
-    }
-}
-
-impl From<WriteFailure> for OffsetsError {
-    fn from(failure: WriteFailure) -> Self {
-        Self::NotWritten { code: failure.code() }
     }
 }

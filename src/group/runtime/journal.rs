@@ -8,7 +8,6 @@
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 use core::mem;
-use thiserror::Error;
 use tracing::warn;
 
 use super::timers::Due;
@@ -18,15 +17,13 @@ use crate::group::heap::{self, HeapSize};
 use crate::time::Timestamp;
 
 /// Why the records of a request are not committed, or are not known to be.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Error)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum WriteFailure {
-    #[error("the log refused the write with {0:?}")]
     Refused(ErrorCode),
-    #[error("the log refused another request's records in the same write, or before it")]
+    /// The log refused another request's records in the same write, or before it.
     RefusedWithOthers,
-    #[error("the write is not committed in time")]
     TimedOut,
-    #[error("this broker does not coordinate the group any more")]
+    /// This broker does not coordinate the group any more.
     Closed,
 }
 
@@ -208,7 +205,6 @@ impl<U: HeapSize, T, S: UndoLog> Journal<U, T, S> {
         }
     }
 
-    /// Whether records of this size fit into one batch.
     pub(crate) const fn fits_batch(&self, records: RecordsSize) -> bool {
         records.batch_bytes() <= self.max_batch_bytes
     }

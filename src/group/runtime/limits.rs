@@ -101,7 +101,6 @@ impl Add for Usage {
     }
 }
 
-/// The configured limits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::group) struct Limits {
     pub(in crate::group) max: Usage,

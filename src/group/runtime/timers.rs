@@ -6,7 +6,6 @@ use super::{GroupKey, MemberKey};
 use crate::group::heap::{self, HeapSize};
 use crate::time::Monotonic;
 
-/// The timeouts of a member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::group) enum TimeoutKind {
     /// The session timeout: the member has sent no heartbeat.

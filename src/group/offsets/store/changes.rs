@@ -9,7 +9,6 @@ use crate::group::heap;
 use crate::group::offsets::pages::Slot;
 use crate::group::runtime::UndoLog;
 
-/// The kind of a change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum ChangeKind {
     Committed,

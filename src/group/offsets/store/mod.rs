@@ -84,7 +84,6 @@ const fn topic_bytes(name: &[u8]) -> usize {
     heap::allocation(name.len()) + heap::tree::<u32>(0)
 }
 
-/// The memory of a pending transactional offset.
 pub(super) const PENDING_OFFSET_BYTES: usize = heap::tree_entry::<((i64, Key), Slot)>()
     + heap::tree_entry::<(Key, i64)>()
     + heap::tree_entry::<u32>();
