@@ -4,10 +4,8 @@ use crate::metadata::{MetadataImage, TopicView};
 use alloc::collections::BTreeSet;
 use core::fmt;
 
-/// The draft's hash seed.
 const SEED: u32 = 104_729;
 
-/// The draft's multiplier.
 const FACTOR: i64 = 63;
 
 /// A topic's hash by the formula in the first draft of KIP-1101: order-independent sums of 64-bit

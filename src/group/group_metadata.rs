@@ -267,11 +267,8 @@ impl GroupMetadata {
         Ok(())
     }
 
-    const fn next_epoch(&self) -> Result<i32, GroupMetadataError> {
-        match self.epoch.checked_add(1) {
-            Some(epoch) => Ok(epoch),
-            None => Err(GroupMetadataError::EpochExhausted),
-        }
+    fn next_epoch(&self) -> Result<i32, GroupMetadataError> {
+        self.epoch.checked_add(1).ok_or(GroupMetadataError::EpochExhausted)
     }
 }
 

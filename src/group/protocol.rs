@@ -122,8 +122,7 @@ impl<'a> Subscription<'a> {
     /// # Errors
     /// [`ProtocolError`].
     pub fn decode(bytes: &'a [u8]) -> Result<Self, ProtocolError> {
-        let mut reader = Reader::new(bytes);
-        let reader = &mut reader;
+        let reader = &mut Reader::new(bytes);
         let version = read_version(reader)?;
         let mut subscription = Self {
             version,
@@ -208,8 +207,7 @@ impl<'a> Assignment<'a> {
     /// # Errors
     /// [`ProtocolError`].
     pub fn decode(bytes: &'a [u8]) -> Result<Self, ProtocolError> {
-        let mut reader = Reader::new(bytes);
-        let reader = &mut reader;
+        let reader = &mut Reader::new(bytes);
         Ok(Self {
             version: read_version(reader)?,
             partitions: List::read(reader, ENCODING, "assigned partitions")?,

@@ -69,7 +69,6 @@ impl Named for Group {
     }
 }
 
-/// A topic by name.
 #[derive(Clone, Debug)]
 struct Topic {
     name: TopicName,
@@ -351,8 +350,7 @@ impl Subscriptions {
 
     /// The hash of a topic, if it is cached.
     pub fn topic_hash(&self, topic: &str) -> Option<TopicHash> {
-        let topic = self.topics.get(self.topics.find(topic)?)?;
-        topic.hash()
+        self.topics.get(self.topics.find(topic)?)?.hash()
     }
 
     /// All cached topic hashes, in a deterministic order.

@@ -88,10 +88,7 @@ impl MetadataHash {
     pub fn of<'a>(topics: impl IntoIterator<Item = (&'a str, TopicHash)>) -> Self {
         let mut topics: Vec<_> = topics.into_iter().collect();
         topics.sort_unstable_by(|a, b| compare_names(a.0, b.0));
-        let mut bytes = Vec::with_capacity(topics.len() * size_of::<TopicHash>());
-        for (_, hash) in topics {
-            bytes.extend_from_slice(&hash.0.to_le_bytes());
-        }
+        let bytes: Vec<u8> = topics.iter().flat_map(|(_, hash)| hash.0.to_le_bytes()).collect();
         Self::of_bytes(&bytes)
     }
 
@@ -143,7 +140,7 @@ pub struct TopicHasher {
     buffer: Vec<u8>,
     racks: Racks,
     /// The racks of one partition.
-    of_partition: Vec<RackIndex>,
+    of_partition: Vec<usize>,
 }
 
 impl TopicHasher {
@@ -278,10 +275,6 @@ impl Brokers {
 const COMBINATIONS_MAX: usize = 256;
 const COMBINATION_BYTES_MAX: usize = 1 << 14;
 
-/// The key of a rack.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct RackIndex(usize);
-
 /// The ranges of a rack in `Racks::names` and `Racks::bytes`.
 #[derive(Clone, Debug)]
 struct Rack {
@@ -289,13 +282,13 @@ struct Rack {
     bytes: Range<usize>,
 }
 
-/// Caches the racks of brokers while they do not change.
+/// Caches the racks of brokers while they do not change. A rack's key is its index in `known`.
 #[derive(Clone, Debug, Default)]
 struct Racks {
-    of_broker: HashMap<i32, Option<RackIndex>, FixedState>,
+    of_broker: HashMap<i32, Option<usize>, FixedState>,
     known: Vec<Rack>,
     /// Keys of `known` in the order of their names.
-    sorted: Vec<RackIndex>,
+    sorted: Vec<usize>,
     names: String,
     /// For each rack what is fed into the hash: length, code units, length.
     bytes: Vec<u8>,
@@ -331,11 +324,7 @@ impl Racks {
 
     /// The key of a broker's rack. The image is read once for each broker.
     #[inline]
-    fn of_broker(
-        &mut self,
-        broker: i32,
-        image: &(impl MetadataImage + ?Sized),
-    ) -> Option<RackIndex> {
+    fn of_broker(&mut self, broker: i32, image: &(impl MetadataImage + ?Sized)) -> Option<usize> {
         if let Some(&rack) = self.of_broker.get(&broker) {
             return rack;
         }
@@ -344,13 +333,13 @@ impl Racks {
         rack
     }
 
-    fn intern(&mut self, name: &str) -> RackIndex {
+    fn intern(&mut self, name: &str) -> usize {
         let position =
             self.sorted.partition_point(|&it| compare_names(self.name(it), name).is_lt());
         if let Some(&index) = self.sorted.get(position).filter(|&&it| self.name(it) == name) {
             return index;
         }
-        let index = RackIndex(self.known.len());
+        let index = self.known.len();
         let (name_start, bytes_start) = (self.names.len(), self.bytes.len());
         self.names.push_str(name);
         self.bytes.extend_from_slice(&count(name.encode_utf16().count()).to_le_bytes());
@@ -361,16 +350,13 @@ impl Racks {
         index
     }
 
-    fn name(&self, index: RackIndex) -> &str {
-        self.known
-            .get(index.0)
-            .and_then(|rack| self.names.get(rack.name.clone()))
-            .unwrap_or_default()
+    fn name(&self, index: usize) -> &str {
+        self.known.get(index).and_then(|rack| self.names.get(rack.name.clone())).unwrap_or_default()
     }
 
     /// Appends what is fed into the hash for the racks of a partition. It may reorder them.
     #[inline]
-    fn put(&mut self, racks: &mut [RackIndex], out: &mut Vec<u8>) {
+    fn put(&mut self, racks: &mut [usize], out: &mut Vec<u8>) {
         let key = combination_key(racks);
         if let Some(range) = key.and_then(|key| self.combinations.get(&key)) {
             return out
@@ -378,7 +364,7 @@ impl Racks {
         }
         racks.sort_unstable_by(|&a, &b| compare_names(self.name(a), self.name(b)));
         let written = out.len();
-        for rack in racks.iter().filter_map(|index| self.known.get(index.0)) {
+        for rack in racks.iter().filter_map(|&index| self.known.get(index)) {
             out.extend_from_slice(self.bytes.get(rack.bytes.clone()).unwrap_or_default());
         }
         let (start, bytes) = (self.combination_bytes.len(), out.get(written..).unwrap_or_default());
@@ -393,9 +379,9 @@ impl Racks {
 
 /// Packs up to four racks, whose keys are below 65535, into a unique key.
 #[inline]
-fn combination_key(racks: &[RackIndex]) -> Option<u64> {
-    let add = |key: u64, rack: &RackIndex| {
-        Some(key.checked_mul(1 << u16::BITS)? | u64::from(u16::try_from(rack.0 + 1).ok()?))
+fn combination_key(racks: &[usize]) -> Option<u64> {
+    let add = |key: u64, rack: &usize| {
+        Some(key.checked_mul(1 << u16::BITS)? | u64::from(u16::try_from(rack + 1).ok()?))
     };
     racks.iter().try_fold(0, add)
 }

@@ -49,7 +49,6 @@ impl<T: Clone + Default> Buckets<T> {
         self.items.get(start.unwrap_or_default()..end).unwrap_or_default()
     }
 
-    /// The items of each bucket.
     pub(in crate::group) fn iter(&self) -> impl Iterator<Item = &[T]> {
         (0..self.ends.len()).map(|bucket| self.get(bucket))
     }

@@ -13,14 +13,13 @@ use super::buckets::Buckets;
 use super::{AssignorError, GroupAssignment, GroupSpec, MemberSpec, TopicSpec};
 use crate::topic::TopicId;
 
-/// No member.
 pub(super) const NO_OWNER: u32 = u32::MAX;
 
 /// The owner of each partition of the topics that members subscribe to, by the member's index.
 pub(super) struct Owners {
     /// Where the partitions of each topic are in `owners`.
     topics: Vec<Range<usize>>,
-    owners: Vec<u32>,
+    pub(super) owners: Vec<u32>,
 }
 
 impl Owners {
@@ -49,12 +48,7 @@ impl Owners {
         self.topics.iter().map(move |range| rest.split_off_mut(..range.len()).unwrap_or_default())
     }
 
-    /// The owners of all partitions, by topic and partition.
-    pub(super) fn all(&mut self) -> &mut [u32] {
-        &mut self.owners
-    }
-
-    /// Where a topic starts in [`Self::all`], and the owners of its partitions.
+    /// Where a topic starts in `owners`, and the owners of its partitions.
     pub(super) fn of_topic(&mut self, topic: u32) -> Option<(usize, &mut [u32])> {
         let range = self.topics.get(topic as usize)?.clone();
         Some((range.start, self.owners.get_mut(range)?))

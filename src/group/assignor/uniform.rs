@@ -36,7 +36,7 @@ pub(super) fn assign_homogeneous(group: &GroupSpec<'_>) -> Result<GroupAssignmen
             unfilled.push((index, *size - owned));
         }
     }
-    fill(owners.all(), &unfilled, &surplus);
+    fill(&mut owners.owners, &unfilled, &surplus);
     Ok(owners.into_assignment(sizes))
 }
 
