@@ -110,11 +110,8 @@ impl ConsumerGroupMut<'_> {
                 let has_displaced = self.replace_member(former, member_id, |group, other| {
                     group.delete_unused_regexes(other.regex());
                 })?;
-                (
-                    self.group.find(member_id),
-                    lacks_target,
-                    has_displaced.then_some("member replaced"),
-                )
+                let bump = has_displaced.then_some("member replaced");
+                (self.group.find(member_id), lacks_target, bump)
             }
         };
         let mut regexes = self.group.regexes();
@@ -384,12 +381,7 @@ impl MemberMetadata {
             rack_id: string(rack_id, &self.rack_id),
             client_id: heartbeat.client_id.into(),
             client_host: heartbeat.client_host.into(),
-            topics: match topics {
-                Some(topics) => {
-                    sorted_topics(topics.iter().copied().map(TopicName::from).collect())
-                }
-                None => self.topics.clone(),
-            },
+            topics: topics.map_or_else(|| self.topics.clone(), sorted_topics),
             regex: string(expression, &self.regex),
             rebalance_timeout_ms: match rebalance_timeout_ms {
                 -1 => self.rebalance_timeout_ms,

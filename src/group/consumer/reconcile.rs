@@ -101,9 +101,7 @@ fn advance(
     reads: impl Fn(TopicId) -> bool,
     is_free: impl Fn(TopicIdPartition) -> bool,
 ) -> CurrentAssignment {
-    let is_free = |wanted: TopicIdPartition| {
-        is_free(wanted) || find(&member.pending, wanted.topic_id, wanted.partition).is_some()
-    };
+    let is_free = |wanted| is_free(wanted) || find(&member.pending, wanted).is_some();
     let partitions_with = |kinds: &'static [Transition]| {
         let all = transitions(member, target, &reads, &is_free);
         all.filter_map(|(owned, transition)| kinds.contains(&transition).then_some(owned))
@@ -280,12 +278,7 @@ impl AssignmentRecord for CurrentAssignment {
 pub type OwnedReport<'a> = &'a [(TopicId, &'a [i32])];
 
 /// Finds a partition in a sorted list.
-pub(super) fn find(
-    owned: &[OwnedPartition],
-    topic_id: TopicId,
-    partition: i32,
-) -> Option<&OwnedPartition> {
-    let wanted = TopicIdPartition { topic_id, partition };
+pub(super) fn find(owned: &[OwnedPartition], wanted: TopicIdPartition) -> Option<&OwnedPartition> {
     let index = owned.binary_search_by(|owned| owned.partition.cmp(&wanted));
     owned.get(index.ok()?)
 }
@@ -293,7 +286,7 @@ pub(super) fn find(
 /// Whether the client may still own one of `owned`: `report` contains one, or is null.
 pub(super) fn may_still_own(report: Option<OwnedReport<'_>>, owned: &[OwnedPartition]) -> bool {
     let holds = |&(topic, partitions): &(TopicId, &[i32])| {
-        partitions.iter().any(|&partition| find(owned, topic, partition).is_some())
+        partitions.iter().any(|&it| find(owned, TopicIdPartition::new(topic, it)).is_some())
     };
     report.is_none_or(|report| report.iter().any(holds))
 }
@@ -325,7 +318,6 @@ pub(in crate::group) fn assignment_epoch(
     member: &CurrentAssignment,
     partition: TopicIdPartition,
 ) -> Option<i32> {
-    let TopicIdPartition { topic_id, partition } = partition;
-    let assigned = find(&member.assigned, topic_id, partition);
-    assigned.or_else(|| find(&member.pending, topic_id, partition)).map(|owned| owned.epoch)
+    let assigned = find(&member.assigned, partition);
+    assigned.or_else(|| find(&member.pending, partition)).map(|owned| owned.epoch)
 }

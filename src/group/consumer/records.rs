@@ -48,7 +48,7 @@ impl<'a> Change<'a, Consumer> {
             }
             GroupRecord::ConsumerGroupRegularExpression { regex, value, .. } => {
                 let resolution = |value: &ConsumerGroupRegularExpressionValue<'_>| Resolution {
-                    topics: topics(&value.topics),
+                    topics: sorted_topics(value.topics.iter().map(Text::to_str_lossy)),
                     version: value.version,
                     time: value.time,
                 };
@@ -90,7 +90,6 @@ impl<'a> Change<'a, Consumer> {
         }))
     }
 
-    /// Adds the record of this change.
     pub(super) fn put_record(
         &self,
         group_id: &str,
@@ -120,11 +119,7 @@ impl<'a> Change<'a, Consumer> {
                 }
             }
             Self::Group(ConsumerRecord::Regex(ref regex, ref resolution)) => {
-                names = resolution
-                    .iter()
-                    .flat_map(|it| &it.topics)
-                    .map(|it| it.as_str().into())
-                    .collect();
+                names = texts(resolution.as_ref().map_or(&[], |it| &it.topics));
                 let value = resolution.as_ref().map(|&Resolution { version, time, .. }| {
                     ConsumerGroupRegularExpressionValue { topics: (&*names).into(), version, time }
                 });
@@ -132,11 +127,7 @@ impl<'a> Change<'a, Consumer> {
                 GroupRecord::ConsumerGroupRegularExpression { group_id, regex, value }
             }
             Self::Metadata(id, ref metadata) => {
-                names = metadata
-                    .iter()
-                    .flat_map(|it| &it.topics)
-                    .map(|it| it.as_str().into())
-                    .collect();
+                names = texts(metadata.as_ref().map_or(&[], |it| &it.topics));
                 let classic = metadata.iter().flat_map(|it| &it.classic);
                 protocols = { classic.flat_map(|it| &it.protocols) }
                     .map(|it| ClassicProtocol { name: (&*it.name).into(), metadata: &it.metadata })
@@ -209,7 +200,7 @@ impl MemberMetadata {
             rack_id: value.rack_id.map(string),
             client_id: (*value.client_id.to_str_lossy()).into(),
             client_host: (*value.client_host.to_str_lossy()).into(),
-            topics: topics(&value.topics),
+            topics: sorted_topics(value.topics.iter().map(Text::to_str_lossy)),
             regex: value.regex.map(string),
             rebalance_timeout_ms: value.rebalance_timeout_ms,
             assignor: value.assignor.map(string),
@@ -239,13 +230,15 @@ impl MemberMetadata {
     }
 }
 
-/// Decodes a record's topic names, and sorts them.
-fn topics(names: &List<'_, Text<'_>>) -> SharedList<TopicName> {
-    sorted_topics(names.iter().map(|name| TopicName::from(&*name.to_str_lossy())).collect())
+fn texts(topics: &[TopicName]) -> Vec<Text<'_>> {
+    topics.iter().map(|topic| topic.as_str().into()).collect()
 }
 
 /// Sorts topics in UTF-16 order, and removes duplicates.
-pub(in crate::group) fn sorted_topics(mut topics: Vec<TopicName>) -> SharedList<TopicName> {
+pub(in crate::group) fn sorted_topics(
+    names: impl IntoIterator<Item = impl AsRef<str>>,
+) -> SharedList<TopicName> {
+    let mut topics: Vec<TopicName> = names.into_iter().map(|name| name.as_ref().into()).collect();
     sort_by(&mut topics, |one, other| compare_names(one, other));
     topics.dedup();
     topics.into()

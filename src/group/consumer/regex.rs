@@ -13,7 +13,6 @@ use crate::group::regex::{GroupRegexes, NewTopics};
 use crate::group::runtime::{RecordsSize, Usage};
 use crate::request_id::RequestId;
 use crate::time::Timestamp;
-use crate::topic::TopicName;
 
 /// The result of a regex resolution: the topics that match each regex of a group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -137,7 +136,7 @@ impl ConsumerGroupMut<'_> {
             let Some(known) = self.group.regex_entry(regex).filter(|it| it.subscribers > 0) else {
                 continue;
             };
-            let topics = sorted_topics(topics.iter().copied().map(TopicName::from).collect());
+            let topics = sorted_topics(topics);
             let before = known.resolution.as_ref().map(|resolution| &resolution.topics);
             let is_changed = before.map_or(!topics.is_empty(), |before| *before != topics);
             let (version, time) = (resolved.image_offset, resolved.started);

@@ -9,6 +9,7 @@ use crate::error_code::ErrorCode;
 use crate::group::modern::{JOIN_EPOCH, LEAVE_EPOCH, ModernError, STATIC_LEAVE_EPOCH, is_blank};
 use crate::group::runtime::GroupLimit;
 use crate::group::shared_list::SharedList;
+use crate::topic::TopicIdPartition;
 
 /// `ConsumerGroupHeartbeat`, the only membership request of the consumer protocol. `None` is null,
 /// which means unchanged since the last heartbeat.
@@ -237,9 +238,10 @@ impl ConsumerHeartbeat<'_> {
         CurrentAssignment { assigned, .. }: &CurrentAssignment,
     ) -> bool {
         let has_all = |&(topic, partitions): &(_, &[i32])| {
+            let is_assigned = |&it| find(assigned, TopicIdPartition::new(topic, it)).is_some();
             let index = assigned.partition_point(|owned| owned.partition.topic_id < topic);
             assigned.get(index).is_some_and(|owned| owned.partition.topic_id == topic)
-                && partitions.iter().all(|&partition| find(assigned, topic, partition).is_some())
+                && partitions.iter().all(is_assigned)
         };
         self.owned.is_some_and(|owned| owned.iter().all(has_all))
     }

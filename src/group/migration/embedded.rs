@@ -6,10 +6,10 @@ use bytes::Bytes;
 use crate::group::consumer::{MemberMetadata, sorted_topics};
 use crate::group::modern::MetadataRecord;
 use crate::group::protocol::{Assignment, HIGHEST_VERSION, Subscription, TopicPartitions};
-use crate::group_record::List;
+use crate::group_record::{List, Text};
 use crate::metadata::{MetadataImage, TopicView};
 use crate::sort::{sort, sort_by_key};
-use crate::topic::{TopicIdPartition, TopicName};
+use crate::topic::TopicIdPartition;
 
 /// Resolves partitions to topic ids, sorted and distinct. Skips topics that do not exist.
 pub(super) fn known_partitions<'a>(
@@ -59,11 +59,10 @@ pub(super) fn assignment_bytes(
 
 /// The member metadata that a classic member's subscription provides: its topics and rack.
 pub(super) fn subscribed(subscription: &Subscription<'_>) -> MemberMetadata {
-    let topics = subscription.topics.iter().map(|it| TopicName::from(&*it.to_str_lossy()));
     let rack_id = subscription.rack_id.filter(|rack| !rack.is_empty());
     MemberMetadata {
         rack_id: rack_id.map(|rack| (&*rack.to_str_lossy()).into()),
-        topics: sorted_topics(topics.collect()),
+        topics: sorted_topics(subscription.topics.iter().map(Text::to_str_lossy)),
         ..MemberMetadata::blank()
     }
 }
