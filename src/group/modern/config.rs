@@ -111,7 +111,6 @@ impl ModernConfig {
         self.assignment_interval_ms.validate(0, assignment)
     }
 
-    /// The configs of a group with these overrides.
     pub(in crate::group) fn with_overrides(
         &self,
         session_timeout_ms: Option<i32>,

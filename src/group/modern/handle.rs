@@ -148,7 +148,6 @@ impl<K: GroupType> ModernGroupMut<'_, K> {
         self.journal.split_point();
     }
 
-    /// Sets a member's timer to fire in `ms` milliseconds.
     pub(in crate::group) fn set_timer(&mut self, key: MemberKey, timeout: TimeoutKind, ms: i32) {
         let Some(member) = self.group.member_mut(key) else {
             return debug_assert!(false, "only members have timers");
@@ -267,7 +266,6 @@ impl<K: GroupType> ModernGroupMut<'_, K> {
     }
 }
 
-/// The timers of a member.
 #[derive(Clone, Debug, Default)]
 pub(in crate::group) struct MemberTimers {
     session: Option<Timer>,

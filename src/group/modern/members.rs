@@ -5,7 +5,7 @@ use alloc::vec::Vec;
 use thiserror::Error;
 use tracing::info;
 
-use super::group::{Change, ModernGroup};
+use super::group::{Change, Member, ModernGroup};
 use super::handle::ModernGroupMut;
 use super::{AssignmentRecord, GroupType, MetadataRecord, ModernError};
 use crate::group::runtime::{MemberKey, TimeoutKind, Usage};
@@ -118,27 +118,18 @@ impl<K: GroupType> ModernGroup<K> {
         let by_id = self.find(member_id);
         let by_instance = instance_id.and_then(|instance_id| self.find_instance(instance_id));
         self.check_size(by_id, by_instance, max_size)?;
-        let by_id = by_id.map(Sender::Member);
+        let may_replace =
+            |owner: &Member<K>| owner.has_left_temporarily() || owner.metadata().is_classic();
         match (instance_id, by_instance) {
-            (None, _) | (Some(_), None) if joins => Ok(by_id.unwrap_or(Sender::New)),
-            (None, _) => by_id.ok_or(ModernError::UnknownMember),
-            (Some(_), None) => Err(ModernError::UnknownMember),
-            (Some(_), Some(owner)) if joins => {
-                let may_replace = self.member(owner).is_some_and(|owner| {
-                    owner.has_left_temporarily() || owner.metadata().is_classic()
-                });
-                if may_replace {
-                    Ok(Sender::Replaces(owner))
-                } else if by_id == Some(Sender::Member(owner)) {
-                    Ok(Sender::Member(owner))
-                } else {
-                    Err(ModernError::UnreleasedInstance)
-                }
+            (_, None) if joins => Ok(by_id.map_or(Sender::New, Sender::Member)),
+            (None, _) => by_id.map(Sender::Member).ok_or(ModernError::UnknownMember),
+            (_, None) => Err(ModernError::UnknownMember),
+            (_, Some(owner)) if joins && self.member(owner).is_some_and(may_replace) => {
+                Ok(Sender::Replaces(owner))
             }
-            (Some(_), Some(owner)) => match by_id {
-                Some(Sender::Member(member)) if member == owner => Ok(Sender::Member(member)),
-                _ => Err(ModernError::FencedInstance),
-            },
+            (_, Some(owner)) if by_id == Some(owner) => Ok(Sender::Member(owner)),
+            (_, Some(_)) if joins => Err(ModernError::UnreleasedInstance),
+            (_, Some(_)) => Err(ModernError::FencedInstance),
         }
     }
 
@@ -262,7 +253,6 @@ impl<K: GroupType> ModernGroupMut<'_, K> {
         Ok(())
     }
 
-    /// Logs that members are about to be removed.
     pub(in crate::group) fn log_removal(&self, members: &[MemberKey], removal: Removal) {
         for member in members.iter().filter_map(|&key| self.group.member(key)) {
             let (group, member, reason) = (self.id, member.id(), removal.reason());
