@@ -80,7 +80,7 @@ pub(in crate::group) struct ClassicGroup {
     /// The group leader. Invariant: `Some` as long as there are members.
     pub(in crate::group) leader: Option<MemberKey>,
     /// The subscribed topics of the current generation, sorted; `None` if unknown.
-    pub(super) topics: Option<Vec<TopicName>>,
+    pub(in crate::group) topics: Option<Vec<TopicName>>,
     /// The deadline for `JoinGroup` in `PreparingRebalance`, and for `SyncGroup` in the other
     /// states.
     pub(in crate::group) phase: Option<Timer>,
@@ -130,7 +130,6 @@ impl ClassicGroup {
         }
     }
 
-    /// The member id of the group leader.
     pub(in crate::group) fn leader_id(&self) -> Option<Arc<str>> {
         self.leader.and_then(|leader| self.members.slot(leader)).map(|slot| slot.id.clone())
     }
@@ -155,14 +154,6 @@ impl ClassicGroup {
     #[inline]
     pub(in crate::group) fn has_protocol_type(&self, protocol_type: &str) -> bool {
         self.protocol_type.as_deref() == Some(protocol_type)
-    }
-
-    /// Returns the slot of a timer: the phase deadline, or a member's session deadline.
-    pub(in crate::group) fn timer(&mut self, timer: TimerKey) -> Option<&mut Option<Timer>> {
-        match timer {
-            TimerKey::Group(_) => Some(&mut self.phase),
-            TimerKey::Member(_, key, _) => Some(&mut self.members.slot_mut(key)?.session),
-        }
     }
 
     /// Queues the timers of a group that a rollback has restored.
@@ -273,7 +264,6 @@ pub(in crate::group) struct ClassicGroupMut<'c> {
 }
 
 impl ClassicGroupMut<'_> {
-    /// Transitions to `state`.
     pub(super) fn transition_to(&mut self, state: ClassicGroupState) {
         self.group.state = state;
         self.group.changed = Some(self.time);

@@ -77,12 +77,6 @@ pub(in crate::group) const fn check_first_protocols(
     if has_some { Ok(()) } else { Err(ClassicGroupError::Protocols) }
 }
 
-/// Generates a member id from the instance id or client id and a random UUID, so that no client can
-/// guess another member's id.
-fn generate_member_id(join: &JoinGroup<'_>, random: &mut dyn Random) -> Arc<str> {
-    format!("{}-{}", join.instance_id.unwrap_or(join.client_id), random_uuid(random)).into()
-}
-
 impl ClassicGroupMut<'_> {
     /// Handles a `JoinGroup`: responds at once, or returns the event that the response waits for.
     pub(in crate::group) fn join(
@@ -104,7 +98,9 @@ impl ClassicGroupMut<'_> {
             return Err(ClassicGroupError::Protocols);
         }
         if join.member_id.is_empty() {
-            let id = generate_member_id(join, random);
+            // The UUID is random, so that no client can guess another member's id.
+            let prefix = join.instance_id.unwrap_or(join.client_id);
+            let id: Arc<str> = format!("{prefix}-{}", random_uuid(random)).into();
             // Only a random source that repeats itself generates a duplicate id.
             return match self.group.members.find(&id) {
                 None => Ok(self.join_without_id(id, request, join)),
@@ -161,13 +157,10 @@ impl ClassicGroupMut<'_> {
         request: RequestId,
         join: &JoinGroup<'_>,
     ) -> Option<ClassicEvent> {
-        if let Some(instance_id) = join.instance_id {
-            return Some(match self.group.members.find_instance(instance_id) {
-                Some(key) => self.rejoin_static_member(key, id, request, join),
-                None => self.add(&id, request, join),
-            });
+        if let Some(key) = join.instance_id.and_then(|it| self.group.members.find_instance(it)) {
+            return Some(self.rejoin_static_member(key, id, request, join));
         }
-        if join.version < MEMBER_ID_REQUIRED {
+        if join.instance_id.is_some() || join.version < MEMBER_ID_REQUIRED {
             return Some(self.add(&id, request, join));
         }
         if self.group.members.pending() >= self.config.pending_members_max
@@ -182,7 +175,6 @@ impl ClassicGroupMut<'_> {
         None
     }
 
-    /// Adds a member.
     fn add(&mut self, id: &Arc<str>, request: RequestId, join: &JoinGroup<'_>) -> ClassicEvent {
         if let Some(initial) = &mut self.group.initial {
             initial.is_extended = true;
@@ -325,8 +317,7 @@ impl ClassicGroupMut<'_> {
     /// also rolls it back after a later response, and then fences the member.
     pub(super) fn complete_rejoin(&mut self, it: StaticRejoin, result: Result<(), ErrorCode>) {
         let slot = self.group.members.slot(it.key).filter(|slot| slot.id == it.id);
-        let member = slot.and_then(|slot| slot.member.as_deref());
-        let Some(member) = member else { return };
+        let Some(member) = slot.and_then(|slot| slot.member.as_deref()) else { return };
         let awaiting = member.join().filter(|awaiting| awaiting.request == it.request);
         match (awaiting, result) {
             (Some(awaiting), Ok(())) => self.respond_to_rejoin(awaiting, &it),
@@ -352,21 +343,17 @@ impl ClassicGroupMut<'_> {
     }
 
     fn respond_to_rejoin(&mut self, awaiting: Awaiting, it: &StaticRejoin) {
-        let is_leader = self.group.is_leader(it.key);
-        let mut response = if it.can_skip_assignment {
-            if is_leader && self.group.state == ClassicGroupState::PreparingRebalance {
-                // The leader takes part in the rebalance that has begun meanwhile.
-                return;
-            }
-            self.group.join_response(it.key, is_leader)
-        } else {
+        let skip_assignment = it.can_skip_assignment && self.group.is_leader(it.key);
+        if skip_assignment && self.group.state == ClassicGroupState::PreparingRebalance {
+            // The leader takes part in the rebalance that has begun meanwhile.
+            return;
+        }
+        let mut response = self.group.join_response(it.key, skip_assignment);
+        response.skip_assignment = skip_assignment;
+        if !it.can_skip_assignment {
             // Without `SkipAssignment`, the leader must not learn that it is the leader.
-            JoinAnswer {
-                leader: it.former_leader.clone(),
-                ..self.group.join_response(it.key, false)
-            }
-        };
-        response.skip_assignment = it.can_skip_assignment && is_leader;
+            response.leader.clone_from(&it.former_leader);
+        }
         self.group.members.set_join(it.key, None);
         self.respond_to_join(awaiting, response);
         // Deviation: the session may have expired during the wait. Kafka then never removes the

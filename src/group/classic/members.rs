@@ -32,7 +32,6 @@ impl Awaiting {
     }
 }
 
-/// A member of a classic group.
 #[derive(Clone, Debug)]
 pub(in crate::group) struct Member {
     pub(in crate::group) instance_id: Option<Arc<str>>,
@@ -83,7 +82,6 @@ impl Member {
         }
     }
 
-    /// The member's metadata for `protocol`.
     #[inline]
     pub(in crate::group) fn metadata(&self, protocol: &str) -> Option<&Bytes> {
         self.protocols.iter().find(|it| *it.name == *protocol).map(|it| &it.metadata)

@@ -58,7 +58,7 @@ struct Count {
 ///
 /// Deviation: a name that one member lists twice counts once. Kafka counts it twice, and then no
 /// protocol is shared by exactly all members: one faulty client stops the group.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub(in crate::group) struct ProtocolCounts {
     counts: HashMap<Arc<str>, Count, FixedState>,
     lists: u64,
@@ -70,7 +70,6 @@ impl ProtocolCounts {
         Self { counts: HashMap::with_hasher(FixedState::with_seed(seed)), lists: 0 }
     }
 
-    /// The heap size of the hash table.
     pub(in crate::group) fn table_bytes(&self) -> usize {
         heap::allocation(self.counts.allocation_size())
     }
@@ -197,11 +196,6 @@ impl ClassicGroup {
             Some(topics) => topics.binary_search_by(|it| it.as_str().cmp(topic)).is_ok(),
             None => self.has_protocol_type(CONSUMER),
         }
-    }
-
-    /// Whether the subscribed topics are known.
-    pub(in crate::group) const fn knows_topics(&self) -> bool {
-        self.topics.is_some()
     }
 
     /// Recomputes the subscribed topics for a new generation. O(bytes).

@@ -13,7 +13,7 @@ use super::protocols::elect;
 use super::request::{
     ClassicGroupError, Heartbeat, JoinAnswer, JoinedMember, LeaveAnswer, LeaveGroup, LeavingMember,
 };
-use crate::group::runtime::{MemberKey, TimerKey};
+use crate::group::runtime::MemberKey;
 use crate::request_id::RequestId;
 
 impl ClassicGroup {
@@ -155,10 +155,9 @@ impl ClassicGroupMut<'_> {
     /// Handles the deadline of the join phase: extends the initial delay, or ends the phase.
     fn join_timed_out(&mut self) {
         let max_ms = self.config.initial_rebalance_delay_ms;
-        let Some(initial) = &mut self.group.initial else { return self.complete_join_phase() };
-        if !initial.is_extended || initial.remaining_ms == 0 {
-            return self.complete_join_phase();
-        }
+        let extended =
+            self.group.initial.as_mut().filter(|it| it.is_extended && it.remaining_ms != 0);
+        let Some(initial) = extended else { return self.complete_join_phase() };
         let delay_ms = max_ms.min(initial.remaining_ms);
         *initial = InitialDelay {
             delay_ms,
@@ -197,16 +196,14 @@ impl ClassicGroupMut<'_> {
         self.group.generation = self.group.generation.checked_add(1).unwrap_or(1);
         let (generation, members) = (self.group.generation, self.group.members.len());
         info!(group = self.id, generation, members, "a generation begins");
+        self.group.protocol = self.group.elect_protocol();
+        self.group.update_subscribed_topics();
         if self.group.members.is_empty() {
             self.cancel_phase();
-            self.group.protocol = None;
-            self.group.update_subscribed_topics();
             self.transition_to(ClassicGroupState::Empty);
             self.write_group();
             return;
         }
-        self.group.protocol = self.group.elect_protocol();
-        self.group.update_subscribed_topics();
         self.transition_to(ClassicGroupState::CompletingRebalance);
         self.each_member(|handle, key| {
             let members = &mut handle.group.members;
@@ -238,11 +235,9 @@ impl ClassicGroupMut<'_> {
         let members = &self.group.members;
         let has_joined =
             |key: &MemberKey| members.member(*key).is_some_and(|it| it.join().is_some());
-        if self.group.leader.as_ref().is_some_and(has_joined) {
-            return;
-        }
-        let first = members.iter().map(|(key, _, _)| key).find(has_joined);
-        self.group.leader = first.or(self.group.leader);
+        let mut candidates =
+            self.group.leader.into_iter().chain(members.iter().map(|(key, ..)| key));
+        self.group.leader = candidates.find(has_joined).or(self.group.leader);
     }
 
     /// Removes a member or a pending member id, logs `reason`, and fails the member's awaiting
@@ -271,7 +266,7 @@ impl ClassicGroupMut<'_> {
         heartbeat: &Heartbeat<'_>,
     ) -> Result<(), ClassicGroupError> {
         let key = self.group.members.check(heartbeat.member_id, heartbeat.instance_id)?;
-        self.check_generation(heartbeat.generation)?;
+        ClassicGroupError::check_generation(heartbeat.generation, self.group.generation)?;
         self.renew_session(key);
         if self.group.state == ClassicGroupState::PreparingRebalance {
             return Err(ClassicGroupError::Rebalancing);
@@ -290,8 +285,8 @@ impl ClassicGroupMut<'_> {
             member.response(result.map(drop))
         });
         let responses = responses.collect();
-        if has_left {
-            self.after_removal("a member has left");
+        if has_left && !self.group.is_empty() {
+            self.rebalance_or_complete("a member has left");
         }
         responses
     }
@@ -310,22 +305,8 @@ impl ClassicGroupMut<'_> {
         }
     }
 
-    /// Starts or completes a rebalance after a member or a pending member id was removed.
-    fn after_removal(&mut self, reason: &'static str) {
-        if !self.group.is_empty() {
-            self.rebalance_or_complete(reason);
-        }
-    }
-
-    pub(in crate::group) fn handle_timeout(&mut self, timer: TimerKey) {
-        match timer {
-            TimerKey::Member(_, key, _) => self.session_timed_out(key),
-            TimerKey::Group(_) => self.phase_timed_out(),
-        }
-    }
-
     /// The session of a member, or of a pending member id, has timed out.
-    fn session_timed_out(&mut self, key: MemberKey) {
+    pub(in crate::group) fn session_timed_out(&mut self, key: MemberKey) {
         self.cancel_session(key);
         match self.group.members.member(key) {
             None => {
@@ -338,13 +319,13 @@ impl ClassicGroupMut<'_> {
                 if !member.is_new && (member.join().is_some() || member.sync.is_some()) => {}
             Some(_) => {
                 self.evict(key, "its session has timed out");
-                self.after_removal("the session of a member has timed out");
+                self.rebalance_or_complete("the session of a member has timed out");
             }
         }
     }
 
     /// Handles the deadline of the join phase or of the sync phase.
-    fn phase_timed_out(&mut self) {
+    pub(in crate::group) fn phase_timed_out(&mut self) {
         self.cancel_phase();
         match self.group.state {
             ClassicGroupState::Empty => {}

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use uuid::fmt::Hyphenated;
 
 use super::group::{ClassicGroup, ClassicGroupMut, ClassicGroupState, Downgrade};
-use super::members::{Member, Members};
+use super::members::Member;
 use super::protocols::Protocol;
 use super::request::{JoinGroup, rebalance_timeout};
 use crate::group::runtime::{GroupLimit, MemberKey, RecordsSize};
@@ -112,7 +112,8 @@ pub(in crate::group) fn load_classic_group(
 ) -> ClassicGroup {
     let string = |string: Text<'_>| -> Arc<str> { string.to_str_lossy().into() };
     let protocol = record.protocol.map(string);
-    let mut members = Members::new(seed);
+    let mut group = ClassicGroup::new(seed, Timestamp::default());
+    let members = &mut group.members;
     // Without a protocol the members are dropped: no client could ever join their group.
     for member in record.members.iter().filter(|_| protocol.is_some()) {
         let id = string(member.member_id);
@@ -121,8 +122,8 @@ pub(in crate::group) fn load_classic_group(
         for key in members.find(&id).into_iter().chain(same_instance) {
             members.remove(key);
         }
-        let protocols = { protocol.iter().cloned() }
-            .map(|name| Protocol { name, metadata: Bytes::copy_from_slice(member.subscription) });
+        let protocols =
+            protocol.iter().map(|name| Protocol::new(name.clone(), member.subscription));
         let session_ms = member.session_timeout_ms;
         let member = Member::idle(
             instance_id,
@@ -134,20 +135,14 @@ pub(in crate::group) fn load_classic_group(
         members.insert(&id, session_ms, member);
     }
     let leader = record.leader.map(string).and_then(|leader| members.find(&leader));
-    let mut group = ClassicGroup {
-        state: if members.is_empty() {
-            ClassicGroupState::Empty
-        } else {
-            ClassicGroupState::Stable
-        },
-        changed: record.state_time,
-        protocol_type: Some(string(record.protocol_type)).filter(|it| !it.is_empty()),
-        protocol,
-        generation: record.generation,
-        leader: leader.or_else(|| members.first()),
-        members,
-        ..ClassicGroup::new(seed, Timestamp::default())
-    };
+    group.leader = leader.or_else(|| members.first());
+    if !members.is_empty() {
+        group.state = ClassicGroupState::Stable;
+    }
+    group.changed = record.state_time;
+    group.protocol_type = Some(string(record.protocol_type)).filter(|it| !it.is_empty());
+    group.protocol = protocol;
+    group.generation = record.generation;
     group.update_subscribed_topics();
     group
 }

@@ -168,7 +168,6 @@ pub struct JoinAnswer {
 }
 
 impl JoinAnswer {
-    /// Creates an error response.
     pub(in crate::group) const fn refused(
         error: ClassicGroupError,
         member_id: Option<Arc<str>>,
@@ -294,6 +293,13 @@ pub enum ClassicGroupError {
 }
 
 impl ClassicGroupError {
+    pub(in crate::group) const fn check_generation(
+        received: i32,
+        current: i32,
+    ) -> Result<(), Self> {
+        if received == current { Ok(()) } else { Err(Self::Generation { received, current }) }
+    }
+
     /// Kafka's error code.
     pub const fn code(&self) -> ErrorCode {
         match self {

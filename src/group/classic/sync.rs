@@ -20,7 +20,7 @@ impl ClassicGroupMut<'_> {
         sync: &SyncGroup<'_>,
     ) -> Result<Option<ClassicEvent>, ClassicGroupError> {
         let key = self.group.members.check(sync.member_id, sync.instance_id)?;
-        self.check_generation(sync.generation)?;
+        ClassicGroupError::check_generation(sync.generation, self.group.generation)?;
         self.check_protocol(key, sync)?;
         match self.group.state {
             ClassicGroupState::Empty => Err(ClassicGroupError::UnknownMember),
@@ -80,16 +80,6 @@ impl ClassicGroupMut<'_> {
             return Err(ClassicGroupError::Rebalancing);
         }
         Err(ClassicGroupError::Protocols)
-    }
-
-    /// Rejects a request whose generation is not the group's.
-    pub(super) const fn check_generation(&self, received: i32) -> Result<(), ClassicGroupError> {
-        let current = self.group.generation;
-        if received == current {
-            Ok(())
-        } else {
-            Err(ClassicGroupError::Generation { received, current })
-        }
     }
 
     fn mark_synced(&mut self, key: MemberKey) {
@@ -194,15 +184,13 @@ impl ClassicGroupMut<'_> {
     fn fail_awaiting(&mut self, key: MemberKey, request: RequestId, code: ErrorCode) {
         let Some(member) = self.group.members.member(key) else { return };
         let error = ClassicGroupError::Coordinator { code };
-        let is_unanswered =
-            |awaiting: &Awaiting| awaiting.request == request && !awaiting.has_response;
-        let response = if let Some(mut awaiting) = member.join().filter(is_unanswered) {
-            awaiting.has_response = true;
-            self.group.members.set_join(key, Some(awaiting));
+        let awaiting = Some(Awaiting::new(request));
+        let failed = Some(Awaiting { request, has_response: true });
+        let response = if member.join() == awaiting {
+            self.group.members.set_join(key, failed);
             ClassicResponse::Join(JoinAnswer::refused(error, None))
-        } else if let Some(mut awaiting) = member.sync.filter(is_unanswered) {
-            awaiting.has_response = true;
-            self.group.members.set_sync(key, Some(awaiting));
+        } else if member.sync == awaiting {
+            self.group.members.set_sync(key, failed);
             ClassicResponse::Sync(Err(error))
         } else {
             return;

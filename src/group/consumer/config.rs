@@ -32,16 +32,6 @@ pub enum MigrationPolicy {
     Disabled,
 }
 
-impl MigrationPolicy {
-    pub(in crate::group) const fn upgrades(self) -> bool {
-        matches!(self, Self::Bidirectional | Self::Upgrade)
-    }
-
-    pub(in crate::group) const fn downgrades(self) -> bool {
-        matches!(self, Self::Bidirectional | Self::Downgrade)
-    }
-}
-
 /// The broker's configs for consumer groups.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(in crate::group) struct ConsumerConfig {
@@ -85,7 +75,6 @@ impl ConsumerConfig {
         Some(&self.assignors.get(self.preferred_index(group)?)?.assignor)
     }
 
-    /// The index of the preferred assignor in `assignors`.
     pub(super) fn preferred_index(&self, group: &ConsumerGroup) -> Option<usize> {
         let (mut most, mut preferred) = (0, (!self.assignors.is_empty()).then_some(0));
         for (name, votes) in group.specific.votes.iter() {

@@ -112,14 +112,12 @@ impl MetadataRecord for MemberMetadata {
 }
 
 impl MemberMetadata {
-    /// The regular expression, if there is one.
     pub(in crate::group) fn regex(&self) -> Option<&str> {
         self.regex.as_deref().filter(|entry| !entry.is_empty())
     }
 }
 
 impl ConsumerMember {
-    /// The member's target assignment.
     pub(in crate::group) fn target(&self) -> &[TopicIdPartition] {
         self.target_record().map_or(&[], |target| target)
     }
@@ -144,7 +142,7 @@ pub(in crate::group) struct RegexEntry {
 
 /// The [type](GroupType) of consumer groups. Its counts depend only on the current members and
 /// regexes, not on the order of their records.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub(in crate::group) struct Consumer {
     /// Whether a record holds the group's epoch.
     has_epoch: bool,
@@ -197,21 +195,10 @@ impl GroupType for Consumer {
 
     fn new(hash_seed: u64) -> Self {
         Self {
-            has_epoch: false,
-            has_legacy_record: false,
-            votes: Counts::default(),
-            classic_members: 0,
             protocols: ProtocolCounts::new(hash_seed),
             owners: HashMap::with_hasher(FixedState::with_seed(hash_seed)),
-            topics: Counts::default(),
             changed_topics: Some(Vec::new()),
-            bytes: 0,
-            target_partitions: 0,
-            owned_partitions: 0,
-            peak_partitions: 0,
-            regex_entries: BTreeMap::new(),
-            subscribed_regexes: 0,
-            resolutions: Counts::default(),
+            ..Self::default()
         }
     }
 
@@ -416,7 +403,6 @@ impl Consumer {
 }
 
 impl ConsumerGroup {
-    /// How many of its members use the classic protocol.
     pub(in crate::group) const fn classic_members(&self) -> usize {
         self.specific.classic_members
     }
@@ -429,7 +415,7 @@ impl ConsumerGroup {
 
     /// Whether the group has a member of the consumer protocol that has not left temporarily. O(1).
     pub(in crate::group) const fn has_consumer_member(&self) -> bool {
-        self.classic_members() + self.away() < self.len()
+        self.classic_members() + self.away < self.len()
     }
 
     /// Whether no member owns a partition. O(1).

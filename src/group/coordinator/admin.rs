@@ -95,7 +95,8 @@ impl<'a> CommittedGroup<'a> {
             Kind::Classic(group) => ("classic", group.state.name()),
             Kind::Consumer(group) => ("consumer", self.state(group).name()),
             Kind::Streams(group) => ("streams", self.state(group).state.name()),
-            Kind::Unsupported(group) => (group.kind.name(), group.state()),
+            Kind::Unsupported(group) if group.is_share() => ("share", group.state()),
+            Kind::Unsupported(group) => ("streams", group.state()),
         };
         let protocol_type = match self.kind {
             Kind::Classic(group) => group.protocol_type.as_deref().unwrap_or_default(),
@@ -139,13 +140,10 @@ impl GroupCoordinator {
             let groups = group_ids.iter().map(|&id| (Box::from(id), refused)).collect();
             return self.respond(request, GroupResponse::DeleteGroups(groups));
         }
-        let mut results: Vec<(Box<str>, _)> = Vec::new();
         let mut named = BTreeSet::new();
-        for &id in group_ids {
-            if named.insert(id) {
-                results.push((id.into(), self.may_delete(id)));
-            }
-        }
+        let distinct = group_ids.iter().copied().filter(|&id| named.insert(id));
+        let results: Vec<_> =
+            distinct.map(|id| (Box::<str>::from(id), self.may_delete(id))).collect();
         for (id, result) in &results {
             if result.is_ok()
                 && let Some(key) = self.groups.key(id)

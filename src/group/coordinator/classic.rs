@@ -13,10 +13,10 @@ use crate::error_code::ErrorCode;
 use crate::group::classic::{
     Awaiting, ClassicEvent, ClassicGroup, ClassicGroupError, ClassicGroupMut, ClassicGroupView,
     ClassicResponse, ClassicRuntime, Heartbeat, JoinAnswer, JoinGroup, LeaveAnswer, LeaveGroup,
-    LeavingMember, SKIP_ASSIGNMENT, SyncGroup, check_first_protocols,
+    SKIP_ASSIGNMENT, SyncGroup, check_first_protocols,
 };
 use crate::group::consumer::{Consumer, ConsumerGroupError};
-use crate::group::migration::{ClassicMemberResponse, Joined, JoinerDowngrade, Upgrade};
+use crate::group::migration::{ClassicMemberResponse, Joined, Upgrade};
 use crate::group::modern::{ModernUndo, Removal, UndoEntry};
 use crate::group::runtime::{
     GroupEnv, GroupKey, Incarnation, Records, TimeoutKind, TimerKey, Timers, WriteFailure,
@@ -151,26 +151,24 @@ impl GroupCoordinator {
     ///
     /// O(1); for the leader, O(members).
     pub fn sync(&mut self, request: RequestId, sync: &SyncGroup<'_>, env: &mut GroupEnv<'_>) {
-        let outcome = match self.look_up(sync.group_id) {
-            Err(error) => Err(error),
-            Ok(GroupLookup::Classic(key)) => {
+        let outcome = self.look_up(sync.group_id).and_then(|lookup| match lookup {
+            GroupLookup::Classic(key) => {
                 let quota = self.quota();
-                self.classic(key, env)
-                    .and_then(|mut handle| {
-                        handle.group.sync_growth(sync).map_or(Ok(()), |it| quota.check(it))?;
-                        Ok(Some(handle.incarnation).zip(handle.sync(request, sync)?))
-                    })
-                    .map(|event| self.finish_classic_operation(event, env))
+                let mut handle = self.classic(key, env)?;
+                handle.group.sync_growth(sync).map_or(Ok(()), |it| quota.check(it))?;
+                let event = Some(handle.incarnation).zip(handle.sync(request, sync)?);
+                self.finish_classic_operation(event, env);
+                Ok(())
             }
-            Ok(GroupLookup::Mixed(key)) => {
+            GroupLookup::Mixed(key) => {
                 let handle =
                     self.modern::<Consumer>(key, env).ok_or(ClassicGroupError::UnknownMember);
-                handle.and_then(|mut it| it.sync_classic_member(request, sync)).map(|event| {
-                    self.finish_operation(Some(DeferredEvent::ClassicMember(event.into())), env);
-                })
+                let event = handle?.sync_classic_member(request, sync)?;
+                self.finish_operation(Some(DeferredEvent::ClassicMember(event.into())), env);
+                Ok(())
             }
-            Ok(GroupLookup::Other(_)) => Err(ClassicGroupError::UnknownMember),
-        };
+            GroupLookup::Other(_) => Err(ClassicGroupError::UnknownMember),
+        });
         if let Err(error) = outcome {
             self.respond(request, GroupResponse::SyncGroup(Err(error)));
         }
@@ -217,10 +215,8 @@ impl GroupCoordinator {
             }
             Ok(GroupLookup::Mixed(key)) => self.leave_consumer_group(key, leave, env),
             Ok(GroupLookup::Other(_)) => {
-                let unknown = |member: &LeavingMember<'_>| {
-                    member.response(Err(ClassicGroupError::UnknownMember))
-                };
-                let members = leave.members.iter().map(unknown).collect();
+                let unknown = Err(ClassicGroupError::UnknownMember);
+                let members = leave.members.iter().map(|it| it.response(unknown)).collect();
                 return self.respond(request, GroupResponse::LeaveGroup(Ok(members)));
             }
         };
@@ -263,11 +259,9 @@ impl GroupCoordinator {
         key: GroupKey,
         env: &GroupEnv<'_>,
     ) -> Result<ClassicGroupMut<'_>, ClassicGroupError> {
-        let incarnation =
-            self.groups.get(key).map(|group| Incarnation { key, serial: group.serial });
-        incarnation
-            .and_then(|it| self.classic_incarnation(it, env))
-            .ok_or(ClassicGroupError::UnknownMember)
+        let unknown = ClassicGroupError::UnknownMember;
+        let serial = self.groups.get(key).ok_or(unknown)?.serial;
+        self.classic_incarnation(Incarnation { key, serial }, env).ok_or(unknown)
     }
 
     /// Borrows this incarnation of a classic group, even if its creation was just rolled back.
@@ -327,12 +321,14 @@ impl GroupCoordinator {
 
     pub(super) fn classic_timed_out(&mut self, timer: TimerKey, env: &GroupEnv<'_>) {
         if let Ok(mut handle) = self.classic(timer.group(), env) {
-            handle.handle_timeout(timer);
+            match timer {
+                TimerKey::Member(_, key, _) => handle.session_timed_out(key),
+                TimerKey::Group(_) => handle.phase_timed_out(),
+            }
         }
         self.defer_operation(None, env);
     }
 
-    /// Calls `each` for every classic group.
     pub(super) fn each_classic_group(&mut self, env: &GroupEnv<'_>, each: fn(ClassicGroupMut<'_>)) {
         let keys: Vec<_> = self.groups.iter().map(|(key, _)| key).collect();
         for key in keys {
@@ -355,9 +351,9 @@ impl GroupCoordinator {
         let group = self.modern::<Consumer>(key, env).ok_or_else(unknown);
         let event = match group.and_then(|mut group| group.join(request, join, env.random)) {
             Ok(Joined::Respond(event)) => Ok(DeferredEvent::ClassicMember(event)),
-            Ok(Joined::Downgrade(it)) => {
-                self.downgrade_by_joiner(request, key, *it, join, env).ok_or_else(unknown)
-            }
+            Ok(Joined::Downgrade(classic, needs_rebalance)) => self
+                .downgrade_by_joiner(request, key, *classic, needs_rebalance, join, env)
+                .ok_or_else(unknown),
             Err(refusal) => Err(refusal),
         };
         match event {
@@ -424,22 +420,19 @@ impl GroupCoordinator {
         let ClassicMemberResponse { request, group, member_id, session_ms, sync_ms, response } =
             event;
         let ended = if sync_ms.is_some() { TimeoutKind::Join } else { TimeoutKind::Sync };
-        match self.modern::<Consumer>(group.key, env).filter(|handle| handle.incarnation == group) {
-            Some(mut handle) => match (handle.group.find(&member_id), result) {
-                (Some(key), Ok(())) => {
-                    handle.cancel_timer(key, ended);
-                    handle.set_timer(key, TimeoutKind::Session, session_ms);
-                    if let Some(sync_ms) = sync_ms {
-                        handle.set_timer(key, TimeoutKind::Sync, sync_ms);
-                    }
+        let handle = self.modern::<Consumer>(group.key, env).filter(|it| it.incarnation == group);
+        match (handle.and_then(|it| Some((it.group.find(&member_id)?, it))), result) {
+            (Some((key, mut handle)), Ok(())) => {
+                handle.cancel_timer(key, ended);
+                handle.set_timer(key, TimeoutKind::Session, session_ms);
+                if let Some(sync_ms) = sync_ms {
+                    handle.set_timer(key, TimeoutKind::Sync, sync_ms);
                 }
-                // Deviation: the join may still be committed. Kafka gives the member no session.
-                (Some(key), Err(WriteFailure::TimedOut)) => handle.sync_timers(key),
-                (None, Ok(())) => self.cancel_displaced_timer(group, &member_id, ended),
-                _ => {}
-            },
-            None if result.is_ok() => self.cancel_displaced_timer(group, &member_id, ended),
-            None => {}
+            }
+            // Deviation: the join may still be committed. Kafka gives the member no session.
+            (Some((key, mut handle)), Err(WriteFailure::TimedOut)) => handle.sync_timers(key),
+            (None, Ok(())) => self.cancel_displaced_timer(group, &member_id, ended),
+            _ => {}
         }
         self.respond(request, GroupResponse::from(response).with_write_result(result));
     }
@@ -514,7 +507,8 @@ impl GroupCoordinator {
         &mut self,
         request: RequestId,
         key: GroupKey,
-        JoinerDowngrade { classic, needs_rebalance }: JoinerDowngrade,
+        classic: ClassicGroup,
+        needs_rebalance: bool,
         join: &JoinGroup<'_>,
         env: &GroupEnv<'_>,
     ) -> Option<DeferredEvent> {

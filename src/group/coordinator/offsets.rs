@@ -386,7 +386,7 @@ fn with_view<R>(
                 state_time: group.changed,
                 protocol_type: group.protocol_type.as_deref(),
                 generation: group.generation,
-                topics: if group.knows_topics() { known } else { Topics::Unknown },
+                topics: if group.topics.is_some() { known } else { Topics::Unknown },
                 has_member: members.find(member_id).and_then(|key| members.member(key)).is_some(),
                 instance_member: instance.map(|slot| &*slot.id),
                 has_pending_members: members.pending() > 0,

@@ -21,7 +21,6 @@ use crate::time::Monotonic;
 /// A group backs off after the rollback of an assignment with at least this many records.
 const BACKOFF_MIN_RECORDS: usize = 100;
 
-/// The undo entry of one change.
 #[derive(Clone, Debug)]
 pub(super) enum Undo {
     /// Restores the group that had this key before, or removes the group if there was none.
@@ -259,12 +258,9 @@ impl GroupCoordinator {
         let mut found = live.map(|(key, group)| (key, CommittedGroup::of(group)));
         for change in self.runtime.journal.changes().rev() {
             let key = change.group();
-            if found.as_ref().is_some_and(|(found, _)| *found == key) {
+            if found.as_ref().is_none_or(|(found, _)| *found == key) {
                 let before = change.before(found.take().map(|(_, group)| group));
                 found = before.filter(|group| group.id == group_id).map(|group| (key, group));
-            } else if found.is_none() {
-                let before = change.before(None).filter(|group| group.id == group_id);
-                found = before.map(|group| (key, group));
             }
         }
         found.map(|(_, group)| group)

@@ -203,7 +203,10 @@ impl GroupTable {
     /// Returns the slot of a timer. `None` if its group or member is gone.
     pub(super) fn timer(&mut self, key: TimerKey) -> Option<&mut Option<Timer>> {
         match (&mut self.get_mut(key.group())?.kind, key) {
-            (Kind::Classic(group), _) => group.timer(key),
+            (Kind::Classic(group), TimerKey::Group(_)) => Some(&mut group.phase),
+            (Kind::Classic(group), TimerKey::Member(_, member, _)) => {
+                Some(&mut group.members.slot_mut(member)?.session)
+            }
             (Kind::Consumer(group), TimerKey::Member(_, member, timeout)) => {
                 group.timer(member, timeout)
             }
@@ -224,13 +227,6 @@ pub(super) enum UnsupportedType {
 }
 
 impl UnsupportedType {
-    pub(super) const fn name(self) -> &'static str {
-        match self {
-            Self::Share => "share",
-            Self::Streams => "streams",
-        }
-    }
-
     /// Maps a record key type to its group type and subject. `None` for the group's own metadata
     /// record, and for other group types.
     pub(super) const fn of_key(key_type: i16) -> Option<(Self, Subject)> {
@@ -263,7 +259,6 @@ pub(super) struct UnsupportedGroup {
     pub(super) kind: UnsupportedType,
     /// The ids of its members.
     pub(super) members: BTreeSet<Box<[u8]>>,
-    /// The heap size of the member ids.
     pub(super) id_bytes: usize,
 }
 

@@ -15,14 +15,13 @@ use crate::group::classic::{
 };
 use crate::group::consumer::{
     ClassicMetadata, ConsumerConfig, ConsumerGroup, ConsumerGroupError, ConsumerGroupMut,
-    ConsumerMember, ConsumerRecord, CurrentAssignment, MemberMetadata, OwnedPartition,
-    PARTITION_BYTES,
+    ConsumerMember, ConsumerRecord, CurrentAssignment, MemberMetadata, MigrationPolicy,
+    OwnedPartition, PARTITION_BYTES,
 };
 use crate::group::heap::HeapSize;
 use crate::group::modern::{Backoff, Change, GroupType, MemberState, Removal};
 use crate::group::protocol::{Assignment, CONSUMER, Subscription};
 use crate::group::runtime::{GroupEnv, MemberKey, TimeoutKind, Usage};
-use crate::group::shared_list::SharedList;
 use crate::metadata::MetadataImage;
 use crate::sort::{sort, sort_by_key};
 use crate::time::Timestamp;
@@ -79,7 +78,7 @@ impl Upgrade {
         env: &GroupEnv<'_>,
     ) -> Result<Self, ConsumerGroupError> {
         let refused = ConsumerGroupError::NoGroup;
-        if !config.migration.upgrades()
+        if !matches!(config.migration, MigrationPolicy::Bidirectional | MigrationPolicy::Upgrade)
             || !classic.has_protocol_type(CONSUMER)
             || classic.members.len() > config.modern.max_size
             // Only a corrupt log has a member id that does not fit into a key.
@@ -132,11 +131,10 @@ impl Upgrade {
         for member in &members {
             let owned = member.owned.iter();
             let assignment = CurrentAssignment {
-                state: MemberState::Stable,
                 epoch,
                 former_epoch: epoch,
                 assigned: owned.map(|&partition| OwnedPartition { partition, epoch }).collect(),
-                pending: SharedList::EMPTY,
+                ..CurrentAssignment::NEW
             };
             handle.write(Change::Assignment(&member.id, Some(assignment)));
             if let Some(member) = handle.group.find(&member.id) {
@@ -248,25 +246,9 @@ fn partitions_in(bytes: &[u8], image: &dyn MetadataImage) -> Option<Vec<TopicIdP
     Some(known_partitions(topics.into_iter(), image))
 }
 
-/// The cause of a downgrade.
-#[derive(Clone, Copy, Debug)]
-enum Cause<'a> {
-    /// These members are removed. Their keys are sorted.
-    Leavers(&'a [MemberKey]),
-    /// The last member of the consumer protocol is static, and has rejoined with the classic one.
-    Joiner(&'a str),
-}
-
-/// The classic group from a downgrade by a static member's rejoin, before it replaces the consumer
-/// group.
-pub(in crate::group) struct JoinerDowngrade {
-    pub(in crate::group) classic: ClassicGroup,
-    pub(in crate::group) needs_rebalance: bool,
-}
-
 impl ConsumerGroup {
     /// Whether each member except `member_id` has received its whole target assignment.
-    fn is_reconciled_without(&self, member_id: &str) -> bool {
+    pub(super) fn is_reconciled_without(&self, member_id: &str) -> bool {
         let is_reconciled = |member: &ConsumerMember| {
             let assignment = member.assignment();
             let assigned = assignment.assigned.iter().map(|owned| owned.partition);
@@ -285,9 +267,10 @@ impl ConsumerGroupMut<'_> {
     /// Whether the group may be downgraded with `members` classic members remaining. `false` right
     /// after the log rejected a downgrade, so that the last consumer protocol member can leave.
     pub(super) fn may_downgrade(&self, members: usize) -> bool {
+        let policy = self.context.config.migration;
         (1..=self.context.classic.group_max_size).contains(&members)
             && self.backoff.may_rebalance(self.now).is_ok()
-            && self.context.config.migration.downgrades()
+            && matches!(policy, MigrationPolicy::Bidirectional | MigrationPolicy::Downgrade)
     }
 
     /// Begins a downgrade if only classic members remain once `leavers` are removed.
@@ -307,21 +290,20 @@ impl ConsumerGroupMut<'_> {
         let fenced = consumers.filter(|_| removal != Removal::Left);
         let mut fenced: Vec<_> = fenced.map(|member| member.id().into()).collect();
         sort(&mut fenced);
-        let mut classic = self.downgrade(Cause::Leavers(leavers), group.epoch());
+        let mut classic = self.downgrade(leavers, None, group.epoch());
         classic.fenced_consumers = fenced.into();
         Some(classic)
     }
 
-    /// Begins the downgrade for a static member that has rejoined with the classic protocol.
-    pub(super) fn downgrade_for(&mut self, member_id: &str, generation: i32) -> JoinerDowngrade {
-        let needs_rebalance = !self.group.is_reconciled_without(member_id);
-        let classic = self.downgrade(Cause::Joiner(member_id), generation);
-        JoinerDowngrade { classic, needs_rebalance }
-    }
-
     /// Writes the tombstones of the consumer group. Returns the stable classic group that is to
-    /// replace it, in which each member has its target.
-    fn downgrade(&mut self, cause: Cause<'_>, generation: i32) -> ClassicGroup {
+    /// replace it, in which each member has its target. The sorted `leavers` are left out; `joiner`
+    /// is the static member that has rejoined with the classic protocol.
+    pub(super) fn downgrade(
+        &mut self,
+        leavers: &[MemberKey],
+        joiner: Option<&str>,
+        generation: i32,
+    ) -> ClassicGroup {
         let group = &*self.group;
         info!(group = self.id, generation, "downgrade to a classic group");
         group.put_tombstones(self.id, self.journal.records());
@@ -329,13 +311,11 @@ impl ConsumerGroupMut<'_> {
         classic.state = ClassicGroupState::Stable;
         classic.protocol_type = Some(CONSUMER.into());
         classic.generation = generation;
-        let has_new_static_id = matches!(cause, Cause::Joiner(_));
-        classic.downgrade = Some(Downgrade { is_loaded: false, has_new_static_id });
-        let is_last = |id: &str| matches!(cause, Cause::Joiner(joiner) if joiner == id);
-        let has_left =
-            |key| matches!(cause, Cause::Leavers(them) if them.binary_search(&key).is_ok());
-        let others = group.members().filter(|(_, member)| !is_last(member.id()));
-        let last = group.members().filter(|(_, member)| is_last(member.id()));
+        classic.downgrade =
+            Some(Downgrade { is_loaded: false, has_new_static_id: joiner.is_some() });
+        let has_left = |key| leavers.binary_search(&key).is_ok();
+        let others = group.members().filter(|(_, member)| joiner != Some(member.id()));
+        let last = group.members().filter(|(_, member)| joiner == Some(member.id()));
         for (key, member) in others.chain(last).filter(|(key, _)| !has_left(*key)) {
             let metadata = member.metadata();
             let Some(classic_metadata) = &metadata.classic else { continue };
@@ -370,10 +350,8 @@ impl ConsumerGroupMut<'_> {
                 entry.assignment = assignment_bytes(&subscription, target, self.image);
             }
         }
-        classic.leader = match cause {
-            Cause::Leavers(_) => classic.members.first(),
-            Cause::Joiner(joiner) => classic.members.find(joiner),
-        };
+        classic.leader =
+            joiner.map_or_else(|| classic.members.first(), |id| classic.members.find(id));
         classic.update_subscribed_topics();
         classic
     }

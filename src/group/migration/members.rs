@@ -4,13 +4,12 @@ use alloc::boxed::Box;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
-use super::conversion::JoinerDowngrade;
 use super::embedded::{assignment_bytes, known_partitions, subscribed};
 use crate::codec::SHORT_STRING_MAX;
 use crate::error_code::ErrorCode;
 use crate::group::classic::{
-    ClassicGroupError, ClassicResponse, JoinAnswer, JoinGroup, LeaveAnswer, LeaveGroup,
-    MEMBER_ID_REQUIRED, Protocol, SyncAnswer, SyncGroup, rebalance_timeout,
+    ClassicGroup, ClassicGroupError, ClassicResponse, JoinAnswer, JoinGroup, LeaveAnswer,
+    LeaveGroup, MEMBER_ID_REQUIRED, Protocol, SyncAnswer, SyncGroup, rebalance_timeout,
 };
 use crate::group::consumer::{
     ClassicMetadata, ConsumerGroup, ConsumerGroupError, ConsumerGroupMut, ConsumerMember,
@@ -28,7 +27,9 @@ use crate::topic::TopicId;
 /// The remaining step of a `JoinGroup` that a consumer group has accepted.
 pub(in crate::group) enum Joined {
     Respond(Box<ClassicMemberResponse>),
-    Downgrade(Box<JoinerDowngrade>),
+    /// The classic group from a downgrade by a static member's rejoin, before it replaces the
+    /// consumer group, and whether it needs a rebalance.
+    Downgrade(Box<ClassicGroup>, bool),
 }
 
 /// The error of a `JoinGroup`, and the member id for its response.
@@ -103,7 +104,9 @@ impl ConsumerGroupMut<'_> {
         let update = update.map_err(failed)?;
         self.bump_epoch_if_due(update.bump).map_err(failed)?;
         if downgrades {
-            return Ok(Joined::Downgrade(Box::new(self.downgrade_for(member_id, generation))));
+            let needs_rebalance = !self.group.is_reconciled_without(member_id);
+            let classic = self.downgrade(&[], Some(member_id), generation);
+            return Ok(Joined::Downgrade(Box::new(classic), needs_rebalance));
         }
         self.assign(Some(&update)).map_err(failed)?;
         let owned = known_partitions(subscription.owned.iter(), self.image);
@@ -273,11 +276,8 @@ impl ConsumerGroup {
         let key = self.validate_member(member_id, instance_id).map_err(member_error)?;
         let member = self.member(key).filter(|member| member.metadata().classic.is_some());
         let current = member.ok_or(ClassicGroupError::UnknownMember)?.assignment().epoch;
-        if generation == current {
-            Ok(key)
-        } else {
-            Err(ClassicGroupError::Generation { received: generation, current })
-        }
+        ClassicGroupError::check_generation(generation, current)?;
+        Ok(key)
     }
 
     /// The members that a `LeaveGroup` names, sorted and distinct, and its response. An

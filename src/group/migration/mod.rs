@@ -13,5 +13,5 @@ mod conversion;
 mod embedded;
 mod members;
 
-pub(super) use conversion::{JoinerDowngrade, Upgrade};
+pub(super) use conversion::Upgrade;
 pub(super) use members::{ClassicMemberResponse, Joined};

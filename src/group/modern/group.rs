@@ -81,7 +81,7 @@ impl<K: GroupType> AssignmentState<K> {
 pub(in crate::group) struct Member<K: GroupType> {
     pub(in crate::group) timers: MemberTimers,
     id: InlineString<56>,
-    pub(super) has_metadata: bool,
+    pub(in crate::group) has_metadata: bool,
     metadata: K::Metadata,
     /// `None` means no record, which differs from a record with an empty target.
     target: Option<K::Target>,
@@ -129,11 +129,6 @@ impl<K: GroupType> Member<K> {
         &self.metadata
     }
 
-    /// Whether the member has a metadata record.
-    pub(in crate::group) const fn has_metadata(&self) -> bool {
-        self.has_metadata
-    }
-
     /// The member's target assignment, if it has such a record.
     pub(in crate::group) const fn target_record(&self) -> Option<&K::Target> {
         self.target.as_ref()
@@ -174,7 +169,6 @@ impl<K: GroupType> Member<K> {
 pub(in crate::group) struct ModernGroup<K: GroupType> {
     /// The group epoch and metadata hash, set by a [record](GroupType::Record) of the group type.
     pub(in crate::group) metadata: GroupMetadata,
-    /// The state that is specific to the group type.
     pub(in crate::group) specific: K,
     /// When the last member left, or when the group was loaded empty. Not persisted.
     pub(in crate::group) empty_since: Option<Timestamp>,
@@ -187,7 +181,8 @@ pub(in crate::group) struct ModernGroup<K: GroupType> {
     instances: BTreeMap<Box<str>, MemberKey>,
     /// The count of `Stable` members per member epoch.
     reconciled: Counts<i32>,
-    away: usize,
+    /// How many static members have left temporarily.
+    pub(in crate::group) away: usize,
     /// The [heap size](Member::bytes) of the members and of their metadata.
     member_bytes: usize,
 }
@@ -220,7 +215,6 @@ impl<K: GroupType> ModernGroup<K> {
         }
     }
 
-    /// The member count.
     pub(in crate::group) const fn len(&self) -> usize {
         self.order.len()
     }
@@ -239,11 +233,6 @@ impl<K: GroupType> ModernGroup<K> {
 
     pub(in crate::group) const fn assignment_time(&self) -> Timestamp {
         self.assignment_time
-    }
-
-    /// How many static members have left temporarily.
-    pub(in crate::group) const fn away(&self) -> usize {
-        self.away
     }
 
     /// The next group epoch. It exceeds the assignment epoch even if the record of the current

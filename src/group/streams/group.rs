@@ -321,7 +321,7 @@ impl GroupType for Streams {
         if member.metadata().user_endpoint != before.user_endpoint {
             self.soft.endpoints.invalidate();
         }
-        if !member.has_metadata() {
+        if !member.has_metadata {
             self.soft.set_task_offsets(member.id(), None);
         }
     }
