@@ -193,7 +193,9 @@ impl<'a> Reader<'a> {
         field: &'static str,
     ) -> Result<Option<usize>, Malformed> {
         let count = self.int32(field)?;
-        Self::length(count.into()).map(|count| self.check_count(count, min_element_size, field)).transpose()
+        Self::length(count.into())
+            .map(|count| self.check_count(count, min_element_size, field))
+            .transpose()
     }
 
     /// The number of elements of a `COMPACT_ARRAY`, or null. Each element takes at least
@@ -214,7 +216,11 @@ impl<'a> Reader<'a> {
         field: &'static str,
     ) -> Result<usize, Malformed> {
         let fits = count <= self.0.len() / min_element_size.max(1);
-        if fits { Ok(count) } else { Err(self.truncated(count.saturating_mul(min_element_size), field)) }
+        if fits {
+            Ok(count)
+        } else {
+            Err(self.truncated(count.saturating_mul(min_element_size), field))
+        }
     }
 
     /// Passes each tagged field to `read`, which ignores unknown tags.

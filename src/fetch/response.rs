@@ -375,7 +375,8 @@ impl PartitionTable {
                 bytes += sizes.rare_fields(read);
             }
         }
-        bytes += sizes.extra_length_bytes(partitions - topic_start) + sizes.extra_length_bytes(topics);
+        bytes +=
+            sizes.extra_length_bytes(partitions - topic_start) + sizes.extra_length_bytes(topics);
         u64::from(sizes.empty) + partitions * u64::from(sizes.partition) + bytes
     }
 

@@ -226,7 +226,8 @@ impl PartitionTable {
                 partitions = rest;
             }
             for requested in partitions {
-                let found = any_topic.and_then(|topic| self.find_in_topic(topic, requested.partition));
+                let found =
+                    any_topic.and_then(|topic| self.find_in_topic(topic, requested.partition));
                 if let Some(entry) = found.and_then(|slot| self.entry_mut(slot)) {
                     entry.set_params(&requested.params);
                     if let Some((delta, slot)) = delta.as_deref_mut().zip(found) {

@@ -253,7 +253,8 @@ impl QuorumState {
             EpochState::Resigned(state) => Some(state.remaining_election_ms(now)),
             EpochState::Prospective(_) | EpochState::Follower(_) | EpochState::Leader(_) => None,
         };
-        let timeout_ms = kept_timeout_ms.unwrap_or_else(|| self.config.random_election_timeout(random));
+        let timeout_ms =
+            kept_timeout_ms.unwrap_or_else(|| self.config.random_election_timeout(random));
         let next = Unattached {
             epoch,
             leader_id,

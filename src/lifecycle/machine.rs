@@ -135,7 +135,11 @@ impl BrokerLifecycle {
         result: Result<i64, ErrorCode>,
         now: Monotonic,
     ) {
-        if self.in_flight.take_if(|it| it.request == request && it.offline_count.is_none()).is_none() {
+        if self
+            .in_flight
+            .take_if(|it| it.request == request && it.offline_count.is_none())
+            .is_none()
+        {
             return;
         }
         match result {
@@ -157,7 +161,8 @@ impl BrokerLifecycle {
         result: Result<HeartbeatResponse, ErrorCode>,
         now: Monotonic,
     ) {
-        let in_flight = self.in_flight.take_if(|it| it.request == request && it.offline_count.is_some());
+        let in_flight =
+            self.in_flight.take_if(|it| it.request == request && it.offline_count.is_some());
         let Some(InFlight { offline_count: Some(offline_count), .. }) = in_flight else { return };
         let response = match result {
             Ok(response) => response,

@@ -161,7 +161,11 @@ pub(super) struct Transactions {
 
 impl Transactions {
     pub(super) const fn new() -> Self {
-        Self { ongoing: Ordered::new(), unreplicated: Unreplicated::new(), unconfirmed: VecDeque::new() }
+        Self {
+            ongoing: Ordered::new(),
+            unreplicated: Unreplicated::new(),
+            unconfirmed: VecDeque::new(),
+        }
     }
 
     pub(super) fn clear(&mut self) {
@@ -228,7 +232,8 @@ impl Transactions {
 
     /// Confirms the oldest completed transaction, which makes it an unreplicated transaction.
     pub(super) fn confirm_oldest(&mut self) {
-        let Some(CompletedTransaction { first_offset, last_offset, .. }) = self.unconfirmed.pop_front()
+        let Some(CompletedTransaction { first_offset, last_offset, .. }) =
+            self.unconfirmed.pop_front()
         else {
             return;
         };

@@ -299,7 +299,11 @@ impl Operation {
     }
 
     /// Whether the operation waits for the plugin to store this epoch's description for this group.
-    pub(super) fn awaits_set(&self, expected_group: &Arc<str>, expected_epoch: TopologyEpoch) -> bool {
+    pub(super) fn awaits_set(
+        &self,
+        expected_group: &Arc<str>,
+        expected_epoch: TopologyEpoch,
+    ) -> bool {
         matches!(&self.kind, Kind::Push(Push { group_id, epoch, step: PushStep::Calling })
             if group_id == expected_group && *epoch == expected_epoch)
     }
@@ -414,7 +418,8 @@ impl TopologyManager {
         now: Monotonic,
     ) {
         let waiting = self.waiting_operation(call.token());
-        if waiting.is_some_and(|(operation, _)| operation.awaits_set(call.group_id(), call.epoch())) {
+        if waiting.is_some_and(|(operation, _)| operation.awaits_set(call.group_id(), call.epoch()))
+        {
             self.on_call_result(call.token(), ending, groups, random, now);
         }
     }
@@ -431,7 +436,8 @@ impl TopologyManager {
         now: Monotonic,
     ) {
         let waiting = self.waiting_operation(call.token());
-        if waiting.is_some_and(|(operation, index)| operation.awaits_delete(call.group_id(), index)) {
+        if waiting.is_some_and(|(operation, index)| operation.awaits_delete(call.group_id(), index))
+        {
             self.on_call_result(call.token(), ending, groups, random, now);
         }
     }

@@ -298,7 +298,9 @@ impl TopologyManager {
         manager.uncleaned.extend(state.uncleaned.iter().cloned());
         for (id, operation) in &state.operations {
             if !operation.is_lost {
-                manager.busy.extend(operation.locked_groups().into_iter().map(|group_id| (group_id, *id)));
+                manager
+                    .busy
+                    .extend(operation.locked_groups().into_iter().map(|group_id| (group_id, *id)));
                 let unlocked_early = operation.unlocked_early();
                 manager
                     .unlocked_early
@@ -401,7 +403,8 @@ impl TopologyState {
         let next = self.next_token;
         let is_numbered = self.shard.is_none() || next.leader_epoch() >= 0;
         let is_issued = |call: &CallState| call.token < next;
-        if !is_numbered || next.number() > SEQUENCE_MAX || !self.calls.last().is_none_or(is_issued) {
+        if !is_numbered || next.number() > SEQUENCE_MAX || !self.calls.last().is_none_or(is_issued)
+        {
             return Err(TopologyStateError::Numbers { list: "calls" });
         }
         let mut calls: Vec<_> = self.calls.iter().map(|it| (it.operation, it.index)).collect();

@@ -156,7 +156,12 @@ impl FetchHandler<'_> {
         let (mut missing, mut reserved, mut must_respond) = (None, None::<Reservation>, false);
         loop {
             let pass = block_if_large(visit.to_read.len() * PARTITION_COST, || {
-                reader.read(self.replicas, &visit.topics, &visit.to_read, self.network.max_record_bytes())
+                reader.read(
+                    self.replicas,
+                    &visit.topics,
+                    &visit.to_read,
+                    self.network.max_record_bytes(),
+                )
             });
             self.stats.partitions_read.add(pass.reads.len());
             // A partition that was already missing at the first read does not end the wait. A

@@ -2,7 +2,7 @@
 //! their high watermarks. Kafka: `LogManager`.
 
 use crate::internal::{OFFSETS_TOPIC, TRANSACTION_STATE_TOPIC};
-use crate::log::{Log, LogConfig, LogContext, Recovered, LogResources, Verified};
+use crate::log::{Log, LogConfig, LogContext, LogResources, Recovered, Verified};
 use crate::memory::Limits;
 use crate::memory::budget::Budget;
 use crate::partition::Replicas;

@@ -158,7 +158,12 @@ impl Verified {
                         _ if self.is_unclean => Some(damaged_at(position, end, invalid)),
                         _ => return Err(damaged_at(position, end, invalid)),
                     };
-                    self.invalid_tails.push(InvalidTail { segment: base, position, bytes: bytes.len(), damage });
+                    self.invalid_tails.push(InvalidTail {
+                        segment: base,
+                        position,
+                        bytes: bytes.len(),
+                        damage,
+                    });
                     break;
                 }
             };

@@ -123,7 +123,8 @@ async fn the_partitions_of_one_produce_request_are_added_in_one_write() {
     partitions.extend([1, 2].map(|index| partitions[0].clone().with_index(index)));
 
     let topics = test_broker.broker.topics();
-    let records = || topics.partition(TRANSACTION_STATE_TOPIC, 0).unwrap().with_log(|log| log.end_offset());
+    let records =
+        || topics.partition(TRANSACTION_STATE_TOPIC, 0).unwrap().with_log(|log| log.end_offset());
     let before = records();
     // An older client has to add its partitions itself.
     for (version, error, written) in

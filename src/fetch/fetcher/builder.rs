@@ -92,7 +92,8 @@ impl FetcherSession {
             count += 1;
         }
 
-        let has_same_partitions = !has_removed && builder.existing_count == count && !builder.needs_full_diff;
+        let has_same_partitions =
+            !has_removed && builder.existing_count == count && !builder.needs_full_diff;
         if has_same_partitions && builder.session.known_ids.uses_topic_ids() {
             return builder.build_alterations();
         }
@@ -160,7 +161,9 @@ impl<'a> WishList<'a> {
     ///
     /// O(1) if nothing changed, else O(partitions of the session).
     pub fn build(self) -> FetchPlan<'a> {
-        let Self { session, generation, is_full, lacks_ids, existing_count, needs_full_diff, .. } = self;
+        let Self {
+            session, generation, is_full, lacks_ids, existing_count, needs_full_diff, ..
+        } = self;
         let can_forget_by_id = if is_full {
             session.replace_partitions(generation, existing_count);
             true
@@ -409,8 +412,8 @@ impl FetcherSession {
             let previous = self.topics.record_dropped(dropped.topic, index);
             let (earlier, later) = self.dropped.split_at_mut(position);
             let previous = earlier.get_mut(previous as usize);
-            let Some(previous) =
-                previous.filter(|previous| previous.topic == dropped.topic && previous.id == dropped.id)
+            let Some(previous) = previous
+                .filter(|previous| previous.topic == dropped.topic && previous.id == dropped.id)
             else {
                 continue;
             };

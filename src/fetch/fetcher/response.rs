@@ -155,8 +155,10 @@ impl FetcherSession {
         if contents.partitions == 0 && head.throttle_time_ms > 0 {
             return (ResponseVerdict::Throttled, FetchMetadata::INITIAL);
         }
-        let mismatch =
-            Mismatch { missing_partitions: self.order.len() - contents.in_session, ..contents.extra };
+        let mismatch = Mismatch {
+            missing_partitions: self.order.len() - contents.in_session,
+            ..contents.extra
+        };
         if !mismatch.is_none() {
             let next = match self.leaked_session {
                 LeakedSession::Leave => FetchMetadata::INITIAL,

@@ -252,7 +252,8 @@ impl FormatRequest<'_> {
                 (Some(_), None) => DirectoryKind::DynamicMetadataNonVoter,
             };
             let local_voter = local_voter.filter(|_| kind == DirectoryKind::DynamicMetadataVoter);
-            let id = local_voter.map_or_else(|| DirectoryId::random(random), DynamicVoter::directory_id);
+            let id =
+                local_voter.map_or_else(|| DirectoryId::random(random), DynamicVoter::directory_id);
             NewDirectory { path: directory.path.to_string(), id, kind }
         });
         Ok(directories.collect())

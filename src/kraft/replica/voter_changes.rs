@@ -145,8 +145,7 @@ impl Replica {
                     let state = replica.quorum.state();
                     let (leader_id, epoch) = (state.leader_id().unwrap_or(-1), state.epoch());
                     let endpoints = state.leader_endpoints();
-                    let leader =
-                        CurrentLeader::new(leader_id, epoch, endpoints, &request.listener);
+                    let leader = CurrentLeader::new(leader_id, epoch, endpoints, &request.listener);
                     replica.reject_change(id, error, Some(leader));
                 }
             }

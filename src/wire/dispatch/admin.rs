@@ -96,9 +96,10 @@ pub(super) fn describe_classic(request: &DescribeGroupsRequest, context: &Contex
         described_group(id, shard.coordinator().describe(id), version)
     });
     Exchange::of(calls, move |replies, context| {
-        let mut groups = partitioned_ids.merge(replies.into_iter().map(Reply::into_value), |id, code| {
-            described_group(id, Err(ClassicGroupError::Coordinator { code }), version)
-        });
+        let mut groups = partitioned_ids
+            .merge(replies.into_iter().map(Reply::into_value), |id, code| {
+                described_group(id, Err(ClassicGroupError::Coordinator { code }), version)
+            });
         for group in groups.iter_mut().filter(|group| has_operations && group.error_code == 0) {
             group.authorized_operations = context.group_operations(&group.group_id);
         }
@@ -123,7 +124,8 @@ pub(super) fn describe_consumer(
         group.with_error_code(code.code())
     };
     Exchange::of(calls, move |replies, context| {
-        let mut groups = partitioned_ids.merge(replies.into_iter().map(Reply::into_value), error_result);
+        let mut groups =
+            partitioned_ids.merge(replies.into_iter().map(Reply::into_value), error_result);
         for group in groups.iter_mut().filter(|group| group.error_code == 0) {
             let assignments =
                 group.members.iter().flat_map(|it| [&it.assignment, &it.target_assignment]);
@@ -222,7 +224,8 @@ pub(super) fn describe_transactions(
     });
     Exchange::of(calls, |replies, context| {
         let results = replies.into_iter().map(Reply::into_value);
-        let mut states = partitioned_ids.merge(results, |id, code| transaction_state(id, Err(code)));
+        let mut states =
+            partitioned_ids.merge(results, |id, code| transaction_state(id, Err(code)));
         for state in &mut states {
             state.topics.retain(|it| context.may_describe(&it.topic));
         }

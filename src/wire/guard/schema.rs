@@ -245,7 +245,8 @@ impl Kind {
             Self::Bytes | Self::Array(_) => 4,
             Self::Struct(fields) => {
                 let untagged = fields.iter().filter(|field| field.is_untagged(version));
-                let fields_size: usize = untagged.map(|field| field.kind.min_size(version, flexible)).sum();
+                let fields_size: usize =
+                    untagged.map(|field| field.kind.min_size(version, flexible)).sum();
                 fields_size + usize::from(flexible)
             }
         }

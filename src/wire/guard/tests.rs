@@ -247,8 +247,10 @@ fn the_smallest_elements_decode_within_the_bound() {
 fn oversized_counts_are_rejected_without_allocating() {
     for_each_message(|side, message, version| {
         for index in 0..arrays(message.fields) {
-            let one_element = MessageBuilder::message(side, message, version, Some((index, Fill::Elements(1))));
-            let empty = MessageBuilder::message(side, message, version, Some((index, Fill::Elements(0))));
+            let one_element =
+                MessageBuilder::message(side, message, version, Some((index, Fill::Elements(1))));
+            let empty =
+                MessageBuilder::message(side, message, version, Some((index, Fill::Elements(0))));
             if one_element == empty {
                 continue; // this version lacks the array
             }

@@ -3,7 +3,8 @@
 use super::partition::error;
 use super::vote::PRE_VOTE;
 use super::voters::{
-    ACK_WHEN_COMMITTED_VERSION, add_voter_request, encode_add_voter, remove_voter_request, update_message,
+    ACK_WHEN_COMMITTED_VERSION, add_voter_request, encode_add_voter, remove_voter_request,
+    update_message,
 };
 use super::{
     PeerVersions, begin_quorum_epoch, end_quorum_epoch, fetch, fetch_snapshot, updated_leader,

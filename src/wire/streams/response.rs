@@ -146,7 +146,8 @@ impl Writer {
     /// Deviation: an error message that quotes the request is truncated to `SHORT_STRING_MAX`, the
     /// longest string that clients accept. Kafka fails to encode such a response.
     fn string(&mut self, string: &str) -> &mut Self {
-        let truncated = (0..=string.len().min(SHORT_STRING_MAX)).rev().find_map(|end| string.get(..end));
+        let truncated =
+            (0..=string.len().min(SHORT_STRING_MAX)).rev().find_map(|end| string.get(..end));
         put_compact_string(truncated, &mut self.out);
         self
     }
@@ -182,7 +183,8 @@ impl Writer {
         member_id: &str,
         result: Result<&StreamsHeartbeatResponse, &StreamsGroupError>,
     ) {
-        let default_response = StreamsHeartbeatResponse { acceptable_recovery_lag: -1, ..<_>::default() };
+        let default_response =
+            StreamsHeartbeatResponse { acceptable_recovery_lag: -1, ..<_>::default() };
         match result {
             Ok(_) => self.error(ErrorCode::None, None).string(member_id),
             Err(error) => self.error(error.code(), message(error).as_deref()).string(""),

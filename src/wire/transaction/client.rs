@@ -95,7 +95,11 @@ pub fn add_offsets_response(
     version: i16,
 ) -> AddOffsetsToTxnResponse {
     let (error, ()) = split_result(result, ());
-    AddOffsetsToTxnResponse::default().with_error_code(code_for(error, version, PRODUCER_FENCED_VERSION))
+    AddOffsetsToTxnResponse::default().with_error_code(code_for(
+        error,
+        version,
+        PRODUCER_FENCED_VERSION,
+    ))
 }
 
 /// Converts an `EndTxn` request of this version for the coordinator.

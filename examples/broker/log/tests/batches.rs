@@ -45,7 +45,8 @@ impl Model {
         let marker = encode_marker(self.end, 0, 1, 0, marker);
         let mut header = *RecordBatch::read(&marker).unwrap().header();
         header.last_offset_delta = records;
-        let bytes: Vec<_> = (0..=u8::MAX).cycle().skip(self.batches.len() % 256).take(size).collect();
+        let bytes: Vec<_> =
+            (0..=u8::MAX).cycle().skip(self.batches.len() % 256).take(size).collect();
         let bytes = Bytes::from(bytes);
         let next = self.end + i64::from(records) + 1;
         self.batches.push(ModelBatch { base: self.end, next, timestamp, bytes: bytes.clone() });
@@ -60,7 +61,8 @@ impl Model {
     /// The expected result of a read: the bytes, and the offset after them.
     fn read(&self, offset: i64, until: i64, max: usize, one: bool) -> (Vec<u8>, i64) {
         let (mut bytes, mut end) = (Vec::new(), offset);
-        for batch in self.batches.iter().filter(|batch| batch.next > offset && batch.next <= until) {
+        for batch in self.batches.iter().filter(|batch| batch.next > offset && batch.next <= until)
+        {
             if bytes.len() + batch.bytes.len() > max && !(one && bytes.is_empty()) {
                 break;
             }

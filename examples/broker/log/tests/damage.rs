@@ -169,7 +169,10 @@ fn a_torn_write_is_removed_with_its_trailing_zeros() {
         fs::write(&path, [whole, &last[..written], &vec![0; zeros]].concat()).unwrap();
         let (opened, recovered) = fixture.open().unwrap();
         fixture.assert_intact(&opened, &format!("{written} bytes and {zeros} zeros"));
-        assert_eq!((recovered.truncated_bytes, &fs::read(&path).unwrap()), (written + zeros, whole));
+        assert_eq!(
+            (recovered.truncated_bytes, &fs::read(&path).unwrap()),
+            (written + zeros, whole)
+        );
     }
 }
 

@@ -21,8 +21,10 @@ use tokio::time::{sleep, timeout};
 const GROUP: StrBytes = StrBytes::from_static_str("billing");
 const OFFSETS: TestTopic =
     TestTopic { id: TopicId::from_u128(8), name: StrBytes::from_static_str(OFFSETS_TOPIC) };
-const STATE: TestTopic =
-    TestTopic { id: TopicId::from_u128(9), name: StrBytes::from_static_str(TRANSACTION_STATE_TOPIC) };
+const STATE: TestTopic = TestTopic {
+    id: TopicId::from_u128(9),
+    name: StrBytes::from_static_str(TRANSACTION_STATE_TOPIC),
+};
 
 /// The error code of `OffsetFetch`, and the group's only offset.
 async fn fetch_offset(client: &mut Client) -> (i16, Option<i64>) {
