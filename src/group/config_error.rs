@@ -3,7 +3,7 @@
 use thiserror::Error;
 
 /// Why a [`GroupConfig`](super::GroupConfig) or an [`OffsetsConfig`](super::offsets::OffsetsConfig)
-/// is invalid. A config has its Kafka name, or else the name of its `with_` method.
+/// is invalid. An error names a config by its Kafka name, or else by its `with_` method.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum GroupConfigError {

@@ -13,8 +13,8 @@ pub const REFRESH_INTERVAL_MS: i64 = 2_147_483_647;
 /// `ModernGroup` and `StreamsGroup` that metadata changes act on.
 ///
 /// It is a small value that the host keeps with its group, so that a heartbeat needs no lookup.
-/// Epoch and hash are durable in the group's record, the deadline is not. The [module page](super)
-/// shows its place in a heartbeat.
+/// The epoch and hash are persisted in the group's record; the deadline is not. The [module
+/// page](super) shows how a heartbeat uses this type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct GroupMetadata {
     epoch: i32,
@@ -71,8 +71,8 @@ pub enum GroupChange {
     Changed,
 }
 
-/// The result of [`GroupMetadata::decide_refresh`] or [`GroupMetadata::decide_leave`]. If it is a
-/// bump, write its record before you commit it. Dropping it changes nothing.
+/// The result of [`GroupMetadata::decide_refresh`] or [`GroupMetadata::decide_leave`]. If it bumps
+/// the epoch, write the group's record before you commit the update. Dropping it changes nothing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[must_use = "a decision takes effect by being committed"]
 pub struct GroupUpdate {
@@ -148,8 +148,8 @@ impl GroupMetadata {
         self.metadata_hash
     }
 
-    /// The metadata refresh deadline. `None` if the next heartbeat recomputes the hash, for which
-    /// Kafka has a deadline and epoch of 0.
+    /// The metadata refresh deadline. `None` if the next heartbeat recomputes the hash. Kafka
+    /// represents that case by a deadline and epoch of 0.
     pub const fn deadline(&self) -> Option<RefreshDeadline> {
         self.deadline
     }
@@ -158,9 +158,9 @@ impl GroupMetadata {
     /// failed write. As in Kafka, a deadline set by a record that was not written no longer
     /// applies.
     ///
-    /// Deviation: such a deadline stays invalid. In Kafka a streams group forgets the refresh when
-    /// a member leaves, because the record of the leave has the old hash and reaches the deadline's
-    /// epoch.
+    /// Deviation: such a deadline stays invalid. In Kafka a streams group loses the pending refresh
+    /// when a member leaves: the leave writes the old hash with a bumped epoch, which makes the
+    /// deadline valid again.
     pub fn load(&mut self, epoch: i32, metadata_hash: MetadataHash) {
         self.is_refresh_lost |= self.deadline.is_some_and(|deadline| epoch < deadline.epoch);
         self.epoch = epoch;

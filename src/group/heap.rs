@@ -4,7 +4,7 @@ use alloc::collections::VecDeque;
 
 /// A value that can estimate the heap memory that it keeps alive.
 pub(crate) trait HeapSize {
-    /// In bytes, without the size of the value itself. Memory that it shares counts in full.
+    /// Returns the heap bytes, without the size of the value itself. Shared memory counts in full.
     fn heap_size(&self) -> usize;
 }
 
@@ -14,8 +14,9 @@ pub(super) const fn allocation(bytes: usize) -> usize {
     if bytes == 0 { 0 } else { bytes + 40 }
 }
 
-/// What a long group id adds to the key of one record. Deleting or converting a group builds the
-/// records of all its offsets or members at once, so the memory limit has to cover their keys.
+/// The extra bytes that a long group id adds to one record key. Deleting or converting a group
+/// builds the records of all its offsets or members at once, so the memory limit has to cover their
+/// keys.
 pub(super) const fn long_key(group_id: &[u8]) -> usize {
     group_id.len().saturating_sub(64)
 }

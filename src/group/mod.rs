@@ -6,7 +6,7 @@
 //! passes in requests, the time, and the results of appends; it [polls](GroupCoordinator::poll)
 //! outputs, and executes them in order.
 //!
-//! # A classic group, from its first member on
+//! # Example: the first member joins a classic group
 //!
 //! ```
 //! use bytes::Bytes;
@@ -20,7 +20,7 @@
 //! /// A key and a value; a tombstone has no value.
 //! type Record = (Vec<u8>, Option<Vec<u8>>);
 //!
-//! /// Executes the coordinator's outputs. This log takes and replicates all at once.
+//! /// Executes the coordinator's outputs. This log appends and commits each write at once.
 //! fn run(
 //!     groups: &mut GroupCoordinator,
 //!     log: &mut Vec<Record>,
@@ -29,9 +29,9 @@
 //!     let mut last = None;
 //!     while let Some(output) = groups.poll() {
 //!         match output {
-//!             // To the log, as one batch. Only plain writes come here. A host with transactions
-//!             // looks at `write.kind()`: a marker has no records, and is one control record in
-//!             // the log, with an offset of its own.
+//!             // Append the records as one batch. This example has only plain writes. A host
+//!             // with transactions checks `write.kind()`: a marker has no records, and is
+//!             // appended as one control record, which takes one log offset.
 //!             GroupOutput::Append(write) => {
 //!                 let first_offset = log.len() as i64;
 //!                 for (key, value) in write.records() {
@@ -40,7 +40,7 @@
 //!                 groups.appended(write.id(), Ok(first_offset), env);
 //!                 groups.committed(log.len() as i64, env);
 //!             }
-//!             // To the socket.
+//!             // Send the response to the client.
 //!             GroupOutput::Respond { response, .. } => last = Some(response),
 //!             // Only consumer groups (KIP-848) have regular expressions.
 //!             other => unreachable!("{other:?}"),
@@ -49,7 +49,7 @@
 //!     last
 //! }
 //!
-//! // The broker is elected: it reads the partition, and serves it.
+//! // The broker becomes the partition's leader, and loads the partition.
 //! let mut log: Vec<Record> = Vec::new();
 //! let env = &mut GroupEnv {
 //!     now: Monotonic::from_millis(0),
@@ -63,7 +63,7 @@
 //! }
 //! groups.loaded(env);
 //!
-//! // A client joins. It is given an id, and joins again with it.
+//! // A client joins. It receives a member id, and re-joins with that id.
 //! let metadata = Bytes::from_static(b"what the client subscribes to");
 //! let join = JoinGroup {
 //!     version: 9,
@@ -94,7 +94,7 @@
 //! let Some(GroupResponse::JoinGroup(joined)) = response else { unreachable!() };
 //! assert_eq!((joined.generation, joined.members.len()), (1, 1));
 //!
-//! // The client leads the group, so it sends the assignments of all members.
+//! // The client is the group leader, so it sends the assignments of all members.
 //! let assignment = Bytes::from_static(b"all partitions");
 //! let sync = SyncGroup {
 //!     group_id: "billing",
@@ -147,21 +147,21 @@
 //!
 //! The coordinator emits `tracing` events with structured fields: `INFO` for a rebalance with its
 //! reason, for a member that is removed and for deleted groups and offsets, `WARN` for a skipped
-//! record and a refused write, and `DEBUG` for a refused request, which its client sees anyway.
+//! record and a refused write, and `DEBUG` for a rejected request, whose client gets the error.
 //!
 //! What clients can create is limited: see [`GroupConfig`](GroupConfig#limits).
 //!
 //! [`GroupCoordinator`] has an example of a consumer group (KIP-848). Classic-protocol and
 //! consumer-protocol members can share a group, which migrates online between the two group types.
-//! [`MigrationPolicy`] controls whether it may; the host has nothing to do for it.
+//! [`MigrationPolicy`] controls which migrations are allowed. They need no action by the host.
 //!
-//! # Limits that Kafka shares
+//! # Limitations shared with Kafka
 //!
 //! As in Kafka, only the leader of a classic group watches its topics for new partitions. A static
 //! leader that restarts misses partitions that were added while it was down. Below version 9 of
 //! `JoinGroup` it also misses partitions added later, since the response has no `SkipAssignment`
 //! (KAFKA-13435). Such partitions have no consumer until the next rebalance. Consumer groups do not
-//! have this limit.
+//! have this limitation.
 //!
 //! A static classic member that restarts during a rebalance receives its new member id before the
 //! id is persisted. If the coordinator fails over before the leader's `SyncGroup` is written, the
@@ -179,8 +179,8 @@
 //!
 //! # Topics of groups
 //!
-//! A `GroupCoordinator` does all of this by itself; its host only calls `image_changed`. The rest
-//! of this page is for hosts that keep groups of their own.
+//! A `GroupCoordinator` tracks the topics of its groups itself; its host only calls
+//! `image_changed`. The rest of this page is for hosts that store groups themselves.
 //!
 //! A group needs a new assignment when a topic that it subscribes to is created, deleted or
 //! re-created, gets more partitions, or has a replica in another rack. To detect this, the
@@ -213,7 +213,7 @@
 //! // whose keys clients choose: a broker uses a random seed.
 //! let mut image = ClusterImage::new();
 //! let mut subscriptions = Subscriptions::new(7);
-//! // What the host keeps for each group. This one is new.
+//! // The host keeps a `GroupMetadata` for each group. This group is new.
 //! let mut group = GroupMetadata::new(1, MetadataHash::NONE);
 //! let now = Monotonic::from_millis(1_000);
 //!
@@ -225,19 +225,19 @@
 //! // The host writes the group's record with `update.epoch()` and `update.metadata_hash()` here.
 //! group.commit(update)?;
 //!
-//! // Until something changes, a heartbeat costs this one comparison.
+//! // Until the metadata changes, a heartbeat only checks the refresh deadline.
 //! assert!(!group.has_expired(now));
 //!
-//! // The topic is created. The groups that it concerns refresh with their next heartbeat.
+//! // The topic is created. The affected groups refresh with their next heartbeat.
 //! let orders = TopicId::from_u128(1);
 //! let mut delta = ImageDelta::new(1);
 //! delta.create_topic(orders, "orders").add_partition(orders, 0, &[1]);
 //! let changes = image.apply(&delta)?;
-//! let concerned: Vec<_> = subscriptions.on_image_changes(&changes, &image).collect();
-//! assert_eq!(concerned, ["billing"]);
+//! let affected: Vec<_> = subscriptions.on_image_changes(&changes, &image).collect();
+//! assert_eq!(affected, ["billing"]);
 //! group.request_refresh();
 //!
-//! // That heartbeat finds another hash.
+//! // The next heartbeat computes a different hash, which bumps the epoch.
 //! assert!(group.has_expired(now));
 //! let hash = subscriptions.metadata_hash("billing", &image);
 //! let update = group.decide_refresh(hash, GroupChange::Unchanged, now)?;
@@ -251,13 +251,13 @@
 //!
 //! | when | call |
 //! | --- | --- |
-//! | members leave or are fenced | [`subscribe`](Subscriptions::subscribe) with the topics of the others, then [`decide_leave`](GroupMetadata::decide_leave) |
+//! | members leave or are fenced | [`subscribe`](Subscriptions::subscribe) with the topics of the remaining members, then [`decide_leave`](GroupMetadata::decide_leave) |
 //! | a heartbeat arrives, and members have regular expressions | [`RegexRefresh::is_due`] |
 //! | a regular expression was resolved | `subscribe`, then [`decide_refresh`](GroupMetadata::decide_refresh), and [`commit`](GroupMetadata::commit) if it bumps |
 //! | a classic group becomes a consumer group | [`GroupMetadata::new`] with the generation and the hash of the members' topics |
 //! | `__consumer_offsets` is replayed | `subscribe`, and [`GroupMetadata::new`] or [`load`](GroupMetadata::load) |
 //! | a record could not be written, but its effect was visible already | [`roll_back`](Subscriptions::roll_back), then `load` |
-//! | a consumer group refreshes, and the log has its record from before Kafka 4.1 | write the tombstone of [that record](crate::group_record::GroupRecordType::ConsumerGroupPartitionMetadata) after the group's |
+//! | a consumer group refreshes, and the log has its partition metadata record from before Kafka 4.1 | write the tombstone of [that record](crate::group_record::GroupRecordType::ConsumerGroupPartitionMetadata) after the group's metadata record |
 //! | a group is deleted, or its shard is unloaded | [`remove`](Subscriptions::remove) |
 //! | changes of the image were missed | [`refresh_all`](Subscriptions::refresh_all) |
 //!

@@ -6,8 +6,8 @@ use thiserror::Error;
 /// The minimum interval between two regex resolutions of a group, in milliseconds.
 pub(super) const MIN_REFRESH_INTERVAL_MS: i64 = 10_000;
 
-/// The offset of the last image with new topics, one value for each shard of a group coordinator.
-/// Regular expressions that were resolved against an older image are out of date.
+/// The offset of the last metadata image with new topics. Keep one for each shard of a group
+/// coordinator. Regular expressions that were resolved against an older image are out of date.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct NewTopics {
     /// `None` before the first image.

@@ -21,9 +21,9 @@ use crate::topic::TopicName;
 /// groups share. Kafka: `groupsByTopics` and `topicHashCache`.
 ///
 /// One instance can serve all shards of a group coordinator, because group ids are distinct across
-/// shards and the hash of a topic is the same for all. Kafka has one per shard, and computes each
-/// hash once per shard. Heartbeats need this instance only to refresh:
-/// [`GroupMetadata`](super::GroupMetadata) is kept with the group.
+/// shards and the hash of a topic is the same in every shard. Kafka has one instance per shard, and
+/// computes each hash once per shard. A heartbeat needs this instance only to refresh the metadata
+/// hash, because [`GroupMetadata`](super::GroupMetadata) is kept with the group.
 ///
 /// A subscription is the set of topic names that the members of a group subscribe to, by name or by
 /// regular expressions, whether the topics exist or not. For a streams group it is all topics of
@@ -93,8 +93,8 @@ impl Topic {
         Self { name: name.into(), groups: BTreeSet::new(), known: Known::Nothing }
     }
 
-    /// Looks the topic up, and caches the result unless the image is older than that of the
-    /// last update.
+    /// Looks the topic up, and caches the result unless `image` is older than the last update's
+    /// image.
     fn look_up(
         &mut self,
         image: &(impl MetadataImage + ?Sized),
@@ -183,8 +183,8 @@ impl Subscriptions {
     /// a group without a subscription.
     ///
     /// O(1) if no topic of the group has changed since the last call. Otherwise O(its topics), and
-    /// the hashes of changed topics are computed. They are kept unless the image is older than that
-    /// of the last update.
+    /// the hashes of changed topics are computed. Those hashes are cached unless `image` is older
+    /// than the last update's image.
     pub fn metadata_hash(
         &mut self,
         group: &str,
@@ -227,8 +227,8 @@ impl Subscriptions {
     /// 64-bit broker filter per topic, and O(replicas) for topics that the filter does not exclude.
     ///
     /// Deviation: a rack change triggers a refresh. In Kafka a broker that re-registers with
-    /// another rack, or is unregistered, changes no topic, and groups keep the old hash until
-    /// something else changes the topic or its coordinator.
+    /// another rack, or is unregistered, changes no topic. Groups then keep the old hash until the
+    /// topic changes for another reason, or the group moves to another coordinator.
     pub fn on_image_changes(
         &mut self,
         changes: &ImageChanges,
@@ -412,7 +412,7 @@ impl Subscriptions {
         self.topics.used_bytes() + self.groups.used_bytes()
     }
 
-    /// The memory of its buffers, and of the rest of its tables. O(1).
+    /// The memory of its buffers, and the unused capacity of its tables. O(1).
     pub(super) fn spare_bytes(&self) -> usize {
         let keys = self.wanted.capacity() + self.affected.capacity();
         let buffers = self.bytes.capacity() + keys * size_of::<u32>();

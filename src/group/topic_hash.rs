@@ -17,8 +17,8 @@ use crate::metadata::{MetadataImage, TopicView};
 /// The hash of an existing topic: its id, name, partitions and the racks of their replicas, by
 /// XXH3-64 (KIP-1101).
 ///
-/// It equals what Kafka 4.1 and later compute with `Utils.computeTopicHash`. Kafka has 0 for a
-/// topic that does not exist; here there is no `TopicHash` of it.
+/// It equals what Kafka 4.1 and later compute with `Utils.computeTopicHash`. Kafka uses 0 for a
+/// topic that does not exist; here such a topic has no `TopicHash`.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct TopicHash(i64);
 
@@ -71,8 +71,8 @@ impl MetadataHash {
         self.0
     }
 
-    /// The hash of these topics, in any order. Each name occurs once, and topics that do not exist
-    /// are left out.
+    /// Returns the hash of these topics, which may be in any order. Pass each name once, and omit
+    /// topics that do not exist.
     ///
     /// O(n log n) comparisons of names. [`Subscriptions`](super::Subscriptions) keeps topics in
     /// order instead.
@@ -112,8 +112,8 @@ fn xxh3(bytes: &[u8]) -> i64 {
 /// The magic byte that starts the hashed bytes: the version of the formula.
 const MAGIC: u8 = 0;
 
-/// The buffer size at which its bytes are fed to the hasher, which bounds the memory for a topic of
-/// any size.
+/// The size at which the buffer is flushed to the hasher. This bounds the memory for a topic of any
+/// size.
 const CHUNK: usize = 1 << 16;
 
 /// Computes [`TopicHash`]es, and reuses its buffers.
@@ -134,7 +134,8 @@ const CHUNK: usize = 1 << 16;
 ///   registered with a rack, alive or not, including duplicates, in UTF-16 code unit order.
 ///
 /// The number of racks is not part of the layout, so racks with control characters in their names
-/// can give equal bytes for different topics. This has to stay, because stored hashes are compared.
+/// can give equal bytes for different topics. The layout cannot change, because new hashes are
+/// compared with stored hashes.
 #[derive(Clone, Debug, Default)]
 pub struct TopicHasher {
     buffer: Vec<u8>,
@@ -149,8 +150,8 @@ impl TopicHasher {
         Self { buffer: Vec::new(), racks: Racks::new(), of_partition: Vec::new() }
     }
 
-    /// The hash of a topic whose brokers have the racks in `image`. O(replicas); allocates nothing
-    /// once the buffers have grown to the racks, and to the topic or 64 KiB.
+    /// The hash of a topic whose brokers have the racks in `image`. O(replicas). Allocates nothing
+    /// once the buffers can hold all racks, and the topic's bytes up to 64 KiB.
     ///
     /// Deviation: a partition that is missing between others counts as one without racks. Kafka
     /// fails with an unknown server error.

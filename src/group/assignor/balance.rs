@@ -48,7 +48,8 @@ impl<'a> Balancer<'a> {
     /// whether any partition moved.
     pub(super) fn balance(&mut self, subscribers: MemberSet<'a>, owners: &mut [u32]) -> bool {
         let spread = self.spread(subscribers);
-        // Something moves exactly if an owner is two or more above the smallest subscriber.
+        // A partition moves if and only if its owner's size exceeds the minimum size by two or
+        // more.
         let can_give = |size| size > spread.least + 1;
         if !can_give(spread.most) || !owners.iter().any(|&owner| can_give(self.sizes.of(owner))) {
             return false;

@@ -16,9 +16,10 @@
 //! };
 //!
 //! let topics = [TopicSpec { id: TopicId::from_u128(1), partitions: Some(5) }];
-//! // Members name topics by their indexes in that list. `a` had everything until `b` came.
-//! let had: &[(u32, &[i32])] = &[(0, &[0, 1, 2, 3, 4])];
-//! let a = MemberSpec { id: "a", instance_id: None, topics: &[0], owned: had };
+//! // Members refer to topics by index into `topics`. `a` owned all partitions before `b`
+//! joined.
+//! let owned: &[(u32, &[i32])] = &[(0, &[0, 1, 2, 3, 4])];
+//! let a = MemberSpec { id: "a", instance_id: None, topics: &[0], owned };
 //! let b = MemberSpec { id: "b", instance_id: None, topics: &[0], owned: &[] };
 //! let members = [a, b];
 //! let subscriptions = Subscriptions::Same;
@@ -104,10 +105,10 @@ pub enum AssignorError {
     /// A member subscribes to a topic that does not exist.
     #[error("topic {id} does not exist")]
     UnknownTopic {
-        /// The topic's id; zero for an index that the group's topics do not have.
+        /// The topic's id; zero if the topic index is out of range.
         id: TopicId,
     },
-    /// An assignor of the host has failed.
+    /// A custom assignor has failed.
     #[error("{reason}")]
     Failed {
         /// Its message.
@@ -158,8 +159,8 @@ pub trait Assignor {
 /// The default assignor: it balances the partition counts of the members, and is sticky. Kafka:
 /// `UniformAssignor`.
 ///
-/// O(members + partitions) if all subscribe to the same topics; else O(t log t + s log n + p), with
-/// t topics, s subscriptions, n members and p partitions, at most 16 times.
+/// O(members + partitions) if all members subscribe to the same topics. Otherwise at most 16 passes
+/// of O(t log t + s log n + p), with t topics, s subscriptions, n members and p partitions.
 #[derive(Clone, Copy, Debug, Default)]
 #[allow(clippy::exhaustive_structs, reason = "it has no state")]
 pub struct UniformAssignor;

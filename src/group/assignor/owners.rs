@@ -154,8 +154,8 @@ impl Subscribers {
     }
 }
 
-/// Sets a bit in the word of a topic. Returns whether the topic is new: its word was empty, or it
-/// has none.
+/// Sets a bit in the word of a topic. Returns whether the topic is new: its word was zero, or the
+/// topic index is out of range.
 fn set_bit(words: &mut [u64], topic: u32, bit: usize) -> bool {
     words.get_mut(topic as usize).is_none_or(|bits| mem::replace(bits, *bits | 1 << bit) == 0)
 }

@@ -80,8 +80,9 @@ fn fill(owners: &mut [u32], unfilled: &[(u32, usize)], surplus: &[usize]) {
     }
 }
 
-/// The maximum number of balancing passes over all topics. Long chains of overlapping subscriptions
-/// may still differ by two afterwards; the next assignment continues from there.
+/// The maximum number of balancing passes over all topics. With long chains of overlapping
+/// subscriptions, partition counts may still differ by two afterwards. The next assignment
+/// continues the balancing.
 const ROUNDS: usize = 16;
 
 /// Assigns partitions when the members' subscriptions may differ.

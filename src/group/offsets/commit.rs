@@ -18,8 +18,8 @@ use crate::time::Timestamp;
 /// The approximate size of an offset's record, without the group id and topic name.
 const RECORD_BYTES: usize = 80;
 
-/// The error of a commit whose batch is too large for any log. Each record repeats the group id and
-/// topic name, which the request has once, so the size is checked before all are encoded.
+/// The error of a commit whose batch is too large for any log. The request has the group id and
+/// topic name once, but each record repeats them, so the size is checked while encoding.
 const TOO_LARGE: OffsetsError =
     OffsetsError::NotWritten { code: WriteFailure::Refused(ErrorCode::MessageTooLarge).code() };
 
@@ -206,7 +206,7 @@ fn exceeds_utf16_len(string: &str, max: usize) -> bool {
 /// The first version of `OffsetCommit` that has member epochs.
 const MEMBER_EPOCH_VERSION: i16 = 9;
 
-/// The first version of `TxnOffsetCommit` whose clients know the errors of consumer groups.
+/// The first version of `TxnOffsetCommit` whose clients handle the error codes of consumer groups.
 const TXN_MEMBER_EPOCH_VERSION: i16 = 6;
 
 /// The per-partition validator of a commit: it allows all partitions, or only those that the member

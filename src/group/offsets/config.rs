@@ -88,14 +88,14 @@ impl OffsetsConfig {
         self
     }
 
-    /// The memory beyond which no group or offset is added. By default 1 GiB.
+    /// The memory limit, above which no group or offset is added. By default 1 GiB.
     #[must_use]
     pub const fn with_bytes_max(mut self, bytes: usize) -> Self {
         self.limits.max.bytes = bytes;
         self
     }
 
-    /// The memory of uncommitted writes beyond which commits are rejected. By default 64 MiB.
+    /// The memory limit of uncommitted writes, above which commits are rejected. By default 64 MiB.
     #[must_use]
     pub const fn with_pending_bytes_max(mut self, pending_bytes: usize) -> Self {
         self.limits.pending_bytes_max = pending_bytes;

@@ -52,7 +52,8 @@ impl OffsetStore {
         Ok(FetchedOffsets::Asked(fetched.map(|it| it.unwrap_or(FetchedOffset::None)).collect()))
     }
 
-    /// The offset in a slot, unless it is of a deleted topic with another id.
+    /// Returns the offset in a slot, unless it belongs to a deleted topic with a different topic
+    /// id.
     fn fetch_one(
         &self,
         key: Key,

@@ -25,7 +25,7 @@ use crate::topic::TopicId;
 #[allow(clippy::exhaustive_enums, reason = "a host carries out all of them")]
 pub enum OffsetsEffect {
     /// Append this batch to the partition, then call [`appended`](Offsets::appended). No further
-    /// `Append` is emitted until then.
+    /// `Append` is emitted before that call.
     Append(GroupWrite),
     /// Send the response to a request.
     Answer {
@@ -146,9 +146,9 @@ impl Offsets {
         Self { runtime: Runtime::with_offsets(&config), deleted_topics: Vec::new() }
     }
 
-    /// Replays the next record of the partition, in log order. `producer_id` is that of the
-    /// record's batch, if the batch is transactional. Only offset records and group tombstones have
-    /// an effect. O(bytes).
+    /// Replays the next record of the partition, in log order. `producer_id` is the producer id of
+    /// the record's batch, if the batch is transactional. Only offset records and group tombstones
+    /// have an effect. O(bytes).
     pub fn replay(&mut self, record: &GroupRecord<'_>, producer_id: Option<i64>) {
         if self.runtime.is_replaying() {
             self.runtime.journal.store.replay(record, producer_id);
@@ -354,8 +354,8 @@ impl Offsets {
     }
 
     /// Returns the groups with committed or pending offsets, replicated or not, in no particular
-    /// order. `ListGroups` lists each one that the host does not have as an empty classic group
-    /// without a protocol type. O(groups).
+    /// order. If the host does not store one of these groups, `ListGroups` lists it as an empty
+    /// classic group without a protocol type. O(groups).
     pub fn groups(&self) -> impl Iterator<Item = Text<'_>> {
         self.runtime.journal.store.group_ids()
     }
@@ -367,8 +367,8 @@ impl Offsets {
     }
 
     /// Returns the groups that may have expired offsets: call [`expire`](Self::expire) for each.
-    /// Kafka expires offsets every 10 minutes, starting 10 minutes after a load. O(1) if there is
-    /// none.
+    /// Kafka expires offsets every 10 minutes, starting 10 minutes after a load. O(1) if no group
+    /// is due.
     pub fn due_groups(&self, time: Timestamp) -> impl Iterator<Item = Text<'_>> {
         self.runtime.journal.store.due_groups(None, time).map(|(_, group_id, _)| group_id)
     }

@@ -15,8 +15,8 @@
 //! | term | meaning |
 //! | --- | --- |
 //! | committed | the offset from which the group resumes |
-//! | pending | a *pending transactional offset*, which [`stage`](Offsets::stage) writes: committed in a transaction that is still open; the partition is *open* until the transaction's marker is written |
-//! | marker | the control record that ends a producer's transaction in this partition |
+//! | pending | a *pending transactional offset*: an offset that was committed with [`stage`](Offsets::stage) in a transaction that is still open. Its topic partition is *open* until the transaction's marker is written |
+//! | marker | the control record that ends a producer's transaction in this partition of `__consumer_offsets` |
 //! | simple group | a group that exists only because offsets were committed under its id. The host does not store it |
 //! | retention | how long an offset is kept after its group stops using it |
 //! | expiration | the periodic deletion of expired offsets |
@@ -31,14 +31,14 @@
 //! };
 //! use kafka_coordination::{Monotonic, RequestId, Timestamp, TopicId};
 //!
-//! /// Executes the effects, with a log that takes everything at once.
+//! /// Executes the effects. This log appends and commits each write at once.
 //! fn run(offsets: &mut Offsets, log_end: &mut i64) -> Vec<OffsetsAnswer> {
 //!     let mut responses = Vec::new();
 //!     while let Some(effect) = offsets.poll_effect() {
 //!         match effect {
 //!             OffsetsEffect::Append(write) => {
-//!                 // Only plain writes come here. A marker (`write.kind()`) has no records, and
-//!                 // is one control record in the log, with an offset of its own.
+//!                 // This example has only plain writes. A marker (see `write.kind()`) has no
+//!                 // records, and is appended as one control record, which takes one log offset.
 //!                 let first_offset = *log_end;
 //!                 *log_end += write.records().count() as i64;
 //!                 offsets.appended(write.id(), Ok(first_offset));
@@ -117,7 +117,7 @@
 //! *Offsets* means the committed offsets, the pending offsets and the open partitions.
 //!
 //! - GO-1: at every moment, the offsets equal the result of replaying the log.
-//! - GO-2: GO-1 also holds without any of the records that Kafka's log cleaner may drop.
+//! - GO-2: GO-1 still holds after compaction has removed any of the records that it may remove.
 //! - GO-3: a rejected request writes nothing and changes nothing.
 //! - GO-4: a write whose append fails is rolled back completely.
 //! - GO-5: a partition is open for a producer exactly if the producer has a pending offset there.
@@ -125,7 +125,7 @@
 //! - GO-7: an aborted transaction changes no committed offset.
 //! - GO-8: a committed transaction never replaces an offset whose record is later in the log.
 //! - GO-9: committed offsets are ordered as their records are, and no two share a record.
-//! - GO-10: a tombstone leaves neither a committed nor a pending offset.
+//! - GO-10: a tombstone deletes both the committed and the pending offsets of its partition.
 //! - GO-11: an expiration deletes only offsets that are expired, not of a subscribed topic and not
 //!   open; a second expiration at the same time deletes nothing.
 //! - GO-12: no expiration removes a group that has an offset, an open partition or a member.

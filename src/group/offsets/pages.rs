@@ -32,7 +32,7 @@ pub(super) struct Slot {
     pub(super) offset: i64,
     /// When it was committed, in milliseconds.
     pub(super) commit_time: i64,
-    /// The position of its record among all that were applied.
+    /// The position of its record among all applied records.
     pub(super) sequence: u64,
     /// -1 for none.
     pub(super) leader_epoch: i32,
@@ -239,8 +239,9 @@ pub(super) struct OffsetMetadata {
 }
 
 impl OffsetMetadata {
-    /// The memory charged to an offset for its metadata and expire timestamp. The offsets of one
-    /// request may share an entry, but each is charged, because each can be overwritten alone.
+    /// The memory charged to an offset for its metadata and expire timestamp. Offsets of one
+    /// request may share an entry, but each offset is charged, because each can be overwritten
+    /// separately.
     pub(super) const fn bytes(metadata: usize, expires: bool) -> usize {
         if metadata == 0 && !expires { 0 } else { size_of::<Self>() + heap::allocation(metadata) }
     }

@@ -19,7 +19,7 @@ use crate::topic::TopicId;
 impl<U: HeapSize, T> Journal<U, T, OffsetStore> {
     /// Deletes offsets, and writes their tombstones in as many batches as they need.
     ///
-    /// Deviation: Kafka deletes a group in one batch, and so cannot delete one with very many
+    /// Deviation: Kafka deletes a group in one batch, and so cannot delete a group with very many
     /// offsets.
     fn delete_offsets(&mut self, keys: Vec<Key>) {
         self.split_point();

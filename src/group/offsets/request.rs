@@ -249,13 +249,13 @@ pub(super) fn is_same(one: &str, other: &str) -> bool {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum OffsetsError {
-    /// There is no such group, or none that has offsets.
+    /// The group does not exist, or its type has no offsets (a share group).
     #[error("no such group")]
     UnknownGroup,
     /// The group is being removed. The client rediscovers its coordinator.
     #[error("the group is dead")]
     Dead,
-    /// The group has no member of this id, or the request does not name one.
+    /// The group has no member with this member id, or the request has no member id.
     #[error("no such member")]
     UnknownMember,
     /// Another member has the instance id.
@@ -301,7 +301,8 @@ pub enum OffsetsError {
     /// backlog of writes.
     #[error(transparent)]
     Limit(#[from] GroupLimit),
-    /// The partition is loading or has another coordinator, or the write failed or timed out.
+    /// The offsets partition is loading or has another coordinator, or the write failed or timed
+    /// out.
     #[error("not written: {code}")]
     NotWritten {
         /// The error code of the response.

@@ -144,8 +144,8 @@ impl GroupView<'_> {
 
     /// Whether the group may be deleted once it has no offsets.
     ///
-    /// Deviation: Kafka deletes a group that has pending members; their `JoinGroup` fails, and they
-    /// start over.
+    /// Deviation: Kafka deletes a group that has pending members. Their `JoinGroup` then fails, and
+    /// they re-join without a member id.
     pub(super) const fn is_unused(&self) -> bool {
         match self {
             Self::Classic(group) => {

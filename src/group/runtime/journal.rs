@@ -20,7 +20,7 @@ use crate::time::Timestamp;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum WriteFailure {
     Refused(ErrorCode),
-    /// The log refused another request's records in the same write, or before it.
+    /// The log refused another request's records, in the same write or an earlier write.
     RefusedWithOthers,
     TimedOut,
     /// This broker does not coordinate the group any more.
@@ -55,8 +55,8 @@ impl WriteFailure {
     }
 }
 
-/// State that keeps its own undo entries, numbered in the order of their changes. The journal
-/// notes the position at the end of each operation, so callers need not report these changes.
+/// State that keeps its own undo entries, numbered in the order of their changes. The journal saves
+/// the position at the end of each operation, so callers need not report these changes.
 pub(crate) trait UndoLog {
     /// The position after the last change. Positions wrap around.
     fn position(&self) -> u32;
@@ -135,7 +135,7 @@ pub(crate) struct Operation {
     last_write: u64,
 }
 
-/// An event that waits until a write, and all before it, are committed.
+/// An event that waits until a write and all earlier writes are committed.
 #[derive(Clone, Debug)]
 struct Deferred<T> {
     operation: Operation,
@@ -168,9 +168,9 @@ pub(crate) struct Journal<U, T, S> {
     writes: VecDeque<PendingWrite>,
     /// How many of `writes` are appended.
     appended: usize,
-    /// The host has the next write, and has not reported its result.
+    /// The host has polled the next write, and has not reported the result of its append.
     is_in_flight: bool,
-    /// The ids of the last write that was begun, and of the last one that is committed.
+    /// The ids of the last write that was created, and of the last write that was committed.
     last_begun: u64,
     last_committed: u64,
     high_watermark: i64,
@@ -210,8 +210,8 @@ impl<U: HeapSize, T, S: UndoLog> Journal<U, T, S> {
     }
 
     /// Marks a point at which the log may end: the current operation's records so far are safe to
-    /// replay without the rest. An operation that does not fit into one batch is split at such
-    /// points.
+    /// replay without its later records. An operation that does not fit into one batch is split at
+    /// such points.
     pub(crate) fn split_point(&mut self) {
         let undo = UndoSpan { store_end: self.store.position(), ..self.draft_undo };
         let here = Mark { records: self.records.size(), undo };
@@ -324,8 +324,8 @@ impl<U: HeapSize, T, S: UndoLog> Journal<U, T, S> {
         Operation { first_write: None, last_write: last.id }
     }
 
-    /// Defers an event until all that was written up to an operation is committed or has failed.
-    /// `due` is when it times out.
+    /// Defers an event until the writes of `operation` and all earlier writes are committed, or one
+    /// of them fails. `due` is when the event times out.
     pub(crate) fn defer(&mut self, operation: Operation, due: Due, event: T) {
         self.deferred.push_back(Deferred { operation, due, event });
     }
@@ -350,7 +350,7 @@ impl<U: HeapSize, T, S: UndoLog> Journal<U, T, S> {
         self.undo.drain(self.undo.len() - undo.entries..).rev().collect()
     }
 
-    /// The last write that was begun.
+    /// Returns the id of the last write that was created.
     pub(crate) const fn last_write(&self) -> GroupWriteId {
         GroupWriteId(self.last_begun)
     }
@@ -470,7 +470,7 @@ impl<U: HeapSize, T, S: UndoLog> Journal<U, T, S> {
         self.deferred.iter().map(|deferred| &deferred.event)
     }
 
-    /// Whether there is nothing that could still fail, in the current operation or an earlier one.
+    /// Whether no change, write or deferred event is outstanding, even in the current operation.
     pub(crate) fn is_idle(&self) -> bool {
         self.writes.is_empty()
             && self.records.is_empty()
@@ -480,7 +480,7 @@ impl<U: HeapSize, T, S: UndoLog> Journal<U, T, S> {
             && self.failed.is_empty()
     }
 
-    /// The undo entries, oldest first. Live state without their changes is the committed state.
+    /// The undo entries, oldest first. Rolling them all back gives the committed state.
     pub(crate) fn changes(&self) -> impl DoubleEndedIterator<Item = &U> {
         self.undo.iter()
     }

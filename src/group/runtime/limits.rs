@@ -132,9 +132,9 @@ pub(in crate::group) struct Quota {
 }
 
 impl Quota {
-    /// Checks the usage that a writing request adds. A request that adds no group, member or offset
-    /// may exceed the byte limit by an eighth, so that existing groups can still rebalance and
-    /// commit when new groups are rejected.
+    /// Checks that the usage added by a request is within the limits. A request that adds no group,
+    /// member or offset may exceed the byte limit by an eighth, so that existing groups can still
+    /// rebalance and commit when new groups are rejected.
     pub(in crate::group) fn check(&self, added: Usage) -> Result<(), GroupLimit> {
         let Limits { max, pending_bytes_max } = self.limits;
         let exceeds =

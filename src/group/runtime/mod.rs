@@ -49,7 +49,7 @@ pub(super) struct Runtime<U, T, E, S> {
     /// The log end offset, from the end of the replay until the high watermark reaches it.
     replayed_end: Option<i64>,
     commit_timeout_ms: i32,
-    /// The limits, with nothing in use.
+    /// The limits, with zero usage. The method `quota` fills in the current usage.
     pub(super) quota: Quota,
     pub(super) journal: Journal<U, T, S>,
     pub(super) timers: Timers<TimerKey>,
@@ -149,14 +149,14 @@ impl<U: HeapSize, T, E, S: UndoLog> Runtime<U, T, E, S> {
         self.replayed_end.is_some_and(|end| end <= high_watermark)
     }
 
-    /// When a timer fires or a deferred event times out, or earlier. O(1).
+    /// Returns a lower bound on when the next timer fires or deferred event times out. O(1).
     pub(super) fn next_deadline(&self) -> Option<Monotonic> {
         self.timers.next().into_iter().chain(self.journal.next_due().map(Due::at)).min()
     }
 }
 
-/// The journal as the handle of a group sees it. `U` is the undo entry of that group's type, so the
-/// handle knows no other type. The methods are those of [`Journal`].
+/// The interface of the journal for one group type. `U` is the undo entry of that type, so its code
+/// does not depend on other group types. The methods forward to [`Journal`].
 pub(super) trait GroupJournal<U> {
     fn records(&mut self) -> &mut Records;
     fn changed(&mut self, undo: U);

@@ -20,7 +20,7 @@ pub enum GroupWriteKind {
     /// Non-transactional records.
     #[default]
     Plain,
-    /// Records of a producer's transaction: their batch carries its id and epoch.
+    /// Records of a transaction. Their batch carries the producer id and epoch.
     Transactional {
         /// The producer's id.
         producer_id: i64,

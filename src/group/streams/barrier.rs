@@ -80,8 +80,8 @@ pub struct TopologyDescription {
 pub struct TopologyNode {
     /// Its name.
     pub name: String,
-    /// [`SOURCE`](Self::SOURCE), [`PROCESSOR`](Self::PROCESSOR) or [`SINK`](Self::SINK). A push
-    /// with another type is refused.
+    /// [`SOURCE`](Self::SOURCE), [`PROCESSOR`](Self::PROCESSOR) or [`SINK`](Self::SINK). A pushed
+    /// description with another node type is rejected.
     pub node_type: i8,
     /// The topics that a source reads.
     pub source_topics: Vec<String>,

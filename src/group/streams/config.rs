@@ -114,7 +114,7 @@ impl StreamsConfig {
     }
 
     /// `rack.aware.assignment.tags`: the keys of the client tags that each member should have. They
-    /// are passed to the assignor; the sticky one ignores them. By default none.
+    /// are passed to the assignor; the sticky assignor ignores them. By default none.
     #[must_use]
     pub fn with_rack_aware_tags(mut self, tags: Vec<String>) -> Self {
         self.rack_aware_tags = tags;

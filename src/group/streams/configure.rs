@@ -78,8 +78,8 @@ pub enum TopologyError {
     /// A subtopology reads no topic.
     #[error("the subtopology {0:.256} has no source topics")]
     NoInput(String),
-    /// The topology has something that no client sends: a negative epoch or count, a duplicate, or
-    /// an index out of range.
+    /// The topology is malformed: it has a negative epoch or count, a duplicate, or an index out of
+    /// range. Kafka's clients never send such a topology.
     #[error("the topology has {0}")]
     Malformed(&'static str),
 }
@@ -264,8 +264,8 @@ impl<'t> Plan<'t> {
         Err(Stop::NotReady(Status { code: StatusCode::MissingSourceTopics, detail }))
     }
 
-    /// Gives each repartition sink topic the largest known partition count among the inputs of its
-    /// first writer.
+    /// Gives each repartition sink topic the largest known partition count among the inputs of the
+    /// first subtopology that writes it.
     ///
     /// Kafka iterates over all subtopologies in rounds, which is quadratic. This visits each
     /// subtopology once, in the first round in which Kafka would know the count of one of its
@@ -442,7 +442,7 @@ pub(in crate::group) struct Topology {
     pub(super) required_topics: BTreeSet<TopicName>,
     /// The inputs of each subtopology.
     inputs: BTreeMap<Arc<str>, Vec<TopicName>>,
-    /// The subtopology that reads each input topic. If several do, the same one that Kafka finds.
+    /// The subtopology that reads each input topic. If several do, the choice matches Kafka's.
     readers: BTreeMap<TopicName, Arc<str>>,
     bytes: usize,
 }

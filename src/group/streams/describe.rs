@@ -1,4 +1,4 @@
-//! What `StreamsGroupDescribe` returns, and what tests compare.
+//! The response of `StreamsGroupDescribe`, and snapshots of groups for tests.
 
 use alloc::boxed::Box;
 use alloc::string::String;
@@ -72,7 +72,7 @@ pub struct StreamsGroupDescription {
     pub members: Vec<StreamsMemberDescription>,
     /// The epochs that decide whether the plugin is called for the description of the topology.
     pub topology_epochs: TopologyEpochs,
-    /// What the plugin has returned. The coordinator leaves it `None`.
+    /// The description that the plugin returned. The coordinator leaves it `None`.
     pub topology_description: Option<TopologyDescription>,
     /// Kafka's `TopologyDescriptionStatus`. The coordinator leaves it 0, `NOT_REQUESTED`.
     pub topology_description_status: i8,

@@ -89,7 +89,7 @@ pub(super) struct SoftState {
     /// By member id.
     task_offsets: BTreeMap<Box<str>, TaskOffsets>,
     task_offsets_bytes: usize,
-    /// The member that has requested the application to shut down, until the group is empty.
+    /// The member that requested an application shutdown. Cleared when the group becomes empty.
     pub(super) shutdown: Option<Box<str>>,
     pub(super) endpoints: Endpoints,
 }
@@ -186,7 +186,7 @@ impl Streams {
         }
     }
 
-    /// Whether a member's assigned tasks differ from its target. O(1) if no member's do.
+    /// Whether a member's assigned tasks differ from its target. O(1) if no member is misaligned.
     pub(super) fn is_misaligned(&self, member: &Member<Self>) -> bool {
         self.misaligned > 0 && member.assignment().assigned.tasks != *member.target()
     }
@@ -379,7 +379,7 @@ impl StreamsGroup {
     }
 }
 
-/// The endpoints of a group. Each member fetches them after each change, so the list is shared.
+/// The endpoints of a group. Every member receives the list after a change, so it is shared.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Endpoints {
     /// The endpoint information epoch, bumped for each change that members are notified of.

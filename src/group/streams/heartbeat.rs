@@ -70,8 +70,8 @@ impl StreamsGroupMut<'_> {
     }
 
     /// Resets the soft state. As in Kafka, the heartbeat that creates a group keeps no soft state
-    /// except timers. So it cannot shut the application down, and if no other heartbeat follows,
-    /// the end of the initial delay assigns nothing.
+    /// except timers. So that heartbeat cannot shut the application down. If no other heartbeat
+    /// follows, no tasks are assigned when the initial rebalance delay ends.
     pub(in crate::group) fn forget_first_heartbeat(&mut self) {
         self.group.specific.soft = SoftState::default();
     }
@@ -181,7 +181,7 @@ impl StreamsGroupMut<'_> {
         Ok(())
     }
 
-    /// Writes the group's record. What `change` leaves alone stays as it is stored.
+    /// Writes the group's record. Fields that `change` does not set keep their stored values.
     fn write_metadata(&mut self, change: impl FnOnce(&mut StreamsGroupMetadataValue)) {
         let new =
             || StreamsGroupMetadataValue::new(self.group.epoch(), MetadataHash::NONE.as_i64());

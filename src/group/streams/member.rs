@@ -68,8 +68,8 @@ fn fits_record(metadata: &MemberMetadata) -> bool {
     strings(metadata).chain(tags).all(|string| string.len() <= SHORT_STRING_MAX)
 }
 
-/// Returns the metadata after a request; `None` if it is unchanged. In that case nothing is
-/// allocated, unless the request has unsorted tags.
+/// Returns the member metadata after a request, or `None` if it is unchanged. Unchanged metadata
+/// causes no allocation, unless the request has unsorted tags.
 fn updated(
     known: &MemberMetadata,
     request: &StreamsHeartbeat<'_>,
@@ -119,7 +119,7 @@ fn updated(
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Update {
     pub(super) member: MemberKey,
-    /// The request has added it to the group.
+    /// Whether the request added the member to the group.
     pub(super) is_new: bool,
     pub(super) has_new_endpoint: bool,
     /// The reason for a new group epoch, if there is one.

@@ -5,8 +5,9 @@
 //! place of subscriptions. The coordinator derives the tasks from the topology and the existing
 //! topics, computes a target assignment, and reconciles each member with it through heartbeats.
 //!
-//! Streams groups are off by default: their ids stay reserved, and their requests get
-//! `UNSUPPORTED_VERSION`. The [config](super::GroupConfig::with_streams_groups) turns them on.
+//! Streams groups are disabled by default: the ids of existing streams groups stay reserved, and
+//! requests get `UNSUPPORTED_VERSION`. The [config](super::GroupConfig::with_streams_groups)
+//! enables them.
 //!
 //! # An application starts
 //!
@@ -83,9 +84,9 @@
 //! | an administrator sends `StreamsGroupDescribe` | [`describe_streams_group`](super::GroupCoordinator::describe_streams_group) |
 //! | a group has `streams.*` configs | [`configure_streams`](super::GroupCoordinator::configure_streams) |
 //!
-//! Offsets, `ListGroups`, `DeleteGroups` and expiration work as for consumer groups. A group
-//! without members converts to a classic group on a `JoinGroup`, and back on a heartbeat. Its
-//! offsets stay.
+//! Offsets, `ListGroups`, `DeleteGroups` and expiration work as for consumer groups. An empty
+//! streams group converts to a classic group on a `JoinGroup`, and an empty classic group converts
+//! back on a `StreamsGroupHeartbeat`. The committed offsets are kept.
 //!
 //! ## Internal topics
 //!
@@ -109,14 +110,15 @@
 //! | writes its epochs, or waits for a commit | [`write_description_epochs`](super::GroupCoordinator::write_description_epochs) |
 //! | follows changes and results | [`poll_description_event`](super::GroupCoordinator::poll_description_event) |
 //!
-//! # Limits that Kafka shares
+//! # Limitations shared with Kafka
 //!
 //! - A group's topology cannot change, and has no source topics by regular expression. No target
 //!   has warm-up tasks, and the sticky assignor ignores racks.
 //! - Adding partitions to a source topic stops a stateful application, until its internal topics
 //!   have the same partition count.
-//! - Task offsets, a shutdown request and the endpoint epoch are not persisted. On a coordinator
-//!   failover the first two are lost, and a member may miss one change of the endpoints.
+//! - Task offsets, a shutdown request and the endpoint epoch are not persisted. A coordinator
+//!   failover loses the task offsets and the shutdown request, and a member may miss one change of
+//!   the endpoints.
 //! - If an unknown member requests a shutdown in a leave heartbeat to an empty group, the
 //!   application is shut down at its next start.
 //!

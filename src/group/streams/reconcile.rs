@@ -33,9 +33,10 @@ pub enum Holder {
 /// Moves a member one step towards its target. Returns its new current assignment, or `None` if
 /// that is unchanged. O(t log t), with t tasks in the member, its target and its report.
 ///
-/// A member first revokes the tasks that it must, in its old epoch. It gets an active task once no
-/// other member has it as active, and any task once no other member of its process holds it, since
-/// they share a state directory. A task that only changes its role is not revoked first.
+/// A member first revokes the tasks that are not in its target, and keeps its old epoch meanwhile.
+/// It gets an active task only when no other member has that task as active. It gets a task in any
+/// role only when no other member of its process holds the task, since they share a state
+/// directory. A task that only changes its role is not revoked first.
 ///
 /// `holder` returns where other members hold a task. It may count this member too.
 ///

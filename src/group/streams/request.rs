@@ -16,7 +16,7 @@ use crate::group_record::{Endpoint, InternalTopic, StreamsTopology};
 use crate::topic::{TopicName, is_internal, is_valid_name};
 
 /// A `StreamsGroupHeartbeat` request. `None` is null, which means unchanged since the last
-/// heartbeat. The default has nulls, and version 1.
+/// heartbeat. In the default value, all nullable fields are `None` and the version is 1.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[allow(clippy::exhaustive_structs, reason = "the fields of the request")]
 #[doc(alias = "StreamsGroupHeartbeatRequest")]

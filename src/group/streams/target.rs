@@ -141,8 +141,8 @@ impl StreamsGroupMut<'_> {
     }
 }
 
-/// The target of the member at this index, without what a faulty assignor may add: tasks that do
-/// not exist, and a standby of an active task.
+/// Returns the target of the member at this index. Drops the invalid tasks that a faulty assignor
+/// may add: tasks that do not exist, and standbys of the member's own active tasks.
 fn target_of(assignment: &TaskAssignment, index: usize, configured: &ConfiguredTopology) -> Tasks {
     let task = |id: &TaskId| {
         let subtopology = configured.subtopologies.get(id.subtopology as usize)?;

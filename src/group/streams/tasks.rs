@@ -34,12 +34,12 @@ impl Task {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 #[allow(clippy::exhaustive_enums, reason = "the roles of KIP-1071")]
 pub enum TaskRole {
-    /// It processes the task.
+    /// The member processes the task.
     Active,
-    /// It keeps a copy of the task's state.
+    /// The member keeps a copy of the task's state.
     Standby,
-    /// It restores the task's state, so that the task can become active there. Kafka 4.4 assigns
-    /// none, but a log may have them.
+    /// The member restores the task's state, so that it can take over the active task. Kafka 4.4
+    /// assigns no warm-up tasks, but a log may contain them.
     Warmup,
 }
 

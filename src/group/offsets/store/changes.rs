@@ -1,8 +1,8 @@
 //! The undo log of offset changes that are not replicated yet.
 //!
-//! Each change has an undo entry until its record is replicated. A slot points to the last entry of
-//! its partition, and each entry to the previous one, so that the replicated offset can be read at
-//! any time.
+//! Each change has an undo entry until its record is replicated. A slot points to the last undo
+//! entry of its partition, and each entry points to the previous entry, so that the replicated
+//! offset can be read at any time.
 
 use super::{Key, NEXT_EXPIRATION, OffsetStore};
 use crate::group::heap;
@@ -79,7 +79,7 @@ impl UndoLog for OffsetStore {
 }
 
 impl OffsetStore {
-    /// How many undo entries are before a position. A replay may have committed beyond it.
+    /// Counts the undo entries before `position`: 0 if a replay has already committed beyond it.
     fn entries_before(&self, position: u32) -> usize {
         let entries = position.wrapping_sub(self.first) as usize;
         if entries <= self.changes.len() { entries } else { 0 }

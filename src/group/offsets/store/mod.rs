@@ -199,7 +199,7 @@ impl OffsetStore {
     }
 
     /// Applies a transaction marker: commits or discards the producer's pending offsets. O(s log
-    /// n).
+    /// n), with s pending offsets.
     pub(in crate::group) fn end_transaction(&mut self, producer_id: i64, is_committed: bool) {
         while let Some((&(_, key), &slot)) = self
             .pending
@@ -304,7 +304,7 @@ impl OffsetStore {
         group.is_some_and(|group| group.offsets > 0 || group.references > 0)
     }
 
-    /// The groups that are known, in no particular order.
+    /// Returns the ids of the groups that exist, in no particular order.
     pub(in crate::group) fn group_ids(&self) -> impl Iterator<Item = Text<'_>> {
         self.groups.iter().filter(|group| group.exists()).map(|group| Text::from(&*group.name))
     }
@@ -371,8 +371,8 @@ impl OffsetStore {
         self.schedule_expiration(group, self.expires_at(value));
     }
 
-    /// The fast path: commits offsets as long as they overwrite existing offsets in one page, as
-    /// nearly all do. Returns the first offset that does not.
+    /// The fast path: commits offsets as long as they overwrite existing offsets in one page, which
+    /// is the common case. Returns the first offset that needs the slow path.
     #[inline]
     fn overwrite(
         &mut self,
@@ -488,7 +488,8 @@ impl OffsetStore {
         }
     }
 
-    /// After an expiration, schedules the next one for the group's earliest offset.
+    /// After an expiration, schedules the group's next expiration for the offset that expires
+    /// first.
     pub(super) fn reschedule_expiration(&mut self, index: u32) {
         let Some(group) = self.groups.get_mut(index) else { return };
         group.is_watched = false;

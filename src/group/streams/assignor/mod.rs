@@ -137,12 +137,12 @@ impl TaskAssignment {
         assignment
     }
 
-    /// The active tasks of the member at this index, sorted. Empty if the member was left out.
+    /// The active tasks of the member at this index, sorted. Empty if the index is out of range.
     pub fn active(&self, member: usize) -> &[TaskId] {
         self.active.get(member)
     }
 
-    /// The standby tasks of the member at this index, sorted. Empty if the member was left out.
+    /// The standby tasks of the member at this index, sorted. Empty if the index is out of range.
     pub fn standby(&self, member: usize) -> &[TaskId] {
         self.standby.get(member)
     }

@@ -32,7 +32,7 @@ pub(super) fn assign(group: &TaskGroupSpec<'_>) -> Result<TaskAssignment, Assign
 struct Task {
     id: TaskId,
     is_stateful: bool,
-    /// The member that has it as an active task; the last one, if several do.
+    /// The member that has it as an active task. If several members do, the last of them.
     previous_owner: Option<usize>,
     /// Its range in `Sticky::candidates`.
     candidates: Range<usize>,
@@ -134,7 +134,7 @@ impl Sticky {
         }
     }
 
-    /// The tasks by partition and subtopology.
+    /// Returns the task indexes, sorted by partition and then by subtopology.
     fn by_partition(&self) -> Vec<usize> {
         let mut order = Vec::with_capacity(self.tasks.len());
         let mut remaining = self.subtopologies.clone();
@@ -177,8 +177,8 @@ impl Sticky {
         }
     }
 
-    /// The first candidate whose process does not have the task, unless a later one is less loaded
-    /// both as a member and as a process.
+    /// Returns the first candidate whose process does not have the task. A later candidate is
+    /// preferred if both its member load and its process load are lower.
     fn best_candidate(&self, task: usize) -> Option<usize> {
         let loads = &self.loads;
         let process_load = |member| loads.of_process(loads.process_of[member]);
