@@ -17,7 +17,7 @@
 //!
 //! let topics = [TopicSpec { id: TopicId::from_u128(1), partitions: Some(5) }];
 //! // Members refer to topics by index into `topics`. `a` owned all partitions before `b`
-//! joined.
+//! // joined.
 //! let owned: &[(u32, &[i32])] = &[(0, &[0, 1, 2, 3, 4])];
 //! let a = MemberSpec { id: "a", instance_id: None, topics: &[0], owned };
 //! let b = MemberSpec { id: "b", instance_id: None, topics: &[0], owned: &[] };
