@@ -74,14 +74,14 @@ struct Topic {
     name: TopicName,
     /// Keys of the groups that are subscribed to it.
     groups: BTreeSet<u32>,
-    known: Known,
+    lookup: Lookup,
 }
 
 /// The cached lookup of a topic in the current image.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Known {
+enum Lookup {
     /// It has to be looked up.
-    Nothing,
+    NotCached,
     /// It does not exist.
     Missing,
     /// It exists, and all its replicas are on these brokers.
@@ -90,7 +90,7 @@ enum Known {
 
 impl Topic {
     fn new(name: &str) -> Self {
-        Self { name: name.into(), groups: BTreeSet::new(), known: Known::Nothing }
+        Self { name: name.into(), groups: BTreeSet::new(), lookup: Lookup::NotCached }
     }
 
     /// Looks the topic up, and caches the result unless `image` is older than the last update's
@@ -101,25 +101,25 @@ impl Topic {
         offset: i64,
         hasher: &mut TopicHasher,
         computed: &mut u64,
-    ) -> Known {
-        let known = image.topic_by_name(&self.name).map_or(Known::Missing, |topic| {
+    ) -> Lookup {
+        let lookup = image.topic_by_name(&self.name).map_or(Lookup::Missing, |topic| {
             *computed += 1;
             // The hasher's cached racks are from the last update's image.
             let mut other = TopicHasher::new();
             let hasher = if image.offset() == offset { hasher } else { &mut other };
             let (hash, brokers) = hasher.hash_with_known_racks(image, topic);
-            Known::Exists { hash, brokers }
+            Lookup::Exists { hash, brokers }
         });
         if image.offset() >= offset {
-            self.known = known;
+            self.lookup = lookup;
         }
-        known
+        lookup
     }
 
     const fn hash(&self) -> Option<TopicHash> {
-        match self.known {
-            Known::Exists { hash, .. } => Some(hash),
-            Known::Nothing | Known::Missing => None,
+        match self.lookup {
+            Lookup::Exists { hash, .. } => Some(hash),
+            Lookup::NotCached | Lookup::Missing => None,
         }
     }
 }
@@ -201,12 +201,12 @@ impl Subscriptions {
         let mut is_current = true;
         for &topic in &group.topics {
             let Some(topic) = topics.get_mut(topic) else { continue };
-            let known = match topic.known {
-                Known::Nothing => topic.look_up(image, *offset, hasher, computed),
-                known => known,
+            let lookup = match topic.lookup {
+                Lookup::NotCached => topic.look_up(image, *offset, hasher, computed),
+                lookup => lookup,
             };
-            is_current &= topic.known != Known::Nothing;
-            if let Known::Exists { hash, .. } = known {
+            is_current &= topic.lookup != Lookup::NotCached;
+            if let Lookup::Exists { hash, .. } = lookup {
                 bytes.extend_from_slice(&hash.as_i64().to_le_bytes());
             }
         }
@@ -290,7 +290,7 @@ impl Subscriptions {
     fn invalidate(&mut self, key: u32) {
         let Self { topics, groups, affected, update, .. } = self;
         let Some(topic) = topics.get_mut(key) else { return };
-        topic.known = Known::Nothing;
+        topic.lookup = Lookup::NotCached;
         for &group in &topic.groups {
             if let Some(entry) = groups.get_mut(group).filter(|entry| entry.update != *update) {
                 entry.update = *update;
@@ -320,10 +320,10 @@ impl Subscriptions {
         };
         let mut changed = Vec::new();
         for (key, topic) in self.topics.iter_mut() {
-            let may_have_replica = match topic.known {
-                Known::Nothing => true,
-                Known::Missing => false,
-                Known::Exists { brokers: on, .. } => on.may_intersect(brokers),
+            let may_have_replica = match topic.lookup {
+                Lookup::NotCached => true,
+                Lookup::Missing => false,
+                Lookup::Exists { brokers: on, .. } => on.may_intersect(brokers),
             };
             if may_have_replica && image.topic_by_name(&topic.name).is_some_and(has_replica) {
                 changed.push(key);

@@ -92,7 +92,7 @@ impl OffsetStore {
         let index = found.unwrap_or_else(|| self.entry(group_id));
         self.set_known(index, true);
         records.reserve(commit.offsets.len(), RECORD_BYTES + commit.group_id.len());
-        let (mut position, mut room) = (0, self.names_max_bytes);
+        let (mut position, mut names_bytes_left) = (0, self.names_max_bytes);
         for run in commit.offsets.chunk_by(shares_value) {
             let [first, others @ ..] = run else { continue };
             position += run.len();
@@ -103,13 +103,13 @@ impl OffsetStore {
             let key =
                 OffsetCommitKey { group_id, topic: first.topic.into(), partition: first.partition };
             let value = value_of(first, time, expire_time);
-            let numbers = |it| value_of(it, time, expire_time).partition_fields(it.partition);
+            let fields = |it| value_of(it, time, expire_time).partition_fields(it.partition);
             permit.partition(first).inspect_err(log)?;
             let names = run.len().saturating_mul(commit.group_id.len() + first.topic.len());
-            room = room.checked_sub(names).ok_or(TOO_LARGE)?;
-            records.put_offsets(&key, &value, others.iter().map(numbers))?;
+            names_bytes_left = names_bytes_left.checked_sub(names).ok_or(TOO_LARGE)?;
+            records.put_offsets(&key, &value, others.iter().map(fields))?;
             others.iter().try_for_each(|offset| permit.partition(offset)).inspect_err(log)?;
-            self.write(index, key.topic, &value, run.iter().map(numbers), producer_id);
+            self.write(index, key.topic, &value, run.iter().map(fields), producer_id);
         }
         let is_written = commit.offsets.len() > refused.places.len();
         if let Some(ExpiryBase::Since(since)) = group.map(GroupView::expiry_base) {
@@ -144,15 +144,15 @@ impl OffsetStore {
             let before = added.offsets;
             for offset in run {
                 let partition = offset.partition;
-                let own = OffsetMetadata::bytes(offset.metadata.len(), expires);
-                added.bytes += own;
+                let metadata_bytes = OffsetMetadata::bytes(offset.metadata.len(), expires);
+                added.bytes += metadata_bytes;
                 match keys.and_then(|(group, topic)| self.live(Key { group, topic, partition })) {
                     None => added.offsets += 1,
                     Some(_) if is_transactional => {}
                     // A request may list a partition twice, so cap `freed` at what is added.
                     Some(slot) => {
                         let entry = self.offset_metadata.get(slot.metadata);
-                        freed += entry.map_or(0, OffsetMetadata::own_bytes).min(own);
+                        freed += entry.map_or(0, OffsetMetadata::own_bytes).min(metadata_bytes);
                     }
                 }
             }

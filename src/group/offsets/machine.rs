@@ -430,8 +430,8 @@ impl Offsets {
     /// error means that none of the records is or will be in the log. If the outcome is unknown,
     /// [close](Self::close) this instance and reload the partition.
     pub fn appended(&mut self, write: GroupWriteId, result: Result<i64, ErrorCode>) {
-        if let Some(refusal) = self.runtime.journal.appended(write, result) {
-            for DeletedGroup(group_id) in refusal.undo {
+        if let Some(rollback) = self.runtime.journal.appended(write, result) {
+            for DeletedGroup(group_id) in rollback.undo {
                 self.runtime.effects.push_back(OffsetsEffect::RestoreGroup { group_id });
             }
         }

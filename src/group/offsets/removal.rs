@@ -63,9 +63,9 @@ impl<U: HeapSize, T> Journal<U, T, OffsetStore> {
             return false;
         }
         let view = group.unwrap_or(&GroupView::SIMPLE);
-        let (keys, is_last) = self.store.expired(group_id, view, now);
+        let (keys, has_no_others) = self.store.expired(group_id, view, now);
         self.delete_offsets(keys);
-        let is_deleted = is_last && may_delete_group && view.is_unused();
+        let is_deleted = has_no_others && may_delete_group && view.is_unused();
         if is_deleted {
             self.store.mark_deleted(group_id);
         } else {
@@ -167,7 +167,7 @@ impl OffsetStore {
         now: Timestamp,
     ) -> (Vec<Key>, bool) {
         let Some(group) = self.find(group_id) else { return (Vec::new(), true) };
-        let (base, mut is_last) = (view.expiry_base(), self.open_keys(group).next().is_none());
+        let (base, mut has_no_others) = (view.expiry_base(), self.open_keys(group).next().is_none());
         let mut keys = Vec::new();
         let mut subscribed: Option<(u32, bool)> = None;
         for (key, slot) in self.slots(group, None).filter(|(_, slot)| !slot.is_vacant()) {
@@ -183,12 +183,12 @@ impl OffsetStore {
                         }
                     };
             keys.extend(is_expired.then_some(key));
-            is_last &= is_expired;
+            has_no_others &= is_expired;
         }
         if !keys.is_empty() {
             info!(group = %group_id, offsets = keys.len(), "offsets have expired");
         }
-        (keys, is_last)
+        (keys, has_no_others)
     }
 
     /// Schedules the expiration of a group, if it is empty. O(log groups).

@@ -157,11 +157,11 @@ impl Records {
         };
         self.put(|out| key.encode(out), put_value)?;
         let end = self.bytes.len();
-        for numbers in others {
+        for fields in others {
             let partition = self.bytes.len() + (key_end - start) - size_of::<i32>();
             self.bytes.extend_from_within(start..end);
             if let Some(place) = self.bytes.get_mut(partition..).and_then(<[u8]>::first_chunk_mut) {
-                numbers.replace(value.version(), place);
+                fields.replace(value.version(), place);
             }
             self.count += 1;
         }

@@ -86,8 +86,8 @@ impl StreamsGroupMut<'_> {
         if topology.epoch < 0 {
             return Err(TopologyError::Malformed("a negative epoch").into());
         }
-        if let Some(known) = &self.group.specific.topology {
-            let is_accepted = topology.epoch < known.value.epoch || known.is_same(topology);
+        if let Some(stored) = &self.group.specific.topology {
+            let is_accepted = topology.epoch < stored.value.epoch || stored.is_same(topology);
             return if is_accepted { Ok(()) } else { Err(StreamsGroupError::TopologyUpdate) };
         }
         let topology = Topology::new(topology.clone());
@@ -102,9 +102,9 @@ impl StreamsGroupMut<'_> {
     /// Returns the configured topology for the current metadata image. O(1), unless a required
     /// topic has changed.
     fn configuration(&mut self) -> Result<Arc<Configuration>, StreamsGroupError> {
-        let known = self.group.specific.soft.configuration.as_ref();
-        if let Some(known) = known.filter(|_| !self.group.metadata.has_expired(self.now)) {
-            return Ok(Arc::clone(known));
+        let cached = self.group.specific.soft.configuration.as_ref();
+        if let Some(cached) = cached.filter(|_| !self.group.metadata.has_expired(self.now)) {
+            return Ok(Arc::clone(cached));
         }
         let topology = self.group.specific.topology.as_ref().ok_or(StreamsGroupError::Failed)?;
         let partitions =
@@ -247,14 +247,14 @@ impl StreamsGroupMut<'_> {
         let member = self.group.member(update.member).ok_or(StreamsGroupError::UnknownMember)?;
         let (metadata, assignment) = (member.metadata(), member.assignment());
         let tasks = &assignment.assigned.tasks;
-        let is_unknown = request.report().is_some_and(|report| !report.is_exactly(tasks));
+        let report_differs = request.report().is_some_and(|report| !report.is_exactly(tasks));
         let mut response = StreamsHeartbeatResponse {
             member_epoch: assignment.epoch,
             heartbeat_interval_ms: self.settings.heartbeat_interval_ms,
             task_offset_interval_ms: self.context.task_offset_interval_ms,
             acceptable_recovery_lag: self.context.acceptable_recovery_lag,
             status: self.status(metadata, request.version, progress.is_delayed, configured),
-            tasks: (request.joins() || progress.has_new_tasks || is_unknown).then(|| tasks.clone()),
+            tasks: (request.joins() || progress.has_new_tasks || report_differs).then(|| tasks.clone()),
             topics_to_create: configured.topics_to_create.clone(),
             topology_epochs: Streams::state(self.group).epochs,
             ..StreamsHeartbeatResponse::default()

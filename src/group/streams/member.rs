@@ -71,31 +71,31 @@ fn fits_record(metadata: &MemberMetadata) -> bool {
 /// Returns the member metadata after a request, or `None` if it is unchanged. Unchanged metadata
 /// causes no allocation, unless the request has unsorted tags.
 fn updated(
-    known: &MemberMetadata,
+    stored: &MemberMetadata,
     request: &StreamsHeartbeat<'_>,
 ) -> Result<Option<MemberMetadata>, StreamsGroupError> {
-    let instance_id = request.instance_id.or(known.instance_id.as_deref());
-    let rack_id = request.rack_id.or(known.rack_id.as_deref());
-    let process_id = request.process_id.unwrap_or(&known.process_id);
-    let topology_epoch = request.topology.map_or(known.topology_epoch, |topology| topology.epoch);
+    let instance_id = request.instance_id.or(stored.instance_id.as_deref());
+    let rack_id = request.rack_id.or(stored.rack_id.as_deref());
+    let process_id = request.process_id.unwrap_or(&stored.process_id);
+    let topology_epoch = request.topology.map_or(stored.topology_epoch, |topology| topology.epoch);
     let rebalance_timeout_ms = match request.rebalance_timeout_ms {
-        -1 => known.rebalance_timeout_ms,
+        -1 => stored.rebalance_timeout_ms,
         timeout_ms => timeout_ms,
     };
-    let known_endpoint = known.user_endpoint.as_ref().map(|it| (&*it.host, it.port));
-    let endpoint = request.user_endpoint.or_else(|| known_endpoint.filter(|_| !request.joins()));
-    let known_tags = || known.client_tags.iter().map(|(key, value)| (&**key, &**value));
-    let tags = request.client_tags.filter(|tags| !known_tags().eq(tags.iter().copied()));
+    let stored_endpoint = stored.user_endpoint.as_ref().map(|it| (&*it.host, it.port));
+    let endpoint = request.user_endpoint.or_else(|| stored_endpoint.filter(|_| !request.joins()));
+    let stored_tags = || stored.client_tags.iter().map(|(key, value)| (&**key, &**value));
+    let tags = request.client_tags.filter(|tags| !stored_tags().eq(tags.iter().copied()));
     let is_same = tags.is_none()
-        && (instance_id, rack_id) == (known.instance_id.as_deref(), known.rack_id.as_deref())
-        && (request.client_id, request.client_host) == (&*known.client_id, &*known.client_host)
+        && (instance_id, rack_id) == (stored.instance_id.as_deref(), stored.rack_id.as_deref())
+        && (request.client_id, request.client_host) == (&*stored.client_id, &*stored.client_host)
         && (rebalance_timeout_ms, topology_epoch)
-            == (known.rebalance_timeout_ms, known.topology_epoch)
-        && (process_id, endpoint) == (&*known.process_id, known_endpoint);
+            == (stored.rebalance_timeout_ms, stored.topology_epoch)
+        && (process_id, endpoint) == (&*stored.process_id, stored_endpoint);
     if is_same {
         return Ok(None);
     }
-    let mut tags = tags.map_or_else(|| known_tags().collect(), <[_]>::to_vec);
+    let mut tags = tags.map_or_else(|| stored_tags().collect(), <[_]>::to_vec);
     sort(&mut tags);
     let is_distinct = tags.is_sorted_by(|one, next| one.0 < next.0);
     let metadata = MemberMetadata {
@@ -112,7 +112,7 @@ fn updated(
     if !is_distinct || !fits_record(&metadata) {
         return Err(StreamsGroupError::Failed);
     }
-    Ok((metadata != *known).then_some(metadata))
+    Ok((metadata != *stored).then_some(metadata))
 }
 
 /// What a request has changed in its member.
@@ -226,19 +226,19 @@ impl StreamsGroupMut<'_> {
         if request.task_offsets.is_none() && request.task_end_offsets.is_none() {
             return Ok(None);
         }
-        let known =
+        let stored =
             self.group.specific.soft.task_offsets(request.member_id).cloned().unwrap_or_default();
-        let known_bytes = known.heap_size();
-        let list = |field, sent: Option<_>, known| sent.map_or(Ok(known), |it| by_task(field, it));
+        let stored_bytes = stored.heap_size();
+        let list = |field, sent: Option<_>, stored| sent.map_or(Ok(stored), |it| by_task(field, it));
         let offsets = TaskOffsets {
-            offsets: list("TaskOffsets", request.task_offsets, known.offsets)?,
-            end_offsets: list("TaskEndOffsets", request.task_end_offsets, known.end_offsets)?,
+            offsets: list("TaskOffsets", request.task_offsets, stored.offsets)?,
+            end_offsets: list("TaskEndOffsets", request.task_end_offsets, stored.end_offsets)?,
         };
         let mut quota = self.quota();
         // Task offsets are not persisted, so a backlog of writes does not matter.
         quota.pending_bytes = 0;
         if let Err(limit) =
-            quota.check(Usage::bytes(offsets.heap_size().saturating_sub(known_bytes)))
+            quota.check(Usage::bytes(offsets.heap_size().saturating_sub(stored_bytes)))
         {
             debug!(group = self.id, member = request.member_id, %limit, "task offsets dropped");
             return Ok(None);

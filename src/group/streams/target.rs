@@ -175,12 +175,12 @@ impl<'g> MemberInput<'g> {
         };
         let (assigned, tags) =
             (&member.assignment().assigned.tasks, &member.metadata().client_tags);
-        let known = group.specific.soft.task_offsets(member.id()).cloned().unwrap_or_default();
+        let reported = group.specific.soft.task_offsets(member.id()).cloned().unwrap_or_default();
         Self {
             member,
             tags: tags.iter().map(|(key, value)| (&**key, &**value)).collect(),
             tasks: TaskRole::ALL.map(|role| assigned.of(role).iter().filter_map(id).collect()),
-            offsets: [known.offsets, known.end_offsets]
+            offsets: [reported.offsets, reported.end_offsets]
                 .map(|list| list.iter().filter_map(|(task, it)| Some((id(task)?, *it))).collect()),
         }
     }

@@ -180,8 +180,8 @@ impl OffsetStore {
                 if let Some(value) = value {
                     let group = self.entry(key.group_id);
                     self.set_known(group, true);
-                    let numbers = core::iter::once(value.partition_fields(key.partition));
-                    self.write(group, key.topic, value, numbers, producer_id);
+                    let fields = core::iter::once(value.partition_fields(key.partition));
+                    self.write(group, key.topic, value, fields, producer_id);
                 } else if let Some(group) = self.find(key.group_id)
                     && let Some(topic) = self.find_topic(key.topic)
                 {

@@ -99,8 +99,8 @@ fn a_refused_write_rolls_back_what_came_after_it() {
     let second = journal.poll_write().unwrap();
     run(&mut journal, "c", false);
     run(&mut journal, "d", true);
-    let refusal = journal.appended(second.id(), Err(ErrorCode::MessageTooLarge)).unwrap();
-    assert_eq!(refusal.undo, ["d", "c", "b"]);
+    let rollback = journal.appended(second.id(), Err(ErrorCode::MessageTooLarge)).unwrap();
+    assert_eq!(rollback.undo, ["d", "c", "b"]);
     let others = Err(WriteFailure::RefusedWithOthers);
     let alone = Err(WriteFailure::Refused(ErrorCode::MessageTooLarge));
     assert_eq!(completed(&mut journal), [("b", alone), ("c", others), ("d", others)]);
@@ -145,8 +145,8 @@ fn a_large_operation_is_split_and_each_part_has_its_undo_entries() {
     assert_eq!(completed(&mut journal), []);
 
     let code = ErrorCode::NotEnoughReplicas;
-    let refusal = journal.appended(third.id(), Err(code)).unwrap();
-    assert_eq!((&*refusal.undo, refusal.is_oversized), (&["e", "d"][..], false));
+    let rollback = journal.appended(third.id(), Err(code)).unwrap();
+    assert_eq!((&*rollback.undo, rollback.is_oversized), (&["e", "d"][..], false));
     assert_eq!(completed(&mut journal), [("e", Err(WriteFailure::Refused(code)))]);
     assert_eq!(journal.store, Counter { changes: 3, committed: 3 });
 }
