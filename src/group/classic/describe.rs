@@ -119,7 +119,7 @@ pub struct InspectedClassicMember<'a> {
     pub parked: Option<RequestId>,
     pub owes_sync: bool,
     pub protocols: Vec<&'a str>,
-    /// Its metadata for the selected protocol.
+    /// The member's metadata for the selected protocol.
     pub subscription: &'a [u8],
     pub assignment: &'a [u8],
 }

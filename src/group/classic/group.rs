@@ -64,8 +64,8 @@ pub(in crate::group) struct InitialDelay {
 
 /// A classic group.
 ///
-/// The in-memory state is authoritative and the record is a copy, so a failed write rolls nothing
-/// back here.
+/// The in-memory state is authoritative and the record is a copy, so a failed write does not roll
+/// this state back.
 #[derive(Clone, Debug)]
 pub(in crate::group) struct ClassicGroup {
     pub(in crate::group) state: ClassicGroupState,
@@ -101,15 +101,15 @@ pub(in crate::group) struct ClassicGroup {
 /// Marks a classic group that is still in the generation inherited from its consumer group.
 #[derive(Clone, Copy, Debug)]
 pub(in crate::group) struct Downgrade {
-    /// The group was loaded from the downgrade's record, which has the target assignment instead of
-    /// the owned partitions, and only one protocol per member.
+    /// The group was loaded from the downgrade's record. That record has the target assignment
+    /// instead of the owned partitions, and only one protocol per member.
     pub(in crate::group) is_loaded: bool,
-    /// A static member has a member id that the consumer group did not have.
+    /// A static member has rejoined under a member id that the consumer group did not have.
     pub(in crate::group) has_new_static_id: bool,
 }
 
 impl ClassicGroup {
-    /// Creates an empty group. `seed` seeds the hash tables with client-chosen keys.
+    /// Creates an empty group. `seed` seeds the hash tables whose keys clients choose.
     pub(in crate::group) fn new(seed: u64, now: Timestamp) -> Self {
         Self {
             state: ClassicGroupState::Empty,
@@ -291,8 +291,8 @@ impl ClassicGroupMut<'_> {
         }
     }
 
-    /// Restarts the missing session timers of a group whose upgrade was rolled back. A member lacks
-    /// one if its session expired while it awaited a response, which it has since received.
+    /// Restarts the missing session timers of a group whose upgrade was rolled back. A member has
+    /// no timer if its session expired while it awaited a response that the upgrade then sent.
     pub(in crate::group) fn restore_sessions(&mut self) {
         self.group.members.each_slot(|key, slot| {
             if slot.session.is_none() {

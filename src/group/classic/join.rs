@@ -22,7 +22,7 @@ use crate::request_id::RequestId;
 /// The first `JoinGroup` version that gets `MEMBER_ID_REQUIRED` for an empty member id (KIP-394).
 pub(in crate::group) const MEMBER_ID_REQUIRED: i16 = 4;
 
-/// The first version whose response has `SkipAssignment`.
+/// The first `JoinGroup` version whose response has `SkipAssignment`.
 pub(in crate::group) const SKIP_ASSIGNMENT: i16 = 9;
 
 /// The timeout of a new member's first `JoinGroup`, regardless of its session timeout.
@@ -314,7 +314,7 @@ impl ClassicGroupMut<'_> {
     /// Completes a static member's rejoin, once its record is committed or the write has failed.
     ///
     /// Deviation: the new member id is rolled back only if the member has not received it. Kafka
-    /// also rolls it back after a later response, and then fences the member.
+    /// rolls the id back even after a response has delivered it, and then fences the member.
     pub(super) fn complete_rejoin(&mut self, it: StaticRejoin, result: Result<(), ErrorCode>) {
         let slot = self.group.members.slot(it.key).filter(|slot| slot.id == it.id);
         let Some(member) = slot.and_then(|slot| slot.member.as_deref()) else { return };

@@ -22,7 +22,7 @@ use crate::sort::sort;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::group) struct Awaiting {
     pub(in crate::group) request: RequestId,
-    /// A failed write already sent it an error response. The member still counts as awaiting.
+    /// The request has had an error response after a failed write. It still counts as awaiting.
     pub(in crate::group) has_response: bool,
 }
 
@@ -179,7 +179,7 @@ impl HeapSize for Members {
 }
 
 impl Members {
-    /// `seed` seeds the hash tables with client-chosen keys.
+    /// `seed` seeds the hash tables whose keys clients choose.
     pub(in crate::group) fn new(seed: u64) -> Self {
         Self {
             slots: Registry::new(seed),
@@ -269,7 +269,7 @@ impl Members {
         self.order.first
     }
 
-    /// The member that joined after this one.
+    /// The member that joined after the member `key`.
     pub(in crate::group) fn after(&self, key: MemberKey) -> Option<MemberKey> {
         self.slot(key)?.after
     }
@@ -434,10 +434,10 @@ impl Members {
         self.set_join(key, Some(awaiting))
     }
 
-    /// Restores a member's previous protocols, unless none of them is still supported by all other
-    /// members. O(protocols).
+    /// Restores a member's previous protocols, if all other members support at least one of them.
+    /// O(protocols).
     ///
-    /// Deviation: Kafka does not check that, and then no protocol can be selected.
+    /// Deviation: Kafka restores them unconditionally, which can leave no common protocol.
     pub(in crate::group) fn restore_protocols(&mut self, key: MemberKey, former: Vec<Protocol>) {
         let others = self.len().saturating_sub(1);
         let member = self.slots.get_mut(key.0).and_then(|slot| slot.member.as_deref_mut());

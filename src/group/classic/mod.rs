@@ -9,16 +9,16 @@
 //! | --- | --- | --- |
 //! | `Empty` | `PreparingRebalance` | the first member joins |
 //! | `PreparingRebalance` | `CompletingRebalance` | all members have joined, or the join phase times out |
-//! | `PreparingRebalance` | `Empty` | the same, and no member is left |
+//! | `PreparingRebalance` | `Empty` | the join phase ends, and no member is left |
 //! | `CompletingRebalance` | `Stable` | the leader's assignments are replicated |
 //! | `CompletingRebalance`, `Stable` | `PreparingRebalance` | a member joins, leaves, times out or changes, or the log refuses the assignments |
 //!
 //! # Invariants
 //!
 //! - GC-1: outside `PreparingRebalance`, a group is `Empty` if and only if it has no members.
-//! - GC-2: the leader is a member; there is one as long as there are members.
+//! - GC-2: the leader is a member, and a group with members has a leader.
 //! - GC-3: an instance id maps to one member, and is indexed exactly while that member exists.
-//! - GC-4: no member id is both pending and a member's.
+//! - GC-4: a member id is either pending or belongs to a member, never both.
 //! - GC-5: only members of the current generation have a pending `SyncGroup`.
 //! - GC-6: a `JoinGroup` waits only in `PreparingRebalance`, or while the write of a static
 //!   member's rejoin is in flight.
@@ -27,14 +27,14 @@
 //! - GC-9: in `CompletingRebalance` and `Stable` all members support the selected protocol.
 //! - GC-10: the `JoinGroup` responses that begin a generation have the same generation, leader and
 //!   protocol.
-//! - GC-11: the leader alone receives the list of members, and it is complete.
-//! - GC-12: the assignments of a generation are those of one `SyncGroup` of its leader.
+//! - GC-11: only the leader receives the member list, and that list is complete.
+//! - GC-12: all assignments of a generation come from one `SyncGroup` of its leader.
 //! - GC-13: no member receives its assignment before the group's record is replicated.
 //! - GC-14: each request gets one response, or still waits for its group or for a write.
 //! - GC-15, GC-16: the join and sync phases have a deadline as long as they wait for a member.
-//! - GC-17: a member without an awaiting request has a session deadline, which only a request of
-//!   that member, or the response to one, extends.
-//! - GC-18: a group without requests becomes `Empty`.
+//! - GC-17: a member without an awaiting request has a session deadline. Only a request from
+//!   that member, or a response to it, extends the deadline.
+//! - GC-18: a group that receives no requests eventually becomes `Empty`.
 //! - GC-19: a rejected request changes nothing, except that a full group removes the member that it
 //!   rejects.
 //! - GC-20: a load restores each group that was `Stable` or `Empty` when its last record was
@@ -45,7 +45,7 @@
 //! - GC-23: groups are independent, except that all wait for the same log.
 //! - GC-24: a group that was empty waits for the initial rebalance delay, which is not extended
 //!   beyond the first member's rebalance timeout.
-//! - GC-25: at most `group.max.size` members wait for a generation.
+//! - GC-25: at most `group.max.size` members wait for a `JoinGroup` response.
 
 mod describe;
 mod group;

@@ -50,7 +50,8 @@ pub(in crate::group) fn protocols_bytes(lengths: impl Iterator<Item = (usize, us
 struct Count {
     /// How many members support the protocol.
     members: usize,
-    /// The serial number of the last list that changed `members`, so that duplicates count once.
+    /// The serial number of the last protocol list that changed `members`, so that a name repeated
+    /// in one list counts once.
     list: u64,
 }
 
@@ -169,7 +170,7 @@ pub(in crate::group) fn elect<'a>(
     members: impl IntoIterator<Item: IntoIterator<Item = &'a str>>,
     is_candidate: impl Fn(&str) -> bool,
 ) -> Option<&'a str> {
-    // For each name its votes, and how many other names had votes before it.
+    // Per protocol name: its vote count, and how many other names got a vote before it.
     let mut votes = BTreeMap::<&str, (usize, usize)>::new();
     for names in members {
         let earlier = votes.len();
@@ -225,7 +226,7 @@ impl ClassicGroup {
                 return Some(true);
             }
             // Partitions that the member had to revoke stay unassigned until the follow-up
-            // rebalance, which its rejoin would have triggered.
+            // rebalance, which the member would have triggered had it not restarted.
             let assigned = Assignment::decode(&member.assignment).ok()?.partitions;
             let owned = Subscription::decode(former).ok()?.owned;
             let is_subscribed =

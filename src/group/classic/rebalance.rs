@@ -1,5 +1,5 @@
-//! A rebalance, from its causes (a leave or a timeout) to the responses that begin a new
-//! generation, and the heartbeats whose responses announce it.
+//! Rebalances, from the trigger (`LeaveGroup` or a timeout) to the `JoinGroup` responses that begin
+//! a new generation. Also `Heartbeat`, whose response notifies members of a rebalance.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -223,14 +223,14 @@ impl ClassicGroupMut<'_> {
     /// Whether the next generation has to wait until the downgrade is committed. O(1), but
     /// O(uncommitted changes) if a static member has rejoined since the downgrade.
     ///
-    /// Deviation: Kafka does not wait. If the downgrade is rolled back, the consumer group fences a
-    /// static member for the id that it has just received.
+    /// Deviation: Kafka does not wait. If the downgrade is rolled back, the restored consumer group
+    /// does not know a static member's new member id, and fences the member.
     fn awaits_downgrade(&self) -> bool {
         self.group.downgrade.is_some_and(|it| it.has_new_static_id)
             && self.runtime.is_uncommitted(self.incarnation.key)
     }
 
-    /// If the leader has not rejoined, elects the oldest member that has.
+    /// If the leader has not rejoined, makes the oldest rejoined member the leader.
     fn replace_absent_leader(&mut self) {
         let members = &self.group.members;
         let has_joined =

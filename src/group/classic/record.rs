@@ -74,9 +74,9 @@ impl ClassicGroupMut<'_> {
         _ = self.runtime.records().put_record(&record);
     }
 
-    /// Removes members until the record with the leader's assignments fits into a batch: first
-    /// those at least twice the size of the smallest member, then the newest. Returns whether it
-    /// removed any. O(members log members).
+    /// Removes members until the record with the leader's assignments fits into a batch. Members at
+    /// least twice the size of the smallest member go first, then the newest members. Returns
+    /// whether any member was removed. O(members log members).
     ///
     /// Deviation: in Kafka the group rebalances forever.
     pub(super) fn shrink_to_batch(&mut self) -> bool {

@@ -163,7 +163,7 @@ pub struct JoinAnswer {
     pub skip_assignment: bool,
     /// The member's id.
     pub member_id: Option<Arc<str>>,
-    /// All members, if this one is the leader.
+    /// All members in the leader's response; empty in other responses.
     pub members: Vec<JoinedMember>,
 }
 
@@ -251,7 +251,7 @@ pub enum ClassicGroupError {
     /// member.
     #[error("the group has no such member")]
     UnknownMember,
-    /// Another member has the instance id by now.
+    /// Another member has taken over the instance id.
     #[error("another member has taken over the instance id")]
     FencedInstance,
     /// The request's generation is not the group's.

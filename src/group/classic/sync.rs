@@ -37,15 +37,15 @@ impl ClassicGroupMut<'_> {
                     self.respond_to_sync(former, ClassicGroupError::Superseded);
                 }
                 self.mark_synced(key);
-                // Deviation: Kafka writes a leader's second assignment while its first is in
-                // flight, and hands out the first.
+                // Deviation: Kafka writes a leader's second assignment while the first is in
+                // flight, but sends the first assignment to the members.
                 if self.group.is_leader(key) {
                     if !self.group.is_assigning {
                         return Ok(Some(self.assign(sync)));
                     }
                     if former.is_none() {
-                        // An upgrade failed the leader's first request, and was rolled back. The
-                        // write of its assignments may have completed meanwhile.
+                        // An upgrade failed the leader's first `SyncGroup`, and was then rolled
+                        // back. The write of the leader's assignments may have completed meanwhile.
                         self.rebalance("an upgrade was rolled back");
                     }
                 }
@@ -56,8 +56,8 @@ impl ClassicGroupMut<'_> {
 
     /// Rejects a request whose protocol type or name differs from the group's, if both are set.
     ///
-    /// Deviation: after a downgrade, a member that names the protocol which it received from the
-    /// consumer group gets `REBALANCE_IN_PROGRESS`. Kafka responds with a fatal error
+    /// Deviation: after a downgrade, a member may send the protocol name that it received from the
+    /// consumer group. It gets `REBALANCE_IN_PROGRESS`, where Kafka responds with a fatal error
     /// (KAFKA-21858).
     fn check_protocol(
         &self,
@@ -124,8 +124,8 @@ impl ClassicGroupMut<'_> {
         ClassicEvent::Assigned { generation: self.group.generation }
     }
 
-    /// Completes the write of a generation's assignments. If a later rebalance has begun, it
-    /// already failed the awaiting requests. Returns whether the group became stable.
+    /// Completes the write of a generation's assignments. Does nothing if a later rebalance has
+    /// begun, which has failed the awaiting requests. Returns whether the group became stable.
     pub(super) fn complete_assignment(
         &mut self,
         generation: i32,

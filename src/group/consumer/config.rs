@@ -69,8 +69,8 @@ impl ConsumerConfig {
     /// name that sorts first.
     ///
     /// Deviation: votes for assignors that are not configured do not count. In Kafka such a vote,
-    /// left from an earlier config, keeps a group from ever being assigned again. Kafka also breaks
-    /// ties by the order of two hash tables, which may disagree forever.
+    /// left from an earlier config, blocks all further target assignments. Kafka also breaks ties
+    /// by the iteration order of two hash tables, which may disagree forever.
     pub(super) fn preferred(&self, group: &ConsumerGroup) -> Option<&SharedAssignor> {
         Some(&self.assignors.get(self.preferred_index(group)?)?.assignor)
     }

@@ -41,14 +41,14 @@ pub(in crate::group) type ConsumerMember = Member<Consumer>;
 /// The type-specific state that a `ConsumerGroupMut` borrows.
 pub(in crate::group) struct ConsumerContext<'c> {
     pub(in crate::group) config: &'c ConsumerConfig,
-    /// For a downgrade.
+    /// The configs of classic groups, for a downgrade.
     pub(in crate::group) classic: &'c ClassicConfig,
     pub(in crate::group) hash_seed: u64,
     pub(in crate::group) resolutions: &'c mut Resolutions,
     pub(in crate::group) resolver: &'c mut dyn Resolver,
 }
 
-/// A record of the group as a whole, or its tombstone.
+/// A group-level record, or its tombstone.
 #[derive(Clone, Debug)]
 pub(in crate::group) enum ConsumerRecord {
     /// The group epoch, with the metadata hash of the subscribed topics.
@@ -140,14 +140,14 @@ pub(in crate::group) struct RegexEntry {
     pub(in crate::group) resolution: Option<Resolution>,
 }
 
-/// The [type](GroupType) of consumer groups. Its counts depend only on the current members and
-/// regexes, not on the order of their records.
+/// The [`GroupType`] of consumer groups. Its counts depend only on the current members and regexes,
+/// not on the order of their records.
 #[derive(Clone, Debug, Default)]
 pub(in crate::group) struct Consumer {
-    /// Whether a record holds the group's epoch.
+    /// Whether the log has a record with the group epoch.
     has_epoch: bool,
     pub(super) has_legacy_record: bool,
-    /// How many regexes members use.
+    /// The count of distinct regexes that members subscribe to.
     pub(super) subscribed_regexes: usize,
     /// How many members vote for each assignor.
     pub(super) votes: Counts<Box<str>>,
@@ -164,8 +164,8 @@ pub(in crate::group) struct Consumer {
     /// there are more than `CHANGED_TOPICS_MAX`.
     changed_topics: Option<Vec<TopicName>>,
     regex_entries: BTreeMap<Box<str>, RegexEntry>,
-    /// The count of resolved regexes per image offset and time. All share one entry, unless a write
-    /// has failed.
+    /// The count of resolved regexes per image offset and resolution time. There is at most one
+    /// entry, unless a write has failed.
     resolutions: Counts<(i64, Timestamp)>,
     /// The heap size of `topics` and of `regex_entries`.
     bytes: usize,
@@ -463,7 +463,7 @@ impl ConsumerGroup {
         GroupRegexes {
             subscribed: self.specific.subscribed_regexes,
             resolved: self.specific.resolutions.iter().map(|(_, count)| count as usize).sum(),
-            // The earliest, if they differ.
+            // The earliest resolution, if the regexes were resolved at different times.
             last_resolution: self.specific.resolutions.iter().next().map(|(&last, _)| last),
             has_new: false,
             is_running: false,
@@ -561,7 +561,7 @@ impl HeapSize for MemberMetadata {
     fn heap_size(&self) -> usize {
         let string =
             |string: &Option<Box<str>>| heap::allocation(string.as_deref().map_or(0, str::len));
-        // The group's index has a copy of these.
+        // The group's indexes have a copy of the instance id and of the assignor name.
         let indexed = [&self.instance_id, &self.assignor].into_iter().flatten();
         let indexed = indexed
             .map(|it| 2 * heap::allocation(it.len()) + heap::tree_entry::<(Box<str>, u32)>());

@@ -1,5 +1,5 @@
-//! The steps of a `ConsumerGroupHeartbeat`: the member's metadata, the group epoch, the target and
-//! the member's assignment, or its removal.
+//! The steps of a `ConsumerGroupHeartbeat`: update the member's metadata, bump the group epoch,
+//! compute the target assignment, and reconcile the member. Also the removal of members.
 
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet};
@@ -154,11 +154,11 @@ impl ConsumerGroupMut<'_> {
         Ok(Update { member, is_new: key.is_none(), has_new_subscription, bump, lacks_target })
     }
 
-    /// Bumps the group epoch if the request has a reason for it, or if a metadata refresh is due
-    /// and finds one.
+    /// Bumps the group epoch if `reason` is set, or if a metadata refresh is due and finds a
+    /// change.
     ///
     /// # Errors
-    /// `Failed`, if there is no next epoch.
+    /// `Failed`, if the group epoch would overflow.
     pub(in crate::group) fn bump_epoch_if_due(
         &mut self,
         reason: Option<&'static str>,
@@ -174,8 +174,8 @@ impl ConsumerGroupMut<'_> {
         Ok(())
     }
 
-    /// Writes a new group epoch if the caller has a reason, or the metadata hash or the target is
-    /// out of date. Returns whether it did.
+    /// Writes a new group epoch if `reason` is set, or if the metadata hash or the target
+    /// assignment is out of date. Returns whether the epoch was bumped.
     pub(super) fn bump(&mut self, reason: Option<&'static str>) -> Result<bool, ModernError> {
         let hash = self.metadata_hash();
         let reason = match reason {
@@ -269,7 +269,7 @@ impl ConsumerGroupMut<'_> {
     }
 
     /// Recomputes the target assignment if it is out of date and the assignment interval has
-    /// elapsed. Writes only the targets that change, and the one that `update` marks as missing.
+    /// elapsed. Writes only the members' targets that change, or that `update` marks as missing.
     ///
     /// If the assignment exceeds the limits, a request that joins or changes its subscription is
     /// rejected. Other requests keep the old assignment, and the group backs off.
@@ -324,8 +324,8 @@ impl ConsumerGroupMut<'_> {
 }
 
 impl ConsumerGroup {
-    /// Whether the target gives a member a topic that its resolved regex does not match, and no new
-    /// target is due. After a failed resolution, a regex that is not resolved matches nothing.
+    /// Whether a member's target has a topic that its resolved regex does not match, while no new
+    /// target assignment is due. With `has_failed`, an unresolved regex counts as matching nothing.
     /// O(members and partitions) in a group with regexes, else O(1).
     ///
     /// Deviation: Kafka bumps the epoch neither for a new regex nor for an empty resolution, so the
@@ -344,7 +344,7 @@ impl ConsumerGroup {
 }
 
 impl MemberMetadata {
-    /// Whether Kafka can read the member's record: it limits strings in values as it does in keys.
+    /// Whether Kafka can read the member's record: its string length limit applies to values too.
     fn fits_record(&self) -> bool {
         let strings = [&self.instance_id, &self.rack_id, &self.assignor];
         let protocols = self.classic.iter().flat_map(|classic| &classic.protocols);
@@ -485,7 +485,7 @@ impl<'g> Input<'g> {
         let (mut before, mut list, mut subscriptions) = (None, 0, Subscriptions::Same);
         for member in members() {
             let (names, regex) = (&member.metadata().topics, member.metadata().regex());
-            // Most members have the same subscription as the previous one, which saves the lookup.
+            // Most members have the same subscription as the previous member: skip the lookup.
             if before.replace((names, regex)) != Some((names, regex)) {
                 list = *known.entry((&**names, regex)).or_insert_with(|| {
                     lists.push(self.subscription(member.metadata()));

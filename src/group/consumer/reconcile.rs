@@ -43,7 +43,7 @@ pub struct MemberTarget<'a> {
 /// use kafka_coordination::{TopicId, TopicIdPartition};
 ///
 /// let orders = TopicId::from_u128(1);
-/// let partitions = [0, 1].map(|number| TopicIdPartition::new(orders, number));
+/// let partitions = [0, 1].map(|index| TopicIdPartition::new(orders, index));
 /// let target = MemberTarget {
 ///     epoch: 7,
 ///     partitions: &partitions,
@@ -283,7 +283,7 @@ pub(super) fn find(owned: &[OwnedPartition], wanted: TopicIdPartition) -> Option
     owned.get(index.ok()?)
 }
 
-/// Whether the client may still own one of `owned`: `report` contains one, or is null.
+/// Whether the client may still own a partition of `owned`: `report` lists one, or is null.
 pub(super) fn may_still_own(report: Option<OwnedReport<'_>>, owned: &[OwnedPartition]) -> bool {
     let holds = |&(topic, partitions): &(TopicId, &[i32])| {
         partitions.iter().any(|&it| find(owned, TopicIdPartition::new(topic, it)).is_some())
@@ -291,10 +291,10 @@ pub(super) fn may_still_own(report: Option<OwnedReport<'_>>, owned: &[OwnedParti
     report.is_none_or(|report| report.iter().any(holds))
 }
 
-/// Whether a member may commit an offset of this partition, if its request has this epoch.
+/// Whether a member may commit an offset for `partition` with the member epoch `epoch`.
 ///
-/// With its current epoch a member may commit any partition. An older epoch, as of a commit that
-/// raced an epoch bump, is valid for partitions that were assigned at or before that epoch
+/// With its current epoch a member may commit any partition. A commit that raced an epoch bump has
+/// an older epoch, which is valid for partitions that were assigned at or before that epoch
 /// (KIP-1251). O(log partitions of the member).
 ///
 /// ```

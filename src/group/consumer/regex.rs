@@ -98,9 +98,9 @@ impl ConsumerGroupMut<'_> {
         self.backoff.take_failed_resolution()
     }
 
-    /// Writes the resolved regexes. Those whose topics exceed a batch are written last, with their
-    /// own group epoch. If the log rejects them, the others stay resolved, and no rebalance is
-    /// repeated.
+    /// Writes the resolved regexes. Regexes whose topics exceed a batch are written last, with
+    /// their own group epoch. If the log rejects that write, the other regexes stay resolved, and
+    /// no rebalance is repeated.
     pub(in crate::group) fn write_resolution(
         &mut self,
         resolved: &ResolvedExpressions<'_>,
@@ -147,7 +147,7 @@ impl ConsumerGroupMut<'_> {
         }
         let is_any_changed = resolutions.iter().any(|&(_, _, is_changed)| is_changed);
         if is_any_changed && !self.journal.fits_batch(self.records_size(resolved.topics)) {
-            // The write will be split, and a log that ends within it needs the new epoch too.
+            // The write will be split. Bump the epoch first, in case only the first batches commit.
             self.refresh_after_resolution(true)?;
         }
         let mut has_other_topics = false;
@@ -162,8 +162,8 @@ impl ConsumerGroupMut<'_> {
         self.refresh_after_resolution(has_other_topics)
     }
 
-    /// Bumps the group epoch if it is due after a resolution of regexes.
-    /// The refresh deadline stays if nothing has changed.
+    /// Bumps the group epoch if a regex resolution requires it. The metadata refresh deadline is
+    /// reset only if the epoch is bumped.
     fn refresh_after_resolution(
         &mut self,
         has_other_topics: bool,

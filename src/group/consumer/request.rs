@@ -81,7 +81,7 @@ pub enum ConsumerGroupError {
     Request {
         /// Kafka's name of the field.
         field: &'static str,
-        /// What is wrong with it.
+        /// What is wrong with the field.
         fault: &'static str,
     },
     /// The member votes for an assignor that this broker does not have.
@@ -246,8 +246,8 @@ impl ConsumerHeartbeat<'_> {
         self.owned.is_some_and(|owned| owned.iter().all(has_all))
     }
 
-    /// Whether it is a full request, as after an error or a lost response. The response then has
-    /// the assignment.
+    /// Whether this is a full heartbeat, which a client sends after an error or a lost response.
+    /// The response to a full heartbeat includes the assignment.
     pub(super) const fn is_full(&self) -> bool {
         self.rebalance_timeout_ms != -1
             && (self.topics.is_some() || self.expression.is_some())

@@ -30,7 +30,7 @@ pub struct ListedGroup<'a> {
     pub group_type: &'static str,
 }
 
-/// The filters of `ListGroups`. A group must match both, and an empty filter matches all groups.
+/// The filters of `ListGroups`. A group must match both filters; an empty one matches all groups.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[allow(clippy::exhaustive_structs, reason = "the fields of ListGroupsRequest")]
 pub struct GroupFilter<'a> {
@@ -62,7 +62,7 @@ pub enum DeleteGroupError {
     /// There is no such group.
     #[error("no such group")]
     NoSuchGroup,
-    /// The group has members, or is about to.
+    /// The group has members, or a rebalance is in progress.
     #[error("the group is not empty")]
     NotEmpty,
     /// This coordinator does not serve the group at the moment, or could not write.
@@ -113,14 +113,14 @@ impl GroupCoordinator {
     /// Deviation: after a deletion that the log has refused, Kafka lists the group twice.
     ///
     /// # Errors
-    /// The top-level error code, if the partition is loading or this broker is no longer its
-    /// coordinator. In the latter case a broker omits the partition from its merged list.
+    /// The top-level error code, if the partition is loading or the coordinator is closed. A broker
+    /// omits a closed coordinator's partition from its merged list.
     pub fn list<'a>(
         &'a self,
         filter: &'a GroupFilter<'a>,
     ) -> Result<impl Iterator<Item = ListedGroup<'a>>, ErrorCode> {
         self.runtime.check_available()?;
-        // A filter may be long, and there are few states and types.
+        // A filter may be long, so cache its result for each of the few states and types.
         let mut verdicts = BTreeMap::new();
         Ok(self.committed_groups().map(|group| group.listed()).filter(move |group| {
             *verdicts.entry((group.state, group.group_type)).or_insert_with(|| filter.passes(group))

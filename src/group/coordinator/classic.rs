@@ -1,4 +1,4 @@
-//! Classic protocol requests, to both classic and consumer groups, and migration between the two.
+//! Classic protocol requests to classic and consumer groups, and migration between these types.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -92,7 +92,7 @@ impl GroupCoordinator {
         }
     }
 
-    /// Checks a `JoinGroup` against the limits. A consumer group checks its own.
+    /// Checks a `JoinGroup` against the limits. A consumer group does this check itself.
     fn check_join_limits(
         &self,
         key: Option<GroupKey>,
@@ -305,7 +305,7 @@ impl GroupCoordinator {
     }
 
     /// Completes a deferred event of a classic group. Does nothing if the group was migrated or
-    /// replaced, since its requests got their responses then.
+    /// replaced, which has already completed its awaiting requests.
     pub(super) fn complete_classic(
         &mut self,
         group: Incarnation,
@@ -429,7 +429,7 @@ impl GroupCoordinator {
                     handle.set_timer(key, TimeoutKind::Sync, sync_ms);
                 }
             }
-            // Deviation: the join may still be committed. Kafka gives the member no session.
+            // Deviation: the join may still be committed. Kafka starts no session timeout.
             (Some((key, mut handle)), Err(WriteFailure::TimedOut)) => handle.sync_timers(key),
             (None, Ok(())) => self.cancel_displaced_timer(group, &member_id, ended),
             _ => {}
@@ -502,7 +502,7 @@ impl GroupCoordinator {
     ///
     /// Deviation: that member becomes the leader, so that a client watches for new partitions, and
     /// a rebalance begins unless all members are reconciled. In Kafka there is no leader, members
-    /// do not receive their assignments, and the response has a generation that is then rejected.
+    /// do not receive their assignments, and the response has a generation that Kafka then rejects.
     fn downgrade_by_joiner(
         &mut self,
         request: RequestId,

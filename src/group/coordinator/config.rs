@@ -18,18 +18,18 @@ use crate::group::streams::StreamsConfig;
 ///
 /// Each limit applies per coordinator, that is, per partition of `__consumer_offsets`.
 ///
-/// | limit | default | refuses |
+/// | limit | default | rejects |
 /// | --- | --- | --- |
 /// | [groups](Self::with_groups_max) | 1,000,000 | a join or commit that creates a group |
 /// | [members](Self::with_members_max) | 1,000,000 | a new member, or a new member id |
 /// | [offsets](Self::with_offsets_max) | 20,000,000 | a commit for a partition without an offset |
-/// | [bytes](Self::with_bytes_max) | 1 GiB | all of these |
+/// | [bytes](Self::with_bytes_max) | 1 GiB | all of the above |
 /// | [pending bytes](Self::with_pending_bytes_max) | 64 MiB | joins and commits, until the log has caught up |
 ///
-/// A refused request changes nothing, and its error has the
-/// [`GroupLimit`](crate::group::GroupLimit). Joins get `GROUP_MAX_SIZE_REACHED` and commits
-/// `POLICY_VIOLATION`; for pending bytes both get `COORDINATOR_NOT_AVAILABLE`, on which clients
-/// retry. Leaving, deleting and ending a transaction always work, and a load drops nothing.
+/// A rejected request changes nothing, and its error names the
+/// [`GroupLimit`](crate::group::GroupLimit). Joins get `GROUP_MAX_SIZE_REACHED` and commits get
+/// `POLICY_VIOLATION`. The pending bytes limit returns `COORDINATOR_NOT_AVAILABLE` instead, on
+/// which clients retry. No limit applies to leaving, deleting, ending a transaction, or loading.
 ///
 /// ```
 /// use kafka_coordination::group::GroupConfig;
@@ -50,15 +50,15 @@ use crate::group::streams::StreamsConfig;
 /// | --- | --- | --- |
 /// | the assignment of one member | 130,000 partitions | its heartbeat fails |
 /// | the topology of a streams group | 1 MiB of names and configs | the join fails |
-/// | the topics of one regular expression | 1 MiB of names | it stays unresolved |
-/// | a classic group | 5,000 members | members are removed until it fits |
+/// | the topics of one regular expression | 1 MiB of names | the regex stays unresolved |
+/// | a classic group | 5,000 members | members are removed until the group fits |
 /// | an upgrade to a consumer group | 2,500 members | the new consumer's heartbeat fails, and the group stays classic |
 /// | a downgrade to a classic group | 2,500 members | the group stays a consumer group; the request that caused it fails, and a retry within 5 s succeeds |
 ///
 /// When the log rejects the assignments of a classic group as too large, the group removes its
-/// outsized members, and then its newest. They get `GROUP_MAX_SIZE_REACHED`, as does any new member
-/// that does not fit. The group shrinks to the configured batch size, so set that to the log's
-/// `max.message.bytes`.
+/// oversized members, and then its newest members. They get `GROUP_MAX_SIZE_REACHED`, as does any
+/// new member that does not fit. The group shrinks to the configured batch size, so set that size
+/// to the log's `max.message.bytes`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[doc(alias = "GroupCoordinatorConfig")]
 pub struct GroupConfig {
@@ -140,8 +140,8 @@ impl GroupConfig {
     }
 
     /// The maximum number of pending member ids (KIP-394) in a classic group. By default 100000; at
-    /// least 1. Beyond it the oldest id is dropped, and its client has to request a new one.
-    /// Deviation: Kafka has no such limit, though an id costs a client nothing.
+    /// least 1. At the limit the oldest id is evicted, and its client has to request a new id.
+    /// Deviation: Kafka has no such limit, so a client can request any number of ids.
     #[must_use]
     pub const fn with_pending_members_max(mut self, ids: usize) -> Self {
         self.classic.pending_members_max = if ids < 1 { 1 } else { ids };
@@ -196,20 +196,21 @@ impl GroupConfig {
         self
     }
 
-    /// The memory beyond which no group, member or offset is added, as
-    /// [`GroupStats::bytes`](crate::group::GroupStats::bytes) estimates it. By default 1 GiB.
+    /// The memory limit beyond which no group, member or offset is added. Usage is estimated by
+    /// [`GroupStats::bytes`](crate::group::GroupStats::bytes). By default 1 GiB.
     ///
-    /// Existing groups, members and offsets may grow by another eighth of this limit, or of the
-    /// loaded size if that is larger, so that rebalances and transactional commits go on. A
-    /// consumer group whose topics outgrow that reserve too keeps its assignment.
+    /// Existing groups, members and offsets may grow into a reserve, so that rebalances and
+    /// transactional commits continue. The reserve is an eighth of this limit, or of the loaded
+    /// size if that is larger. A consumer group whose topics exceed the reserve keeps its
+    /// assignment.
     #[must_use]
     pub const fn with_bytes_max(mut self, bytes: usize) -> Self {
         self.offsets.limits.max.bytes = bytes;
         self
     }
 
-    /// The memory of uncommitted writes beyond which joins and commits are refused, for as long as
-    /// the log is behind. By default 64 MiB.
+    /// The memory limit for uncommitted writes. Beyond it, joins and commits are rejected until the
+    /// log catches up. By default 64 MiB.
     #[must_use]
     pub const fn with_pending_bytes_max(mut self, pending_bytes: usize) -> Self {
         self.offsets.limits.pending_bytes_max = pending_bytes;
@@ -281,8 +282,8 @@ impl GroupConfig {
     /// The assignors that members of consumer groups can vote for, the default first: Kafka's
     /// `group.consumer.assignors`. By default
     /// [`UniformAssignor`](crate::group::assignor::UniformAssignor) and
-    /// [`RangeAssignor`](crate::group::assignor::RangeAssignor). Without any,
-    /// no group is assigned anything.
+    /// [`RangeAssignor`](crate::group::assignor::RangeAssignor). With an empty list, no target
+    /// assignment is computed.
     #[must_use]
     pub fn with_consumer_assignors(mut self, assignors: Vec<SharedAssignor>) -> Self {
         self.consumer.assignors = named_assignors(assignors);

@@ -158,11 +158,11 @@ impl GroupCoordinator {
     /// Removes members, whose keys are sorted and distinct. If only classic members remain, the
     /// group is downgraded.
     ///
-    /// Deviation: a removal that exceeds a batch is split into removals with a group epoch each, so
-    /// the log may end after any of them, and does not downgrade. Kafka writes one batch.
+    /// Deviation: a removal that exceeds a batch is split, and does not downgrade the group. Each
+    /// part has its own group epoch, so the log may end after any part. Kafka writes one batch.
     ///
     /// # Errors
-    /// `LastEpoch`, if the group has reached its last epoch. Nothing changed.
+    /// `LastEpoch`, if the group epoch would overflow. Nothing changed.
     pub(super) fn remove_consumers(
         &mut self,
         key: GroupKey,
@@ -192,7 +192,7 @@ impl GroupCoordinator {
     }
 
     /// Reports the result of a [regex resolution](GroupOutput::ResolveRegexes): the topics that
-    /// match each regex, or `None` if it failed. Members get the result with their next heartbeats.
+    /// match each regex, or `None` on failure. Members get the result with their next heartbeats.
     /// If the resolution or its write fails, the group retries in 10 seconds at the earliest.
     ///
     /// O(matching topics), and O(n log n) in the new topic names.

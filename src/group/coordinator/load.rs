@@ -33,8 +33,8 @@ impl GroupCoordinator {
 
     /// [`replay`](Self::replay), with the record's offset in the log.
     ///
-    /// Offsets show what compaction has removed. Without them, a group that recently changed to the
-    /// classic protocol may rebalance once more than it has to after a load.
+    /// Gaps in the log offsets show where compaction has removed records. Without log offsets, a
+    /// recently downgraded group may go through one needless rebalance after a load.
     ///
     /// # Errors
     /// [`GroupRecordError`], as for `replay`.
@@ -121,13 +121,14 @@ impl GroupCoordinator {
     /// Reports that the partition was read up to `log_end_offset`, and is committed up to
     /// `high_watermark`. Further records are ignored.
     ///
-    /// A new leader's high watermark is often behind the end of its log, and a second failover can
-    /// still lose the records in between. So the coordinator stays in
-    /// `COORDINATOR_LOAD_IN_PROGRESS`, and no session runs, until [`committed`](Self::committed)
-    /// has reached `log_end_offset`. That call, or this one, then costs as much as
-    /// [`loaded`](Self::loaded).
+    /// A new leader's high watermark is often below its log end offset, and a second failover can
+    /// still lose the records in between. So until [`committed`](Self::committed) reports
+    /// `log_end_offset`, requests get `COORDINATOR_LOAD_IN_PROGRESS` and no session timeout is
+    /// started. The call that completes the load, `committed` or `loaded_at`, is O(groups and
+    /// members).
     ///
-    /// Deviation: Kafka serves at once, and delays each response that depends on those records.
+    /// Deviation: Kafka serves at once, and delays each response that depends on uncommitted
+    /// records.
     pub fn loaded_at(&mut self, log_end_offset: i64, high_watermark: i64, env: &mut GroupEnv<'_>) {
         if self.runtime.end_replay(log_end_offset) {
             self.committed(high_watermark, env);
@@ -138,7 +139,8 @@ impl GroupCoordinator {
     /// from now on. O(groups and members).
     ///
     /// The host of a replicated log calls [`loaded_at`](Self::loaded_at) instead. Otherwise a
-    /// response can show a record that a failover loses, and a partition can get two owners.
+    /// response can expose uncommitted state that is lost in a failover, and a topic partition can
+    /// get two owners.
     pub fn loaded(&mut self, env: &mut GroupEnv<'_>) {
         if !self.runtime.end_load() {
             return;
@@ -232,9 +234,9 @@ impl GroupCoordinator {
 /// members, and the partitions of the departed members have no consumer.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Loading {
-    /// The offset of the record that is being read.
+    /// The log offset of the record that is being replayed.
     offset: i64,
-    /// The most recently deleted consumer group, and the offset after its last tombstone.
+    /// The most recently deleted consumer group, and the log offset after its last tombstone.
     ended: Option<(Box<str>, i64)>,
     /// Groups whose last record was written by a downgrade.
     downgraded: BTreeSet<Box<str>>,
@@ -248,9 +250,9 @@ impl Loading {
         }
     }
 
-    /// A downgrade is one write, in which the classic group's record directly follows the consumer
-    /// group's last tombstone. After an offset gap the record belongs to a later generation, and
-    /// compaction has removed the earlier ones.
+    /// Detects a downgrade: one write, in which the classic group's record directly follows the
+    /// consumer group's last tombstone. A gap in the log offsets means that compaction has removed
+    /// the downgrade's record, and that this record is from a later generation.
     fn on_classic_record(&mut self, id: &str, has_members: bool) {
         let follows = |(ended, offset): &(Box<str>, i64)| **ended == *id && *offset == self.offset;
         if has_members && self.ended.as_ref().is_some_and(follows) {

@@ -1,7 +1,7 @@
-//! One partition of `__consumer_offsets`: requests in, writes and responses out.
+//! The coordinator of one `__consumer_offsets` partition: requests in, writes and responses out.
 //!
-//! Only this module knows all group types. It looks a group up, borrows it as the handle of its
-//! type, and ends the operation.
+//! Only this module knows all group types. For each operation it looks up the group, borrows it
+//! through the handle of its type, and finishes the operation.
 
 mod admin;
 mod classic;
@@ -86,7 +86,7 @@ type GroupRuntime = Runtime<Undo, DeferredEvent, GroupOutput, OffsetStore>;
 /// delta.create_topic(orders, "orders");
 /// delta.add_partition(orders, 0, &[1]).add_partition(orders, 1, &[1]);
 /// image.apply(&delta)?;
-/// // A broker takes its clocks, and a cryptographic generator.
+/// // A real broker passes its own clocks, and a cryptographic random number generator.
 /// let mut env = GroupEnv {
 ///     now: Monotonic::from_millis(1_000),
 ///     time: Timestamp::from_millis(1_700_000_000_000),
@@ -125,7 +125,7 @@ type GroupRuntime = Runtime<Undo, DeferredEvent, GroupOutput, OffsetStore>;
 /// assert_eq!(response.member_epoch, 2);
 /// assert_eq!(response.assignment.map(|partitions| partitions.len()), Some(2));
 ///
-/// // Another broker finds the same group in the log.
+/// // Another broker loads the same group from the log.
 /// let mut groups = GroupCoordinator::new(GroupConfig::default());
 /// for (key, value) in write.records() {
 ///     groups.replay(key, value)?;
@@ -141,7 +141,7 @@ pub struct GroupCoordinator {
     config: GroupConfig,
     runtime: GroupRuntime,
     groups: GroupTable,
-    /// The count of groups ever created, which is the serial of the newest.
+    /// The count of groups ever created, which is the serial number of the newest group.
     created_groups: u64,
     /// Groups whose creation was rolled back, kept until their awaiting requests have responses.
     rolled_back: Vec<Group>,
@@ -151,8 +151,8 @@ pub struct GroupCoordinator {
     /// The last write that began before the latest metadata image change.
     last_write_before_image: GroupWriteId,
     loading: Loading,
-    /// Deleted topics whose offsets may still be there: their tombstones are not known to be
-    /// committed, or the partition is being loaded.
+    /// Deleted topics that may still have committed offsets: the offset tombstones are not known to
+    /// be committed, or the partition is being loaded.
     deleted_topics: Vec<ChangedTopic>,
     /// The last write with offset tombstones for deleted topics.
     last_topic_deletion: GroupWriteId,
@@ -216,9 +216,9 @@ impl GroupCoordinator {
     /// Reports the result of an append: the base offset, or the error code with which the log
     /// rejected the write. An error means that none of its records is or will be in the log.
     ///
-    /// If the outcome is unknown, [close](Self::close) the coordinator and load the partition into
-    /// a new one, once the write can no longer reach the log. Drop a result that comes later: the
-    /// new coordinator reuses the write ids.
+    /// If the outcome is unknown, [close](Self::close) the coordinator. Once the write can no
+    /// longer reach the log, load the partition into a new coordinator. Discard a late result of
+    /// the old write, because the new coordinator reuses the write ids.
     pub fn appended(
         &mut self,
         write: GroupWriteId,
@@ -235,9 +235,9 @@ impl GroupCoordinator {
     /// wait for it. A host without replication calls this after each [result](Self::appended), with
     /// the log end offset.
     ///
-    /// Only a high watermark of the coordinator's own leader epoch counts. A broker that has become
-    /// a follower truncates its log, and its high watermark then passes offsets that hold the new
-    /// leader's records. Reporting that would acknowledge lost writes: [close](Self::close) first.
+    /// Report only a high watermark of the coordinator's own leader epoch. A broker that has become
+    /// a follower truncates its log, and its high watermark then advances over the new leader's
+    /// records. Reporting it would acknowledge lost writes: [close](Self::close) first.
     pub fn committed(&mut self, offset: i64, env: &mut GroupEnv<'_>) {
         if self.runtime.committed(offset) {
             self.loaded(env);
@@ -245,13 +245,14 @@ impl GroupCoordinator {
         self.complete_deferred(env);
     }
 
-    /// Returns when to call [`handle_timeout`](Self::handle_timeout) next. It may be early. O(1).
+    /// Returns when to call [`handle_timeout`](Self::handle_timeout) next. The deadline may be
+    /// earlier than needed. O(1).
     pub fn next_deadline(&self) -> Option<Monotonic> {
         self.runtime.next_deadline().into_iter().chain(self.next_expiration.map(Due::at)).min()
     }
 
-    /// Handles one expired deadline: the earliest, and on a tie the one that was set first. Call it
-    /// until [`next_deadline`](Self::next_deadline) is in the future.
+    /// Handles the earliest expired deadline; equal deadlines are handled in the order in which
+    /// they were set. Call it until [`next_deadline`](Self::next_deadline) is in the future.
     pub fn handle_timeout(&mut self, env: &mut GroupEnv<'_>) {
         let timer = self.runtime.timers.first_due(env.now, &mut self.groups, GroupTable::timer);
         let deadlines =
@@ -305,7 +306,8 @@ impl GroupCoordinator {
     /// Completes the deferred events whose writes have committed or failed.
     fn complete_deferred(&mut self, env: &GroupEnv<'_>) {
         while let Some((event, result)) = self.runtime.journal.poll_completed() {
-            // A timeout rolls nothing back, so a member with the removed member's id has rejoined.
+            // A timed-out write is not rolled back, so a member that has the removed member's id
+            // now is a new member, and must not get the old timer.
             let is_refused =
                 !matches!(result, Ok(()) | Err(WriteFailure::TimedOut | WriteFailure::Closed));
             match event {

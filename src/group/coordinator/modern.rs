@@ -180,8 +180,7 @@ impl GroupCoordinator {
         K::kind(ModernGroup::new(self.config.offsets.hash_seed))
     }
 
-    /// Replaces a classic group with an empty one of this type, and writes the tombstone of the
-    /// classic one.
+    /// Replaces a classic group with an empty group of type `K`, and writes the classic tombstone.
     pub(super) fn replace_classic_group<K: Coordinated>(&mut self, key: GroupKey, id: &str) {
         self.runtime.put_classic_tombstone(id);
         self.create_group(Some(key), id, self.new_modern::<K>());

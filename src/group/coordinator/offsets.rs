@@ -46,8 +46,9 @@ impl GroupCoordinator {
 
     /// `TxnOffsetCommit`: the offsets stay pending until the producer's transaction is
     /// [committed](Self::end_transaction). Before this call, have the transaction coordinator add
-    /// this partition to the transaction. Up to request version 4 the client has added it, and the
-    /// transaction coordinator only verifies that. O(partitions).
+    /// this `__consumer_offsets` partition to the transaction. Up to request version 4 the client
+    /// has already added the partition, and the transaction coordinator only verifies it.
+    /// O(partitions).
     #[doc(alias("TxnOffsetCommit", "commitTransactionalOffset"))]
     pub fn stage_offsets(
         &mut self,
@@ -177,8 +178,7 @@ impl GroupCoordinator {
     }
 
     /// Writes the offset tombstones, and keeps the topics for a retry in case the log rejects the
-    /// write. A retry keeps offsets without a topic id: they may belong to a recreated topic by
-    /// now.
+    /// write. A retry skips offsets that have no topic id: they may belong to a recreated topic.
     fn delete_offsets_of_topics(
         &mut self,
         topics: &[ChangedTopic],
@@ -223,9 +223,9 @@ impl GroupCoordinator {
     /// Replays an offset record, or the tombstone of a group. A simple group is a placeholder until
     /// a group record is replayed.
     ///
-    /// Deviation: the placeholder is removed with its last offset. In Kafka a deleted group comes
-    /// back empty if compaction has removed its tombstone and left an offset with that offset's
-    /// tombstone.
+    /// Deviation: the placeholder is removed with its last offset. In Kafka a deleted group
+    /// reappears empty if compaction has removed the group's tombstone, but kept an offset record
+    /// and its tombstone.
     pub(super) fn replay_offset(&mut self, record: &GroupRecord<'_>, producer_id: Option<i64>) {
         self.runtime.journal.store.replay(record, producer_id);
         let Some(id) = record.group_id().as_str() else { return };

@@ -37,15 +37,15 @@ pub enum GroupOutput {
         response: GroupResponse,
     },
     /// Find the topics that match the regular expressions of a group, then call
-    /// [`resolved`](GroupCoordinator::resolved), with `None` if that failed. Until then the
-    /// group starts no other resolution.
+    /// [`resolved`](GroupCoordinator::resolved), with `None` on failure. The group starts no other
+    /// resolution before that call.
     ResolveRegexes {
-        /// The request whose principal decides which topics are visible. It does not wait for the
-        /// result.
+        /// The request whose principal decides which topics are visible. Its response does not wait
+        /// for the resolution.
         request: RequestId,
         /// The group's id.
         group_id: Box<str>,
-        /// All regular expressions that its members use.
+        /// All regular expressions that the group's members subscribe to.
         regexes: Vec<Box<str>>,
     },
 }
@@ -165,12 +165,12 @@ pub enum GroupEffect {
     },
     /// As [`GroupOutput::ResolveRegexes`].
     Resolve {
-        /// The request whose principal decides which topics are visible. It does not wait for the
-        /// result.
+        /// The request whose principal decides which topics are visible. Its response does not wait
+        /// for the resolution.
         request: RequestId,
         /// The group.
         group: Box<str>,
-        /// All regular expressions that its members use.
+        /// All regular expressions that the group's members subscribe to.
         expressions: Vec<Box<str>>,
     },
 }
@@ -197,9 +197,9 @@ pub enum GroupAnswer {
 }
 
 impl GroupCoordinator {
-    /// Returns the next effect. Execute effects in order. O(1). New hosts call
-    /// [`poll`](Self::poll), and so does a host with streams groups: their responses are dropped
-    /// here, with an `ERROR` event, and with a panic in a debug build.
+    /// Returns the next effect. Execute effects in order. O(1). New hosts call [`poll`](Self::poll)
+    /// instead, as must a host with streams groups: this method drops their responses, logs an
+    /// `ERROR` event, and panics in a debug build.
     pub fn poll_effect(&mut self) -> Option<GroupEffect> {
         loop {
             return Some(match self.poll()? {

@@ -91,8 +91,8 @@ impl GroupCoordinator {
         self.rolled_back.clear();
     }
 
-    /// Rolls back a write that the log has refused, and all later ones. O(changes log changes), and
-    /// O(members) for a group that is restored as a whole or has members of both protocols.
+    /// Rolls back a write that the log has refused, and all later writes. O(changes log changes),
+    /// and O(members) for a group that is restored as a whole or has members of both protocols.
     pub(super) fn refused(
         &mut self,
         write: GroupWriteId,
@@ -152,7 +152,7 @@ impl GroupCoordinator {
                         let group =
                             self.groups.get(undo.group).and_then(|it| Consumer::of(&it.kind));
                         let regex = group.and_then(|group| group.regex_entry(regex));
-                        // Otherwise the record was a tombstone.
+                        // A regex without a resolution means that the record was a tombstone.
                         work.is_resolution |= regex.is_some_and(|it| it.resolution.is_some());
                     }
                 }
@@ -195,12 +195,12 @@ impl GroupCoordinator {
         }
         let is_empty = |group: &&Group| K::of(&group.kind).is_some_and(ModernGroup::is_empty);
         if let Some(group) = self.groups.get(key).filter(is_empty) {
-            // Offset expiration may have found a member in it, and stopped watching it.
+            // Offset expiration may have unscheduled the group while it had a member.
             self.runtime.journal.store.schedule_empty_group((*group.id).into(), None);
         }
     }
 
-    /// Applies the undo entries. Returns the timers of the members that this removes, newest first.
+    /// Applies the undo entries. Returns the timers of the members that are removed, newest first.
     fn roll_back_all(&mut self, undone: Vec<Undo>) -> Vec<DroppedTimers> {
         let groups: Vec<GroupKey> = undone.iter().map(Undo::group).collect();
         let mut dropped = Vec::new();
@@ -240,7 +240,7 @@ impl GroupCoordinator {
             self.rolled_back.push(group);
         }
         let Some(mut group) = before else { return };
-        // The old queue entries of its timers have been popped in the meantime, or are skipped.
+        // The old timer queue entries have been popped in the meantime, or will be skipped.
         match &mut group.kind {
             Kind::Classic(classic) => classic.resume_timers(key, &mut self.runtime.timers),
             Kind::Consumer(consumer) => consumer.resume_timers(key, &mut self.runtime.timers),
@@ -282,8 +282,8 @@ impl GroupCoordinator {
     }
 }
 
-/// The committed state of a group. For a classic group only its existence is as of the last commit;
-/// its state is current.
+/// The committed state of a group. For a classic group, only its existence reflects the last
+/// commit: its other state includes uncommitted changes.
 #[derive(Debug)]
 pub(super) struct CommittedGroup<'a> {
     pub(super) id: &'a str,

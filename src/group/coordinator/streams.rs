@@ -53,15 +53,15 @@ impl StreamsState {
 
     /// Whether the plugin may store a topology description of the group, which blocks its deletion.
     ///
-    /// Deviation: this holds for `DeleteGroups` and for a conversion too, when their tombstones are
-    /// written. Kafka checks only before it calls the plugin, so a push in between leaks.
+    /// Deviation: `DeleteGroups` and a conversion also check this when they write their tombstones.
+    /// Kafka checks only before it calls the plugin, so a description pushed in between is leaked.
     pub(super) fn may_hold_description(&self, group: &StreamsGroup) -> bool {
         let stored = Streams::state(group).epochs.description.stored;
         self.has_plugin && stored != DescriptionEpochs::NONE.stored
     }
 
-    /// Queues a `Changed` event for each group whose topology epochs these changes alter. The
-    /// changes must still be applied.
+    /// Queues a `Changed` event for each group whose topology epochs these changes alter. Call it
+    /// while the changes are applied, before any rollback.
     pub(super) fn queue_epoch_changes<'u>(
         &mut self,
         changes: impl Iterator<Item = &'u Undo>,
@@ -245,9 +245,9 @@ impl GroupCoordinator {
     /// Rewrites the group records of these streams groups, changing only their description epochs.
     /// Skips groups that no longer exist. O(groups).
     ///
-    /// [`DescriptionEvent::Written`] returns `tag` when these records and all earlier ones are
-    /// committed, so a call without groups only waits for that. The records may be split into
-    /// several batches, so a failed write can leave the first batches in the log.
+    /// [`DescriptionEvent::Written`] returns `tag` when these records and all earlier records are
+    /// committed. With empty `epochs`, the call only waits for the earlier records. The records may
+    /// be split into several batches, so a failed write can leave the first batches in the log.
     pub fn write_description_epochs(
         &mut self,
         tag: u64,

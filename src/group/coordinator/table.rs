@@ -1,5 +1,5 @@
 //! The groups of a coordinator, with running totals of their members and memory. Share groups, and
-//! streams groups while they are off, are not served, but their ids stay taken.
+//! streams groups while disabled, are not served, but their group ids stay reserved.
 
 use alloc::boxed::Box;
 use alloc::collections::BTreeSet;
@@ -100,7 +100,7 @@ impl HeapSize for Group {
 
 /// All groups, by id and by key.
 ///
-/// A mutably borrowed group is subtracted from the totals, and added back when the next one is
+/// A mutably borrowed group is subtracted from the totals, and added back when another group is
 /// borrowed. So the totals stay correct whatever a caller does to a group.
 #[derive(Clone, Debug)]
 pub(super) struct GroupTable {
@@ -277,8 +277,8 @@ impl UnsupportedGroup {
         self.members.is_empty()
     }
 
-    /// The name of the group's state, as far as it is known here: members of a streams group get no
-    /// assignment.
+    /// The name of the group's state, approximated from its members. A streams group with members
+    /// is `NotReady`, since they get no assignment.
     pub(super) fn state(&self) -> &'static str {
         match self.kind {
             _ if self.is_empty() => "Empty",

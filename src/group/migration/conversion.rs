@@ -31,7 +31,7 @@ use crate::topic::TopicIdPartition;
 struct Converted {
     id: Box<str>,
     metadata: MemberMetadata,
-    /// The partitions that it was assigned, or may still consume.
+    /// The partitions that the member was assigned, or may still consume.
     owned: Vec<TopicIdPartition>,
 }
 
@@ -58,11 +58,13 @@ impl Claim {
 pub(in crate::group) struct Upgrade {
     members: Vec<Converted>,
     epoch: i32,
-    /// No rebalance was under way.
+    /// No rebalance was in progress.
     was_reconciled: bool,
 }
 
 impl Upgrade {
+    /// Converts a classic group.
+    ///
     /// Deviation: Kafka fails with an error that is fatal for the new consumer in three cases:
     /// during the group's first rebalance, if a member does not support the last generation's
     /// protocol, and if the leader assigned a partition to two members.
@@ -112,8 +114,8 @@ impl Upgrade {
         Usage::bytes(bytes.sum())
     }
 
-    /// Writes the members into the new consumer group. Returns whether it needs a new target: a
-    /// rebalance was under way, or a partition had no consumer.
+    /// Writes the members into the new consumer group. Returns whether the group needs a new target
+    /// assignment: a rebalance was in progress, or a partition had no consumer.
     pub(in crate::group) fn write(self, handle: &mut ConsumerGroupMut<'_>) -> bool {
         let Self { members, epoch, was_reconciled } = self;
         info!(group = handle.id, epoch, members = members.len(), "upgrade to a consumer group");
@@ -146,7 +148,7 @@ impl Upgrade {
 }
 
 /// Whether each partition of a group's topics is in the target of a member that subscribes to it.
-/// No two targets overlap.
+/// Requires that no two targets overlap.
 ///
 /// Deviation: Kafka does not check this. If a static member causes the upgrade, an unfinished
 /// assignment stays the target.
@@ -164,9 +166,9 @@ fn is_covered(group: &ConsumerGroup, image: &dyn MetadataImage) -> bool {
     read.count() == partitions.sum::<usize>()
 }
 
-/// Returns the converted members sorted by id, and whether one still owns a partition that it has
-/// to revoke. `None` if a subscription or assignment cannot be decoded, or an assignment has user
-/// data.
+/// Returns the converted members sorted by id, and whether any member still owns a partition that
+/// it has to revoke. `None` if a subscription or assignment cannot be decoded, or an assignment has
+/// user data.
 fn convert(group: &ClassicGroup, image: &dyn MetadataImage) -> Option<(Vec<Converted>, bool)> {
     let protocol = group.protocol.as_deref().unwrap_or_default();
     let mut slots: Vec<_> = group.members.iter().collect();
@@ -208,8 +210,9 @@ fn convert(group: &ClassicGroup, image: &dyn MetadataImage) -> Option<(Vec<Conve
 
 /// A member's claims: the partitions that it was assigned, or may still consume.
 ///
-/// Deviation: a member owns a partition until it rejoins without it. Kafka treats partitions that
-/// are not in the last assignment as free, and gives them to the new member at once (KAFKA-21684).
+/// Deviation: a member owns a partition until its `JoinGroup` no longer reports it. Kafka treats
+/// partitions that are not in the last assignment as free, and gives them to the new member at once
+/// (KAFKA-21684).
 fn claims(
     member: &Member,
     subscription: &Subscription<'_>,
@@ -295,8 +298,8 @@ impl ConsumerGroupMut<'_> {
         Some(classic)
     }
 
-    /// Writes the tombstones of the consumer group. Returns the stable classic group that is to
-    /// replace it, in which each member has its target. The sorted `leavers` are left out; `joiner`
+    /// Writes the tombstones of the consumer group. Returns the stable classic group that replaces
+    /// it, in which each member is assigned its target. The sorted `leavers` are skipped; `joiner`
     /// is the static member that has rejoined with the classic protocol.
     pub(super) fn downgrade(
         &mut self,

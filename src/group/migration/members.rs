@@ -27,8 +27,8 @@ use crate::topic::TopicId;
 /// The remaining step of a `JoinGroup` that a consumer group has accepted.
 pub(in crate::group) enum Joined {
     Respond(Box<ClassicMemberResponse>),
-    /// The classic group from a downgrade by a static member's rejoin, before it replaces the
-    /// consumer group, and whether it needs a rebalance.
+    /// A static member's rejoin downgrades the group. Holds the classic group that is to replace
+    /// the consumer group, and whether it needs a rebalance.
     Downgrade(Box<ClassicGroup>, bool),
 }
 
@@ -157,8 +157,8 @@ impl ConsumerGroupMut<'_> {
         let member = group.member(key).ok_or(unknown)?;
         let classic = member.metadata().classic.as_ref().ok_or(unknown)?;
         let first = classic.protocols.first().ok_or(unknown)?;
-        // Deviation: a member that joined before the upgrade names the protocol that its classic
-        // group had selected. Kafka accepts only its first one, and responds with a fatal error.
+        // Deviation: a member that joined before the upgrade sends the protocol that its classic
+        // group had selected. Kafka fails fatally unless that is the member's first protocol.
         let has_joined_here = member.timers.get(TimeoutKind::Sync).is_some();
         let accepted = if has_joined_here { 1 } else { classic.protocols.len() };
         let is_accepted =
@@ -280,8 +280,8 @@ impl ConsumerGroup {
         Ok(key)
     }
 
-    /// The members that a `LeaveGroup` names, sorted and distinct, and its response. An
-    /// administrator may name a static member by its instance id alone.
+    /// Returns the members that a `LeaveGroup` names, sorted and distinct, and the response
+    /// entries. An administrator may name a static member by its instance id alone.
     pub(in crate::group) fn leavers(
         &self,
         leave: &LeaveGroup<'_>,
@@ -300,7 +300,7 @@ impl ConsumerGroup {
         (leavers, responses)
     }
 
-    /// Whether a classic member would get another assignment, or has to report a revocation.
+    /// Whether a classic member must rejoin, to get a new assignment or to report a revocation.
     pub(in crate::group) fn must_rejoin(&self, key: MemberKey) -> bool {
         let Some(member) = self.member(key) else { return false };
         let assignment = member.assignment();

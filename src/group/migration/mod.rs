@@ -6,7 +6,7 @@
 //! | mixed group | members of both protocols share the topics |
 //! | downgrade | the last member of the consumer protocol leaves |
 //!
-//! A migration is one write: the tombstones of the old group, then the records of the new one.
+//! A migration is one write: the tombstones of the old group, then the records of the new group.
 //! Compaction keeps that order.
 
 mod conversion;

@@ -59,7 +59,7 @@ pub(in crate::group) enum MemberField<K: GroupType> {
     Assignment(Option<AssignmentState<K>>),
 }
 
-/// A member's current assignment, and its last member epoch that differs from the current one.
+/// A member's current assignment, and its most recent member epoch other than the current epoch.
 #[derive(Clone, Debug)]
 pub(in crate::group) struct AssignmentState<K: GroupType> {
     pub(super) assignment: K::Assignment,
@@ -410,8 +410,8 @@ impl<K: GroupType> ModernGroup<K> {
                 {
                     self.instances.remove(id);
                 }
-                // Also if the member's instance id is unchanged: compaction may hide that another
-                // member had it in between.
+                // Index the instance id even if it is unchanged: compaction may have removed the
+                // record in which this member lost it to another member.
                 if let Some(id) = instance_id.filter(|&id| self.instances.get(id) != Some(&key)) {
                     self.instances.insert(id.into(), key);
                 }

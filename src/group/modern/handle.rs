@@ -48,7 +48,8 @@ pub(in crate::group) struct ModernGroupMut<'c, K: GroupType> {
     pub(in crate::group) time: Timestamp,
 }
 
-/// A timer that has fired. It stores ids, since keys may be reused before its write fails.
+/// A timer that has fired. It stores the group id and member id, since their keys may be reused
+/// before the removal's write fails.
 #[derive(Clone, Debug)]
 pub(in crate::group) struct FiredTimer {
     pub(in crate::group) group: Box<str>,
@@ -89,7 +90,7 @@ impl<K: GroupType> ModernGroupMut<'_, K> {
     ) -> Result<(), GroupLimit> {
         let (mut quota, mut growth) = (self.quota(), Usage::bytes(bytes));
         if is_new_member {
-            // A new member may not use the reserve. It is counted already.
+            // A new member may not use the memory reserve. `quota` already counts the member.
             (growth.members, quota.used.members) = (1, quota.used.members - 1);
         }
         quota.check(growth)
@@ -121,9 +122,9 @@ impl<K: GroupType> ModernGroupMut<'_, K> {
     /// sorted by member id.
     ///
     /// Deviation: records that exceed one batch are split; Kafka never assigns such a group again.
-    /// A log that ends between the batches is safe to load: the assignment epoch is written last,
-    /// so the assignment is recomputed, and partitions are removed from targets before any are
-    /// added, so no partition is in two targets.
+    /// A log that ends between the batches is safe to load. The assignment epoch is written last,
+    /// so the assignment is recomputed. Partitions are removed from targets before any are added,
+    /// so no partition is in two targets.
     pub(in crate::group) fn write_targets(&mut self, mut targets: Vec<(Box<str>, K::Target)>) {
         let record = |bytes| RecordsSize::record(32 + self.id.len() + bytes);
         let sizes = targets.iter().map(|(id, target)| record(id.len() + target.record_bytes()));
@@ -212,7 +213,7 @@ impl<K: GroupType> ModernGroupMut<'_, K> {
         }
     }
 
-    /// Starts the timers of all members. A load has lost the join timers, so a classic member that
+    /// Starts the timers of all members. Join timers are not persisted, so a classic member that
     /// revokes partitions gets a rebalance timer too.
     pub(in crate::group) fn start_timers_after_load(&mut self) {
         for key in self.group.member_keys() {
@@ -257,7 +258,7 @@ impl<K: GroupType> ModernGroupMut<'_, K> {
             (Some(key), TimeoutKind::Rebalance) => {
                 self.start_revocation_timer(key, fired.epoch, RETRY_MS);
             }
-            // The member's request was committed while its removal was not.
+            // The member's `JoinGroup` or `SyncGroup` was committed, but its removal was not.
             (Some(key), timeout @ (TimeoutKind::Join | TimeoutKind::Sync))
                 if self.group.member(key).is_some_and(|it| it.timers.get(timeout).is_none()) => {}
             (Some(key), timeout) => self.set_timer(key, timeout, RETRY_MS),
@@ -374,8 +375,8 @@ impl Backoff {
         self.resolution.take().is_some_and(|until| now < until)
     }
 
-    /// Returns whether the last regex resolution failed, and clears that. Call it when the next one
-    /// begins.
+    /// Returns whether the last regex resolution failed, and clears its back-off. Call it when the
+    /// next resolution begins.
     pub(in crate::group) const fn take_failed_resolution(&mut self) -> bool {
         self.resolution.take().is_some()
     }

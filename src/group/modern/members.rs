@@ -73,7 +73,7 @@ pub(in crate::group) enum Sender {
     Member(MemberKey),
     /// A member that the group does not know yet.
     New,
-    /// A static member that rejoins, and replaces this one.
+    /// A static member that rejoins, and replaces the member with this key.
     Replaces(MemberKey),
 }
 
@@ -171,8 +171,8 @@ impl<K: GroupType> ModernGroup<K> {
     /// provided that `fits` confirms that the client owns only assigned partitions.
     ///
     /// Deviation: the previous epoch stays valid until the member epoch changes again. Kafka
-    /// forgets it at the next heartbeat of a member that waits for partitions, and after two lost
-    /// responses makes the member drop all its partitions.
+    /// overwrites it at the next heartbeat of a member that waits for partitions, so after two lost
+    /// responses the member must drop all its partitions.
     ///
     /// # Errors
     /// `FencedEpoch`.
@@ -198,13 +198,13 @@ impl<K: GroupType> ModernGroup<K> {
 
 impl<K: GroupType> ModernGroupMut<'_, K> {
     /// Moves the records of a rejoining static member to its new member id. Returns whether that id
-    /// belonged to another member; `displaced` gets that member's metadata once it is deleted.
+    /// belonged to another member, which is then deleted, and its metadata passed to `displaced`.
     ///
-    /// Deviation: that other member is removed. Kafka merges the two and keeps the static member's
-    /// target, so the other's partitions have no consumer until the next assignment.
+    /// Deviation: Kafka merges the two members and keeps the static member's target, so the
+    /// displaced member's partitions have no consumer until the next assignment.
     ///
     /// # Errors
-    /// `Limit`, for a longer id. Nothing changed.
+    /// `Limit`, if the new member id is longer and exceeds the quota. Nothing changed.
     pub(in crate::group) fn replace_member(
         &mut self,
         former: MemberKey,
@@ -237,8 +237,8 @@ impl<K: GroupType> ModernGroupMut<'_, K> {
     /// its session timer. Partitions pending revocation are released.
     ///
     /// # Errors
-    /// `Limit`, only for a repeated request, since each one writes. The first is never rejected:
-    /// the restarted member would get the fatal `UNRELEASED_INSTANCE_ID`.
+    /// `Limit`, only for a repeated leave, since each leave writes a record. The first leave is
+    /// never rejected: the restarted member would get the fatal `UNRELEASED_INSTANCE_ID`.
     pub(in crate::group) fn leave_temporarily(
         &mut self,
         key: MemberKey,

@@ -31,14 +31,14 @@ pub(super) trait GroupType: Clone + fmt::Debug + HeapSize {
     type Metadata: MetadataRecord;
     type Target: TargetRecord;
     type Assignment: AssignmentRecord;
-    /// A record of the group as a whole, such as that of its epoch, or its tombstone.
+    /// A group-level record, such as the group epoch's, or its tombstone.
     type Record: Clone + fmt::Debug + HeapSize;
     /// The state that `ListGroups` returns.
     type State: Copy + fmt::Debug;
     /// The type-specific state that a `ModernGroupMut` borrows.
     type Context<'c>;
 
-    /// `hash_seed` seeds the hash tables with client-chosen keys.
+    /// `hash_seed` seeds the hash tables whose keys clients choose.
     fn new(hash_seed: u64) -> Self;
 
     /// Applies a record. Returns the record that rolls it back.
@@ -118,7 +118,7 @@ pub(super) trait AssignmentRecord: Clone + fmt::Debug + HeapSize + 'static {
 
     fn former_epoch(&self) -> i32;
 
-    /// The assignment that a rejoining static member inherits: the same, at epoch 0.
+    /// The assignment that a rejoining static member inherits: this assignment, at member epoch 0.
     fn for_replacement(&self) -> Self;
 
     /// The assignment of a static member that has left temporarily: epoch -2, and nothing pending
@@ -143,7 +143,8 @@ pub(super) enum ModernError {
     /// The group epoch would overflow. Deviation: Kafka wraps to a negative epoch, and never
     /// computes a target assignment again.
     LastEpoch,
-    /// The same work has just failed. `is_oversized` is whether its write exceeded a batch.
+    /// The group is backing off after a failed assignment or migration. `is_oversized` is whether
+    /// that write exceeded a batch.
     BackingOff {
         is_oversized: bool,
     },

@@ -49,8 +49,8 @@ impl<K: GroupType> HeapSize for ModernUndo<K> {
     }
 }
 
-/// The timers of a member whose join was rolled back. They belong to the member id: if the rollback
-/// restores an earlier member with that id, its last heartbeat still counts.
+/// The timers of a member whose join was rolled back. If the rollback restores an earlier member
+/// with the same member id, that member inherits them, so the client's last heartbeat still counts.
 #[derive(Clone, Debug)]
 pub(in crate::group) struct DroppedTimers {
     pub(in crate::group) group: Box<str>,
@@ -105,8 +105,8 @@ impl<K: GroupType> ModernGroup<K> {
         (metadata.is_some() || current.is_some()).then_some((epoch, is_classic))
     }
 
-    /// Rolls back the latest record. If it created a member, cancels and returns that member's
-    /// timers; if it deleted one, resumes them.
+    /// Rolls back the latest record. If the record created a member, cancels and returns that
+    /// member's timers. If it deleted a member, resumes that member's timers.
     pub(in crate::group) fn roll_back_with_timers(
         &mut self,
         group_id: &str,
