@@ -85,8 +85,8 @@ impl ClassicGroupMut<'_> {
         join: &JoinGroup<'_>,
         random: &mut dyn Random,
     ) -> Result<Option<ClassicEvent>, ClassicGroupError> {
-        let named = Some(join.member_id).filter(|id| !id.is_empty());
-        let key = named.and_then(|id| self.group.members.find(id));
+        let member_id = Some(join.member_id).filter(|id| !id.is_empty());
+        let key = member_id.and_then(|id| self.group.members.find(id));
         if self.group.members.len() >= self.config.group_max_size {
             self.enforce_max_size(key, join)?;
         }
@@ -126,13 +126,13 @@ impl ClassicGroupMut<'_> {
     #[cold]
     fn enforce_max_size(
         &mut self,
-        named: Option<MemberKey>,
+        key_by_id: Option<MemberKey>,
         join: &JoinGroup<'_>,
     ) -> Result<(), ClassicGroupError> {
         let members = &self.group.members;
         // Deviation: a static member is looked up by its instance id. Kafka treats one that has
         // lost its member id as a new member, so a full group rejects it permanently.
-        let key = join.instance_id.and_then(|id| members.find_instance(id)).or(named);
+        let key = join.instance_id.and_then(|id| members.find_instance(id)).or(key_by_id);
         let joiner = match key.and_then(|key| members.member(key)) {
             None => Joiner::Stranger,
             Some(member) if member.join().is_some() => Joiner::Waiting,

@@ -82,17 +82,17 @@ impl ProtocolCounts {
 
     /// Copies a request's protocols for [`add`](Self::add), reusing the `Arc` of each known name.
     pub(in crate::group) fn to_protocols(&self, listed: &[GroupProtocol<'_>]) -> Vec<Protocol> {
-        let known = listed.iter().map(|&GroupProtocol { name, metadata }| {
-            let known = self.counts.get_key_value(name).map(|(name, _)| name.clone());
-            Protocol::new(known.unwrap_or_else(|| name.into()), metadata)
+        let protocols = listed.iter().map(|&GroupProtocol { name, metadata }| {
+            let shared_name = self.counts.get_key_value(name).map(|(name, _)| name.clone());
+            Protocol::new(shared_name.unwrap_or_else(|| name.into()), metadata)
         });
-        known.collect()
+        protocols.collect()
     }
 
     /// Adds a member's protocols to the counts. O(protocols).
-    pub(in crate::group) fn add(&mut self, known: &[Protocol]) {
+    pub(in crate::group) fn add(&mut self, protocols: &[Protocol]) {
         self.lists += 1;
-        for Protocol { name, .. } in known {
+        for Protocol { name, .. } in protocols {
             let list = self.lists;
             match self.counts.get_mut(name) {
                 Some(count) if count.list == list => {}
@@ -103,16 +103,16 @@ impl ProtocolCounts {
     }
 
     /// Removes a member's protocols from the counts. O(protocols).
-    pub(in crate::group) fn remove(&mut self, known: &[Protocol]) {
+    pub(in crate::group) fn remove(&mut self, protocols: &[Protocol]) {
         self.lists += 1;
-        for Protocol { name, .. } in known {
+        for Protocol { name, .. } in protocols {
             let Some(count) = self.counts.get_mut(name) else { continue };
             if count.list != self.lists {
                 *count = Count { members: count.members.saturating_sub(1), list: self.lists };
             }
         }
         // A second pass, because a name may repeat in the list.
-        for Protocol { name, .. } in known {
+        for Protocol { name, .. } in protocols {
             if self.is_supported_by(name, 0) {
                 self.counts.remove(name);
             }
@@ -122,15 +122,15 @@ impl ProtocolCounts {
         }
     }
 
-    /// Replaces a member's protocols `known` with `listed`, and updates the counts. O(protocols).
+    /// Replaces a member's `protocols` with `listed`, and updates the counts. O(protocols).
     pub(in crate::group) fn replace(
         &mut self,
-        known: &mut Vec<Protocol>,
+        protocols: &mut Vec<Protocol>,
         listed: &[GroupProtocol<'_>],
     ) {
         let new = self.to_protocols(listed);
         self.add(&new);
-        self.remove(&core::mem::replace(known, new));
+        self.remove(&core::mem::replace(protocols, new));
     }
 }
 
@@ -213,7 +213,7 @@ impl ClassicGroup {
     /// (KAFKA-12759), and if it was restarted between the two rounds of a cooperative rebalance.
     /// Either leaves partitions without a consumer.
     pub(super) fn rejoin_needs_rebalance(&self, key: MemberKey, former: &[Protocol]) -> bool {
-        let outdates = || {
+        let is_assignment_stale = || {
             let (member, protocol) = (self.members.member(key)?, self.protocol.as_deref()?);
             let former = &former.iter().find(|it| *it.name == *protocol)?.metadata;
             let topics = |bytes| {
@@ -242,7 +242,7 @@ impl ClassicGroup {
             }
             Some(!withheld.is_empty())
         };
-        self.has_protocol_type(CONSUMER) && outdates() == Some(true)
+        self.has_protocol_type(CONSUMER) && is_assignment_stale() == Some(true)
     }
 
     /// The subscribed topics of all members, sorted and distinct. `None` if they cannot be decoded.

@@ -415,7 +415,7 @@ impl ConsumerGroup {
 
     /// Whether the group has a member of the consumer protocol that has not left temporarily. O(1).
     pub(in crate::group) const fn has_consumer_member(&self) -> bool {
-        self.classic_members() + self.away < self.len()
+        self.classic_members() + self.temporarily_left < self.len()
     }
 
     /// Whether no member owns a partition. O(1).

@@ -119,7 +119,7 @@ impl<'a> Change<'a, Consumer> {
                 }
             }
             Self::Group(ConsumerRecord::Regex(ref regex, ref resolution)) => {
-                names = texts(resolution.as_ref().map_or(&[], |it| &it.topics));
+                names = record_strings(resolution.as_ref().map_or(&[], |it| &it.topics));
                 let value = resolution.as_ref().map(|&Resolution { version, time, .. }| {
                     ConsumerGroupRegularExpressionValue { topics: (&*names).into(), version, time }
                 });
@@ -127,7 +127,7 @@ impl<'a> Change<'a, Consumer> {
                 GroupRecord::ConsumerGroupRegularExpression { group_id, regex, value }
             }
             Self::Metadata(id, ref metadata) => {
-                names = texts(metadata.as_ref().map_or(&[], |it| &it.topics));
+                names = record_strings(metadata.as_ref().map_or(&[], |it| &it.topics));
                 let classic = metadata.iter().flat_map(|it| &it.classic);
                 protocols = { classic.flat_map(|it| &it.protocols) }
                     .map(|it| ClassicProtocol { name: (&*it.name).into(), metadata: &it.metadata })
@@ -230,7 +230,7 @@ impl MemberMetadata {
     }
 }
 
-fn texts(topics: &[TopicName]) -> Vec<Text<'_>> {
+fn record_strings(topics: &[TopicName]) -> Vec<Text<'_>> {
     topics.iter().map(|topic| topic.as_str().into()).collect()
 }
 

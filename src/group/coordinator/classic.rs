@@ -419,11 +419,11 @@ impl GroupCoordinator {
     ) {
         let ClassicMemberResponse { request, group, member_id, session_ms, sync_ms, response } =
             event;
-        let ended = if sync_ms.is_some() { TimeoutKind::Join } else { TimeoutKind::Sync };
+        let met_deadline = if sync_ms.is_some() { TimeoutKind::Join } else { TimeoutKind::Sync };
         let handle = self.modern::<Consumer>(group.key, env).filter(|it| it.incarnation == group);
         match (handle.and_then(|it| Some((it.group.find(&member_id)?, it))), result) {
             (Some((key, mut handle)), Ok(())) => {
-                handle.cancel_timer(key, ended);
+                handle.cancel_timer(key, met_deadline);
                 handle.set_timer(key, TimeoutKind::Session, session_ms);
                 if let Some(sync_ms) = sync_ms {
                     handle.set_timer(key, TimeoutKind::Sync, sync_ms);
@@ -431,7 +431,7 @@ impl GroupCoordinator {
             }
             // Deviation: the join may still be committed. Kafka starts no session timeout.
             (Some((key, mut handle)), Err(WriteFailure::TimedOut)) => handle.sync_timers(key),
-            (None, Ok(())) => self.cancel_displaced_timer(group, &member_id, ended),
+            (None, Ok(())) => self.cancel_displaced_timer(group, &member_id, met_deadline),
             _ => {}
         }
         self.respond(request, GroupResponse::from(response).with_write_result(result));

@@ -237,7 +237,7 @@ pub(super) struct Loading {
     /// The log offset of the record that is being replayed.
     offset: i64,
     /// The most recently deleted consumer group, and the log offset after its last tombstone.
-    ended: Option<(Box<str>, i64)>,
+    last_deleted_group: Option<(Box<str>, i64)>,
     /// Groups whose last record was written by a downgrade.
     downgraded: BTreeSet<Box<str>>,
 }
@@ -246,7 +246,7 @@ impl Loading {
     fn on_consumer_record(&mut self, id: &str, is_tombstone: bool) {
         self.downgraded.remove(id);
         if is_tombstone {
-            self.ended = Some((id.into(), self.offset.wrapping_add(1)));
+            self.last_deleted_group = Some((id.into(), self.offset.wrapping_add(1)));
         }
     }
 
@@ -254,8 +254,8 @@ impl Loading {
     /// consumer group's last tombstone. A gap in the log offsets means that compaction has removed
     /// the downgrade's record, and that this record is from a later generation.
     fn on_classic_record(&mut self, id: &str, has_members: bool) {
-        let follows = |(ended, offset): &(Box<str>, i64)| **ended == *id && *offset == self.offset;
-        if has_members && self.ended.as_ref().is_some_and(follows) {
+        let follows = |(group, offset): &(Box<str>, i64)| **group == *id && *offset == self.offset;
+        if has_members && self.last_deleted_group.as_ref().is_some_and(follows) {
             self.downgraded.insert(id.into());
         } else {
             self.downgraded.remove(id);

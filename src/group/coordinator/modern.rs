@@ -269,9 +269,9 @@ impl GroupCoordinator {
     pub fn image_changed(&mut self, changes: &ImageChanges, env: &mut GroupEnv<'_>) {
         self.per_type.resolutions.new_topics.on_image(env.image.offset(), changes.created().len());
         self.last_write_before_image = self.runtime.journal.last_write();
-        let concerned = self.subscriptions.on_image_changes(changes, env.image);
-        let concerned: Vec<GroupKey> = concerned.filter_map(|id| self.groups.key(id)).collect();
-        for key in concerned {
+        let affected = self.subscriptions.on_image_changes(changes, env.image);
+        let affected: Vec<GroupKey> = affected.filter_map(|id| self.groups.key(id)).collect();
+        for key in affected {
             match self.groups.get_mut(key).map(|group| &mut group.kind) {
                 Some(Kind::Consumer(group)) => group.metadata.request_refresh(),
                 Some(Kind::Streams(group)) => group.metadata.request_refresh(),

@@ -221,15 +221,15 @@ fn claims(
     let assigned = partitions_in(&member.assignment, image)?;
     let is_assigned = |partition: &TopicIdPartition| assigned.binary_search(partition).is_ok();
     let reported = || known_partitions(subscription.owned.iter(), image);
-    let (read, unsure) = match &member.synced_assignment {
+    let (read, maybe_owned) = match &member.synced_assignment {
         Some(synced_assignment) => (partitions_in(synced_assignment, image)?, reported()),
         None => (reported(), Vec::new()),
     };
     let read = read
         .into_iter()
         .map(|it| (it, if is_assigned(&it) { Claim::Keeps } else { Claim::Releases }));
-    let unsure = unsure.into_iter().filter(|it| !is_assigned(it)).map(|it| (it, Claim::Reported));
-    Some(read.chain(unsure).chain(assigned.iter().map(|&it| (it, Claim::Awaits))).collect())
+    let maybe_owned = maybe_owned.into_iter().filter(|it| !is_assigned(it)).map(|it| (it, Claim::Reported));
+    Some(read.chain(maybe_owned).chain(assigned.iter().map(|&it| (it, Claim::Awaits))).collect())
 }
 
 /// The sorted partitions of an assignment. `None` if it cannot be decoded, or has user data.

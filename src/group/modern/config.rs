@@ -8,10 +8,10 @@ pub(in crate::group) struct Bounded {
 }
 
 impl Bounded {
-    /// Returns the override `own` clamped to the bounds, or the broker's value if there is none.
-    pub(in crate::group) fn of(self, own: Option<i32>) -> i32 {
+    /// Returns `group_value` clamped to the bounds, or the broker's value if it is `None`.
+    pub(in crate::group) fn of(self, group_value: Option<i32>) -> i32 {
         let (min, max) = self.bounds;
-        own.map_or(self.value, |own| own.min(max).max(min))
+        group_value.map_or(self.value, |group_value| group_value.min(max).max(min))
     }
 
     /// Checks that `lowest` ≤ minimum ≤ value ≤ maximum. The config names are for the error.

@@ -182,7 +182,7 @@ pub(in crate::group) struct ModernGroup<K: GroupType> {
     /// The count of `Stable` members per member epoch.
     reconciled: Counts<i32>,
     /// How many static members have left temporarily.
-    pub(in crate::group) away: usize,
+    pub(in crate::group) temporarily_left: usize,
     /// The [heap size](Member::bytes) of the members and of their metadata.
     member_bytes: usize,
 }
@@ -210,7 +210,7 @@ impl<K: GroupType> ModernGroup<K> {
             order: Vec::new(),
             instances: BTreeMap::new(),
             reconciled: Counts::default(),
-            away: 0,
+            temporarily_left: 0,
             member_bytes: 0,
         }
     }
@@ -309,7 +309,7 @@ impl<K: GroupType> ModernGroup<K> {
         self.len() > DEBUG_CHECK_MAX_MEMBERS
             || members().filter(|it| it.is_member()).count() == self.len()
                 && members().map(Member::id).is_sorted()
-                && members().filter(|it| it.has_left_temporarily()).count() == self.away
+                && members().filter(|it| it.has_left_temporarily()).count() == self.temporarily_left
                 && reconciled() == self.reconciled.of(&epoch) as usize
                 && self.instances.iter().all(|(id, key)| is_owner((id, key)))
                 && K::is_consistent(self)
@@ -444,8 +444,8 @@ impl<K: GroupType> ModernGroup<K> {
         if let Some(epoch) = before.reconciled {
             self.reconciled.remove(&epoch);
         }
-        self.away += usize::from(now.has_left_temporarily);
-        self.away -= usize::from(before.has_left_temporarily);
+        self.temporarily_left += usize::from(now.has_left_temporarily);
+        self.temporarily_left -= usize::from(before.has_left_temporarily);
         if before.is_member == now.is_member {
             return;
         }

@@ -113,9 +113,9 @@ impl<K: GroupType> ModernGroupMut<'_, K> {
     /// Deviation: an assignment with a future timestamp counts as old. If the coordinator's clock
     /// is set back, Kafka computes no assignment until the clock has caught up.
     pub(in crate::group) fn is_within_assignment_interval(&self) -> bool {
-        let made = self.group.assignment_time();
-        let until = made.saturating_add(self.settings.assignment_interval_ms.into());
-        made != Timestamp::default() && (made..until).contains(&self.time)
+        let assigned_at = self.group.assignment_time();
+        let until = assigned_at.saturating_add(self.settings.assignment_interval_ms.into());
+        assigned_at != Timestamp::default() && (assigned_at..until).contains(&self.time)
     }
 
     /// Writes a new target assignment for the group epoch. `targets` has the changed targets,
