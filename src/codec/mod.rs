@@ -34,6 +34,6 @@ pub(crate) use record_batch::split_first;
 pub use record_batch::{Record, RecordBatch, RecordBatchError, Records};
 pub(crate) use writer::{
     Fixed, SHORT_STRING_MAX, check_short_string, put_bytes, put_compact_bytes, put_compact_count,
-    put_compact_string, put_count, put_long_tag, put_short_string, put_string, put_tag,
+    put_compact_string, put_count, put_short_string, put_string, put_tag, put_tag_with,
     put_uvarint, put_varlong,
 };

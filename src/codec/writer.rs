@@ -151,7 +151,7 @@ pub(crate) fn put_tag(tag: u32, field: &[u8], out: &mut Vec<u8>) {
 }
 
 /// A tagged field whose size is known only after it is written.
-pub(crate) fn put_long_tag(tag: u32, out: &mut Vec<u8>, field: impl FnOnce(&mut Vec<u8>)) {
+pub(crate) fn put_tag_with(tag: u32, out: &mut Vec<u8>, field: impl FnOnce(&mut Vec<u8>)) {
     put_uvarint(tag, out);
     let start = out.len();
     field(out);

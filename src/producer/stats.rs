@@ -11,7 +11,7 @@ use super::verification::Verification;
 pub struct ProducerStats {
     /// Known producer ids.
     pub producers: usize,
-    /// Transactions without a marker.
+    /// Transactions whose marker is not appended or not confirmed yet.
     pub ongoing_transactions: usize,
     /// Transactions whose marker is not below the high watermark.
     pub unreplicated_transactions: usize,

@@ -74,7 +74,7 @@ impl GroupCoordinator {
         let (key, group) =
             self.groups.find(commit.group_id).map(|(key, it)| (key, &it.kind)).unzip();
         let committed = with_view(group, caller.member_id, caller.instance_id, |view| {
-            self.runtime.serve_offsets()?;
+            self.runtime.check_offsets_available()?;
             let journal = &mut self.runtime.journal;
             journal.store.commit(commit, view, &context, &mut journal.records)
         });
@@ -122,7 +122,7 @@ impl GroupCoordinator {
         };
         let member_id = fetch.member_id.unwrap_or_default();
         let read = |view: Option<&GroupView<'_>>| {
-            self.runtime.serve_offsets()?;
+            self.runtime.check_offsets_available()?;
             self.runtime.journal.store.fetch(fetch, view, Some(env.image))
         };
         // A fetch depends only on its member, so the rest of the group is not rolled back.
@@ -162,7 +162,7 @@ impl GroupCoordinator {
     ) {
         let group = self.groups.find(group_id).map(|(_, group)| &group.kind);
         let deleted = with_view(group, "", None, |view| {
-            self.runtime.serve_offsets()?;
+            self.runtime.check_offsets_available()?;
             self.runtime.journal.delete_partitions(group_id, partitions, view)
         });
         self.finish_offsets(GroupWriteKind::Plain, request, OffsetsAnswer::Delete(deleted), env);

@@ -62,7 +62,7 @@ pub enum GroupResponse {
     Heartbeat(Result<(), ClassicGroupError>),
     /// To `LeaveGroup`: a result for each member of the request, in its order.
     LeaveGroup(Result<Vec<LeaveAnswer>, ClassicGroupError>),
-    /// To `DeleteGroups`: a result for each group of the request, in its order.
+    /// To `DeleteGroups`: a result for each group id, in the order of the request.
     DeleteGroups(Vec<(Box<str>, Result<(), DeleteGroupError>)>),
     /// To `ConsumerGroupHeartbeat`.
     ConsumerGroupHeartbeat(Result<ConsumerHeartbeatAnswer, ConsumerGroupError>),
@@ -188,7 +188,7 @@ pub enum GroupAnswer {
     Heartbeat(Result<(), ClassicGroupError>),
     /// To `LeaveGroup`: a result for each member of the request, in its order.
     Leave(Result<Vec<LeaveAnswer>, ClassicGroupError>),
-    /// To `DeleteGroups`: a result for each group of the request, in its order.
+    /// To `DeleteGroups`: a result for each group id, in the order of the request.
     Delete(Vec<(Box<str>, Result<(), DeleteGroupError>)>),
     /// To `ConsumerGroupHeartbeat`.
     ConsumerHeartbeat(Result<ConsumerHeartbeatAnswer, ConsumerGroupError>),

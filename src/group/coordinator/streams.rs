@@ -182,7 +182,7 @@ impl GroupCoordinator {
         }
         let mut response = handle.heartbeat(heartbeat)?;
         if is_new {
-            handle.forget_first_heartbeat();
+            handle.reset_soft_state();
         }
         if is_unused_id {
             response.endpoint_epoch = 0;

@@ -228,7 +228,8 @@ fn claims(
     let read = read
         .into_iter()
         .map(|it| (it, if is_assigned(&it) { Claim::Keeps } else { Claim::Releases }));
-    let maybe_owned = maybe_owned.into_iter().filter(|it| !is_assigned(it)).map(|it| (it, Claim::Reported));
+    let maybe_owned =
+        maybe_owned.into_iter().filter(|it| !is_assigned(it)).map(|it| (it, Claim::Reported));
     Some(read.chain(maybe_owned).chain(assigned.iter().map(|&it| (it, Claim::Awaits))).collect())
 }
 

@@ -1,5 +1,10 @@
 //! The configs that consumer and streams groups share: the broker's, and a group's overrides.
 
+use alloc::boxed::Box;
+use core::fmt;
+
+use crate::group::config_error::GroupConfigError;
+
 /// A config, with the bounds for a group's override.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::group) struct Bounded {
@@ -91,11 +96,6 @@ macro_rules! config_names {
     };
 }
 pub(in crate::group) use config_names;
-
-use alloc::boxed::Box;
-use core::fmt;
-
-use crate::group::config_error::GroupConfigError;
 
 impl ModernConfig {
     pub(in crate::group) fn validate(

@@ -65,7 +65,7 @@ impl<U: HeapSize, T, E> Runtime<U, T, E, OffsetStore> {
     }
 
     /// Returns an error if the partition is loading or closed.
-    pub(in crate::group) fn serve_offsets(&self) -> Result<(), OffsetsError> {
+    pub(in crate::group) fn check_offsets_available(&self) -> Result<(), OffsetsError> {
         self.check_available().map_err(|code| OffsetsError::NotWritten { code })
     }
 
@@ -81,7 +81,7 @@ impl<U: HeapSize, T, E> Runtime<U, T, E, OffsetStore> {
     /// write.
     pub(in crate::group) fn end_transaction(&mut self, end: &TransactionEnd) -> OffsetsAnswer {
         let response = OffsetsAnswer::EndTransaction(Ok(()));
-        if let Err(error) = self.serve_offsets() {
+        if let Err(error) = self.check_offsets_available() {
             return response.failed(error);
         }
         self.journal.store.end_transaction(end.producer.id, end.is_committed);
@@ -239,7 +239,7 @@ impl Offsets {
     ) {
         let quota = self.runtime.quota(self.runtime.journal.store.usage());
         let context = CommitContext { producer, time, quota, new_group_bytes: 0 };
-        let committed = self.runtime.serve_offsets().and_then(|()| {
+        let committed = self.runtime.check_offsets_available().and_then(|()| {
             let journal = &mut self.runtime.journal;
             journal.store.commit(commit, group, &context, &mut journal.records)
         });
@@ -304,7 +304,7 @@ impl Offsets {
         time: Timestamp,
     ) {
         let read = |()| self.runtime.journal.store.fetch(fetch, group, image);
-        let answer = OffsetsAnswer::Fetch(self.runtime.serve_offsets().and_then(read));
+        let answer = OffsetsAnswer::Fetch(self.runtime.check_offsets_available().and_then(read));
         if fetch.require_stable {
             self.finish_operation(GroupWriteKind::Plain, request, answer, now, time);
         } else {
@@ -322,7 +322,7 @@ impl Offsets {
         now: Monotonic,
         time: Timestamp,
     ) {
-        let deleted = { self.runtime.serve_offsets() }
+        let deleted = { self.runtime.check_offsets_available() }
             .and_then(|()| self.runtime.journal.delete_partitions(group_id, partitions, group));
         let response = OffsetsAnswer::Delete(deleted);
         self.finish_operation(GroupWriteKind::Plain, request, response, now, time);
@@ -343,7 +343,8 @@ impl Offsets {
     ) -> bool {
         let (view, own_keys) = group.unzip();
         let store = &self.runtime.journal.store;
-        let result = self.runtime.serve_offsets().and_then(|()| store.may_delete(group_id, view));
+        let result =
+            self.runtime.check_offsets_available().and_then(|()| store.may_delete(group_id, view));
         if result.is_ok() {
             self.runtime.journal.delete_group_offsets(group_id);
             self.put_group_tombstones(group_id, own_keys);

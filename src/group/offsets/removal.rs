@@ -167,7 +167,8 @@ impl OffsetStore {
         now: Timestamp,
     ) -> (Vec<Key>, bool) {
         let Some(group) = self.find(group_id) else { return (Vec::new(), true) };
-        let (base, mut has_no_others) = (view.expiry_base(), self.open_keys(group).next().is_none());
+        let (base, mut has_no_others) =
+            (view.expiry_base(), self.open_keys(group).next().is_none());
         let mut keys = Vec::new();
         let mut subscribed: Option<(u32, bool)> = None;
         for (key, slot) in self.slots(group, None).filter(|(_, slot)| !slot.is_vacant()) {

@@ -72,7 +72,7 @@ impl StreamsGroupMut<'_> {
     /// Resets the soft state. As in Kafka, the heartbeat that creates a group keeps no soft state
     /// except timers. So that heartbeat cannot shut the application down. If no other heartbeat
     /// follows, no tasks are assigned when the initial rebalance delay ends.
-    pub(in crate::group) fn forget_first_heartbeat(&mut self) {
+    pub(in crate::group) fn reset_soft_state(&mut self) {
         self.group.specific.soft = SoftState::default();
     }
 
@@ -254,7 +254,8 @@ impl StreamsGroupMut<'_> {
             task_offset_interval_ms: self.context.task_offset_interval_ms,
             acceptable_recovery_lag: self.context.acceptable_recovery_lag,
             status: self.status(metadata, request.version, progress.is_delayed, configured),
-            tasks: (request.joins() || progress.has_new_tasks || report_differs).then(|| tasks.clone()),
+            tasks: (request.joins() || progress.has_new_tasks || report_differs)
+                .then(|| tasks.clone()),
             topics_to_create: configured.topics_to_create.clone(),
             topology_epochs: Streams::state(self.group).epochs,
             ..StreamsHeartbeatResponse::default()

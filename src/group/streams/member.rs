@@ -229,7 +229,8 @@ impl StreamsGroupMut<'_> {
         let stored =
             self.group.specific.soft.task_offsets(request.member_id).cloned().unwrap_or_default();
         let stored_bytes = stored.heap_size();
-        let list = |field, sent: Option<_>, stored| sent.map_or(Ok(stored), |it| by_task(field, it));
+        let list =
+            |field, sent: Option<_>, stored| sent.map_or(Ok(stored), |it| by_task(field, it));
         let offsets = TaskOffsets {
             offsets: list("TaskOffsets", request.task_offsets, stored.offsets)?,
             end_offsets: list("TaskEndOffsets", request.task_end_offsets, stored.end_offsets)?,

@@ -4,7 +4,7 @@ use super::FieldError;
 use super::field::{Field, Secret};
 use super::macros::{elements, first, records};
 use crate::codec::{
-    Element, Encoding, List, Malformed, Reader, Text, TextTooLong, put_long_tag, put_uvarint,
+    Element, Encoding, List, Malformed, Reader, Text, TextTooLong, put_tag_with, put_uvarint,
 };
 use crate::log_directory::LogDirectoryId;
 use crate::topic::TopicId;

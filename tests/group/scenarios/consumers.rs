@@ -7,8 +7,7 @@ use kafka_coordination::group::assignor::{
     Assignor, AssignorError, GroupAssignment, GroupSpec, UniformAssignor,
 };
 use kafka_coordination::group::{
-    ConsumerGroupError, ConsumerHeartbeat, GroupAnswer, GroupConfig, GroupCoordinator, GroupEffect,
-    GroupEnv, GroupWriteId,
+    ConsumerGroupError, ConsumerHeartbeat, GroupAnswer, GroupConfig, GroupWriteId,
 };
 use std::sync::Arc;
 
