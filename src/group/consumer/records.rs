@@ -58,13 +58,14 @@ impl<'a> Change<'a, Consumer> {
                 ))
             }
             GroupRecord::ConsumerGroupMemberMetadata { member_id, value, .. } => {
+                let member_id = id(member_id)?;
                 let metadata = value.as_ref().map(MemberMetadata::read).map(Box::new);
                 // The regex becomes the key of another record.
                 let regex = metadata.as_deref().and_then(MemberMetadata::regex);
                 if regex.is_some_and(|regex| regex.len() > SHORT_STRING_MAX) {
                     return Err(GroupRecordError::Length);
                 }
-                Self::Metadata(id(member_id)?, metadata)
+                Self::Metadata(member_id, metadata)
             }
             GroupRecord::ConsumerGroupTargetAssignmentMember { member_id, value, .. } => {
                 let target = |value: &ConsumerGroupTargetAssignmentMemberValue<'_>| {

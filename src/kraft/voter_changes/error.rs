@@ -156,6 +156,8 @@ pub enum ChangeError {
     /// A listener name or a host has more than 32,767 bytes, the limit of a `VotersRecord`.
     /// Upper-casing can lengthen a listener name, so a name that fits in a request can still exceed
     /// the limit.
+    ///
+    /// Deviation: Kafka has no such check before it writes the record.
     #[error("an endpoint has a listener name or a host of {bytes} bytes")]
     EndpointTooLong {
         /// The length of the string.
