@@ -73,7 +73,7 @@ impl<'a> Translation<'a> {
                 (true, false) => moved.extend(self.move_to_tag(field)?),
                 (false, true) => match field.extra {
                     Some(extra) => {
-                        insertions.push(Insertion { at: self.out.len(), kind: &field.kind, extra })
+                        insertions.push(Insertion { at: self.out.len(), kind: &field.kind, extra });
                     }
                     // A topic name that the input version replaces with a topic id.
                     None => self.put_length(&field.kind, Some(0)),
