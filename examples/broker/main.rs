@@ -15,6 +15,16 @@
 //! - membership of a Kafka cluster: `metadata/member.rs`;
 //! - groups and transactions: `api/coordinators.rs`, and `coordinator/host.rs` for the lifecycle of
 //!   a coordinator.
+//!
+//! | folder | contains |
+//! | --- | --- |
+//! | `net` | the server, frames, connections, and the memory of requests in flight |
+//! | `api`, `fetch` | decoding, routing, awaiting and encoding |
+//! | `metadata` | the source of metadata records, and the publisher of their images |
+//! | `partition` | a replica: its log and its replication |
+//! | `log`, `storage` | segments, retention, compaction, recovery, and the data directory |
+//! | `coordinator` | the election, load, effects and resignation of coordinators |
+//! | `peers` | requests to other brokers and to the controller |
 
 #![allow(
     clippy::std_instead_of_alloc,
