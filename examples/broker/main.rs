@@ -10,8 +10,8 @@
 //! parts. Where to start reading, by state machine:
 //!
 //! - fetch sessions: `fetch/mod.rs`, which hands every fetch to the crate;
-//! - producers and replication: `api/produce.rs`, `partition/mod.rs`, and `metadata/publisher.rs` for
-//!   changes of the metadata;
+//! - producers and replication: `api/produce.rs`, `partition/mod.rs`, and `metadata/publisher.rs`
+//!   for changes of the metadata;
 //! - membership of a Kafka cluster: `metadata/member.rs`;
 //! - groups and transactions: `api/coordinators.rs`, and `coordinator/host.rs` for the lifecycle of
 //!   a coordinator.
