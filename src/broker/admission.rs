@@ -31,7 +31,7 @@ use crate::transaction_version::TransactionVersion;
 #[derive(Debug)]
 #[must_use = "the batch is refused unless the coordinator admits it"]
 pub struct Admission {
-    token: Admitted,
+    unconfirmed: Admitted,
     support: TransactionSupport,
     is_offset_commit: bool,
 }
@@ -51,7 +51,7 @@ pub struct Admitted {
 impl Admission {
     /// The partition to verify or to add to the transaction.
     pub const fn partition(&self) -> &TopicPartition {
-        &self.token.partition
+        &self.unconfirmed.partition
     }
 
     /// Calls `send` with the `AddPartitionsToTxn` request for the coordinator, and with its
@@ -61,7 +61,7 @@ impl Admission {
         transactional_id: &str,
         send: impl FnOnce(&AddPartitions<'_>, bool) -> T,
     ) -> T {
-        let Admitted { partition: TopicPartition { topic, partition }, producer, .. } = &self.token;
+        let Admitted { partition: TopicPartition { topic, partition }, producer, .. } = &self.unconfirmed;
         let add = AddPartitions {
             transactional_id,
             producer: *producer,
@@ -89,7 +89,7 @@ impl PartitionLog {
             return Ok(None);
         }
         let producer = ProducerKey::new(header.producer_id, header.producer_epoch);
-        self.start_admission(producer, header.base_sequence, batch.support, now)
+        self.begin_verification(producer, header.base_sequence, batch.support, now)
     }
 
     /// Starts the transaction verification for a `TxnOffsetCommit` request of this version. Call it
@@ -105,7 +105,7 @@ impl PartitionLog {
         now: Timestamp,
     ) -> Result<Option<Admission>, LogError> {
         let support = TransactionSupport::of_txn_offset_commit(version);
-        match self.start_admission(producer, NO_SEQUENCE, support, now) {
+        match self.begin_verification(producer, NO_SEQUENCE, support, now) {
             Ok(admission) => Ok(admission.map(|it| Admission { is_offset_commit: true, ..it })),
             Err(LogError::NotLeader) => {
                 Err(LogError::NotAdmitted { code: ErrorCode::NotCoordinator })
@@ -114,7 +114,7 @@ impl PartitionLog {
         }
     }
 
-    fn start_admission(
+    fn begin_verification(
         &mut self,
         producer: ProducerKey,
         sequence: i32,
@@ -125,7 +125,7 @@ impl PartitionLog {
         let (ProducerKey { id, epoch }, bump) = (producer, support.epoch_bump());
         let guard = self.producers.start_verification(id, sequence, epoch, bump, now)?;
         Ok(guard.map(|guard| Admission {
-            token: Admitted { partition: self.partition().clone(), leader_epoch, producer, guard },
+            unconfirmed: Admitted { partition: self.partition().clone(), leader_epoch, producer, guard },
             support,
             is_offset_commit: false,
         }))
@@ -137,13 +137,13 @@ impl PartitionLog {
     /// # Errors
     /// [`LogError::NotAdmitted`], with the code that Kafka returns for the client's request.
     pub fn admit(&mut self, admission: Admission, code: ErrorCode) -> Result<Admitted, LogError> {
-        let Admission { token, support, is_offset_commit } = admission;
+        let Admission { unconfirmed, support, is_offset_commit } = admission;
         if code == ErrorCode::None {
-            return Ok(token);
+            return Ok(unconfirmed);
         }
         let is_final = !code.is_retriable() && code != ErrorCode::ConcurrentTransactions;
-        if let Some(guard) = self.guard(&token, token.producer).filter(|_| is_final) {
-            self.producers.abandon_verification(token.producer.id, guard);
+        if let Some(guard) = self.verification_guard(&unconfirmed, unconfirmed.producer).filter(|_| is_final) {
+            self.producers.abandon_verification(unconfirmed.producer.id, guard);
         }
         let code = if is_offset_commit {
             support.offset_commit_error(code)
@@ -155,7 +155,7 @@ impl PartitionLog {
 
     /// Returns the verification guard, if `admitted` is for this producer, partition and leader
     /// epoch.
-    pub(super) fn guard(&self, admitted: &Admitted, producer: ProducerKey) -> Option<Guard> {
+    pub(super) fn verification_guard(&self, admitted: &Admitted, producer: ProducerKey) -> Option<Guard> {
         let applies = admitted.producer == producer
             && admitted.partition == *self.partition()
             && Some(admitted.leader_epoch) == self.leader_epoch();

@@ -6,7 +6,7 @@ use tracing::error;
 use super::admission::Admitted;
 use super::batch::{BatchEncoder, LogBatch, LogError};
 use super::log::{Appended, PartitionLog};
-use super::topology::Descriptions;
+use super::topology::TopologyDriver;
 use super::validation::{Decompress, with_records};
 use crate::codec::{BatchHeader, RecordBatch};
 use crate::error_code::ErrorCode;
@@ -32,14 +32,14 @@ use crate::transaction::{ProducerKey, TransactionMarker};
 #[derive(Debug)]
 pub struct GroupShard {
     pub(super) coordinator: GroupCoordinator,
-    pub(super) descriptions: Descriptions,
+    pub(super) driver: TopologyDriver,
     /// `None` once the coordinator is closed.
     leader_epoch: Option<i32>,
     replayed_end_offset: i64,
     encoder: BatchEncoder,
     /// The transactional requests since the last poll, with the verification guard or the marker
     /// that the log needs for their writes.
-    commits: Vec<(RequestId, ProducerKey, Option<Admitted>)>,
+    txn_commits: Vec<(RequestId, ProducerKey, Option<Admitted>)>,
     markers: Vec<(RequestId, TransactionMarker)>,
 }
 
@@ -66,11 +66,11 @@ impl GroupShard {
         }
         Self {
             coordinator: GroupCoordinator::new(config),
-            descriptions: Descriptions::new(topology),
+            driver: TopologyDriver::new(topology),
             leader_epoch: Some(leader_epoch),
             replayed_end_offset: 0,
             encoder: BatchEncoder::default(),
-            commits: Vec::new(),
+            txn_commits: Vec::new(),
             markers: Vec::new(),
         }
     }
@@ -135,7 +135,7 @@ impl GroupShard {
         admitted: Option<Admitted>,
         env: &mut GroupEnv<'_>,
     ) {
-        self.commits.push((request, producer, admitted));
+        self.txn_commits.push((request, producer, admitted));
         self.coordinator.stage_offsets(request, producer.into(), commit, env);
     }
 
@@ -164,23 +164,23 @@ impl GroupShard {
     ) -> Option<GroupOutput> {
         if self.leader_epoch.take_if(|epoch| log.leader_epoch() != Some(*epoch)).is_some() {
             self.coordinator.close(env);
-            self.descriptions.close();
+            self.driver.close();
         }
         if let Some(leader_epoch) = self.leader_epoch {
             if self.replayed_end_offset.max(log.start_offset()) >= log.end_offset() {
                 self.coordinator.loaded_at(log.end_offset(), log.high_watermark(), env);
-                self.descriptions.loaded(leader_epoch, env.now);
+                self.driver.loaded(leader_epoch, env.now);
             }
             self.coordinator.committed(log.high_watermark(), env);
         }
         loop {
-            if let Some((request, response)) = self.descriptions.poll(&mut self.coordinator, env) {
+            if let Some((request, response)) = self.driver.poll(&mut self.coordinator, env) {
                 return Some(GroupOutput::Respond { request, response });
             }
             let Some(output) = self.coordinator.poll() else {
                 // The remaining requests wrote nothing. A later write must not use their
                 // verification guards or markers.
-                self.commits.clear();
+                self.txn_commits.clear();
                 self.markers.clear();
                 return None;
             };
@@ -191,10 +191,10 @@ impl GroupShard {
                     self.coordinator.appended(write.id(), result, env);
                 }
                 GroupOutput::Respond { request, response } => {
-                    self.commits.retain(|(id, ..)| *id != request);
+                    self.txn_commits.retain(|(id, ..)| *id != request);
                     self.markers.retain(|(id, _)| *id != request);
-                    let Self { descriptions, coordinator, .. } = self;
-                    let response = descriptions.on_response(request, response, coordinator, env);
+                    let Self { driver, coordinator, .. } = self;
+                    let response = driver.on_response(request, response, coordinator, env);
                     if let Some(response) = response {
                         return Some(GroupOutput::Respond { request, response });
                     }
@@ -218,8 +218,8 @@ impl GroupShard {
             GroupWriteKind::Plain => {}
             GroupWriteKind::Transactional { producer_id, producer_epoch } => {
                 let producer = ProducerKey::new(producer_id, producer_epoch);
-                let index = self.commits.iter().position(|it| it.1 == producer);
-                admitted = index.and_then(|index| self.commits.remove(index).2);
+                let index = self.txn_commits.iter().position(|it| it.1 == producer);
+                admitted = index.and_then(|index| self.txn_commits.remove(index).2);
                 header =
                     BatchHeader { is_transactional: true, producer_id, producer_epoch, ..header };
             }

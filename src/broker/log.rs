@@ -360,7 +360,7 @@ impl PartitionLog {
         now: Timestamp,
         store: impl FnOnce(&LogBatch<'_>) -> Result<(), ErrorCode>,
     ) -> Result<Appended, LogError> {
-        self.check_data_topic()?;
+        self.reject_internal_topic()?;
         self.append_records((batch.header, &batch.records), Origin::Client, admitted, now, store)
     }
 
@@ -376,11 +376,11 @@ impl PartitionLog {
         now: Timestamp,
         store: impl FnOnce(&LogBatch<'_>) -> Result<(), ErrorCode>,
     ) -> Result<Appended, LogError> {
-        self.check_data_topic()?;
+        self.reject_internal_topic()?;
         self.append_control(marker, now, store)
     }
 
-    fn check_data_topic(&self) -> Result<(), LogError> {
+    fn reject_internal_topic(&self) -> Result<(), LogError> {
         if COORDINATOR_TOPICS.contains(&self.partition.topic.as_str()) {
             let reason = "only its coordinator writes to this topic";
             return Err(LogError::Invalid { code: ErrorCode::InvalidTopicException, reason });
@@ -405,7 +405,7 @@ impl PartitionLog {
         }
         let header = &batch.0.fields;
         let producer = ProducerKey::new(header.producer_id, header.producer_epoch);
-        let guard = admitted.and_then(|admitted| self.guard(&admitted, producer));
+        let guard = admitted.and_then(|admitted| self.verification_guard(&admitted, producer));
         let content = Content::Data {
             base_sequence: header.base_sequence,
             max_timestamp: header.max_timestamp,
@@ -446,7 +446,7 @@ impl PartitionLog {
         encoded
             .set_offset_and_epoch(self.end_offset, self.leader_epoch.ok_or(LogError::NotLeader)?);
         let header = &encoded.fields;
-        let pushed = ProducerBatch {
+        let producer_batch = ProducerBatch {
             producer_id: header.producer_id,
             producer_epoch: header.producer_epoch,
             base_offset: header.base_offset,
@@ -454,7 +454,7 @@ impl PartitionLog {
             content,
             position: None,
         };
-        if let ProducerVerdict::Duplicate(original) = self.producers.push(&mut append, &pushed)? {
+        if let ProducerVerdict::Duplicate(original) = self.producers.push(&mut append, &producer_batch)? {
             let offsets = original.first_offset()..original.last_offset.saturating_add(1);
             return Ok(Appended { offsets, max_timestamp: original.timestamp, is_duplicate: true });
         }

@@ -87,12 +87,12 @@ impl Shard for GroupShard {
     }
 
     fn next_deadline(&self) -> Option<Monotonic> {
-        self.coordinator.next_deadline().into_iter().chain(self.descriptions.next_deadline()).min()
+        self.coordinator.next_deadline().into_iter().chain(self.driver.next_deadline()).min()
     }
 
     fn handle_timeout(&mut self, env: &mut GroupEnv<'_>) {
         self.coordinator.handle_timeout(env);
-        self.descriptions.handle_timeout(&mut self.coordinator, env);
+        self.driver.handle_timeout(&mut self.coordinator, env);
     }
 }
 

@@ -66,16 +66,16 @@ impl GetCall {
 
 /// The topology manager of one shard, and the requests that depend on it.
 #[derive(Debug)]
-pub(super) struct Descriptions {
+pub(super) struct TopologyDriver {
     manager: TopologyManager,
     /// Requests in progress in the coordinator, whose responses the shard intercepts for the
     /// manager.
     intercepted: BTreeMap<RequestId, Intercepted>,
     /// Requests that wait for an operation of the manager.
-    waiting: BTreeMap<OperationId, (RequestId, Waiting)>,
+    pending: BTreeMap<OperationId, (RequestId, PendingRequest)>,
     /// `StreamsGroupDescribe` results that wait for a [`GetCall`].
     pending_describes: BTreeMap<RequestId, Box<StreamsGroupDescription>>,
-    calls: VecDeque<PluginCall>,
+    plugin_calls: VecDeque<PluginCall>,
     responses: VecDeque<(RequestId, GroupResponse)>,
 }
 
@@ -88,17 +88,17 @@ enum Intercepted {
     /// A classic join of an empty streams group whose description may be stored.
     Join(Box<OwnedJoin>),
     /// The second attempt of a `DeleteGroups`, with the results of the first.
-    Deletion(DeleteResults),
+    DeleteGroups(DeleteResults),
 }
 
 #[derive(Debug)]
-enum Waiting {
+enum PendingRequest {
     /// A description update. Holds the description until the plugin is called.
     Push(Option<TopologyDescription>),
     /// A `JoinGroup`, with the response of the first attempt.
     Join(Box<OwnedJoin>, JoinAnswer),
     /// A `DeleteGroups`, with the results of the first attempt.
-    Deletion(DeleteResults),
+    DeleteGroups(DeleteResults),
 }
 
 impl GroupShard {
@@ -113,13 +113,13 @@ impl GroupShard {
     ) {
         let StreamsHeartbeat { group_id, version, member_epoch, .. } = *heartbeat;
         self.coordinator.streams_heartbeat(request, heartbeat, env);
-        if self.descriptions.manager.config().has_plugin()
+        if self.driver.manager.config().has_plugin()
             && let Some(group) = CoordinatorGroups(&self.coordinator).latest(group_id)
             && group.current.is_some_and(|epoch| group.belief.stored.wants_push(epoch))
         {
             let heartbeat =
                 Intercepted::Heartbeat { group_id: group_id.into(), version, member_epoch };
-            self.descriptions.intercepted.insert(request, heartbeat);
+            self.driver.intercepted.insert(request, heartbeat);
         }
     }
 
@@ -128,7 +128,7 @@ impl GroupShard {
     pub fn join(&mut self, request: RequestId, join: &JoinGroup<'_>, env: &mut GroupEnv<'_>) {
         let group = CoordinatorGroups(&self.coordinator).latest(join.group_id);
         if group.is_some_and(|group| group.wants_cleanup()) {
-            self.descriptions
+            self.driver
                 .intercepted
                 .insert(request, Intercepted::Join(OwnedJoin::new(join).into()));
         }
@@ -147,16 +147,16 @@ impl GroupShard {
         mut description: TopologyDescription,
         env: &mut GroupEnv<'_>,
     ) {
-        let Self { coordinator, descriptions, .. } = self;
+        let Self { coordinator, driver, .. } = self;
         if let Err(error) = coordinator.check_streams_available() {
-            return descriptions.respond_to_push(request, Err(PushError::Write(error.code())));
+            return driver.respond_to_push(request, Err(PushError::Write(error.code())));
         }
         let checked = normalize(&mut description);
         let push = PushRequest { group_id, member_id, topology_epoch, description: checked };
         let operation =
-            descriptions.manager.push(&push, &CoordinatorGroups(coordinator), env.random, env.now);
-        descriptions.waiting.insert(operation, (request, Waiting::Push(Some(description))));
-        descriptions.run(coordinator, env);
+            driver.manager.push(&push, &CoordinatorGroups(coordinator), env.random, env.now);
+        driver.pending.insert(operation, (request, PendingRequest::Push(Some(description))));
+        driver.process_effects(coordinator, env);
     }
 
     /// Handles one group of `StreamsGroupDescribe`. The response is emitted by the next poll, or
@@ -167,13 +167,13 @@ impl GroupShard {
         group_id: &str,
         include_topology_description: bool,
     ) {
-        let descriptions = &mut self.descriptions;
+        let driver = &mut self.driver;
         let mut group = match self.coordinator.describe_streams_group(group_id) {
             Ok(group) => Box::new(group),
-            Err(error) => return descriptions.respond_to_describe(request, Err(error)),
+            Err(error) => return driver.respond_to_describe(request, Err(error)),
         };
         let StreamsGroup { current, belief, .. } = streams_group(group.topology_epochs);
-        match descriptions.manager.describe(&Described {
+        match driver.manager.describe(&Described {
             is_requested: include_topology_description,
             error: ErrorCode::None,
             current,
@@ -181,12 +181,12 @@ impl GroupShard {
         }) {
             Describe::Answer(status) => {
                 group.topology_description_status = status.code();
-                descriptions.respond_to_describe(request, Ok(group));
+                driver.respond_to_describe(request, Ok(group));
             }
             Describe::Ask(epoch) => {
-                descriptions.pending_describes.insert(request, group);
+                driver.pending_describes.insert(request, group);
                 let call = GetCall { request, group_id: group_id.into(), epoch };
-                descriptions.calls.push_back(PluginCall::Get(call));
+                driver.plugin_calls.push_back(PluginCall::Get(call));
             }
         }
     }
@@ -194,21 +194,21 @@ impl GroupShard {
     /// Returns the next plugin call. Call this whenever [`poll`](Self::poll) has returned `None`.
     /// There are no calls unless the shard was created [with a plugin](Self::with_topology). O(1).
     pub fn poll_plugin_call(&mut self) -> Option<PluginCall> {
-        self.descriptions.calls.pop_front()
+        self.driver.plugin_calls.pop_front()
     }
 
     /// Reports the result of a [`PluginCall::Set`]. A call that has timed out is ignored.
     pub fn set_ended(&mut self, call: &SetCall, ending: Ending, env: &mut GroupEnv<'_>) {
         let groups = CoordinatorGroups(&self.coordinator);
-        self.descriptions.manager.set_ended(call, ending, &groups, env.random, env.now);
-        self.descriptions.run(&mut self.coordinator, env);
+        self.driver.manager.set_ended(call, ending, &groups, env.random, env.now);
+        self.driver.process_effects(&mut self.coordinator, env);
     }
 
     /// Reports the result of a [`PluginCall::Delete`]. A call that has timed out is ignored.
     pub fn delete_ended(&mut self, call: &DeleteCall, ending: Ending, env: &mut GroupEnv<'_>) {
         let groups = CoordinatorGroups(&self.coordinator);
-        self.descriptions.manager.delete_ended(call, ending, &groups, env.random, env.now);
-        self.descriptions.run(&mut self.coordinator, env);
+        self.driver.manager.delete_ended(call, ending, &groups, env.random, env.now);
+        self.driver.process_effects(&mut self.coordinator, env);
     }
 
     /// Reports the result of a [`PluginCall::Get`]: the description, `None` if the plugin has no
@@ -221,9 +221,9 @@ impl GroupShard {
         result: Result<Option<TopologyDescription>, String>,
         env: &mut GroupEnv<'_>,
     ) {
-        let Self { coordinator, descriptions, .. } = self;
+        let Self { coordinator, driver, .. } = self;
         let GetCall { request, group_id, epoch } = call;
-        let Some(mut group) = descriptions.pending_describes.remove(&request) else { return };
+        let Some(mut group) = driver.pending_describes.remove(&request) else { return };
         let ending = match &result {
             Ok(Some(_)) => GetEnding::Found,
             Ok(None) => GetEnding::Missing,
@@ -232,7 +232,7 @@ impl GroupShard {
                 GetEnding::Failed
             }
         };
-        let status = descriptions.manager.described(
+        let status = driver.manager.described(
             &group_id,
             epoch,
             ending,
@@ -240,24 +240,24 @@ impl GroupShard {
         );
         group.topology_description = result.unwrap_or_default();
         group.topology_description_status = status.code();
-        descriptions.respond_to_describe(request, Ok(group));
-        descriptions.run(coordinator, env);
+        driver.respond_to_describe(request, Ok(group));
+        driver.process_effects(coordinator, env);
     }
 
     /// The topology manager, for its [counters](TopologyManager::counters).
     pub const fn topology(&self) -> &TopologyManager {
-        &self.descriptions.manager
+        &self.driver.manager
     }
 }
 
-impl Descriptions {
+impl TopologyDriver {
     pub(super) fn new(config: TopologyConfig) -> Self {
         Self {
             manager: TopologyManager::new(config),
             intercepted: BTreeMap::new(),
-            waiting: BTreeMap::new(),
+            pending: BTreeMap::new(),
             pending_describes: BTreeMap::new(),
-            calls: VecDeque::new(),
+            plugin_calls: VecDeque::new(),
             responses: VecDeque::new(),
         }
     }
@@ -272,9 +272,9 @@ impl Descriptions {
     pub(super) fn close(&mut self) {
         let code = ErrorCode::NotCoordinator;
         self.manager.unloaded();
-        self.calls.clear();
-        while let Some(&operation) = self.waiting.keys().next() {
-            self.fail_waiting(operation, code);
+        self.plugin_calls.clear();
+        while let Some(&operation) = self.pending.keys().next() {
+            self.fail_pending(operation, code);
         }
         while let Some((request, _)) = self.pending_describes.pop_first() {
             self.respond_to_describe(request, Err(StreamsGroupError::Unavailable { code }));
@@ -287,7 +287,7 @@ impl Descriptions {
 
     pub(super) fn handle_timeout(&mut self, groups: &mut GroupCoordinator, env: &mut GroupEnv<'_>) {
         self.manager.handle_timeout(&CoordinatorGroups(groups), env.random, env.now);
-        self.run(groups, env);
+        self.process_effects(groups, env);
     }
 
     /// Returns the next response that does not come from the coordinator.
@@ -296,14 +296,14 @@ impl Descriptions {
         groups: &mut GroupCoordinator,
         env: &mut GroupEnv<'_>,
     ) -> Option<(RequestId, GroupResponse)> {
-        self.run(groups, env);
+        self.process_effects(groups, env);
         self.responses.pop_front()
     }
 
     /// Passes events and effects between the coordinator and the manager until neither has any. It
     /// runs after each call to the manager, so that no request sees a group before the manager's
     /// decision is written.
-    fn run(&mut self, groups: &mut GroupCoordinator, env: &mut GroupEnv<'_>) {
+    fn process_effects(&mut self, groups: &mut GroupCoordinator, env: &mut GroupEnv<'_>) {
         loop {
             if let Some(effect) = self.manager.poll_effect() {
                 self.execute(effect, groups, env);
@@ -346,31 +346,31 @@ impl Descriptions {
                 groups.write_description_epochs(operation.number(), &[], env);
             }
             TopologyEffect::Set { operation, call } => {
-                if let Some((_, Waiting::Push(description))) = self.waiting.get_mut(&operation) {
-                    self.calls.extend(description.take().map(|it| PluginCall::Set(call, it)));
+                if let Some((_, PendingRequest::Push(description))) = self.pending.get_mut(&operation) {
+                    self.plugin_calls.extend(description.take().map(|it| PluginCall::Set(call, it)));
                 }
             }
-            TopologyEffect::Delete(call) => self.calls.push_back(PluginCall::Delete(call)),
+            TopologyEffect::Delete(call) => self.plugin_calls.push_back(PluginCall::Delete(call)),
             TopologyEffect::AnswerPush { operation, result } => {
-                if let Some((request, _)) = self.waiting.remove(&operation) {
+                if let Some((request, _)) = self.pending.remove(&operation) {
                     self.respond_to_push(request, result);
                 }
             }
             TopologyEffect::DeleteGroups { operation, remaining, .. } => {
                 // A group whose plugin call has failed keeps the result of the first attempt.
-                if let Some((request, Waiting::Deletion(first))) = self.waiting.remove(&operation) {
-                    self.intercepted.insert(request, Intercepted::Deletion(first));
+                if let Some((request, PendingRequest::DeleteGroups(first))) = self.pending.remove(&operation) {
+                    self.intercepted.insert(request, Intercepted::DeleteGroups(first));
                     let group_ids: Vec<&str> = remaining.iter().map(Arc::as_ref).collect();
                     groups.delete_groups(request, &group_ids, env);
                 }
             }
             TopologyEffect::Join { operation, .. } => {
-                if let Some((request, Waiting::Join(join, _))) = self.waiting.remove(&operation) {
-                    join.with(|join| groups.join(request, join, env));
+                if let Some((request, PendingRequest::Join(join, _))) = self.pending.remove(&operation) {
+                    join.with_request(|join| groups.join(request, join, env));
                 }
             }
             TopologyEffect::RefuseDeleteGroups { operation, code }
-            | TopologyEffect::RefuseJoin { operation, code } => self.fail_waiting(operation, code),
+            | TopologyEffect::RefuseJoin { operation, code } => self.fail_pending(operation, code),
             TopologyEffect::CleanupEnded { .. } => {}
         }
     }
@@ -408,15 +408,15 @@ impl Descriptions {
                 {
                     ClassicJoin::Refused => return Some(response),
                     // The group has changed while the response waited for a commit.
-                    ClassicJoin::Admitted => join.with(|join| groups.join(request, join, env)),
+                    ClassicJoin::Admitted => join.with_request(|join| groups.join(request, join, env)),
                     ClassicJoin::Pending(operation) => {
-                        self.waiting
-                            .insert(operation, (request, Waiting::Join(join, first.clone())));
+                        self.pending
+                            .insert(operation, (request, PendingRequest::Join(join, first.clone())));
                     }
                 }
                 return None;
             }
-            (Some(Intercepted::Deletion(mut first)), GroupResponse::DeleteGroups(second)) => {
+            (Some(Intercepted::DeleteGroups(mut first)), GroupResponse::DeleteGroups(second)) => {
                 // Both result lists are in the order of the request.
                 let mut repeated = second.drain(..).peekable();
                 for (group_id, result) in &mut first {
@@ -426,12 +426,12 @@ impl Descriptions {
                 }
                 return Some(GroupResponse::DeleteGroups(first));
             }
-            (None, GroupResponse::DeleteGroups(first)) if first.iter().any(is_blocked) => {
-                let blocked = first.iter().filter(|it| is_blocked(it)).map(|(id, _)| &**id);
+            (None, GroupResponse::DeleteGroups(first)) if first.iter().any(has_description) => {
+                let blocked = first.iter().filter(|it| has_description(it)).map(|(id, _)| &**id);
                 let operation =
                     self.manager.delete_groups(blocked, &CoordinatorGroups(groups), env.now);
-                self.waiting
-                    .insert(operation, (request, Waiting::Deletion(core::mem::take(first))));
+                self.pending
+                    .insert(operation, (request, PendingRequest::DeleteGroups(core::mem::take(first))));
                 return None;
             }
             _ => {}
@@ -440,19 +440,19 @@ impl Descriptions {
     }
 
     /// Fails the request that waits for an operation.
-    fn fail_waiting(&mut self, operation: OperationId, code: ErrorCode) {
-        match self.waiting.remove(&operation) {
-            Some((request, Waiting::Push(_))) => {
+    fn fail_pending(&mut self, operation: OperationId, code: ErrorCode) {
+        match self.pending.remove(&operation) {
+            Some((request, PendingRequest::Push(_))) => {
                 self.respond_to_push(request, Err(PushError::Write(code)));
             }
-            Some((request, Waiting::Join(_, mut response))) => {
+            Some((request, PendingRequest::Join(_, mut response))) => {
                 if code != ErrorCode::RebalanceInProgress {
                     response.result = Err(ClassicGroupError::Coordinator { code });
                 }
                 self.responses.push_back((request, GroupResponse::JoinGroup(response)));
             }
-            Some((request, Waiting::Deletion(mut results))) => {
-                for (_, result) in results.iter_mut().filter(|it| is_blocked(it)) {
+            Some((request, PendingRequest::DeleteGroups(mut results))) => {
+                for (_, result) in results.iter_mut().filter(|it| has_description(it)) {
                     *result = Err(DeleteGroupError::Coordinator { code });
                 }
                 self.responses.push_back((request, GroupResponse::DeleteGroups(results)));
@@ -477,7 +477,7 @@ impl Descriptions {
     }
 }
 
-fn is_blocked((_, result): &(Box<str>, Result<(), DeleteGroupError>)) -> bool {
+fn has_description((_, result): &(Box<str>, Result<(), DeleteGroupError>)) -> bool {
     *result == Err(DeleteGroupError::DescriptionStored)
 }
 
@@ -485,9 +485,9 @@ fn is_blocked((_, result): &(Box<str>, Result<(), DeleteGroupError>)) -> bool {
 /// to a node's type.
 fn normalize(description: &mut TopologyDescription) -> Description {
     let TopologyDescription { subtopologies, global_stores } = description;
-    let of_stores = global_stores.iter_mut().flat_map(|(source, processor)| [source, processor]);
+    let store_nodes = global_stores.iter_mut().flat_map(|(source, processor)| [source, processor]);
     let mut types = Vec::new();
-    for node in subtopologies.iter_mut().flat_map(|(_, nodes)| nodes).chain(of_stores) {
+    for node in subtopologies.iter_mut().flat_map(|(_, nodes)| nodes).chain(store_nodes) {
         let TopologyNode { node_type, source_topics, sink_topic, stores, successors, .. } = node;
         types.push(*node_type);
         sink_topic.take_if(|_| *node_type != TopologyNode::SINK);
@@ -568,7 +568,7 @@ impl OwnedJoin {
         }
     }
 
-    fn with(&self, call: impl FnOnce(&JoinGroup<'_>)) {
+    fn with_request(&self, call: impl FnOnce(&JoinGroup<'_>)) {
         let protocols =
             self.protocols.iter().map(|(name, metadata)| GroupProtocol { name, metadata });
         call(&JoinGroup {

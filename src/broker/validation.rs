@@ -157,7 +157,7 @@ impl ValidBatch<'_> {
 }
 
 /// The state of validating the records of one batch.
-struct RecordCheck<'a> {
+struct RecordValidator<'a> {
     validator: &'a LogValidator,
     now: Timestamp,
     index: i32,
@@ -168,7 +168,7 @@ struct RecordCheck<'a> {
     errors: Vec<RecordError>,
 }
 
-impl RecordCheck<'_> {
+impl RecordValidator<'_> {
     #[inline]
     fn push(&mut self, record: RecordSummary) {
         let RecordSummary { timestamp, .. } = record;
@@ -302,8 +302,8 @@ impl LogValidator {
         batch: &RecordBatch<'_>,
         now: Timestamp,
         codec: &mut dyn RecordCodec,
-    ) -> Result<RecordCheck<'_>, LogError> {
-        let mut check = RecordCheck {
+    ) -> Result<RecordValidator<'_>, LogError> {
+        let mut check = RecordValidator {
             validator: self,
             now,
             index: 0,

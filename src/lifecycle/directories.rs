@@ -2,7 +2,7 @@
 
 use crate::log_directory::LogDirectoryId;
 use crate::metadata::ImageUpdate;
-use crate::metadata::features::DIRECTORIES;
+use crate::metadata::features::MV_DIRECTORIES;
 use crate::topic::TopicIdPartition;
 use alloc::vec::Vec;
 
@@ -29,10 +29,10 @@ pub fn directory_assignments(
     broker: i32,
     mut directory_of: impl FnMut(TopicIdPartition) -> LogDirectoryId,
 ) -> Vec<DirectoryAssignment> {
-    if update.image().metadata_version() < Some(DIRECTORIES) {
+    if update.image().metadata_version() < Some(MV_DIRECTORIES) {
         return Vec::new();
     }
-    let is_upgrade = update.previous().metadata_version() < Some(DIRECTORIES);
+    let is_upgrade = update.previous().metadata_version() < Some(MV_DIRECTORIES);
     let all = is_upgrade.then(|| update.from_empty());
     let partitions = all.as_ref().unwrap_or(update).partitions();
     let misplaced = partitions.filter_map(|changed| {

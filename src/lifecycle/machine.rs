@@ -5,7 +5,7 @@ use super::effect::{BrokerState, Heartbeat, HeartbeatResponse, LifecycleEffect, 
 use crate::error_code::ErrorCode;
 use crate::log_directory::LogDirectoryId;
 use crate::metadata::ImageUpdate;
-use crate::metadata::features::{CORDONING, DIRECTORIES};
+use crate::metadata::features::{MV_CORDONING, MV_DIRECTORIES};
 use crate::request_id::RequestId;
 use crate::sort::sort;
 use crate::time::Monotonic;
@@ -35,9 +35,9 @@ pub struct BrokerLifecycle {
     has_shutdown_response: bool,
     /// A request became due while another was in flight, so the next request is sent without a
     /// delay.
-    is_overdue: bool,
+    is_request_due: bool,
     in_flight: Option<InFlight>,
-    next_request: Option<Monotonic>,
+    next_request_at: Option<Monotonic>,
     registration_deadline: Option<Monotonic>,
     metadata_offset: i64,
     metadata_version: i16,
@@ -83,9 +83,9 @@ impl BrokerLifecycle {
             is_registered: false,
             is_ready: false,
             has_shutdown_response: false,
-            is_overdue: false,
+            is_request_due: false,
             in_flight: None,
-            next_request: None,
+            next_request_at: None,
             metadata_offset: -1,
             metadata_version: 0,
             offline: Vec::new(),
@@ -93,8 +93,8 @@ impl BrokerLifecycle {
             effects: VecDeque::new(),
             stats: LifecycleStats::default(),
         };
-        lifecycle.enter(BrokerState::Starting);
-        lifecycle.send();
+        lifecycle.transition_to(BrokerState::Starting);
+        lifecycle.send_request();
         Ok(lifecycle)
     }
 
@@ -106,7 +106,7 @@ impl BrokerLifecycle {
     /// When to call [`handle_timeout`](Self::handle_timeout).
     pub fn next_deadline(&self) -> Option<Monotonic> {
         let directories = self.offline.iter().filter_map(|directory| directory.deadline);
-        directories.chain(self.next_request).chain(self.registration_deadline).min()
+        directories.chain(self.next_request_at).chain(self.registration_deadline).min()
     }
 
     /// Handles all deadlines that are due. Calling it early or twice is harmless.
@@ -122,8 +122,8 @@ impl BrokerLifecycle {
                 self.effects.push_back(LifecycleEffect::Halt { directory: *id });
             }
         }
-        if expire(&mut self.next_request) {
-            self.send();
+        if expire(&mut self.next_request_at) {
+            self.send_request();
         }
     }
 
@@ -149,7 +149,7 @@ impl BrokerLifecycle {
                 self.registration_deadline = None;
                 self.schedule(0, now);
             }
-            Err(error) => self.fail("BrokerRegistration", error, now),
+            Err(error) => self.handle_error("BrokerRegistration", error, now),
         }
     }
 
@@ -166,7 +166,7 @@ impl BrokerLifecycle {
         let Some(InFlight { offline_count: Some(offline_count), .. }) = in_flight else { return };
         let response = match result {
             Ok(response) => response,
-            Err(error) => return self.fail("BrokerHeartbeat", error, now),
+            Err(error) => return self.handle_error("BrokerHeartbeat", error, now),
         };
         for directory in self.offline.iter_mut().take(offline_count) {
             directory.deadline = None;
@@ -176,10 +176,10 @@ impl BrokerLifecycle {
             BrokerState::Starting => {
                 delay_ms = CATCH_UP_INTERVAL_MS;
                 if response.is_caught_up {
-                    self.enter(BrokerState::Recovery);
+                    self.transition_to(BrokerState::Recovery);
                 }
             }
-            BrokerState::Recovery if !response.is_fenced => self.enter(BrokerState::Running),
+            BrokerState::Recovery if !response.is_fenced => self.transition_to(BrokerState::Running),
             BrokerState::PendingControlledShutdown if response.should_shut_down => self.close(),
             BrokerState::PendingControlledShutdown if !self.has_shutdown_response => {
                 self.has_shutdown_response = true;
@@ -203,7 +203,7 @@ impl BrokerLifecycle {
             broker.incarnation_id() == incarnation_id && broker.directories().is_empty()
         });
         if lacks_directories
-            && self.metadata_version >= DIRECTORIES
+            && self.metadata_version >= MV_DIRECTORIES
             && (update.has_feature_changes() || update.brokers().any(|id| id == broker_id))
         {
             self.register_again(now);
@@ -251,7 +251,7 @@ impl BrokerLifecycle {
     /// Replaces the set of cordoned directories, which take no new replicas (KIP-1066). The call is
     /// ignored unless the published `metadata.version` is at least 30.
     pub fn cordon(&mut self, directories: &[LogDirectoryId], now: Monotonic) {
-        if self.metadata_version < CORDONING {
+        if self.metadata_version < MV_CORDONING {
             return;
         }
         self.cordoned = directories.into();
@@ -268,7 +268,7 @@ impl BrokerLifecycle {
     pub fn shut_down(&mut self, now: Monotonic) {
         match self.state {
             BrokerState::Running => {
-                self.enter(BrokerState::PendingControlledShutdown);
+                self.transition_to(BrokerState::PendingControlledShutdown);
                 self.schedule(0, now);
             }
             BrokerState::PendingControlledShutdown => {}
@@ -279,7 +279,7 @@ impl BrokerLifecycle {
     /// Enters [`BrokerState::ShuttingDown`] without notifying the controller.
     pub fn close(&mut self) {
         if self.state != BrokerState::ShuttingDown {
-            (self.in_flight, self.next_request, self.registration_deadline) = (None, None, None);
+            (self.in_flight, self.next_request_at, self.registration_deadline) = (None, None, None);
             self.offline.clear();
             self.effects.retain(|effect| {
                 !matches!(
@@ -287,7 +287,7 @@ impl BrokerLifecycle {
                     LifecycleEffect::Register { .. } | LifecycleEffect::Heartbeat { .. }
                 )
             });
-            self.enter(BrokerState::ShuttingDown);
+            self.transition_to(BrokerState::ShuttingDown);
         }
     }
 
@@ -311,17 +311,17 @@ impl BrokerLifecycle {
         self.stats
     }
 
-    fn enter(&mut self, state: BrokerState) {
+    fn transition_to(&mut self, state: BrokerState) {
         info!(broker = self.config.registration.broker_id, ?state, "the broker's state changed");
         self.state = state;
         self.effects.push_back(LifecycleEffect::Entered(state));
     }
 
-    fn fail(&mut self, api: &'static str, error: ErrorCode, now: Monotonic) {
+    fn handle_error(&mut self, api: &'static str, error: ErrorCode, now: Monotonic) {
         warn!(api, %error, "a request to the controller failed");
         self.stats.failures += 1;
         self.effects.push_back(LifecycleEffect::Failed(error));
-        self.is_overdue = false;
+        self.is_request_due = false;
         self.schedule(self.config.heartbeat_interval_ms, now);
     }
 
@@ -330,17 +330,17 @@ impl BrokerLifecycle {
         if self.state == BrokerState::ShuttingDown {
             return;
         }
-        if mem::take(&mut self.is_overdue) || delay_ms == 0 {
-            self.next_request = None;
-            self.send();
+        if mem::take(&mut self.is_request_due) || delay_ms == 0 {
+            self.next_request_at = None;
+            self.send_request();
         } else {
-            self.next_request = Some(now.saturating_add(delay_ms.into()));
+            self.next_request_at = Some(now.saturating_add(delay_ms.into()));
         }
     }
 
-    fn send(&mut self) {
+    fn send_request(&mut self) {
         if self.in_flight.is_some() {
-            self.is_overdue = true;
+            self.is_request_due = true;
             return;
         }
         let request = RequestId(self.stats.registrations + self.stats.heartbeats);
@@ -352,7 +352,7 @@ impl BrokerLifecycle {
         let mut offline_directories: Vec<_> = self.offline.iter().map(|it| it.id).collect();
         sort(&mut offline_directories);
         let has_cordoning =
-            self.state > BrokerState::Starting && self.metadata_version >= CORDONING;
+            self.state > BrokerState::Starting && self.metadata_version >= MV_CORDONING;
         let heartbeat = Heartbeat {
             broker_id: self.config.registration.broker_id,
             broker_epoch,

@@ -10,12 +10,12 @@ pub(super) struct Batch<'a>(pub(super) RecordBatch<'a>);
 
 /// The value of a data record.
 #[derive(Clone, Copy)]
-pub(super) struct Value<'a> {
+pub(super) struct RecordValue<'a> {
     pub(super) offset: i64,
     bytes: &'a [u8],
 }
 
-impl<'a> Value<'a> {
+impl<'a> RecordValue<'a> {
     #[inline]
     pub(super) fn decode(self) -> Result<MetadataRecord<'a>, LoadError> {
         match MetadataRecord::decode(self.bytes) {
@@ -48,7 +48,7 @@ impl<'a> Batch<'a> {
     /// The values of a data batch. A control batch has none.
     pub(super) fn values(
         self,
-    ) -> Result<impl Iterator<Item = Result<Value<'a>, LoadError>>, LoadError> {
+    ) -> Result<impl Iterator<Item = Result<RecordValue<'a>, LoadError>>, LoadError> {
         let header = *self.0.header();
         let records = self.0.records();
         let records =
@@ -57,7 +57,7 @@ impl<'a> Batch<'a> {
         Ok(data.map(move |(record, index)| {
             let offset = header.base_offset.saturating_add(index);
             let record = record.map_err(|source| LoadError::Batch { offset, source })?;
-            Ok(Value { offset, bytes: record.value.unwrap_or_default() })
+            Ok(RecordValue { offset, bytes: record.value.unwrap_or_default() })
         }))
     }
 

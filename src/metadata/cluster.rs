@@ -27,7 +27,7 @@ pub struct ClusterImage {
     pub(super) offset: i64,
     pub(super) topics: RedBlackTreeMapSync<TopicId, Topic>,
     /// Invariant: holds exactly the names of `topics`, each with the id of its topic.
-    pub(super) ids: RedBlackTreeMapSync<TopicName, TopicId>,
+    pub(super) ids_by_name: RedBlackTreeMapSync<TopicName, TopicId>,
     pub(super) brokers: RedBlackTreeMapSync<i32, BrokerRegistration>,
     #[cfg(feature = "cluster")]
     pub(super) state: ClusterState,
@@ -60,12 +60,12 @@ impl ClusterImage {
             return Err(ImageError::OffsetGoesBack { offset: delta.offset, image: self.offset });
         }
         let mut next = self.clone();
-        let mut touched = Touched::default();
+        let mut dirty_ids = DirtyIds::default();
         for change in &delta.changes {
-            next.change(change, &mut touched)?;
+            next.apply_change(change, &mut dirty_ids)?;
         }
         next.offset = delta.offset;
-        let changes = touched.difference(self, &next);
+        let changes = dirty_ids.difference(self, &next);
         *self = next;
         Ok(changes)
     }
@@ -77,7 +77,7 @@ impl ClusterImage {
 
     /// All topics, sorted by name.
     pub fn topics(&self) -> impl Iterator<Item = TopicView<'_>> {
-        self.ids.values().filter_map(|&id| self.topic_by_id(id))
+        self.ids_by_name.values().filter_map(|&id| self.topic_by_id(id))
     }
 
     /// All registered brokers with their racks, sorted by id.
@@ -85,27 +85,27 @@ impl ClusterImage {
         self.brokers.iter().map(|(&id, broker)| (id, broker.rack()))
     }
 
-    fn change(&mut self, change: &Change, touched: &mut Touched) -> Result<(), ImageError> {
+    fn apply_change(&mut self, change: &Change, dirty_ids: &mut DirtyIds) -> Result<(), ImageError> {
         match *change {
             Change::CreateTopic { id, ref name } => {
                 self.create_topic(id, name)?;
-                touched.topics.insert(id);
+                dirty_ids.topics.insert(id);
             }
             Change::DeleteTopic { id } => {
                 self.delete_topic(id)?;
-                touched.topics.insert(id);
+                dirty_ids.topics.insert(id);
             }
             Change::AddPartition { id, partition, ref replicas } => {
                 let registration = PartitionRegistration::with_replicas(replicas);
                 self.topic_mut(id)?.add_partition(id, partition, registration)?;
-                touched.topics.insert(id);
+                dirty_ids.topics.insert(id);
             }
             Change::SetReplicas { id, partition, ref replicas } => {
                 let registration = self.topic_mut(id)?.partition_mut(id, partition)?;
                 check_replicas(id, partition, replicas)?;
                 if registration.replicas() != &**replicas {
                     *registration = PartitionRegistration::with_replicas(replicas);
-                    touched.topics.insert(id);
+                    dirty_ids.topics.insert(id);
                 }
             }
             Change::RegisterBroker { broker, ref rack } => {
@@ -113,13 +113,13 @@ impl ClusterImage {
                     return Err(ImageError::NegativeBrokerId { broker });
                 }
                 self.brokers.insert_mut(broker, BrokerRegistration::with_rack(rack.clone()));
-                touched.brokers.insert(broker);
+                dirty_ids.brokers.insert(broker);
             }
             Change::UnregisterBroker { broker } => {
                 if !self.brokers.remove_mut(&broker) {
                     return Err(ImageError::UnknownBroker { broker });
                 }
-                touched.brokers.insert(broker);
+                dirty_ids.brokers.insert(broker);
             }
         }
         Ok(())
@@ -132,7 +132,7 @@ impl ClusterImage {
         if name.is_empty() {
             return Err(ImageError::EmptyTopicName { id });
         }
-        if let Some(&existing) = self.ids.get(name) {
+        if let Some(&existing) = self.ids_by_name.get(name) {
             return Err(ImageError::TopicExists { name: name.clone(), id, existing });
         }
         if let Some(topic) = self.topics.get(&id) {
@@ -142,7 +142,7 @@ impl ClusterImage {
                 existing: topic.name.clone(),
             });
         }
-        self.ids.insert_mut(name.clone(), id);
+        self.ids_by_name.insert_mut(name.clone(), id);
         self.topics
             .insert_mut(id, Topic { name: name.clone(), partitions: VectorSync::new_sync() });
         Ok(())
@@ -151,7 +151,7 @@ impl ClusterImage {
     /// Deletes a topic, and returns its name.
     pub(super) fn delete_topic(&mut self, id: TopicId) -> Result<TopicName, ImageError> {
         let name = self.topics.get(&id).ok_or(ImageError::UnknownTopic { id })?.name.clone();
-        self.ids.remove_mut(&name);
+        self.ids_by_name.remove_mut(&name);
         self.topics.remove_mut(&id);
         #[cfg(feature = "cluster")]
         self.state.configs.remove(super::ConfigResourceType::TOPIC, &name);
@@ -218,12 +218,12 @@ pub(super) fn check_replicas(
 
 /// The topics and brokers that a delta may have changed. Only these are compared afterwards.
 #[derive(Default)]
-pub(super) struct Touched {
+pub(super) struct DirtyIds {
     pub(super) topics: BTreeSet<TopicId>,
     pub(super) brokers: BTreeSet<i32>,
 }
 
-impl Touched {
+impl DirtyIds {
     pub(super) fn difference(self, before: &ClusterImage, after: &ClusterImage) -> ImageChanges {
         let mut changes = ImageChanges::default();
         for id in self.topics {
@@ -267,7 +267,7 @@ impl MetadataImage for ClusterImage {
     }
 
     fn topic_by_name(&self, name: &str) -> Option<TopicView<'_>> {
-        self.topic_by_id(*self.ids.get(name)?)
+        self.topic_by_id(*self.ids_by_name.get(name)?)
     }
 
     fn rack(&self, broker: i32) -> Option<&str> {

@@ -1,4 +1,4 @@
-//! Feature names, and the `metadata.version` levels that introduce record fields.
+//! Feature names, and the `metadata.version` (MV) levels that introduce record fields.
 
 use core::ops::RangeInclusive;
 
@@ -11,10 +11,10 @@ pub(crate) const TRANSACTION_VERSION: &str = "transaction.version";
 pub(crate) const ELR_VERSION: &str = "eligible.leader.replicas.version";
 
 /// Broker registrations have the `ZooKeeper` migration flag.
-pub(crate) const MIGRATION: i16 = 8;
+pub(crate) const MV_ZK_MIGRATION: i16 = 8;
 /// Registrations and partitions have log directories (KIP-858).
-pub(crate) const DIRECTORIES: i16 = 17;
+pub(crate) const MV_DIRECTORIES: i16 = 17;
 /// Partitions have eligible leader replicas (KIP-966).
-pub(crate) const ELR: i16 = 23;
+pub(crate) const MV_ELR: i16 = 23;
 /// Log directories can be cordoned (KIP-1066).
-pub(crate) const CORDONING: i16 = 30;
+pub(crate) const MV_CORDONING: i16 = 30;

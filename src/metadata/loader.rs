@@ -5,7 +5,7 @@ use super::cluster::ClusterImage;
 use super::error::{Fault, LoadError, ReplayError};
 use super::record::MetadataRecord;
 use super::snapshot::{self, collect_fault};
-use super::update::{Dirty, ImageUpdate, Position};
+use super::update::{DirtyKeys, ImageUpdate, LogPosition};
 use alloc::vec::Vec;
 use core::{fmt, mem};
 use tracing::{error, info};
@@ -53,21 +53,21 @@ use tracing::{error, info};
 pub struct MetadataLoader {
     published: ClusterImage,
     /// The image with all loaded records, except the records of the open transaction.
-    committed: Draft,
+    committed: StagedImage,
     /// The log position of the last record in `committed`; `None` before the first record.
-    position: Option<Position>,
+    position: Option<LogPosition>,
     is_unpublished: bool,
     /// `committed` with the records of the open transaction.
-    transaction: Option<Draft>,
+    transaction: Option<StagedImage>,
     stats: LoaderStats,
 }
 
 /// An image that is not published yet.
 #[derive(Clone, Default)]
-struct Draft {
+struct StagedImage {
     image: ClusterImage,
-    /// What may have changed since this draft was started.
-    dirty: Dirty,
+    /// What may have changed since this image was staged.
+    dirty: DirtyKeys,
 }
 
 /// Counters of a [`MetadataLoader`], for metrics.
@@ -119,7 +119,7 @@ impl MetadataLoader {
                 self.apply(batch, &mut faults)?;
             }
         }
-        Ok(self.report(faults))
+        Ok(self.log_faults(faults))
     }
 
     /// Replaces the image by the content of a snapshot file, and drops an open transaction.
@@ -141,11 +141,11 @@ impl MetadataLoader {
         }
         let (image, faults) = snapshot::read(bytes)?;
         info!(end_offset, epoch, topics = image.topic_count(), "loaded a metadata snapshot");
-        self.committed = Draft { dirty: Dirty::all([&self.published, &image]), image };
+        self.committed = StagedImage { dirty: DirtyKeys::all([&self.published, &image]), image };
         self.transaction = None;
-        self.advance(Position { offset: end_offset - 1, epoch, ends_batch: true });
+        self.advance(LogPosition { offset: end_offset - 1, epoch, ends_batch: true });
         self.stats.snapshots += 1;
-        Ok(self.report(faults))
+        Ok(self.log_faults(faults))
     }
 
     /// Loads records that do not come from a log, for a single broker that is its own controller.
@@ -166,9 +166,9 @@ impl MetadataLoader {
         });
         let faults = faults.collect();
         let epoch = self.position.map_or(0, |position| position.epoch);
-        self.advance(Position { offset, epoch, ends_batch: true });
+        self.advance(LogPosition { offset, epoch, ends_batch: true });
         self.stats.batches += 1;
-        self.report(faults)
+        self.log_faults(faults)
     }
 
     /// Publishes the records loaded since the last call. Returns `None` if there are none. O(1).
@@ -176,7 +176,7 @@ impl MetadataLoader {
     /// While a metadata transaction is open, the published image does not include its records.
     pub fn publish(&mut self) -> Option<ImageUpdate> {
         let position = self.position.filter(|_| mem::take(&mut self.is_unpublished))?;
-        let Draft { image, dirty } = &mut self.committed;
+        let StagedImage { image, dirty } = &mut self.committed;
         image.offset = position.offset;
         let previous = mem::replace(&mut self.published, image.clone());
         self.stats.publications += 1;
@@ -212,10 +212,10 @@ impl MetadataLoader {
             if value.offset >= self.stats.next_offset {
                 let record = value.decode()?;
                 collect_fault(faults, value, &record, self.replay(&record, value.offset));
-                self.advance(Position { offset: value.offset, epoch, ends_batch: false });
+                self.advance(LogPosition { offset: value.offset, epoch, ends_batch: false });
             }
         }
-        self.advance(Position { offset: last, epoch, ends_batch: true });
+        self.advance(LogPosition { offset: last, epoch, ends_batch: true });
         self.stats.batches += 1;
         Ok(())
     }
@@ -226,7 +226,7 @@ impl MetadataLoader {
         match (record, &mut self.transaction) {
             (MetadataRecord::BeginTransaction(_), None) => {
                 let image = self.committed.image.clone();
-                self.transaction = Some(Draft { image, dirty: Dirty::default() });
+                self.transaction = Some(StagedImage { image, dirty: DirtyKeys::default() });
             }
             (MetadataRecord::EndTransaction(_), Some(transaction)) => {
                 self.committed.image = mem::take(&mut transaction.image);
@@ -238,7 +238,7 @@ impl MetadataLoader {
                 self.transaction = None;
             }
             (_, transaction) => {
-                let Draft { image, dirty } = transaction.as_mut().unwrap_or(&mut self.committed);
+                let StagedImage { image, dirty } = transaction.as_mut().unwrap_or(&mut self.committed);
                 image.replay(record, dirty)?;
             }
         }
@@ -246,7 +246,7 @@ impl MetadataLoader {
     }
 
     /// Records that the log is loaded up to `position`.
-    fn advance(&mut self, position: Position) {
+    fn advance(&mut self, position: LogPosition) {
         self.stats.next_offset = position.offset.saturating_add(1);
         if self.transaction.is_none() {
             self.position = Some(position);
@@ -254,7 +254,7 @@ impl MetadataLoader {
         }
     }
 
-    fn report(&mut self, faults: Vec<Fault>) -> Vec<Fault> {
+    fn log_faults(&mut self, faults: Vec<Fault>) -> Vec<Fault> {
         for Fault { offset, record_type, error } in &faults {
             error!(offset, %record_type, %error, "skipped a metadata record");
             self.stats.faults += 1;

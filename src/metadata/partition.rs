@@ -8,7 +8,7 @@ use alloc::sync::Arc;
 use core::fmt;
 
 /// The maximum number of replicas that are stored inline, without an allocation.
-const INLINE: usize = 3;
+const MAX_INLINE: usize = 3;
 
 /// The controller's state of a partition: its replicas, leader, ISR and epochs.
 #[derive(Clone, PartialEq, Eq)]
@@ -28,12 +28,12 @@ enum StoredLists {
     Inline {
         replica_count: u8,
         isr_count: u8,
-        replicas: [i32; INLINE],
-        isr: [i32; INLINE],
-        directories: [LogDirectoryId; INLINE],
+        replicas: [i32; MAX_INLINE],
+        isr: [i32; MAX_INLINE],
+        directories: [LogDirectoryId; MAX_INLINE],
     },
     Boxed {
-        /// The lists of [`Lists::brokers`], concatenated.
+        /// The lists of [`ReplicaLists::brokers`], concatenated.
         brokers: Box<[i32]>,
         /// Where each list ends in `brokers`.
         ends: [u32; 6],
@@ -43,7 +43,7 @@ enum StoredLists {
 
 /// The lists of a partition, borrowed from a record or from a registration.
 #[derive(Default)]
-struct Lists<'a> {
+struct ReplicaLists<'a> {
     replicas: List<'a, i32>,
     isr: List<'a, i32>,
     removing: List<'a, i32>,
@@ -54,7 +54,7 @@ struct Lists<'a> {
     directories: List<'a, LogDirectoryId>,
 }
 
-impl<'a> Lists<'a> {
+impl<'a> ReplicaLists<'a> {
     const fn brokers(&self) -> [&List<'a, i32>; 6] {
         [&self.replicas, &self.isr, &self.removing, &self.adding, &self.elr, &self.last_known_elr]
     }
@@ -63,7 +63,7 @@ impl<'a> Lists<'a> {
     fn store(&self) -> StoredLists {
         let [replicas, isr, others @ ..] = self.brokers();
         let inline_count =
-            |list: &List<'_, i32>| u8::try_from(list.len()).ok().filter(|_| list.len() <= INLINE);
+            |list: &List<'_, i32>| u8::try_from(list.len()).ok().filter(|_| list.len() <= MAX_INLINE);
         if let (Some(replica_count), Some(isr_count)) = (inline_count(replicas), inline_count(isr))
             && others.iter().all(|list| list.is_empty())
         {
@@ -105,8 +105,8 @@ impl<'a> Lists<'a> {
 }
 
 #[inline]
-fn padded<T: Copy + Default>(values: impl Iterator<Item = T>) -> [T; INLINE] {
-    let mut array = [T::default(); INLINE];
+fn padded<T: Copy + Default>(values: impl Iterator<Item = T>) -> [T; MAX_INLINE] {
+    let mut array = [T::default(); MAX_INLINE];
     for (target, value) in array.iter_mut().zip(values) {
         *target = value;
     }
@@ -188,7 +188,7 @@ impl PartitionRegistration {
         self.is_recovering
     }
 
-    /// The list at this index of [`Lists::brokers`].
+    /// The list at this index of [`ReplicaLists::brokers`].
     #[inline]
     fn list(&self, index: usize) -> &[i32] {
         let list = match (&self.lists, index) {
@@ -214,13 +214,13 @@ impl PartitionRegistration {
             leader_epoch: 0,
             partition_epoch: 0,
             is_recovering: false,
-            lists: Lists { replicas: list, isr: list, ..Lists::default() }.store(),
+            lists: ReplicaLists { replicas: list, isr: list, ..ReplicaLists::default() }.store(),
         }
     }
 
     #[inline]
     pub(super) fn from_record(record: &PartitionRecord<'_>) -> Result<Self, ReplayError> {
-        let mut lists = Lists {
+        let mut lists = ReplicaLists {
             replicas: record.replicas,
             isr: record.isr,
             removing: record.removing_replicas,
@@ -242,7 +242,7 @@ impl PartitionRegistration {
     /// Returns the registration with a change record applied. The record has no epochs: they are
     /// incremented here.
     pub(super) fn merge(&self, record: &PartitionChangeRecord<'_>) -> Result<Self, ReplayError> {
-        let mut lists = Lists {
+        let mut lists = ReplicaLists {
             replicas: record.replicas.unwrap_or_else(|| self.replicas().into()),
             isr: record.isr.unwrap_or_else(|| self.isr().into()),
             removing: record.removing_replicas.unwrap_or_else(|| self.removing_replicas().into()),

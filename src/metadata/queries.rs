@@ -45,7 +45,7 @@ impl ClusterImage {
     /// The names of the topics from `first` on, ascending.
     pub fn topic_names_from<'a>(&'a self, first: &'a str) -> impl Iterator<Item = &'a str> {
         let range = (Bound::Included(first), Bound::Unbounded);
-        self.ids.range::<str, _>(range).map(|(name, _)| name.as_str())
+        self.ids_by_name.range::<str, _>(range).map(|(name, _)| name.as_str())
     }
 
     /// A registered broker.

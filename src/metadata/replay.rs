@@ -12,7 +12,7 @@ use super::record::{
     BrokerRegistrationChangeRecord, FeatureLevelRecord, List, MetadataRecord,
     PartitionChangeRecord, PartitionRecord, Text,
 };
-use super::update::Dirty;
+use super::update::DirtyKeys;
 use crate::topic::{TopicId, TopicName};
 use alloc::vec::Vec;
 
@@ -25,7 +25,7 @@ impl ClusterImage {
     pub(super) fn replay(
         &mut self,
         record: &MetadataRecord<'_>,
-        dirty: &mut Dirty,
+        dirty: &mut DirtyKeys,
     ) -> Result<(), ReplayError> {
         match record {
             MetadataRecord::Topic(topic) => {
@@ -102,7 +102,7 @@ impl ClusterImage {
     fn change_partition(
         &mut self,
         change: &PartitionChangeRecord<'_>,
-        dirty: &mut Dirty,
+        dirty: &mut DirtyKeys,
     ) -> Result<(), ReplayError> {
         let (id, index) = (change.topic_id, change.partition_id);
         let partition = self.topic_mut(id)?.partition_mut(id, index)?;
@@ -115,12 +115,12 @@ impl ClusterImage {
 
     /// Clears the eligible leader replicas of a topic, or of all topics if `name` is empty.
     /// O(partitions of those topics).
-    fn clear_elr(&mut self, name: Text<'_>, dirty: &mut Dirty) -> Result<(), ReplayError> {
+    fn clear_elr(&mut self, name: Text<'_>, dirty: &mut DirtyKeys) -> Result<(), ReplayError> {
         let topics: Vec<TopicId> = if name.is_empty() {
             self.topics.keys().copied().collect()
         } else {
             let name = TopicName::from(to_arc_str(name));
-            Vec::from([*self.ids.get(&name).ok_or(ReplayError::UnknownTopicName { name })?])
+            Vec::from([*self.ids_by_name.get(&name).ok_or(ReplayError::UnknownTopicName { name })?])
         };
         for topic_id in topics {
             let with_elr = self.partitions(topic_id).filter(|(_, partition)| {
@@ -143,7 +143,7 @@ impl ClusterImage {
     fn change_broker(
         &mut self,
         change: &BrokerRegistrationChangeRecord<'_>,
-        dirty: &mut Dirty,
+        dirty: &mut DirtyKeys,
     ) -> Result<(), ReplayError> {
         let broker = change.broker_id;
         let changed =

@@ -1,10 +1,10 @@
 //! Reading an image from a snapshot, and encoding an image as the records of a snapshot.
 
-use super::batch::{Batch, Value};
+use super::batch::{Batch, RecordValue};
 use super::cluster::ClusterImage;
 use super::error::{Fault, LoadError, ReplayError};
 use super::features::{
-    CORDONING, DIRECTORIES, ELR, ELR_VERSION, METADATA_VERSION, METADATA_VERSIONS, MIGRATION,
+    MV_CORDONING, MV_DIRECTORIES, MV_ELR, ELR_VERSION, METADATA_VERSION, METADATA_VERSIONS, MV_ZK_MIGRATION,
 };
 use super::image::Partitions as _;
 use super::node::{BrokerRegistration, ControllerRegistration, Listener, SupportedFeature};
@@ -14,19 +14,19 @@ use super::record::{
     MetadataRecordError, PartitionRecord, ProducerIdsRecord, RecordType, RegisterBrokerRecord,
     RegisterControllerRecord, Secret, TopicRecord,
 };
-use super::update::Dirty;
+use super::update::DirtyKeys;
 use crate::topic::TopicId;
 use alloc::vec::Vec;
 use core::iter;
 
 /// The types of the control records at both ends of a snapshot.
-const HEADER: i16 = 3;
-const FOOTER: i16 = 4;
+const SNAPSHOT_HEADER: i16 = 3;
+const SNAPSHOT_FOOTER: i16 = 4;
 
 /// Builds an image from the bytes of a snapshot file.
 pub(super) fn read(mut bytes: &[u8]) -> Result<(ClusterImage, Vec<Fault>), LoadError> {
     let mut batch = Batch::split(&mut bytes, 0)?;
-    if batch.control_type() != Some(HEADER) {
+    if batch.control_type() != Some(SNAPSHOT_HEADER) {
         return Err(LoadError::IncompleteSnapshot { missing: "header" });
     }
     let mut reader = SnapshotReader::default();
@@ -34,7 +34,7 @@ pub(super) fn read(mut bytes: &[u8]) -> Result<(ClusterImage, Vec<Fault>), LoadE
         batch = Batch::split(&mut bytes, batch.end_offset())?;
         reader.read_batch(batch)?;
     }
-    if batch.control_type() != Some(FOOTER) {
+    if batch.control_type() != Some(SNAPSHOT_FOOTER) {
         return Err(LoadError::IncompleteSnapshot { missing: "footer" });
     }
     reader.finish()
@@ -45,9 +45,9 @@ struct SnapshotReader<'a> {
     image: ClusterImage,
     faults: Vec<Fault>,
     /// Partition records that arrived out of index order: Kafka writes them from a hash table.
-    deferred: Vec<(i32, Value<'a>)>,
+    deferred: Vec<(i32, RecordValue<'a>)>,
     /// Required by `replay`, but discarded: after a snapshot the whole image is compared.
-    dirty: Dirty,
+    dirty: DirtyKeys,
 }
 
 impl<'a> SnapshotReader<'a> {
@@ -95,7 +95,7 @@ impl<'a> SnapshotReader<'a> {
 #[inline]
 pub(super) fn collect_fault(
     faults: &mut Vec<Fault>,
-    value: Value<'_>,
+    value: RecordValue<'_>,
     record: &MetadataRecord<'_>,
     result: Result<(), ReplayError>,
 ) {
@@ -123,20 +123,20 @@ impl ClusterImage {
     /// An item is an error only if a string has more than 32,767 bytes.
     pub fn snapshot_records(&self) -> impl Iterator<Item = Result<Vec<u8>, MetadataRecordError>> {
         let level = self.metadata_version().unwrap_or(*METADATA_VERSIONS.end());
-        let has_elr = level >= ELR && self.feature(ELR_VERSION) > 0;
+        let has_elr = level >= MV_ELR && self.feature(ELR_VERSION) > 0;
 
         let first = self.metadata_version().map(|level| (METADATA_VERSION, level));
         let others = self.features().filter(|&(name, _)| name != METADATA_VERSION);
         let features = first.into_iter().chain(others).map(|(name, feature_level)| {
             encode(FeatureLevelRecord { name: name.into(), feature_level }, 0)
         });
-        let brokers = self.broker_registrations().map(move |(id, it)| broker(id, it, level));
-        let controllers = self.controllers().map(|(id, it)| controller(id, it));
+        let brokers = self.broker_registrations().map(move |(id, it)| encode_broker(id, it, level));
+        let controllers = self.controllers().map(|(id, it)| encode_controller(id, it));
         let topics = self.topics.iter().flat_map(move |(&topic_id, topic)| {
             let record = encode(TopicRecord { name: topic.name.as_str().into(), topic_id }, 0);
             let partitions = (0..).zip(&topic.partitions);
             iter::once(record).chain(
-                partitions.map(move |(index, it)| partition(topic_id, index, it, level, has_elr)),
+                partitions.map(move |(index, it)| encode_partition(topic_id, index, it, level, has_elr)),
             )
         });
         let configs = self.state.configs.iter().flat_map(|(kind, resource, entries)| {
@@ -163,11 +163,11 @@ impl ClusterImage {
     }
 }
 
-fn broker(broker_id: i32, broker: &BrokerRegistration, level: i16) -> Encoded {
+fn encode_broker(broker_id: i32, broker: &BrokerRegistration, level: i16) -> Encoded {
     let (end_points, features) = (end_points(broker.listeners()), features(broker.features()));
     let record = RegisterBrokerRecord {
         broker_id,
-        is_migrating_zk_broker: level >= MIGRATION && broker.is_migrating_zk_broker(),
+        is_migrating_zk_broker: level >= MV_ZK_MIGRATION && broker.is_migrating_zk_broker(),
         incarnation_id: broker.incarnation_id(),
         broker_epoch: broker.epoch(),
         end_points: List::from(&*end_points),
@@ -175,22 +175,22 @@ fn broker(broker_id: i32, broker: &BrokerRegistration, level: i16) -> Encoded {
         rack: broker.rack().map(Into::into),
         fenced: broker.is_fenced(),
         in_controlled_shutdown: broker.is_in_controlled_shutdown(),
-        log_dirs: if level >= DIRECTORIES { broker.directories().into() } else { List::default() },
+        log_dirs: if level >= MV_DIRECTORIES { broker.directories().into() } else { List::default() },
         cordoned_log_dirs: broker
             .cordoned_directories()
-            .filter(|_| level >= CORDONING)
+            .filter(|_| level >= MV_CORDONING)
             .map(Into::into),
     };
     let version = match level {
-        CORDONING.. => 4,
-        DIRECTORIES.. => 3,
-        MIGRATION.. => 2,
+        MV_CORDONING.. => 4,
+        MV_DIRECTORIES.. => 3,
+        MV_ZK_MIGRATION.. => 2,
         _ => 1,
     };
     encode(record, version)
 }
 
-fn controller(controller_id: i32, controller: &ControllerRegistration) -> Encoded {
+fn encode_controller(controller_id: i32, controller: &ControllerRegistration) -> Encoded {
     let (end_points, features) =
         (end_points(&controller.listeners), features(&controller.features));
     let record = RegisterControllerRecord {
@@ -203,7 +203,7 @@ fn controller(controller_id: i32, controller: &ControllerRegistration) -> Encode
     encode(record, 0)
 }
 
-fn partition<'a>(
+fn encode_partition<'a>(
     topic_id: TopicId,
     partition_id: i32,
     partition: &'a PartitionRegistration,
@@ -211,7 +211,7 @@ fn partition<'a>(
     has_elr: bool,
 ) -> Encoded {
     let elr = |list: &'a [i32]| (has_elr && !list.is_empty()).then(|| list.into());
-    let directories = if level >= DIRECTORIES { partition.directories() } else { &[] };
+    let directories = if level >= MV_DIRECTORIES { partition.directories() } else { &[] };
     let record = PartitionRecord {
         partition_id,
         topic_id,
@@ -228,8 +228,8 @@ fn partition<'a>(
         last_known_elr: elr(partition.last_known_elr()),
     };
     let version = match level {
-        ELR.. => 2,
-        DIRECTORIES.. => 1,
+        MV_ELR.. => 2,
+        MV_DIRECTORIES.. => 1,
         _ => 0,
     };
     encode(record, version)

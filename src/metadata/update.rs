@@ -1,7 +1,7 @@
 //! A published image, and its difference from the previous one.
 
 use super::access;
-use super::cluster::{ClusterImage, Topic, Touched};
+use super::cluster::{ClusterImage, Topic, DirtyIds};
 use super::configs::ConfigResourceType;
 use super::delta::ImageChanges;
 use super::image::Partitions as _;
@@ -16,7 +16,7 @@ use core::fmt;
 /// What may differ between two images. Only these entries are compared, so the cost of an update is
 /// proportional to its changes.
 #[derive(Clone, Default)]
-pub(super) struct Dirty {
+pub(super) struct DirtyKeys {
     /// The changed partition indexes of each topic; `None` for the whole topic.
     topics: BTreeMap<TopicId, Option<BTreeSet<i32>>>,
     pub(super) brokers: BTreeSet<i32>,
@@ -24,7 +24,7 @@ pub(super) struct Dirty {
     pub(super) access: BTreeSet<access::Key>,
 }
 
-impl Dirty {
+impl DirtyKeys {
     /// Marks everything in either image as dirty.
     pub(super) fn all(images: [&ClusterImage; 2]) -> Self {
         let mut dirty = Self::default();
@@ -68,7 +68,7 @@ impl Dirty {
 
 /// A point in the metadata log.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Position {
+pub(super) struct LogPosition {
     /// The offset of the last record.
     pub(super) offset: i64,
     /// The leader epoch of the last record.
@@ -88,9 +88,9 @@ pub(super) struct Position {
 pub struct ImageUpdate {
     previous: ClusterImage,
     image: ClusterImage,
-    position: Position,
+    position: LogPosition,
     has_faults: bool,
-    dirty: Dirty,
+    dirty: DirtyKeys,
 }
 
 /// A partition that differs between two images.
@@ -153,9 +153,9 @@ impl ImageUpdate {
     pub(super) const fn new(
         previous: ClusterImage,
         image: ClusterImage,
-        position: Position,
+        position: LogPosition,
         has_faults: bool,
-        dirty: Dirty,
+        dirty: DirtyKeys,
     ) -> Self {
         Self { previous, image, position, has_faults, dirty }
     }
@@ -168,7 +168,7 @@ impl ImageUpdate {
     #[allow(clippy::wrong_self_convention, reason = "it names where the difference starts")]
     pub fn from_empty(&self) -> Self {
         let previous = ClusterImage::new();
-        let dirty = Dirty::all([&previous, &self.image]);
+        let dirty = DirtyKeys::all([&previous, &self.image]);
         Self { previous, image: self.image.clone(), dirty, ..*self }
     }
 
@@ -198,7 +198,7 @@ impl ImageUpdate {
     /// `None` if no snapshot may be written: the image ends within a batch, or the loader has had a
     /// [`Fault`](super::Fault), which a snapshot would make permanent.
     pub fn snapshot_id(&self) -> Option<(i64, i32)> {
-        let Position { offset, epoch, ends_batch } = self.position;
+        let LogPosition { offset, epoch, ends_batch } = self.position;
         (ends_batch && !self.has_faults).then_some((offset.saturating_add(1), epoch))
     }
 
@@ -213,15 +213,15 @@ impl ImageUpdate {
                     != changed.after.map(PartitionRegistration::replicas)
             };
             before.map(|topic| &topic.name) != after.map(|topic| &topic.name)
-                || compare(id, before, after, indexes).any(has_other_replicas)
+                || diff_partitions(id, before, after, indexes).any(has_other_replicas)
         };
         let topics = self.dirty.topics.iter();
         let topics = topics.filter(|&(&id, indexes)| is_changed(id, indexes.as_ref()));
-        let touched = Touched {
+        let dirty_ids = DirtyIds {
             topics: topics.map(|(&id, _)| id).collect(),
             brokers: self.dirty.brokers.clone(),
         };
-        touched.difference(&self.previous, &self.image)
+        dirty_ids.difference(&self.previous, &self.image)
     }
 
     /// The partitions that differ in any way, sorted by topic id and index.
@@ -230,8 +230,8 @@ impl ImageUpdate {
             let (before, after) = (self.previous.topics.get(&id), self.image.topics.get(&id));
             // If the topic id now has another name, the id was reused for a different topic.
             let is_reused = before.zip(after).is_some_and(|(old, new)| old.name != new.name);
-            let replaced = compare(id, before.filter(|_| is_reused), None, None);
-            replaced.chain(compare(id, before.filter(|_| !is_reused), after, indexes.as_ref()))
+            let replaced = diff_partitions(id, before.filter(|_| is_reused), None, None);
+            replaced.chain(diff_partitions(id, before.filter(|_| !is_reused), after, indexes.as_ref()))
         })
     }
 
@@ -296,7 +296,7 @@ impl ImageUpdate {
 
 /// The partitions that differ between two versions of a topic. Compares only `indexes`, or all
 /// partitions if it is `None`.
-fn compare<'a>(
+fn diff_partitions<'a>(
     topic_id: TopicId,
     before: Option<&'a Topic>,
     after: Option<&'a Topic>,

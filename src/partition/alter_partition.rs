@@ -78,7 +78,7 @@ pub struct AcceptedIsr {
 pub(super) struct AlterPartitionQueue {
     proposals: BTreeMap<TopicIdPartition, QueuedProposal>,
     in_flight: Option<RequestId>,
-    requests: u64,
+    last_request_id: u64,
     retry_at: Option<Monotonic>,
 }
 
@@ -86,7 +86,7 @@ pub(super) struct AlterPartitionQueue {
 struct QueuedProposal {
     proposal: IsrProposal,
     /// The last request that contained the proposal.
-    sent_in: Option<RequestId>,
+    request_id: Option<RequestId>,
 }
 
 impl AlterPartitionQueue {
@@ -98,11 +98,11 @@ impl AlterPartitionQueue {
         if self.proposals.is_empty() || self.in_flight.is_some() || self.retry_at.is_some() {
             return None;
         }
-        self.requests += 1;
-        let id = RequestId(self.requests);
+        self.last_request_id += 1;
+        let id = RequestId(self.last_request_id);
         self.in_flight = Some(id);
         let partitions = self.proposals.values_mut().map(|queued| {
-            queued.sent_in = Some(id);
+            queued.request_id = Some(id);
             queued.proposal.clone()
         });
         Some(AlterPartitionRequest {
@@ -118,7 +118,7 @@ impl AlterPartitionQueue {
     }
 
     pub(super) fn clear(&mut self) {
-        *self = Self { requests: self.requests, ..Self::default() };
+        *self = Self { last_request_id: self.last_request_id, ..Self::default() };
     }
 
     pub(super) const fn deadline(&self) -> Option<Monotonic> {
@@ -143,7 +143,7 @@ impl Partition {
         let mut isr = Vec::with_capacity(1 + leader.followers.len());
         isr.push(IsrMember { broker_id: cx.broker_id, broker_epoch: cx.broker_epoch });
         for follower in leader.followers.iter_mut().filter(|follower| included(follower)) {
-            follower.is_joining = !follower.is_in_isr;
+            follower.is_joining_isr = !follower.is_in_isr;
             isr.push(IsrMember { broker_id: follower.id, broker_epoch: follower.broker_epoch });
         }
         sort_by_key(&mut isr, |member| member.broker_id);
@@ -152,7 +152,7 @@ impl Partition {
 
         let Self { id: partition, leader_epoch, partition_epoch, .. } = *self;
         let proposal = IsrProposal { partition, leader_epoch, partition_epoch, isr };
-        entry.insert(QueuedProposal { proposal, sent_in: None });
+        entry.insert(QueuedProposal { proposal, request_id: None });
         cx.alter_partition.retry_at = None;
     }
 
@@ -201,7 +201,7 @@ impl Partition {
         // The leader epoch differs if the change completed a reassignment.
         let is_current =
             leader_epoch == self.leader_epoch && partition_epoch >= self.partition_epoch;
-        let is_replica = |id: &i32| *id == cx.broker_id || leader.position(*id).is_some();
+        let is_replica = |id: &i32| *id == cx.broker_id || leader.follower_index(*id).is_some();
         if !(is_current && isr.contains(&cx.broker_id) && isr.iter().all(is_replica)) {
             cx.stats.failed_isr_updates += 1;
             return;
@@ -229,7 +229,7 @@ impl Partition {
         }
         if has_expanded || has_shrunk {
             tracing::info!(topic = %self.topic, partition = self.id.partition, ?isr, "ISR updated");
-            self.change(&mut cx.effects, |_, changes| changes.isr = true);
+            self.track_changes(&mut cx.effects, |_, changes| changes.isr = true);
         }
         (has_expanded, has_shrunk)
     }
@@ -255,7 +255,7 @@ impl ReplicaManager {
         for (id, result) in partitions {
             let proposals = &mut self.cx.alter_partition.proposals;
             let Some(queued) = proposals.get_mut(&id) else { continue };
-            if queued.sent_in.take() != Some(request) {
+            if queued.request_id.take() != Some(request) {
                 continue;
             }
             let key = self.partitions.find(id).map(Partition::key);

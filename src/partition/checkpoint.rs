@@ -32,7 +32,7 @@ pub const PARTITION_METADATA_FILE: &str = "partition.metadata";
 /// `log-start-offset-checkpoint` and `recovery-point-offset-checkpoint` have the same format.
 pub const HIGH_WATERMARK_FILE: &str = "replication-offset-checkpoint";
 
-const BLANKS: [char; 2] = [' ', '\t'];
+const WHITESPACE: [char; 2] = [' ', '\t'];
 
 /// Why a file cannot be decoded or encoded.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
@@ -137,7 +137,7 @@ pub fn encode_partition_metadata(topic_id: TopicId) -> String {
 pub fn decode_partition_metadata(text: &str) -> Result<TopicId, CheckpointError> {
     let mut values = lines(text).map(|line| {
         let (_, value) = line.split_once(':')?;
-        Some(value.strip_prefix(BLANKS)?.trim_start_matches(BLANKS))
+        Some(value.strip_prefix(WHITESPACE)?.trim_start_matches(WHITESPACE))
     });
     let version = values.next().flatten().and_then(|version| version.parse().ok());
     let version = version.ok_or(malformed(1, "`version: ` and a number"))?;
@@ -178,12 +178,12 @@ fn decode_entries<'a, const N: usize>(
 
 /// Splits a line into exactly `N` fields. Returns `None` for any other count, or a leading blank.
 fn fields<const N: usize>(line: &str) -> Option<[&str; N]> {
-    let mut words = line.split(BLANKS).filter(|word| !word.is_empty());
+    let mut words = line.split(WHITESPACE).filter(|word| !word.is_empty());
     let mut fields = [""; N];
     for field in &mut fields {
         *field = words.next()?;
     }
-    (words.next().is_none() && !line.starts_with(BLANKS)).then_some(fields)
+    (words.next().is_none() && !line.starts_with(WHITESPACE)).then_some(fields)
 }
 
 /// Splits lines as Java does: each ends with `\n`, `\r`, `\r\n` or the end of the input.

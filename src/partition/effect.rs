@@ -69,7 +69,7 @@ pub enum Effect {
 /// An effect that has not been polled. Most effects are built from the current state when they are
 /// polled, so that the host never receives a stale effect.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Queued {
+pub(super) enum QueuedEffect {
     Changed(PartitionKey),
     Produce { request: RequestId, key: PartitionKey, error: ErrorCode, base_offset: i64 },
     DeleteRecords { request: RequestId, key: PartitionKey, error: ErrorCode, low_watermark: i64 },
@@ -80,14 +80,14 @@ pub(super) enum Queued {
 
 #[derive(Debug, Default)]
 pub(super) struct EffectQueue {
-    queue: VecDeque<Queued>,
+    queue: VecDeque<QueuedEffect>,
     /// Whether the checkpoint of the high watermarks is out of date.
     pub(super) is_checkpoint_due: bool,
 }
 
 impl EffectQueue {
     #[inline]
-    pub(super) fn push(&mut self, effect: Queued) {
+    pub(super) fn push(&mut self, effect: QueuedEffect) {
         self.queue.push_back(effect);
     }
 }
@@ -96,17 +96,17 @@ impl Partition {
     /// Runs `change`. Queues [`Effect::Changed`] if `change` sets a flag in `Changes`, unless that
     /// effect is already queued for the partition.
     #[inline]
-    pub(super) fn change<T>(
+    pub(super) fn track_changes<T>(
         &mut self,
         effects: &mut EffectQueue,
         change: impl FnOnce(&mut LogState, &mut Changes) -> T,
     ) -> T {
-        let was_reported = self.unreported == Changes::default();
+        let was_reported = self.pending_changes == Changes::default();
         let high_watermark = self.log.high_watermark();
-        let result = change(&mut self.log, &mut self.unreported);
+        let result = change(&mut self.log, &mut self.pending_changes);
         effects.is_checkpoint_due |= self.log.high_watermark() != high_watermark;
-        if was_reported && self.unreported != Changes::default() {
-            effects.push(Queued::Changed(self.key));
+        if was_reported && self.pending_changes != Changes::default() {
+            effects.push(QueuedEffect::Changed(self.key));
         }
         result
     }
@@ -128,29 +128,29 @@ impl ReplicaManager {
         request.map(Effect::AlterPartition)
     }
 
-    fn build_effect(&mut self, queued: Queued) -> Option<Effect> {
+    fn build_effect(&mut self, queued: QueuedEffect) -> Option<Effect> {
         match queued {
-            Queued::Changed(key) => {
-                let changes = mem::take(&mut self.partitions.get_mut(key)?.unreported);
+            QueuedEffect::Changed(key) => {
+                let changes = mem::take(&mut self.partitions.get_mut(key)?.pending_changes);
                 Some(Effect::Changed { key, changes })
             }
-            Queued::Produce { request, key, error, base_offset } => {
+            QueuedEffect::Produce { request, key, error, base_offset } => {
                 Some(Effect::ProduceResponse { request, key, error, base_offset })
             }
-            Queued::DeleteRecords { request, key, error, low_watermark } => {
+            QueuedEffect::DeleteRecords { request, key, error, low_watermark } => {
                 Some(Effect::DeleteRecordsResponse { request, key, error, low_watermark })
             }
-            Queued::Fetch { leader_id } => {
+            QueuedEffect::Fetch { leader_id } => {
                 self.cx.fetchers.take_wakeup(leader_id).then_some(Effect::Fetch { leader_id })
             }
-            Queued::ListOffsets { key, leader_epoch, target } => {
+            QueuedEffect::ListOffsets { key, leader_epoch, target } => {
                 let partition =
-                    self.partitions.get(key).filter(|it| it.is_busy_in(leader_epoch))?;
+                    self.partitions.get(key).filter(|it| it.is_awaiting_host(leader_epoch))?;
                 PendingListOffsets::new(partition, target).map(Effect::ListOffsets)
             }
-            Queued::TruncateToHighWatermark { key, leader_epoch } => {
+            QueuedEffect::TruncateToHighWatermark { key, leader_epoch } => {
                 let partition =
-                    self.partitions.get(key).filter(|it| it.is_busy_in(leader_epoch))?;
+                    self.partitions.get(key).filter(|it| it.is_awaiting_host(leader_epoch))?;
                 Some(Effect::UpdateLog(LogUpdate::truncation_to_high_watermark(partition)))
             }
         }

@@ -1,7 +1,7 @@
 //! The follower's requests: which partitions are fetched from which leader, and what has changed
 //! since the last request. Kafka: `ReplicaFetcherManager`, `AbstractFetcherThread`.
 
-use super::effect::{EffectQueue, Queued};
+use super::effect::{EffectQueue, QueuedEffect};
 use super::manager::{Context, ReplicaManager};
 use super::state::{Partition, PartitionKey, PartitionTable, Role};
 use crate::error_code::ErrorCode;
@@ -61,18 +61,18 @@ pub struct FetchPosition<'a> {
 impl<'a> FetchPartitions<'a> {
     /// All partitions of the request. O(partitions that this broker follows from the leader).
     pub fn all(self) -> impl Iterator<Item = FetchPosition<'a>> {
-        self.positions(self.fetcher.members.iter())
+        self.positions(self.fetcher.partition_keys.iter())
     }
 
     /// The partitions that are new in this request, or whose position may have changed. O(1) each.
     pub fn changed(self) -> impl Iterator<Item = FetchPosition<'a>> {
-        self.positions(self.fetcher.sent.changed.iter())
+        self.positions(self.fetcher.sent_delta.changed.iter())
     }
 
     /// The partitions of the previous request that are no longer fetched. A partition that is
     /// re-added in a new leader epoch is also in [`changed`](Self::changed). O(1) each.
     pub fn removed(self) -> impl Iterator<Item = (TopicIdPartition, &'a TopicName)> {
-        self.fetcher.sent.removed.iter().map(|(id, topic)| (*id, topic))
+        self.fetcher.sent_delta.removed.iter().map(|(id, topic)| (*id, topic))
     }
 
     /// Whether a partition is in both [`removed`](Self::removed) and [`changed`](Self::changed).
@@ -82,7 +82,7 @@ impl<'a> FetchPartitions<'a> {
     /// as reported, but another leader may have lowered the follower's high watermark in between.
     pub fn has_readded(self) -> bool {
         let mut removed = self.removed().filter_map(|(id, _)| self.partitions.find(id));
-        removed.any(|it| it.is_ready() && self.fetcher.members.contains(&it.key))
+        removed.any(|it| it.is_ready() && self.fetcher.partition_keys.contains(&it.key))
     }
 
     fn positions(
@@ -111,7 +111,7 @@ pub(super) enum FetchState {
     /// Omitted from fetch requests until this time, after an error.
     BackingOff(Monotonic),
     /// Waiting for the host to update the log, or for a `ListOffsets` response.
-    Busy,
+    AwaitingHost,
     /// Not fetched until the next leader epoch.
     Failed,
 }
@@ -137,12 +137,12 @@ impl FollowerState {
 /// The partitions that this broker follows from one leader.
 #[derive(Debug, Default)]
 struct Fetcher {
-    members: BTreeSet<PartitionKey>,
+    partition_keys: BTreeSet<PartitionKey>,
     /// The number of partitions in the state `Ready`.
-    ready: usize,
-    unsent: RequestDelta,
+    ready_count: usize,
+    next_delta: RequestDelta,
     /// The changes that the last request carried.
-    sent: RequestDelta,
+    sent_delta: RequestDelta,
     is_in_flight: bool,
     is_wakeup_queued: bool,
 }
@@ -155,22 +155,22 @@ struct RequestDelta {
 
 impl Fetcher {
     const fn can_fetch(&self) -> bool {
-        self.ready > 0 && !self.is_in_flight
+        self.ready_count > 0 && !self.is_in_flight
     }
 
     fn wake(&mut self, leader_id: i32, effects: &mut EffectQueue) {
         if self.can_fetch() && !mem::replace(&mut self.is_wakeup_queued, true) {
-            effects.push(Queued::Fetch { leader_id });
+            effects.push(QueuedEffect::Fetch { leader_id });
         }
     }
 
     /// Moves the unsent changes into a new request.
     fn begin_request(&mut self, leader_id: i32, partitions: &mut PartitionTable) {
         self.is_in_flight = true;
-        mem::swap(&mut self.sent, &mut self.unsent);
-        self.unsent.changed.clear();
-        self.unsent.removed.clear();
-        let RequestDelta { changed, removed } = &mut self.sent;
+        mem::swap(&mut self.sent_delta, &mut self.next_delta);
+        self.next_delta.changed.clear();
+        self.next_delta.removed.clear();
+        let RequestDelta { changed, removed } = &mut self.sent_delta;
         // The list may still contain partitions that have moved to another leader. A partition that
         // has moved away and back is in it twice.
         changed.retain(|key| {
@@ -220,7 +220,7 @@ impl Partition {
     pub(super) fn join_fetcher(&mut self, cx: &mut Context) {
         self.role = Role::Follower(FollowerState::default());
         if let Some(leader_id) = self.leader_id {
-            cx.fetchers.by_leader.entry(leader_id).or_default().members.insert(self.key);
+            cx.fetchers.by_leader.entry(leader_id).or_default().partition_keys.insert(self.key);
         }
     }
 
@@ -228,10 +228,10 @@ impl Partition {
     pub(super) fn leave_fetcher(&mut self, cx: &mut Context) {
         let Some((follower, fetcher)) = self.fetcher(&mut cx.fetchers) else { return };
         let FollowerState { state, is_in_request, .. } = mem::take(follower);
-        fetcher.ready -= usize::from(state == FetchState::Ready);
-        fetcher.members.remove(&self.key);
+        fetcher.ready_count -= usize::from(state == FetchState::Ready);
+        fetcher.partition_keys.remove(&self.key);
         if is_in_request {
-            fetcher.unsent.removed.push((self.id, self.topic.clone()));
+            fetcher.next_delta.removed.push((self.id, self.topic.clone()));
         }
     }
 
@@ -240,8 +240,8 @@ impl Partition {
     pub(super) fn set_fetch_state(&mut self, state: FetchState, cx: &mut Context) {
         let Some(leader_id) = self.leader_id else { return };
         let Some((follower, fetcher)) = self.fetcher(&mut cx.fetchers) else { return };
-        fetcher.ready -= usize::from(follower.state == FetchState::Ready);
-        fetcher.ready += usize::from(state == FetchState::Ready);
+        fetcher.ready_count -= usize::from(follower.state == FetchState::Ready);
+        fetcher.ready_count += usize::from(state == FetchState::Ready);
         follower.state = state;
         follower.is_request_current = false;
         fetcher.wake(leader_id, &mut cx.effects);
@@ -255,7 +255,7 @@ impl Partition {
         if let Some((follower, fetcher)) = self.fetcher(&mut cx.fetchers)
             && !mem::replace(&mut follower.has_unsent_change, true)
         {
-            fetcher.unsent.changed.push(key);
+            fetcher.next_delta.changed.push(key);
         }
     }
 
@@ -277,15 +277,15 @@ impl Partition {
 
     /// Whether this follower is still waiting for a log update or a `ListOffsets` response that it
     /// began in `leader_epoch`.
-    pub(super) fn is_busy_in(&self, leader_epoch: i32) -> bool {
-        self.leader_epoch == leader_epoch && self.is_in(FetchState::Busy)
+    pub(super) fn is_awaiting_host(&self, leader_epoch: i32) -> bool {
+        self.leader_epoch == leader_epoch && self.has_fetch_state(FetchState::AwaitingHost)
     }
 
     pub(super) fn is_ready(&self) -> bool {
-        self.is_in(FetchState::Ready)
+        self.has_fetch_state(FetchState::Ready)
     }
 
-    fn is_in(&self, state: FetchState) -> bool {
+    fn has_fetch_state(&self, state: FetchState) -> bool {
         self.follower().is_some_and(|follower| follower.state == state)
     }
 
@@ -337,8 +337,8 @@ impl ReplicaManager {
         tracing::warn!(leader = fetch.leader_id, "fetch request failed");
         self.end_backoffs(now);
         let fetcher = self.cx.fetchers.by_leader.get(&fetch.leader_id);
-        let members: Vec<_> = fetcher.iter().flat_map(|it| &it.members).copied().collect();
-        for key in members {
+        let partition_keys: Vec<_> = fetcher.iter().flat_map(|it| &it.partition_keys).copied().collect();
+        for key in partition_keys {
             if let Some(partition) = self.partitions.get_mut(key).filter(|it| it.is_ready()) {
                 partition.back_off(&mut self.cx, now);
             }
@@ -353,7 +353,7 @@ impl ReplicaManager {
             self.cx.fetchers.backoffs.pop_front();
             // A new leader epoch may have ended this backoff already.
             if let Some(partition) = self.partitions.get_mut(key)
-                && partition.is_in(FetchState::BackingOff(deadline))
+                && partition.has_fetch_state(FetchState::BackingOff(deadline))
             {
                 partition.set_fetch_state(FetchState::Ready, &mut self.cx);
             }

@@ -2,7 +2,7 @@
 //!
 //! Kafka: `AbstractFetcherThread`, `ReplicaFetcherThread`.
 
-use super::effect::Queued;
+use super::effect::QueuedEffect;
 use super::error::LogWriteError;
 use super::fetcher::{FetchState, PendingFetch};
 use super::log::LogState;
@@ -52,7 +52,7 @@ pub struct LogUpdate {
     key: PartitionKey,
     leader_epoch: i32,
     operation: LogOperation,
-    append: Option<Append>,
+    append: Option<AppendInfo>,
     /// The leader's log start offset, or -1 if it is not [set](Self::with_leader_start_offset).
     leader_start_offset: i64,
 }
@@ -85,7 +85,7 @@ pub enum LogOperation {
 /// The offsets and new leader epochs of the batches to append, and the response that contained
 /// them.
 #[derive(Debug)]
-struct Append {
+struct AppendInfo {
     base_offset: i64,
     end_offset: i64,
     new_epochs: Vec<EpochEntry>,
@@ -219,7 +219,7 @@ impl ReplicaManager {
             // that differs from this replica's log (KAFKA-14704).
             (ErrorCode::None, Some(diverging)) => {
                 match partition.log.truncation_offset(diverging) {
-                    ..0 => partition.fail("the diverging epoch has a negative end offset", cx),
+                    ..0 => partition.mark_failed("the diverging epoch has a negative end offset", cx),
                     end_offset => {
                         let operation = LogOperation::Truncate { end_offset };
                         return Some(partition.begin_update(operation, None, cx));
@@ -247,7 +247,7 @@ impl ReplicaManager {
     ) -> Option<LogUpdate> {
         let cx = &mut self.cx;
         let partition = self.partitions.get_mut(request.key);
-        let partition = partition.filter(|partition| partition.is_busy_in(request.leader_epoch))?;
+        let partition = partition.filter(|partition| partition.is_awaiting_host(request.leader_epoch))?;
         let end_offset = partition.log.end_offset();
         match (request.target, result) {
             (_, Err(error)) => partition.handle_error(error, cx, now),
@@ -296,13 +296,13 @@ impl ReplicaManager {
                 "log truncated"
             );
         }
-        partition.change(&mut cx.effects, |log, changes| {
+        partition.track_changes(&mut cx.effects, |log, changes| {
             match operation {
                 LogOperation::Append { .. } => {}
                 LogOperation::Truncate { end_offset } => {
                     log.truncate(end_offset, changes);
                     if end_offset <= leader_start_offset {
-                        log.restart_at_end(changes);
+                        log.advance_start_to_end(changes);
                     }
                 }
                 LogOperation::TruncateFully { start_offset, .. } => {
@@ -315,7 +315,7 @@ impl ReplicaManager {
             }
         });
         // A controlled shutdown may have stopped the partition in the meantime.
-        if partition.is_busy_in(leader_epoch) {
+        if partition.is_awaiting_host(leader_epoch) {
             partition.set_fetch_state(FetchState::Ready, cx);
         }
         if let Some(append) = append {
@@ -363,7 +363,7 @@ impl ReplicaManager {
     /// [failed](Self::log_update_failed).
     pub fn log_update_refused(&mut self, update: LogUpdate, now: Monotonic) {
         let partition = self.partitions.get_mut(update.key);
-        match partition.filter(|it| it.is_busy_in(update.leader_epoch)) {
+        match partition.filter(|it| it.is_awaiting_host(update.leader_epoch)) {
             // Without leader epochs, no later fetch would detect the divergence, so the truncation
             // would never be retried.
             Some(partition)
@@ -385,8 +385,8 @@ impl ReplicaManager {
     #[allow(clippy::needless_pass_by_value, reason = "an update has one result")]
     pub fn log_update_failed(&mut self, update: LogUpdate) {
         let partition = self.partitions.get_mut(update.key);
-        if let Some(partition) = partition.filter(|it| it.is_busy_in(update.leader_epoch)) {
-            partition.fail("the log could not be updated", &mut self.cx);
+        if let Some(partition) = partition.filter(|it| it.is_awaiting_host(update.leader_epoch)) {
+            partition.mark_failed("the log could not be updated", &mut self.cx);
         }
     }
 }
@@ -408,7 +408,7 @@ impl Partition {
             }
             Ok(None) => self.adopt_leader_offsets(response, cx),
             Err(BatchError::Corrupt) => self.handle_error(ErrorCode::CorruptMessage, cx, now),
-            Err(BatchError::Invalid(reason)) => self.fail(reason, cx),
+            Err(BatchError::Invalid(reason)) => self.mark_failed(reason, cx),
         }
         None
     }
@@ -416,12 +416,12 @@ impl Partition {
     /// Adopts the leader's high watermark and log start offset.
     fn adopt_leader_offsets(&mut self, response: &FetchedPartition, cx: &mut Context) {
         let start_offset = self.log.start_offset();
-        let advanced = self.change(&mut cx.effects, |log, changes| {
+        let advanced = self.track_changes(&mut cx.effects, |log, changes| {
             log.set_high_watermark(response.high_watermark, changes);
             log.advance_start(response.log_start_offset, changes)
         });
         if advanced.is_err() {
-            self.fail("the leader's log start offset is above the high watermark", cx);
+            self.mark_failed("the leader's log start offset is above the high watermark", cx);
         } else if self.log.start_offset() != start_offset {
             self.include_in_next_fetch(cx);
         }
@@ -430,23 +430,23 @@ impl Partition {
     fn begin_update(
         &mut self,
         operation: LogOperation,
-        append: Option<Append>,
+        append: Option<AppendInfo>,
         cx: &mut Context,
     ) -> LogUpdate {
-        self.set_fetch_state(FetchState::Busy, cx);
+        self.set_fetch_state(FetchState::AwaitingHost, cx);
         let Self { key, leader_epoch, .. } = *self;
         LogUpdate { key, leader_epoch, operation, append, leader_start_offset: -1 }
     }
 
     fn list_offsets(&mut self, target: ListOffsetsTarget, cx: &mut Context) {
-        self.set_fetch_state(FetchState::Busy, cx);
+        self.set_fetch_state(FetchState::AwaitingHost, cx);
         let Self { key, leader_epoch, .. } = *self;
-        cx.effects.push(Queued::ListOffsets { key, leader_epoch, target });
+        cx.effects.push(QueuedEffect::ListOffsets { key, leader_epoch, target });
     }
 
     fn handle_error(&mut self, error: ErrorCode, cx: &mut Context, now: Monotonic) {
         if error == ErrorCode::FencedLeaderEpoch {
-            return self.fail("the leader has a newer epoch", cx);
+            return self.mark_failed("the leader has a newer epoch", cx);
         }
         if error == ErrorCode::OffsetMovedToTieredStorage {
             let (topic, partition) = (&self.topic, self.id.partition);
@@ -456,7 +456,7 @@ impl Partition {
         self.back_off(cx, now);
     }
 
-    fn fail(&mut self, reason: &'static str, cx: &mut Context) {
+    fn mark_failed(&mut self, reason: &'static str, cx: &mut Context) {
         tracing::warn!(
             topic = %self.topic,
             partition = self.id.partition,
@@ -473,7 +473,7 @@ fn plan_append(
     log: &LogState,
     response: &FetchedPartition,
     batches: impl Iterator<Item = FetchedBatch>,
-) -> Result<Option<(LogOperation, Append)>, BatchError> {
+) -> Result<Option<(LogOperation, AppendInfo)>, BatchError> {
     let mut batches = batches.peekable();
     let Some(start_offset) = batches.peek().map(|first| first.base_offset) else { return Ok(None) };
     let overlaps = start_offset < log.end_offset();
@@ -514,5 +514,5 @@ fn plan_append(
         return Err(BatchError::Invalid("the first batch starts below the log end offset"));
     };
     let (base_offset, end_offset) = (start_offset, last_offset + 1);
-    Ok(Some((operation, Append { base_offset, end_offset, new_epochs, response: *response })))
+    Ok(Some((operation, AppendInfo { base_offset, end_offset, new_epochs, response: *response })))
 }

@@ -15,27 +15,27 @@ use core::mem;
 /// the follower would join and leave the ISR as fast as the controller responds.
 #[derive(Debug)]
 pub(super) struct LagCheck {
-    origin: Monotonic,
+    start_time: Monotonic,
     interval_ms: i64,
     /// `None` while no partition is watched.
     deadline: Option<Monotonic>,
     /// A partition stays in the list until the next check, so that fetches never have to remove it.
     watched: Vec<PartitionKey>,
     /// An empty list, kept for its capacity.
-    spare: Vec<PartitionKey>,
+    spare_buffer: Vec<PartitionKey>,
 }
 
 impl LagCheck {
-    pub(super) const fn new(max_lag_ms: i64, origin: Monotonic) -> Self {
+    pub(super) const fn new(max_lag_ms: i64, start_time: Monotonic) -> Self {
         let interval_ms = max_lag_ms / 2;
-        Self { origin, interval_ms, deadline: None, watched: Vec::new(), spare: Vec::new() }
+        Self { start_time, interval_ms, deadline: None, watched: Vec::new(), spare_buffer: Vec::new() }
     }
 
     pub(super) fn watch(&mut self, key: PartitionKey, now: Monotonic) {
         self.watched.push(key);
         self.deadline.get_or_insert_with(|| {
-            let elapsed = now.millis_since(self.origin);
-            let previous = self.origin.saturating_add(elapsed - elapsed % self.interval_ms);
+            let elapsed = now.millis_since(self.start_time);
+            let previous = self.start_time.saturating_add(elapsed - elapsed % self.interval_ms);
             previous.saturating_add(self.interval_ms)
         });
     }
@@ -53,19 +53,19 @@ impl ReplicaManager {
     pub(super) fn run_lag_check(&mut self, now: Monotonic) {
         let check = &mut self.cx.lag_check;
         check.deadline = None;
-        let mut watched = mem::replace(&mut check.watched, mem::take(&mut check.spare));
+        let mut watched = mem::replace(&mut check.watched, mem::take(&mut check.spare_buffer));
         let max_lag_ms = self.cx.config.replica_lag_time_max_ms;
         for key in watched.drain(..) {
             let Some(partition) = self.partitions.get_mut(key) else { continue };
-            partition.is_watched = false;
+            partition.is_in_lag_check = false;
             let end_offset = partition.log.end_offset();
-            let stays =
+            let is_in_sync =
                 |it: &RemoteReplica| it.is_in_isr && it.is_caught_up(end_offset, max_lag_ms, now);
-            if partition.followers().iter().any(|it| it.is_in_isr && !stays(it)) {
-                partition.propose_isr(stays, &mut self.cx);
+            if partition.followers().iter().any(|it| it.is_in_isr && !is_in_sync(it)) {
+                partition.propose_isr(is_in_sync, &mut self.cx);
             }
             partition.update_watermarks(&mut self.cx, now);
         }
-        self.cx.lag_check.spare = watched;
+        self.cx.lag_check.spare_buffer = watched;
     }
 }

@@ -35,7 +35,7 @@ impl LeaderState {
     pub(super) fn clear_pending_isr_change(&mut self) {
         self.has_pending_isr_change = false;
         for follower in &mut self.followers {
-            follower.is_joining = false;
+            follower.is_joining_isr = false;
         }
     }
 
@@ -45,7 +45,7 @@ impl LeaderState {
     /// topic is deleted.
     pub(super) fn fail_delayed_operations(&mut self, error: ErrorCode, cx: &mut Context) {
         for list in [&mut self.produces, &mut self.deletes] {
-            while let Some(operation) = cx.purgatory.pop_reached(list, i64::MAX) {
+            while let Some(operation) = cx.purgatory.pop_satisfied(list, i64::MAX) {
                 cx.effects.push(operation.complete(error, -1));
             }
         }
@@ -53,7 +53,7 @@ impl LeaderState {
 
     /// The index of a follower in `followers`.
     #[inline]
-    pub(super) fn position(&self, replica_id: i32) -> Option<usize> {
+    pub(super) fn follower_index(&self, replica_id: i32) -> Option<usize> {
         self.followers.binary_search_by_key(&replica_id, RemoteReplica::id).ok()
     }
 
@@ -108,28 +108,28 @@ impl Partition {
         let can_commit = !leader.is_under_min_isr(self.min_insync_replicas);
         let replicated = leader.replicated_offset(end_offset, cx, now);
         if can_commit && replicated > self.log.high_watermark() {
-            self.change(&mut cx.effects, |log, changes| {
+            self.track_changes(&mut cx.effects, |log, changes| {
                 log.set_high_watermark(replicated, changes);
             });
         }
 
         let Role::Leader(leader) = &mut self.role else { return };
         let high_watermark = self.log.high_watermark();
-        cx.complete_reached(&mut leader.produces, high_watermark);
+        cx.complete_satisfied(&mut leader.produces, high_watermark);
         if !leader.deletes.is_empty() {
             let low_watermark = leader.low_watermark(start_offset, &cx.brokers);
-            cx.complete_reached(&mut leader.deletes, low_watermark);
+            cx.complete_satisfied(&mut leader.deletes, low_watermark);
         }
 
         // The lag check watches the partition only if elapsed time or a change of a broker's state
         // can affect it.
         let is_behind = |it: &RemoteReplica| it.is_in_isr && it.log_end_offset != end_offset;
-        if !self.is_watched
+        if !self.is_in_lag_check
             && (can_commit && high_watermark < end_offset
                 || leader.followers.iter().any(is_behind)
                 || !leader.deletes.is_empty())
         {
-            self.is_watched = true;
+            self.is_in_lag_check = true;
             cx.lag_check.watch(self.key, now);
         }
     }
@@ -137,8 +137,8 @@ impl Partition {
 
 impl Context {
     #[inline]
-    fn complete_reached(&mut self, list: &mut WaitList, watermark: i64) {
-        while let Some(operation) = self.purgatory.pop_reached(list, watermark) {
+    fn complete_satisfied(&mut self, list: &mut WaitList, watermark: i64) {
+        while let Some(operation) = self.purgatory.pop_satisfied(list, watermark) {
             self.effects.push(operation.complete(ErrorCode::None, watermark));
         }
     }
@@ -147,7 +147,7 @@ impl Context {
 impl ReplicaManager {
     /// Puts a leader's operation into the purgatory for at most `timeout_ms`, and updates the
     /// partition's watermarks.
-    pub(super) fn delay(&mut self, operation: DelayedOperation, timeout_ms: i32, now: Monotonic) {
+    pub(super) fn delay_operation(&mut self, operation: DelayedOperation, timeout_ms: i32, now: Monotonic) {
         let Some(partition) = self.partitions.get_mut(operation.key) else { return };
         if let Role::Leader(leader) = &mut partition.role {
             let deadline = now.saturating_add(i64::from(timeout_ms));

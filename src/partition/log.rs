@@ -189,7 +189,7 @@ impl LogState {
 
     /// Empties a log that was truncated to the leader's log start offset or below: the log start
     /// offset and the high watermark move to the log end offset.
-    pub(super) fn restart_at_end(&mut self, changes: &mut Changes) {
+    pub(super) fn advance_start_to_end(&mut self, changes: &mut Changes) {
         let offset = self.end_offset;
         self.set_high_watermark(offset, changes);
         let advanced = self.advance_start(offset, changes);

@@ -137,7 +137,7 @@ impl ReplicaManager {
         for position in 0..self.cx.lag_check.watched().len() {
             let key = self.cx.lag_check.watched().get(position);
             if let Some(partition) = key.and_then(|key| self.partitions.get_mut(*key))
-                && partition.leader().is_some_and(|leader| leader.position(id).is_some())
+                && partition.leader().is_some_and(|leader| leader.follower_index(id).is_some())
             {
                 partition.update_watermarks(&mut self.cx, now);
             }

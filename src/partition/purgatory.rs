@@ -1,6 +1,6 @@
 //! Requests that wait for replication. Kafka: `DelayedProduce`, `DelayedDeleteRecords`.
 
-use super::effect::Queued;
+use super::effect::QueuedEffect;
 use super::state::PartitionKey;
 use crate::error_code::ErrorCode;
 use crate::request_id::RequestId;
@@ -29,16 +29,16 @@ pub(super) enum DelayedKind {
 impl DelayedOperation {
     /// Builds the response. `watermark` is the high or low watermark that the operation waited for,
     /// or -1.
-    pub(super) fn complete(self, error: ErrorCode, watermark: i64) -> Queued {
+    pub(super) fn complete(self, error: ErrorCode, watermark: i64) -> QueuedEffect {
         let Self { request, key, kind, .. } = self;
         match kind {
             DelayedKind::Produce { base_offset } => {
-                Queued::Produce { request, key, error, base_offset }
+                QueuedEffect::Produce { request, key, error, base_offset }
             }
             DelayedKind::DeleteRecords { initial_low_watermark } => {
                 let is_expired = error == ErrorCode::RequestTimedOut;
                 let low_watermark = if is_expired { initial_low_watermark } else { watermark };
-                Queued::DeleteRecords { request, key, error, low_watermark }
+                QueuedEffect::DeleteRecords { request, key, error, low_watermark }
             }
         }
     }
@@ -116,7 +116,7 @@ impl Purgatory {
 
     /// Removes the first operation of the list, if `watermark` has reached its offset.
     #[inline]
-    pub(super) fn pop_reached(
+    pub(super) fn pop_satisfied(
         &mut self,
         list: &mut WaitList,
         watermark: i64,

@@ -178,7 +178,7 @@ impl ReplicaManager {
         let data = if let Some(replica_id) = preferred {
             FetchData::PreferredReadReplica(replica_id)
         } else {
-            let limit = partition.consumer_limit(fetch.last_stable_offset);
+            let limit = partition.max_fetchable_offset(fetch.last_stable_offset);
             partition.fetch_data(fetch.fetch_offset..limit, fetch.last_fetched_epoch)?
         };
         // The selection depends on the followers' offsets, whose changes are not reported.
@@ -201,7 +201,7 @@ impl ReplicaManager {
         let log = &partition.log;
         let (limit, is_limit_stale) = match partition.leader() {
             Some(leader) if request.replica_id == CONSUMER_REPLICA_ID => (
-                partition.consumer_limit(request.last_stable_offset),
+                partition.max_fetchable_offset(request.last_stable_offset),
                 log.high_watermark() < leader.epoch_start_offset,
             ),
             _ => (log.end_offset(), false),
@@ -288,8 +288,8 @@ impl Partition {
         now: Monotonic,
     ) -> Result<(), PartitionError> {
         let Role::Leader(leader) = &mut self.role else { return Err(PartitionError::NotLeader) };
-        let position = leader.position(fetch.replica_id);
-        let follower = position.and_then(|position| leader.followers.get_mut(position));
+        let index = leader.follower_index(fetch.replica_id);
+        let follower = index.and_then(|index| leader.followers.get_mut(index));
         let follower = follower.ok_or(PartitionError::UnknownReplica)?;
         let broker = cx.brokers.get(follower.broker);
         if fetch.broker_epoch != NO_BROKER_EPOCH
@@ -315,8 +315,8 @@ impl Partition {
     fn read_for_follower(&self, fetch: &FollowerFetch) -> Result<FetchRead, PartitionError> {
         self.check_leader_epoch(fetch.current_leader_epoch)?;
         let leader = self.leader().ok_or(PartitionError::NotLeader)?;
-        let position = leader.position(fetch.replica_id);
-        let Some(follower) = position.and_then(|position| leader.followers.get(position)) else {
+        let index = leader.follower_index(fetch.replica_id);
+        let Some(follower) = index.and_then(|index| leader.followers.get(index)) else {
             // Adding a replica does not bump the leader epoch. This error makes the follower retry.
             let has_epoch = fetch.current_leader_epoch.is_some();
             return Err(if has_epoch {
@@ -344,7 +344,7 @@ impl Partition {
         }
     }
 
-    fn consumer_limit(&self, last_stable_offset: Option<i64>) -> i64 {
+    fn max_fetchable_offset(&self, last_stable_offset: Option<i64>) -> i64 {
         self.log.high_watermark().min(last_stable_offset.unwrap_or(i64::MAX))
     }
 

@@ -1,6 +1,6 @@
 //! Changes of role: the controller's registration of a partition, applied to this broker's replica.
 
-use super::effect::Queued;
+use super::effect::QueuedEffect;
 use super::fetcher::FetchState;
 use super::leader::LeaderState;
 use super::manager::{Context, RemovalReason, ReplicaManager};
@@ -141,7 +141,7 @@ impl ReplicaManager {
                 log_end_offset = partition.log.end_offset(),
                 "new leader epoch"
             );
-            partition.change(&mut cx.effects, |_, changes| changes.leadership = true);
+            partition.track_changes(&mut cx.effects, |_, changes| changes.leadership = true);
             partition.leave_fetcher(cx);
         }
         let transition = if registration.leader_id == Some(cx.broker_id) {
@@ -168,7 +168,7 @@ impl Partition {
         // epoch are unchanged, as when the metadata of the previous change arrives. Kafka then
         // acknowledges writes without waiting for a follower that the controller is about to add to
         // the ISR, and may elect as leader.
-        let is_newer = is_new_epoch || registration.partition_epoch > self.partition_epoch;
+        let has_newer_epoch = is_new_epoch || registration.partition_epoch > self.partition_epoch;
         // Deviation: Kafka keeps the followers' positions whenever this broker was already the
         // leader. If epochs were skipped, another broker may have led, and the followers may have
         // truncated.
@@ -183,7 +183,7 @@ impl Partition {
 
         let end_offset = self.log.end_offset();
         if let Role::Leader(leader) = &mut self.role {
-            if is_newer {
+            if has_newer_epoch {
                 leader.clear_pending_isr_change();
             }
             if is_new_epoch {
@@ -194,7 +194,7 @@ impl Partition {
                 // Start the epoch before its first record, so that followers can look up where the
                 // previous epoch ends.
                 let entry = EpochEntry { epoch: self.leader_epoch, start_offset: end_offset };
-                self.change(&mut cx.effects, |log, changes| log.start_epoch(entry, changes));
+                self.track_changes(&mut cx.effects, |log, changes| log.start_epoch(entry, changes));
             }
         }
         self.update_watermarks(cx, now);
@@ -220,8 +220,8 @@ impl Partition {
             let log = &self.log;
             if log.epochs().latest().is_none() && log.high_watermark() < log.end_offset() {
                 let Self { key, leader_epoch, .. } = *self;
-                cx.effects.push(Queued::TruncateToHighWatermark { key, leader_epoch });
-                self.set_fetch_state(FetchState::Busy, cx);
+                cx.effects.push(QueuedEffect::TruncateToHighWatermark { key, leader_epoch });
+                self.set_fetch_state(FetchState::AwaitingHost, cx);
             } else {
                 self.set_fetch_state(FetchState::Ready, cx);
             }
@@ -243,10 +243,10 @@ impl Partition {
             return;
         }
         let followers = ids.map(|id| {
-            let known = leader.position(id).and_then(|position| leader.followers.get(position));
+            let known = leader.follower_index(id).and_then(|index| leader.followers.get(index));
             known.copied().unwrap_or_else(|| RemoteReplica::new(id, cx.brokers.intern(id)))
         });
         leader.followers = followers.collect();
-        self.change(&mut cx.effects, |_, changes| changes.leadership = true);
+        self.track_changes(&mut cx.effects, |_, changes| changes.leadership = true);
     }
 }

@@ -24,7 +24,7 @@ pub struct RemoteReplica {
     last_caught_up_time: Monotonic,
     pub(super) is_in_isr: bool,
     /// Whether the pending ISR change adds this follower.
-    pub(super) is_joining: bool,
+    pub(super) is_joining_isr: bool,
     /// Whether the last fetch was at the log end offset, and nothing has been appended since. A
     /// fetch session with change tracking skips an idle partition.
     is_idle: bool,
@@ -58,7 +58,7 @@ impl RemoteReplica {
 
     /// Whether the follower is in the ISR, or is added by a pending ISR change (KIP-497).
     pub const fn is_in_maximal_isr(&self) -> bool {
-        self.is_in_isr || self.is_joining
+        self.is_in_isr || self.is_joining_isr
     }
 
     /// Creates the state of a follower that is outside the ISR and has not fetched.
@@ -73,18 +73,18 @@ impl RemoteReplica {
             last_fetch_leader_end_offset: UNKNOWN_OFFSET,
             last_caught_up_time: NEVER,
             is_in_isr: false,
-            is_joining: false,
+            is_joining_isr: false,
             is_idle: false,
         }
     }
 
     /// Starts a leader epoch, in which a member of the ISR has the full `replica.lag.time.max.ms`
     /// to fetch.
-    pub(super) fn start_epoch(&mut self, keeps_position: bool, leader_end: i64, now: Monotonic) {
+    pub(super) fn start_epoch(&mut self, keeps_position: bool, leader_end_offset: i64, now: Monotonic) {
         let time = if self.is_in_isr { now } else { NEVER };
         if keeps_position {
             self.last_fetch_time = time;
-            self.last_fetch_leader_end_offset = leader_end;
+            self.last_fetch_leader_end_offset = leader_end_offset;
             self.is_idle = false;
         } else {
             *self = Self { is_in_isr: self.is_in_isr, ..Self::new(self.id, self.broker) };
@@ -97,11 +97,11 @@ impl RemoteReplica {
         &mut self,
         fetch: &FollowerFetch,
         broker: &Broker,
-        leader_end: i64,
+        leader_end_offset: i64,
         now: Monotonic,
     ) {
         self.end_idle_period(broker);
-        if fetch.fetch_offset >= leader_end {
+        if fetch.fetch_offset >= leader_end_offset {
             self.last_caught_up_time = self.last_caught_up_time.max(now);
         } else if fetch.fetch_offset >= self.last_fetch_leader_end_offset {
             // Under constant writes a healthy follower is always one fetch behind (KAFKA-4485).
@@ -111,8 +111,8 @@ impl RemoteReplica {
         self.log_start_offset = fetch.log_start_offset;
         self.broker_epoch = fetch.broker_epoch;
         self.last_fetch_time = now;
-        self.last_fetch_leader_end_offset = self.last_fetch_leader_end_offset.max(leader_end);
-        self.is_idle = fetch.fetch_offset == leader_end;
+        self.last_fetch_leader_end_offset = self.last_fetch_leader_end_offset.max(leader_end_offset);
+        self.is_idle = fetch.fetch_offset == leader_end_offset;
     }
 
     /// Updates the last caught-up time with the fetch requests that skipped this partition while it
@@ -137,9 +137,9 @@ impl RemoteReplica {
     /// Whether the follower is at the leader's log end offset, or was last caught up at most
     /// `max_lag_ms` ago.
     #[inline]
-    pub(super) fn is_caught_up(&self, leader_end: i64, max_lag_ms: i64, now: Monotonic) -> bool {
+    pub(super) fn is_caught_up(&self, leader_end_offset: i64, max_lag_ms: i64, now: Monotonic) -> bool {
         let time = self.last_caught_up_time;
-        self.log_end_offset == leader_end || time != NEVER && now.millis_since(time) <= max_lag_ms
+        self.log_end_offset == leader_end_offset || time != NEVER && now.millis_since(time) <= max_lag_ms
     }
 
     /// Whether the controller would accept the follower into the ISR (KIP-841, KIP-903).

@@ -36,9 +36,9 @@ pub struct Partition {
     pub(super) min_insync_replicas: u32,
     pub(super) role: Role,
     /// What the queued [`Effect::Changed`](super::Effect::Changed) will report, if there is one.
-    pub(super) unreported: Changes,
+    pub(super) pending_changes: Changes,
     /// Whether the lag check has this partition on its list.
-    pub(super) is_watched: bool,
+    pub(super) is_in_lag_check: bool,
 }
 
 #[derive(Debug)]
@@ -172,8 +172,8 @@ impl PartitionTable {
             partition_epoch: 0,
             min_insync_replicas,
             role: Role::Follower(FollowerState::default()),
-            unreported: Changes::default(),
-            is_watched: false,
+            pending_changes: Changes::default(),
+            is_in_lag_check: false,
         });
         if let Some(partition) = self.partitions.get_mut(key.index) {
             partition.key = key;

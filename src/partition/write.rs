@@ -130,7 +130,7 @@ impl ReplicaManager {
                 follower.end_idle_period(self.cx.brokers.get(follower.broker));
             }
         }
-        partition.change(&mut self.cx.effects, |log, changes| log.append(last_offset + 1, changes));
+        partition.track_changes(&mut self.cx.effects, |log, changes| log.append(last_offset + 1, changes));
         self.finish_append(append, base_offset..last_offset + 1, now);
         Ok(())
     }
@@ -192,12 +192,12 @@ impl ReplicaManager {
         let start_offset = offset.max(partition.log.start_offset());
         let initial_low_watermark = leader.low_watermark(start_offset, &self.cx.brokers);
         partition
-            .change(&mut self.cx.effects, |log, changes| log.advance_start(offset, changes))?;
+            .track_changes(&mut self.cx.effects, |log, changes| log.advance_start(offset, changes))?;
 
         let kind = DelayedKind::DeleteRecords { initial_low_watermark };
         let operation = DelayedOperation { request, key, required_offset: offset, kind };
         let timeout_ms = if self.cx.is_purgatory_full() { 0 } else { timeout_ms };
-        self.delay(operation, timeout_ms, now);
+        self.delay_operation(operation, timeout_ms, now);
         Ok(())
     }
 
@@ -215,7 +215,7 @@ impl ReplicaManager {
     ) -> Result<(), PartitionError> {
         let partition = self.partitions.get_mut(key).ok_or(PartitionError::NotOpen)?;
         partition
-            .change(&mut self.cx.effects, |log, changes| log.advance_start(offset, changes))?;
+            .track_changes(&mut self.cx.effects, |log, changes| log.advance_start(offset, changes))?;
         partition.include_in_next_fetch(&mut self.cx);
         Ok(())
     }
@@ -226,7 +226,7 @@ impl ReplicaManager {
         if let Acks::All { request, timeout_ms } = acks {
             let kind = DelayedKind::Produce { base_offset: offsets.start };
             let operation = DelayedOperation { request, key, required_offset: offsets.end, kind };
-            self.delay(operation, timeout_ms, now);
+            self.delay_operation(operation, timeout_ms, now);
         } else if let Some(partition) = self.partitions.get_mut(key) {
             partition.update_watermarks(&mut self.cx, now);
         }

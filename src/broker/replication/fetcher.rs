@@ -209,7 +209,7 @@ impl Replication {
             records.headers(),
             now,
         );
-        self.refresh(log);
+        self.copy_state_to(log);
         let update = update?.with_leader_start_offset(response.log_start_offset);
         FollowerUpdate::new(update, records.valid, &self.manager)
     }

@@ -110,11 +110,11 @@ impl Replication {
         let mut steps = Vec::new();
         let registration = update.image().broker(self.manager.broker_id());
         if self.has_metadata {
-            self.plan(update, &mut steps, now);
+            self.plan_steps(update, &mut steps, now);
         } else if registration.is_some_and(|it| it.epoch() == self.manager.broker_epoch()) {
             self.has_metadata = true;
             steps.push(MetadataStep::DeleteStrayLogs);
-            self.plan(&update.from_empty(), &mut steps, now);
+            self.plan_steps(&update.from_empty(), &mut steps, now);
         }
         steps
     }
@@ -198,7 +198,7 @@ impl Replication {
         let _ = self.manager.set_min_insync_replicas(key, u32::MAX, now);
         let applied = self.manager.apply_registration(key, &registration, now);
         let _ = self.manager.set_min_insync_replicas(key, change.min_insync_replicas, now);
-        self.refresh(log);
+        self.copy_state_to(log);
         applied.map(drop).map_err(ReplicaError::from)
     }
 
@@ -213,10 +213,10 @@ impl Replication {
             self.changes.push_back(PartitionChange { id, topic, changes });
             self.manager.remove(key, reason);
         }
-        self.refresh(log);
+        self.copy_state_to(log);
     }
 
-    fn plan(&mut self, update: &ImageUpdate, steps: &mut Vec<MetadataStep>, now: Monotonic) {
+    fn plan_steps(&mut self, update: &ImageUpdate, steps: &mut Vec<MetadataStep>, now: Monotonic) {
         let image = update.image();
         for id in update.brokers() {
             let state = image.broker(id).map(|broker| BrokerState {

@@ -117,7 +117,7 @@ impl Replication {
             let appended = self.manager.appended(append, log.end_offset() - 1, now);
             debug_assert_eq!(appended, Ok(()), "the append has just begun");
         }
-        self.refresh(log)
+        self.copy_state_to(log)
     }
 
     /// Handles the response to a [`ReplicationEffect::AlterPartition`]: the result of each
@@ -171,7 +171,7 @@ impl Replication {
     }
 
     /// Copies the partition's state into its log. Returns whether a shard has to be polled.
-    fn refresh(&self, log: &mut PartitionLog) -> bool {
+    fn copy_state_to(&self, log: &mut PartitionLog) -> bool {
         if log.replica.is_none() {
             return false;
         }

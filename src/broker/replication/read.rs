@@ -184,9 +184,9 @@ impl Replication {
         let is_read_committed =
             matches!(origin.sender, Sender::Consumer { is_read_committed: true, .. });
         let result = self.decide_read(log, origin, params, now).map_err(PartitionError::code);
-        let names_leader = origin.version >= CURRENT_LEADER_VERSION
+        let includes_leader = origin.version >= CURRENT_LEADER_VERSION
             && matches!(result, Err(ErrorCode::NotLeaderOrFollower | ErrorCode::FencedLeaderEpoch));
-        let partition = self.partition(log).filter(|_| names_leader);
+        let partition = self.partition(log).filter(|_| includes_leader);
         let current_leader = partition.map(|it| (it.leader_id().unwrap_or(-1), it.leader_epoch()));
         PendingRead { result, is_read_committed, current_leader }
     }
@@ -215,7 +215,7 @@ impl Replication {
         log: &mut PartitionLog,
         query: ListOffsetsQuery,
     ) -> Result<Option<OffsetAndEpoch>, PartitionError> {
-        self.refresh(log);
+        self.copy_state_to(log);
         let ListOffsetsQuery { version, replica_id, current_leader_epoch, isolation, spec } = query;
         let last_stable_offset = Some(log.latest_offset(isolation));
         let request =
@@ -244,7 +244,7 @@ impl Replication {
         now: Monotonic,
     ) -> Result<FetchRead, PartitionError> {
         // The response's last stable offset must match the high watermark from before this fetch.
-        self.refresh(log);
+        self.copy_state_to(log);
         let key = log.key()?;
         let FetchParams { fetch_offset, log_start_offset, .. } = *params;
         let current_leader_epoch = params.leader_epoch.filter(|epoch| *epoch >= 0);

@@ -108,11 +108,11 @@ impl<'a> FollowerUpdate<'a> {
 #[must_use = "the partition is not fetched until this is passed to `Replication::log_updated`"]
 pub struct UpdatedLog {
     update: LogUpdate,
-    outcome: Outcome,
+    outcome: UpdateOutcome,
 }
 
 #[derive(Debug)]
-enum Outcome {
+enum UpdateOutcome {
     Complete,
     /// A batch was not appended; the batches before it were.
     Incomplete,
@@ -167,7 +167,7 @@ impl PartitionLog {
             .replica
             .is_some_and(|it| (it.key, it.leader_epoch) == (update.key(), update.leader_epoch()));
         if !is_current {
-            return UpdatedLog { update, outcome: Outcome::Superseded };
+            return UpdatedLog { update, outcome: UpdateOutcome::Superseded };
         }
         let (truncated, count) = match update.operation() {
             LogOperation::Append { batches } => (Ok(()), batches),
@@ -179,7 +179,7 @@ impl PartitionLog {
         if let Err(outcome) = truncated {
             // Only `debug`: the host knows the cause of its storage error, and the update is
             // retried after each backoff.
-            if matches!(outcome, Outcome::Refused) {
+            if matches!(outcome, UpdateOutcome::Refused) {
                 debug!(partition = ?self.partition(), "the storage has refused a truncation");
             } else {
                 warn!(partition = ?self.partition(), ?outcome, "the log was not truncated");
@@ -195,9 +195,9 @@ impl PartitionLog {
             } else {
                 warn!(partition = ?self.partition(), %error, "a fetched batch was not appended");
             }
-            return UpdatedLog { update, outcome: Outcome::Incomplete };
+            return UpdatedLog { update, outcome: UpdateOutcome::Incomplete };
         }
-        UpdatedLog { update, outcome: Outcome::Complete }
+        UpdatedLog { update, outcome: UpdateOutcome::Complete }
     }
 
     fn truncate(
@@ -205,17 +205,17 @@ impl PartitionLog {
         storage: &mut impl LogStorage,
         end_offset: i64,
         now: Timestamp,
-    ) -> Result<(), Outcome> {
+    ) -> Result<(), UpdateOutcome> {
         if end_offset < self.start_offset() {
             return self.truncate_fully(storage, end_offset);
         }
         if end_offset < self.end_offset() {
-            storage.truncate(end_offset).map_err(|_| Outcome::Refused)?;
+            storage.truncate(end_offset).map_err(|_| UpdateOutcome::Refused)?;
             let mut aborted = mem::take(&mut self.aborted);
             aborted.truncate(aborted.partition_point(|it| it.last_offset < end_offset));
             let high_watermark = self.high_watermark().min(end_offset);
             self.recover(storage, self.start_offset(), high_watermark, now)
-                .map_err(|error| Outcome::Failed(error.code()))?;
+                .map_err(|error| UpdateOutcome::Failed(error.code()))?;
             // The last batch may end below `end_offset`, as in a compacted log.
             (self.aborted, self.end_offset) = (aborted, end_offset);
         }
@@ -226,8 +226,8 @@ impl PartitionLog {
         &mut self,
         storage: &mut impl LogStorage,
         start_offset: i64,
-    ) -> Result<(), Outcome> {
-        storage.truncate_fully(start_offset).map_err(|_| Outcome::Refused)?;
+    ) -> Result<(), UpdateOutcome> {
+        storage.truncate_fully(start_offset).map_err(|_| UpdateOutcome::Refused)?;
         let mut log = Self::new(self.partition().clone(), self.producers.config().clone());
         log.advance_start_offset(start_offset);
         log.replica = self.replica;
@@ -272,21 +272,21 @@ impl Replication {
     ) -> Result<(), ErrorCode> {
         let UpdatedLog { update, outcome } = updated;
         let result = match outcome {
-            Outcome::Complete => self.manager.log_updated(update),
-            Outcome::Incomplete => self.manager.log_partly_updated(update, log.end_offset(), now),
-            Outcome::Refused => {
+            UpdateOutcome::Complete => self.manager.log_updated(update),
+            UpdateOutcome::Incomplete => self.manager.log_partly_updated(update, log.end_offset(), now),
+            UpdateOutcome::Refused => {
                 self.manager.log_update_refused(update, now);
                 Ok(())
             }
-            Outcome::Superseded => Ok(()),
-            Outcome::Failed(error) => {
+            UpdateOutcome::Superseded => Ok(()),
+            UpdateOutcome::Failed(error) => {
                 self.remove(log, RemovalReason::StorageFailure);
                 return Err(error);
             }
         };
         // After `close` there is no partition to report to.
         debug_assert!(result.is_ok() || self.partition(log).is_none(), "the log was kept locked");
-        self.refresh(log);
+        self.copy_state_to(log);
         Ok(())
     }
 }

@@ -44,7 +44,7 @@ impl Replication {
         } else {
             return Err(LogWriteError::Superseded);
         }
-        self.refresh(log);
+        self.copy_state_to(log);
         Ok(())
     }
 
@@ -62,7 +62,7 @@ impl Replication {
         now: Monotonic,
     ) -> Result<(), PartitionError> {
         self.manager.delete_records(request, log.key()?, offset, timeout_ms, now)?;
-        self.refresh(log);
+        self.copy_state_to(log);
         Ok(())
     }
 
@@ -77,7 +77,7 @@ impl Replication {
         offset: i64,
     ) -> Result<(), PartitionError> {
         self.manager.advance_log_start_offset(log.key()?, offset)?;
-        self.refresh(log);
+        self.copy_state_to(log);
         Ok(())
     }
 }
