@@ -139,7 +139,7 @@ impl ReplicaConfig {
         at_least("request_timeout_ms", self.request_timeout_ms.into(), above_wait)?;
         at_least("fetch_max_bytes", self.fetch_max_bytes.into(), 1)?;
         at_least("fetch_snapshot_max_bytes", self.fetch_snapshot_max_bytes.into(), 1)?;
-        at_least("max_batch_bytes", size(self.max_batch_bytes), SMALLEST_BATCH)?;
+        at_least("max_batch_bytes", size(self.max_batch_bytes), MIN_BATCH_BYTES)?;
         at_least("max_batches", size(self.max_batches), 1)?;
         let may_vote = self.can_become_voter && quorum.local_id.is_some();
         if may_vote && quorum.local_endpoints.get(&self.listener).is_none() {
@@ -153,7 +153,7 @@ impl ReplicaConfig {
 }
 
 /// The size of a batch header and one record with an empty value, in bytes.
-const SMALLEST_BATCH: i64 = 68;
+const MIN_BATCH_BYTES: i64 = 68;
 
 /// Why [`ReplicaConfig::validate`] or
 /// [`ChangeConfig::validate`](crate::kraft::voter_changes::ChangeConfig::validate) rejects a

@@ -199,7 +199,7 @@ impl QuorumState {
 
     /// Transitions to `next`. If `durable` is `Some`, it holds the log's latest voters and the new
     /// state is persisted.
-    fn enter(&mut self, next: EpochState, durable: Option<LogVoters<'_>>) -> Entered {
+    fn transition_to(&mut self, next: EpochState, durable: Option<LogVoters<'_>>) -> Entered {
         let persist =
             durable.map(|log| Persist { election: next.election(), version: log.kraft_version });
         self.generation = self.generation.wrapping_add(1);
@@ -264,7 +264,7 @@ impl QuorumState {
             election_timeout_ms: timeout_ms,
             election_timer: Timer::new(timeout_ms, now),
         };
-        Ok(self.enter(EpochState::Unattached(next), Some(log)))
+        Ok(self.transition_to(EpochState::Unattached(next), Some(log)))
     }
 
     /// Transitions to [`Unattached`] in the same epoch, when the leader's id becomes known but not
@@ -303,13 +303,13 @@ impl QuorumState {
             election_timeout_ms: timeout_ms,
             election_timer: Timer::new(timeout_ms, now),
         };
-        Ok(self.enter(EpochState::Unattached(next), Some(log)))
+        Ok(self.transition_to(EpochState::Unattached(next), Some(log)))
     }
 
     /// Handles a truncation or a snapshot installation, which may have changed the voters. An
     /// unattached observer that has become a voter gets an election timeout like any other voter.
     /// That consumes one random number.
-    pub(super) fn log_replaced(
+    pub(super) fn on_log_change(
         &mut self,
         log: LogVoters<'_>,
         random: &mut impl Random,
@@ -371,7 +371,7 @@ impl QuorumState {
                 election_timer,
             }),
         };
-        Ok(self.enter(next, Some(log)))
+        Ok(self.transition_to(next, Some(log)))
     }
 
     /// Transitions to [`Prospective`] in the same epoch, to request pre-votes. The epoch's leader
@@ -400,7 +400,7 @@ impl QuorumState {
             high_watermark: self.state.high_watermark(),
             election_timer: Timer::new(self.config.random_election_timeout(random), now),
         };
-        Ok(self.enter(EpochState::Prospective(next), None))
+        Ok(self.transition_to(EpochState::Prospective(next), None))
     }
 
     /// Transitions to [`Candidate`] in the next epoch: the replica votes for itself.
@@ -425,7 +425,7 @@ impl QuorumState {
             high_watermark: self.state.high_watermark(),
             election_timer: Timer::new(self.config.random_election_timeout(random), now),
         };
-        Ok(self.enter(EpochState::Candidate(next), Some(log)))
+        Ok(self.transition_to(EpochState::Candidate(next), Some(log)))
     }
 
     /// Transitions to [`Leader`] of the same epoch. `epoch_start_offset` is the log end offset,
@@ -456,7 +456,7 @@ impl QuorumState {
             fetch_timeout_ms: self.config.fetch_timeout_ms,
         };
         let leader = Leader::new(election, now).map_err(|_| TransitionError::NotVoter)?;
-        Ok(self.enter(EpochState::Leader(leader), Some(log)))
+        Ok(self.transition_to(EpochState::Leader(leader), Some(log)))
     }
 
     /// Transitions to [`Follower`] of `leader_id`: in a higher epoch, or in the same one if no
@@ -502,9 +502,9 @@ impl QuorumState {
         let next = Follower {
             voted_key: self.vote_in(epoch),
             high_watermark: self.state.high_watermark(),
-            ..follower(&self.config, epoch, leader_id, leader_endpoints, log, now)
+            ..new_follower(&self.config, epoch, leader_id, leader_endpoints, log, now)
         };
-        Ok(self.enter(EpochState::Follower(next), Some(log)))
+        Ok(self.transition_to(EpochState::Follower(next), Some(log)))
     }
 
     /// Transitions to [`Resigned`] in the same epoch. Nothing is persisted: on disk the replica
@@ -524,8 +524,8 @@ impl QuorumState {
     ) -> Result<Entered, TransitionError> {
         let EpochState::Leader(leader) = &self.state else { return Err(self.wrong_state()) };
         let (epoch, local_id) = (leader.epoch(), leader.id());
-        let next = resigned(&self.config, epoch, local_id, preferred_successors, log, random, now);
-        Ok(self.enter(EpochState::Resigned(next), None))
+        let next = new_resigned(&self.config, epoch, local_id, preferred_successors, log, random, now);
+        Ok(self.transition_to(EpochState::Resigned(next), None))
     }
 }
 
@@ -589,14 +589,14 @@ fn initial_state(
     }
     match (stored.leader_id(), stored.voted_key()) {
         (Some(leader), _) if Some(leader) == config.local_id => {
-            EpochState::Resigned(resigned(config, epoch, leader, Vec::new(), log, random, now))
+            EpochState::Resigned(new_resigned(config, epoch, leader, Vec::new(), log, random, now))
         }
         (Some(leader), voted_key) => {
             let endpoints = log.voters.endpoints(leader);
             if endpoints.is_empty() {
                 return unattached(epoch, Some(leader), voted_key, random);
             }
-            let follower = follower(config, epoch, leader, endpoints, log, now);
+            let follower = new_follower(config, epoch, leader, endpoints, log, now);
             EpochState::Follower(Follower { voted_key, ..follower })
         }
         (None, Some(voted)) => match config.local_key().filter(|key| voted.matches(key)) {
@@ -616,7 +616,7 @@ fn initial_state(
 }
 
 /// A follower that has not voted and knows no high watermark.
-fn follower(
+fn new_follower(
     config: &QuorumConfig,
     epoch: i32,
     leader_id: i32,
@@ -625,7 +625,7 @@ fn follower(
     now: Monotonic,
 ) -> Follower {
     let fetch_timeout_ms = i64::from(config.fetch_timeout_ms);
-    let update_period = fetch_timeout_ms.saturating_mul(Follower::UPDATE_VOTER_PERIOD);
+    let update_period = fetch_timeout_ms.saturating_mul(Follower::UPDATE_VOTER_FACTOR);
     Follower {
         epoch,
         leader_id,
@@ -642,7 +642,7 @@ fn follower(
     }
 }
 
-fn resigned(
+fn new_resigned(
     config: &QuorumConfig,
     epoch: i32,
     local_id: i32,

@@ -73,9 +73,9 @@ pub use crate::kraft::voters::{
 
 #[doc(hidden)]
 #[deprecated(note = "a transition is made at once")]
-pub use ticket::{StaleTransition, Transition};
+pub use transition::{StaleTransition, Transition};
 
-mod ticket {
+mod transition {
     use crate::kraft::effect::Persist;
     use crate::kraft::epoch::EpochState;
     use thiserror::Error;
@@ -113,7 +113,7 @@ mod ticket {
 
 /// Two-step transitions: each is prepared first, and applied by [`commit`](Self::commit).
 impl QuorumState {
-    fn decide(
+    fn prepare(
         &self,
         enter: impl FnOnce(&mut Self) -> Result<Entered, TransitionError>,
     ) -> Result<Transition, TransitionError> {
@@ -148,7 +148,7 @@ impl QuorumState {
         random: &mut impl Random,
         now: Monotonic,
     ) -> Result<Transition, TransitionError> {
-        self.decide(|next| next.become_unattached(epoch, leader_id, log, random, now))
+        self.prepare(|next| next.become_unattached(epoch, leader_id, log, random, now))
     }
 
     /// See [`note_leader`](Self::note_leader).
@@ -161,7 +161,7 @@ impl QuorumState {
         log: LogVoters<'_>,
         now: Monotonic,
     ) -> Result<Transition, TransitionError> {
-        self.decide(|next| next.note_leader(leader_id, log, now))
+        self.prepare(|next| next.note_leader(leader_id, log, now))
     }
 
     /// See [`vote_for`](Self::vote_for).
@@ -176,7 +176,7 @@ impl QuorumState {
         random: &mut impl Random,
         now: Monotonic,
     ) -> Result<Transition, TransitionError> {
-        self.decide(|next| next.vote_for(epoch, key, log, random, now))
+        self.prepare(|next| next.vote_for(epoch, key, log, random, now))
     }
 
     /// See [`become_prospective`](Self::become_prospective).
@@ -189,7 +189,7 @@ impl QuorumState {
         random: &mut impl Random,
         now: Monotonic,
     ) -> Result<Transition, TransitionError> {
-        self.decide(|next| next.become_prospective(log, random, now))
+        self.prepare(|next| next.become_prospective(log, random, now))
     }
 
     /// See [`become_candidate`](Self::become_candidate).
@@ -202,7 +202,7 @@ impl QuorumState {
         random: &mut impl Random,
         now: Monotonic,
     ) -> Result<Transition, TransitionError> {
-        self.decide(|next| next.become_candidate(log, random, now))
+        self.prepare(|next| next.become_candidate(log, random, now))
     }
 
     /// See [`become_leader`](Self::become_leader).
@@ -215,7 +215,7 @@ impl QuorumState {
         log: LogVoters<'_>,
         now: Monotonic,
     ) -> Result<Transition, TransitionError> {
-        self.decide(|next| next.become_leader(epoch_start_offset, log, now))
+        self.prepare(|next| next.become_leader(epoch_start_offset, log, now))
     }
 
     /// See [`become_follower`](Self::become_follower).
@@ -231,7 +231,7 @@ impl QuorumState {
         log: LogVoters<'_>,
         now: Monotonic,
     ) -> Result<Transition, TransitionError> {
-        self.decide(|next| next.become_follower(epoch, leader_id, leader_endpoints, log, now))
+        self.prepare(|next| next.become_follower(epoch, leader_id, leader_endpoints, log, now))
     }
 
     /// See [`become_resigned`](Self::become_resigned).
@@ -245,7 +245,7 @@ impl QuorumState {
         random: &mut impl Random,
         now: Monotonic,
     ) -> Result<Transition, TransitionError> {
-        self.decide(|next| next.become_resigned(preferred_successors, log, random, now))
+        self.prepare(|next| next.become_resigned(preferred_successors, log, random, now))
     }
 
     /// The config.

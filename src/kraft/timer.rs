@@ -6,14 +6,14 @@ use crate::time::Monotonic;
 /// never goes backwards.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Timer {
-    set: Monotonic,
+    started_at: Monotonic,
     deadline: Monotonic,
 }
 
 impl Timer {
     /// A timer that expires in `ms` milliseconds.
     pub(super) fn new(ms: i64, now: Monotonic) -> Self {
-        Self { set: now, deadline: now.saturating_add(ms) }
+        Self { started_at: now, deadline: now.saturating_add(ms) }
     }
 
     pub(super) const fn deadline(self) -> Monotonic {
@@ -22,13 +22,13 @@ impl Timer {
 
     /// Milliseconds until the timer expires; 0 if it has expired.
     pub(super) fn remaining_ms(self, now: Monotonic) -> i64 {
-        self.deadline.millis_since(self.set.max(now))
+        self.deadline.millis_since(self.started_at.max(now))
     }
 
     /// Restarts the timer, to expire in `ms` milliseconds.
     pub(super) fn reset(&mut self, ms: i64, now: Monotonic) {
-        self.set = self.set.max(now);
-        self.deadline = self.set.saturating_add(ms);
+        self.started_at = self.started_at.max(now);
+        self.deadline = self.started_at.saturating_add(ms);
     }
 }
 

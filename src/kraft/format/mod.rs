@@ -152,7 +152,7 @@ impl FormatRequest<'_> {
         let has_controller = roles.has_controller();
         let controllers = self.initial_voters(has_controller, random)?;
         let listener = self.check_node()?;
-        let kraft_version = self.level()?;
+        let kraft_version = self.initial_kraft_version()?;
         let directories = self.new_directories(controllers.as_ref(), random)?;
         let voters = controllers.map(|controllers| controllers.to_voter_set(&listener));
         Ok(FormatPlan { kraft_version, directories, voters, has_controller })
@@ -216,7 +216,7 @@ impl FormatRequest<'_> {
     }
 
     /// The initial `kraft.version`. It does not depend on the release version (KAFKA-19719).
-    fn level(&self) -> Result<KRaftVersion, FormatError> {
+    fn initial_kraft_version(&self) -> Result<KRaftVersion, FormatError> {
         let is_dynamic = self.node.has_dynamic_quorum();
         let Some(level) = self.kraft_version else {
             return Ok(if is_dynamic { KRaftVersion::V1 } else { KRaftVersion::V0 });

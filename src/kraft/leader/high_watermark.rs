@@ -3,11 +3,11 @@
 use alloc::vec::Vec;
 
 /// Returns the largest end offset that a majority of voters has reached, given each voter's end
-/// offset in `ends`. -1 stands for an unknown offset; `None` if no majority has a known offset.
+/// offset in `offsets`. -1 means unknown. Returns `None` if no majority has a known offset.
 ///
 /// The leader advances its high watermark to this offset only if that commits a record of its own
-/// epoch: see [`Leader::high_watermark`](super::Leader::high_watermark). Reorders `ends`, so that
-/// nothing is allocated. O(voters).
+/// epoch: see [`Leader::high_watermark`](super::Leader::high_watermark). Reorders `offsets`, so
+/// that nothing is allocated. O(voters).
 ///
 /// ```
 /// use kafka_coordination::kraft::voter_changes::majority_end_offset;
@@ -16,12 +16,12 @@ use alloc::vec::Vec;
 /// assert_eq!(majority_end_offset(&mut [20, 15, 15, 10]), Some(15));
 /// assert_eq!(majority_end_offset(&mut [20, -1]), None);
 /// ```
-pub fn majority_end_offset(ends: &mut [i64]) -> Option<i64> {
-    let index = ends.len() / 2;
-    if index >= ends.len() {
+pub fn majority_end_offset(offsets: &mut [i64]) -> Option<i64> {
+    let index = offsets.len() / 2;
+    if index >= offsets.len() {
         return None;
     }
-    let (_, &mut end, _) = ends.select_nth_unstable_by(index, |one, other| other.cmp(one));
+    let (_, &mut end, _) = offsets.select_nth_unstable_by(index, |one, other| other.cmp(one));
     (end >= 0).then_some(end)
 }
 
@@ -50,10 +50,10 @@ impl HighWatermark {
 
     /// Advances the high watermark to the offset that a majority of voters has reached, if that
     /// offset is above both the high watermark and the epoch start offset. Returns the high
-    /// watermark if it moved. For `ends`, see [`majority_end_offset`].
-    pub(super) fn advance(&mut self, ends: impl Iterator<Item = i64>) -> Option<i64> {
+    /// watermark if it moved. For `offsets`, see [`majority_end_offset`].
+    pub(super) fn advance(&mut self, offsets: impl Iterator<Item = i64>) -> Option<i64> {
         self.scratch.clear();
-        self.scratch.extend(ends);
+        self.scratch.extend(offsets);
         let candidate = majority_end_offset(&mut self.scratch)?;
         self.scratch.clear();
         if candidate <= self.offset.unwrap_or(self.epoch_start_offset) {

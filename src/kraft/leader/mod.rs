@@ -178,9 +178,9 @@ pub struct Leader {
     /// The last reported log end offset of the leader. The end offset in the leader's own
     /// `ReplicaState` may be lower: a voter that is re-added without a directory id starts at the
     /// offset that it had when it was removed.
-    appended: i64,
+    log_end_offset: i64,
     /// The leader's flushed offset, up to which its own log counts towards the high watermark.
-    flushed: Option<i64>,
+    flushed_offset: Option<i64>,
     high_watermark: HighWatermark,
     /// The interval in which a majority must fetch.
     check_quorum: PeriodicTimer,
@@ -217,8 +217,8 @@ impl Leader {
             granting_voters: election.granting_voters,
             upgrade,
             replicas: Replicas::new(voters, local.key, now),
-            appended: epoch_start_offset,
-            flushed: None,
+            log_end_offset: epoch_start_offset,
+            flushed_offset: None,
             high_watermark: HighWatermark::new(epoch_start_offset),
             check_quorum: PeriodicTimer { timer: Timer::new(check_ms, now), period_ms: check_ms },
             // Due at once, and then every half fetch timeout, at least 1 ms apart.
@@ -276,8 +276,8 @@ impl Leader {
         if end_offset < 0 {
             return Err(LeaderError::NegativeOffset { offset: end_offset });
         }
-        self.appended = end_offset;
-        self.flushed = self.flushed.map(|flushed| flushed.min(end_offset));
+        self.log_end_offset = end_offset;
+        self.flushed_offset = self.flushed_offset.map(|flushed| flushed.min(end_offset));
         self.replicas.get_or_insert(self.local.key).end_offset = Some(end_offset);
         if self.replicas.set_voters(voters) {
             return Ok(self.advance_high_watermark());
@@ -295,13 +295,13 @@ impl Leader {
     /// - [`LeaderError::EndOffsetWentBack`]: the offset is below the previous flushed offset.
     /// - [`LeaderError::BeyondEnd`]: the offset is above the log end offset.
     pub fn flushed(&mut self, end_offset: i64) -> Result<Option<i64>, LeaderError> {
-        if let Some(from) = self.flushed.filter(|&from| end_offset < from) {
+        if let Some(from) = self.flushed_offset.filter(|&from| end_offset < from) {
             return Err(LeaderError::EndOffsetWentBack { from, to: end_offset });
         }
-        if end_offset > self.appended {
-            return Err(LeaderError::BeyondEnd { offset: end_offset, end: self.appended });
+        if end_offset > self.log_end_offset {
+            return Err(LeaderError::BeyondEnd { offset: end_offset, end: self.log_end_offset });
         }
-        self.flushed = Some(end_offset);
+        self.flushed_offset = Some(end_offset);
         Ok(self.advance_high_watermark())
     }
 
@@ -385,8 +385,8 @@ impl Leader {
     }
 
     fn advance_high_watermark(&mut self) -> Option<i64> {
-        let (leader, flushed) = (self.local.key, self.flushed);
-        let is_behind = flushed < Some(self.appended);
+        let (leader, flushed) = (self.local.key, self.flushed_offset);
+        let is_behind = flushed < Some(self.log_end_offset);
         let ends = self.replicas.voters.iter().map(|voter| {
             let is_leader = voter.state.key.matches(&leader);
             let end = voter.state.end_offset;
@@ -397,7 +397,7 @@ impl Leader {
 
     /// The latest voter set of the leader's log, committed or not. Majorities are counted over it.
     pub const fn voters(&self) -> &VoterSet {
-        self.replicas.set()
+        self.replicas.voter_set()
     }
 
     /// The state of each voter, by id.

@@ -98,7 +98,7 @@ impl ReplicaState {
 /// Voters, in the order of the voter set, and observers.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Replicas {
-    set: VoterSet,
+    voter_set: VoterSet,
     pub(super) voters: Vec<Voter>,
     pub(super) observers: Observers,
 }
@@ -111,18 +111,18 @@ pub(super) struct Voter {
 }
 
 impl Replicas {
-    /// Creates the initial state of each voter in `set`. There are no observers yet.
-    pub(super) fn new(set: VoterSet, leader: ReplicaKey, now: Monotonic) -> Self {
-        let voters = set.iter().map(|node| {
+    /// Creates the initial state of each voter in `voter_set`. There are no observers yet.
+    pub(super) fn new(voter_set: VoterSet, leader: ReplicaKey, now: Monotonic) -> Self {
+        let voters = voter_set.iter().map(|node| {
             let mut state = ReplicaState::new(node.key, node.endpoints.clone());
             state.has_acknowledged = node.key.id == leader.id;
             Voter { state, has_fetched: false }
         });
-        Self { voters: voters.collect(), observers: Observers::new(leader, now), set }
+        Self { voters: voters.collect(), observers: Observers::new(leader, now), voter_set }
     }
 
-    pub(super) const fn set(&self) -> &VoterSet {
-        &self.set
+    pub(super) const fn voter_set(&self) -> &VoterSet {
+        &self.voter_set
     }
 
     pub(super) fn voter(&self, id: i32) -> Option<&Voter> {
@@ -157,12 +157,12 @@ impl Replicas {
     ///
     /// Voters that remain keep their `has_fetched` flag for check-quorum. Returns whether the set
     /// has changed.
-    pub(super) fn set_voters(&mut self, set: &VoterSet) -> bool {
-        if self.set == *set {
+    pub(super) fn set_voters(&mut self, voter_set: &VoterSet) -> bool {
+        if self.voter_set == *voter_set {
             return false;
         }
         let mut old = mem::take(&mut self.voters);
-        for node in set {
+        for node in voter_set {
             let same_id = old.iter().position(|voter| voter.state.key.id == node.key.id);
             let voter = same_id.map(|index| old.remove(index));
             let voter = voter.filter(|voter| voter.state.key.matches(&node.key));
@@ -179,7 +179,7 @@ impl Replicas {
             state.endpoints = Endpoints::empty();
             self.observers.insert(state);
         }
-        self.set = set.clone();
+        self.voter_set = voter_set.clone();
         true
     }
 }
@@ -246,8 +246,8 @@ impl Observers {
         key: ReplicaKey,
         now: Monotonic,
     ) -> Option<&mut ReplicaState> {
-        let has_room = self.states.contains_key(&key) || self.has_room(now);
-        has_room.then(|| self.get_or_insert(key))
+        let has_capacity = self.states.contains_key(&key) || self.has_capacity(now);
+        has_capacity.then(|| self.get_or_insert(key))
     }
 
     /// Removes the observers whose session has expired.
@@ -262,7 +262,7 @@ impl Observers {
         self.iter().filter(move |state| is_active(state, self.leader, now))
     }
 
-    fn has_room(&mut self, now: Monotonic) -> bool {
+    fn has_capacity(&mut self, now: Monotonic) -> bool {
         if now.millis_since(self.last_expiry) >= EXPIRY_INTERVAL_MS {
             self.expire(now);
         }

@@ -108,7 +108,7 @@ impl ControlLog {
         match latest_snapshot {
             // The first read loads any snapshot, even the bootstrap checkpoint, which ends at 0.
             Some(id)
-                if self.next_offset == NOTHING_READ || self.is_behind(log_start_offset, id) =>
+                if self.next_offset == NOTHING_READ || self.needs_snapshot(log_start_offset, id) =>
             {
                 return NextRead::Snapshot(id);
             }
@@ -153,7 +153,7 @@ impl ControlLog {
         records: &[ControlRecord],
     ) -> Result<(), ControlLogError> {
         let count = i64::try_from(records.len()).unwrap_or(i64::MAX);
-        let next_offset = self.advance(base_offset, base_offset.checked_add(count))?;
+        let next_offset = self.check_position(base_offset, base_offset.checked_add(count))?;
         // The offsets are zipped second, so that none is computed past the last record's.
         for (record, offset) in records.iter().zip(base_offset..) {
             self.apply(offset, record)?;
@@ -168,7 +168,7 @@ impl ControlLog {
     /// [`ControlLogError::Position`] if the batch does not start at the next offset to read;
     /// nothing changes then.
     pub fn on_data(&mut self, base_offset: i64, last_offset: i64) -> Result<(), ControlLogError> {
-        self.next_offset = self.advance(base_offset, last_offset.checked_add(1))?;
+        self.next_offset = self.check_position(base_offset, last_offset.checked_add(1))?;
         Ok(())
     }
 
@@ -289,7 +289,7 @@ impl ControlLog {
     }
 
     /// Whether unread records were deleted from the log, and must be loaded from the snapshot.
-    const fn is_behind(&self, log_start_offset: i64, snapshot: OffsetAndEpoch) -> bool {
+    const fn needs_snapshot(&self, log_start_offset: i64, snapshot: OffsetAndEpoch) -> bool {
         self.next_offset < log_start_offset && self.next_offset < snapshot.offset
     }
 
@@ -299,7 +299,7 @@ impl ControlLog {
     }
 
     /// Checks that a batch starts at the read position, and returns the position after it.
-    fn advance(&self, base_offset: i64, end: Option<i64>) -> Result<i64, ControlLogError> {
+    fn check_position(&self, base_offset: i64, end: Option<i64>) -> Result<i64, ControlLogError> {
         let expected = self.log_position();
         let position = ControlLogError::Position { expected, base_offset };
         end.filter(|&end| base_offset == expected && end > base_offset).ok_or(position)

@@ -105,7 +105,7 @@ impl LogIndex {
 
     /// The largest epoch up to `epoch` that the log has, and that epoch's end offset.
     pub fn end_offset_for_epoch(&self, epoch: i32) -> OffsetAndEpoch {
-        match self.epochs.around(epoch) {
+        match self.epochs.floor_and_higher(epoch) {
             (_, None) => self.end(),
             (Some(floor), Some(next)) => OffsetAndEpoch::new(next.start_offset, floor.epoch),
             (None, Some(EpochEntry { start_offset, .. })) => {

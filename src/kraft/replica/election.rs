@@ -32,7 +32,7 @@ impl Replica {
                 replica.reply(id, Reply::Vote(Answer::failed(error)));
                 return Ok(());
             }
-            let (error, granted) = match replica.vote(request, context)? {
+            let (error, granted) = match replica.decide_vote(request, context)? {
                 Ok(granted) => (ErrorCode::None, granted),
                 Err(error) => (error, false),
             };
@@ -43,7 +43,7 @@ impl Replica {
     }
 
     /// Returns whether the vote is granted, or the error of the request.
-    fn vote(
+    fn decide_vote(
         &mut self,
         request: &VoteRequest,
         context: &mut Context<'_>,
@@ -110,7 +110,7 @@ impl Replica {
         if self.role() != ReplicaRole::Follower {
             self.drop_download();
         }
-        self.wake = Some(context.now);
+        self.next_poll = Some(context.now);
     }
 
     pub(super) fn become_unattached(
@@ -200,7 +200,7 @@ impl Replica {
                 self.become_candidate(context)
             }
             EpochState::Prospective(state) if state.tally().is_rejected() => {
-                self.lose_election(context)
+                self.on_pre_vote_lost(context)
             }
             EpochState::Candidate(state) if state.tally().is_granted() => {
                 self.become_leader(context)
@@ -211,7 +211,7 @@ impl Replica {
 
     /// Handles a lost pre-vote round: the prospective replica follows its last known leader again,
     /// or else becomes unattached.
-    pub(super) fn lose_election(&mut self, context: &mut Context<'_>) -> Result<(), Fatal> {
+    pub(super) fn on_pre_vote_lost(&mut self, context: &mut Context<'_>) -> Result<(), Fatal> {
         let state = self.quorum.state();
         let (epoch, leader) = (state.epoch(), state.leader_id());
         let endpoints = state.leader_endpoints().cloned().unwrap_or_default();

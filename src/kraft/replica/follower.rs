@@ -72,7 +72,7 @@ impl Replica {
                 let follower = replica.follower_mut();
                 if let Some(follower) = follower.filter(|it| it.leader_id() == *leader_id) {
                     follower.leader_resigned(backoff_ms, now);
-                    replica.wake = Some(now);
+                    replica.next_poll = Some(now);
                 }
             }
             let response = replica.response(header, error.unwrap_or(ErrorCode::None), ());
@@ -106,15 +106,15 @@ impl Replica {
     }
 
     /// Whether a message names a different leader for the current epoch than the known leader.
-    pub(super) fn contradicts_known_leader(&self, named: Option<i32>, epoch: i32) -> bool {
+    pub(super) fn contradicts_known_leader(&self, leader_id: Option<i32>, epoch: i32) -> bool {
         let known = self.leader_id();
-        epoch == self.quorum.epoch() && named.is_some() && known.is_some() && named != known
+        epoch == self.quorum.epoch() && leader_id.is_some() && known.is_some() && leader_id != known
     }
 
     /// Returns the leader's endpoints from the message or, if it has none, from the latest voter
     /// set.
-    pub(super) fn resolve_leader_endpoints(&self, leader_id: i32, named: &Endpoints) -> Endpoints {
-        if named.is_empty() { self.control.voters().endpoints(leader_id) } else { named.clone() }
+    pub(super) fn resolve_leader_endpoints(&self, leader_id: i32, received: &Endpoints) -> Endpoints {
+        if received.is_empty() { self.control.voters().endpoints(leader_id) } else { received.clone() }
     }
 
     /// Applies the leader and epoch of a message, if they are new. The caller has checked that the
@@ -231,7 +231,7 @@ impl Replica {
             endpoints: local.endpoints,
             supported_versions: local.supported_versions,
         });
-        self.send_change(request, context)
+        self.send_voter_change(request, context)
     }
 
     /// Polls a follower that is an observer. Returns the milliseconds until the next poll.
@@ -254,12 +254,12 @@ impl Replica {
                 endpoints: local.endpoints,
             }),
         };
-        self.send_change(request, context)
+        self.send_voter_change(request, context)
     }
 
     /// Sends a voter change request to the leader. Sending it restarts the update-voter timer,
     /// which delays the next request.
-    fn send_change(&mut self, request: Request, context: &mut Context<'_>) -> i64 {
+    fn send_voter_change(&mut self, request: Request, context: &mut Context<'_>) -> i64 {
         // If the leader has no known address for this listener, discover it by a bootstrap server.
         let Some(leader) = self.leader_node() else { return self.fetch_from_bootstrap(context) };
         let sent = self.send(leader, request, context);
@@ -340,7 +340,7 @@ impl Replica {
     /// only durable records.
     fn may_report_log_end(&self) -> bool {
         self.log_change.is_none()
-            && (!self.must_flush_fetched_records() || self.flushed >= self.log.end_offset())
+            && (!self.must_flush_fetched_records() || self.flushed_offset >= self.log.end_offset())
     }
 
     fn must_flush_fetched_records(&self) -> bool {
@@ -400,7 +400,7 @@ impl Replica {
                 && batch.last_offset < i64::MAX
                 && batch.epoch >= self.log.last_fetched_epoch();
             // A batch that does not continue the log is ignored, along with the remaining batches.
-            if !continues_log || batch.epoch > epoch || !self.record_batch(&batch) {
+            if !continues_log || batch.epoch > epoch || !self.index_batch(&batch) {
                 tracing::debug!(
                     base_offset = batch.base_offset,
                     epoch = batch.epoch,
@@ -409,7 +409,7 @@ impl Replica {
                 );
                 break;
             }
-            self.effect(ReplicaEffect::Append(batch));
+            self.push_effect(ReplicaEffect::Append(batch));
         }
         if self.must_flush_fetched_records() {
             self.flush();
@@ -422,7 +422,7 @@ impl Replica {
         if end_offset < high_watermark {
             return Err(Fatal::Diverged { offset: end_offset, high_watermark });
         }
-        self.change_log(ReplicaEffect::Truncate { end_offset });
+        self.start_log_change(ReplicaEffect::Truncate { end_offset });
         Ok(())
     }
 
@@ -435,7 +435,7 @@ impl Replica {
             // A newly elected leader may report a lower high watermark than this replica knew in an
             // earlier role.
             if high_watermark >= self.log.high_watermark() {
-                self.effect(ReplicaEffect::HighWatermark(high_watermark));
+                self.push_effect(ReplicaEffect::HighWatermark(high_watermark));
             }
             self.log.set_high_watermark(high_watermark);
         }

@@ -1,6 +1,6 @@
 //! The leader: serving and delaying fetches, from its election to its resignation.
 
-use super::voter_changes::Leading;
+use super::voter_changes::LeaderOnlyState;
 use super::writes::Accumulator;
 use super::{Context, Fatal, Replica};
 use crate::error_code::ErrorCode;
@@ -50,7 +50,7 @@ pub(super) struct DelayedFetches {
     fetches: BTreeMap<u64, DelayedFetch>,
     /// The deadline and sequence number of each fetch.
     deadlines: BTreeSet<(Monotonic, u64)>,
-    next: u64,
+    next_sequence: u64,
 }
 
 impl DelayedFetches {
@@ -65,8 +65,8 @@ impl DelayedFetches {
     /// deadline. So fetches with a very long `max_wait_ms` cannot displace the fetches of replicas,
     /// which wait for 500 ms.
     fn delay(&mut self, fetch: DelayedFetch) -> Option<DelayedFetch> {
-        let sequence = self.next;
-        self.next = sequence.wrapping_add(1);
+        let sequence = self.next_sequence;
+        self.next_sequence = sequence.wrapping_add(1);
         self.deadlines.insert((fetch.deadline, sequence));
         self.fetches.insert(sequence, fetch);
         if self.fetches.len() <= Self::MAX {
@@ -91,7 +91,7 @@ impl DelayedFetches {
 
 impl Replica {
     /// The first version of `Fetch` whose response has the leader's address.
-    const FETCH_WITH_NODES: i16 = 17;
+    const FETCH_NODES_VERSION: i16 = 17;
 
     /// Handles a `Fetch` of the metadata partition, at once or when there are records.
     ///
@@ -122,12 +122,12 @@ impl Replica {
             let (error, body) = if is_legal {
                 replica.serve_fetch(request, Some(batch_base), context)
             } else {
-                (ErrorCode::InvalidRequest, replica.no_records())
+                (ErrorCode::InvalidRequest, replica.empty_fetch_body())
             };
-            if error.is_none() && may_wait(request, &body) {
+            if error.is_none() && may_delay(request, &body) {
                 let deadline = now.saturating_add(request.max_wait_ms.into());
                 let (version, listener) = (header.version, header.listener.clone());
-                let evicted = replica.delayed.delay(DelayedFetch {
+                let evicted = replica.delayed_fetches.delay(DelayedFetch {
                     id,
                     header: RequestHeader {
                         cluster_id: None,
@@ -138,13 +138,13 @@ impl Replica {
                     request: request.clone(),
                     deadline,
                 });
-                replica.wake = replica.wake.map_or(Some(deadline), |wake| Some(wake.min(deadline)));
+                replica.next_poll = replica.next_poll.map_or(Some(deadline), |at| Some(at.min(deadline)));
                 if let Some(evicted) = evicted {
                     replica.complete_fetch(&evicted, context);
                 }
                 return Ok(());
             }
-            let response = replica.response_since(header, Self::FETCH_WITH_NODES, error, body);
+            let response = replica.versioned_response(header, Self::FETCH_NODES_VERSION, error, body);
             replica.reply(id, Reply::Fetch(response));
             if error == ErrorCode::UnknownLeaderEpoch {
                 return replica.maybe_start_election_in_fetcher_epoch(request, context);
@@ -161,7 +161,7 @@ impl Replica {
         batch_base: Option<i64>,
         context: &mut Context<'_>,
     ) -> (ErrorCode, FetchResponseBody) {
-        let mut body = self.no_records();
+        let mut body = self.empty_fetch_body();
         if let Some(error) = self.check_is_leader(request.leader_epoch) {
             return (error, body);
         }
@@ -208,7 +208,7 @@ impl Replica {
         Ok(())
     }
 
-    fn no_records(&self) -> FetchResponseBody {
+    fn empty_fetch_body(&self) -> FetchResponseBody {
         FetchedRecords {
             high_watermark: None,
             log_start_offset: self.log.start_offset(),
@@ -244,12 +244,12 @@ impl Replica {
         }
         let timeout_ms = i64::from(self.config.quorum.fetch_timeout_ms);
         let (epoch, now) = (self.quorum.epoch(), context.now);
-        let rejected = self.rejected.filter(|rejected| {
+        let rejected = self.rejected_fetches.filter(|rejected| {
             rejected.epoch == epoch && now.millis_since(rejected.latest) <= timeout_ms
         });
         let since = rejected.map_or(now, |rejected| rejected.since);
         if now.millis_since(since) < timeout_ms {
-            self.rejected = Some(RejectedFetches { epoch, since, latest: now });
+            self.rejected_fetches = Some(RejectedFetches { epoch, since, latest: now });
             return Ok(());
         }
         self.become_unattached(request.leader_epoch, None, context)?;
@@ -258,14 +258,14 @@ impl Replica {
 
     /// Completes all delayed fetches: there are new records, or the high watermark has moved.
     pub(super) fn complete_delayed_fetches(&mut self, context: &mut Context<'_>) {
-        for delayed in core::mem::take(&mut self.delayed).fetches.into_values() {
+        for delayed in core::mem::take(&mut self.delayed_fetches).fetches.into_values() {
             self.complete_fetch(&delayed, context);
         }
     }
 
     /// Completes the delayed fetches that have expired.
     pub(super) fn expire_delayed_fetches(&mut self, context: &mut Context<'_>) {
-        while let Some(delayed) = self.delayed.pop_expired(context.now) {
+        while let Some(delayed) = self.delayed_fetches.pop_expired(context.now) {
             self.complete_fetch(&delayed, context);
         }
     }
@@ -274,16 +274,16 @@ impl Replica {
     /// completing the fetch does not show that the fetcher is still alive.
     fn complete_fetch(&mut self, delayed: &DelayedFetch, context: &mut Context<'_>) {
         let (error, body) = self.serve_fetch(&delayed.request, None, context);
-        let response = self.response_since(&delayed.header, Self::FETCH_WITH_NODES, error, body);
+        let response = self.versioned_response(&delayed.header, Self::FETCH_NODES_VERSION, error, body);
         self.reply(delayed.id, Reply::Fetch(response));
     }
 
     /// Fails all delayed fetches.
     pub(super) fn fail_delayed_fetches(&mut self, error: ErrorCode) {
-        for delayed in core::mem::take(&mut self.delayed).fetches.into_values() {
-            let body = self.no_records();
+        for delayed in core::mem::take(&mut self.delayed_fetches).fetches.into_values() {
+            let body = self.empty_fetch_body();
             let response =
-                self.response_since(&delayed.header, Self::FETCH_WITH_NODES, error, body);
+                self.versioned_response(&delayed.header, Self::FETCH_NODES_VERSION, error, body);
             self.reply(delayed.id, Reply::Fetch(response));
         }
     }
@@ -300,15 +300,15 @@ impl Replica {
         self.on_transition(entered, context);
 
         self.log.start_epoch(epoch);
-        self.effect(ReplicaEffect::StartEpoch { epoch });
+        self.push_effect(ReplicaEffect::StartEpoch { epoch });
         let mut accumulator = Accumulator::new(epoch, end_offset, &self.config);
         // If the log's offsets are exhausted, the epoch's first batch cannot be written, so resign.
-        if accumulator.control(records).is_err()
+        if accumulator.append_control(records).is_err()
             && let Some(leader) = self.leader_mut()
         {
             leader.request_resignation();
         }
-        self.leading = Some(Leading::new(accumulator, &self.config));
+        self.leader_state = Some(LeaderOnlyState::new(accumulator, &self.config));
         self.connections.reset_all();
         Ok(())
     }
@@ -323,8 +323,8 @@ impl Replica {
         if is_shutting_down || must_resign {
             return self.resign_leadership(context).map(|()| 0);
         }
-        let change_wait = self.poll_changes(now);
-        let append_wait = self.write_appends(context)?;
+        let change_wait = self.poll_voter_changes(now);
+        let append_wait = self.append_due_batches(context)?;
         let begin_wait = self.begin_quorum_epoch(context);
         let Some(leader) = self.leader_mut() else { return Ok(0) };
         // The leader's own removal may just have been committed, which requests a resignation.
@@ -372,7 +372,7 @@ impl Replica {
         context: &mut Context<'_>,
     ) -> Result<(), Fatal> {
         self.log.set_high_watermark(high_watermark);
-        self.effect(ReplicaEffect::HighWatermark(high_watermark));
+        self.push_effect(ReplicaEffect::HighWatermark(high_watermark));
         self.on_high_watermark_for_changes(context.now);
         self.complete_delayed_fetches(context);
         self.update_listener()
@@ -421,7 +421,7 @@ impl Replica {
     }
 
     /// Records that a voter has responded to `BeginQuorumEpoch` or `EndQuorumEpoch`.
-    pub(super) fn acknowledged(&mut self, voter: i32) {
+    pub(super) fn on_quorum_epoch_response(&mut self, voter: i32) {
         match self.quorum.state_mut() {
             EpochState::Leader(leader) => leader.acknowledged(voter),
             EpochState::Resigned(resigned) => resigned.acknowledge(voter),
@@ -454,7 +454,7 @@ impl Replica {
 }
 
 /// Whether the fetch may be delayed, since the response would contain nothing new (KIP-1166).
-fn may_wait(request: &FetchRecordsRequest, body: &FetchResponseBody) -> bool {
+fn may_delay(request: &FetchRecordsRequest, body: &FetchResponseBody) -> bool {
     let is_new = match (request.high_watermark, body.high_watermark) {
         (KnownHighWatermark::Unsupported, _) | (_, None) => false,
         (KnownHighWatermark::Unknown, Some(_)) => true,

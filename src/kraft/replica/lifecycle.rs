@@ -122,19 +122,19 @@ impl Replica {
         let mut replica = Self {
             config,
             quorum: started.quorum,
-            flushed: end_offset,
+            flushed_offset: end_offset,
             log,
-            flushing: end_offset,
+            flush_requested_offset: end_offset,
             log_change: None,
             control,
             connections,
-            leading: None,
+            leader_state: None,
             download: None,
-            delayed: DelayedFetches::default(),
+            delayed_fetches: DelayedFetches::default(),
             listener: ListenerContext::new(),
-            rejected: None,
+            rejected_fetches: None,
             shutdown: None,
-            wake: Some(now),
+            next_poll: Some(now),
             effects: VecDeque::from([ReplicaEffect::Persist(started.persist)]),
             fatal: None,
             counters: Counters::default(),
@@ -163,16 +163,16 @@ impl Replica {
     ///
     /// `Send` effects are not included, since a request without a response times out.
     pub fn waits_for(&self) -> impl Iterator<Item = ReplicaEffect> {
-        let end_offset = self.flushing.min(self.log.end_offset());
-        let flush = (self.flushed < end_offset).then_some(ReplicaEffect::Flush { end_offset });
-        let others = [self.log_change.as_ref(), self.listener.delivered()];
+        let end_offset = self.flush_requested_offset.min(self.log.end_offset());
+        let flush = (self.flushed_offset < end_offset).then_some(ReplicaEffect::Flush { end_offset });
+        let others = [self.log_change.as_ref(), self.listener.pending_delivery()];
         flush.into_iter().chain(others.into_iter().flatten().cloned())
     }
 
     /// When to call [`handle_timeout`](Self::handle_timeout); at once, if that time has passed.
     /// `None` if no timer is running, or the replica has stopped.
     pub const fn next_deadline(&self) -> Option<Monotonic> {
-        if self.fatal.is_some() { None } else { self.wake }
+        if self.fatal.is_some() { None } else { self.next_poll }
     }
 
     /// Runs the work that is due: expires timeouts, sends requests, writes records.
@@ -185,7 +185,7 @@ impl Replica {
         }
         self.run(now, random, |replica, context| {
             if replica.complete_shutdown(context) {
-                replica.wake = None;
+                replica.next_poll = None;
                 return Ok(());
             }
             replica.expire_delayed_fetches(context);
@@ -198,9 +198,9 @@ impl Replica {
             let is_new = generation != replica.quorum.generation();
             let wait_ms = if is_new { i64::from(has_no_timeout) } else { wait_ms };
             let shutdown_ms = replica.shutdown.map(|it| it.deadline.millis_since(now));
-            let waits = [Some(wait_ms), replica.delayed.wait_ms(now), shutdown_ms];
+            let waits = [Some(wait_ms), replica.delayed_fetches.wait_ms(now), shutdown_ms];
             let wait_ms = waits.into_iter().flatten().min().unwrap_or(i64::MAX);
-            replica.wake = (wait_ms < i64::MAX).then(|| now.saturating_add(wait_ms));
+            replica.next_poll = (wait_ms < i64::MAX).then(|| now.saturating_add(wait_ms));
             Ok(())
         });
     }
@@ -212,7 +212,7 @@ impl Replica {
             EpochState::Follower(follower) => follower.update_voter_due(now),
             _ => false,
         };
-        !is_due && self.wake.is_none_or(|wake| wake > now)
+        !is_due && self.next_poll.is_none_or(|next_poll| next_poll > now)
     }
 
     /// Polls the current role. Returns the milliseconds until the next poll.
@@ -228,7 +228,7 @@ impl Replica {
                 remaining => Ok(self.fetch_from_bootstrap(context).min(remaining)),
             },
             EpochState::Prospective(state) => match state.remaining_election_ms(now) {
-                0 if self.shutdown.is_none() => self.lose_election(context).map(|()| 0),
+                0 if self.shutdown.is_none() => self.on_pre_vote_lost(context).map(|()| 0),
                 0 => Ok(self.request_votes(context)),
                 remaining => Ok(self.request_votes(context).min(remaining)),
             },
@@ -262,7 +262,7 @@ impl Replica {
             EpochState::Resigned(_) => return Ok(()),
             _ => return Err(ResignError::NotLeader { epoch }),
         }
-        self.wake = Some(now);
+        self.next_poll = Some(now);
         Ok(())
     }
 
@@ -272,7 +272,7 @@ impl Replica {
         if self.shutdown.is_none() {
             let deadline = now.saturating_add(timeout_ms.into());
             self.shutdown = Some(Shutdown { deadline, is_completed: false });
-            self.wake = Some(now);
+            self.next_poll = Some(now);
         }
     }
 
@@ -288,8 +288,8 @@ impl Replica {
             self.shutdown = Some(Shutdown { deadline, is_completed: true });
             // The only voter does not resign first.
             self.fail_delayed_fetches(ErrorCode::BrokerNotAvailable);
-            self.end_changes(context.now);
-            self.effect(ReplicaEffect::ShutdownCompleted { is_graceful: has_time });
+            self.abort_voter_change(context.now);
+            self.push_effect(ReplicaEffect::ShutdownCompleted { is_graceful: has_time });
         }
         is_over
     }

@@ -14,21 +14,21 @@ pub(super) struct ListenerContext {
     /// bootstrap checkpoint.
     next_offset: Option<i64>,
     /// The last delivery, until the state machine has applied it.
-    delivered: Option<ReplicaEffect>,
+    pending_delivery: Option<ReplicaEffect>,
     /// The leader id and epoch of the last `LeaderChanged` notification.
-    leader: (Option<i32>, i32),
+    last_notified: (Option<i32>, i32),
     /// Whether notifications are enabled. The first `update_listener` call enables them.
     is_listening: bool,
 }
 
 impl ListenerContext {
     pub(super) const fn new() -> Self {
-        Self { next_offset: None, delivered: None, leader: (None, 0), is_listening: false }
+        Self { next_offset: None, pending_delivery: None, last_notified: (None, 0), is_listening: false }
     }
 
     /// The delivery that the state machine has not applied yet.
-    pub(super) const fn delivered(&self) -> Option<&ReplicaEffect> {
-        self.delivered.as_ref()
+    pub(super) const fn pending_delivery(&self) -> Option<&ReplicaEffect> {
+        self.pending_delivery.as_ref()
     }
 }
 
@@ -38,7 +38,7 @@ impl Replica {
         self.run(now, random, |replica, _| {
             let listener = &mut replica.listener;
             listener.next_offset = listener.next_offset.max(Some(next_offset));
-            listener.delivered = None;
+            listener.pending_delivery = None;
             replica.update_listener()
         });
     }
@@ -59,7 +59,7 @@ impl Replica {
     }
 
     fn deliver(&mut self, high_watermark: i64) -> Result<(), Fatal> {
-        if self.listener.delivered.is_some() {
+        if self.listener.pending_delivery.is_some() {
             return Ok(());
         }
         let start = self.log.start_offset();
@@ -82,8 +82,8 @@ impl Replica {
     }
 
     fn queue_delivery(&mut self, effect: ReplicaEffect) {
-        self.listener.delivered = Some(effect.clone());
-        self.effect(effect);
+        self.listener.pending_delivery = Some(effect.clone());
+        self.push_effect(effect);
     }
 
     /// Notifies the state machine of a new leader. If this replica is the leader, the notification
@@ -92,7 +92,7 @@ impl Replica {
     pub(super) fn notify_leader_change(&mut self) {
         let state = self.quorum.state();
         let (leader_id, epoch) = (state.leader_id(), state.epoch());
-        let (last_leader_id, last_epoch) = self.listener.leader;
+        let (last_leader_id, last_epoch) = self.listener.last_notified;
         let is_new = epoch > last_epoch || leader_id.is_some() && last_leader_id.is_none();
         let may_notify = match state {
             EpochState::Resigned(_) => false,
@@ -102,8 +102,8 @@ impl Replica {
             _ => true,
         };
         if is_new && may_notify && self.listener.is_listening {
-            self.listener.leader = (leader_id, epoch);
-            self.effect(ReplicaEffect::LeaderChanged { leader_id, epoch });
+            self.listener.last_notified = (leader_id, epoch);
+            self.push_effect(ReplicaEffect::LeaderChanged { leader_id, epoch });
         }
     }
 }

@@ -41,7 +41,7 @@ use peers::Connections;
 use snapshots::Download;
 use stats::Counters;
 use thiserror::Error;
-use voter_changes::Leading;
+use voter_changes::LeaderOnlyState;
 
 /// Why a replica cannot continue: its own log or its peers contradict its state. It sends no
 /// responses and does nothing from then on, and the host drops it.
@@ -252,21 +252,21 @@ pub struct Replica {
     quorum: QuorumState,
     log: LogIndex,
     /// The offset up to which the log is durable, exclusive.
-    flushed: i64,
+    flushed_offset: i64,
     /// The end offset of the last `Flush` effect.
-    flushing: i64,
+    flush_requested_offset: i64,
     /// The truncation or snapshot installation whose completion the host has not reported yet.
     log_change: Option<ReplicaEffect>,
     control: ControlLog,
     connections: Connections,
-    leading: Option<Leading>,
+    leader_state: Option<LeaderOnlyState>,
     download: Option<Download>,
-    delayed: DelayedFetches,
-    rejected: Option<RejectedFetches>,
+    delayed_fetches: DelayedFetches,
+    rejected_fetches: Option<RejectedFetches>,
     listener: ListenerContext,
     shutdown: Option<Shutdown>,
     /// The next deadline; `None` if no timer is running.
-    wake: Option<Monotonic>,
+    next_poll: Option<Monotonic>,
     effects: VecDeque<ReplicaEffect>,
     fatal: Option<Fatal>,
     counters: Counters,

@@ -17,16 +17,16 @@ use core::num::NonZeroU32;
 
 /// The state of a connection that is not idle.
 #[derive(Clone, Copy, Debug)]
-enum Busy {
+enum ConnectionState {
     /// A request waits for its response.
-    Awaiting { id: u64, sent: Monotonic },
+    InFlight { id: u64, sent_at: Monotonic },
     /// The last request failed.
-    BackingOff { failed: Monotonic },
+    BackingOff { failed_at: Monotonic },
 }
 
 /// The outcome of an attempt to send a request.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Sent {
+pub(super) struct SendOutcome {
     /// The request's correlation id, if it was sent.
     pub(super) correlation: Option<Correlation>,
     /// Milliseconds until something may be sent to this node again.
@@ -39,7 +39,7 @@ pub(super) struct Sent {
 #[derive(Clone, Debug)]
 pub(super) struct Connections {
     /// By node id. A node without an entry is idle.
-    busy: BTreeMap<i32, Busy>,
+    states: BTreeMap<i32, ConnectionState>,
     bootstrap: Vec<Node>,
     retry_backoff_ms: i64,
     request_timeout_ms: i64,
@@ -53,7 +53,7 @@ impl Connections {
         request_timeout_ms: u32,
     ) -> Self {
         Self {
-            busy: BTreeMap::new(),
+            states: BTreeMap::new(),
             bootstrap,
             retry_backoff_ms: retry_backoff_ms.into(),
             // A request that times out at once would be retried in a busy loop.
@@ -63,10 +63,10 @@ impl Connections {
     }
 
     /// Milliseconds until the node is idle again.
-    fn remaining_ms(&self, busy: Busy, now: Monotonic) -> i64 {
-        let (since, limit) = match busy {
-            Busy::Awaiting { sent, .. } => (sent, self.request_timeout_ms),
-            Busy::BackingOff { failed } => (failed, self.retry_backoff_ms),
+    fn remaining_ms(&self, state: ConnectionState, now: Monotonic) -> i64 {
+        let (since, limit) = match state {
+            ConnectionState::InFlight { sent_at, .. } => (sent_at, self.request_timeout_ms),
+            ConnectionState::BackingOff { failed_at } => (failed_at, self.retry_backoff_ms),
         };
         limit.saturating_sub(now.millis_since(since)).max(0)
     }
@@ -79,42 +79,42 @@ impl Connections {
         request: Request,
         effects: &mut VecDeque<ReplicaEffect>,
         now: Monotonic,
-    ) -> Sent {
-        let busy = self.busy.get(&to.id).map_or(0, |busy| self.remaining_ms(*busy, now));
-        if busy > 0 {
-            return Sent { correlation: None, wait_ms: busy };
+    ) -> SendOutcome {
+        let wait_ms = self.states.get(&to.id).map_or(0, |state| self.remaining_ms(*state, now));
+        if wait_ms > 0 {
+            return SendOutcome { correlation: None, wait_ms };
         }
         let correlation = Correlation { node: to.id, id: self.next_id };
         self.next_id = self.next_id.wrapping_add(1);
-        self.busy.insert(to.id, Busy::Awaiting { id: correlation.id, sent: now });
+        self.states.insert(to.id, ConnectionState::InFlight { id: correlation.id, sent_at: now });
         effects.push_back(ReplicaEffect::Send { correlation, to, request });
-        Sent { correlation: Some(correlation), wait_ms: self.request_timeout_ms }
+        SendOutcome { correlation: Some(correlation), wait_ms: self.request_timeout_ms }
     }
 
     pub(super) fn has_timed_out(&self, node: i32, now: Monotonic) -> bool {
-        self.busy.get(&node).is_some_and(|busy| {
-            matches!(busy, Busy::Awaiting { .. }) && self.remaining_ms(*busy, now) == 0
+        self.states.get(&node).is_some_and(|state| {
+            matches!(state, ConnectionState::InFlight { .. }) && self.remaining_ms(*state, now) == 0
         })
     }
 
     pub(super) fn is_backing_off(&self, node: i32, now: Monotonic) -> bool {
-        self.busy.get(&node).is_some_and(|busy| {
-            matches!(busy, Busy::BackingOff { .. }) && self.remaining_ms(*busy, now) > 0
+        self.states.get(&node).is_some_and(|state| {
+            matches!(state, ConnectionState::BackingOff { .. }) && self.remaining_ms(*state, now) > 0
         })
     }
 
     /// Removes the connections that are idle again. Returns whether a request is in flight.
     pub(super) fn has_any_in_flight(&mut self, now: Monotonic) -> bool {
         self.remove_idle(now);
-        self.busy.values().any(|busy| matches!(busy, Busy::Awaiting { .. }))
+        self.states.values().any(|state| matches!(state, ConnectionState::InFlight { .. }))
     }
 
     /// Removes the entries whose backoff or request timeout has expired, so that nodes that were
     /// contacted only once do not accumulate.
     pub(super) fn remove_idle(&mut self, now: Monotonic) {
-        let mut busy = core::mem::take(&mut self.busy);
-        busy.retain(|_, busy| self.remaining_ms(*busy, now) > 0);
-        self.busy = busy;
+        let mut states = core::mem::take(&mut self.states);
+        states.retain(|_, state| self.remaining_ms(*state, now) > 0);
+        self.states = states;
     }
 
     /// Returns the first idle bootstrap server, searching from a random index; `None` while a
@@ -131,21 +131,21 @@ impl Connections {
         let start = usize::try_from(random.below(count)).unwrap_or_default();
         let (before, after) = self.bootstrap.split_at_checked(start)?;
         let mut ready = after.iter().chain(before);
-        ready.find(|node| !self.busy.contains_key(&node.id)).cloned()
+        ready.find(|node| !self.states.contains_key(&node.id)).cloned()
     }
 
     /// Milliseconds until a request may be sent to a bootstrap server.
     pub(super) fn bootstrap_backoff_ms(&mut self, now: Monotonic) -> i64 {
         self.remove_idle(now);
         let mut backoff = self.retry_backoff_ms;
-        for busy in self.busy.values() {
-            let remaining = self.remaining_ms(*busy, now);
-            match busy {
-                Busy::Awaiting { .. } => return remaining,
-                Busy::BackingOff { .. } => backoff = backoff.min(remaining),
+        for state in self.states.values() {
+            let remaining = self.remaining_ms(*state, now);
+            match state {
+                ConnectionState::InFlight { .. } => return remaining,
+                ConnectionState::BackingOff { .. } => backoff = backoff.min(remaining),
             }
         }
-        if self.bootstrap.iter().any(|node| !self.busy.contains_key(&node.id)) {
+        if self.bootstrap.iter().any(|node| !self.states.contains_key(&node.id)) {
             0
         } else {
             backoff
@@ -154,11 +154,11 @@ impl Connections {
 
     /// Whether this response is expected from the node.
     fn is_expected(&self, correlation: Correlation) -> bool {
-        matches!(self.busy.get(&correlation.node), Some(Busy::Awaiting { id, .. }) if *id == correlation.id)
+        matches!(self.states.get(&correlation.node), Some(ConnectionState::InFlight { id, .. }) if *id == correlation.id)
     }
 
     /// Sets the connection's state after a response, unless the response is no longer expected.
-    pub(super) fn received(
+    pub(super) fn on_response(
         &mut self,
         correlation: Correlation,
         connection: Connection,
@@ -168,32 +168,32 @@ impl Connections {
             return;
         }
         match connection {
-            Connection::Free => self.busy.remove(&correlation.node),
+            Connection::Free => self.states.remove(&correlation.node),
             Connection::BackOff => {
-                self.busy.insert(correlation.node, Busy::BackingOff { failed: now })
+                self.states.insert(correlation.node, ConnectionState::BackingOff { failed_at: now })
             }
         };
     }
 
     pub(super) fn reset(&mut self, node: i32) {
-        self.busy.remove(&node);
+        self.states.remove(&node);
     }
 
     /// Drops all requests in flight: their responses do not apply to the next state.
     pub(super) fn reset_all(&mut self) {
-        self.busy.clear();
+        self.states.clear();
     }
 }
 
 /// Why the handling of a response ends early.
-enum Stop {
+enum EarlyExit {
     /// The replica cannot continue.
     Fatal(Fatal),
     /// Only the response's epoch and leader matter, and they have been applied.
     Handled(Connection),
 }
 
-impl From<Fatal> for Stop {
+impl From<Fatal> for EarlyExit {
     fn from(fatal: Fatal) -> Self {
         Self::Fatal(fatal)
     }
@@ -215,12 +215,12 @@ impl Replica {
             if !replica.connections.is_expected(correlation) {
                 return Ok(());
             }
-            replica.wake = Some(now);
+            replica.next_poll = Some(now);
             let connection = match replica.dispatch_response(correlation, response, context) {
-                Ok(connection) | Err(Stop::Handled(connection)) => connection,
-                Err(Stop::Fatal(fatal)) => return Err(fatal),
+                Ok(connection) | Err(EarlyExit::Handled(connection)) => connection,
+                Err(EarlyExit::Fatal(fatal)) => return Err(fatal),
             };
-            replica.connections.received(correlation, connection, now);
+            replica.connections.on_response(correlation, connection, now);
             replica.update_listener()
         });
     }
@@ -230,7 +230,7 @@ impl Replica {
         correlation: Correlation,
         response: Response,
         context: &mut Context<'_>,
-    ) -> Result<Connection, Stop> {
+    ) -> Result<Connection, EarlyExit> {
         let source = correlation.node;
         let is_prospective = self.role() == ReplicaRole::Prospective;
         match response {
@@ -247,14 +247,14 @@ impl Replica {
             {
                 self.become_candidate(context)?;
             }
-            Response::Failed(error) => check_response(error)?,
+            Response::Failed(error) => handle_top_level_error(error)?,
             Response::Vote(response) => {
                 let granted = self.check_body(response, context)?;
                 self.handle_vote_response(source, granted, context)?;
             }
             Response::BeginQuorumEpoch(response) | Response::EndQuorumEpoch(response) => {
                 self.check_body(response, context)?;
-                self.acknowledged(source);
+                self.on_quorum_epoch_response(source);
             }
             Response::Fetch(response) => {
                 let fetched = self.check_body(response, context)?;
@@ -290,9 +290,9 @@ impl Replica {
     }
 
     /// The API-specific fields of a successful response.
-    fn check_body<T>(&mut self, response: Answer<T>, context: &mut Context<'_>) -> Result<T, Stop> {
+    fn check_body<T>(&mut self, response: Answer<T>, context: &mut Context<'_>) -> Result<T, EarlyExit> {
         let PartitionAnswer { error, body, .. } = self.check_partition(response, context)?;
-        if error.is_none() { Ok(body) } else { Err(Stop::Handled(Connection::BackOff)) }
+        if error.is_none() { Ok(body) } else { Err(EarlyExit::Handled(Connection::BackOff)) }
     }
 
     /// The data of the metadata partition. The caller still has to check its error.
@@ -300,12 +300,12 @@ impl Replica {
         &mut self,
         response: Answer<T>,
         context: &mut Context<'_>,
-    ) -> Result<PartitionAnswer<T>, Stop> {
+    ) -> Result<PartitionAnswer<T>, EarlyExit> {
         let Answer { error, partition, nodes } = response;
         if !error.is_none() {
-            check_response(error)?;
+            handle_top_level_error(error)?;
         }
-        let partition = partition.ok_or(Stop::Handled(Connection::BackOff))?;
+        let partition = partition.ok_or(EarlyExit::Handled(Connection::BackOff))?;
         let PartitionAnswer { error, leader_id, epoch, .. } = partition;
         // The response has the leader's address for the listener that the request was sent to.
         let endpoints = leader_id.map_or_else(Endpoints::empty, |leader_id| {
@@ -325,7 +325,7 @@ impl Replica {
         epoch: i32,
         endpoints: Endpoints,
         context: &mut Context<'_>,
-    ) -> Result<(), Stop> {
+    ) -> Result<(), EarlyExit> {
         // After a leader restarts with an empty disk, the other replicas still name it as leader.
         // It does not lead and cannot follow itself, so it treats the leader as unknown. Kafka
         // terminates on such a response until another leader is elected.
@@ -337,7 +337,7 @@ impl Replica {
         let local = self.quorum.epoch();
         // Back off here, whereas Kafka retries the request at once.
         if epoch < local || error == ErrorCode::UnknownLeaderEpoch {
-            return Err(Stop::Handled(Connection::BackOff));
+            return Err(EarlyExit::Handled(Connection::BackOff));
         }
         if epoch > local
             || matches!(error, ErrorCode::FencedLeaderEpoch | ErrorCode::NotLeaderOrFollower)
@@ -345,12 +345,12 @@ impl Replica {
             // `Deviation:` Kafka terminates here. One faulty peer must not stop a replica.
             if self.contradicts_known_leader(leader_id, epoch) {
                 tracing::warn!(epoch, ?leader_id, "a response names another leader of the epoch");
-                return Err(Stop::Handled(Connection::BackOff));
+                return Err(EarlyExit::Handled(Connection::BackOff));
             }
             let generation = self.quorum.generation();
             self.maybe_transition(leader_id, epoch, endpoints, context)?;
             let is_new = generation != self.quorum.generation();
-            return Err(Stop::Handled(if is_new { Connection::Free } else { Connection::BackOff }));
+            return Err(EarlyExit::Handled(if is_new { Connection::Free } else { Connection::BackOff }));
         }
         if let Some(leader_id) = leader_id {
             let known_leader = self.leader_id();
@@ -364,7 +364,7 @@ impl Replica {
                 self.become_follower(epoch, leader_id, endpoints, context)?;
             }
             if known_leader.is_none() || found_endpoints {
-                return if error.is_none() { Ok(()) } else { Err(Stop::Handled(Connection::Free)) };
+                return if error.is_none() { Ok(()) } else { Err(EarlyExit::Handled(Connection::Free)) };
             }
         }
         match error {
@@ -372,13 +372,13 @@ impl Replica {
             // This replica's requests are valid, so the peer is at fault.
             ErrorCode::BrokerNotAvailable
             | ErrorCode::InvalidRequest
-            | ErrorCode::InvalidVoterKey => Err(Stop::Handled(Connection::BackOff)),
+            | ErrorCode::InvalidVoterKey => Err(EarlyExit::Handled(Connection::BackOff)),
             _ => Ok(()),
         }
     }
 
     /// Sends a request to a node, unless one is in flight or the connection backs off.
-    pub(super) fn send(&mut self, to: Node, request: Request, context: &Context<'_>) -> Sent {
+    pub(super) fn send(&mut self, to: Node, request: Request, context: &Context<'_>) -> SendOutcome {
         self.connections.send(to, request, &mut self.effects, context.now)
     }
 
@@ -441,21 +441,21 @@ impl Replica {
         error: ErrorCode,
         body: T,
     ) -> Answer<T> {
-        self.response_since(header, 1, error, body)
+        self.versioned_response(header, 1, error, body)
     }
 
     /// As [`response`](Self::response), for an API whose response has the leader's address from
-    /// version `with_nodes_from` on.
-    pub(super) fn response_since<T>(
+    /// version `nodes_version` on.
+    pub(super) fn versioned_response<T>(
         &self,
         header: &RequestHeader<'_>,
-        with_nodes_from: i16,
+        nodes_version: i16,
         error: ErrorCode,
         body: T,
     ) -> Answer<T> {
         let state = self.quorum.state();
         let leader_id = state.leader_id();
-        let leader = leader_id.filter(|_| header.version >= with_nodes_from).and_then(|id| {
+        let leader = leader_id.filter(|_| header.version >= nodes_version).and_then(|id| {
             let endpoint = state.leader_endpoints()?.get(&header.listener)?;
             Some(Node::at(id, endpoint))
         });
@@ -468,10 +468,10 @@ impl Replica {
     }
 
     pub(super) fn reply(&mut self, request: RequestId, reply: Reply) {
-        self.effect(ReplicaEffect::Reply { request, reply });
+        self.push_effect(ReplicaEffect::Reply { request, reply });
     }
 
-    pub(super) fn effect(&mut self, effect: ReplicaEffect) {
+    pub(super) fn push_effect(&mut self, effect: ReplicaEffect) {
         self.effects.push_back(effect);
     }
 
@@ -484,7 +484,7 @@ impl Replica {
         };
         match self.effects.iter_mut().rev().find(|effect| !is_outgoing(effect)) {
             Some(ReplicaEffect::Persist(last)) => *last = persist,
-            _ => self.effect(ReplicaEffect::Persist(persist)),
+            _ => self.push_effect(ReplicaEffect::Persist(persist)),
         }
     }
 
@@ -508,9 +508,9 @@ impl Replica {
 }
 
 /// Handles the top-level error of a response. The rest of the response is ignored.
-const fn check_response(error: ErrorCode) -> Result<(), Stop> {
+const fn handle_top_level_error(error: ErrorCode) -> Result<(), EarlyExit> {
     Err(match error {
-        ErrorCode::ClusterAuthorizationFailed => Stop::Fatal(Fatal::Unauthorised),
-        _ => Stop::Handled(Connection::BackOff),
+        ErrorCode::ClusterAuthorizationFailed => EarlyExit::Fatal(Fatal::Unauthorised),
+        _ => EarlyExit::Handled(Connection::BackOff),
     })
 }

@@ -88,13 +88,13 @@ impl Replica {
         self.drop_download();
         if !self.log.snapshots().contains(&snapshot) {
             self.download = Some(Download { snapshot, position: 0 });
-            self.effect(ReplicaEffect::OpenSnapshot(snapshot));
+            self.push_effect(ReplicaEffect::OpenSnapshot(snapshot));
         }
     }
 
     pub(super) fn drop_download(&mut self) {
         if self.download.take().is_some() {
-            self.effect(ReplicaEffect::DropSnapshot);
+            self.push_effect(ReplicaEffect::DropSnapshot);
         }
     }
 
@@ -140,10 +140,10 @@ impl Replica {
             return false;
         };
         download.position = end;
-        self.effect(ReplicaEffect::WriteSnapshot(bytes));
+        self.push_effect(ReplicaEffect::WriteSnapshot(bytes));
         if end == size {
             self.download = None;
-            self.change_log(ReplicaEffect::InstallSnapshot(snapshot));
+            self.start_log_change(ReplicaEffect::InstallSnapshot(snapshot));
         }
         true
     }
@@ -161,18 +161,18 @@ impl Replica {
         self.run(now, random, |replica, context| {
             replica.log.add_snapshot(snapshot);
             if !replica.log.truncate_to_latest_snapshot() {
-                replica.log_replaced(context);
+                replica.finish_log_change(context);
                 return Ok(());
             }
             let end_offset = replica.log.end_offset();
-            replica.flushed = end_offset;
+            replica.flushed_offset = end_offset;
             let voters = replica.control.voters().clone();
             if replica.control.load_snapshot(end_offset, control_records).is_err() {
                 return Err(Fatal::SnapshotMissing { offset: end_offset });
             }
             tracing::info!(end_offset, epoch = snapshot.epoch, "log replaced by a snapshot");
             replica.report_voters(&voters);
-            replica.log_replaced(context);
+            replica.finish_log_change(context);
             replica.commit_as_follower(end_offset)
         });
     }

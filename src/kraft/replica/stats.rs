@@ -58,15 +58,15 @@ impl Replica {
             log_end_offset: self.log.end_offset(),
             voters: self.control.voters().len() as u64,
             observers: observers as u64,
-            delayed_fetches: self.delayed.len() as u64,
+            delayed_fetches: self.delayed_fetches.len() as u64,
             elections: self.counters.elections,
             leader_changes: self.counters.leader_changes,
             truncations: self.counters.truncations,
         }
     }
 
-    /// Counts and logs the transition from the state `left` to the current one.
-    pub(super) fn report_transition(&mut self, left: &EpochState) {
+    /// Counts and logs the transition from the state `previous` to the current one.
+    pub(super) fn report_transition(&mut self, previous: &EpochState) {
         let (epoch, leader_id) = (self.epoch(), self.leader_id());
         match self.role() {
             ReplicaRole::Candidate => {
@@ -74,7 +74,7 @@ impl Replica {
                 info!(epoch, "election started");
             }
             ReplicaRole::Resigned => info!(epoch, "leader resigned"),
-            _ if leader_id.is_some() && (left.epoch(), left.leader_id()) != (epoch, leader_id) => {
+            _ if leader_id.is_some() && (previous.epoch(), previous.leader_id()) != (epoch, leader_id) => {
                 self.counters.leader_changes = self.counters.leader_changes.saturating_add(1);
                 info!(epoch, leader_id, "leader elected");
             }

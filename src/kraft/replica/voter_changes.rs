@@ -11,8 +11,8 @@ use crate::kraft::leader::Leader;
 use crate::kraft::log::{ControlRecord, LogVoters};
 use crate::kraft::message::{AddVoter, Node, RemoveVoter, Request, Response, UpdateVoter};
 use crate::kraft::voter_changes::{
-    ChangeError, Changes, Connection, CurrentLeader, EffectSink, ProbeOutcome, Receiver,
-    ReceiverRole, UpgradeError, UpgradeMode, View, admit_add, admit_remove, admit_update,
+    ChangeError, ChangeHandler, Connection, CurrentLeader, EffectSink, ProbeOutcome, Receiver,
+    ReceiverRole, UpgradeError, UpgradeMode, LeaderView, admit_add, admit_remove, admit_update,
 };
 use crate::kraft::voters::{Endpoint, KRaftVersion};
 use crate::random::Random;
@@ -23,16 +23,16 @@ use alloc::vec::Vec;
 
 /// The leader-only state of a replica.
 #[derive(Clone, Debug)]
-pub(super) struct Leading {
+pub(super) struct LeaderOnlyState {
     pub(super) accumulator: Accumulator,
-    changes: Changes,
+    changes: ChangeHandler,
     /// The `ApiVersions` request to the voter of the change in progress.
     probe: Option<Correlation>,
 }
 
-impl Leading {
+impl LeaderOnlyState {
     pub(super) fn new(accumulator: Accumulator, config: &ReplicaConfig) -> Self {
-        let changes = Changes::new(config.request_timeout_ms, u64::MAX);
+        let changes = ChangeHandler::new(config.request_timeout_ms, u64::MAX);
         Self { accumulator, changes, probe: None }
     }
 }
@@ -64,7 +64,7 @@ impl EffectSink for ReplicaSink<'_> {
         if let Some(last) = self.probe.take() {
             // The change that sent the previous probe has ended, so free its connection. The voter
             // may not even be reachable at the probed address.
-            self.connections.received(last, Connection::Free, self.now);
+            self.connections.on_response(last, Connection::Free, self.now);
         }
         // Each id that a request names gets a connection entry, so prune the idle entries.
         self.connections.remove_idle(self.now);
@@ -75,7 +75,7 @@ impl EffectSink for ReplicaSink<'_> {
     }
 
     fn append(&mut self, records: Vec<ControlRecord>) -> Option<i64> {
-        let queued = self.accumulator.control(records);
+        let queued = self.accumulator.append_control(records);
         self.has_failed |= queued.is_err();
         queued.ok()
     }
@@ -175,29 +175,29 @@ impl Replica {
     fn start_change(
         &mut self,
         now: Monotonic,
-        handler: impl FnOnce(&mut Changes, View<'_>, &mut ReplicaSink<'_>),
+        handler: impl FnOnce(&mut ChangeHandler, LeaderView<'_>, &mut ReplicaSink<'_>),
     ) {
         self.with_changes(now, |changes, leader, log, sink| {
-            handler(changes, View { leader, log, now }, sink);
+            handler(changes, LeaderView { leader, log, now }, sink);
         });
-        self.wake = Some(now);
+        self.next_poll = Some(now);
     }
 
-    /// Calls `act` with the voter changes, if this replica leads.
+    /// Calls `handler` with the voter changes, if this replica leads.
     fn with_changes<T>(
         &mut self,
         now: Monotonic,
-        act: impl FnOnce(&mut Changes, &mut Leader, LogVoters<'_>, &mut ReplicaSink<'_>) -> T,
+        handler: impl FnOnce(&mut ChangeHandler, &mut Leader, LogVoters<'_>, &mut ReplicaSink<'_>) -> T,
     ) -> Option<T> {
-        let Self { leading: Some(leading), quorum, control, effects, connections, .. } = self
+        let Self { leader_state: Some(leader_state), quorum, control, effects, connections, .. } = self
         else {
             return None;
         };
         let EpochState::Leader(leader) = quorum.state_mut() else { return None };
-        let Leading { accumulator, changes, probe } = leading;
+        let LeaderOnlyState { accumulator, changes, probe } = leader_state;
         let has_failed = false;
         let mut sink = ReplicaSink { effects, connections, accumulator, probe, now, has_failed };
-        let result = act(changes, leader, LogVoters::from(&*control), &mut sink);
+        let result = handler(changes, leader, LogVoters::from(&*control), &mut sink);
         if sink.has_failed {
             leader.request_resignation();
         }
@@ -206,7 +206,7 @@ impl Replica {
 
     /// Expires a voter change that has timed out. Returns the milliseconds until the change in
     /// progress times out.
-    pub(super) fn poll_changes(&mut self, now: Monotonic) -> i64 {
+    pub(super) fn poll_voter_changes(&mut self, now: Monotonic) -> i64 {
         let deadline = self.with_changes(now, |changes, leader, _, sink| {
             changes.expire(leader, now, sink);
             changes.deadline()
@@ -222,12 +222,12 @@ impl Replica {
             leader.is_resignation_requested()
         });
         if resigns == Some(true) {
-            self.wake = Some(now);
+            self.next_poll = Some(now);
         }
     }
 
     pub(super) fn is_probe(&self, correlation: Correlation) -> bool {
-        self.leading.as_ref().is_some_and(|leading| leading.probe == Some(correlation))
+        self.leader_state.as_ref().is_some_and(|state| state.probe == Some(correlation))
     }
 
     /// Handles the response to an `ApiVersions` probe, or the probe's failure. An unexpected
@@ -262,13 +262,13 @@ impl Replica {
     }
 
     /// Fails the request of the current change, since the leader shuts down.
-    pub(super) fn end_changes(&mut self, now: Monotonic) {
+    pub(super) fn abort_voter_change(&mut self, now: Monotonic) {
         self.with_changes(now, |changes, leader, _, sink| changes.close(leader, sink));
     }
 
     /// Drops the leader-only state, and fails the request of a change in progress.
     pub(super) fn end_leadership(&mut self, leader: &Leader, now: Monotonic) {
-        if let Some(Leading { mut accumulator, mut changes, mut probe }) = self.leading.take() {
+        if let Some(LeaderOnlyState { mut accumulator, mut changes, mut probe }) = self.leader_state.take() {
             let (effects, connections) = (&mut self.effects, &mut self.connections);
             let (accumulator, probe, has_failed) = (&mut accumulator, &mut probe, false);
             let mut sink =
@@ -315,7 +315,7 @@ impl Replica {
             changes.upgrade(epoch, level, mode, leader, log, sink)
         });
         let is_upgrade = upgraded.unwrap_or(Err(UpgradeError::NotLeader))?;
-        self.wake = Some(now);
+        self.next_poll = Some(now);
         Ok(is_upgrade)
     }
 }

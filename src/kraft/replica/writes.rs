@@ -1,7 +1,7 @@
 //! Log writes: batching of a leader's records, and the host's reports that appends, flushes and
 //! truncations are complete.
 
-use super::voter_changes::Leading;
+use super::voter_changes::LeaderOnlyState;
 use super::{Context, Fatal, Replica};
 use crate::codec::BATCH_HEADER_SIZE;
 use crate::kraft::config::ReplicaConfig;
@@ -55,7 +55,7 @@ pub enum ReplicaAppendError {
 }
 
 /// The size of a record's attributes, timestamp delta (0), key length (null) and header count (0).
-const RECORD_FIXED: usize = 4;
+const RECORD_OVERHEAD: usize = 4;
 
 /// The batch that is being filled.
 #[derive(Clone, Debug)]
@@ -79,10 +79,10 @@ pub(super) struct Accumulator {
     next_offset: i64,
     open: Option<OpenBatch>,
     completed: VecDeque<LogBatch>,
-    linger: Option<Timer>,
+    linger_timer: Option<Timer>,
     /// The first offset that is prepared but not scheduled. Batches that reach this offset are not
     /// drained.
-    prepared: Option<i64>,
+    drain_offset: Option<i64>,
 }
 
 impl Accumulator {
@@ -95,8 +95,8 @@ impl Accumulator {
             next_offset,
             open: None,
             completed: VecDeque::new(),
-            linger: None,
-            prepared: None,
+            linger_timer: None,
+            drain_offset: None,
         }
     }
 
@@ -137,10 +137,10 @@ impl Accumulator {
             });
         }
         if !fits {
-            self.complete();
+            self.complete_batch();
         }
 
-        self.prepared.get_or_insert(self.next_offset);
+        self.drain_offset.get_or_insert(self.next_offset);
         match &mut self.open {
             Some(open) => {
                 open.records.extend(records);
@@ -154,19 +154,19 @@ impl Accumulator {
                 });
             }
         }
-        self.linger.get_or_insert_with(|| Timer::new(self.linger_ms, now));
+        self.linger_timer.get_or_insert_with(|| Timer::new(self.linger_ms, now));
         self.next_offset = next_offset;
         Ok(next_offset.saturating_sub(1))
     }
 
     /// Allows all prepared records to be drained once the linger time has expired.
     const fn schedule(&mut self) {
-        self.prepared = None;
+        self.drain_offset = None;
     }
 
     /// Queues a control batch, which is written as soon as all earlier batches are. Returns the
     /// offset of its last record.
-    pub(super) fn control(
+    pub(super) fn append_control(
         &mut self,
         records: Vec<ControlRecord>,
     ) -> Result<i64, ReplicaAppendError> {
@@ -174,7 +174,7 @@ impl Accumulator {
             return Err(ReplicaAppendError::Empty);
         }
         let next_offset = self.offset_after(records.len())?;
-        self.complete();
+        self.complete_batch();
         let base_offset = core::mem::replace(&mut self.next_offset, next_offset);
         let last_offset = next_offset.saturating_sub(1);
         self.completed.push_back(LogBatch {
@@ -193,8 +193,8 @@ impl Accumulator {
     }
 
     /// Closes the open batch and queues it for writing.
-    fn complete(&mut self) {
-        self.linger = None;
+    fn complete_batch(&mut self) {
+        self.linger_timer = None;
         if let Some(OpenBatch { base_offset, records, .. }) = self.open.take() {
             self.completed.push_back(LogBatch {
                 base_offset,
@@ -206,7 +206,7 @@ impl Accumulator {
     }
 
     fn is_writable(&self, batch: &LogBatch) -> bool {
-        self.prepared.is_none_or(|prepared| batch.last_offset < prepared)
+        self.drain_offset.is_none_or(|drain_offset| batch.last_offset < drain_offset)
     }
 
     /// Milliseconds until [`drain`](Self::drain) is due; [`i64::MAX`] if no batch is writable and
@@ -215,12 +215,12 @@ impl Accumulator {
         if self.completed.front().is_some_and(|batch| self.is_writable(batch)) {
             return 0;
         }
-        self.linger.map_or(i64::MAX, |linger| linger.remaining_ms(now))
+        self.linger_timer.map_or(i64::MAX, |timer| timer.remaining_ms(now))
     }
 
     /// The batches to write now, in order.
     fn drain(&mut self) -> Vec<LogBatch> {
-        self.complete();
+        self.complete_batch();
         let held = self.completed.iter().position(|batch| !self.is_writable(batch));
         self.completed.drain(..held.unwrap_or(self.completed.len())).collect()
     }
@@ -240,10 +240,10 @@ impl Replica {
         records: Vec<Bytes>,
         now: Monotonic,
     ) -> Result<i64, ReplicaAppendError> {
-        let leading = self.leading.as_mut().filter(|_| self.fatal.is_none());
-        let leading = leading.ok_or(ReplicaAppendError::NotLeader { epoch })?;
-        let last_offset = leading.accumulator.prepare(epoch, records, now)?;
-        self.wake = Some(now);
+        let leader_state = self.leader_state.as_mut().filter(|_| self.fatal.is_none());
+        let leader_state = leader_state.ok_or(ReplicaAppendError::NotLeader { epoch })?;
+        let last_offset = leader_state.accumulator.prepare(epoch, records, now)?;
+        self.next_poll = Some(now);
         Ok(last_offset)
     }
 
@@ -256,16 +256,16 @@ impl Replica {
     /// The replica does not lead.
     pub fn schedule_append(&mut self, now: Monotonic) -> Result<(), ReplicaAppendError> {
         let epoch = self.quorum.epoch();
-        let leading = self.leading.as_mut().ok_or(ReplicaAppendError::NotLeader { epoch })?;
-        leading.accumulator.schedule();
-        self.wake = Some(now);
+        let leader_state = self.leader_state.as_mut().ok_or(ReplicaAppendError::NotLeader { epoch })?;
+        leader_state.accumulator.schedule();
+        self.next_poll = Some(now);
         Ok(())
     }
 
     /// Writes the batches that are due. Returns the milliseconds until the next drain.
-    pub(super) fn write_appends(&mut self, context: &mut Context<'_>) -> Result<i64, Fatal> {
+    pub(super) fn append_due_batches(&mut self, context: &mut Context<'_>) -> Result<i64, Fatal> {
         let now = context.now;
-        let Some(Leading { accumulator, .. }) = &mut self.leading else { return Ok(i64::MAX) };
+        let Some(LeaderOnlyState { accumulator, .. }) = &mut self.leader_state else { return Ok(i64::MAX) };
         if accumulator.drain_in_ms(now) > 0 {
             return Ok(accumulator.drain_in_ms(now));
         }
@@ -274,10 +274,10 @@ impl Replica {
         let has_grown = !batches.is_empty();
         for batch in batches {
             let (base_offset, end_offset) = (batch.base_offset, self.log.end_offset());
-            if base_offset != end_offset || !self.record_batch(&batch) {
+            if base_offset != end_offset || !self.index_batch(&batch) {
                 return Err(Fatal::Gap { base_offset, end_offset });
             }
-            self.effect(ReplicaEffect::Append(batch));
+            self.push_effect(ReplicaEffect::Append(batch));
         }
         let end_offset = self.log.end_offset();
         let voters = self.control.voters().clone();
@@ -296,7 +296,7 @@ impl Replica {
 
     /// Records an appended batch: its control records, and the new log end offset. Returns whether
     /// it is valid.
-    pub(super) fn record_batch(&mut self, batch: &LogBatch) -> bool {
+    pub(super) fn index_batch(&mut self, batch: &LogBatch) -> bool {
         let recorded = match &batch.content {
             BatchContent::Control(records)
             | BatchContent::Encoded { control: Some(records), .. } => {
@@ -320,24 +320,24 @@ impl Replica {
     /// Queues a `Flush` effect if the log has unflushed records.
     pub(super) fn flush(&mut self) {
         let end_offset = self.log.end_offset();
-        if self.flushed < end_offset {
-            self.flushing = end_offset;
-            self.effect(ReplicaEffect::Flush { end_offset });
+        if self.flushed_offset < end_offset {
+            self.flush_requested_offset = end_offset;
+            self.push_effect(ReplicaEffect::Flush { end_offset });
         }
     }
 
     /// Reports that the log is durable up to `end_offset`, exclusive.
     pub fn flushed(&mut self, end_offset: i64, random: &mut dyn Random, now: Monotonic) {
         self.run(now, random, |replica, context| {
-            replica.flushed = replica.flushed.max(end_offset.min(replica.log.end_offset()));
-            let flushed = replica.flushed;
+            replica.flushed_offset = replica.flushed_offset.max(end_offset.min(replica.log.end_offset()));
+            let flushed = replica.flushed_offset;
             if let Some(leader) = replica.leader_mut() {
                 // The high watermark does not move before the leader has written in its epoch.
                 if let Ok(Some(high_watermark)) = leader.flushed(flushed) {
                     replica.commit_as_leader(high_watermark, context)?;
                 }
             } else {
-                replica.wake = Some(now);
+                replica.next_poll = Some(now);
             }
             Ok(())
         });
@@ -345,9 +345,9 @@ impl Replica {
 
     /// Makes the host truncate or replace the log. Until that is done, the log end offset and the
     /// voters are unknown.
-    pub(super) fn change_log(&mut self, effect: ReplicaEffect) {
+    pub(super) fn start_log_change(&mut self, effect: ReplicaEffect) {
         self.log_change = Some(effect.clone());
-        self.effect(effect);
+        self.push_effect(effect);
     }
 
     /// Reports that the log was truncated and ends at `end_offset`, which is at most the requested
@@ -363,18 +363,18 @@ impl Replica {
             replica.control.truncate_to(end_offset);
             replica.report_truncation(from);
             replica.report_voters(&voters);
-            replica.flushed = replica.flushed.min(end_offset);
-            replica.log_replaced(context);
+            replica.flushed_offset = replica.flushed_offset.min(end_offset);
+            replica.finish_log_change(context);
             Ok(())
         });
     }
 
     /// Resumes polling after a truncation or a snapshot installation has completed.
-    pub(super) fn log_replaced(&mut self, context: &mut Context<'_>) {
+    pub(super) fn finish_log_change(&mut self, context: &mut Context<'_>) {
         self.log_change = None;
-        self.wake = Some(context.now);
+        self.next_poll = Some(context.now);
         let latest = LogVoters::from(&self.control);
-        self.quorum.log_replaced(latest, &mut context.random, context.now);
+        self.quorum.on_log_change(latest, &mut context.random, context.now);
     }
 }
 
@@ -382,7 +382,7 @@ impl Replica {
 fn encoded_size(first: usize, records: &[Bytes]) -> usize {
     let sizes = (first..).zip(records).map(|(index, value)| {
         let length = value.len();
-        let body = RECORD_FIXED
+        let body = RECORD_OVERHEAD
             .saturating_add(varint_size(index))
             .saturating_add(varint_size(length))
             .saturating_add(length);

@@ -94,11 +94,11 @@ pub fn admit_update(
     SupportedVersions::new(min, max).map_err(|_| ChangeError::InvalidVersions { min, max })
 }
 
-fn check_cluster(named: Option<&str>, receiver: &Receiver<'_>) -> Result<(), ChangeError> {
-    match named {
-        Some(named) if named != receiver.cluster_id => Err(ChangeError::InconsistentClusterId {
+fn check_cluster(cluster_id: Option<&str>, receiver: &Receiver<'_>) -> Result<(), ChangeError> {
+    match cluster_id {
+        Some(cluster_id) if cluster_id != receiver.cluster_id => Err(ChangeError::InconsistentClusterId {
             expected: receiver.cluster_id.into(),
-            received: named.into(),
+            received: cluster_id.into(),
         }),
         _ => Ok(()),
     }
@@ -175,14 +175,14 @@ impl Situation<'_> {
         if !level.is_reconfiguration_supported() {
             return Err(ChangeError::UnsupportedVersion { level });
         }
-        self.log.committed(high_watermark)?;
+        self.log.committed_voters(high_watermark)?;
         Ok(())
     }
 }
 
 impl<'a> LogVoters<'a> {
     /// The voters, if they are in the log and committed.
-    fn committed(&self, high_watermark: i64) -> Result<&'a VoterSet, ChangeError> {
+    fn committed_voters(&self, high_watermark: i64) -> Result<&'a VoterSet, ChangeError> {
         let offset = self.offset.ok_or(ChangeError::VotersNotInLog)?;
         if offset >= high_watermark {
             return Err(ChangeError::UncommittedVoters { offset, high_watermark });
@@ -288,8 +288,8 @@ pub enum UpdatedVoters {
 
 /// Returns the voter set with an updated entry, given the voter's supported levels.
 ///
-/// `collected` are the leader's volatile voters at level 0 of `kraft.version`: the static voters
-/// with the updates of this epoch. Directory ids are not compared at that level.
+/// `volatile_voters` are used at level 0 of `kraft.version`: the static voters with the updates of
+/// this epoch. Directory ids are not compared at that level.
 ///
 /// # Errors
 /// In this order:
@@ -302,7 +302,7 @@ pub enum UpdatedVoters {
 /// - [`ChangeError::Voters`]: the replica is not a voter.
 pub fn decide_update(
     situation: &Situation<'_>,
-    collected: Option<&VoterSet>,
+    volatile_voters: Option<&VoterSet>,
     voter: VoterNode,
     supported: Option<SupportedVersions>,
 ) -> Result<UpdatedVoters, ChangeError> {
@@ -314,10 +314,10 @@ pub fn decide_update(
     check_level(log.kraft_version, id, supported)?;
     let high_watermark = situation.high_watermark.ok_or(ChangeError::HighWatermarkUnknown)?;
     if log.kraft_version.is_reconfiguration_supported() {
-        let voters = log.committed(high_watermark)?;
+        let voters = log.committed_voters(high_watermark)?;
         return Ok(UpdatedVoters::Write(voters.update_voter(voter)?));
     }
-    let expected = collected.ok_or(ChangeError::UpgradeUnderWay)?.clone();
+    let expected = volatile_voters.ok_or(ChangeError::UpgradeUnderWay)?.clone();
     let voters = expected.update_voter_ignoring_directory_id(voter)?;
     Ok(UpdatedVoters::Keep { expected, voters })
 }
@@ -354,7 +354,7 @@ pub enum UpgradeDecision {
     },
 }
 
-/// Decides on an upgrade to `level`, given the leader's volatile voters in `collected`.
+/// Decides on an upgrade to `level`, given the leader's volatile voters in `upgrade`.
 ///
 /// # Errors
 /// In this order:
@@ -366,10 +366,10 @@ pub enum UpgradeDecision {
 /// - [`UpgradeError::NoDirectoryId`].
 pub fn decide_upgrade(
     level: KRaftVersion,
-    collected: &Upgrade,
+    upgrade: &Upgrade,
     log: LogVoters<'_>,
 ) -> Result<UpgradeDecision, UpgradeError> {
-    if let Upgrade::Requested(requested) = *collected {
+    if let Upgrade::Requested(requested) = *upgrade {
         if requested == level {
             return Ok(UpgradeDecision::Nothing);
         }
@@ -382,7 +382,7 @@ pub fn decide_upgrade(
     if current > level {
         return Err(UpgradeError::Downgrade { current, requested: level });
     }
-    let Upgrade::Collecting(voters) = collected else {
+    let Upgrade::Collecting(voters) = upgrade else {
         return Err(UpgradeError::NothingCollected);
     };
     if !voters.ids().eq(log.voters.ids()) {

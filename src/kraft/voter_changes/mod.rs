@@ -27,7 +27,7 @@ pub use decision::{
     admit_remove, admit_update, check_add, check_update, decide_add, decide_remove, decide_update,
     decide_upgrade,
 };
-pub(super) use pending::{Changes, EffectSink, View};
+pub(super) use pending::{ChangeHandler, EffectSink, LeaderView};
 
 use crate::kraft::voters::{Endpoint, Endpoints, ListenerName};
 

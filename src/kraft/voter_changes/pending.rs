@@ -40,7 +40,7 @@ pub(in crate::kraft) trait EffectSink {
 
 /// The inputs of a decision on a request.
 #[derive(Clone, Copy, Debug)]
-pub(in crate::kraft) struct View<'a> {
+pub(in crate::kraft) struct LeaderView<'a> {
     pub(in crate::kraft) leader: &'a Leader,
     pub(in crate::kraft) log: LogVoters<'a>,
     pub(in crate::kraft) now: Monotonic,
@@ -49,19 +49,19 @@ pub(in crate::kraft) struct View<'a> {
 /// The voter changes of one leader's epoch, one at a time. Requests have already passed
 /// `admit_add`, `admit_remove` or `admit_update`.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(in crate::kraft) struct Changes {
+pub(in crate::kraft) struct ChangeHandler {
     timeout_ms: u32,
     lag_max: u64,
-    pending: Option<Pending>,
+    pending: Option<ActiveChange>,
     /// When a change in progress first blocked an addition or a removal. Cleared when an addition
     /// or a removal is accepted.
-    first_blocked: Option<Monotonic>,
-    written: LastVotersRecord,
+    first_blocked_at: Option<Monotonic>,
+    last_voters_record: LastVotersRecord,
 }
 
 /// A change that was accepted.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-struct Pending {
+struct ActiveChange {
     /// The request, until its response is sent.
     request: Option<RequestId>,
     /// The listener for the leader's endpoint in the response. Only for `UpdateRaftVoter`.
@@ -73,14 +73,14 @@ struct Pending {
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 enum Stage {
     /// The voter is probed with `ApiVersions` for its levels of `kraft.version`.
-    Probing(Probed),
+    Probing(ProbedChange),
     /// The record is queued for the log, or is in it and not committed.
     Writing(Acknowledge),
 }
 
 /// A change that continues when its voter has responded to `ApiVersions`.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-enum Probed {
+enum ProbedChange {
     Add { voter: ReplicaKey, endpoints: Endpoints, acknowledge: Acknowledge },
     Update(VoterNode),
 }
@@ -100,7 +100,7 @@ enum LastVotersRecord {
     At(i64),
 }
 
-impl Probed {
+impl ProbedChange {
     const fn voter_id(&self) -> i32 {
         match self {
             Self::Add { voter, .. } => voter.id,
@@ -109,21 +109,21 @@ impl Probed {
     }
 }
 
-impl Pending {
+impl ActiveChange {
     /// Whether an addition or a removal may preempt this change. That is allowed if the change has
     /// written nothing yet and was requested by the affected replica itself, which will retry.
     const fn is_preemptible(&self) -> bool {
         let Stage::Probing(probed) = &self.stage else { return false };
-        matches!(probed, Probed::Update(_) | Probed::Add { acknowledge: Acknowledge::Appended, .. })
+        matches!(probed, ProbedChange::Update(_) | ProbedChange::Add { acknowledge: Acknowledge::Appended, .. })
     }
 }
 
-impl Changes {
+impl ChangeHandler {
     /// Creates the state for a new epoch, with no change in progress. `lag_max` is the maximum lag
     /// of a new voter, in records.
     pub(in crate::kraft) const fn new(timeout_ms: u32, lag_max: u64) -> Self {
-        let written = LastVotersRecord::Nothing;
-        Self { timeout_ms, lag_max, pending: None, first_blocked: None, written }
+        let last_voters_record = LastVotersRecord::Nothing;
+        Self { timeout_ms, lag_max, pending: None, first_blocked_at: None, last_voters_record }
     }
 
     pub(in crate::kraft) const fn pending(&self) -> PendingChange {
@@ -154,7 +154,7 @@ impl Changes {
         request: RequestId,
         add: &AddVoter<'_>,
         endpoint: Endpoint,
-        view: View<'_>,
+        view: LeaderView<'_>,
         sink: &mut impl EffectSink,
     ) {
         self.expire(view.leader, view.now, sink);
@@ -165,7 +165,7 @@ impl Changes {
         }
         self.preempt(view.leader, sink);
         let (voter, endpoints, acknowledge) = (add.voter, add.endpoints.clone(), add.acknowledge);
-        let probed = Probed::Add { voter, endpoints, acknowledge };
+        let probed = ProbedChange::Add { voter, endpoints, acknowledge };
         self.probe(request, None, probed, endpoint, view, sink);
     }
 
@@ -174,7 +174,7 @@ impl Changes {
         &mut self,
         request: RequestId,
         voter: &ReplicaKey,
-        view: View<'_>,
+        view: LeaderView<'_>,
         sink: &mut impl EffectSink,
     ) {
         self.expire(view.leader, view.now, sink);
@@ -197,7 +197,7 @@ impl Changes {
         update: &UpdateVoter<'_>,
         supported_versions: SupportedVersions,
         default_listener: &ListenerName,
-        view: View<'_>,
+        view: LeaderView<'_>,
         sink: &mut impl EffectSink,
     ) {
         self.expire(view.leader, view.now, sink);
@@ -211,7 +211,7 @@ impl Changes {
         match endpoint {
             Ok(endpoint) => {
                 let (key, endpoints) = (update.voter, update.endpoints.clone());
-                let voter = Probed::Update(VoterNode { key, endpoints, supported_versions });
+                let voter = ProbedChange::Update(VoterNode { key, endpoints, supported_versions });
                 self.probe(request, Some(update.listener.clone()), voter, endpoint, view, sink);
             }
             Err(error) => {
@@ -267,7 +267,7 @@ impl Changes {
         leader: &Leader,
         now: Monotonic,
         sink: &mut impl EffectSink,
-    ) -> Option<Probed> {
+    ) -> Option<ProbedChange> {
         self.expire(leader, now, sink);
         match &self.pending.as_ref()?.stage {
             Stage::Probing(probed) => Some(probed.clone()),
@@ -278,7 +278,7 @@ impl Changes {
     /// Writes the change or, for an update at level 0 of `kraft.version`, completes it.
     fn resume(
         &mut self,
-        probed: Probed,
+        probed: ProbedChange,
         supported: Option<SupportedVersions>,
         leader: &mut Leader,
         log: LogVoters<'_>,
@@ -286,16 +286,16 @@ impl Changes {
         sink: &mut impl EffectSink,
     ) -> Result<(), ChangeError> {
         let voter = match probed {
-            Probed::Add { voter, endpoints, acknowledge } => {
+            ProbedChange::Add { voter, endpoints, acknowledge } => {
                 let progress = self.progress(&voter, leader, now);
                 let voters = decide_add(log, voter, endpoints, supported, progress)?;
                 self.write(voters, acknowledge, leader, sink);
                 return Ok(());
             }
-            Probed::Update(voter) => voter,
+            ProbedChange::Update(voter) => voter,
         };
         let key = voter.key;
-        let situation = self.situation(self.pending(), View { leader, log, now });
+        let situation = self.situation(self.pending(), LeaderView { leader, log, now });
         match decide_update(&situation, leader.volatile_voters(), voter, supported)? {
             // Acknowledge on append: the voter does not fetch while it waits for the response, and
             // the commit may need its fetch.
@@ -363,7 +363,7 @@ impl Changes {
         leader: &Leader,
         sink: &mut impl EffectSink,
     ) {
-        self.written = LastVotersRecord::At(offset);
+        self.last_voters_record = LastVotersRecord::At(offset);
         let stage = self.pending.as_ref().map(|pending| &pending.stage);
         if stage == Some(&Stage::Writing(Acknowledge::Appended)) {
             self.respond_pending(Ok(()), leader, sink);
@@ -381,9 +381,9 @@ impl Changes {
         sink: &mut impl EffectSink,
     ) {
         let Some(high_watermark) = leader.high_watermark() else { return };
-        if matches!(self.written, LastVotersRecord::At(offset) if offset < high_watermark) {
-            self.written = LastVotersRecord::Nothing;
-            let is_writing = |pending: &Pending| matches!(pending.stage, Stage::Writing(_));
+        if matches!(self.last_voters_record, LastVotersRecord::At(offset) if offset < high_watermark) {
+            self.last_voters_record = LastVotersRecord::Nothing;
+            let is_writing = |pending: &ActiveChange| matches!(pending.stage, Stage::Writing(_));
             if self.pending.as_ref().is_some_and(is_writing) {
                 self.finish(Ok(()), leader, sink);
             }
@@ -403,8 +403,8 @@ impl Changes {
     /// not block once an addition or a removal has been rejected with `ChangePending`, even if an
     /// earlier change caused that rejection.
     fn blocking_change(&self, now: Monotonic) -> PendingChange {
-        let is_preemptible = self.pending.as_ref().is_some_and(Pending::is_preemptible);
-        if is_preemptible && self.first_blocked.is_some_and(|before| before < now) {
+        let is_preemptible = self.pending.as_ref().is_some_and(ActiveChange::is_preemptible);
+        if is_preemptible && self.first_blocked_at.is_some_and(|before| before < now) {
             PendingChange::No
         } else {
             self.pending()
@@ -420,21 +420,21 @@ impl Changes {
         sink: &mut impl EffectSink,
     ) {
         if error == ChangeError::ChangePending {
-            self.first_blocked.get_or_insert(now);
+            self.first_blocked_at.get_or_insert(now);
         }
         sink.respond(request, Err(error), None);
     }
 
     /// Fails the change in progress, if any, in favour of an accepted addition or removal.
     fn preempt(&mut self, leader: &Leader, sink: &mut impl EffectSink) {
-        self.first_blocked = None;
+        self.first_blocked_at = None;
         self.finish(Err(ChangeError::ChangePending), leader, sink);
     }
 
     /// Builds the inputs of a decision, as if this leader's last voters record were in the log.
-    fn situation<'a>(&self, pending: PendingChange, view: View<'a>) -> Situation<'a> {
-        let View { leader, log, .. } = view;
-        let (pending, offset) = match self.written {
+    fn situation<'a>(&self, pending: PendingChange, view: LeaderView<'a>) -> Situation<'a> {
+        let LeaderView { leader, log, .. } = view;
+        let (pending, offset) = match self.last_voters_record {
             LastVotersRecord::Nothing => (pending, log.offset),
             LastVotersRecord::Queued => (PendingChange::Yes, log.offset),
             LastVotersRecord::At(offset) => (pending, log.offset.max(Some(offset))),
@@ -448,9 +448,9 @@ impl Changes {
         &mut self,
         request: RequestId,
         listener: Option<ListenerName>,
-        probed: Probed,
+        probed: ProbedChange,
         endpoint: Endpoint,
-        view: View<'_>,
+        view: LeaderView<'_>,
         sink: &mut impl EffectSink,
     ) {
         let id = probed.voter_id();
@@ -468,7 +468,7 @@ impl Changes {
         now: Monotonic,
     ) {
         let timer = Timer::new(self.timeout_ms.into(), now);
-        self.pending = Some(Pending { request: Some(request), listener, timer, stage });
+        self.pending = Some(ActiveChange { request: Some(request), listener, timer, stage });
     }
 
     /// Writes the voters of the change in progress.
@@ -494,7 +494,7 @@ impl Changes {
     ) {
         let has_voters = voters.is_some();
         if has_voters {
-            self.written = LastVotersRecord::Queued;
+            self.last_voters_record = LastVotersRecord::Queued;
         }
         let level = level.map(ControlRecord::KRaftVersion);
         let records = level.into_iter().chain(voters.map(ControlRecord::Voters)).collect();

@@ -5,7 +5,7 @@ use super::decision::{
     PendingChange, Receiver, ReceiverRole, UpgradeMode, admit_add, admit_remove, admit_update,
 };
 use super::error::{ChangeError, UpgradeError};
-use super::pending::{Changes, EffectSink, View};
+use super::pending::{ChangeHandler, EffectSink, LeaderView};
 use super::stats::ChangeStats;
 use crate::error_code::ErrorCode;
 use crate::kraft::config::{ReplicaConfigError, at_least};
@@ -138,7 +138,7 @@ pub enum Connection {
 
 /// The effects that the host has not polled yet, and the ids of the outstanding probe and append.
 #[derive(Clone, Debug, PartialEq, Eq)]
-struct Queue {
+struct EffectQueue {
     effects: VecDeque<ChangeEffect>,
     next_id: u64,
     probe: Option<ProbeId>,
@@ -147,7 +147,7 @@ struct Queue {
     counters: ChangeStats,
 }
 
-impl Queue {
+impl EffectQueue {
     const fn new() -> Self {
         Self {
             effects: VecDeque::new(),
@@ -165,7 +165,7 @@ impl Queue {
     }
 }
 
-impl EffectSink for Queue {
+impl EffectSink for EffectQueue {
     fn respond(
         &mut self,
         request: RequestId,
@@ -298,15 +298,15 @@ impl EffectSink for Queue {
 pub struct VoterChanges {
     config: ChangeConfig,
     is_shutting_down: bool,
-    changes: Changes,
-    queue: Queue,
+    changes: ChangeHandler,
+    queue: EffectQueue,
 }
 
 impl VoterChanges {
     /// Creates the state for a new epoch, with no change in progress.
     pub const fn new(config: ChangeConfig) -> Self {
-        let changes = Changes::new(config.request_timeout_ms, config.lag_max);
-        Self { config, is_shutting_down: false, changes, queue: Queue::new() }
+        let changes = ChangeHandler::new(config.request_timeout_ms, config.lag_max);
+        Self { config, is_shutting_down: false, changes, queue: EffectQueue::new() }
     }
 
     /// The next effect to execute.
@@ -337,7 +337,7 @@ impl VoterChanges {
         changes.expire(leader, now, queue);
         match admit_add(add, &config.receiver(leader, *is_shutting_down)) {
             Ok(endpoint) => {
-                changes.add(request, add, endpoint.clone(), View { leader, log, now }, queue);
+                changes.add(request, add, endpoint.clone(), LeaderView { leader, log, now }, queue);
             }
             Err(error) => queue.respond(request, Err(error), None),
         }
@@ -358,7 +358,7 @@ impl VoterChanges {
         let Self { config, is_shutting_down, changes, queue } = self;
         changes.expire(leader, now, queue);
         match admit_remove(remove, &config.receiver(leader, *is_shutting_down)) {
-            Ok(()) => changes.remove(request, &remove.voter, View { leader, log, now }, queue),
+            Ok(()) => changes.remove(request, &remove.voter, LeaderView { leader, log, now }, queue),
             Err(error) => queue.respond(request, Err(error), None),
         }
     }
@@ -380,7 +380,7 @@ impl VoterChanges {
         changes.expire(leader, now, queue);
         match admit_update(update, &config.receiver(leader, *is_shutting_down)) {
             Ok(supported) => {
-                let (listener, view) = (&config.default_listener, View { leader, log, now });
+                let (listener, view) = (&config.default_listener, LeaderView { leader, log, now });
                 changes.update(request, update, supported, listener, view, queue);
             }
             Err(error) => {

@@ -264,7 +264,7 @@ impl Host {
     }
 
     /// The characters, case-folded.
-    fn folded(&self) -> impl Iterator<Item = char> {
+    fn case_folded(&self) -> impl Iterator<Item = char> {
         self.0.chars().map(|letter| {
             if letter.is_ascii() {
                 return letter.to_ascii_lowercase();
@@ -282,7 +282,7 @@ fn single_char(mut letters: impl ExactSizeIterator<Item = char>) -> Option<char>
 
 impl PartialEq for Host {
     fn eq(&self, other: &Self) -> bool {
-        *self.0 == *other.0 || self.folded().eq(other.folded())
+        *self.0 == *other.0 || self.case_folded().eq(other.case_folded())
     }
 }
 
@@ -290,7 +290,7 @@ impl Eq for Host {}
 
 impl Hash for Host {
     fn hash<H: Hasher>(&self, state: &mut H) {
-        self.folded().for_each(|letter| letter.hash(state));
+        self.case_folded().for_each(|letter| letter.hash(state));
         // The terminator that `str` hashes too.
         state.write_u8(0xff);
     }

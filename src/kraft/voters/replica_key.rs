@@ -49,9 +49,9 @@ impl ReplicaKey {
         }
     }
 
-    /// Whether `presented` is the replica that this key names in a voter set or a vote.
+    /// Whether this key, from a voter set or a vote, identifies `replica`.
     ///
-    /// | this | presented | |
+    /// | this | `replica` | |
     /// | --- | --- | --- |
     /// | (1, none) | (1, none) | yes |
     /// | (1, none) | (1, A) | yes |
@@ -59,16 +59,16 @@ impl ReplicaKey {
     /// | (1, A) | (1, A) | yes |
     /// | (1, A) | (1, B) | no |
     /// | (1, A) | (2, A) | no |
-    pub fn matches(&self, presented: &Self) -> bool {
-        self.id == presented.id
-            && (self.directory_id.is_none() || self.directory_id == presented.directory_id)
+    pub fn matches(&self, replica: &Self) -> bool {
+        self.id == replica.id
+            && (self.directory_id.is_none() || self.directory_id == replica.directory_id)
     }
 }
 
 /// By id, then by directory id; none counts as zero.
 impl Ord for ReplicaKey {
     fn cmp(&self, other: &Self) -> Ordering {
-        let directories = || compare(self.directory_bits(), other.directory_bits());
+        let directories = || compare_ids(self.directory_bits(), other.directory_bits());
         self.id.cmp(&other.id).then_with(directories)
     }
 }
@@ -145,7 +145,7 @@ impl DirectoryId {
 }
 
 /// Compares the bits of two ids, of which zero stands for none.
-fn compare(a: u128, b: u128) -> Ordering {
+fn compare_ids(a: u128, b: u128) -> Ordering {
     // Flipping the sign bit of each half turns its signed order into an unsigned one.
     const SIGNS: u128 = 1 << 127 | 1 << 63;
     (a ^ SIGNS).cmp(&(b ^ SIGNS))
@@ -153,7 +153,7 @@ fn compare(a: u128, b: u128) -> Ordering {
 
 impl Ord for DirectoryId {
     fn cmp(&self, other: &Self) -> Ordering {
-        compare(self.as_u128(), other.as_u128())
+        compare_ids(self.as_u128(), other.as_u128())
     }
 }
 
@@ -188,7 +188,7 @@ impl From<DirectoryId> for Uuid {
 /// Writes Kafka's form: 22 characters of URL-safe base64.
 impl fmt::Display for DirectoryId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.pad(core::str::from_utf8(&base64_id::write(self.as_u128())).unwrap_or_default())
+        f.pad(core::str::from_utf8(&base64_id::encode(self.as_u128())).unwrap_or_default())
     }
 }
 
@@ -234,8 +234,8 @@ impl FromStr for DirectoryId {
         let characters = text.strip_suffix("==").unwrap_or(text).as_bytes();
         let characters =
             characters.try_into().map_err(|_| ParseDirectoryIdError::Length { length })?;
-        let read = base64_id::read(characters).map_err(
-            |base64_id::WrongCharacter { byte, position }| ParseDirectoryIdError::Character {
+        let read = base64_id::decode(characters).map_err(
+            |base64_id::InvalidCharacter { byte, position }| ParseDirectoryIdError::Character {
                 byte,
                 position,
             },

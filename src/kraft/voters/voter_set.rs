@@ -167,7 +167,7 @@ impl VoterSet {
             Ok(index) => return Err(self.duplicate(index, voter.key)),
             Err(index) => index,
         };
-        Ok(self.replaced(index..index, Some(&voter)))
+        Ok(self.spliced(index..index, Some(&voter)))
     }
 
     /// The set without a voter. The key must equal the voter's key exactly: the same directory id,
@@ -184,7 +184,7 @@ impl VoterSet {
         if self.len() == 1 {
             return Err(VoterChangeError::OnlyVoter { key: *key });
         }
-        Ok(self.replaced(index..index + 1, None))
+        Ok(self.spliced(index..index + 1, None))
     }
 
     /// Returns the set with the voter's entry replaced by `voter`. The new entry may add a missing
@@ -210,7 +210,7 @@ impl VoterSet {
         voter: VoterNode,
     ) -> Result<Self, VoterChangeError> {
         let Some(index) = self.index(voter.key.id) else { return Err(self.not_found(&voter.key)) };
-        Ok(self.replaced(index..index + 1, Some(&voter)))
+        Ok(self.spliced(index..index + 1, Some(&voter)))
     }
 
     /// Whether every majority of this set has a voter in common with every majority of the other
@@ -231,7 +231,7 @@ impl VoterSet {
     }
 
     /// The set with this range replaced by another voter, or by none.
-    fn replaced(&self, range: Range<usize>, by: Option<&VoterNode>) -> Self {
+    fn spliced(&self, range: Range<usize>, by: Option<&VoterNode>) -> Self {
         let before = self.voters.get(..range.start).unwrap_or_default();
         let after = self.voters.get(range.end..).unwrap_or_default();
         Self { voters: before.iter().chain(by).chain(after).cloned().collect() }
