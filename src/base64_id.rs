@@ -18,7 +18,7 @@ pub(crate) struct Decoded {
 }
 
 /// A byte that is not in the base64 alphabet.
-pub(crate) struct WrongCharacter {
+pub(crate) struct InvalidCharacter {
     pub(crate) byte: u8,
     pub(crate) position: usize,
 }
@@ -37,11 +37,11 @@ pub(crate) fn random(random: &mut (impl Random + ?Sized)) -> NonZeroU128 {
         FIXED | samples.fold(0, |bits, sample| bits << 16 | sample) & RANDOM_BITS
     };
     let mut candidates = core::iter::repeat_with(generate).take(MAX_ATTEMPTS);
-    candidates.find(|id| !write(id.get()).starts_with(b"-")).unwrap_or(FIXED)
+    candidates.find(|id| !encode(id.get()).starts_with(b"-")).unwrap_or(FIXED)
 }
 
 /// Encodes an id.
-pub(crate) fn write(mut bits: u128) -> [u8; LEN] {
+pub(crate) fn encode(mut bits: u128) -> [u8; LEN] {
     // 22 characters of 6 bits are 132: the last four bits of the last character are padding.
     let mut characters = [0; LEN];
     for (position, character) in characters.iter_mut().rev().enumerate() {
@@ -64,11 +64,11 @@ pub(crate) fn write(mut bits: u128) -> [u8; LEN] {
 }
 
 /// Decodes an id.
-pub(crate) fn read(characters: &[u8; LEN]) -> Result<Decoded, WrongCharacter> {
+pub(crate) fn decode(characters: &[u8; LEN]) -> Result<Decoded, InvalidCharacter> {
     let mut bits = 0_u128;
     let mut padding_bits = 0;
     for (position, &byte) in characters.iter().enumerate() {
-        let sextet = sextet(byte).ok_or(WrongCharacter { byte, position })?;
+        let sextet = sextet(byte).ok_or(InvalidCharacter { byte, position })?;
         if position + 1 < LEN {
             bits = bits << 6 | u128::from(sextet);
         } else {

@@ -84,10 +84,10 @@ impl CoordinatorError {
 
 /// A coordinator with the coordinator epoch in which it was created.
 #[derive(Clone, Debug)]
-struct Elected<M> {
+struct CoordinatorEntry<M> {
     epoch: i32,
     is_loading: bool,
-    machine: M,
+    coordinator: M,
 }
 
 /// The coordinators of one broker: one for each partition of `__consumer_offsets`, or of
@@ -116,7 +116,7 @@ struct Elected<M> {
 #[derive(Clone, Debug)]
 pub struct Coordinators<M> {
     partitions: u32,
-    elected: BTreeMap<u32, Elected<M>>,
+    elected: BTreeMap<u32, CoordinatorEntry<M>>,
     /// The highest leader epoch seen in an election or a resignation, by partition.
     epochs: BTreeMap<u32, i32>,
 }
@@ -128,23 +128,23 @@ impl<M> Coordinators<M> {
     }
 
     /// Reports that this broker leads a partition from this leader epoch on, and marks the
-    /// partition as loading. `machine` is its new coordinator. Returns the coordinator that the
-    /// host must close: the previous coordinator, or `machine` itself if the election is stale. An
+    /// partition as loading. `coordinator` is its new coordinator. Returns the coordinator that the
+    /// host must close: the previous one, or `coordinator` itself if the election is stale. An
     /// election with the current epoch reloads the partition. O(log partitions), like the methods
     /// below.
     ///
     /// Deviation: elections and resignations of an earlier epoch are ignored, as by Kafka's group
     /// coordinator. Kafka's transaction coordinator acts on them.
     #[doc(alias = "onElection")]
-    pub fn elected(&mut self, partition: u32, epoch: i32, machine: M) -> Option<M> {
+    pub fn elected(&mut self, partition: u32, epoch: i32, coordinator: M) -> Option<M> {
         let latest = self.epochs.entry(partition).or_insert(epoch);
         if epoch < *latest {
             debug!(partition, epoch, latest, "stale coordinator election ignored");
-            return Some(machine);
+            return Some(coordinator);
         }
         *latest = epoch;
-        let elected = Elected { epoch, is_loading: true, machine };
-        self.elected.insert(partition, elected).map(|former| former.machine)
+        let elected = CoordinatorEntry { epoch, is_loading: true, coordinator };
+        self.elected.insert(partition, elected).map(|previous| previous.coordinator)
     }
 
     /// Marks a partition as loaded. Returns whether the coordinator of this epoch was still
@@ -176,7 +176,7 @@ impl<M> Coordinators<M> {
         } else {
             self.epochs.remove(&partition);
         }
-        self.elected.remove(&partition).map(|elected| elected.machine)
+        self.elected.remove(&partition).map(|elected| elected.coordinator)
     }
 
     /// Returns the coordinator of a group id or transactional id.
@@ -194,28 +194,28 @@ impl<M> Coordinators<M> {
     pub fn get(&mut self, partition: u32) -> Result<&mut M, CoordinatorError> {
         match self.elected.get_mut(&partition) {
             None => Err(CoordinatorError::Elsewhere { partition }),
-            Some(Elected { is_loading: true, .. }) => Err(CoordinatorError::Loading { partition }),
-            Some(elected) => Ok(&mut elected.machine),
+            Some(CoordinatorEntry { is_loading: true, .. }) => Err(CoordinatorError::Loading { partition }),
+            Some(elected) => Ok(&mut elected.coordinator),
         }
     }
 
     /// The coordinator of a partition in this epoch, loaded or not.
     pub fn at(&mut self, partition: u32, epoch: i32) -> Option<&mut M> {
         let elected = self.elected.get_mut(&partition).filter(|elected| elected.epoch == epoch);
-        elected.map(|elected| &mut elected.machine)
+        elected.map(|elected| &mut elected.coordinator)
     }
 
     /// Iterates over the loaded coordinators, each with its partition and epoch, for example to
     /// merge their listings and deadlines.
     pub fn ready(&mut self) -> impl Iterator<Item = (u32, i32, &mut M)> {
         let ready = self.elected.iter_mut().filter(|(_, elected)| !elected.is_loading);
-        ready.map(|(&partition, elected)| (partition, elected.epoch, &mut elected.machine))
+        ready.map(|(&partition, elected)| (partition, elected.epoch, &mut elected.coordinator))
     }
 
     /// Iterates over all coordinators, loaded or not, by partition. Each must receive metadata
     /// updates.
     pub fn all(&mut self) -> impl Iterator<Item = &mut M> {
-        self.elected.values_mut().map(|elected| &mut elected.machine)
+        self.elected.values_mut().map(|elected| &mut elected.coordinator)
     }
 
     /// Whether any partition is being loaded. Listings of groups or transactions are then

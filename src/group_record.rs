@@ -44,7 +44,7 @@
 mod classic;
 mod consumer;
 mod error;
-mod format;
+mod strict_reader;
 mod key;
 mod offset;
 mod record;
@@ -75,9 +75,9 @@ pub use value::{ConsumerGroupMetadataValue, ShareGroupMetadataValue};
 
 use crate::codec::Reader;
 
-/// Reads the version of a value, and checks that it is in `0..=highest`.
-fn read_version(reader: &mut Reader<'_>, highest: i16) -> Result<i16, GroupRecordError> {
+/// Reads the version of a value, and checks that it is in `0..=max_version`.
+fn read_version(reader: &mut Reader<'_>, max_version: i16) -> Result<i16, GroupRecordError> {
     let version = reader.int16("version")?;
-    let is_known = (0..=highest).contains(&version);
+    let is_known = (0..=max_version).contains(&version);
     if is_known { Ok(version) } else { Err(GroupRecordError::Version { version }) }
 }

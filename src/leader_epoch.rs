@@ -170,7 +170,7 @@ impl LeaderEpochs {
         if self.latest()?.epoch == epoch {
             return Some(OffsetAndEpoch::new(log_end_offset, epoch));
         }
-        let (floor, higher) = self.around(epoch);
+        let (floor, higher) = self.floor_and_higher(epoch);
         Some(OffsetAndEpoch::new(higher?.start_offset, floor.map_or(epoch, |floor| floor.epoch)))
     }
 
@@ -190,7 +190,7 @@ impl LeaderEpochs {
 
     /// Returns the floor entry, with the largest epoch up to `epoch`, and the entry with the next
     /// higher epoch.
-    pub(crate) fn around(&self, epoch: i32) -> (Option<EpochEntry>, Option<EpochEntry>) {
+    pub(crate) fn floor_and_higher(&self, epoch: i32) -> (Option<EpochEntry>, Option<EpochEntry>) {
         let above = self.entries.partition_point(|entry| entry.epoch <= epoch);
         let floor = above.checked_sub(1).and_then(|index| self.entries.get(index));
         (floor.copied(), self.entries.get(above).copied())

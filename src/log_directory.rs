@@ -47,7 +47,7 @@ impl LogDirectoryId {
     /// Parses Kafka's form, 22 characters of URL-safe base64, with or without padding.
     pub fn parse(string: &str) -> Option<Self> {
         let characters = string.strip_suffix("==").unwrap_or(string).as_bytes();
-        Some(Self::from_u128(base64_id::read(characters.try_into().ok()?).ok()?.bits))
+        Some(Self::from_u128(base64_id::decode(characters.try_into().ok()?).ok()?.bits))
     }
 
     /// Whether Kafka reserves the id, so that no real directory can have it.
@@ -88,7 +88,7 @@ impl From<LogDirectoryId> for Uuid {
 /// Writes Kafka's form: 22 characters of URL-safe base64.
 impl fmt::Display for LogDirectoryId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.pad(core::str::from_utf8(&base64_id::write(self.as_u128())).unwrap_or_default())
+        f.pad(core::str::from_utf8(&base64_id::encode(self.as_u128())).unwrap_or_default())
     }
 }
 

@@ -40,14 +40,14 @@ const MAX_SAMPLES: u32 = 64;
 impl<R: Rng + ?Sized> Random for R {
     fn below(&mut self, bound: NonZeroU32) -> u32 {
         let bound = bound.get();
-        let rest = bound.wrapping_neg() % bound;
+        let remainder = bound.wrapping_neg() % bound;
         let mut number = 0;
         for _ in 0..MAX_SAMPLES {
             // The high half of sample * bound is the sample's bucket, and the low half is its
             // position in the bucket.
             let product = u64::from(self.next_u32()) * u64::from(bound);
             number = u32::try_from(product >> 32).unwrap_or_default();
-            if product & u64::from(u32::MAX) >= u64::from(rest) {
+            if product & u64::from(u32::MAX) >= u64::from(remainder) {
                 break;
             }
         }
@@ -155,10 +155,10 @@ mod tests {
     /// Counts the accepted 32-bit samples that give `number`. It need not try all 2^32, because the
     /// samples that give one number are consecutive.
     fn accepted(bound: u64, number: u64) -> u64 {
-        let rest = (1 << 32) % bound;
+        let remainder = (1 << 32) % bound;
         let first = (number << 32).div_ceil(bound);
         let after = ((number + 1) << 32).div_ceil(bound);
-        (first..after).filter(|draw| (draw * bound) % (1 << 32) >= rest).count() as u64
+        (first..after).filter(|draw| (draw * bound) % (1 << 32) >= remainder).count() as u64
     }
 
     #[test]
@@ -174,11 +174,11 @@ mod tests {
     #[test]
     fn a_draw_is_rejected_exactly_as_the_count_predicts() {
         let bound = (1_u64 << 31) + 1;
-        let rest = (1_u64 << 32) % bound;
+        let remainder = (1_u64 << 32) % bound;
         for draw in [0, 1, 2, 3, 1 << 30, 1 << 31, u32::MAX - 1, u32::MAX] {
             let mut rng = Script::new([draw, 5]);
             below(&mut rng, u32::try_from(bound).unwrap());
-            let accepted = (u64::from(draw) * bound) % (1 << 32) >= rest;
+            let accepted = (u64::from(draw) * bound) % (1 << 32) >= remainder;
             assert_eq!(rng.drawn == 1, accepted, "draw {draw}");
         }
     }

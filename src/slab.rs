@@ -59,7 +59,7 @@ impl<T> Slab<T> {
     }
 
     /// Reinserts a removed entry under its former key. Returns whether the key was free.
-    fn put_back(&mut self, key: u32, entry: T) -> bool {
+    fn restore(&mut self, key: u32, entry: T) -> bool {
         let Some(position) = self.free.iter().rposition(|&free| free == key) else { return false };
         self.free.remove(position);
         if let Some(slot) = self.slots.get_mut(key as usize) {
@@ -208,8 +208,8 @@ impl<T: Named<N>, N: AsRef<[u8]> + ?Sized> Registry<T, N> {
     }
 
     /// Restores a removed entry under the key that it had. Does nothing if the key is taken.
-    pub(crate) fn put_back(&mut self, key: u32, entry: T) {
-        if self.entries.put_back(key, entry) {
+    pub(crate) fn restore(&mut self, key: u32, entry: T) {
+        if self.entries.restore(key, entry) {
             self.add_to_index(key);
         }
     }
@@ -267,8 +267,8 @@ mod tests {
         );
 
         let (first, second) = (registry.remove(3), registry.remove(5));
-        registry.put_back(3, first.unwrap());
-        registry.put_back(3, second.unwrap());
+        registry.restore(3, first.unwrap());
+        registry.restore(3, second.unwrap());
         assert_eq!((registry.find("name 3"), registry.find("name 5")), (Some(3), None));
         assert_eq!(insert(&mut registry, "one more"), 5);
     }

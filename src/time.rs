@@ -119,19 +119,19 @@ impl Default for SystemClock {
 #[cfg(feature = "std")]
 impl Clock for SystemClock {
     fn monotonic(&self) -> Monotonic {
-        Monotonic(saturated(self.origin.elapsed().as_millis()))
+        Monotonic(saturating_i64(self.origin.elapsed().as_millis()))
     }
 
     fn timestamp(&self) -> Timestamp {
         Timestamp(match SystemTime::now().duration_since(UNIX_EPOCH) {
-            Ok(after) => saturated(after.as_millis()),
-            Err(before) => -saturated(before.duration().as_millis()),
+            Ok(after) => saturating_i64(after.as_millis()),
+            Err(before) => -saturating_i64(before.duration().as_millis()),
         })
     }
 }
 
 #[cfg(feature = "std")]
-fn saturated(ms: u128) -> i64 {
+fn saturating_i64(ms: u128) -> i64 {
     i64::try_from(ms).unwrap_or(i64::MAX)
 }
 

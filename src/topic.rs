@@ -86,7 +86,7 @@ impl From<TopicId> for Uuid {
 /// Writes Kafka's form: [`TEXT_LEN`](Self::TEXT_LEN) characters of URL-safe base64.
 impl fmt::Display for TopicId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let text = base64_id::write(self.as_u128());
+        let text = base64_id::encode(self.as_u128());
         f.pad(core::str::from_utf8(&text).unwrap_or_default())
     }
 }
@@ -128,8 +128,8 @@ impl FromStr for TopicId {
         let characters = text.as_bytes().try_into();
         let characters =
             characters.map_err(|_| ParseTopicIdError::Length { length: text.len() })?;
-        let id = base64_id::read(characters).map_err(
-            |base64_id::WrongCharacter { byte, position }| ParseTopicIdError::Character {
+        let id = base64_id::decode(characters).map_err(
+            |base64_id::InvalidCharacter { byte, position }| ParseTopicIdError::Character {
                 byte,
                 position,
             },

@@ -14,13 +14,13 @@ use crate::time::Timestamp;
 const WRITE_VERSION: i16 = 3;
 
 /// The highest version of a value, and the first one with tagged fields.
-const FLEXIBLE: i16 = 4;
+const FLEXIBLE_VERSION: i16 = 4;
 
 /// The rebalance timeout of a version 0 value, which lacks the field.
 const NO_REBALANCE_TIMEOUT: i32 = -1;
 
 /// The sentinel for no state timestamp. Versions 0 and 1 lack the field.
-const NO_TIME: i64 = -1;
+const NO_TIMESTAMP: i64 = -1;
 
 /// A classic group at the end of a rebalance.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -76,7 +76,7 @@ impl<'a> GroupMetadataValue<'a> {
     /// [`TextTooLong`]. Nothing was written.
     pub fn encode(&self, version: i16, out: &mut Vec<u8>) -> Result<(), TextTooLong> {
         let start = out.len();
-        self.put(version.clamp(0, FLEXIBLE), out).inspect_err(|_| out.truncate(start))
+        self.put(version.clamp(0, FLEXIBLE_VERSION), out).inspect_err(|_| out.truncate(start))
     }
 
     fn put(&self, version: i16, out: &mut Vec<u8>) -> Result<(), TextTooLong> {
@@ -86,10 +86,10 @@ impl<'a> GroupMetadataValue<'a> {
         put_string(version, self.protocol, "a protocol", out)?;
         put_string(version, self.leader, "a member id", out)?;
         if version >= 2 {
-            let time = self.state_time.map_or(NO_TIME, Timestamp::as_millis);
+            let time = self.state_time.map_or(NO_TIMESTAMP, Timestamp::as_millis);
             out.extend_from_slice(&time.to_be_bytes());
         }
-        if version == FLEXIBLE {
+        if version == FLEXIBLE_VERSION {
             put_compact_count(Some(self.members.len()), out);
         } else {
             put_count(self.members.len(), out);
@@ -97,7 +97,7 @@ impl<'a> GroupMetadataValue<'a> {
         for member in &self.members {
             member.put(version, out)?;
         }
-        if version == FLEXIBLE {
+        if version == FLEXIBLE_VERSION {
             put_uvarint(0, out);
         }
         Ok(())
@@ -106,14 +106,14 @@ impl<'a> GroupMetadataValue<'a> {
     pub(super) fn read(bytes: &'a [u8]) -> Result<Self, GroupRecordError> {
         let mut reader = Reader::new(bytes);
         let reader = &mut reader;
-        let version = read_version(reader, FLEXIBLE)?;
-        let is_flexible = version == FLEXIBLE;
+        let version = read_version(reader, FLEXIBLE_VERSION)?;
+        let is_flexible = version == FLEXIBLE_VERSION;
         let protocol_type = Text::read(reader, is_flexible, "protocol type")?;
         let generation = reader.int32("generation")?;
         let protocol = Text::read_nullable(reader, is_flexible, "protocol")?;
         let leader = Text::read_nullable(reader, is_flexible, "leader")?;
-        let state_time = if version >= 2 { reader.int64("state time")? } else { NO_TIME };
-        let state_time = (state_time != NO_TIME).then(|| Timestamp::from_millis(state_time));
+        let state_time = if version >= 2 { reader.int64("state time")? } else { NO_TIMESTAMP };
+        let state_time = (state_time != NO_TIMESTAMP).then(|| Timestamp::from_millis(state_time));
         let members = List::read(reader, Encoding { version, is_flexible }, "members")?;
         if is_flexible {
             reader.skip_tagged_fields()?;
@@ -135,13 +135,13 @@ impl GroupMetadataMember<'_> {
         }
         out.extend_from_slice(&self.session_timeout_ms.to_be_bytes());
         for bytes in [self.subscription, self.assignment] {
-            if version == FLEXIBLE {
+            if version == FLEXIBLE_VERSION {
                 put_compact_bytes(Some(bytes), out);
             } else {
                 put_bytes(Some(bytes), out);
             }
         }
-        if version == FLEXIBLE {
+        if version == FLEXIBLE_VERSION {
             put_uvarint(0, out);
         }
         Ok(())
@@ -192,7 +192,7 @@ fn put_string(
     out: &mut Vec<u8>,
 ) -> Result<(), TextTooLong> {
     let text = text.map(Text::as_bytes);
-    if version == FLEXIBLE {
+    if version == FLEXIBLE_VERSION {
         put_compact_bytes(text, out);
         return Ok(());
     }

@@ -70,14 +70,14 @@ pub struct ClassicProtocol<'a> {
 impl<'a> ConsumerGroupMemberMetadataValue<'a> {
     pub(super) fn put(&self, out: &mut Vec<u8>) {
         out.extend_from_slice(&VERSION.to_be_bytes());
-        put_nullable(self.instance_id, out);
-        put_nullable(self.rack_id, out);
+        put_nullable_string(self.instance_id, out);
+        put_nullable_string(self.rack_id, out);
         put_string(self.client_id, out);
         put_string(self.client_host, out);
         put_strings(&self.topics, out);
-        put_nullable(self.regex, out);
+        put_nullable_string(self.regex, out);
         out.extend_from_slice(&self.rebalance_timeout_ms.to_be_bytes());
-        put_nullable(self.assignor, out);
+        put_nullable_string(self.assignor, out);
         // As in Kafka, null is written, and the default (empty) struct is omitted.
         let is_written = self.classic != Some(ClassicMemberMetadata::default());
         put_uvarint(u32::from(is_written), out);
@@ -235,7 +235,7 @@ pub struct ConsumerGroupTargetAssignmentMemberValue<'a> {
 impl<'a> ConsumerGroupTargetAssignmentMemberValue<'a> {
     pub(super) fn put(&self, out: &mut Vec<u8>) {
         out.extend_from_slice(&VERSION.to_be_bytes());
-        put_assigned(&self.partitions, false, out);
+        put_assignment(&self.partitions, false, out);
         put_uvarint(0, out);
     }
 
@@ -272,8 +272,8 @@ impl<'a> ConsumerGroupCurrentMemberAssignmentValue<'a> {
         out.extend_from_slice(&self.epoch.to_be_bytes());
         out.extend_from_slice(&self.former_epoch.to_be_bytes());
         out.extend_from_slice(&self.state.to_be_bytes());
-        put_assigned(&self.assigned, true, out);
-        put_assigned(&self.revoking, true, out);
+        put_assignment(&self.assigned, true, out);
+        put_assignment(&self.revoking, true, out);
         put_uvarint(0, out);
     }
 
@@ -332,7 +332,7 @@ fn put_string(text: Text<'_>, out: &mut Vec<u8>) {
     put_compact_bytes(Some(text.as_bytes()), out);
 }
 
-fn put_nullable(text: Option<Text<'_>>, out: &mut Vec<u8>) {
+fn put_nullable_string(text: Option<Text<'_>>, out: &mut Vec<u8>) {
     put_compact_bytes(text.map(Text::as_bytes), out);
 }
 
@@ -350,7 +350,7 @@ fn put_int32_array(numbers: &List<'_, i32>, out: &mut Vec<u8>) {
     }
 }
 
-fn put_assigned(topics: &List<'_, AssignedPartitions<'_>>, has_epochs: bool, out: &mut Vec<u8>) {
+fn put_assignment(topics: &List<'_, AssignedPartitions<'_>>, has_epochs: bool, out: &mut Vec<u8>) {
     put_compact_count(Some(topics.len()), out);
     for topic in topics {
         topic.put(has_epochs, out);

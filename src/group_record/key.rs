@@ -1,7 +1,7 @@
 //! The keys of group metadata records.
 
 use super::error::{GroupIdTooLong, GroupRecordError};
-use super::format::Reader;
+use super::strict_reader::StrictReader;
 use alloc::vec::Vec;
 
 /// The type of a group metadata record.
@@ -62,7 +62,7 @@ impl<'a> GroupRecordKey<'a> {
     /// # Errors
     /// [`GroupRecordError`]; `KeyType` for any other record type of `__consumer_offsets`.
     pub fn decode(bytes: &'a [u8]) -> Result<Self, GroupRecordError> {
-        let mut reader = Reader(bytes);
+        let mut reader = StrictReader(bytes);
         let record_type = match i16::from_be_bytes(reader.array()?) {
             3 => GroupRecordType::ConsumerGroupMetadata,
             4 => GroupRecordType::ConsumerGroupPartitionMetadata,
@@ -73,7 +73,7 @@ impl<'a> GroupRecordKey<'a> {
         let length = i16::from_be_bytes(reader.array()?);
         let length = usize::try_from(length).map_err(|_| GroupRecordError::Length)?;
         let group_id = reader.string(length)?;
-        reader.end()?;
+        reader.expect_end()?;
         Ok(Self { record_type, group_id })
     }
 }

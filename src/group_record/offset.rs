@@ -10,19 +10,19 @@ use crate::time::Timestamp;
 use crate::topic::TopicId;
 
 /// The highest version of a value, and the first one with tagged fields.
-pub(super) const FLEXIBLE: i16 = 4;
+pub(super) const FLEXIBLE_VERSION: i16 = 4;
 
 /// The version of a value with an expiry time.
-const EXPIRING: i16 = 1;
+const EXPIRE_TIME_VERSION: i16 = 1;
 
 /// The first version of a value with a leader epoch.
-const WITH_LEADER_EPOCH: i16 = 3;
+const LEADER_EPOCH_VERSION: i16 = 3;
 
 /// No leader epoch.
 const NO_LEADER_EPOCH: i32 = -1;
 
 /// No expiry time.
-const NO_TIME: i64 = -1;
+const NO_TIMESTAMP: i64 = -1;
 
 /// The key of a committed offset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -81,7 +81,7 @@ pub struct OffsetCommitValue<'a> {
 impl<'a> OffsetCommitValue<'a> {
     /// The version that Kafka writes: 1 if there is an expiry time, else 4.
     pub const fn version(&self) -> i16 {
-        if self.expire_time.is_some() { EXPIRING } else { FLEXIBLE }
+        if self.expire_time.is_some() { EXPIRE_TIME_VERSION } else { FLEXIBLE_VERSION }
     }
 
     /// Returns the partition index, offset and leader epoch, which differ between the records of
@@ -108,25 +108,25 @@ impl<'a> OffsetCommitValue<'a> {
     /// [`TextTooLong`], if the metadata string is too long for this version. Nothing was written.
     #[inline]
     pub fn encode(&self, version: i16, out: &mut Vec<u8>) -> Result<(), TextTooLong> {
-        if version >= FLEXIBLE {
+        if version >= FLEXIBLE_VERSION {
             self.put_flexible(out);
             return Ok(());
         }
-        self.put_plain(version.max(0), out)
+        self.put_non_flexible(version.max(0), out)
     }
 
-    fn put_plain(&self, version: i16, out: &mut Vec<u8>) -> Result<(), TextTooLong> {
+    fn put_non_flexible(&self, version: i16, out: &mut Vec<u8>) -> Result<(), TextTooLong> {
         let start = out.len();
         out.extend_from_slice(&version.to_be_bytes());
         out.extend_from_slice(&self.offset.to_be_bytes());
-        if version >= WITH_LEADER_EPOCH {
+        if version >= LEADER_EPOCH_VERSION {
             out.extend_from_slice(&self.leader_epoch.unwrap_or(NO_LEADER_EPOCH).to_be_bytes());
         }
         put_short_string(Some(self.metadata.as_bytes()), "metadata", out)
             .inspect_err(|_| out.truncate(start))?;
         out.extend_from_slice(&self.commit_time.as_millis().to_be_bytes());
-        if version == EXPIRING {
-            let expires = self.expire_time.map_or(NO_TIME, Timestamp::as_millis);
+        if version == EXPIRE_TIME_VERSION {
+            let expires = self.expire_time.map_or(NO_TIMESTAMP, Timestamp::as_millis);
             out.extend_from_slice(&expires.to_be_bytes());
         }
         Ok(())
@@ -135,7 +135,7 @@ impl<'a> OffsetCommitValue<'a> {
     /// Writes version 4, which nearly all commits use, with few appends to `out`.
     fn put_flexible(&self, out: &mut Vec<u8>) {
         let mut head = [0; 14];
-        head[..2].copy_from_slice(&FLEXIBLE.to_be_bytes());
+        head[..2].copy_from_slice(&FLEXIBLE_VERSION.to_be_bytes());
         head[2..10].copy_from_slice(&self.offset.to_be_bytes());
         head[10..].copy_from_slice(&self.leader_epoch.unwrap_or(NO_LEADER_EPOCH).to_be_bytes());
         out.extend_from_slice(&head);
@@ -156,22 +156,22 @@ impl<'a> OffsetCommitValue<'a> {
         out.extend_from_slice(&tail);
     }
 
-    /// Decodes a value. `highest` is the highest valid version: 0 for the legacy record type.
-    pub(super) fn read(bytes: &'a [u8], highest: i16) -> Result<Self, GroupRecordError> {
+    /// Decodes a value. `max_version` is 0 for the legacy record type.
+    pub(super) fn read(bytes: &'a [u8], max_version: i16) -> Result<Self, GroupRecordError> {
         let mut reader = Reader::new(bytes);
         let reader = &mut reader;
-        let version = super::read_version(reader, highest)?;
+        let version = super::read_version(reader, max_version)?;
         let offset = reader.int64("offset")?;
-        let leader_epoch = if version >= WITH_LEADER_EPOCH {
+        let leader_epoch = if version >= LEADER_EPOCH_VERSION {
             reader.int32("leader epoch")?
         } else {
             NO_LEADER_EPOCH
         };
-        let metadata = Text::read(reader, version == FLEXIBLE, "metadata")?;
+        let metadata = Text::read(reader, version == FLEXIBLE_VERSION, "metadata")?;
         let commit_time = Timestamp::from_millis(reader.int64("commit time")?);
-        let expires = if version == EXPIRING { reader.int64("expiry time")? } else { NO_TIME };
+        let expires = if version == EXPIRE_TIME_VERSION { reader.int64("expiry time")? } else { NO_TIMESTAMP };
         let mut topic_id = TopicId::ZERO;
-        if version == FLEXIBLE {
+        if version == FLEXIBLE_VERSION {
             reader.tagged_fields(|tag, field| -> Result<(), GroupRecordError> {
                 if tag == 0 {
                     topic_id = TopicId::from_bytes(field.array("topic id")?);
@@ -184,7 +184,7 @@ impl<'a> OffsetCommitValue<'a> {
             leader_epoch: Some(leader_epoch).filter(|&epoch| epoch != NO_LEADER_EPOCH),
             metadata,
             commit_time,
-            expire_time: (expires != NO_TIME).then(|| Timestamp::from_millis(expires)),
+            expire_time: (expires != NO_TIMESTAMP).then(|| Timestamp::from_millis(expires)),
             topic_id,
         })
     }
@@ -199,14 +199,14 @@ pub(crate) struct PartitionFields {
 }
 
 impl PartitionFields {
-    /// Overwrites these fields in an encoded record. `place` spans the last 4 bytes of the key and
+    /// Overwrites these fields in an encoded record. `bytes` spans the last 4 bytes of the key and
     /// the first 14 bytes of the value. `version` is the version of the value.
     #[inline]
-    pub(crate) fn replace(&self, version: i16, place: &mut [u8; 18]) {
-        place[..4].copy_from_slice(&self.partition.to_be_bytes());
-        place[6..14].copy_from_slice(&self.offset.to_be_bytes());
-        if version >= WITH_LEADER_EPOCH {
-            place[14..]
+    pub(crate) fn replace(&self, version: i16, bytes: &mut [u8; 18]) {
+        bytes[..4].copy_from_slice(&self.partition.to_be_bytes());
+        bytes[6..14].copy_from_slice(&self.offset.to_be_bytes());
+        if version >= LEADER_EPOCH_VERSION {
+            bytes[14..]
                 .copy_from_slice(&self.leader_epoch.unwrap_or(NO_LEADER_EPOCH).to_be_bytes());
         }
     }

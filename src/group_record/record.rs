@@ -169,8 +169,8 @@ impl<'a> GroupRecord<'a> {
         if key_type == LEGACY_OFFSET_COMMIT || key_type == OFFSET_COMMIT {
             let is_legacy = key_type == LEGACY_OFFSET_COMMIT;
             let key = OffsetCommitKey::read(key)?;
-            let highest = if is_legacy { 0 } else { offset::FLEXIBLE };
-            let value = value.map(|value| OffsetCommitValue::read(value, highest)).transpose()?;
+            let max_version = if is_legacy { 0 } else { offset::FLEXIBLE_VERSION };
+            let value = value.map(|value| OffsetCommitValue::read(value, max_version)).transpose()?;
             return Ok(if is_legacy {
                 Self::LegacyOffsetCommit { key, value }
             } else {
@@ -258,7 +258,7 @@ impl<'a> GroupRecord<'a> {
     }
 
     fn put_key(&self, out: &mut Vec<u8>) -> Result<(), TextTooLong> {
-        let (key_type, second) = match self {
+        let (key_type, key_suffix) = match self {
             Self::OffsetCommit { key, .. } => return key.encode(out),
             Self::LegacyOffsetCommit { key, .. } => {
                 out.extend_from_slice(&LEGACY_OFFSET_COMMIT.to_be_bytes());
@@ -289,7 +289,7 @@ impl<'a> GroupRecord<'a> {
         };
         out.extend_from_slice(&key_type.to_be_bytes());
         put_short_string(Some(self.group_id().as_bytes()), "a group id", out)?;
-        second.map_or(Ok(()), |(text, field)| put_short_string(Some(text.as_bytes()), field, out))
+        key_suffix.map_or(Ok(()), |(text, field)| put_short_string(Some(text.as_bytes()), field, out))
     }
 
     /// Appends the value to `out`, in the version that Kafka writes. Returns whether a value was

@@ -14,7 +14,7 @@ pub use record::{
 pub use topology::{CopartitionGroup, InternalTopic, StreamsTopology, Subtopology};
 
 use super::error::GroupRecordError;
-use super::format::{Reader, put_version_and_epoch};
+use super::strict_reader::{StrictReader, put_version_and_epoch};
 use super::read_version;
 use crate::codec::{self, Flexible, flexible_struct, put_tag, put_uvarint};
 use alloc::string::String;
@@ -95,9 +95,9 @@ impl StreamsGroupMetadataValue {
     /// # Errors
     /// [`GroupRecordError`].
     pub fn decode(bytes: &[u8]) -> Result<Self, GroupRecordError> {
-        let mut reader = Reader(bytes);
+        let mut reader = StrictReader(bytes);
         let mut value = Self::new(reader.version_and_epoch()?, i64::from_be_bytes(reader.array()?));
-        reader.tags(|tag, field| {
+        reader.tagged_fields(|tag, field| {
             let epoch = match tag {
                 0 => &mut value.validated_topology_epoch,
                 1 => {
@@ -111,7 +111,7 @@ impl StreamsGroupMetadataValue {
             *epoch = i32::from_be_bytes(field.array()?);
             Ok(true)
         })?;
-        reader.end()?;
+        reader.expect_end()?;
         Ok(value)
     }
 
@@ -134,12 +134,12 @@ impl StreamsGroupMetadataValue {
     }
 }
 
-fn read_configs(field: &mut Reader<'_>) -> Result<Option<Vec<AssignmentConfig>>, GroupRecordError> {
-    let Some(count) = field.length()? else { return Ok(None) };
+fn read_configs(field: &mut StrictReader<'_>) -> Result<Option<Vec<AssignmentConfig>>, GroupRecordError> {
+    let Some(count) = field.compact_length()? else { return Ok(None) };
     let mut configs = Vec::new();
     for _ in 0..count {
         let [key, value] = [field.compact_string()?, field.compact_string()?].map(String::from);
-        field.tags(|_, _| Ok(false))?;
+        field.tagged_fields(|_, _| Ok(false))?;
         configs.push(AssignmentConfig { key, value });
     }
     Ok(Some(configs))

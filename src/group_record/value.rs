@@ -1,7 +1,7 @@
 //! The values of the metadata records of consumer groups and share groups.
 
 use super::error::GroupRecordError;
-use super::format::{Reader, put_version_and_epoch};
+use super::strict_reader::{StrictReader, put_version_and_epoch};
 use super::read_version;
 use crate::codec::{self, put_tag, put_uvarint};
 use alloc::vec::Vec;
@@ -44,15 +44,15 @@ impl ConsumerGroupMetadataValue {
     /// # Errors
     /// [`GroupRecordError`].
     pub fn decode(bytes: &[u8]) -> Result<Self, GroupRecordError> {
-        let mut reader = Reader(bytes);
+        let mut reader = StrictReader(bytes);
         let mut value = Self { epoch: reader.version_and_epoch()?, metadata_hash: 0 };
-        reader.tags(|tag, field| {
+        reader.tagged_fields(|tag, field| {
             if tag == 0 {
                 value.metadata_hash = i64::from_be_bytes(field.array()?);
             }
             Ok(tag == 0)
         })?;
-        reader.end()?;
+        reader.expect_end()?;
         Ok(value)
     }
 
@@ -94,11 +94,11 @@ impl ShareGroupMetadataValue {
     /// # Errors
     /// [`GroupRecordError`].
     pub fn decode(bytes: &[u8]) -> Result<Self, GroupRecordError> {
-        let mut reader = Reader(bytes);
+        let mut reader = StrictReader(bytes);
         let epoch = reader.version_and_epoch()?;
         let metadata_hash = i64::from_be_bytes(reader.array()?);
-        reader.tags(|_, _| Ok(false))?;
-        reader.end()?;
+        reader.tagged_fields(|_, _| Ok(false))?;
+        reader.expect_end()?;
         Ok(Self { epoch, metadata_hash })
     }
 }

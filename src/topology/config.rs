@@ -126,13 +126,13 @@ impl TopologyConfig {
             at_least("lifetime_ms", lifetime_ms, 1)?;
         }
         if let Some(timeout_ms) = self.call_timeout_ms {
-            at_least("call_timeout_ms", timeout_ms, self.quarantine_ms().max(1))?;
+            at_least("call_timeout_ms", timeout_ms, self.fencing_delay_ms().max(1))?;
         }
         at_least("backoff.max_ms", self.backoff.max_ms, self.backoff.initial_ms)
     }
 
     /// The effective call timeout, in milliseconds.
-    pub(super) fn timeout_ms(&self) -> u32 {
+    pub(super) fn effective_timeout_ms(&self) -> u32 {
         let timeout_ms = match self.plugin {
             Plugin::Present(Fencing::Lifetime { lifetime_ms }) => {
                 self.call_timeout_ms.unwrap_or(0).max(lifetime_ms)
@@ -144,7 +144,7 @@ impl TopologyConfig {
     }
 
     /// How long plugin calls are suspended after the shard is loaded, in milliseconds.
-    pub(super) const fn quarantine_ms(&self) -> u32 {
+    pub(super) const fn fencing_delay_ms(&self) -> u32 {
         match self.plugin {
             Plugin::Present(Fencing::Lifetime { lifetime_ms }) => lifetime_ms,
             _ => 0,
@@ -263,11 +263,11 @@ impl BackoffConfig {
         if self.jitter_percent == 0 || delay == 0 {
             return delay;
         }
-        let share = |percent: u32| u64::from(delay) * u64::from(percent) / 100;
+        let percent_of_delay = |percent: u32| u64::from(delay) * u64::from(percent) / 100;
         let sample = u128::from(random.below(NonZeroU32::MAX));
         // Twice the maximum backoff, times the largest random value, needs 65 bits.
-        let extra = u128::from(share(2 * self.jitter_percent)) * sample / u128::from(u32::MAX);
-        let jittered = u128::from(share(100 - self.jitter_percent)) + extra;
+        let extra = u128::from(percent_of_delay(2 * self.jitter_percent)) * sample / u128::from(u32::MAX);
+        let jittered = u128::from(percent_of_delay(100 - self.jitter_percent)) + extra;
         u32::try_from(jittered).unwrap_or(u32::MAX).min(self.max_ms)
     }
 }
@@ -276,9 +276,9 @@ impl BackoffConfig {
 mod tests {
     use super::*;
 
-    struct Share(u32);
+    struct FixedRandom(u32);
 
-    impl Random for Share {
+    impl Random for FixedRandom {
         fn below(&mut self, bound: NonZeroU32) -> u32 {
             self.0.min(bound.get() - 1)
         }
@@ -296,7 +296,7 @@ mod tests {
             (i32::MAX, u32::MAX, 3_600_000),
             (-1, 0, 24_000),
         ] {
-            assert_eq!(config.delay_ms(attempts, &mut Share(draw)), expected, "{attempts} {draw}");
+            assert_eq!(config.delay_ms(attempts, &mut FixedRandom(draw)), expected, "{attempts} {draw}");
         }
     }
 
@@ -304,13 +304,13 @@ mod tests {
     fn no_config_overflows_or_loops() {
         let widest = BackoffConfig::default().with_initial_ms(u32::MAX).with_max_ms(u32::MAX);
         let widest = widest.with_jitter_percent(100).unwrap();
-        assert_eq!(widest.delay_ms(3, &mut Share(u32::MAX)), u32::MAX);
-        assert_eq!(widest.delay_ms(3, &mut Share(0)), 0);
+        assert_eq!(widest.delay_ms(3, &mut FixedRandom(u32::MAX)), u32::MAX);
+        assert_eq!(widest.delay_ms(3, &mut FixedRandom(0)), 0);
         let level = BackoffConfig::default().with_multiplier(1).unwrap();
         let level = level.with_jitter_percent(0).unwrap();
-        assert_eq!(level.delay_ms(i32::MAX, &mut Share(0)), 30_000);
+        assert_eq!(level.delay_ms(i32::MAX, &mut FixedRandom(0)), 30_000);
         let none = level.with_initial_ms(0).with_multiplier(2).unwrap();
-        assert_eq!(none.delay_ms(i32::MAX, &mut Share(0)), 0);
+        assert_eq!(none.delay_ms(i32::MAX, &mut FixedRandom(0)), 0);
         assert!(level.with_multiplier(0).is_err());
         assert!(level.with_jitter_percent(101).is_err());
     }

@@ -46,7 +46,7 @@ pub enum ClassicJoin {
 
 /// The groups that are marked uncertain: their barriers, and the records to write.
 #[derive(Default)]
-struct Marked {
+struct BarrierBatch {
     barriers: Vec<Barrier>,
     beliefs: Vec<BeliefWrite>,
 }
@@ -61,23 +61,23 @@ impl TopologyManager {
         groups: &impl Groups,
         now: Monotonic,
     ) -> OperationId {
-        let operation = self.new_operation();
+        let operation = self.next_operation_id();
         let requested: Vec<Arc<str>> = group_ids.into_iter().map(Into::into).collect();
         if self.config.has_plugin() && self.shard.is_none() {
             let code = ErrorCode::NotCoordinator;
-            self.effect(TopologyEffect::RefuseDeleteGroups { operation, code });
+            self.emit(TopologyEffect::RefuseDeleteGroups { operation, code });
             return operation;
         }
-        let marked = if self.config.has_plugin() && self.may_call(now) {
-            self.mark_batch(requested.iter(), groups)
+        let batch = if self.config.has_plugin() && self.may_call_plugin(now) {
+            self.prepare_barriers(requested.iter(), groups)
         } else {
-            Marked::default()
+            BarrierBatch::default()
         };
         let trigger = Trigger::DeleteGroups(requested);
-        if marked.barriers.is_empty() {
+        if batch.barriers.is_empty() {
             self.end_deletion(operation, trigger, &[]);
         } else {
-            self.begin_deletion(operation, trigger, Atomicity::Split, marked);
+            self.begin_deletion(operation, trigger, Atomicity::Split, batch);
         }
         operation
     }
@@ -100,18 +100,18 @@ impl TopologyManager {
         {
             return ClassicJoin::Admitted;
         }
-        let window = StoredEpoch::Uncertain.to_record();
-        if !self.may_call(now) || self.conversions.is_active(group_id, window, now) {
+        let epoch = StoredEpoch::Uncertain.to_record();
+        if !self.may_call_plugin(now) || self.conversion_backoff.is_active(group_id, epoch, now) {
             return ClassicJoin::Refused;
         }
         let group_id: Arc<str> = group_id.into();
-        let marked = self.mark_batch([&group_id], groups);
-        if marked.barriers.is_empty() {
+        let batch = self.prepare_barriers([&group_id], groups);
+        if batch.barriers.is_empty() {
             return ClassicJoin::Refused;
         }
-        let operation = self.new_operation();
+        let operation = self.next_operation_id();
         let trigger = Trigger::Conversion(group_id);
-        self.begin_deletion(operation, trigger, Atomicity::Atomic, marked);
+        self.begin_deletion(operation, trigger, Atomicity::Atomic, batch);
         ClassicJoin::Pending(operation)
     }
 
@@ -131,7 +131,7 @@ impl TopologyManager {
     pub fn may_remove(&self, group_id: &str, latest: Option<&StreamsGroup>) -> bool {
         !self.config.has_plugin()
             || (latest.is_none_or(|group| !group.belief.stored.blocks_expiry())
-                && !self.busy.contains_key(group_id))
+                && !self.locks.contains_key(group_id))
     }
 
     /// Starts a cleanup: the plugin deletes the descriptions of groups without members and offsets.
@@ -143,16 +143,16 @@ impl TopologyManager {
         if !self.is_active() {
             return Cleanup::Idle;
         }
-        if self.cycle.is_some() {
+        if self.cleanup_cycle.is_some() {
             debug!("topology description cleanup skipped: the previous cycle is still running");
             return Cleanup::Skipped;
         }
-        self.counters.cleanup_began();
-        if !self.may_call(now) {
+        self.counters.record_cleanup_cycle();
+        if !self.may_call_plugin(now) {
             return Cleanup::Idle;
         }
         let mut eligible = Vec::new();
-        self.uncleaned.retain(|group_id| {
+        self.cleanup_candidates.retain(|group_id| {
             let is_wanted = groups.committed(group_id).is_some_and(|it| it.wants_cleanup());
             if is_wanted && !groups.has_offsets(group_id) {
                 eligible.push(group_id.clone());
@@ -163,38 +163,38 @@ impl TopologyManager {
         if eligible.is_empty() {
             return Cleanup::Idle;
         }
-        self.counters.cleanup_found(eligible.len());
-        // Uncommitted records may have made all of these groups ineligible, so `marked` may be
+        self.counters.record_eligible(eligible.len());
+        // Uncommitted records may have made all of these groups ineligible, so `batch` may be
         // empty.
-        let marked = self.mark_batch(eligible.iter(), groups);
-        let operation = self.new_operation();
-        self.begin_deletion(operation, Trigger::Cleanup, Atomicity::Split, marked);
-        self.cycle = Some(operation);
+        let batch = self.prepare_barriers(eligible.iter(), groups);
+        let operation = self.next_operation_id();
+        self.begin_deletion(operation, Trigger::Cleanup, Atomicity::Split, batch);
+        self.cleanup_cycle = Some(operation);
         Cleanup::Started(operation)
     }
 
     /// Creates barriers for the groups that may have a stored description and are not locked.
-    fn mark_batch<'a>(
+    fn prepare_barriers<'a>(
         &self,
         group_ids: impl IntoIterator<Item = &'a Arc<str>>,
         groups: &impl Groups,
-    ) -> Marked {
-        let mut marked = Marked::default();
-        let mut seen = hashbrown::HashSet::with_hasher(self.busy.hasher().clone());
+    ) -> BarrierBatch {
+        let mut batch = BarrierBatch::default();
+        let mut seen = hashbrown::HashSet::with_hasher(self.locks.hasher().clone());
         for group_id in group_ids {
-            if self.busy.contains_key(group_id) || !seen.insert(group_id) {
+            if self.locks.contains_key(group_id) || !seen.insert(group_id) {
                 continue;
             }
             match mark(groups.latest(group_id).as_ref(), Caller::Delete) {
                 Mark::Refused => continue,
                 Mark::Covered => {}
                 Mark::Write(belief) => {
-                    marked.beliefs.push(BeliefWrite { group_id: group_id.clone(), belief });
+                    batch.beliefs.push(BeliefWrite { group_id: group_id.clone(), belief });
                 }
             }
-            marked.barriers.push(Barrier::new(group_id.clone()));
+            batch.barriers.push(Barrier::new(group_id.clone()));
         }
-        marked
+        batch
     }
 
     fn begin_deletion(
@@ -202,15 +202,15 @@ impl TopologyManager {
         operation: OperationId,
         trigger: Trigger,
         atomicity: Atomicity,
-        marked: Marked,
+        batch: BarrierBatch,
     ) {
-        let step = DeletionStep::Marking(marked.barriers);
-        self.begin(operation, Kind::Deletion(Deletion { trigger, step }));
-        self.write(operation, atomicity, marked.beliefs);
+        let step = DeletionStep::Marking(batch.barriers);
+        self.begin_operation(operation, Kind::Deletion(Deletion { trigger, step }));
+        self.write(operation, atomicity, batch.beliefs);
     }
 
     /// Continues a deletion after its `Write` or `AwaitCommit` effect has completed.
-    pub(super) fn deletion_written(
+    pub(super) fn on_deletion_written(
         &mut self,
         id: OperationId,
         deletion: Deletion,
@@ -228,8 +228,8 @@ impl TopologyManager {
                 let mut called = Vec::with_capacity(barriers.len());
                 for barrier in barriers {
                     let group_id = barrier.group_id().clone();
-                    let token = self.call(id, called.len(), now);
-                    self.effect(TopologyEffect::Delete(barrier.committed().delete(token)));
+                    let token = self.register_call(id, called.len(), now);
+                    self.emit(TopologyEffect::Delete(barrier.committed().delete(token)));
                     called.push(Deleting { group_id, progress: Progress::Called });
                 }
                 let step = DeletionStep::Calling { awaited: called.len(), groups: called };
@@ -237,7 +237,7 @@ impl TopologyManager {
             }
             (DeletionStep::Marking(_), Err(error)) => {
                 debug!(operation = id.0, %error, "barrier of topology descriptions failed");
-                self.refuse_deletion(id, &trigger, answered(error));
+                self.fail_deletion(id, &trigger, answered(error));
             }
             (step @ DeletionStep::Calling { .. }, _) => return Some(Deletion { trigger, step }),
             (DeletionStep::Finalizing(called), result) => {
@@ -265,8 +265,8 @@ impl TopologyManager {
         if let Trigger::Conversion(group_id) = trigger
             && groups.latest(group_id).is_some()
         {
-            let window = StoredEpoch::Uncertain.to_record();
-            self.conversions.arm_if_not_active(group_id, window, random, now);
+            let epoch = StoredEpoch::Uncertain.to_record();
+            self.conversion_backoff.arm_if_not_active(group_id, epoch, random, now);
         }
     }
 
@@ -286,11 +286,11 @@ impl TopologyManager {
             *awaited = awaited.saturating_sub(1);
             // Unlock the group now, so that it does not wait for the operation's slowest call.
             let group_id = group.group_id.clone();
-            if self.busy.get(&group_id) == Some(&id) {
-                self.busy.remove(&group_id);
+            if self.locks.get(&group_id) == Some(&id) {
+                self.locks.remove(&group_id);
                 if progress == Progress::Deleted {
-                    self.pushes.clear_group(&group_id);
-                    self.conversions.clear_group(&group_id);
+                    self.push_backoff.clear_group(&group_id);
+                    self.conversion_backoff.clear_group(&group_id);
                     self.unlocked_early.insert(group_id, (id, index));
                 }
             }
@@ -312,7 +312,7 @@ impl TopologyManager {
         for Deleting { group_id, progress } in &called {
             if *progress == Progress::Deleted {
                 self.unlocked_early.remove(group_id);
-                self.busy.insert(group_id.clone(), id);
+                self.locks.insert(group_id.clone(), id);
                 let latest = groups.latest(group_id);
                 if let Some(belief) = latest.and_then(|group| after_delete(group.belief)) {
                     beliefs.push(BeliefWrite { group_id: group_id.clone(), belief });
@@ -341,13 +341,13 @@ impl TopologyManager {
     }
 
     /// Fails a deletion whose barrier could not be written.
-    pub(super) fn refuse_deletion(
+    pub(super) fn fail_deletion(
         &mut self,
         operation: OperationId,
         trigger: &Trigger,
         code: ErrorCode,
     ) {
-        self.effect(match trigger {
+        self.emit(match trigger {
             Trigger::Cleanup => TopologyEffect::CleanupEnded { operation },
             Trigger::DeleteGroups(_) => TopologyEffect::RefuseDeleteGroups { operation, code },
             Trigger::Conversion(_) => TopologyEffect::RefuseJoin { operation, code },
@@ -378,6 +378,6 @@ impl TopologyManager {
             Trigger::Conversion(group_id) => TopologyEffect::Join { operation, group_id },
             Trigger::Answered => return,
         };
-        self.effect(effect);
+        self.emit(effect);
     }
 }

@@ -15,7 +15,7 @@ use crate::random::Random;
 use crate::time::Monotonic;
 
 /// The maximum of the clock.
-const END_OF_TIME: Monotonic = Monotonic::from_millis(i64::MAX);
+const NEVER: Monotonic = Monotonic::from_millis(i64::MAX);
 
 impl TopologyManager {
     /// Returns when to call [`handle_timeout`](Self::handle_timeout), or `None` if no timer is set.
@@ -23,7 +23,7 @@ impl TopologyManager {
     pub fn next_deadline(&self) -> Option<Monotonic> {
         let cleanup = match self.shard {
             // A deadline at the clock's maximum would stay expired forever.
-            Some(shard) if self.config.has_plugin() && shard.cleanup_due < END_OF_TIME => {
+            Some(shard) if self.config.has_plugin() && shard.cleanup_due < NEVER => {
                 Some(shard.cleanup_due)
             }
             _ => None,
@@ -51,14 +51,14 @@ impl TopologyManager {
             // Drop the queued effects of calls that have timed out.
             let calls = &self.calls;
             let is_awaited =
-                |effect: &TopologyEffect| effect.call().is_none_or(|it| calls.get(it).is_some());
+                |effect: &TopologyEffect| effect.call_token().is_none_or(|it| calls.get(it).is_some());
             self.effects.retain(is_awaited);
         }
         let interval = i64::from(self.config.cleanup_interval_ms);
         let is_active = self.is_active();
         if let Some(shard) = &mut self.shard
             && is_active
-            && shard.cleanup_due < END_OF_TIME
+            && shard.cleanup_due < NEVER
             && now >= shard.cleanup_due
         {
             shard.cleanup_due = now.saturating_add(interval);
@@ -78,18 +78,18 @@ impl TopologyManager {
     /// O(n log n), where n is the number of operations, windows and groups that may need a cleanup.
     pub fn unloaded(&mut self) {
         self.shard = None;
-        let dropped: Vec<_> = self.effects.iter().filter_map(TopologyEffect::call).collect();
+        let dropped: Vec<_> = self.effects.iter().filter_map(TopologyEffect::call_token).collect();
         self.effects.retain(TopologyEffect::is_response);
         // Also free the memory of the tables.
-        self.busy.clear();
-        self.busy.shrink_to_fit();
+        self.locks.clear();
+        self.locks.shrink_to_fit();
         self.unlocked_early.clear();
         self.unlocked_early.shrink_to_fit();
-        self.uncleaned.clear();
-        self.uncleaned.shrink_to_fit();
-        self.pushes.clear_all();
-        self.conversions.clear_all();
-        self.cycle = None;
+        self.cleanup_candidates.clear();
+        self.cleanup_candidates.shrink_to_fit();
+        self.push_backoff.clear_all();
+        self.conversion_backoff.clear_all();
+        self.cleanup_cycle = None;
         for token in dropped {
             self.cancel_call(token);
         }
@@ -111,7 +111,7 @@ impl TopologyManager {
         let Some(call) = self.calls.remove(token) else { return };
         let id = call.operation;
         match self.operations.remove(&id).map(|it| it.kind) {
-            Some(Kind::Push(_)) => self.refuse_push(id, ErrorCode::NotCoordinator),
+            Some(Kind::Push(_)) => self.fail_push(id, ErrorCode::NotCoordinator),
             Some(Kind::Deletion(deletion)) => {
                 let deletion = self.on_delete_result(id, deletion, call.index, Progress::Uncalled);
                 let operation = Operation { kind: Kind::Deletion(deletion), is_lost: true };
@@ -129,10 +129,10 @@ impl TopologyManager {
             Kind::MarkUncertain(_) => {}
             Kind::Push(push) => {
                 debug_assert!(push.step != PushStep::Calling, "the call is in flight");
-                self.refuse_push(id, code);
+                self.fail_push(id, code);
             }
             Kind::Deletion(Deletion { trigger, step: DeletionStep::Marking(_) }) => {
-                self.refuse_deletion(id, &trigger, code);
+                self.fail_deletion(id, &trigger, code);
             }
             Kind::Deletion(Deletion {
                 trigger,

@@ -14,7 +14,7 @@ use super::config::TopologyConfig;
 use super::operation::{
     Atomicity, BeliefWrite, DeletionStep, Kind, Operation, OperationId, Progress, TopologyEffect,
 };
-use super::plugin::{Calls, PendingCall, Token};
+use super::plugin::{PendingCalls, PendingCall, Token};
 use super::state::TopologyCounters;
 use super::stored_epoch::StreamsGroup;
 use crate::time::Monotonic;
@@ -35,23 +35,23 @@ pub struct TopologyManager {
     pub(super) next_token: Token,
     pub(super) next_operation: u64,
     /// The push backoff of each group, for its current topology epoch.
-    pub(super) pushes: Backoff,
+    pub(super) push_backoff: Backoff,
     /// The conversion backoff of each group. These windows use the record value of
     /// [`StoredEpoch::Uncertain`](super::StoredEpoch::Uncertain) as their epoch. Kafka has only one
     /// window per group, so there a push window and a conversion window replace each other.
-    pub(super) conversions: Backoff,
+    pub(super) conversion_backoff: Backoff,
     pub(super) operations: BTreeMap<OperationId, Operation>,
     /// The operation that has locked each group.
-    pub(super) busy: HashMap<Arc<str>, OperationId, FixedState>,
+    pub(super) locks: HashMap<Arc<str>, OperationId, FixedState>,
     /// Groups that were unlocked early: their description is deleted, but their operation still
     /// waits for other groups. A new operation may lock them. The value is the waiting operation
     /// and the group's index in it.
     pub(super) unlocked_early: HashMap<Arc<str>, (OperationId, usize), FixedState>,
-    pub(super) calls: Calls,
+    pub(super) calls: PendingCalls,
     /// The candidates of the next cleanup: all eligible groups, and some that are no longer
     /// eligible.
-    pub(super) uncleaned: HashSet<Arc<str>, FixedState>,
-    pub(super) cycle: Option<OperationId>,
+    pub(super) cleanup_candidates: HashSet<Arc<str>, FixedState>,
+    pub(super) cleanup_cycle: Option<OperationId>,
     pub(super) counters: TopologyCounters,
     pub(super) effects: VecDeque<TopologyEffect>,
 }
@@ -87,17 +87,17 @@ impl TopologyManager {
         let hasher = FixedState::with_seed(config.hash_seed);
         let backoff = Backoff::new(config.backoff, config.hash_seed);
         Self {
-            pushes: backoff.clone(),
-            conversions: backoff,
+            push_backoff: backoff.clone(),
+            conversion_backoff: backoff,
             shard: None,
             next_token: Token::new(-1, 0),
             next_operation: 0,
             operations: BTreeMap::new(),
-            busy: HashMap::with_hasher(hasher.clone()),
+            locks: HashMap::with_hasher(hasher.clone()),
             unlocked_early: HashMap::with_hasher(hasher.clone()),
-            calls: Calls::default(),
-            uncleaned: HashSet::with_hasher(hasher),
-            cycle: None,
+            calls: PendingCalls::default(),
+            cleanup_candidates: HashSet::with_hasher(hasher),
+            cleanup_cycle: None,
             counters: TopologyCounters::default(),
             effects: VecDeque::new(),
             config,
@@ -125,7 +125,7 @@ impl TopologyManager {
             self.next_token = Token::new(leader_epoch, 0);
         }
         self.shard = Some(Shard {
-            calls_from: now.saturating_add(i64::from(self.config.quarantine_ms())),
+            calls_from: now.saturating_add(i64::from(self.config.fencing_delay_ms())),
             cleanup_due: now.saturating_add(i64::from(self.config.cleanup_interval_ms)),
         });
         Ok(())
@@ -142,15 +142,15 @@ impl TopologyManager {
             return;
         }
         let Some(latest) = latest else {
-            self.uncleaned.remove(group_id);
-            self.pushes.clear_group(group_id);
-            self.conversions.clear_group(group_id);
+            self.cleanup_candidates.remove(group_id);
+            self.push_backoff.clear_group(group_id);
+            self.conversion_backoff.clear_group(group_id);
             return;
         };
         // A group that is no longer eligible is left to the next cleanup, which checks the
         // committed state.
-        if latest.wants_cleanup() && !self.uncleaned.contains(group_id) {
-            self.uncleaned.insert(group_id.into());
+        if latest.wants_cleanup() && !self.cleanup_candidates.contains(group_id) {
+            self.cleanup_candidates.insert(group_id.into());
         }
     }
 
@@ -160,22 +160,22 @@ impl TopologyManager {
     }
 
     /// Whether the shard is loaded and the fencing delay after the load has elapsed.
-    pub(super) fn may_call(&self, now: Monotonic) -> bool {
+    pub(super) fn may_call_plugin(&self, now: Monotonic) -> bool {
         self.shard.is_some_and(|shard| now >= shard.calls_from)
     }
 
-    pub(super) fn new_operation(&mut self) -> OperationId {
+    pub(super) fn next_operation_id(&mut self) -> OperationId {
         let operation = OperationId(self.next_operation);
         self.next_operation += 1;
         operation
     }
 
     /// Begins an operation, which locks its groups.
-    pub(super) fn begin(&mut self, id: OperationId, kind: Kind) {
+    pub(super) fn begin_operation(&mut self, id: OperationId, kind: Kind) {
         let operation = Operation { kind, is_lost: false };
         for group_id in operation.locked_groups() {
             self.mark_overtaken(&group_id);
-            self.busy.insert(group_id, id);
+            self.locks.insert(group_id, id);
         }
         trace!(operation = id.0, "operation on topology descriptions begun");
         self.operations.insert(id, operation);
@@ -197,22 +197,22 @@ impl TopologyManager {
     /// Unlocks a group if operation `id` holds its lock. After the shard was unloaded, another
     /// operation may hold the lock.
     fn unlock(&mut self, group_id: &str, id: OperationId) {
-        if self.busy.get(group_id) == Some(&id) {
-            self.busy.remove(group_id);
+        if self.locks.get(group_id) == Some(&id) {
+            self.locks.remove(group_id);
         }
     }
 
     /// Ends an operation, and unlocks its groups.
-    pub(super) fn finish(&mut self, id: OperationId, locked_groups: &[Arc<str>]) {
+    pub(super) fn end_operation(&mut self, id: OperationId, locked_groups: &[Arc<str>]) {
         for group_id in locked_groups {
             self.unlock(group_id, id);
         }
-        if self.cycle == Some(id) {
-            self.cycle = None;
+        if self.cleanup_cycle == Some(id) {
+            self.cleanup_cycle = None;
         }
     }
 
-    pub(super) fn effect(&mut self, effect: TopologyEffect) {
+    pub(super) fn emit(&mut self, effect: TopologyEffect) {
         self.effects.push_back(effect);
     }
 
@@ -223,7 +223,7 @@ impl TopologyManager {
         atomicity: Atomicity,
         beliefs: Vec<BeliefWrite>,
     ) {
-        self.effect(if beliefs.is_empty() {
+        self.emit(if beliefs.is_empty() {
             TopologyEffect::AwaitCommit { operation }
         } else {
             TopologyEffect::Write { operation, beliefs, atomicity }
@@ -231,11 +231,11 @@ impl TopologyManager {
     }
 
     /// Registers a new plugin call with its deadline, and returns its token.
-    pub(super) fn call(&mut self, operation: OperationId, index: usize, now: Monotonic) -> Token {
+    pub(super) fn register_call(&mut self, operation: OperationId, index: usize, now: Monotonic) -> Token {
         let token = self.next_token;
         self.next_token = Token::new(token.leader_epoch(), token.number().saturating_add(1));
-        let ends = now.saturating_add(i64::from(self.config.timeout_ms()));
-        self.calls.insert(token, PendingCall { operation, index, ends });
+        let deadline = now.saturating_add(i64::from(self.config.effective_timeout_ms()));
+        self.calls.insert(token, PendingCall { operation, index, deadline });
         token
     }
 }

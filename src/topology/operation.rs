@@ -118,7 +118,7 @@ pub enum TopologyEffect {
 
 impl TopologyEffect {
     /// Returns the token if this effect is a plugin call.
-    pub(super) const fn call(&self) -> Option<Token> {
+    pub(super) const fn call_token(&self) -> Option<Token> {
         match self {
             Self::Set { call, .. } => Some(call.token()),
             Self::Delete(call) => Some(call.token()),
@@ -128,7 +128,7 @@ impl TopologyEffect {
 
     /// Whether this effect ends an operation: it is not a write, a commit wait or a plugin call.
     pub(super) const fn is_response(&self) -> bool {
-        !matches!(self, Self::Write { .. } | Self::AwaitCommit { .. }) && self.call().is_none()
+        !matches!(self, Self::Write { .. } | Self::AwaitCommit { .. }) && self.call_token().is_none()
     }
 }
 
@@ -368,10 +368,10 @@ impl TopologyManager {
     /// that record, and the log preserves the order, so the next operation need not wait for the
     /// commit.
     fn unlock_finalizing_groups(&mut self, id: OperationId) {
-        let Self { operations, busy, .. } = self;
+        let Self { operations, locks, .. } = self;
         for group_id in operations.get(&id).into_iter().flat_map(Operation::finalizing_groups) {
-            if busy.get(group_id) == Some(&id) {
-                busy.remove(group_id);
+            if locks.get(group_id) == Some(&id) {
+                locks.remove(group_id);
             }
         }
     }
@@ -397,10 +397,10 @@ impl TopologyManager {
         let next = match entry.kind {
             Kind::MarkUncertain(_) => None,
             Kind::Push(push) => {
-                self.push_written(operation, push, result, groups, random, now).map(Kind::Push)
+                self.on_push_written(operation, push, result, groups, random, now).map(Kind::Push)
             }
             Kind::Deletion(deletion) => self
-                .deletion_written(operation, deletion, result, groups, random, now)
+                .on_deletion_written(operation, deletion, result, groups, random, now)
                 .map(Kind::Deletion),
         };
         let next = next.map(|kind| Operation { kind, is_lost });
@@ -468,7 +468,7 @@ impl TopologyManager {
         match kind {
             Kind::Push(push) => {
                 let outcome = ending.of_set();
-                self.counters.set_ended(&outcome);
+                self.counters.record_set(&outcome);
                 if is_lost {
                     self.respond_to_unloaded_push(id, outcome);
                 } else {
@@ -479,7 +479,7 @@ impl TopologyManager {
                 }
             }
             Kind::Deletion(deletion) => {
-                self.counters.delete_ended(ending.is_done());
+                self.counters.record_delete(ending.is_done());
                 let progress = if ending.is_done() { Progress::Deleted } else { Progress::Failed };
                 match self.on_delete_result(id, deletion, call.index, progress) {
                     Deletion {
@@ -514,7 +514,7 @@ impl TopologyManager {
             Some(operation) => {
                 self.operations.insert(id, operation);
             }
-            None => self.finish(id, locked_groups),
+            None => self.end_operation(id, locked_groups),
         }
     }
 }

@@ -48,7 +48,7 @@ pub(super) struct Barrier {
 
 /// A durable barrier, which is required to call the plugin.
 #[derive(Debug)]
-pub(super) struct Committed {
+pub(super) struct CommittedBarrier {
     group_id: Arc<str>,
 }
 
@@ -62,12 +62,12 @@ impl Barrier {
     }
 
     /// Call this when the host has reported the barrier as committed.
-    pub(super) fn committed(self) -> Committed {
-        Committed { group_id: self.group_id }
+    pub(super) fn committed(self) -> CommittedBarrier {
+        CommittedBarrier { group_id: self.group_id }
     }
 }
 
-impl Committed {
+impl CommittedBarrier {
     pub(super) fn set(self, epoch: TopologyEpoch, token: Token) -> SetCall {
         SetCall { group_id: self.group_id, epoch, token }
     }
@@ -162,8 +162,8 @@ pub enum SetOutcome {
     Transient(Option<Box<str>>),
 }
 
-const NO_CAUSE: &str = "Plugin failure (no cause).";
-const NO_CALL: &str = "Topology description plugin failed.";
+const NO_CAUSE_MESSAGE: &str = "Plugin failure (no cause).";
+const NOT_CALLED_MESSAGE: &str = "Topology description plugin failed.";
 
 /// The message for clients when a delete fails. The message of the plugin is not passed on.
 pub const DELETE_FAILED: &str = "Topology description plugin failed to delete the topology.";
@@ -175,8 +175,8 @@ impl Ending {
             Self::Done => SetOutcome::Stored,
             Self::Refused(message) => SetOutcome::Permanent(message),
             Self::Failed(message) => SetOutcome::Transient(message),
-            Self::FailedWithoutCause => SetOutcome::Transient(Some(NO_CAUSE.into())),
-            Self::NotCalled => SetOutcome::Permanent(Some(NO_CALL.into())),
+            Self::FailedWithoutCause => SetOutcome::Transient(Some(NO_CAUSE_MESSAGE.into())),
+            Self::NotCalled => SetOutcome::Permanent(Some(NOT_CALLED_MESSAGE.into())),
         }
     }
 
@@ -194,29 +194,29 @@ pub(super) struct PendingCall {
     pub(super) operation: OperationId,
     /// The index of the call's group within a deletion.
     pub(super) index: usize,
-    pub(super) ends: Monotonic,
+    pub(super) deadline: Monotonic,
 }
 
 /// Calls by token, and by deadline. Every operation is O(log n).
 #[derive(Clone, Debug, Default)]
-pub(super) struct Calls {
+pub(super) struct PendingCalls {
     calls: BTreeMap<Token, PendingCall>,
-    ends: BTreeSet<(Monotonic, Token)>,
+    deadlines: BTreeSet<(Monotonic, Token)>,
 }
 
-impl Calls {
+impl PendingCalls {
     pub(super) fn len(&self) -> usize {
         self.calls.len()
     }
 
     pub(super) fn insert(&mut self, token: Token, call: PendingCall) {
-        self.ends.insert((call.ends, token));
+        self.deadlines.insert((call.deadline, token));
         self.calls.insert(token, call);
     }
 
     pub(super) fn remove(&mut self, token: Token) -> Option<PendingCall> {
         let call = self.calls.remove(&token)?;
-        self.ends.remove(&(call.ends, token));
+        self.deadlines.remove(&(call.deadline, token));
         Some(call)
     }
 
@@ -226,12 +226,12 @@ impl Calls {
 
     /// The earliest deadline.
     pub(super) fn earliest_deadline(&self) -> Option<Monotonic> {
-        self.ends.first().map(|(ends, _)| *ends)
+        self.deadlines.first().map(|(deadline, _)| *deadline)
     }
 
     /// The first call that has timed out.
     pub(super) fn first_timed_out(&self, now: Monotonic) -> Option<Token> {
-        self.ends.first().filter(|(ends, _)| *ends <= now).map(|(_, token)| *token)
+        self.deadlines.first().filter(|(deadline, _)| *deadline <= now).map(|(_, token)| *token)
     }
 
     /// Iterates over all calls by ascending token.
@@ -253,7 +253,7 @@ pub struct InMemoryPlugin<D> {
 
 #[derive(Clone, Debug)]
 struct PluginEntry<D> {
-    fence: Token,
+    token: Token,
     description: Option<(TopologyEpoch, D)>,
 }
 
@@ -278,14 +278,14 @@ impl<D> InMemoryPlugin<D> {
     fn put(
         &mut self,
         group_id: &Arc<str>,
-        fence: Token,
+        token: Token,
         description: Option<(TopologyEpoch, D)>,
     ) -> bool {
         match self.groups.get_mut(group_id) {
-            Some(entry) if entry.fence > fence => return false,
-            Some(entry) => *entry = PluginEntry { fence, description },
+            Some(entry) if entry.token > token => return false,
+            Some(entry) => *entry = PluginEntry { token, description },
             None => {
-                self.groups.insert(group_id.clone(), PluginEntry { fence, description });
+                self.groups.insert(group_id.clone(), PluginEntry { token, description });
             }
         }
         true

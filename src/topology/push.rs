@@ -217,7 +217,7 @@ impl PushError {
 }
 
 /// The first step and the records of a validated push.
-struct Admitted {
+struct ValidatedPush {
     epoch: TopologyEpoch,
     step: PushStep,
     beliefs: Vec<BeliefWrite>,
@@ -238,31 +238,31 @@ impl TopologyManager {
         random: &mut (impl Random + ?Sized),
         now: Monotonic,
     ) -> OperationId {
-        let operation = self.new_operation();
-        match self.admit(request, groups, now) {
-            Ok(Admitted { epoch, step, beliefs }) => {
+        let operation = self.next_operation_id();
+        match self.validate_push(request, groups, now) {
+            Ok(ValidatedPush { epoch, step, beliefs }) => {
                 let group_id = request.group_id.into();
-                self.begin(operation, Kind::Push(Push { group_id, epoch, step }));
+                self.begin_operation(operation, Kind::Push(Push { group_id, epoch, step }));
                 self.write(operation, Atomicity::Atomic, beliefs);
             }
             Err(error) => {
                 // Until the plugin may be called, no description is requested anyway.
-                if error == PushError::Busy && self.may_call(now) {
+                if error == PushError::Busy && self.may_call_plugin(now) {
                     let epoch = request.topology_epoch;
-                    self.pushes.arm_if_not_active(request.group_id, epoch, random, now);
+                    self.push_backoff.arm_if_not_active(request.group_id, epoch, random, now);
                 }
-                self.effect(TopologyEffect::AnswerPush { operation, result: Err(error) });
+                self.emit(TopologyEffect::AnswerPush { operation, result: Err(error) });
             }
         }
         operation
     }
 
-    fn admit(
+    fn validate_push(
         &self,
         request: &PushRequest<'_>,
         groups: &impl Groups,
         now: Monotonic,
-    ) -> Result<Admitted, PushError> {
+    ) -> Result<ValidatedPush, PushError> {
         if !self.config.has_plugin() {
             return Err(PushError::NoPlugin);
         }
@@ -274,13 +274,13 @@ impl TopologyManager {
         let latest = groups.latest(group_id);
         let epoch = request
             .validate(latest.as_ref(), |member_id| groups.has_member(group_id, member_id))?;
-        if self.busy.contains_key(group_id) {
+        if self.locks.contains_key(group_id) {
             return Err(PushError::Busy);
         }
         if latest.is_some_and(|group| group.belief.stored == StoredEpoch::Held(epoch)) {
-            return Ok(Admitted { epoch, step: PushStep::Confirming, beliefs: Vec::new() });
+            return Ok(ValidatedPush { epoch, step: PushStep::Confirming, beliefs: Vec::new() });
         }
-        if !self.may_call(now) {
+        if !self.may_call_plugin(now) {
             return Err(PushError::Busy);
         }
         let group_id: Arc<str> = group_id.into();
@@ -292,11 +292,11 @@ impl TopologyManager {
                 beliefs.push(BeliefWrite { group_id: group_id.clone(), belief });
             }
         }
-        Ok(Admitted { epoch, step: PushStep::Marking(Barrier::new(group_id)), beliefs })
+        Ok(ValidatedPush { epoch, step: PushStep::Marking(Barrier::new(group_id)), beliefs })
     }
 
     /// Continues a push after its `Write` or `AwaitCommit` effect has completed.
-    pub(super) fn push_written(
+    pub(super) fn on_push_written(
         &mut self,
         id: OperationId,
         push: Push,
@@ -308,31 +308,31 @@ impl TopologyManager {
         let Push { group_id, epoch, step } = push;
         match (step, result) {
             (PushStep::Marking(barrier), Ok(())) => {
-                let token = self.call(id, 0, now);
+                let token = self.register_call(id, 0, now);
                 let call = barrier.committed().set(epoch, token);
-                self.effect(TopologyEffect::Set { operation: id, call });
+                self.emit(TopologyEffect::Set { operation: id, call });
                 return Some(Push { group_id, epoch, step: PushStep::Calling });
             }
             (PushStep::Calling, _) => {
                 return Some(Push { group_id, epoch, step: PushStep::Calling });
             }
             (PushStep::Marking(_) | PushStep::Confirming, Err(error)) => {
-                self.refuse_push(id, answered(error));
+                self.fail_push(id, answered(error));
             }
             (PushStep::Confirming, Ok(())) => {
-                self.pushes.clear(&group_id, epoch.get());
-                self.effect(TopologyEffect::AnswerPush { operation: id, result: Ok(()) });
+                self.push_backoff.clear(&group_id, epoch.get());
+                self.emit(TopologyEffect::AnswerPush { operation: id, result: Ok(()) });
             }
             (PushStep::Recording(outcome), result) => {
                 // No state is kept for groups that do not exist.
                 if result.is_ok() || groups.latest(&group_id).is_some() {
-                    settle(&mut self.pushes, &group_id, epoch, result, random, now);
+                    settle(&mut self.push_backoff, &group_id, epoch, result, random, now);
                 }
                 let result = match result {
-                    Ok(()) => failure(outcome).map_or(Ok(()), Err),
+                    Ok(()) => push_error(outcome).map_or(Ok(()), Err),
                     Err(error) => Err(PushError::Write(answered(error))),
                 };
-                self.effect(TopologyEffect::AnswerPush { operation: id, result });
+                self.emit(TopologyEffect::AnswerPush { operation: id, result });
             }
         }
         None
@@ -353,16 +353,16 @@ impl TopologyManager {
         let belief = match (&outcome, latest) {
             (SetOutcome::Transient(_), latest) => {
                 if latest.is_some() {
-                    self.pushes.arm_or_extend(&group_id, epoch.get(), random, now);
+                    self.push_backoff.arm_or_extend(&group_id, epoch.get(), random, now);
                 }
-                let result = failure(outcome).map_or(Ok(()), Err);
-                self.effect(TopologyEffect::AnswerPush { operation: id, result });
+                let result = push_error(outcome).map_or(Ok(()), Err);
+                self.emit(TopologyEffect::AnswerPush { operation: id, result });
                 return None;
             }
             (_, None) => {
-                self.pushes.clear_group(&group_id);
+                self.push_backoff.clear_group(&group_id);
                 let error = PushError::GroupNotFound((*group_id).into());
-                self.effect(TopologyEffect::AnswerPush { operation: id, result: Err(error) });
+                self.emit(TopologyEffect::AnswerPush { operation: id, result: Err(error) });
                 return None;
             }
             (SetOutcome::Stored, Some(group)) => after_set(group.belief, epoch),
@@ -377,20 +377,20 @@ impl TopologyManager {
     pub(super) fn respond_to_unloaded_push(&mut self, operation: OperationId, outcome: SetOutcome) {
         match outcome {
             SetOutcome::Transient(_) => {
-                let result = failure(outcome).map_or(Ok(()), Err);
-                self.effect(TopologyEffect::AnswerPush { operation, result });
+                let result = push_error(outcome).map_or(Ok(()), Err);
+                self.emit(TopologyEffect::AnswerPush { operation, result });
             }
-            _ => self.refuse_push(operation, ErrorCode::NotCoordinator),
+            _ => self.fail_push(operation, ErrorCode::NotCoordinator),
         }
     }
 
-    pub(super) fn refuse_push(&mut self, operation: OperationId, code: ErrorCode) {
-        self.effect(TopologyEffect::AnswerPush { operation, result: Err(PushError::Write(code)) });
+    pub(super) fn fail_push(&mut self, operation: OperationId, code: ErrorCode) {
+        self.emit(TopologyEffect::AnswerPush { operation, result: Err(PushError::Write(code)) });
     }
 }
 
 /// The error for the client, unless the description is stored.
-fn failure(outcome: SetOutcome) -> Option<PushError> {
+fn push_error(outcome: SetOutcome) -> Option<PushError> {
     match outcome {
         SetOutcome::Stored => None,
         SetOutcome::Permanent(message) | SetOutcome::Transient(message) => {

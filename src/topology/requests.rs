@@ -44,10 +44,10 @@ impl Heartbeat<'_> {
             return None;
         }
         let current = self.current?;
-        let is_open = self.belief.stored.wants_push(current)
+        let is_required = self.belief.stored.wants_push(current)
             && self.belief.failed != Some(current)
             && !self.statuses.contains(&Self::STALE_TOPOLOGY);
-        is_open.then_some(current)
+        is_required.then_some(current)
     }
 }
 
@@ -177,10 +177,10 @@ impl TopologyManager {
             return false;
         };
         let group_id = heartbeat.group_id;
-        let may_call = self.may_call(now);
+        let may_call = self.may_call_plugin(now);
         // The group may have been removed since, and no state is kept for groups that do not exist.
         let is_allowed = || may_call && groups.latest(group_id).is_some();
-        self.pushes.arm_if(is_allowed, group_id, epoch.get(), random, now)
+        self.push_backoff.arm_if(is_allowed, group_id, epoch.get(), random, now)
     }
 
     /// The next step for a described group. O(1).
@@ -205,18 +205,18 @@ impl TopologyManager {
         ending: GetEnding,
         groups: &impl Groups,
     ) -> DescriptionStatus {
-        self.counters.get_ended(ending);
+        self.counters.record_get(ending);
         let held = StoredEpoch::Held(epoch);
         if ending == GetEnding::Missing
             && self.is_active()
-            && !self.busy.contains_key(group_id)
+            && !self.locks.contains_key(group_id)
             && let Some(group) = groups.latest(group_id)
             && group.belief.stored == held
         {
             let group_id: Arc<str> = group_id.into();
             let belief = Belief { stored: StoredEpoch::Uncertain, ..group.belief };
-            let operation = self.new_operation();
-            self.begin(operation, Kind::MarkUncertain(group_id.clone()));
+            let operation = self.next_operation_id();
+            self.begin_operation(operation, Kind::MarkUncertain(group_id.clone()));
             self.write(operation, Atomicity::Atomic, [BeliefWrite { group_id, belief }].into());
         }
         ending.status()

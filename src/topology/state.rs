@@ -91,35 +91,35 @@ pub struct TopologyCounters {
 }
 
 impl TopologyCounters {
-    pub(super) const fn set_ended(&mut self, outcome: &SetOutcome) {
-        count(match outcome {
+    pub(super) const fn record_set(&mut self, outcome: &SetOutcome) {
+        increment(match outcome {
             SetOutcome::Stored => &mut self.sets,
             SetOutcome::Permanent(_) | SetOutcome::Transient(_) => &mut self.failed_sets,
         });
     }
 
-    pub(super) const fn get_ended(&mut self, ending: GetEnding) {
-        count(match ending {
+    pub(super) const fn record_get(&mut self, ending: GetEnding) {
+        increment(match ending {
             GetEnding::Found | GetEnding::Missing => &mut self.gets,
             GetEnding::Failed | GetEnding::Unreadable => &mut self.failed_gets,
         });
     }
 
-    pub(super) const fn delete_ended(&mut self, is_done: bool) {
-        count(if is_done { &mut self.deletes } else { &mut self.failed_deletes });
+    pub(super) const fn record_delete(&mut self, is_done: bool) {
+        increment(if is_done { &mut self.deletes } else { &mut self.failed_deletes });
     }
 
-    pub(super) const fn cleanup_began(&mut self) {
-        count(&mut self.cleanup_cycles);
+    pub(super) const fn record_cleanup_cycle(&mut self) {
+        increment(&mut self.cleanup_cycles);
     }
 
-    pub(super) const fn cleanup_found(&mut self, eligible: usize) {
+    pub(super) const fn record_eligible(&mut self, eligible: usize) {
         self.cleanup_eligible = self.cleanup_eligible.saturating_add(eligible as u64);
     }
 }
 
 /// Imported counters may have any value, so this saturates.
-const fn count(counter: &mut u64) {
+const fn increment(counter: &mut u64) {
     *counter = counter.saturating_add(1);
 }
 
@@ -208,17 +208,17 @@ impl TopologyManager {
     /// Whether an operation has locked the group: from its barrier until its last record is passed
     /// to the log. O(1).
     pub fn is_busy(&self, group_id: &str) -> bool {
-        self.busy.contains_key(group_id)
+        self.locks.contains_key(group_id)
     }
 
     /// The group's latest push backoff window, in which its description is not requested.
     pub fn push_window(&self, group_id: &str) -> Option<&BackoffWindow> {
-        self.pushes.get(group_id)
+        self.push_backoff.get(group_id)
     }
 
     /// The group's latest conversion backoff window, in which it is not converted.
     pub fn conversion_window(&self, group_id: &str) -> Option<&BackoffWindow> {
-        self.conversions.get(group_id)
+        self.conversion_backoff.get(group_id)
     }
 
     /// The number of operations in progress, including operations from before the shard was
@@ -230,7 +230,7 @@ impl TopologyManager {
     /// The number of groups that the next cleanup checks: empty groups whose description the plugin
     /// may hold, and groups that were in that state at some time since the last cleanup.
     pub fn uncleaned_count(&self) -> usize {
-        self.uncleaned.len()
+        self.cleanup_candidates.len()
     }
 
     /// Kafka's metrics, counted since the creation of the manager.
@@ -243,7 +243,7 @@ impl TopologyManager {
         TopologyStats {
             operations: self.operation_count() as u64,
             plugin_calls: self.calls.len() as u64,
-            backoff_windows: self.pushes.len().saturating_add(self.conversions.len()) as u64,
+            backoff_windows: self.push_backoff.len().saturating_add(self.conversion_backoff.len()) as u64,
             cleanup_candidates: self.uncleaned_count() as u64,
             counters: self.counters,
         }
@@ -254,10 +254,10 @@ impl TopologyManager {
         if self.has_effects() {
             return None;
         }
-        let mut uncleaned: Vec<_> = self.uncleaned.iter().cloned().collect();
+        let mut uncleaned: Vec<_> = self.cleanup_candidates.iter().cloned().collect();
         sort(&mut uncleaned);
         let call = |(token, call): (Token, PendingCall)| {
-            let PendingCall { operation, index, ends } = call;
+            let PendingCall { operation, index, deadline: ends } = call;
             CallState { token, operation, index, ends }
         };
         let shard = |Shard { calls_from, cleanup_due }| ShardState { calls_from, cleanup_due };
@@ -265,12 +265,12 @@ impl TopologyManager {
             shard: self.shard.map(shard),
             next_token: self.next_token,
             next_operation: self.next_operation,
-            push_windows: self.pushes.export(),
-            conversion_windows: self.conversions.export(),
+            push_windows: self.push_backoff.export(),
+            conversion_windows: self.conversion_backoff.export(),
             uncleaned,
             operations: self.operations.iter().map(|(&id, it)| (id, it.clone())).collect(),
             calls: self.calls.iter().map(call).collect(),
-            cycle: self.cycle,
+            cycle: self.cleanup_cycle,
             counters: self.counters,
         })
     }
@@ -293,13 +293,13 @@ impl TopologyManager {
             .map(|ShardState { calls_from, cleanup_due }| Shard { calls_from, cleanup_due });
         manager.next_token = state.next_token;
         manager.next_operation = state.next_operation;
-        import_windows(&mut manager.pushes, &state.push_windows);
-        import_windows(&mut manager.conversions, &state.conversion_windows);
-        manager.uncleaned.extend(state.uncleaned.iter().cloned());
+        import_windows(&mut manager.push_backoff, &state.push_windows);
+        import_windows(&mut manager.conversion_backoff, &state.conversion_windows);
+        manager.cleanup_candidates.extend(state.uncleaned.iter().cloned());
         for (id, operation) in &state.operations {
             if !operation.is_lost {
                 manager
-                    .busy
+                    .locks
                     .extend(operation.locked_groups().into_iter().map(|group_id| (group_id, *id)));
                 let unlocked_early = operation.unlocked_early();
                 manager
@@ -309,9 +309,9 @@ impl TopologyManager {
             manager.operations.insert(*id, operation.clone());
         }
         for &CallState { token, operation, index, ends } in &state.calls {
-            manager.calls.insert(token, PendingCall { operation, index, ends });
+            manager.calls.insert(token, PendingCall { operation, index, deadline: ends });
         }
-        manager.cycle = state.cycle;
+        manager.cleanup_cycle = state.cycle;
         manager.counters = state.counters;
         Ok(manager)
     }
@@ -328,11 +328,11 @@ const SEQUENCE_MAX: u64 = u64::MAX / 2;
 
 impl TopologyState {
     fn check(&self) -> Result<(), TopologyStateError> {
-        ascending("push windows", self.push_windows.iter().map(|it| &it.0))?;
-        ascending("conversion windows", self.conversion_windows.iter().map(|it| &it.0))?;
-        ascending("uncleaned groups", self.uncleaned.iter())?;
-        ascending("operations", self.operations.iter().map(|it| it.0))?;
-        ascending("calls", self.calls.iter().map(|it| it.token))?;
+        check_ascending("push windows", self.push_windows.iter().map(|it| &it.0))?;
+        check_ascending("conversion windows", self.conversion_windows.iter().map(|it| &it.0))?;
+        check_ascending("uncleaned groups", self.uncleaned.iter())?;
+        check_ascending("operations", self.operations.iter().map(|it| it.0))?;
+        check_ascending("calls", self.calls.iter().map(|it| it.token))?;
         for (group_id, window) in self.push_windows.iter().chain(&self.conversion_windows) {
             let (group_id, attempts) = (group_id.clone(), window.attempts);
             if attempts < 0 {
@@ -349,13 +349,13 @@ impl TopologyState {
             return Ok(());
         }
         let has_operations = self.operations.iter().any(|(_, it)| !it.is_lost);
-        for (list, is_kept) in [
+        for (list, has_entries) in [
             ("push windows", !self.push_windows.is_empty()),
             ("conversion windows", !self.conversion_windows.is_empty()),
             ("uncleaned groups", !self.uncleaned.is_empty()),
             ("operations", has_operations || self.cycle.is_some()),
         ] {
-            if is_kept {
+            if has_entries {
                 return Err(TopologyStateError::NotLoaded { list });
             }
         }
@@ -401,9 +401,9 @@ impl TopologyState {
 
     fn check_calls(&self) -> Result<(), TopologyStateError> {
         let next = self.next_token;
-        let is_numbered = self.shard.is_none() || next.leader_epoch() >= 0;
+        let is_epoch_valid = self.shard.is_none() || next.leader_epoch() >= 0;
         let is_issued = |call: &CallState| call.token < next;
-        if !is_numbered || next.number() > SEQUENCE_MAX || !self.calls.last().is_none_or(is_issued)
+        if !is_epoch_valid || next.number() > SEQUENCE_MAX || !self.calls.last().is_none_or(is_issued)
         {
             return Err(TopologyStateError::Numbers { list: "calls" });
         }
@@ -432,7 +432,7 @@ impl TopologyState {
     }
 }
 
-fn ascending<T: Ord>(
+fn check_ascending<T: Ord>(
     list: &'static str,
     items: impl Iterator<Item = T>,
 ) -> Result<(), TopologyStateError> {

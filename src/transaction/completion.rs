@@ -26,10 +26,10 @@ const IMMEDIATE_RETRIES: usize = 16;
 pub(super) struct Completion {
     id: u32,
     /// When the decision was committed. The completion record gets this timestamp.
-    decided: Timestamp,
-    marked: Marked,
+    decision_time: Timestamp,
+    acked: AckedMarkers,
     /// Partitions whose marker is sent again after the backoff.
-    delayed: Vec<TopicPartition>,
+    delayed_markers: Vec<TopicPartition>,
     immediate_retries_left: usize,
     /// The write of the completion record failed. It is retried after the backoff.
     has_failed_write: bool,
@@ -41,9 +41,9 @@ pub(super) struct Completion {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Step {
     /// Some partitions have not acknowledged their marker yet.
-    Marking,
+    SendingMarkers,
     /// The completion record is being written.
-    Writing,
+    WritingRecord,
     /// A coordinator with a higher epoch has taken over, and completes the transaction.
     Fenced,
 }
@@ -52,12 +52,12 @@ enum Step {
 ///
 /// Removing each partition from a long list immediately would be quadratic in the partition count.
 #[derive(Clone, Debug, Default)]
-struct Marked(BTreeSet<usize>);
+struct AckedMarkers(BTreeSet<usize>);
 
-impl Marked {
-    /// In lists up to this length, a marked partition is removed immediately.
+impl AckedMarkers {
+    /// In lists up to this length, an acknowledged partition is removed immediately.
     const EAGER_REMOVAL_MAX: usize = 256;
-    /// A longer list is compacted once 1 in `COMPACTION_RATIO` of its partitions is marked.
+    /// A longer list is compacted once 1 in `COMPACTION_RATIO` of its partitions is acknowledged.
     const COMPACTION_RATIO: usize = 32;
 
     /// The index of a partition that still lacks its marker.
@@ -74,9 +74,9 @@ impl Marked {
         }
         self.0.insert(index);
         if self.0.len() * Self::COMPACTION_RATIO >= list.len() {
-            let mut marked = core::mem::take(&mut self.0).into_iter().peekable();
+            let mut acked = core::mem::take(&mut self.0).into_iter().peekable();
             let mut indexes = 0..;
-            list.retain(|_| indexes.next().and_then(|index| marked.next_if_eq(&index)).is_none());
+            list.retain(|_| indexes.next().and_then(|index| acked.next_if_eq(&index)).is_none());
         }
     }
 }
@@ -87,7 +87,7 @@ enum MarkerAction {
     /// The error is retriable: send the marker again, to the current leader.
     Retry,
     /// The error is unexpected: send the marker again after a backoff.
-    Refused,
+    RetryAfterBackoff,
     Fenced,
 }
 
@@ -112,7 +112,7 @@ const fn marker_action(outcome: MarkOutcome) -> MarkerAction {
             | KafkaStorageError,
         ) => MarkerAction::Retry,
         MarkOutcome::Answered(TransactionCoordinatorFenced) => MarkerAction::Fenced,
-        MarkOutcome::Answered(_) => MarkerAction::Refused,
+        MarkOutcome::Answered(_) => MarkerAction::RetryAfterBackoff,
     }
 }
 
@@ -121,30 +121,30 @@ impl TransactionCoordinator {
     pub(super) fn start_completion(&mut self, id: u32, env: &TransactionEnv<'_>) {
         let Some(metadata) = self.ids.get_mut(id) else { return };
         metadata.has_failed_fence = false;
-        metadata.pending = Some(decide_completion(&metadata.entry, env.time).values.state);
+        metadata.pending_state = Some(decide_completion(&metadata.entry, env.time).values.state);
         let partitions = metadata.entry.partitions.len();
         let state = metadata.entry.values.state;
         debug!(transactional_id = &*metadata.id, %state, partitions, "writing markers");
         let completion = self.completions.insert(Completion {
             id,
-            decided: env.time,
-            marked: Marked::default(),
-            delayed: Vec::new(),
+            decision_time: env.time,
+            acked: AckedMarkers::default(),
+            delayed_markers: Vec::new(),
             immediate_retries_left: partitions.saturating_mul(IMMEDIATE_RETRIES),
             has_failed_write: false,
             is_backing_off: false,
             backoff_ms: BACKOFF_MS.0,
-            step: Step::Marking,
+            step: Step::SendingMarkers,
         });
         if partitions == 0 {
             self.write_completion(completion, env);
         } else {
-            self.mark(completion, None);
+            self.send_markers(completion, None);
         }
     }
 
     /// Emits a `Mark` effect for each of `partitions`, or for all of the entry's partitions.
-    fn mark(&mut self, completion: Key, partitions: Option<&[TopicPartition]>) {
+    fn send_markers(&mut self, completion: Key, partitions: Option<&[TopicPartition]>) {
         let Some(&Completion { id, .. }) = self.completions.get(completion) else { return };
         let Some(metadata) = self.ids.get(id) else { return };
         let values = &metadata.entry.values;
@@ -178,19 +178,19 @@ impl TransactionCoordinator {
         let Some(completion) = self.completions.get_mut(mark.0) else { return };
         let Some(metadata) = self.ids.get_mut(completion.id) else { return };
         let (transactional_id, partitions) = (&*metadata.id, &mut metadata.entry.partitions);
-        let marked = &mut completion.marked;
-        let (mut retries, mut is_refused) = (Vec::new(), false);
+        let acked = &mut completion.acked;
+        let (mut retries, mut needs_backoff) = (Vec::new(), false);
         for (topic, partition, outcome) in outcomes {
-            let Some(index) = marked.find_missing(partitions, topic, partition) else { continue };
+            let Some(index) = acked.find_missing(partitions, topic, partition) else { continue };
             match marker_action(outcome) {
                 MarkerAction::Done => {
-                    marked.insert(partitions, index);
+                    acked.insert(partitions, index);
                     continue;
                 }
                 MarkerAction::Retry => {}
-                MarkerAction::Refused => {
+                MarkerAction::RetryAfterBackoff => {
                     warn!(transactional_id, topic, partition, ?outcome, "marker refused");
-                    is_refused = true;
+                    needs_backoff = true;
                     self.counters.refused_markers += 1;
                 }
                 MarkerAction::Fenced => {
@@ -209,15 +209,15 @@ impl TransactionCoordinator {
         // A partition that was listed twice is retried once, or not at all if either result was a
         // success.
         sort_partitions(&mut retries);
-        retries.retain(|it| marked.find_missing(partitions, &it.topic, it.partition).is_some());
+        retries.retain(|it| acked.find_missing(partitions, &it.topic, it.partition).is_some());
         match completion.immediate_retries_left.checked_sub(retries.len()) {
             _ if retries.is_empty() => {}
-            Some(left) if !is_refused => {
+            Some(left) if !needs_backoff => {
                 completion.immediate_retries_left = left;
-                self.mark(mark.0, Some(&retries));
+                self.send_markers(mark.0, Some(&retries));
             }
             _ => {
-                completion.delayed.append(&mut retries);
+                completion.delayed_markers.append(&mut retries);
                 self.back_off(mark.0, env);
             }
         }
@@ -226,18 +226,18 @@ impl TransactionCoordinator {
     /// Writes the completion record, once every partition has the marker.
     fn write_completion(&mut self, completion: Key, env: &TransactionEnv<'_>) {
         let Some(it) = self.completions.get_mut(completion) else { return };
-        if it.step == Step::Marking {
-            it.step = Step::Writing;
+        if it.step == Step::SendingMarkers {
+            it.step = Step::WritingRecord;
             self.write_completion_record(completion, env);
         }
     }
 
     fn write_completion_record(&mut self, completion: Key, env: &TransactionEnv<'_>) {
-        let Some(&Completion { id, decided, .. }) = self.completions.get(completion) else {
+        let Some(&Completion { id, decision_time, .. }) = self.completions.get(completion) else {
             return;
         };
         let Some(metadata) = self.ids.get(id) else { return };
-        let change = decide_completion(&metadata.entry, decided);
+        let change = decide_completion(&metadata.entry, decision_time);
         self.write(id, change, DeferredEvent::Completed(completion), None, env);
     }
 
@@ -253,7 +253,7 @@ impl TransactionCoordinator {
             // The next coordinator finds the decision in the log, and ends the transaction.
             let id = self.completions.remove(completion).map(|it| it.id);
             if let Some(metadata) = id.and_then(|id| self.ids.get_mut(id)) {
-                metadata.pending = None;
+                metadata.pending_state = None;
             }
         } else if let Some(it) = self.completions.get_mut(completion) {
             it.has_failed_write = true;
@@ -275,9 +275,9 @@ impl TransactionCoordinator {
     pub(super) fn retry(&mut self, completion: Key, env: &TransactionEnv<'_>) {
         let Some(it) = self.completions.get_mut(completion) else { return };
         it.is_backing_off = false;
-        let mut delayed = core::mem::take(&mut it.delayed);
-        sort_partitions(&mut delayed);
-        self.mark(completion, Some(&delayed));
+        let mut delayed_markers = core::mem::take(&mut it.delayed_markers);
+        sort_partitions(&mut delayed_markers);
+        self.send_markers(completion, Some(&delayed_markers));
         self.retry_failed_write(completion, env);
     }
 
@@ -295,7 +295,7 @@ impl TransactionCoordinator {
         for completion in completions {
             self.retry_failed_write(completion, env);
         }
-        while let Some(completion) = self.deadlines.take_retry(env.now) {
+        while let Some(completion) = self.deadlines.pop_expired_retry(env.now) {
             self.retry(completion, env);
         }
     }

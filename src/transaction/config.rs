@@ -173,7 +173,6 @@ impl TransactionConfig {
     /// broker. The coordinator repeats the check.
     ///
     /// # Errors
-    /// [`TransactionError::HalfProducer`], [`TransactionError::NoId`],
     /// The first of these that applies: [`TransactionError::HalfProducer`],
     /// [`TransactionError::NoId`], [`TransactionError::IdTooLong`],
     /// [`TransactionError::TwoPhaseCommit`], [`TransactionError::KeepPrepared`],

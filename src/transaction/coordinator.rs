@@ -19,9 +19,9 @@ use super::record::batch_bytes_bound;
 use super::request::{
     AddPartitions, EndTransaction, InitProducerId, TransactionEnv, TransactionError,
 };
-use super::slots::{Key, Slots};
+use super::slots::{Key, GenerationalSlab};
 use super::stats::{TransactionCounters, Usage, id_bytes, list_bytes};
-use super::time::{Deadlines, Due, ExpirationOrder, NEVER};
+use super::time::{Deadlines, Timer, ExpirationOrder, NEVER};
 use super::write::{DeferredEvent, Write};
 use crate::coordinator::Status;
 use crate::request_id::RequestId;
@@ -35,12 +35,12 @@ pub(super) struct TransactionMetadata {
     pub(super) id: Box<str>,
     pub(super) entry: TransactionEntry,
     /// When the coordinator checks whether the open transaction has timed out.
-    pub(super) timeout: Monotonic,
+    pub(super) timeout_deadline: Monotonic,
     /// The transactional id's bucket in the [`ExpirationOrder`].
     pub(super) expiration_bucket: i32,
     /// The target state of a transition that is being written or waits for markers. It blocks other
     /// transitions. Kafka: `pendingState`.
-    pub(super) pending: Option<TransactionState>,
+    pub(super) pending_state: Option<TransactionState>,
     /// The epoch was bumped to fence the producer, and the write failed. Kafka:
     /// `hasFailedEpochFence`.
     pub(super) has_failed_fence: bool,
@@ -66,20 +66,20 @@ pub struct TransactionCoordinator {
     pub(super) loaded_end_offset: Option<i64>,
     pub(super) high_watermark: i64,
     pub(super) ids: Registry<TransactionMetadata>,
-    pub(super) writes: Slots<Write>,
+    pub(super) writes: GenerationalSlab<Write>,
     /// Appended writes by the offset of their last record.
     pub(super) uncommitted: BinaryHeap<Reverse<(i64, Key)>>,
-    pub(super) completions: Slots<Completion>,
+    pub(super) completions: GenerationalSlab<Completion>,
     pub(super) deadlines: Deadlines,
     pub(super) expiration_order: ExpirationOrder,
     pub(super) effects: VecDeque<TransactionEffect>,
     pub(super) counters: TransactionCounters,
     pub(super) usage: Usage,
     /// Interns the topic names of replayed records, so that entries share them.
-    pub(super) topics: HashSet<TopicName, FixedState>,
+    pub(super) topic_names: HashSet<TopicName, FixedState>,
     /// Reused for the key and the value of each record.
     pub(super) buffers: (Vec<u8>, Vec<u8>),
-    pub(super) lists: ListPool,
+    pub(super) list_pool: ListPool,
 }
 
 impl TransactionCoordinator {
@@ -91,21 +91,21 @@ impl TransactionCoordinator {
         Self {
             ids: Registry::new(config.hash_seed),
             expiration_order: ExpirationOrder::new(config.expiration_ms),
-            topics: HashSet::with_hasher(FixedState::with_seed(config.hash_seed)),
+            topic_names: HashSet::with_hasher(FixedState::with_seed(config.hash_seed)),
             config,
             epoch,
             status: Status::Loading,
             loaded_end_offset: None,
             high_watermark: 0,
-            writes: Slots::new(),
+            writes: GenerationalSlab::new(),
             uncommitted: BinaryHeap::new(),
-            completions: Slots::new(),
+            completions: GenerationalSlab::new(),
             deadlines: Deadlines::new(),
             effects: VecDeque::new(),
             counters: TransactionCounters::default(),
             usage: Usage::default(),
             buffers: (Vec::new(), Vec::new()),
-            lists: ListPool::default(),
+            list_pool: ListPool::default(),
         }
     }
 
@@ -119,8 +119,8 @@ impl TransactionCoordinator {
         info!(coordinator_epoch = self.epoch, "transaction coordinator closed");
         self.status = Status::Closed;
         self.effects.retain(|effect| matches!(effect, TransactionEffect::Answer { .. }));
-        self.abandon_writes();
-        self.completions = Slots::new();
+        self.fail_pending_writes();
+        self.completions = GenerationalSlab::new();
         self.deadlines = Deadlines::new();
     }
 
@@ -162,13 +162,13 @@ impl TransactionCoordinator {
     /// markers or a failed completion record, fails a request whose write is not committed in time,
     /// or checks up to 4,096 transactional ids for expiration.
     pub fn handle_timeout(&mut self, env: &mut TransactionEnv<'_>) {
-        let has_deadline = |id, at| self.ids.get(id).is_some_and(|it| it.timeout == at);
-        match self.deadlines.take(env.now) {
-            Some(Due::Timeout(id, at)) if has_deadline(id, at) => self.abort_if_timed_out(id, env),
-            None | Some(Due::Timeout(..)) => {}
-            Some(Due::Retry(completion)) => self.retry(completion, env),
-            Some(Due::Write(write)) => self.write_timed_out(write),
-            Some(Due::Expiry) => {
+        let has_deadline = |id, at| self.ids.get(id).is_some_and(|it| it.timeout_deadline == at);
+        match self.deadlines.pop_expired(env.now) {
+            Some(Timer::Timeout(id, at)) if has_deadline(id, at) => self.abort_if_timed_out(id, env),
+            None | Some(Timer::Timeout(..)) => {}
+            Some(Timer::Retry(completion)) => self.retry(completion, env),
+            Some(Timer::Write(write)) => self.write_timed_out(write),
+            Some(Timer::Expiry) => {
                 let delay_ms = if self.expire(env) { self.config.expiry_interval_ms } else { 0 };
                 self.deadlines.expiry = env.now.saturating_add(delay_ms);
             }
@@ -186,13 +186,13 @@ impl TransactionCoordinator {
         init: &InitProducerId<'_>,
         env: &mut TransactionEnv<'_>,
     ) {
-        if let Err(error) = self.init(request, init, env) {
+        if let Err(error) = self.try_init(request, init, env) {
             log_request_error(init.transactional_id, error);
-            self.fail(DeferredEvent::Initialized, Some(request), error);
+            self.fail(DeferredEvent::InitProducerId, Some(request), error);
         }
     }
 
-    fn init(
+    fn try_init(
         &mut self,
         request: RequestId,
         init: &InitProducerId<'_>,
@@ -215,9 +215,9 @@ impl TransactionCoordinator {
                 ProducerKey::new(values.producer_id, values.producer_epoch.saturating_sub(1));
             init.expected = init.expected.filter(|&expected| expected != logged);
         }
-        match decide_init(&metadata.entry, metadata.pending.is_some(), &init, env)? {
+        match decide_init(&metadata.entry, metadata.pending_state.is_some(), &init, env)? {
             TransactionDecision::Write(change) => {
-                self.write(id, change, DeferredEvent::Initialized, Some(request), env);
+                self.write(id, change, DeferredEvent::InitProducerId, Some(request), env);
             }
             TransactionDecision::Abort => self.abort(id, Some(request), env)?,
             TransactionDecision::Answer(_) => debug_assert!(false, "every success is written"),
@@ -246,9 +246,9 @@ impl TransactionCoordinator {
         self.ids.find_or_insert(id, || TransactionMetadata {
             id: id.into(),
             entry,
-            timeout: NEVER,
+            timeout_deadline: NEVER,
             expiration_bucket: i32::MAX,
-            pending: None,
+            pending_state: None,
             has_failed_fence: false,
         })
     }
@@ -270,15 +270,15 @@ impl TransactionCoordinator {
         add: &AddPartitions<'_>,
         env: &mut TransactionEnv<'_>,
     ) {
-        let mut list = self.lists.take();
-        if let Err(error) = self.add(request, add, &mut list, env) {
+        let mut list = self.list_pool.take();
+        if let Err(error) = self.try_add(request, add, &mut list, env) {
             log_request_error(add.transactional_id, error);
-            self.fail(DeferredEvent::Added, Some(request), error);
+            self.fail(DeferredEvent::AddPartitions, Some(request), error);
         }
-        self.lists.put_back(list);
+        self.list_pool.recycle(list);
     }
 
-    fn add(
+    fn try_add(
         &mut self,
         request: RequestId,
         add: &AddPartitions<'_>,
@@ -286,7 +286,7 @@ impl TransactionCoordinator {
         env: &TransactionEnv<'_>,
     ) -> Result<(), TransactionError> {
         let (id, metadata) = self.find(add.transactional_id, add.producer)?;
-        let (entry, is_pending) = (&metadata.entry, metadata.pending.is_some());
+        let (entry, is_pending) = (&metadata.entry, metadata.pending_state.is_some());
         let TransactionDecision::Write(change) =
             decide_add_with(entry, is_pending, add, env.time, list)?
         else {
@@ -307,7 +307,7 @@ impl TransactionCoordinator {
             self.check_bytes(list_bytes(added), bytes_max)?;
         }
         self.check_pending_writes()?;
-        self.write(id, change, DeferredEvent::Added, Some(request), env);
+        self.write(id, change, DeferredEvent::AddPartitions, Some(request), env);
         Ok(())
     }
 
@@ -322,11 +322,11 @@ impl TransactionCoordinator {
         env: &mut TransactionEnv<'_>,
     ) {
         let decided = self.find(end.transactional_id, end.producer).and_then(|(id, metadata)| {
-            Ok((id, decide_end(&metadata.entry, metadata.pending.is_some(), end, env)?))
+            Ok((id, decide_end(&metadata.entry, metadata.pending_state.is_some(), end, env)?))
         });
         match decided {
             Ok((id, TransactionDecision::Write(change))) => {
-                self.write(id, change, DeferredEvent::Ended, Some(request), env);
+                self.write(id, change, DeferredEvent::EndTxn, Some(request), env);
             }
             Ok((_, TransactionDecision::Answer(producer))) => {
                 self.respond(request, TransactionAnswer::EndTransaction(Ok(producer)));
@@ -334,7 +334,7 @@ impl TransactionCoordinator {
             Ok((_, TransactionDecision::Abort)) => debug_assert!(false, "only a start fences"),
             Err(error) => {
                 log_request_error(end.transactional_id, error);
-                self.fail(DeferredEvent::Ended, Some(request), error);
+                self.fail(DeferredEvent::EndTxn, Some(request), error);
             }
         }
     }
@@ -404,9 +404,9 @@ impl TransactionCoordinator {
         metadata.ok_or(TransactionError::UnknownProducer { received })
     }
 
-    const fn check_bytes(&self, more: usize, max: usize) -> Result<(), TransactionError> {
+    const fn check_bytes(&self, additional: usize, max: usize) -> Result<(), TransactionError> {
         let bytes = self.usage.bytes;
-        if bytes + more > max { Err(TransactionError::TooManyBytes { bytes }) } else { Ok(()) }
+        if bytes + additional > max { Err(TransactionError::TooManyBytes { bytes }) } else { Ok(()) }
     }
 
     const fn check_pending_writes(&self) -> Result<(), TransactionError> {

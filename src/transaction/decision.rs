@@ -8,7 +8,7 @@
 use alloc::vec::Vec;
 
 use super::entry::{
-    EntryChange, FINAL_EPOCH, NO_EPOCH, NONE, PartitionChange, ProducerKey, TransactionEntry,
+    EntryChange, MAX_CLIENT_EPOCH, NO_EPOCH, NONE, PartitionChange, ProducerKey, TransactionEntry,
     TransactionState, TransactionValues,
 };
 use super::request::{
@@ -66,7 +66,7 @@ pub fn decide_init(
     let fenced = |received| TransactionError::Fenced { received, current: current.producer() };
     if let Some(expected) = request.expected {
         let is_rotated =
-            expected.id == current.previous_producer_id && expected.epoch >= FINAL_EPOCH;
+            expected.id == current.previous_producer_id && expected.epoch >= MAX_CLIENT_EPOCH;
         if !is_new && expected.id != current.producer_id && !is_rotated {
             return Err(fenced(expected));
         }
@@ -88,12 +88,12 @@ pub fn decide_init(
         Some(expected) if expected.epoch == current.producer_epoch || is_new => {
             current.producer_epoch
         }
-        // A retry gets the same response. Deviation: at the final epoch too, where Kafka returns
-        // UNKNOWN_SERVER_ERROR, which is fatal for the client.
+        // A retry gets the same response. Deviation: at `MAX_CLIENT_EPOCH` too, where Kafka
+        // returns UNKNOWN_SERVER_ERROR, which is fatal for the client.
         Some(expected) if expected.epoch == last_epoch(current) => {
             let values = TransactionValues {
                 last_producer_epoch: expected.epoch,
-                ..initialized(current, request, env.time)
+                ..values_after_init(current, request, env.time)
             };
             return Ok(TransactionDecision::Write(change(current, values, PartitionChange::Clear)));
         }
@@ -108,7 +108,7 @@ pub fn decide_init(
         producer_id: producer.id,
         producer_epoch: producer.epoch,
         last_producer_epoch: last,
-        ..initialized(current, request, env.time)
+        ..values_after_init(current, request, env.time)
     };
     let mut change = change(current, values, PartitionChange::Clear);
     if request.expected.is_none() {
@@ -131,14 +131,14 @@ const fn last_epoch(values: &TransactionValues) -> i16 {
         matches!(values.state, TransactionState::CompleteCommit | TransactionState::CompleteAbort);
     match values.producer_epoch {
         _ if values.last_producer_epoch != NO_EPOCH => values.last_producer_epoch,
-        0 if previous != NONE && previous != values.producer_id => FINAL_EPOCH,
-        epoch @ 1..=FINAL_EPOCH if is_complete && values.client_version.raises_epoch() => epoch - 1,
+        0 if previous != NONE && previous != values.producer_id => MAX_CLIENT_EPOCH,
+        epoch @ 1..=MAX_CLIENT_EPOCH if is_complete && values.client_version.raises_epoch() => epoch - 1,
         _ => NO_EPOCH,
     }
 }
 
 /// Returns the values after `InitProducerId`, with the producer id and epoch unchanged.
-const fn initialized(
+const fn values_after_init(
     current: &TransactionValues,
     request: &InitProducerId<'_>,
     now: Timestamp,
@@ -262,7 +262,7 @@ pub fn decide_end(
         (TransactionState::Ongoing, _) => {
             let values = TransactionValues {
                 next_producer_id: NONE,
-                state: prepared(request.commit),
+                state: prepare_state(request.commit),
                 updated: env.time,
                 client_version: TransactionVersion::V0,
                 ..*current
@@ -301,7 +301,7 @@ fn decide_end_with_new_epoch(
     // epoch was bumped, or the producer id was rotated.
     let is_bumped = received.epoch.checked_add(1) == Some(epoch);
     let is_rotated =
-        received.id == current.previous_producer_id && received.epoch == FINAL_EPOCH && epoch == 0;
+        received.id == current.previous_producer_id && received.epoch == MAX_CLIENT_EPOCH && epoch == 0;
     if received.id != current.producer_id && !is_rotated {
         return Err(TransactionError::UnknownProducer { received });
     }
@@ -319,7 +319,7 @@ fn decide_end_with_new_epoch(
 
     match (state, request.commit) {
         (Ongoing, commit) => {
-            let values = prepared_with_bump(current, prepared(commit), env)?;
+            let values = prepared_with_bump(current, prepare_state(commit), env)?;
             Ok(TransactionDecision::Write(change(current, values, PartitionChange::Keep)))
         }
         // No partition was added. The client cannot know that, and gets a bumped epoch.
@@ -332,7 +332,7 @@ fn decide_end_with_new_epoch(
         (PrepareCommit, true) | (PrepareAbort, false) => Err(TransactionError::Concurrent),
         (CompleteCommit, true) | (CompleteAbort, false) if is_retry => {
             // Deviation: Kafka returns an epoch that cannot end a transaction.
-            if epoch > FINAL_EPOCH {
+            if epoch > MAX_CLIENT_EPOCH {
                 return Err(fenced);
             }
             Ok(TransactionDecision::Answer(Some(current.producer())))
@@ -367,14 +367,14 @@ fn prepared_with_bump(
 ///
 /// Below level 2 of `transaction.version` the producer is fenced before the write: copy
 /// `producer_epoch` and `last_producer_epoch` from the change to the entry, and keep them if the
-/// write fails. Pass `true` for `has_failed` if such a write has failed before (Kafka:
+/// write fails. Pass `true` for `has_failed_fence` if such a write has failed before (Kafka:
 /// `hasFailedEpochFence`). The epoch is then not bumped a second time.
 ///
 /// # Errors
 /// [`TransactionError::NoProducerId`].
 pub fn decide_abort(
     entry: &TransactionEntry,
-    has_failed: bool,
+    has_failed_fence: bool,
     env: &mut TransactionEnv<'_>,
 ) -> Result<EntryChange, TransactionError> {
     let current = &entry.values;
@@ -382,7 +382,7 @@ pub fn decide_abort(
     let values = if env.transaction_version.raises_epoch() {
         prepared_with_bump(current, state, env)?
     } else {
-        let bump = i16::from(!has_failed);
+        let bump = i16::from(!has_failed_fence);
         TransactionValues {
             next_producer_id: NONE,
             producer_epoch: current.producer_epoch.saturating_add(bump),
@@ -422,6 +422,6 @@ pub fn decide_completion(entry: &TransactionEntry, now: Timestamp) -> EntryChang
     change(current, values, PartitionChange::Clear)
 }
 
-const fn prepared(commit: bool) -> TransactionState {
+const fn prepare_state(commit: bool) -> TransactionState {
     if commit { TransactionState::PrepareCommit } else { TransactionState::PrepareAbort }
 }

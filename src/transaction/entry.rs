@@ -16,7 +16,7 @@ pub(super) const NONE: i64 = -1;
 pub(super) const NO_EPOCH: i16 = -1;
 
 /// The highest epoch that a client gets. `i16::MAX` is reserved for fencing.
-pub(super) const FINAL_EPOCH: i16 = i16::MAX - 1;
+pub(super) const MAX_CLIENT_EPOCH: i16 = i16::MAX - 1;
 
 /// The timeout value of two-phase commit transactions, which never time out.
 pub(super) const NO_TIMEOUT: i32 = i32::MAX;
@@ -191,12 +191,12 @@ impl TransactionValues {
 
     /// Whether the producer epoch is exhausted, so that the next bump needs a new producer id.
     pub(super) const fn is_exhausted(&self) -> bool {
-        self.producer_epoch >= FINAL_EPOCH
+        self.producer_epoch >= MAX_CLIENT_EPOCH
     }
 
     /// When the open transaction has to be aborted: one millisecond after its timeout. `None` if no
     /// transaction is open, or it has no timeout.
-    pub(super) fn times_out(&self) -> Option<Timestamp> {
+    pub(super) fn timeout_at(&self) -> Option<Timestamp> {
         let has_limit = self.state == TransactionState::Ongoing && self.timeout_ms != NO_TIMEOUT;
         has_limit.then(|| self.started.saturating_add(i64::from(self.timeout_ms) + 1))
     }
@@ -237,18 +237,17 @@ impl TransactionEntry {
         self.apply_with(change, &mut ListPool::default());
     }
 
-    /// Like [`apply`](Self::apply), but returns lists that are no longer needed to the pool
-    /// `lists`.
+    /// Like [`apply`](Self::apply), but returns lists that are no longer needed to `list_pool`.
     #[inline]
-    pub(super) fn apply_with(&mut self, change: EntryChange, lists: &mut ListPool) {
+    pub(super) fn apply_with(&mut self, change: EntryChange, list_pool: &mut ListPool) {
         self.values = change.values;
         match change.partitions {
             PartitionChange::Keep => {}
-            PartitionChange::Clear => lists.put_back(core::mem::take(&mut self.partitions)),
+            PartitionChange::Clear => list_pool.recycle(core::mem::take(&mut self.partitions)),
             PartitionChange::Add(added) if self.partitions.is_empty() => self.partitions = added,
             PartitionChange::Add(mut added) => {
                 self.add(&mut added);
-                lists.put_back(added);
+                list_pool.recycle(added);
             }
         }
     }
@@ -283,7 +282,7 @@ impl ListPool {
         self.0.pop().unwrap_or_default()
     }
 
-    pub(super) fn put_back(&mut self, mut list: Vec<TopicPartition>) {
+    pub(super) fn recycle(&mut self, mut list: Vec<TopicPartition>) {
         if (1..=Self::CAPACITY_MAX).contains(&list.capacity()) && self.0.len() < Self::LISTS_MAX {
             list.clear();
             self.0.push(list);
@@ -298,8 +297,8 @@ pub(super) fn find_partition(
     partition: i32,
 ) -> Result<usize, usize> {
     partitions.binary_search_by(|it| {
-        let is_same = ptr::eq(it.topic.as_str(), topic);
-        let order = if is_same { Ordering::Equal } else { it.topic.as_str().cmp(topic) };
+        let is_same_topic = ptr::eq(it.topic.as_str(), topic);
+        let order = if is_same_topic { Ordering::Equal } else { it.topic.as_str().cmp(topic) };
         order.then(it.partition.cmp(&partition))
     })
 }
@@ -314,7 +313,7 @@ pub(super) fn sort_partitions(partitions: &mut Vec<TopicPartition>) {
 
 /// Whether two topic names are equal. Names from the host's metadata share their string, so a
 /// pointer comparison comes first.
-pub(super) fn is_same(one: &TopicName, other: &TopicName) -> bool {
+pub(super) fn is_same_topic(one: &TopicName, other: &TopicName) -> bool {
     ptr::eq(one.as_str(), other.as_str()) || one == other
 }
 

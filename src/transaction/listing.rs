@@ -114,7 +114,7 @@ impl Inspect<'_> {
     ) -> impl Iterator<Item = (&str, &TransactionEntry, Option<TransactionState>, bool)> {
         let ids = self.0.ids.iter();
         ids.map(|metadata| {
-            (&*metadata.id, &metadata.entry, metadata.pending, metadata.has_failed_fence)
+            (&*metadata.id, &metadata.entry, metadata.pending_state, metadata.has_failed_fence)
         })
     }
 
@@ -122,7 +122,7 @@ impl Inspect<'_> {
     pub fn abort_timed_out(&mut self, env: &mut TransactionEnv<'_>) {
         let open: Vec<u32> = { self.0.ids.iter_mut() }
             .filter(|(_, metadata)| {
-                metadata.entry.values.times_out().is_some_and(|at| at <= env.time)
+                metadata.entry.values.timeout_at().is_some_and(|at| at <= env.time)
             })
             .map(|(id, _)| id)
             .collect();

@@ -16,8 +16,9 @@ impl TransactionCoordinator {
     /// to its end, before [`loaded_at`](Self::loaded_at); afterwards it does nothing. O(bytes).
     ///
     /// # Errors
-    /// [`TransactionRecordError`], and nothing has changed. Continue with the next record.
-    /// Deviation: Kafka stops at a corrupt record and does not load the records after it.
+    /// [`TransactionRecordError`] if the key or the value is corrupt or has an unknown version. The
+    /// record is skipped: continue with the next record. Deviation: Kafka stops at a corrupt record
+    /// and does not load the records after it.
     pub fn replay(
         &mut self,
         key: &[u8],
@@ -38,8 +39,8 @@ impl TransactionCoordinator {
         value: Option<&[u8]>,
     ) -> Result<(), TransactionRecordError> {
         let id = decode_transaction_key(key)?;
-        let topics = &mut self.topics;
-        let topic = |name: &str| topics.get_or_insert_with(name, |it| TopicName::from(it)).clone();
+        let topic_names = &mut self.topic_names;
+        let topic = |name: &str| topic_names.get_or_insert_with(name, |it| TopicName::from(it)).clone();
         let entry = value.map(|value| decode_value(value, topic)).transpose()?;
         match (self.ids.find_mut(id), entry) {
             (Some((_, metadata)), Some(entry)) => {
@@ -87,7 +88,7 @@ impl TransactionCoordinator {
             return;
         }
         self.status = Status::Ready;
-        self.topics = HashSet::default();
+        self.topic_names = HashSet::default();
         let (mut prepared, mut ongoing) = (Vec::new(), Vec::new());
         for (id, metadata) in self.ids.iter_mut() {
             self.expiration_order.put(id, metadata);

@@ -5,7 +5,7 @@ use thiserror::Error;
 
 use super::entry::{
     EntryChange, NO_EPOCH, NONE, PartitionChange, TransactionEntry, TransactionState,
-    TransactionValues, is_same, sort_partitions,
+    TransactionValues, is_same_topic, sort_partitions,
 };
 use crate::codec::{
     BATCH_HEADER_SIZE, Malformed, Reader, put_compact_count, put_compact_string, put_count,
@@ -19,12 +19,12 @@ use crate::transaction_version::TransactionVersion;
 const KEY_VERSION: i16 = 0;
 
 /// The value version from level 1 of `transaction.version` on. Level 0 uses value version 0.
-const FLEXIBLE: i16 = 1;
+const FLEXIBLE_VERSION: i16 = 1;
 
 /// The tagged fields of a value.
-const PREVIOUS_PRODUCER_ID: u32 = 0;
-const NEXT_PRODUCER_ID: u32 = 1;
-const CLIENT_VERSION: u32 = 2;
+const PREVIOUS_PRODUCER_ID_TAG: u32 = 0;
+const NEXT_PRODUCER_ID_TAG: u32 = 1;
+const CLIENT_VERSION_TAG: u32 = 2;
 
 /// Why a record of `__transaction_state` cannot be read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
@@ -132,17 +132,17 @@ pub fn encode_transaction_value(
 /// partitions, in either format. O(partitions).
 pub(super) fn batch_bytes_bound(id: &str, partitions: [&[TopicPartition]; 2]) -> usize {
     /// The framing of the record and its key, the fixed fields, and all tagged fields.
-    const RECORD: usize = 27 + 38 + 25;
+    const RECORD_OVERHEAD: usize = 27 + 38 + 25;
     /// The length of a topic's name, the number of its partitions, and its tagged fields.
-    const TOPIC: usize = 9;
+    const TOPIC_OVERHEAD: usize = 9;
     let topics = partitions
         .into_iter()
-        .flat_map(|list| list.chunk_by(|one, other| is_same(&one.topic, &other.topic)));
+        .flat_map(|list| list.chunk_by(|one, other| is_same_topic(&one.topic, &other.topic)));
     let bytes = topics.map(|partitions| {
         let name = partitions.first().map_or(0, |it| it.topic.len());
-        TOPIC + name + size_of::<i32>() * partitions.len()
+        TOPIC_OVERHEAD + name + size_of::<i32>() * partitions.len()
     });
-    BATCH_HEADER_SIZE + RECORD + id.len() + bytes.sum::<usize>()
+    BATCH_HEADER_SIZE + RECORD_OVERHEAD + id.len() + bytes.sum::<usize>()
 }
 
 fn put_tagged_fields(values: &TransactionValues, out: &mut Vec<u8>) {
@@ -150,13 +150,13 @@ fn put_tagged_fields(values: &TransactionValues, out: &mut Vec<u8>) {
     let client_version = values.client_version.level();
     let fields = [previous != NONE, next != NONE, client_version != 0];
     out.push(fields.into_iter().map(u8::from).sum());
-    for (tag, id) in [(PREVIOUS_PRODUCER_ID, previous), (NEXT_PRODUCER_ID, next)] {
+    for (tag, id) in [(PREVIOUS_PRODUCER_ID_TAG, previous), (NEXT_PRODUCER_ID_TAG, next)] {
         if id != NONE {
             put_tag(tag, &id.to_be_bytes(), out);
         }
     }
     if client_version != 0 {
-        put_tag(CLIENT_VERSION, &i16::from(client_version).to_be_bytes(), out);
+        put_tag(CLIENT_VERSION_TAG, &i16::from(client_version).to_be_bytes(), out);
     }
 }
 
@@ -215,7 +215,7 @@ fn first_topic<'a>(
 
 /// Splits the partitions of `topic` off the front of `list`.
 fn split_topic<'a>(list: &mut &'a [TopicPartition], topic: &TopicName) -> &'a [TopicPartition] {
-    let count = list.iter().take_while(|it| is_same(&it.topic, topic)).count();
+    let count = list.iter().take_while(|it| is_same_topic(&it.topic, topic)).count();
     let (of_topic, rest) = list.split_at(count);
     *list = rest;
     of_topic
@@ -258,10 +258,10 @@ pub(super) fn decode_value(
 ) -> Result<TransactionEntry, TransactionRecordError> {
     let mut reader = Reader::new(value);
     let version = reader.int16("the value's version")?;
-    if version != 0 && version != FLEXIBLE {
+    if version != 0 && version != FLEXIBLE_VERSION {
         return Err(TransactionRecordError::Version { part: "value", version });
     }
-    let is_flexible = version == FLEXIBLE;
+    let is_flexible = version == FLEXIBLE_VERSION;
     let producer_id = reader.int64("producer id")?;
     let producer_epoch = reader.int16("producer epoch")?;
     let timeout_ms = reader.int32("time-out")?;
@@ -287,13 +287,13 @@ pub(super) fn decode_value(
     if is_flexible {
         reader.tagged_fields(|tag, field| -> Result<(), TransactionRecordError> {
             match tag {
-                PREVIOUS_PRODUCER_ID => {
+                PREVIOUS_PRODUCER_ID_TAG => {
                     values.previous_producer_id = field.int64("previous producer id")?;
                 }
-                NEXT_PRODUCER_ID => {
+                NEXT_PRODUCER_ID_TAG => {
                     values.next_producer_id = field.int64("next producer id")?;
                 }
-                CLIENT_VERSION => {
+                CLIENT_VERSION_TAG => {
                     let level = field.int16("client version")?;
                     let field = "client version";
                     let invalid = TransactionRecordError::Value { field, value: level.into() };
@@ -315,8 +315,8 @@ fn read_partitions(
     mut topic_name: impl FnMut(&str) -> TopicName,
 ) -> Result<Vec<TopicPartition>, TransactionRecordError> {
     let mut partitions = Vec::new();
-    let count = |reader: &mut Reader<'_>, least, field| {
-        if is_flexible { reader.compact_count(least, field) } else { reader.count(least, field) }
+    let count = |reader: &mut Reader<'_>, min_size, field| {
+        if is_flexible { reader.compact_count(min_size, field) } else { reader.count(min_size, field) }
     };
     let null = |field| TransactionRecordError::Value { field, value: -1 };
     let Some(topics) = count(reader, 2, "partitions")? else {

@@ -248,7 +248,7 @@ impl TransactionError {
     }
 
     /// Maps the error code of a failed write to the error for the client.
-    pub(super) const fn not_written(code: ErrorCode) -> Self {
+    pub(super) const fn from_write_error(code: ErrorCode) -> Self {
         let code = match code {
             ErrorCode::UnknownTopicOrPartition
             | ErrorCode::NotEnoughReplicas

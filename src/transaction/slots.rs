@@ -4,20 +4,20 @@ use crate::slab::Slab;
 
 /// A slab with generational keys: a stale key finds nothing, even if its slot is reused.
 #[derive(Clone, Debug)]
-pub(super) struct Slots<T> {
+pub(super) struct GenerationalSlab<T> {
     slab: Slab<(u32, T)>,
     len: usize,
     generation: u32,
 }
 
-/// The key of a value in [`Slots`]. It repeats after 2^32 insertions at the earliest.
+/// A key of a [`GenerationalSlab`]. It repeats after 2^32 insertions at the earliest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub(super) struct Key {
     index: u32,
     generation: u32,
 }
 
-impl<T> Slots<T> {
+impl<T> GenerationalSlab<T> {
     pub(super) fn new() -> Self {
         Self { slab: Slab::default(), len: 0, generation: 0 }
     }
@@ -61,7 +61,7 @@ mod tests {
 
     #[test]
     fn the_key_of_a_removed_value_finds_nothing() {
-        let mut slots = Slots::new();
+        let mut slots = GenerationalSlab::new();
         let (one, other) = (slots.insert("one"), slots.insert("other"));
         assert_eq!(slots.remove(one), Some("one"));
         assert_eq!(slots.remove(one), None);

@@ -68,8 +68,8 @@ impl Usage {
 /// The estimated memory of a transactional id, without its partitions.
 pub(super) const fn id_bytes(id: &str) -> usize {
     /// The bytes per transactional id in the hash table, the expiration order and the timeout heap.
-    const INDEXES: usize = 48;
-    size_of::<TransactionMetadata>() + INDEXES + id.len()
+    const INDEX_BYTES: usize = 48;
+    size_of::<TransactionMetadata>() + INDEX_BYTES + id.len()
 }
 
 /// The allocated bytes of a partition list. Removing partitions does not reduce them.

@@ -31,7 +31,7 @@ const PRODUCER_ID_BACKOFF_MS: i64 = 1_000;
 
 /// An expired timer.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Due {
+pub(super) enum Timer {
     /// An open transaction may have timed out. Contains the index of its transactional id, and the
     /// deadline.
     Timeout(u32, Monotonic),
@@ -49,7 +49,7 @@ pub(super) struct Deadlines {
     /// Transaction timeouts. An entry is valid if its transactional id still has this deadline.
     timeouts: BinaryHeap<Reverse<(Monotonic, u32)>>,
     /// How many entries of `timeouts` may be stale.
-    replaced: usize,
+    stale_count: usize,
     pub(super) retries: BTreeSet<(Monotonic, Key)>,
     /// Appended writes, in the order of their deadlines. The first one is not committed.
     pub(super) writes: VecDeque<(Monotonic, Key)>,
@@ -61,7 +61,7 @@ impl Deadlines {
     pub(super) const fn new() -> Self {
         Self {
             timeouts: BinaryHeap::new(),
-            replaced: 0,
+            stale_count: 0,
             retries: BTreeSet::new(),
             writes: VecDeque::new(),
             expiry: NEVER,
@@ -80,26 +80,26 @@ impl Deadlines {
     }
 
     /// Removes and returns the earliest timer, if it has expired.
-    pub(super) fn take(&mut self, now: Monotonic) -> Option<Due> {
+    pub(super) fn pop_expired(&mut self, now: Monotonic) -> Option<Timer> {
         let first = self.next().filter(|&at| at <= now)?;
         if let Some((at, id)) = self.next_timeout()
             && at == first
         {
             self.timeouts.pop();
-            return Some(Due::Timeout(id, at));
+            return Some(Timer::Timeout(id, at));
         }
         if self.writes.front().is_some_and(|&(at, _)| at == first) {
-            return self.writes.pop_front().map(|(_, write)| Due::Write(write));
+            return self.writes.pop_front().map(|(_, write)| Timer::Write(write));
         }
-        let retry = self.take_retry(first).map(Due::Retry);
+        let retry = self.pop_expired_retry(first).map(Timer::Retry);
         retry.or_else(|| {
             self.expiry = NEVER;
-            Some(Due::Expiry)
+            Some(Timer::Expiry)
         })
     }
 
     /// Removes and returns the earliest retry, if its backoff has elapsed.
-    pub(super) fn take_retry(&mut self, now: Monotonic) -> Option<Key> {
+    pub(super) fn pop_expired_retry(&mut self, now: Monotonic) -> Option<Key> {
         self.retries.first().filter(|&&(at, _)| at <= now)?;
         self.retries.pop_first().map(|(_, completion)| completion)
     }
@@ -113,11 +113,11 @@ impl Deadlines {
         is_replacing: bool,
         is_valid: impl Fn(u32, Monotonic) -> bool,
     ) {
-        self.replaced += usize::from(is_replacing);
+        self.stale_count += usize::from(is_replacing);
         // A client that repeatedly shortens its timeout must not grow the heap without bound.
-        if self.replaced > self.timeouts.len() / 2 + 16 {
+        if self.stale_count > self.timeouts.len() / 2 + 16 {
             self.timeouts.retain(|&Reverse((at, id))| is_valid(id, at));
-            self.replaced = 0;
+            self.stale_count = 0;
         }
         self.timeouts.push(Reverse((at, id)));
     }
@@ -129,23 +129,23 @@ impl Deadlines {
 /// it, not on each update. So it may be in an earlier bucket.
 #[derive(Clone, Debug)]
 pub(super) struct ExpirationOrder {
-    /// A bucket spans 2^`width` milliseconds.
-    width: u32,
+    /// A bucket spans 2^`width_log2` milliseconds.
+    width_log2: u32,
     buckets: BTreeMap<i32, Vec<u32>>,
     /// The buckets that the running pass still has to check.
-    pending: VecDeque<(i32, vec::IntoIter<u32>)>,
+    unchecked: VecDeque<(i32, vec::IntoIter<u32>)>,
 }
 
 impl ExpirationOrder {
     /// Chooses the bucket width so that the expiration time spans some 300 buckets.
     pub(super) fn new(expiration_ms: i64) -> Self {
         // Four seconds is the shortest width at which bucket indexes fit into 32 bits.
-        let width = (expiration_ms / 256).max(1).ilog2().max(12);
-        Self { width, buckets: BTreeMap::new(), pending: VecDeque::new() }
+        let width_log2 = (expiration_ms / 256).max(1).ilog2().max(12);
+        Self { width_log2, buckets: BTreeMap::new(), unchecked: VecDeque::new() }
     }
 
     fn bucket(&self, time: Timestamp) -> i32 {
-        let bucket = time.as_millis() >> self.width;
+        let bucket = time.as_millis() >> self.width_log2;
         i32::try_from(bucket).unwrap_or(if bucket < 0 { i32::MIN } else { i32::MAX })
     }
 
@@ -167,11 +167,11 @@ impl ExpirationOrder {
     /// Starts a pass over all buckets up to the bucket of `time`, unless a pass is running.
     fn start_expiration(&mut self, time: Timestamp) {
         let last = self.bucket(time);
-        if self.pending.is_empty() {
+        if self.unchecked.is_empty() {
             while let Some(first) = self.buckets.first_entry().filter(|first| *first.key() <= last)
             {
                 let (bucket, ids) = first.remove_entry();
-                self.pending.push_back((bucket, ids.into_iter()));
+                self.unchecked.push_back((bucket, ids.into_iter()));
             }
         }
     }
@@ -179,11 +179,11 @@ impl ExpirationOrder {
     /// Returns the next transactional id of the expiration pass, with the bucket that it was in.
     fn next_to_check(&mut self) -> Option<(i32, u32)> {
         loop {
-            let (bucket, ids) = self.pending.front_mut()?;
+            let (bucket, ids) = self.unchecked.front_mut()?;
             if let Some(id) = ids.next() {
                 return Some((*bucket, id));
             }
-            self.pending.pop_front();
+            self.unchecked.pop_front();
         }
     }
 }
@@ -224,13 +224,13 @@ impl TransactionCoordinator {
         env: &TransactionEnv<'_>,
     ) {
         let Some(metadata) = self.ids.get_mut(id) else { return };
-        let Some(limit) = metadata.entry.values.times_out() else { return };
+        let Some(limit) = metadata.entry.values.timeout_at() else { return };
         let due = env.now.saturating_add(limit.millis_since(env.time)).max(earliest);
         // An earlier deadline stays. When it expires, the timeout is rescheduled.
-        if due < metadata.timeout {
-            let is_replacing = core::mem::replace(&mut metadata.timeout, due) != NEVER;
+        if due < metadata.timeout_deadline {
+            let is_replacing = core::mem::replace(&mut metadata.timeout_deadline, due) != NEVER;
             let ids = &self.ids;
-            let is_valid = |id, at| ids.get(id).is_some_and(|metadata| metadata.timeout == at);
+            let is_valid = |id, at| ids.get(id).is_some_and(|metadata| metadata.timeout_deadline == at);
             self.deadlines.set_timeout(due, id, is_replacing, is_valid);
         }
     }
@@ -240,11 +240,11 @@ impl TransactionCoordinator {
     /// then.
     pub(super) fn abort_if_timed_out(&mut self, id: u32, env: &mut TransactionEnv<'_>) {
         let Some(metadata) = self.ids.get_mut(id) else { return };
-        metadata.timeout = NEVER;
-        if metadata.pending.is_some() {
+        metadata.timeout_deadline = NEVER;
+        if metadata.pending_state.is_some() {
             return;
         }
-        match metadata.entry.values.times_out() {
+        match metadata.entry.values.timeout_at() {
             Some(limit) if limit <= env.time => match self.abort(id, None, env) {
                 Ok(()) => self.counters.timed_out += 1,
                 // The client would have no producer id to continue with.
@@ -271,10 +271,10 @@ impl TransactionCoordinator {
             // The transactional id stays in a bucket until its tombstone is committed.
             self.expiration_order.put(id, metadata);
             let values = &metadata.entry.values;
-            if values.updated > limit || metadata.pending.is_some() || !values.state.may_expire() {
+            if values.updated > limit || metadata.pending_state.is_some() || !values.state.may_expire() {
                 continue;
             }
-            metadata.pending = Some(TransactionState::Dead);
+            metadata.pending_state = Some(TransactionState::Dead);
             let size = metadata.id.len() + TOMBSTONE_OVERHEAD;
             if bytes + size > self.config.batch_max_bytes && !expired.is_empty() {
                 self.write_tombstones(core::mem::take(&mut expired), env);
@@ -286,6 +286,6 @@ impl TransactionCoordinator {
         if !expired.is_empty() {
             self.write_tombstones(expired, env);
         }
-        self.expiration_order.pending.is_empty()
+        self.expiration_order.unchecked.is_empty()
     }
 }

@@ -24,9 +24,9 @@ const ABORT_BACKOFF_MS: i64 = 10_000;
 /// What happens when a change is committed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum DeferredEvent {
-    Initialized,
-    Added,
-    Ended,
+    InitProducerId,
+    AddPartitions,
+    EndTxn,
     /// The coordinator aborts the transaction. If an `InitProducerId` caused the abort, its client
     /// has to retry.
     Aborted,
@@ -37,12 +37,12 @@ pub(super) enum DeferredEvent {
 /// A write that has neither been committed nor failed.
 #[derive(Clone, Debug)]
 pub(super) struct Write {
-    content: Content,
+    content: WriteContent,
     is_appended: bool,
 }
 
 #[derive(Clone, Debug)]
-enum Content {
+enum WriteContent {
     Change(Transition),
     /// The indexes of the transactional ids that expire.
     Tombstones(Vec<u32>),
@@ -64,11 +64,11 @@ impl Write {
     const fn bytes(&self) -> usize {
         size_of::<Self>()
             + match &self.content {
-                Content::Change(transition) => match &transition.change.partitions {
+                WriteContent::Change(transition) => match &transition.change.partitions {
                     PartitionChange::Add(added) => list_bytes(added),
                     PartitionChange::Keep | PartitionChange::Clear => 0,
                 },
-                Content::Tombstones(ids) => ids.capacity() * size_of::<u32>(),
+                WriteContent::Tombstones(ids) => ids.capacity() * size_of::<u32>(),
             }
     }
 }
@@ -84,23 +84,23 @@ impl TransactionCoordinator {
         env: &TransactionEnv<'_>,
     ) {
         let Some(metadata) = self.ids.get_mut(id) else { return };
-        metadata.pending = Some(change.values.state);
+        metadata.pending_state = Some(change.values.state);
         let version = env.transaction_version;
-        self.start_write(Content::Change(Transition { id, change, version, event, request }), env);
+        self.start_write(WriteContent::Change(Transition { id, change, version, event, request }), env);
     }
 
     pub(super) fn write_tombstones(&mut self, ids: Vec<u32>, env: &TransactionEnv<'_>) {
-        self.start_write(Content::Tombstones(ids), env);
+        self.start_write(WriteContent::Tombstones(ids), env);
     }
 
-    fn start_write(&mut self, content: Content, env: &TransactionEnv<'_>) {
+    fn start_write(&mut self, content: WriteContent, env: &TransactionEnv<'_>) {
         let write = Write { content, is_appended: false };
         self.usage.bytes += write.bytes();
         let write = WriteId(self.writes.insert(write));
         self.effects.push_back(TransactionEffect::Append { write, timestamp: env.time });
     }
 
-    fn take_write(&mut self, key: Key) -> Option<Content> {
+    fn take_write(&mut self, key: Key) -> Option<WriteContent> {
         let write = self.writes.remove(key)?;
         self.usage.bytes -= write.bytes();
         self.drop_stale_write_deadlines();
@@ -126,14 +126,14 @@ impl TransactionCoordinator {
         };
         match self.writes.get(write.0).map(|write| &write.content) {
             None => {}
-            Some(Content::Tombstones(ids)) => {
+            Some(WriteContent::Tombstones(ids)) => {
                 for &id in ids {
                     if put_key(id, key).is_some() {
                         record(key, None);
                     }
                 }
             }
-            Some(Content::Change(Transition { id, change, version, .. })) => {
+            Some(WriteContent::Change(Transition { id, change, version, .. })) => {
                 if let Some(entry) = put_key(*id, key) {
                     value.clear();
                     encode_transaction_value(entry, change, *version, value);
@@ -164,8 +164,8 @@ impl TransactionCoordinator {
         };
         pending.is_appended = true;
         let records = match &pending.content {
-            Content::Change(_) => 1,
-            Content::Tombstones(ids) => i64::try_from(ids.len()).unwrap_or(i64::MAX),
+            WriteContent::Change(_) => 1,
+            WriteContent::Tombstones(ids) => i64::try_from(ids.len()).unwrap_or(i64::MAX),
         };
         self.uncommitted.push(Reverse((base_offset.saturating_add(records - 1), write.0)));
         let deadline = env.now.saturating_add(self.config.write_timeout_ms);
@@ -207,11 +207,11 @@ impl TransactionCoordinator {
     ) {
         match (self.take_write(write.0), result) {
             (None, _) => {}
-            (Some(Content::Change(transition)), Ok(())) => self.complete(transition, env),
-            (Some(Content::Change(transition)), Err(code)) => {
+            (Some(WriteContent::Change(transition)), Ok(())) => self.complete(transition, env),
+            (Some(WriteContent::Change(transition)), Err(code)) => {
                 self.roll_back(&transition, code, env);
             }
-            (Some(Content::Tombstones(ids)), Ok(())) => {
+            (Some(WriteContent::Tombstones(ids)), Ok(())) => {
                 debug!(ids = ids.len(), "transactional ids expired");
                 for id in ids {
                     self.counters.expired += 1;
@@ -219,11 +219,11 @@ impl TransactionCoordinator {
                 }
             }
             // The next expiration pass tries again.
-            (Some(Content::Tombstones(ids)), Err(code)) => {
+            (Some(WriteContent::Tombstones(ids)), Err(code)) => {
                 warn!(ids = ids.len(), %code, "tombstones of transactional ids refused");
                 for id in ids {
                     if let Some(metadata) = self.ids.get_mut(id) {
-                        metadata.pending = None;
+                        metadata.pending_state = None;
                     }
                 }
             }
@@ -235,18 +235,18 @@ impl TransactionCoordinator {
         let Transition { id, change, event, request, .. } = transition;
         let Some(metadata) = self.ids.get_mut(id) else { return };
         let (values, before) = (change.values, metadata.entry.values);
-        let has_deadline = values.started == before.started && metadata.timeout != NEVER;
+        let has_deadline = values.started == before.started && metadata.timeout_deadline != NEVER;
         self.usage.remove(&metadata.id, &metadata.entry);
-        metadata.entry.apply_with(change, &mut self.lists);
+        metadata.entry.apply_with(change, &mut self.list_pool);
         self.usage.add(&metadata.id, &metadata.entry);
-        metadata.pending = None;
+        metadata.pending_state = None;
         if before.producer_epoch == NO_EPOCH {
             self.expiration_order.put(id, metadata);
         } else if values.updated < before.updated {
             self.expiration_order.move_to_earlier_bucket(id, metadata);
         }
         let response = match event {
-            DeferredEvent::Initialized => {
+            DeferredEvent::InitProducerId => {
                 debug!(
                     transactional_id = &*metadata.id,
                     producer_id = values.producer_id,
@@ -255,8 +255,8 @@ impl TransactionCoordinator {
                 );
                 TransactionAnswer::InitProducerId(Ok(values.producer()))
             }
-            DeferredEvent::Added => TransactionAnswer::AddPartitions(Ok(())),
-            DeferredEvent::Ended => {
+            DeferredEvent::AddPartitions => TransactionAnswer::AddPartitions(Ok(())),
+            DeferredEvent::EndTxn => {
                 let next = decide_completion(&metadata.entry, env.time).values.producer();
                 let has_new_epoch = values.client_version.raises_epoch();
                 TransactionAnswer::EndTransaction(Ok(has_new_epoch.then_some(next)))
@@ -285,17 +285,17 @@ impl TransactionCoordinator {
         let Some(metadata) = self.ids.get_mut(id) else { return };
         let state = change.values.state;
         warn!(transactional_id = &*metadata.id, %state, %code, "transaction record refused");
-        let error = TransactionError::not_written(code);
+        let error = TransactionError::from_write_error(code);
         if let DeferredEvent::Completed(completion) = event {
             return self.on_completion_write_failed(completion, error.code(), env);
         }
-        metadata.pending = None;
+        metadata.pending_state = None;
         let (is_abort, epoch) =
             (event == DeferredEvent::Aborted, metadata.entry.values.producer_epoch);
         // The epoch was bumped before the write, and the next attempt must not bump it again.
         metadata.has_failed_fence |= is_abort && epoch == change.values.producer_epoch;
         self.fail(event, request, error);
-        if event == DeferredEvent::Initialized && epoch == NO_EPOCH {
+        if event == DeferredEvent::InitProducerId && epoch == NO_EPOCH {
             // Deviation: Kafka keeps a new transactional id whose first record was refused, with
             // epoch -1.
             self.remove_id(id);
@@ -308,11 +308,11 @@ impl TransactionCoordinator {
     /// Fails the request of a write that is not committed in time. The write stays appended.
     pub(super) fn write_timed_out(&mut self, key: Key) {
         self.drop_stale_write_deadlines();
-        if let Some(Write { content: Content::Change(transition), .. }) = self.writes.get_mut(key) {
+        if let Some(Write { content: WriteContent::Change(transition), .. }) = self.writes.get_mut(key) {
             let (event, request) = (transition.event, transition.request.take());
             let transactional_id = self.ids.get(transition.id).map(|metadata| &*metadata.id);
             warn!(transactional_id, "transaction record not committed in time");
-            self.fail(event, request, TransactionError::not_written(ErrorCode::RequestTimedOut));
+            self.fail(event, request, TransactionError::from_write_error(ErrorCode::RequestTimedOut));
         }
     }
 
@@ -325,11 +325,11 @@ impl TransactionCoordinator {
     ) {
         let Some(request) = request else { return };
         let response = match event {
-            DeferredEvent::Initialized | DeferredEvent::Aborted => {
+            DeferredEvent::InitProducerId | DeferredEvent::Aborted => {
                 TransactionAnswer::InitProducerId(Err(error))
             }
-            DeferredEvent::Added => TransactionAnswer::AddPartitions(Err(error)),
-            DeferredEvent::Ended | DeferredEvent::Completed(_) => {
+            DeferredEvent::AddPartitions => TransactionAnswer::AddPartitions(Err(error)),
+            DeferredEvent::EndTxn | DeferredEvent::Completed(_) => {
                 TransactionAnswer::EndTransaction(Err(error))
             }
         };
@@ -337,10 +337,10 @@ impl TransactionCoordinator {
     }
 
     /// Drops all pending writes, and fails their requests with `NOT_COORDINATOR`.
-    pub(super) fn abandon_writes(&mut self) {
+    pub(super) fn fail_pending_writes(&mut self) {
         self.uncommitted.clear();
         for key in self.writes.keys().collect::<Vec<_>>() {
-            if let Some(Content::Change(transition)) = self.take_write(key) {
+            if let Some(WriteContent::Change(transition)) = self.take_write(key) {
                 self.fail(transition.event, transition.request, TransactionError::CLOSED);
             }
         }

@@ -13,9 +13,9 @@ pub(super) fn put_version_and_epoch(out: &mut Vec<u8>, epoch: i32) {
 }
 
 /// The unread bytes of a record.
-pub(super) struct Reader<'a>(pub(super) &'a [u8]);
+pub(super) struct StrictReader<'a>(pub(super) &'a [u8]);
 
-impl<'a> Reader<'a> {
+impl<'a> StrictReader<'a> {
     pub(super) fn array<const N: usize>(&mut self) -> Result<[u8; N], GroupRecordError> {
         let (array, rest) = self.0.split_first_chunk().ok_or(GroupRecordError::Truncated)?;
         self.0 = rest;
@@ -49,7 +49,7 @@ impl<'a> Reader<'a> {
     }
 
     /// Reads a compact length. `None` means null.
-    pub(super) fn length(&mut self) -> Result<Option<usize>, GroupRecordError> {
+    pub(super) fn compact_length(&mut self) -> Result<Option<usize>, GroupRecordError> {
         let length = self.uvarint()?.checked_sub(1);
         Ok(length.map(|length| usize::try_from(length).unwrap_or(usize::MAX)))
     }
@@ -65,7 +65,7 @@ impl<'a> Reader<'a> {
 
     /// Passes each tagged field to `read`, which returns whether it knows the tag and has read the
     /// field.
-    pub(super) fn tags(
+    pub(super) fn tagged_fields(
         &mut self,
         mut read: impl FnMut(u32, &mut Self) -> Result<bool, GroupRecordError>,
     ) -> Result<(), GroupRecordError> {
@@ -91,11 +91,11 @@ impl<'a> Reader<'a> {
     }
 
     pub(super) fn compact_string(&mut self) -> Result<&'a str, GroupRecordError> {
-        let length = self.length()?.ok_or(GroupRecordError::Length)?;
+        let length = self.compact_length()?.ok_or(GroupRecordError::Length)?;
         self.string(length)
     }
 
-    pub(super) fn end(&self) -> Result<(), GroupRecordError> {
+    pub(super) fn expect_end(&self) -> Result<(), GroupRecordError> {
         match self.0.len() {
             0 => Ok(()),
             bytes => Err(GroupRecordError::Trailing { bytes }),
