@@ -3,14 +3,14 @@
 use super::checksum::crc32c;
 use super::reader::{Malformed, Reader};
 use super::record_batch::RecordBatchError;
-use super::writer::Fixed;
+use super::writer::FixedWriter;
 use crate::time::Timestamp;
 
 /// The size of a batch header, in bytes.
 pub(crate) const BATCH_HEADER_SIZE: usize = 61;
 
-/// The position after the batch length field. The batch length counts from here.
-pub(super) const LENGTH_END: usize = 12;
+/// The size of the base offset and batch length fields, which the batch length excludes.
+pub(super) const LOG_OVERHEAD: usize = 12;
 
 /// The position of the CRC field.
 const CRC_POSITION: usize = 17;
@@ -25,10 +25,10 @@ pub(crate) const MAGIC: i8 = 2;
 /// The minimum size of a record: without key, value and headers.
 const MIN_RECORD_SIZE: usize = 7;
 
-const COMPRESSION: i16 = 0b111;
-const APPEND_TIME: i16 = 1 << 3;
-const TRANSACTIONAL: i16 = 1 << 4;
-const CONTROL: i16 = 1 << 5;
+const COMPRESSION_MASK: i16 = 0b111;
+const TIMESTAMP_TYPE_MASK: i16 = 1 << 3;
+const TRANSACTIONAL_MASK: i16 = 1 << 4;
+const CONTROL_MASK: i16 = 1 << 5;
 
 /// The compression type of a batch's records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -143,13 +143,13 @@ impl BatchHeader {
             base_offset,
             partition_leader_epoch,
             compression: Compression::None,
-            timestamp_type: if attributes & APPEND_TIME == 0 {
+            timestamp_type: if attributes & TIMESTAMP_TYPE_MASK == 0 {
                 TimestampType::CreateTime
             } else {
                 TimestampType::LogAppendTime
             },
-            is_transactional: attributes & TRANSACTIONAL != 0,
-            is_control: attributes & CONTROL != 0,
+            is_transactional: attributes & TRANSACTIONAL_MASK != 0,
+            is_control: attributes & CONTROL_MASK != 0,
             last_offset_delta: fields.int32("last offset delta")?,
             base_timestamp: Timestamp::from_millis(fields.int64("base timestamp")?),
             max_timestamp: Timestamp::from_millis(fields.int64("max timestamp")?),
@@ -186,7 +186,7 @@ impl BatchHeader {
         Err(RecordBatchError::Count { count, last_offset_delta, bytes })
     }
 
-    /// Encodes the header. [`seal`] fills in the length and the CRC once the records are appended.
+    /// Encodes the header. Call [`set_length_and_crc`] once the records are appended.
     pub(crate) fn to_bytes(self) -> [u8; BATCH_HEADER_SIZE] {
         let compression = match self.compression {
             Compression::None => 0,
@@ -197,10 +197,10 @@ impl BatchHeader {
         };
         let flag = |is_set, bit| if is_set { bit } else { 0 };
         let attributes = compression
-            | flag(self.timestamp_type == TimestampType::LogAppendTime, APPEND_TIME)
-            | flag(self.is_transactional, TRANSACTIONAL)
-            | flag(self.is_control, CONTROL);
-        Fixed::new()
+            | flag(self.timestamp_type == TimestampType::LogAppendTime, TIMESTAMP_TYPE_MASK)
+            | flag(self.is_transactional, TRANSACTIONAL_MASK)
+            | flag(self.is_control, CONTROL_MASK);
+        FixedWriter::new()
             .put(self.base_offset.to_be_bytes())
             .put([0; 4]) // length
             .put(self.partition_leader_epoch.to_be_bytes())
@@ -219,7 +219,7 @@ impl BatchHeader {
 }
 
 const fn compression(attributes: i16) -> Result<Compression, RecordBatchError> {
-    Ok(match attributes & COMPRESSION {
+    Ok(match attributes & COMPRESSION_MASK {
         0 => Compression::None,
         1 => Compression::Gzip,
         2 => Compression::Snappy,
@@ -230,18 +230,18 @@ const fn compression(attributes: i16) -> Result<Compression, RecordBatchError> {
 }
 
 /// Fills in the length and the CRC. `batch` must be exactly one batch.
-pub(crate) fn seal(batch: &mut [u8]) {
+pub(crate) fn set_length_and_crc(batch: &mut [u8]) {
     if let Some((header, records)) = batch.split_first_chunk_mut() {
-        write_length_and_checksum(header, records);
+        set_header_length_and_crc(header, records);
     }
 }
 
 /// Fills in the length and the CRC in `header`, for a batch with these encoded `records`.
-pub(crate) fn write_length_and_checksum(header: &mut [u8; BATCH_HEADER_SIZE], records: &[u8]) {
-    let length = i32::try_from(BATCH_HEADER_SIZE - LENGTH_END + records.len()).unwrap_or(i32::MAX);
-    put(header, LENGTH_END - 4, length.to_be_bytes());
+pub(crate) fn set_header_length_and_crc(header: &mut [u8; BATCH_HEADER_SIZE], records: &[u8]) {
+    let length = i32::try_from(BATCH_HEADER_SIZE - LOG_OVERHEAD + records.len()).unwrap_or(i32::MAX);
+    put_at(header, LOG_OVERHEAD - 4, length.to_be_bytes());
     let checksum = crc32c(&[&header[CRC_COVERAGE_START..], records]);
-    put(header, CRC_POSITION, checksum.to_be_bytes());
+    put_at(header, CRC_POSITION, checksum.to_be_bytes());
 }
 
 /// Returns the stored CRC and the computed CRC of a batch.
@@ -251,8 +251,8 @@ pub(crate) fn checksums(batch: &[u8]) -> (u32, u32) {
     (stored_crc, crc32c(&[batch.get(CRC_COVERAGE_START..).unwrap_or_default()]))
 }
 
-fn put(batch: &mut [u8], at: usize, field: [u8; 4]) {
-    if let Some(target) = batch.get_mut(at..).and_then(<[u8]>::first_chunk_mut) {
+fn put_at(batch: &mut [u8], position: usize, field: [u8; 4]) {
+    if let Some(target) = batch.get_mut(position..).and_then(<[u8]>::first_chunk_mut) {
         *target = field;
     }
 }

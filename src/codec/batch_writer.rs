@@ -2,12 +2,12 @@
 
 use alloc::vec::Vec;
 
-use super::batch_header::{BATCH_HEADER_SIZE, BatchHeader, Compression, seal};
+use super::batch_header::{BATCH_HEADER_SIZE, BatchHeader, Compression, set_length_and_crc};
 use super::record_batch::RecordBatchError;
 use super::writer::put_varint;
 
 /// The length that encodes null.
-const NULL: i32 = -1;
+const NULL_LENGTH: i32 = -1;
 
 /// The size of a zigzag varint.
 const fn varint_size(value: i32) -> i32 {
@@ -25,7 +25,7 @@ pub(crate) fn put_record(
 ) -> Option<()> {
     let length = |field: Option<&[u8]>| match field {
         Some(bytes) => i32::try_from(bytes.len()).ok(),
-        None => Some(NULL),
+        None => Some(NULL_LENGTH),
     };
     let (key_length, value_length) = (length(key)?, length(value)?);
     // Attributes, timestamp delta and the number of headers take a byte each.
@@ -96,6 +96,6 @@ pub fn encode_records<'a>(
     if let Some(target) = batch.first_chunk_mut() {
         *target = header.to_bytes();
     }
-    seal(&mut batch);
+    set_length_and_crc(&mut batch);
     Ok(batch)
 }

@@ -91,11 +91,11 @@ impl<'a> Reader<'a> {
             self.0 = rest;
             return Ok(u32::from(*byte));
         }
-        self.long_uvarint(field)
+        self.multibyte_uvarint(field)
     }
 
     #[inline]
-    fn long_uvarint(&mut self, field: &'static str) -> Result<u32, Malformed> {
+    fn multibyte_uvarint(&mut self, field: &'static str) -> Result<u32, Malformed> {
         let mut value = 0;
         for shift in [0, 7, 14, 21, 28] {
             let [byte] = self.array(field)?;
@@ -134,7 +134,7 @@ impl<'a> Reader<'a> {
     }
 
     /// Bytes with a 16-bit length prefix, or null.
-    pub(crate) fn short_bytes(
+    pub(crate) fn nullable_string_bytes(
         &mut self,
         field: &'static str,
     ) -> Result<Option<&'a [u8]>, Malformed> {
@@ -152,7 +152,7 @@ impl<'a> Reader<'a> {
     }
 
     /// `NULLABLE_BYTES`.
-    pub(crate) fn long_bytes(
+    pub(crate) fn nullable_bytes(
         &mut self,
         field: &'static str,
     ) -> Result<Option<&'a [u8]>, Malformed> {
@@ -164,7 +164,7 @@ impl<'a> Reader<'a> {
         &mut self,
         field: &'static str,
     ) -> Result<Option<&'a str>, Malformed> {
-        self.short_bytes(field)?.map(|bytes| string(bytes, field)).transpose()
+        self.nullable_string_bytes(field)?.map(|bytes| string(bytes, field)).transpose()
     }
 
     /// `STRING`.

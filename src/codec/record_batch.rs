@@ -6,7 +6,7 @@
 use thiserror::Error;
 
 use super::batch_header::{
-    BATCH_HEADER_SIZE, BatchHeader, Compression, LENGTH_END, MAGIC, TimestampType, checksums,
+    BATCH_HEADER_SIZE, BatchHeader, Compression, LOG_OVERHEAD, MAGIC, TimestampType, checksums,
 };
 use super::reader::{Malformed, Reader};
 use crate::error_code::ErrorCode;
@@ -122,10 +122,10 @@ impl From<Malformed> for RecordBatchError {
 ///
 /// The checks run in Kafka's order: the batch length, the magic byte, and only then whether the
 /// batch is complete.
-pub(crate) fn split_first(bytes: &[u8]) -> Result<(&[u8], &[u8]), RecordBatchError> {
+pub(crate) fn split_first_batch(bytes: &[u8]) -> Result<(&[u8], &[u8]), RecordBatchError> {
     let available = bytes.len();
     let incomplete = RecordBatchError::Incomplete { needed: BATCH_HEADER_SIZE, available };
-    let length = { bytes.get(LENGTH_END - 4..) }.and_then(<[u8]>::first_chunk).ok_or(incomplete)?;
+    let length = { bytes.get(LOG_OVERHEAD - 4..) }.and_then(<[u8]>::first_chunk).ok_or(incomplete)?;
     let length = i32::from_be_bytes(*length);
     if length < MIN_BATCH_LENGTHS.0 {
         return Err(RecordBatchError::BatchLength { length });
@@ -134,7 +134,7 @@ pub(crate) fn split_first(bytes: &[u8]) -> Result<(&[u8], &[u8]), RecordBatchErr
     if magic != MAGIC {
         return Err(RecordBatchError::Magic { magic });
     }
-    let needed = usize::try_from(length).unwrap_or(usize::MAX).saturating_add(LENGTH_END);
+    let needed = usize::try_from(length).unwrap_or(usize::MAX).saturating_add(LOG_OVERHEAD);
     if available < needed.min(BATCH_HEADER_SIZE) {
         return Err(incomplete);
     }
@@ -190,7 +190,7 @@ impl<'a> RecordBatch<'a> {
     /// [`RecordBatchError`]. [`Incomplete`](RecordBatchError::Incomplete) is normal at the end of a
     /// fetch response, and at the end of a log after a crash: there the last batch may be partial.
     pub fn read_first(bytes: &'a [u8]) -> Result<(Self, &'a [u8]), RecordBatchError> {
-        let (bytes, rest) = split_first(bytes)?;
+        let (bytes, rest) = split_first_batch(bytes)?;
         Ok((Self { header: BatchHeader::read(bytes)?, bytes }, rest))
     }
 
@@ -255,7 +255,7 @@ impl<'a> RecordBatch<'a> {
         let BatchHeader { timestamp_type, max_timestamp, .. } = self.header;
         Records {
             rest: Reader::new(bytes),
-            left: self.header.count,
+            remaining_count: self.header.count,
             base_timestamp: self.header.base_timestamp,
             append_time: match timestamp_type {
                 TimestampType::CreateTime => None,
@@ -290,7 +290,7 @@ pub struct Record<'a> {
 #[derive(Clone, Debug)]
 pub struct Records<'a> {
     rest: Reader<'a>,
-    left: i32,
+    remaining_count: i32,
     base_timestamp: Timestamp,
     append_time: Option<Timestamp>,
 }
@@ -298,7 +298,7 @@ pub struct Records<'a> {
 impl<'a> Records<'a> {
     #[inline]
     fn read(&mut self) -> Result<Record<'a>, RecordBatchError> {
-        let bytes = sized(&mut self.rest, "record length")?;
+        let bytes = read_bytes(&mut self.rest, "record length")?;
         let mut rest = Reader::new(bytes);
         let _attributes = rest.int8("record attributes")?;
         let delta = rest.varlong("timestamp delta")?;
@@ -307,14 +307,14 @@ impl<'a> Records<'a> {
             Some(timestamp) => timestamp,
             None => self.timestamp(delta)?,
         };
-        let key = nullable(&mut rest, "key length")?;
-        let value = nullable(&mut rest, "value length")?;
-        let header_count = length(&mut rest, "headers count", 0)?;
+        let key = read_nullable_bytes(&mut rest, "key length")?;
+        let value = read_nullable_bytes(&mut rest, "value length")?;
+        let header_count = read_length(&mut rest, "headers count", 0)?;
         for _ in 0..header_count {
-            sized(&mut rest, "header key length")?;
-            nullable(&mut rest, "header value length")?;
+            read_bytes(&mut rest, "header key length")?;
+            read_nullable_bytes(&mut rest, "header value length")?;
         }
-        end(&rest, "record")?;
+        check_consumed(&rest, "record")?;
         Ok(Record { offset_delta, timestamp, key, value, header_count, bytes })
     }
 
@@ -331,13 +331,13 @@ impl<'a> Iterator for Records<'a> {
 
     #[inline]
     fn next(&mut self) -> Option<Self::Item> {
-        let next = match self.left {
-            0 => end(&self.rest, "records").err().map(Err),
+        let next = match self.remaining_count {
+            0 => check_consumed(&self.rest, "records").err().map(Err),
             _ => Some(self.read()),
         };
-        self.left = self.left.saturating_sub(1);
+        self.remaining_count = self.remaining_count.saturating_sub(1);
         if !matches!(next, Some(Ok(_))) {
-            (self.left, self.rest) = (0, Reader::new(&[]));
+            (self.remaining_count, self.rest) = (0, Reader::new(&[]));
         }
         next
     }
@@ -345,7 +345,7 @@ impl<'a> Iterator for Records<'a> {
 
 /// Reads a varint length, which must be at least `least`.
 #[inline]
-fn length(
+fn read_length(
     reader: &mut Reader<'_>,
     field: &'static str,
     least: i32,
@@ -359,25 +359,25 @@ fn length(
 
 /// Reads length-prefixed bytes.
 #[inline]
-fn sized<'a>(reader: &mut Reader<'a>, field: &'static str) -> Result<&'a [u8], RecordBatchError> {
-    let length = length(reader, field, 0)?;
+fn read_bytes<'a>(reader: &mut Reader<'a>, field: &'static str) -> Result<&'a [u8], RecordBatchError> {
+    let length = read_length(reader, field, 0)?;
     Ok(reader.take(usize::try_from(length).unwrap_or(usize::MAX), field)?)
 }
 
 /// Reads length-prefixed bytes, or null, whose length is -1.
 #[inline]
-fn nullable<'a>(
+fn read_nullable_bytes<'a>(
     reader: &mut Reader<'a>,
     field: &'static str,
 ) -> Result<Option<&'a [u8]>, RecordBatchError> {
-    match usize::try_from(length(reader, field, -1)?) {
+    match usize::try_from(read_length(reader, field, -1)?) {
         Ok(length) => Ok(Some(reader.take(length, field)?)),
         Err(_) => Ok(None),
     }
 }
 
 #[inline]
-fn end(reader: &Reader<'_>, field: &'static str) -> Result<(), RecordBatchError> {
+fn check_consumed(reader: &Reader<'_>, field: &'static str) -> Result<(), RecordBatchError> {
     match reader.len() {
         0 => Ok(()),
         count => Err(RecordBatchError::Trailing { field, count }),

@@ -32,7 +32,7 @@ impl<'a> Text<'a> {
         field: &'static str,
     ) -> Result<Option<Self>, Malformed> {
         let bytes =
-            if is_flexible { reader.compact_bytes(field) } else { reader.short_bytes(field) };
+            if is_flexible { reader.compact_bytes(field) } else { reader.nullable_string_bytes(field) };
         Ok(bytes?.map(Self))
     }
 

@@ -21,10 +21,10 @@ fn saturated_length(length: usize) -> u32 {
 pub(crate) fn put_uvarint(value: u32, out: &mut Vec<u8>) {
     // Fast path: nearly every varint is one byte.
     let [low, ..] = value.to_le_bytes();
-    if value < 0x80 { out.push(low) } else { put_long_uvarint(value, out) }
+    if value < 0x80 { out.push(low) } else { put_multibyte_uvarint(value, out) }
 }
 
-fn put_long_uvarint(mut value: u32, out: &mut Vec<u8>) {
+fn put_multibyte_uvarint(mut value: u32, out: &mut Vec<u8>) {
     loop {
         let [low, ..] = value.to_le_bytes();
         value >>= 7;
@@ -140,7 +140,7 @@ pub(crate) fn put_compact_string(string: Option<&str>, out: &mut Vec<u8>) {
 
 /// A tagged field.
 #[inline]
-pub(crate) fn put_tag(tag: u32, field: &[u8], out: &mut Vec<u8>) {
+pub(crate) fn put_tagged_field(tag: u32, field: &[u8], out: &mut Vec<u8>) {
     if let (Ok(tag @ ..0x80), Ok(size @ ..0x80)) = (u8::try_from(tag), u8::try_from(field.len())) {
         out.extend_from_slice(&[tag, size]);
     } else {
@@ -151,7 +151,7 @@ pub(crate) fn put_tag(tag: u32, field: &[u8], out: &mut Vec<u8>) {
 }
 
 /// A tagged field whose size is known only after it is written.
-pub(crate) fn put_tag_with(tag: u32, out: &mut Vec<u8>, field: impl FnOnce(&mut Vec<u8>)) {
+pub(crate) fn put_tagged_field_with(tag: u32, out: &mut Vec<u8>, field: impl FnOnce(&mut Vec<u8>)) {
     put_uvarint(tag, out);
     let start = out.len();
     field(out);
@@ -165,25 +165,25 @@ pub(crate) fn put_tag_with(tag: u32, out: &mut Vec<u8>, field: impl FnOnce(&mut 
 
 /// A buffer of exactly `N` bytes, written field by field. Nothing is allocated.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Fixed<const N: usize> {
+pub(crate) struct FixedWriter<const N: usize> {
     bytes: [u8; N],
-    at: usize,
+    position: usize,
 }
 
-impl<const N: usize> Fixed<N> {
+impl<const N: usize> FixedWriter<N> {
     pub(crate) const fn new() -> Self {
-        Self { bytes: [0; N], at: 0 }
+        Self { bytes: [0; N], position: 0 }
     }
 
     /// Writes the next field. A field that does not fit is dropped.
     #[inline]
     #[must_use]
     pub(crate) fn put<const M: usize>(mut self, field: [u8; M]) -> Self {
-        let target = self.bytes.get_mut(self.at..).and_then(<[u8]>::first_chunk_mut);
+        let target = self.bytes.get_mut(self.position..).and_then(<[u8]>::first_chunk_mut);
         if let Some(target) = target {
             *target = field;
         }
-        self.at += M;
+        self.position += M;
         self
     }
 

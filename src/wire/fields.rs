@@ -61,7 +61,7 @@ pub(super) const ACK_WHEN_COMMITTED: ExtraField =
 pub(super) const IS_CORDONED: ExtraField = ExtraField { tag: FIRST_PRIVATE_TAG + 6, default: &[0] };
 
 /// The unknown tagged fields of a structure.
-type Tagged = BTreeMap<i32, Bytes>;
+type TaggedFields = BTreeMap<i32, Bytes>;
 
 impl ExtraField {
     const fn key(&self) -> i32 {
@@ -69,12 +69,12 @@ impl ExtraField {
     }
 
     /// Returns the value of a fixed-size field.
-    fn get<const N: usize>(&self, tagged: &Tagged) -> [u8; N] {
+    fn get<const N: usize>(&self, tagged: &TaggedFields) -> [u8; N] {
         let bytes = tagged.get(&self.key()).map_or(self.default, |bytes| bytes);
         bytes.first_chunk().copied().unwrap_or([0; N])
     }
 
-    fn set(&self, tagged: &mut Tagged, value: &[u8]) {
+    fn set(&self, tagged: &mut TaggedFields, value: &[u8]) {
         if value == self.default {
             tagged.remove(&self.key());
         } else {
@@ -83,18 +83,18 @@ impl ExtraField {
     }
 
     /// Removes and returns the value of a fixed-size field.
-    fn take<const N: usize>(&self, tagged: &mut Tagged) -> [u8; N] {
+    fn take<const N: usize>(&self, tagged: &mut TaggedFields) -> [u8; N] {
         let value = self.get(tagged);
         tagged.remove(&self.key());
         value
     }
 
     /// Returns the value of a string field; `None` for null.
-    fn string(&self, tagged: &Tagged) -> Option<StrBytes> {
+    fn string(&self, tagged: &TaggedFields) -> Option<StrBytes> {
         StrBytes::from_utf8(tagged.get(&self.key())?.clone()).ok()
     }
 
-    fn set_string(&self, tagged: &mut Tagged, string: Option<StrBytes>) {
+    fn set_string(&self, tagged: &mut TaggedFields, string: Option<StrBytes>) {
         match string {
             Some(string) => tagged.insert(self.key(), string.into_bytes()),
             None => tagged.remove(&self.key()),
@@ -251,7 +251,7 @@ impl IsCordonedField for DescribeLogDirsResult {
 /// its type has them.
 pub(super) fn move_from_tags(request: &mut RequestKind) {
     let take_id =
-        |id: &mut Uuid, tagged: &mut Tagged| *id = Uuid::from_bytes(TOPIC_ID.take(tagged));
+        |id: &mut Uuid, tagged: &mut TaggedFields| *id = Uuid::from_bytes(TOPIC_ID.take(tagged));
     match request {
         RequestKind::OffsetCommit(request) => {
             for topic in &mut request.topics {
@@ -269,7 +269,7 @@ pub(super) fn move_from_tags(request: &mut RequestKind) {
 
 /// The reverse of [`move_from_tags`], before a request is encoded.
 pub(super) fn move_to_tags(request: &mut RequestKind) {
-    let put_id = |id: Uuid, tagged: &mut Tagged| TOPIC_ID.set(tagged, id.as_bytes());
+    let put_id = |id: Uuid, tagged: &mut TaggedFields| TOPIC_ID.set(tagged, id.as_bytes());
     match request {
         RequestKind::OffsetCommit(request) => {
             for topic in &mut request.topics {

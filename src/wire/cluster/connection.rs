@@ -30,7 +30,7 @@ pub struct ControllerConnection {
 /// An encoded request, with the function that decodes its response to a `T`.
 #[must_use]
 pub struct Call<T> {
-    sent: Preamble,
+    preamble: Preamble,
     bytes: Bytes,
     decode: fn(Preamble, &Bytes) -> Result<T, WireError>,
 }
@@ -47,14 +47,14 @@ impl<T> Call<T> {
     /// # Errors
     /// The response is malformed, or belongs to another request. Close the connection then.
     pub fn decode(&self, response: &Bytes) -> Result<T, WireError> {
-        (self.decode)(self.sent, response)
+        (self.decode)(self.preamble, response)
     }
 }
 
 /// Forwarded requests may contain passwords, so the bytes are not shown.
 impl<T> fmt::Debug for Call<T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Call").field("sent", &self.sent).finish_non_exhaustive()
+        f.debug_struct("Call").field("sent", &self.preamble).finish_non_exhaustive()
     }
 }
 
@@ -72,7 +72,7 @@ impl ControllerConnection {
         let request = ApiVersionsRequest::default()
             .with_client_software_name(str_bytes(env!("CARGO_PKG_NAME")))
             .with_client_software_version(str_bytes(env!("CARGO_PKG_VERSION")));
-        self.call(3, &request, decode::<ApiVersionsRequest>)
+        self.encode_call(3, &request, decode::<ApiVersionsRequest>)
     }
 
     /// Stores the API versions that the controller supports.
@@ -98,7 +98,7 @@ impl ControllerConnection {
         &mut self,
         request: &CreateTopicsRequest,
     ) -> Result<Call<CreateTopicsResponse>, WireError> {
-        self.call(
+        self.encode_call(
             self.version::<CreateTopicsRequest>(2..=7)?,
             request,
             decode::<CreateTopicsRequest>,
@@ -112,8 +112,8 @@ impl ControllerConnection {
         broker_epoch: i64,
     ) -> Result<Call<Result<ProducerIdBlock, ErrorCode>>, WireError> {
         let version = self.version::<AllocateProducerIdsRequest>(0..=0)?;
-        self.call(version, &allocate_producer_ids(broker_id, broker_epoch), |sent, bytes| {
-            Ok(allocated_producer_ids(&decode::<AllocateProducerIdsRequest>(sent, bytes)?))
+        self.encode_call(version, &allocate_producer_ids(broker_id, broker_epoch), |preamble, bytes| {
+            Ok(allocated_producer_ids(&decode::<AllocateProducerIdsRequest>(preamble, bytes)?))
         })
     }
 
@@ -127,13 +127,13 @@ impl ControllerConnection {
     ) -> Result<Call<R::Response>, WireError> {
         let mut bytes = BytesMut::new();
         encode_request(&self.next_header::<R>(version), &body.into(), &mut bytes)?;
-        Ok(Call { sent: Preamble::read(&bytes)?, bytes: bytes.freeze(), decode: decode::<R> })
+        Ok(Call { preamble: Preamble::read(&bytes)?, bytes: bytes.freeze(), decode: decode::<R> })
     }
 
-    /// Returns the latest version in `ours` that the peer supports for this request.
-    pub fn version<R: Request>(&self, ours: RangeInclusive<i16>) -> Result<i16, WireError> {
-        let (api_key, version) = (R::KEY, *ours.end());
-        self.common_versions(api_key, ours).map(|common| *common.end()).ok_or_else(|| {
+    /// Returns the latest version in `supported` that the peer supports for this request.
+    pub fn version<R: Request>(&self, supported: RangeInclusive<i16>) -> Result<i16, WireError> {
+        let (api_key, version) = (R::KEY, *supported.end());
+        self.common_versions(api_key, supported).map(|common| *common.end()).ok_or_else(|| {
             let api = self.apis.iter().find(|api| api.api_key == api_key);
             let (first, last) = api.map_or((0, -1), |api| (api.min_version, api.max_version));
             WireError::UnsupportedVersion { api_key, version, first, last }
@@ -149,7 +149,7 @@ impl ControllerConnection {
             .with_client_id(Some(self.client_id.clone()))
     }
 
-    pub(super) fn call<R: Request, T>(
+    pub(super) fn encode_call<R: Request, T>(
         &mut self,
         version: i16,
         body: &R,
@@ -164,17 +164,17 @@ impl ControllerConnection {
         // fields.
         body.encode(&mut bytes, version.min(R::VERSIONS.max))
             .map_err(malformed(R::KEY, version))?;
-        Ok(Call { sent: Preamble::read(&bytes)?, bytes: bytes.freeze(), decode })
+        Ok(Call { preamble: Preamble::read(&bytes)?, bytes: bytes.freeze(), decode })
     }
 }
 
-pub(super) fn decode<R: Request>(sent: Preamble, bytes: &Bytes) -> Result<R::Response, WireError> {
-    let (header, body) = guard::check_controller_response(bytes, R::KEY, sent.api_version)?
+pub(super) fn decode<R: Request>(preamble: Preamble, bytes: &Bytes) -> Result<R::Response, WireError> {
+    let (header, body) = guard::check_controller_response(bytes, R::KEY, preamble.api_version)?
         .decode(
             bytes,
             |bytes, version| ResponseHeader::decode(bytes, R::Response::header_version(version)),
             <R::Response as Decodable>::decode,
         )?;
-    let (expected, received) = (sent.correlation_id, header.correlation_id);
+    let (expected, received) = (preamble.correlation_id, header.correlation_id);
     if expected == received { Ok(body) } else { Err(WireError::Correlation { expected, received }) }
 }

@@ -1,7 +1,7 @@
 //! Forwarding requests to the controller (KIP-590), and creating internal topics.
 
 use super::connection::{Call, ControllerConnection, decode};
-use super::result;
+use super::to_result;
 use crate::codec::put_compact_string;
 use crate::error_code::ErrorCode;
 use crate::metadata::CoordinatorType;
@@ -100,9 +100,9 @@ impl ControllerConnection {
             .with_request_data(request)
             .with_request_principal(Some(principal))
             .with_client_host_address(address);
-        self.call(self.version::<EnvelopeRequest>(0..=0)?, &envelope, |sent, bytes| {
-            let response = decode::<EnvelopeRequest>(sent, bytes)?;
-            Ok(match result(response.error_code, response.response_data) {
+        self.encode_call(self.version::<EnvelopeRequest>(0..=0)?, &envelope, |preamble, bytes| {
+            let response = decode::<EnvelopeRequest>(preamble, bytes)?;
+            Ok(match to_result(response.error_code, response.response_data) {
                 Ok(Some(response)) => Forwarded::Response(response),
                 Ok(None) => Forwarded::Failed(ErrorCode::UnknownServerError),
                 Err(ErrorCode::NotController) => Forwarded::NotController,

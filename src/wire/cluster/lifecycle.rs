@@ -1,7 +1,7 @@
 //! The requests of a broker's lifecycle.
 
 use super::connection::{Call, ControllerConnection, decode};
-use super::result;
+use super::to_result;
 use crate::codec::put_compact_count;
 use crate::error_code::ErrorCode;
 use crate::lifecycle::{DirectoryAssignment, Heartbeat, HeartbeatResponse, Registration};
@@ -62,9 +62,9 @@ impl ControllerConnection {
             .with_rack(registration.rack.as_deref().map(str_bytes))
             .with_log_dirs(uuids(&registration.directories))
             .with_previous_broker_epoch(registration.previous_epoch.unwrap_or(-1));
-        self.call(version, &request, |sent, bytes| {
-            let response = decode::<BrokerRegistrationRequest>(sent, bytes)?;
-            Ok(result(response.error_code, response.broker_epoch))
+        self.encode_call(version, &request, |preamble, bytes| {
+            let response = decode::<BrokerRegistrationRequest>(preamble, bytes)?;
+            Ok(to_result(response.error_code, response.broker_epoch))
         })
     }
 
@@ -89,11 +89,11 @@ impl ControllerConnection {
             field.extend(cordoned.iter().flat_map(|id| id.as_u128().to_be_bytes()));
             request.unknown_tagged_fields.insert(CORDONED_DIRS_TAG, field.into());
         }
-        self.call(version, &request, |sent, bytes| {
-            let it = decode::<BrokerHeartbeatRequest>(sent, bytes)?;
+        self.encode_call(version, &request, |preamble, bytes| {
+            let it = decode::<BrokerHeartbeatRequest>(preamble, bytes)?;
             let response =
                 HeartbeatResponse::new(it.is_caught_up, it.is_fenced, it.should_shut_down);
-            Ok(result(it.error_code, response))
+            Ok(to_result(it.error_code, response))
         })
     }
 
@@ -122,8 +122,8 @@ impl ControllerConnection {
             .with_broker_id(broker_id.into())
             .with_broker_epoch(broker_epoch)
             .with_directories(directories.collect());
-        self.call(version, &request, |sent, bytes| {
-            let response = decode::<AssignReplicasToDirsRequest>(sent, bytes)?;
+        self.encode_call(version, &request, |preamble, bytes| {
+            let response = decode::<AssignReplicasToDirsRequest>(preamble, bytes)?;
             let mut failed = Vec::new();
             for directory in &response.directories {
                 for topic in &directory.topics {
@@ -132,11 +132,11 @@ impl ControllerConnection {
                             TopicIdPartition::new(topic.topic_id.into(), it.partition_index);
                         let assignment =
                             DirectoryAssignment { directory: directory.id.into(), partition };
-                        Some((assignment, result(it.error_code, ()).err()?))
+                        Some((assignment, to_result(it.error_code, ()).err()?))
                     }));
                 }
             }
-            Ok(result(response.error_code, failed))
+            Ok(to_result(response.error_code, failed))
         })
     }
 }

@@ -28,7 +28,7 @@ pub use responses::ClusterView;
 use crate::error_code::ErrorCode;
 
 /// Returns `value`, or the error if `error_code` is not `NONE`.
-fn result<T>(error_code: i16, value: T) -> Result<T, ErrorCode> {
+fn to_result<T>(error_code: i16, value: T) -> Result<T, ErrorCode> {
     match ErrorCode::from_code(error_code).unwrap_or(ErrorCode::UnknownServerError) {
         ErrorCode::None => Ok(value),
         error => Err(error),

@@ -16,7 +16,7 @@ use kafka_protocol::messages::{
 };
 use kafka_protocol::protocol::StrBytes;
 
-use super::call::Outcome;
+use super::call::ReplyKind;
 use super::{Context, Exchange, GroupCall, Operation, Reply, Resource, ShardCall, TransactionCall};
 use crate::broker::{GroupShard, Shard, TransactionShard};
 use crate::error_code::ErrorCode;
@@ -89,13 +89,13 @@ impl IdsByPartition {
     }
 }
 
-pub(super) fn describe_classic(request: &DescribeGroupsRequest, context: &Context<'_>) -> Exchange {
+pub(super) fn describe_groups(request: &DescribeGroupsRequest, context: &Context<'_>) -> Exchange {
     let (version, has_operations) = (context.version(), request.include_authorized_operations);
     let partitioned_ids = IdsByPartition::groups(&request.groups, Operation::Describe, context);
     let calls = partitioned_ids.queries(move |shard: &mut GroupShard, id, _| {
         described_group(id, shard.coordinator().describe(id), version)
     });
-    Exchange::of(calls, move |replies, context| {
+    Exchange::from_calls(calls, move |replies, context| {
         let mut groups = partitioned_ids
             .merge(replies.into_iter().map(Reply::into_value), |id, code| {
                 described_group(id, Err(ClassicGroupError::Coordinator { code }), version)
@@ -107,7 +107,7 @@ pub(super) fn describe_classic(request: &DescribeGroupsRequest, context: &Contex
     })
 }
 
-pub(super) fn describe_consumer(
+pub(super) fn describe_consumer_groups(
     request: &ConsumerGroupDescribeRequest,
     context: &Context<'_>,
 ) -> Exchange {
@@ -123,7 +123,7 @@ pub(super) fn describe_consumer(
         let group = DescribedConsumerGroup::default().with_group_id(str_bytes(id).into());
         group.with_error_code(code.code())
     };
-    Exchange::of(calls, move |replies, context| {
+    Exchange::from_calls(calls, move |replies, context| {
         let mut groups =
             partitioned_ids.merge(replies.into_iter().map(Reply::into_value), error_result);
         for group in groups.iter_mut().filter(|group| group.error_code == 0) {
@@ -150,11 +150,11 @@ pub(super) fn delete_groups(request: &DeleteGroupsRequest, context: &Context<'_>
             shard.coordinator().delete_groups(request, &ids, env);
         })
     });
-    Exchange::of(calls.collect::<Vec<_>>(), |replies, context| {
+    Exchange::from_calls(calls.collect::<Vec<_>>(), |replies, context| {
         /// The first version with `GROUP_DELETION_FAILED`.
         const DELETION_FAILED_VERSION: i16 = 3;
         let results = replies.into_iter().map(|reply| match reply.0 {
-            Outcome::Group(GroupResponse::DeleteGroups(results)) => Ok(results),
+            ReplyKind::Group(GroupResponse::DeleteGroups(results)) => Ok(results),
             other => Err(other.into_error_code()),
         });
         let mut results = partitioned_ids
@@ -195,7 +195,7 @@ pub(super) fn list_groups(request: ListGroupsRequest, context: &Context<'_>) -> 
             })
         })
     });
-    Exchange::of(calls, |replies, context| match concatenate::<ListedGroup>(replies) {
+    Exchange::from_calls(calls, |replies, context| match concatenate::<ListedGroup>(replies) {
         Ok(mut groups) => {
             if !context.allows(Operation::Describe, Resource::Cluster) {
                 groups.retain(|it| {
@@ -222,7 +222,7 @@ pub(super) fn describe_transactions(
     let calls = partitioned_ids.queries(|shard: &mut TransactionShard, id, _| {
         transaction_state(id, shard.coordinator().describe(id).map_err(|error| error.code()))
     });
-    Exchange::of(calls, |replies, context| {
+    Exchange::from_calls(calls, |replies, context| {
         let results = replies.into_iter().map(Reply::into_value);
         let mut states =
             partitioned_ids.merge(results, |id, code| transaction_state(id, Err(code)));
@@ -241,7 +241,7 @@ pub(super) fn list_transactions(
         |code: ErrorCode| ListTransactionsResponse::default().with_error_code(code.code());
     let filters = ListFilters::new(&request);
     let compiled = match filters.pattern().map(context.compile_id_pattern) {
-        Some(None) => return Exchange::done(error_result(ErrorCode::InvalidRegularExpression)),
+        Some(None) => return Exchange::from_response(error_result(ErrorCode::InvalidRegularExpression)),
         compiled => compiled.flatten(),
     };
     let (response, shared) = (filters.response([]), Arc::new((request, compiled)));
@@ -255,7 +255,7 @@ pub(super) fn list_transactions(
             Ok(filters.response(listed).transaction_states)
         })
     });
-    Exchange::of(calls, move |replies, context| match concatenate::<ListedTransaction>(replies) {
+    Exchange::from_calls(calls, move |replies, context| match concatenate::<ListedTransaction>(replies) {
         Ok(mut listed) => {
             listed.retain(|it| {
                 context.allows(Operation::Describe, Resource::TransactionalId(&it.transactional_id))

@@ -56,7 +56,7 @@ impl Call {
     }
 }
 
-type Start<S> = Box<
+type StartFn<S> = Box<
     dyn FnOnce(&mut S, &mut PartitionLog, RequestId, &mut <S as Shard>::Env<'_>) -> Option<Reply>
         + Send
         + Sync,
@@ -69,7 +69,7 @@ type Start<S> = Box<
 #[must_use = "the request waits for its reply"]
 pub struct ShardCall<S: Shard> {
     partition: u32,
-    start: Start<S>,
+    start: StartFn<S>,
 }
 
 /// A call for a [`GroupShard`].
@@ -162,10 +162,10 @@ impl From<TransactionCall> for Call {
 /// value.
 #[derive(Debug)]
 #[must_use = "the exchange waits for it"]
-pub struct Reply(pub(super) Outcome);
+pub struct Reply(pub(super) ReplyKind);
 
 #[derive(Debug)]
-pub(super) enum Outcome {
+pub(super) enum ReplyKind {
     Code(ErrorCode),
     Group(GroupResponse),
     Transaction(TransactionResponse),
@@ -187,12 +187,12 @@ impl Reply {
     /// [`PartitionLog::admit`].
     pub fn error_code(&self) -> ErrorCode {
         let result = match &self.0 {
-            Outcome::Code(code) => Err(*code),
-            Outcome::Verified(results) => results.iter().copied().collect(),
-            Outcome::Transaction(TransactionResponse::AddPartitions(result)) => {
+            ReplyKind::Code(code) => Err(*code),
+            ReplyKind::Verified(results) => results.iter().copied().collect(),
+            ReplyKind::Transaction(TransactionResponse::AddPartitions(result)) => {
                 result.map_err(|error| error.code())
             }
-            Outcome::Group(GroupResponse::Offsets(OffsetsAnswer::EndTransaction(result))) => {
+            ReplyKind::Group(GroupResponse::Offsets(OffsetsAnswer::EndTransaction(result))) => {
                 *result
             }
             _ => Err(ErrorCode::UnknownServerError),
@@ -202,7 +202,7 @@ impl Reply {
 
     /// The error code of a marker write, with coordinator errors mapped to
     /// `NOT_LEADER_OR_FOLLOWER`.
-    pub(super) fn marker_code(&self) -> ErrorCode {
+    pub(super) fn marker_error_code(&self) -> ErrorCode {
         match self.error_code() {
             ErrorCode::NotCoordinator
             | ErrorCode::CoordinatorLoadInProgress
@@ -212,25 +212,25 @@ impl Reply {
     }
 
     pub(super) const fn missing() -> Self {
-        Self(Outcome::Code(ErrorCode::CoordinatorNotAvailable))
+        Self(ReplyKind::Code(ErrorCode::CoordinatorNotAvailable))
     }
 
     pub(super) fn continue_with(call: impl Into<Call>) -> Self {
-        Self(Outcome::Continue(Box::new(call.into())))
+        Self(ReplyKind::Continue(Box::new(call.into())))
     }
 
     #[allow(clippy::result_large_err, reason = "the reply is handed back, as it was passed")]
     pub(super) fn into_next_call(self) -> Result<Call, Self> {
-        if let Outcome::Continue(call) = self.0 { Ok(*call) } else { Err(self) }
+        if let ReplyKind::Continue(call) = self.0 { Ok(*call) } else { Err(self) }
     }
 
     pub(super) fn value<T: Any + Send + Sync>(result: Result<T, ErrorCode>) -> Self {
-        Self(result.map_or_else(Outcome::Code, |value| Outcome::Value(Box::new(value))))
+        Self(result.map_or_else(ReplyKind::Code, |value| ReplyKind::Value(Box::new(value))))
     }
 
     pub(super) fn into_value<T: Any>(self) -> Result<T, ErrorCode> {
         match self.0 {
-            Outcome::Value(it) => {
+            ReplyKind::Value(it) => {
                 it.downcast().map(|it| *it).or(Err(ErrorCode::UnknownServerError))
             }
             other => Err(other.into_error_code()),
@@ -238,8 +238,8 @@ impl Reply {
     }
 }
 
-impl Outcome {
-    /// Converts an outcome other than the expected result to an error code. Never returns `NONE`,
+impl ReplyKind {
+    /// Converts a reply other than the expected result to an error code. Never returns `NONE`,
     /// so a host cannot make a call succeed without its result.
     pub(super) fn into_error_code(self) -> ErrorCode {
         match self {
@@ -254,24 +254,24 @@ impl Outcome {
 
 impl From<ErrorCode> for Reply {
     fn from(code: ErrorCode) -> Self {
-        Self(Outcome::Code(code))
+        Self(ReplyKind::Code(code))
     }
 }
 
 impl From<GroupResponse> for Reply {
     fn from(response: GroupResponse) -> Self {
-        Self(Outcome::Group(response))
+        Self(ReplyKind::Group(response))
     }
 }
 
 impl From<TransactionResponse> for Reply {
     fn from(response: TransactionResponse) -> Self {
-        Self(Outcome::Transaction(response))
+        Self(ReplyKind::Transaction(response))
     }
 }
 
 impl From<Reply> for MarkOutcome {
     fn from(reply: Reply) -> Self {
-        Self::Answered(reply.marker_code())
+        Self::Answered(reply.marker_error_code())
     }
 }

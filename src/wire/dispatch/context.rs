@@ -177,7 +177,7 @@ impl<'a> Context<'a> {
     }
 
     /// Checks that the partition exists in the metadata image.
-    pub(super) fn find_partition(&self, topic: &str, partition: i32) -> Result<(), ErrorCode> {
+    pub(super) fn check_partition(&self, topic: &str, partition: i32) -> Result<(), ErrorCode> {
         let count = self.image.topic_by_name(topic).map_or(0, TopicView::partition_count);
         (0..count).contains(&partition).then_some(()).ok_or(ErrorCode::UnknownTopicOrPartition)
     }

@@ -140,7 +140,7 @@ pub(in crate::wire) fn coordinators_response<'a>(
     mut find: impl FnMut(&str) -> Result<(i32, &'a str, u16), ErrorCode>,
 ) -> FindCoordinatorResponse {
     /// The first version with several keys.
-    const BATCHED: i16 = 4;
+    const BATCHED_VERSION: i16 = 4;
     let mut find = |key: &str| {
         let (error, id, host, port) = match find(key) {
             Ok((id, host, port)) => (ErrorCode::None, id, host, port.into()),
@@ -150,7 +150,7 @@ pub(in crate::wire) fn coordinators_response<'a>(
         coordinator.with_node_id(id.into()).with_host(str_bytes(host)).with_port(port)
     };
     let response = FindCoordinatorResponse::default();
-    if version < BATCHED {
+    if version < BATCHED_VERSION {
         let Coordinator { error_code, node_id, host, port, .. } = find(&request.key);
         let response = response.with_error_code(error_code);
         return response.with_node_id(node_id).with_host(host).with_port(port);

@@ -10,7 +10,7 @@ use kafka_protocol::messages::{
 };
 use kafka_protocol::protocol::StrBytes;
 
-use super::call::Outcome;
+use super::call::ReplyKind;
 use super::{Context, Exchange, GroupCall};
 use crate::error_code::ErrorCode;
 use crate::group::{ClassicGroupError, ConsumerGroupError, GroupResponse};
@@ -21,13 +21,13 @@ use crate::wire::group::{
 };
 
 /// The owned form of a [`GroupClient`].
-pub(super) struct Client {
+pub(super) struct OwnedClient {
     id: StrBytes,
     host: String,
 }
 
-impl Client {
-    pub(super) fn of(context: &Context<'_>) -> Self {
+impl OwnedClient {
+    pub(super) fn new(context: &Context<'_>) -> Self {
         // Java's `InetAddress` format, which Kafka's tools show.
         let host = format!("/{}", context.client_address);
         Self { id: context.header.client_id.clone().unwrap_or_default(), host }
@@ -38,25 +38,25 @@ impl Client {
     }
 }
 
-fn coordinator_error<T>(outcome: Outcome) -> Result<T, ClassicGroupError> {
-    Err(ClassicGroupError::Coordinator { code: outcome.into_error_code() })
+fn coordinator_error<T>(reply: ReplyKind) -> Result<T, ClassicGroupError> {
+    Err(ClassicGroupError::Coordinator { code: reply.into_error_code() })
 }
 
-pub(super) fn join(request: JoinGroupRequest, context: &Context<'_>) -> Exchange {
-    let (version, client) = (context.version(), Client::of(context));
+pub(super) fn join_group(request: JoinGroupRequest, context: &Context<'_>) -> Exchange {
+    let (version, client) = (context.version(), OwnedClient::new(context));
     let partition = context.group_partition(&request.group_id);
     let call = GroupCall::deferred(partition, move |shard, id, env| {
         with_join_group(&request, version, client.view(), |join| {
             shard.join(id, join, env);
         });
     });
-    Exchange::one(call, move |reply| match reply.0 {
-        Outcome::Group(GroupResponse::JoinGroup(joined)) => join_group_response(joined, version),
+    Exchange::from_call(call, move |reply| match reply.0 {
+        ReplyKind::Group(GroupResponse::JoinGroup(joined)) => join_group_response(joined, version),
         other => join_error_response(other.into_error_code(), version),
     })
 }
 
-pub(super) fn sync(request: SyncGroupRequest, context: &Context<'_>) -> Exchange {
+pub(super) fn sync_group(request: SyncGroupRequest, context: &Context<'_>) -> Exchange {
     let version = context.version();
     let partition = context.group_partition(&request.group_id);
     let call = GroupCall::new(partition, move |shard, _, id, env| {
@@ -64,9 +64,9 @@ pub(super) fn sync(request: SyncGroupRequest, context: &Context<'_>) -> Exchange
             with_sync_group(&request, version, |it| shard.coordinator().sync(id, it, env));
         started.err().map(|error| GroupResponse::SyncGroup(Err(error)).into())
     });
-    Exchange::one(call, |reply| {
+    Exchange::from_call(call, |reply| {
         sync_group_response(match reply.0 {
-            Outcome::Group(GroupResponse::SyncGroup(result)) => result,
+            ReplyKind::Group(GroupResponse::SyncGroup(result)) => result,
             other => coordinator_error(other),
         })
     })
@@ -77,25 +77,25 @@ pub(super) fn heartbeat(request: HeartbeatRequest, context: &Context<'_>) -> Exc
     let call = GroupCall::deferred(partition, move |shard, id, env| {
         shard.coordinator().heartbeat(id, &group::heartbeat(&request), env);
     });
-    Exchange::one(call, |reply| {
+    Exchange::from_call(call, |reply| {
         heartbeat_response(match reply.0 {
-            Outcome::Group(GroupResponse::Heartbeat(result)) => result,
+            ReplyKind::Group(GroupResponse::Heartbeat(result)) => result,
             // As in Kafka, members must not rediscover the coordinator while it is loading.
-            Outcome::Code(ErrorCode::CoordinatorLoadInProgress) => Ok(()),
+            ReplyKind::Code(ErrorCode::CoordinatorLoadInProgress) => Ok(()),
             other => coordinator_error(other),
         })
     })
 }
 
-pub(super) fn leave(request: LeaveGroupRequest, context: &Context<'_>) -> Exchange {
+pub(super) fn leave_group(request: LeaveGroupRequest, context: &Context<'_>) -> Exchange {
     let version = context.version();
     let partition = context.group_partition(&request.group_id);
     let call = GroupCall::deferred(partition, move |shard, id, env| {
         with_leave_group(&request, version, |leave| shard.coordinator().leave(id, leave, env));
     });
-    Exchange::one(call, move |reply| {
+    Exchange::from_call(call, move |reply| {
         let result = match reply.0 {
-            Outcome::Group(GroupResponse::LeaveGroup(result)) => result,
+            ReplyKind::Group(GroupResponse::LeaveGroup(result)) => result,
             other => coordinator_error(other),
         };
         leave_group_response(result, version)
@@ -106,7 +106,7 @@ pub(super) fn consumer_heartbeat(
     request: ConsumerGroupHeartbeatRequest,
     context: &Context<'_>,
 ) -> Exchange {
-    let (version, client) = (context.version(), Client::of(context));
+    let (version, client) = (context.version(), OwnedClient::new(context));
     let partition = context.group_partition(&request.group_id);
     let member_id = request.member_id.clone();
     let regex = request.subscribed_topic_regex.as_deref().filter(|regex| !regex.is_empty());
@@ -117,9 +117,9 @@ pub(super) fn consumer_heartbeat(
             shard.coordinator().consumer_heartbeat(id, heartbeat, env);
         });
     });
-    Exchange::one(call, move |reply| {
+    Exchange::from_call(call, move |reply| {
         let result = match reply.0 {
-            Outcome::Group(GroupResponse::ConsumerGroupHeartbeat(result)) => result,
+            ReplyKind::Group(GroupResponse::ConsumerGroupHeartbeat(result)) => result,
             other => Err(ConsumerGroupError::Unavailable { code: other.into_error_code() }),
         };
         consumer_heartbeat_response(&member_id, result)

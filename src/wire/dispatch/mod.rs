@@ -111,7 +111,7 @@ use crate::error_code::ErrorCode;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct CallId(usize);
 
-type Respond<R> = Box<dyn FnOnce(Vec<Reply>, &Context<'_>) -> R + Send + Sync>;
+type ResponseFn<R> = Box<dyn FnOnce(Vec<Reply>, &Context<'_>) -> R + Send + Sync>;
 
 /// The state of one in-flight request, until its response of type `R` is built.
 ///
@@ -121,8 +121,8 @@ type Respond<R> = Box<dyn FnOnce(Vec<Reply>, &Context<'_>) -> R + Send + Sync>;
 pub struct Exchange<R = ResponseKind> {
     calls: VecDeque<(CallId, Call)>,
     replies: Vec<Option<Reply>>,
-    missing: usize,
-    respond: Respond<R>,
+    pending_replies: usize,
+    respond: ResponseFn<R>,
 }
 
 impl Exchange {
@@ -136,28 +136,28 @@ impl Exchange {
         if let Err(code) = authorize_group(&request, context)
             && let Some(response) = error_response(&request, context.version(), code)
         {
-            return Ok(Self::done(response));
+            return Ok(Self::from_response(response));
         }
         Ok(match request {
-            RequestKind::JoinGroup(it) => members::join(it, context),
-            RequestKind::SyncGroup(it) => members::sync(it, context),
+            RequestKind::JoinGroup(it) => members::join_group(it, context),
+            RequestKind::SyncGroup(it) => members::sync_group(it, context),
             RequestKind::Heartbeat(it) => members::heartbeat(it, context),
-            RequestKind::LeaveGroup(it) => members::leave(it, context),
+            RequestKind::LeaveGroup(it) => members::leave_group(it, context),
             RequestKind::ConsumerGroupHeartbeat(it) => members::consumer_heartbeat(it, context),
             RequestKind::OffsetCommit(it) => offsets::commit(it, context),
             RequestKind::TxnOffsetCommit(it) => offsets::commit_in_transaction(it, context),
             RequestKind::OffsetFetch(it) => offsets::fetch(it, context),
             RequestKind::OffsetDelete(it) => offsets::delete(it, context),
-            RequestKind::DescribeGroups(it) => admin::describe_classic(&it, context),
-            RequestKind::ConsumerGroupDescribe(it) => admin::describe_consumer(&it, context),
+            RequestKind::DescribeGroups(it) => admin::describe_groups(&it, context),
+            RequestKind::ConsumerGroupDescribe(it) => admin::describe_consumer_groups(&it, context),
             RequestKind::ListGroups(it) => admin::list_groups(it, context),
             RequestKind::DeleteGroups(it) => admin::delete_groups(&it, context),
             RequestKind::DescribeTransactions(it) => admin::describe_transactions(&it, context),
             RequestKind::ListTransactions(it) => admin::list_transactions(it, context),
-            RequestKind::InitProducerId(it) => transactions::init(it, context),
+            RequestKind::InitProducerId(it) => transactions::init_producer(it, context),
             RequestKind::AddPartitionsToTxn(it) => transactions::add_partitions(&it, context),
             RequestKind::AddOffsetsToTxn(it) => transactions::add_offsets(&it, context),
-            RequestKind::EndTxn(it) => transactions::end(it, context),
+            RequestKind::EndTxn(it) => transactions::end_txn(it, context),
             RequestKind::WriteTxnMarkers(it) => transactions::write_markers(&it, context),
             other => return Err(Box::new(other)),
         })
@@ -166,7 +166,7 @@ impl Exchange {
 
 impl<R> Exchange<R> {
     /// `respond` gets one reply per call, in call order.
-    fn of<T: Into<R>>(
+    fn from_calls<T: Into<R>>(
         calls: impl IntoIterator<Item = impl Into<Call>>,
         respond: impl FnOnce(Vec<Reply>, &Context<'_>) -> T + Send + Sync + 'static,
     ) -> Self {
@@ -174,21 +174,21 @@ impl<R> Exchange<R> {
         let calls: VecDeque<_> = calls.collect();
         Self {
             replies: calls.iter().map(|_| None).collect(),
-            missing: calls.len(),
+            pending_replies: calls.len(),
             calls,
             respond: Box::new(|replies, context| respond(replies, context).into()),
         }
     }
 
-    fn one<T: Into<R>>(
+    fn from_call<T: Into<R>>(
         call: impl Into<Call>,
         respond: impl FnOnce(Reply) -> T + Send + Sync + 'static,
     ) -> Self {
-        Self::of([call], |mut replies, _| respond(replies.pop().unwrap_or_else(Reply::missing)))
+        Self::from_calls([call], |mut replies, _| respond(replies.pop().unwrap_or_else(Reply::missing)))
     }
 
-    fn done(response: impl Into<R> + Send + Sync + 'static) -> Self {
-        Self::of(None::<Call>, |_, _| response)
+    fn from_response(response: impl Into<R> + Send + Sync + 'static) -> Self {
+        Self::from_calls(None::<Call>, |_, _| response)
     }
 
     /// Returns the next call to run. [Completing](Self::complete) a call may queue another. O(1).
@@ -203,14 +203,14 @@ impl<R> Exchange<R> {
             Ok(call) => self.calls.push_back((id, call)),
             Err(reply) => {
                 *slot = Some(reply);
-                self.missing -= 1;
+                self.pending_replies -= 1;
             }
         }
     }
 
     /// Whether every call has its reply.
     pub const fn is_complete(&self) -> bool {
-        self.missing == 0
+        self.pending_replies == 0
     }
 
     /// Builds the response. A call without a reply counts as failed with a retriable error, so a

@@ -6,7 +6,7 @@ use kafka_protocol::messages::{
     OffsetCommitRequest, OffsetDeleteRequest, OffsetFetchRequest, TxnOffsetCommitRequest,
 };
 
-use super::call::Outcome;
+use super::call::ReplyKind;
 use super::{Call, Context, Exchange, GroupCall, Operation, Reply, Resource};
 use crate::broker::{Admission, Admitted, GroupShard};
 use crate::error_code::ErrorCode;
@@ -20,7 +20,7 @@ use crate::wire::group::{
 /// The result of a commit or a deletion.
 fn write_result(reply: Reply) -> Result<RefusedPartitions, OffsetsError> {
     match reply.0 {
-        Outcome::Group(GroupResponse::Offsets(
+        ReplyKind::Group(GroupResponse::Offsets(
             OffsetsAnswer::Commit(result) | OffsetsAnswer::Delete(result),
         )) => result,
         other => Err(OffsetsError::NotWritten { code: other.into_error_code() }),
@@ -31,13 +31,13 @@ pub(super) fn commit(request: OffsetCommitRequest, context: &Context<'_>) -> Exc
     let may_read = |topic: &str| context.may_read(topic);
     let pending = match PendingCommit::new(request, context.version(), context.image, may_read) {
         Ok(pending) => Arc::new(pending),
-        Err(response) => return Exchange::done(response),
+        Err(response) => return Exchange::from_response(response),
     };
     let (partition, shared) = (context.group_partition(pending.group_id()), Arc::clone(&pending));
     let call = GroupCall::deferred(partition, move |shard, id, env| {
         shared.ask(|commit| shard.coordinator().commit_offsets(id, commit, env));
     });
-    Exchange::one(call, |reply| Arc::unwrap_or_clone(pending).response(write_result(reply)))
+    Exchange::from_call(call, |reply| Arc::unwrap_or_clone(pending).response(write_result(reply)))
 }
 
 pub(super) fn commit_in_transaction(
@@ -47,7 +47,7 @@ pub(super) fn commit_in_transaction(
     let (version, may_read) = (context.version(), |topic: &str| context.may_read(topic));
     let pending = match PendingTxnCommit::new(request, version, context.image, may_read) {
         Ok(pending) => Arc::new(pending),
-        Err(response) => return Exchange::done(response),
+        Err(response) => return Exchange::from_response(response),
     };
     let (partition, commit) = (context.group_partition(pending.group_id()), Arc::clone(&pending));
     let call = GroupCall::new(partition, move |shard, log, id, env| {
@@ -61,7 +61,7 @@ pub(super) fn commit_in_transaction(
             Err(error) => Some(error.code().into()),
         }
     });
-    Exchange::one(call, |reply| Arc::unwrap_or_clone(pending).response(write_result(reply)))
+    Exchange::from_call(call, |reply| Arc::unwrap_or_clone(pending).response(write_result(reply)))
 }
 
 fn commit_txn_offsets(
@@ -125,12 +125,12 @@ pub(super) fn fetch(request: OffsetFetchRequest, context: &Context<'_>) -> Excha
         }
         groups.push((pending, allowed.err()));
     }
-    Exchange::of(calls, move |replies, context| {
+    Exchange::from_calls(calls, move |replies, context| {
         let mut replies = replies.into_iter();
         let groups = groups.into_iter().map(|(pending, auth_error)| {
             let reply = auth_error.map(Reply::from).or_else(|| replies.next());
             let result = match reply.unwrap_or_else(Reply::missing).0 {
-                Outcome::Group(GroupResponse::Offsets(OffsetsAnswer::Fetch(result))) => result,
+                ReplyKind::Group(GroupResponse::Offsets(OffsetsAnswer::Fetch(result))) => result,
                 other => Err(OffsetsError::NotWritten { code: other.into_error_code() }),
             };
             let may_describe = |topic: &str| context.may_describe(topic);
@@ -143,11 +143,11 @@ pub(super) fn fetch(request: OffsetFetchRequest, context: &Context<'_>) -> Excha
 pub(super) fn delete(request: OffsetDeleteRequest, context: &Context<'_>) -> Exchange {
     let pending = match PendingDelete::new(request, context.image, |it| context.may_read(it)) {
         Ok(pending) => Arc::new(pending),
-        Err(response) => return Exchange::done(response),
+        Err(response) => return Exchange::from_response(response),
     };
     let (partition, shared) = (context.group_partition(pending.group_id()), Arc::clone(&pending));
     let call = GroupCall::deferred(partition, move |shard, id, env| {
         shared.ask(|group, offsets| shard.coordinator().delete_offsets(id, group, offsets, env));
     });
-    Exchange::one(call, |reply| Arc::unwrap_or_clone(pending).response(write_result(reply)))
+    Exchange::from_call(call, |reply| Arc::unwrap_or_clone(pending).response(write_result(reply)))
 }

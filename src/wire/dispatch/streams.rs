@@ -5,8 +5,8 @@ use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 
-use super::call::Outcome;
-use super::members::Client;
+use super::call::ReplyKind;
+use super::members::OwnedClient;
 use super::{Context, Exchange, GroupCall, Operation, Reply, Resource};
 use crate::error_code::ErrorCode;
 use crate::group::streams::{StatusCode, StreamsGroupError, StreamsHeartbeatResponse};
@@ -23,7 +23,7 @@ impl Exchange<StreamsResponse> {
     /// its calls are [`Call::Group`](super::Call::Group).
     pub fn streams(request: StreamsRequest, context: &Context<'_>) -> Self {
         if let Err(code) = authorize(&request, context) {
-            return Self::done(request.error_response(code));
+            return Self::from_response(request.error_response(code));
         }
         match request {
             StreamsRequest::Heartbeat(request) => heartbeat(*request, context),
@@ -55,16 +55,16 @@ fn authorize(request: &StreamsRequest, context: &Context<'_>) -> Result<(), Erro
 }
 
 fn heartbeat(request: HeartbeatRequest, context: &Context<'_>) -> Exchange<StreamsResponse> {
-    let (version, client) = (context.version(), Client::of(context));
+    let (version, client) = (context.version(), OwnedClient::new(context));
     let member_id = request.member_id.clone();
     let call =
         GroupCall::deferred(context.group_partition(&request.group_id), move |shard, id, env| {
             request
                 .with_heartbeat(version, client.view(), |it| shard.streams_heartbeat(id, it, env));
         });
-    Exchange::of([call], |mut replies, context| {
+    Exchange::from_calls([call], |mut replies, context| {
         let mut result = match replies.pop().unwrap_or_else(Reply::missing).0 {
-            Outcome::Group(GroupResponse::StreamsGroupHeartbeat(result)) => result,
+            ReplyKind::Group(GroupResponse::StreamsGroupHeartbeat(result)) => result,
             other => Err(StreamsGroupError::Unavailable { code: other.into_error_code() }),
         };
         if let Ok(response) = &mut result {
@@ -115,7 +115,7 @@ fn describe(request: &DescribeRequest, context: &Context<'_>) -> Exchange<Stream
             shard.describe_streams_group(id, &group_id, has_description);
         })
     });
-    Exchange::of(calls.collect::<Vec<_>>(), move |replies, context| {
+    Exchange::from_calls(calls.collect::<Vec<_>>(), move |replies, context| {
         groups.extend(accepted_ids.into_iter().zip(replies).map(|(group_id, reply)| {
             let mut group = described_group(group_id, reply, context);
             if has_operations && group.result.is_ok() {
@@ -129,12 +129,12 @@ fn describe(request: &DescribeRequest, context: &Context<'_>) -> Exchange<Stream
 
 fn described_group(group_id: String, reply: Reply, context: &Context<'_>) -> DescribedGroup {
     match reply.0 {
-        Outcome::Group(GroupResponse::StreamsGroupDescribe(Ok(group)))
+        ReplyKind::Group(GroupResponse::StreamsGroupDescribe(Ok(group)))
             if !group.topology.topics().all(|topic| context.may_describe(topic)) =>
         {
             DescribedGroup::failed(group_id, ErrorCode::TopicAuthorizationFailed)
         }
-        Outcome::Group(GroupResponse::StreamsGroupDescribe(result)) => {
+        ReplyKind::Group(GroupResponse::StreamsGroupDescribe(result)) => {
             DescribedGroup::new(group_id, result)
         }
         other => DescribedGroup::failed(group_id, other.into_error_code()),
@@ -156,9 +156,9 @@ fn update_description(
             env,
         );
     });
-    Exchange::one(call, |reply| {
+    Exchange::from_call(call, |reply| {
         let (code, message) = match reply.0 {
-            Outcome::Group(GroupResponse::StreamsGroupTopologyDescriptionUpdate {
+            ReplyKind::Group(GroupResponse::StreamsGroupTopologyDescriptionUpdate {
                 code,
                 message,
             }) => (code, message),

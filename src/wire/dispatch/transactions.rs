@@ -8,7 +8,7 @@ use kafka_protocol::messages::{
     InitProducerIdRequest, WriteTxnMarkersRequest,
 };
 
-use super::call::Outcome;
+use super::call::ReplyKind;
 use super::{Call, Context, Exchange, Operation, Reply, Resource, TransactionCall};
 use crate::broker::{Admission, GroupShard, Shard as _};
 use crate::coordinator::partition_of;
@@ -16,7 +16,7 @@ use crate::error_code::ErrorCode;
 use crate::topic::{TopicName, TopicPartition};
 use crate::transaction::{AddPartitions, ProducerKey, TopicPartitions, TransactionResponse};
 use crate::wire::transaction::{
-    AddPartitionsReply, BATCHED, add_offsets_response, added_partitions, end_transaction,
+    AddPartitionsReply, BATCHED_VERSION, add_offsets_response, added_partitions, end_transaction,
     end_transaction_response, init_producer_id, init_producer_id_response, markers,
     markers_response, with_add_offsets,
 };
@@ -46,25 +46,25 @@ impl TransactionCall {
             }
             Some(Reply(match shard.coordinator().verify(&add) {
                 Ok(results) => {
-                    Outcome::Verified(results.map(|it| it.2.map_err(|it| it.code())).collect())
+                    ReplyKind::Verified(results.map(|it| it.2.map_err(|it| it.code())).collect())
                 }
-                Err(error) => Outcome::Code(error.code()),
+                Err(error) => ReplyKind::Code(error.code()),
             }))
         })
     }
 }
 
-pub(super) fn init(request: InitProducerIdRequest, context: &Context<'_>) -> Exchange {
+pub(super) fn init_producer(request: InitProducerIdRequest, context: &Context<'_>) -> Exchange {
     let version = context.version();
     let respond = move |result| init_producer_id_response(result, version);
     let partition = match authorize_init(&request, context) {
         Ok(Some(partition)) => partition,
         Ok(None) => {
-            return Exchange::one(Call::NewProducerId, move |reply| {
+            return Exchange::from_call(Call::NewProducerId, move |reply| {
                 respond(reply.into_value().map(|id| ProducerKey::new(id, 0)))
             });
         }
-        Err(code) => return Exchange::done(respond(Err(code))),
+        Err(code) => return Exchange::from_response(respond(Err(code))),
     };
     let call = TransactionCall::new(partition, move |shard, _, id, env| {
         let Ok(Some(init)) = init_producer_id(&request) else {
@@ -73,9 +73,9 @@ pub(super) fn init(request: InitProducerIdRequest, context: &Context<'_>) -> Exc
         shard.coordinator().init_producer_id(id, &init, env);
         None
     });
-    Exchange::one(call, move |reply| {
+    Exchange::from_call(call, move |reply| {
         respond(match reply.0 {
-            Outcome::Transaction(TransactionResponse::InitProducerId(result)) => {
+            ReplyKind::Transaction(TransactionResponse::InitProducerId(result)) => {
                 result.map_err(|error| error.code())
             }
             other => Err(other.into_error_code()),
@@ -100,9 +100,9 @@ fn authorize_init(
     init_producer_id(request).map(|_| partition).map_err(|error| error.code())
 }
 
-fn add_partitions_result(outcome: Outcome) -> Result<(), ErrorCode> {
-    match outcome {
-        Outcome::Transaction(TransactionResponse::AddPartitions(result)) => {
+fn add_partitions_result(reply: ReplyKind) -> Result<(), ErrorCode> {
+    match reply {
+        ReplyKind::Transaction(TransactionResponse::AddPartitions(result)) => {
             result.map_err(|error| error.code())
         }
         other => Err(other.into_error_code()),
@@ -114,9 +114,9 @@ pub(super) fn add_partitions(
     context: &Context<'_>,
 ) -> Exchange {
     let version = context.version();
-    let is_broker = version >= BATCHED;
+    let is_broker = version >= BATCHED_VERSION;
     if is_broker && let Err(code) = context.authorize(Operation::ClusterAction, Resource::Cluster) {
-        return Exchange::done(AddPartitionsToTxnResponse::default().with_error_code(code.code()));
+        return Exchange::from_response(AddPartitionsToTxnResponse::default().with_error_code(code.code()));
     }
     let authorize = |resource: Resource<'_>| {
         if is_broker { Ok(()) } else { context.authorize(Operation::Write, resource) }
@@ -134,7 +134,7 @@ pub(super) fn add_partitions(
                 Some(name) => name,
                 None => authorize(Resource::Topic(topic)).map(|()| topic.into())?,
             };
-            context.find_partition(topic, partition).map(|()| last.insert(name).clone())
+            context.check_partition(topic, partition).map(|()| last.insert(name).clone())
         });
         match names {
             Ok(names) => {
@@ -146,10 +146,10 @@ pub(super) fn add_partitions(
             Err(errors) => response.answer_each(index, errors.into_iter().map(Err)),
         }
     }
-    Exchange::of(calls, move |replies, _| {
+    Exchange::from_calls(calls, move |replies, _| {
         for (index, reply) in indexes.into_iter().zip(replies) {
             match reply.0 {
-                Outcome::Verified(results) => response.answer_each(index, results),
+                ReplyKind::Verified(results) => response.answer_each(index, results),
                 other => response.answer(index, add_partitions_result(other)),
             }
         }
@@ -163,11 +163,11 @@ pub(super) fn add_offsets(request: &AddOffsetsToTxnRequest, context: &Context<'_
         .authorize_transaction(Operation::Write, &request.transactional_id)
         .and_then(|_| context.authorize(Operation::Read, Resource::Group(&request.group_id)));
     if allowed.is_err() {
-        return Exchange::done(add_offsets_response(allowed, version));
+        return Exchange::from_response(add_offsets_response(allowed, version));
     }
     if context.group_partitions == 0 {
         // The group's partition is not known yet, and the client retries.
-        return Exchange::done(add_offsets_response(
+        return Exchange::from_response(add_offsets_response(
             Err(ErrorCode::CoordinatorNotAvailable),
             version,
         ));
@@ -176,23 +176,23 @@ pub(super) fn add_offsets(request: &AddOffsetsToTxnRequest, context: &Context<'_
     let call = with_add_offsets(request, &topic, context.group_partitions, |add| {
         TransactionCall::add_partitions(add, false, context.transaction_partitions)
     });
-    Exchange::one(call, move |reply| add_offsets_response(add_partitions_result(reply.0), version))
+    Exchange::from_call(call, move |reply| add_offsets_response(add_partitions_result(reply.0), version))
 }
 
-pub(super) fn end(request: EndTxnRequest, context: &Context<'_>) -> Exchange {
+pub(super) fn end_txn(request: EndTxnRequest, context: &Context<'_>) -> Exchange {
     let version = context.version();
     let respond = move |result| end_transaction_response(result, version);
     let partition = match context.authorize_transaction(Operation::Write, &request.transactional_id)
     {
         Ok(partition) => partition,
-        Err(code) => return Exchange::done(respond(Err(code))),
+        Err(code) => return Exchange::from_response(respond(Err(code))),
     };
     let call = TransactionCall::deferred(partition, move |shard, id, env| {
         shard.coordinator().end_transaction(id, &end_transaction(&request, version), env);
     });
-    Exchange::one(call, move |reply| {
+    Exchange::from_call(call, move |reply| {
         respond(match reply.0 {
-            Outcome::Transaction(TransactionResponse::EndTransaction(result)) => {
+            ReplyKind::Transaction(TransactionResponse::EndTransaction(result)) => {
                 result.map_err(|error| error.code())
             }
             other => Err(other.into_error_code()),
@@ -221,14 +221,14 @@ pub(super) fn write_markers(request: &WriteTxnMarkersRequest, context: &Context<
             continue;
         }
         let partition = TopicPartition::new(name.clone(), index);
-        let checked = allowed.and_then(|()| context.find_partition(topic, index));
+        let checked = allowed.and_then(|()| context.check_partition(topic, index));
         if checked.is_ok() {
             calls.push(Call::write_marker(marker, partition.clone()));
         }
         partitions.push((id, partition, checked));
     }
-    Exchange::of(calls, move |replies, _| {
-        let mut codes = replies.iter().map(Reply::marker_code);
+    Exchange::from_calls(calls, move |replies, _| {
+        let mut codes = replies.iter().map(Reply::marker_error_code);
         markers_response(partitions.iter().map(|(id, it, checked)| {
             let result = checked.and_then(|()| match codes.next() {
                 Some(ErrorCode::None) => Ok(()),

@@ -12,7 +12,7 @@ use kafka_protocol::messages::{FetchRequest as Message, TopicName as WireName};
 use kafka_protocol::protocol::StrBytes;
 use uuid::Uuid;
 
-use super::versions::{REPLICA_STATE, SESSIONS, TAGS, TOPIC_IDS};
+use super::versions::{REPLICA_STATE_VERSION, SESSIONS_VERSION, FLEXIBLE_VERSION, TOPIC_IDS_VERSION};
 
 /// The properties of a fetch request's sender that the host supplies.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
@@ -29,10 +29,10 @@ pub struct FetchSender {
 /// The replica id is a top-level field up to version 14, and in `ReplicaState` from version 15 on
 /// (KIP-903).
 pub fn replica_id(message: &Message, version: i16) -> i32 {
-    if version >= REPLICA_STATE { *message.replica_state.replica_id } else { *message.replica_id }
+    if version >= REPLICA_STATE_VERSION { *message.replica_state.replica_id } else { *message.replica_id }
 }
 
-/// Calls `then` with a borrowed view of a `Fetch` request that was decoded at `version`, 4 to 18.
+/// Calls `call` with a borrowed view of a `Fetch` request that was decoded at `version`, 4 to 18.
 ///
 /// Fields that the version lacks have their defaults. Below version 7 no session is requested
 /// ([`FetchMetadata::LEGACY`]), and below version 5 the fetcher's log start offset is -1. Negative
@@ -44,7 +44,7 @@ pub fn with_request<R>(
     message: &Message,
     version: i16,
     sender: FetchSender,
-    then: impl FnOnce(&FetchRequest<'_>) -> R,
+    call: impl FnOnce(&FetchRequest<'_>) -> R,
 ) -> R {
     let topics = &message.topics;
     let mut partitions =
@@ -68,7 +68,7 @@ pub fn with_request<R>(
             partitions: &topic.partitions,
         })
         .collect();
-    then(&FetchRequest {
+    call(&FetchRequest {
         version,
         metadata: FetchMetadata { session_id: message.session_id, epoch: message.session_epoch },
         fetcher: FetcherKind::of_replica(replica_id(message, version)),
@@ -115,7 +115,7 @@ impl RequestBuilder {
     ///
     /// `message` supplies the other fields: `max_wait_ms`, byte limits, isolation level, rack id.
     pub fn new(version: i16, metadata: FetchMetadata, message: Message) -> Self {
-        let metadata = if version < SESSIONS { FetchMetadata::LEGACY } else { metadata };
+        let metadata = if version < SESSIONS_VERSION { FetchMetadata::LEGACY } else { metadata };
         Self {
             version,
             message: message
@@ -142,7 +142,7 @@ impl RequestBuilder {
     /// Sets the replica id and broker epoch of the fetcher. By default the fetcher is a consumer.
     #[must_use]
     pub fn replica(mut self, id: i32, epoch: i64) -> Self {
-        if self.version >= REPLICA_STATE {
+        if self.version >= REPLICA_STATE_VERSION {
             self.message.replica_state = fetch_request::ReplicaState::default()
                 .with_replica_id(id.into())
                 .with_replica_epoch(epoch);
@@ -159,7 +159,7 @@ impl RequestBuilder {
         name: &str,
         partitions: impl IntoIterator<Item = PartitionRequest>,
     ) {
-        let (topic_id, topic) = self.key(id, name);
+        let (topic_id, topic) = self.topic_key(id, name);
         let partitions = partitions.into_iter().map(|request| self.partition(request));
         let topic = fetch_request::FetchTopic::default()
             .with_topic_id(topic_id)
@@ -170,10 +170,10 @@ impl RequestBuilder {
 
     /// Adds a topic with the partitions to forget.
     pub fn forget(&mut self, id: TopicId, name: &str, partitions: impl IntoIterator<Item = i32>) {
-        if self.version < SESSIONS {
+        if self.version < SESSIONS_VERSION {
             return;
         }
-        let (topic_id, topic) = self.key(id, name);
+        let (topic_id, topic) = self.topic_key(id, name);
         let topic = fetch_request::ForgottenTopic::default()
             .with_topic_id(topic_id)
             .with_topic(topic)
@@ -186,8 +186,8 @@ impl RequestBuilder {
         self.message
     }
 
-    fn key(&self, id: TopicId, name: &str) -> (Uuid, WireName) {
-        if self.version >= TOPIC_IDS {
+    fn topic_key(&self, id: TopicId, name: &str) -> (Uuid, WireName) {
+        if self.version >= TOPIC_IDS_VERSION {
             (Uuid::from_u128(id.as_u128()), WireName::default())
         } else {
             let name = StrBytes::from_string(name.to_owned());
@@ -197,7 +197,7 @@ impl RequestBuilder {
 
     fn partition(&self, request: PartitionRequest) -> fetch_request::FetchPartition {
         let params = request.params;
-        let last_fetched_epoch = params.last_fetched_epoch.filter(|_| self.version >= TAGS);
+        let last_fetched_epoch = params.last_fetched_epoch.filter(|_| self.version >= FLEXIBLE_VERSION);
         fetch_request::FetchPartition::default()
             .with_partition(request.partition)
             .with_current_leader_epoch(params.leader_epoch.unwrap_or(-1))

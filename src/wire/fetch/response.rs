@@ -16,7 +16,7 @@ use kafka_protocol::messages::{FetchRequest, FetchResponse, TopicName as WireNam
 use kafka_protocol::protocol::StrBytes;
 use uuid::Uuid;
 
-use super::versions::{NODE_ENDPOINTS, PREFERRED_REPLICA, SESSIONS, TAGS, TOPIC_IDS};
+use super::versions::{NODE_ENDPOINTS_VERSION, PREFERRED_REPLICA_VERSION, SESSIONS_VERSION, FLEXIBLE_VERSION, TOPIC_IDS_VERSION};
 
 /// Builds a fetch response, partition by partition, in response order.
 ///
@@ -38,7 +38,7 @@ impl ResponseBuilder {
     /// omitted.
     pub fn new(version: i16, error: ErrorCode, session_id: i32, throttle_time_ms: i32) -> Self {
         let mut message = FetchResponse::default().with_throttle_time_ms(throttle_time_ms);
-        if version >= SESSIONS {
+        if version >= SESSIONS_VERSION {
             message.error_code = error.code();
             message.session_id = session_id;
         }
@@ -59,16 +59,16 @@ impl ResponseBuilder {
     /// O(1), and O(the name's length) for a topic's first partition below version 13.
     pub fn push(&mut self, id: TopicId, name: &str, mut partition: PartitionData) {
         partition.records.get_or_insert_with(Bytes::new);
-        if self.version < PREFERRED_REPLICA {
+        if self.version < PREFERRED_REPLICA_VERSION {
             partition.preferred_read_replica = (-1).into();
         }
-        if self.version < TAGS {
+        if self.version < FLEXIBLE_VERSION {
             partition.diverging_epoch = EpochEndOffset::default();
             partition.current_leader = LeaderIdAndEpoch::default();
             partition.snapshot_id = SnapshotId::default();
         }
         let id = Uuid::from_u128(id.as_u128());
-        let by_id = self.version >= TOPIC_IDS;
+        let by_id = self.version >= TOPIC_IDS_VERSION;
         match self.message.responses.last_mut() {
             Some(topic) if by_id && topic.topic_id == id => topic.partitions.push(partition),
             Some(topic) if !by_id && topic.topic.as_str() == name => {
@@ -88,7 +88,7 @@ impl ResponseBuilder {
     /// Adds the endpoint of a partition's `current_leader` (KIP-951). Does nothing below version
     /// 16.
     pub fn endpoint(&mut self, node_id: i32, host: &str, port: i32, rack: Option<&str>) {
-        if self.version < NODE_ENDPOINTS {
+        if self.version < NODE_ENDPOINTS_VERSION {
             return;
         }
         self.message.node_endpoints.push(
@@ -119,12 +119,12 @@ pub fn error_response(
     throttle_time_ms: i32,
 ) -> FetchResponse {
     let mut response = ResponseBuilder::new(version, error, request.session_id, throttle_time_ms);
-    if version >= TOPIC_IDS {
+    if version >= TOPIC_IDS_VERSION {
         return response.finish();
     }
     for topic in &request.topics {
         for partition in &topic.partitions {
-            response.push(TopicId::ZERO, &topic.topic, failed(partition.partition, error));
+            response.push(TopicId::ZERO, &topic.topic, partition_error(partition.partition, error));
         }
     }
     response.finish()
@@ -140,7 +140,7 @@ pub fn partition_result(
     let &FetchPartition { slot, partition, .. } = partition;
     let fetched = match fetched {
         Ok(fetched) => fetched,
-        Err(error) => return (PartitionRead::failed(slot, error), failed(partition, error)),
+        Err(error) => return (PartitionRead::failed(slot, error), partition_error(partition, error)),
     };
     let mut read = PartitionRead::new(slot, fetched.high_watermark, fetched.log_start_offset)
         .with_records(fetched.records.len().try_into().unwrap_or(u32::MAX));
@@ -159,7 +159,7 @@ pub fn partition_result(
     (read, data)
 }
 
-fn failed(partition: i32, error: ErrorCode) -> PartitionData {
+fn partition_error(partition: i32, error: ErrorCode) -> PartitionData {
     PartitionData::default()
         .with_partition_index(partition)
         .with_error_code(error.code())

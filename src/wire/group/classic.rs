@@ -18,14 +18,14 @@ use crate::group::{
 };
 
 /// The first version of `JoinGroup` with `rebalance_timeout_ms`.
-const REBALANCE_TIMEOUT: i16 = 1;
+const REBALANCE_TIMEOUT_VERSION: i16 = 1;
 /// The first version of `JoinGroup` whose response encodes a missing protocol as null instead of an
 /// empty string.
-const NULL_PROTOCOL: i16 = 7;
+const NULL_PROTOCOL_VERSION: i16 = 7;
 /// The first version of `SyncGroup` with `protocol_type` and `protocol_name`.
-const NAMED_PROTOCOL: i16 = 5;
+const PROTOCOL_NAME_VERSION: i16 = 5;
 /// The first version of `LeaveGroup` with several members.
-const BATCHED_LEAVE: i16 = 3;
+const BATCHED_LEAVE_VERSION: i16 = 3;
 
 /// The client id and client host of a request. A group's description shows them for each member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -51,7 +51,7 @@ pub fn with_join_group<T>(
     let protocols: Vec<_> = { request.protocols.iter().zip(&metadata) }
         .map(|(it, metadata)| GroupProtocol { name: &it.name, metadata })
         .collect();
-    let has_timeout = version >= REBALANCE_TIMEOUT;
+    let has_timeout = version >= REBALANCE_TIMEOUT_VERSION;
     call(&JoinGroup {
         version,
         group_id: &request.group_id,
@@ -80,7 +80,7 @@ pub fn join_group_response(outcome: JoinAnswer, version: i16) -> JoinGroupRespon
     });
     let protocol = outcome.protocol.as_deref().filter(|name| !name.is_empty()).map(str_bytes);
     JoinGroupResponse::default()
-        .with_error_code(code(&outcome.result))
+        .with_error_code(error_code(&outcome.result))
         .with_generation_id(outcome.generation)
         .with_protocol_type(outcome.protocol_type.as_deref().map(str_bytes))
         .with_protocol_name(protocol.or_else(|| no_protocol(version)))
@@ -97,7 +97,7 @@ pub(in crate::wire) fn join_error_response(error: ErrorCode, version: i16) -> Jo
 }
 
 fn no_protocol(version: i16) -> Option<StrBytes> {
-    (version < NULL_PROTOCOL).then(StrBytes::default)
+    (version < NULL_PROTOCOL_VERSION).then(StrBytes::default)
 }
 
 /// Calls `call` with the coordinator's view of a `SyncGroup` request of this version.
@@ -114,7 +114,7 @@ pub fn with_sync_group<T>(
     call: impl FnOnce(&SyncGroup<'_>) -> T,
 ) -> Result<T, ClassicGroupError> {
     let (protocol_type, protocol) = (&request.protocol_type, &request.protocol_name);
-    if version >= NAMED_PROTOCOL && (protocol_type.is_none() || protocol.is_none()) {
+    if version >= PROTOCOL_NAME_VERSION && (protocol_type.is_none() || protocol.is_none()) {
         return Err(ClassicGroupError::Protocols);
     }
     let assignments: Vec<Bytes> =
@@ -135,7 +135,7 @@ pub fn with_sync_group<T>(
 
 /// The response to a `SyncGroup` request.
 pub fn sync_group_response(result: Result<SyncAnswer, ClassicGroupError>) -> SyncGroupResponse {
-    let response = SyncGroupResponse::default().with_error_code(code(&result));
+    let response = SyncGroupResponse::default().with_error_code(error_code(&result));
     match result {
         Ok(outcome) => response
             .with_protocol_type(outcome.protocol_type.as_deref().map(str_bytes))
@@ -157,7 +157,7 @@ pub fn heartbeat(request: &HeartbeatRequest) -> Heartbeat<'_> {
 
 /// The response to a `Heartbeat` request.
 pub fn heartbeat_response(result: Result<(), ClassicGroupError>) -> HeartbeatResponse {
-    HeartbeatResponse::default().with_error_code(code(&result))
+    HeartbeatResponse::default().with_error_code(error_code(&result))
 }
 
 /// Calls `call` with the coordinator's view of a `LeaveGroup` request of this version: one member
@@ -174,7 +174,7 @@ pub fn with_leave_group<T>(
             instance_id: it.group_instance_id.as_deref(),
         })
         .collect();
-    let members = if version >= BATCHED_LEAVE { many.as_slice() } else { &one };
+    let members = if version >= BATCHED_LEAVE_VERSION { many.as_slice() } else { &one };
     call(&LeaveGroup { group_id: &request.group_id, members })
 }
 
@@ -184,11 +184,11 @@ pub fn leave_group_response(
     result: Result<Vec<LeaveAnswer>, ClassicGroupError>,
     version: i16,
 ) -> LeaveGroupResponse {
-    let response = LeaveGroupResponse::default().with_error_code(code(&result));
+    let response = LeaveGroupResponse::default().with_error_code(error_code(&result));
     let members = result.unwrap_or_default();
-    if version < BATCHED_LEAVE {
+    if version < BATCHED_LEAVE_VERSION {
         return match members.first() {
-            Some(member) => response.with_error_code(code(&member.result)),
+            Some(member) => response.with_error_code(error_code(&member.result)),
             None => response,
         };
     }
@@ -196,11 +196,11 @@ pub fn leave_group_response(
         MemberResponse::default()
             .with_member_id(str_bytes(&it.member_id))
             .with_group_instance_id(it.instance_id.as_deref().map(str_bytes))
-            .with_error_code(code(&it.result))
+            .with_error_code(error_code(&it.result))
     });
     response.with_members(members.collect())
 }
 
-fn code<T>(result: &Result<T, ClassicGroupError>) -> i16 {
+fn error_code<T>(result: &Result<T, ClassicGroupError>) -> i16 {
     result.as_ref().err().map_or(ErrorCode::None, ClassicGroupError::code).code()
 }

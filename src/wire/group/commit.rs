@@ -17,7 +17,7 @@ use kafka_protocol::messages::{
 };
 use kafka_protocol::protocol::StrBytes;
 
-use super::requested_topics::{RequestedTopics, find_in};
+use super::requested_topics::{RequestedTopics, topic_lookup};
 use crate::error_code::ErrorCode;
 use crate::group::WriteFailure;
 use crate::group::offsets::{
@@ -28,15 +28,15 @@ use crate::topic::TopicId;
 use crate::wire::fields::TopicIdField as _;
 
 /// The first versions of `OffsetCommit` and `TxnOffsetCommit` with topic ids instead of names.
-const COMMIT_BY_ID: i16 = 10;
-const TXN_COMMIT_BY_ID: i16 = 6;
+const TOPIC_IDS_VERSION: i16 = 10;
+const TXN_TOPIC_IDS_VERSION: i16 = 6;
 /// The first version of `TxnOffsetCommit` whose clients know `COORDINATOR_LOAD_IN_PROGRESS`
 /// (KAFKA-7296).
 const LOAD_IN_PROGRESS_VERSION: i16 = 2;
 
 /// The committed offset of a partition in `OffsetCommit` or `TxnOffsetCommit`.
 #[derive(Clone, Debug)]
-struct Committed {
+struct CommittedOffset {
     offset: i64,
     leader_epoch: i32,
     metadata: Option<StrBytes>,
@@ -48,7 +48,7 @@ macro_rules! topics {
         $topics.into_iter().map(|$topic| {
             let id = $id;
             let partitions = $topic.partitions.into_iter().map(|it| {
-                let committed = Committed {
+                let committed = CommittedOffset {
                     offset: it.committed_offset,
                     leader_epoch: it.committed_leader_epoch,
                     metadata: it.committed_metadata,
@@ -87,7 +87,7 @@ pub struct PendingCommit {
     /// The request, with its topics moved to `topics`.
     request: OffsetCommitRequest,
     version: i16,
-    topics: RequestedTopics<Committed>,
+    topics: RequestedTopics<CommittedOffset>,
 }
 
 impl PendingCommit {
@@ -102,16 +102,16 @@ impl PendingCommit {
         image: &dyn MetadataImage,
         may_read: impl FnMut(&str) -> bool,
     ) -> Result<Self, OffsetCommitResponse> {
-        Self::find(request, version, find_in(image, version >= COMMIT_BY_ID, may_read))
+        Self::with_lookup(request, version, topic_lookup(image, version >= TOPIC_IDS_VERSION, may_read))
     }
 
-    fn find<'i>(
+    fn with_lookup<'i>(
         mut request: OffsetCommitRequest,
         version: i16,
         find: impl FnMut(&str, TopicId) -> Result<TopicView<'i>, ErrorCode>,
     ) -> Result<Self, OffsetCommitResponse> {
         let topics = topics!(take(&mut request.topics), |topic| topic.topic_id);
-        let topics = RequestedTopics::new(topics, version >= COMMIT_BY_ID, find);
+        let topics = RequestedTopics::new(topics, version >= TOPIC_IDS_VERSION, find);
         if topics.is_all_rejected() {
             return Err(commit_response(topics, |_| ErrorCode::None));
         }
@@ -124,7 +124,7 @@ impl PendingCommit {
         version: i16,
         error: ErrorCode,
     ) -> OffsetCommitResponse {
-        Self::find(request, version, |_, _| Err(error)).err().unwrap_or_default()
+        Self::with_lookup(request, version, |_, _| Err(error)).err().unwrap_or_default()
     }
 
     /// The group id, by which the host finds the coordinator.
@@ -153,11 +153,11 @@ impl PendingCommit {
     /// Builds the response. O(partitions).
     pub fn response(self, result: Result<RefusedPartitions, OffsetsError>) -> OffsetCommitResponse {
         let result = result.map_err(|error| error.code());
-        commit_response(self.topics, |position| code(&result, position))
+        commit_response(self.topics, |position| partition_error(&result, position))
     }
 }
 
-fn offsets(topics: &RequestedTopics<Committed>) -> Vec<OffsetToCommit<'_>> {
+fn offsets(topics: &RequestedTopics<CommittedOffset>) -> Vec<OffsetToCommit<'_>> {
     let offsets = topics.accepted().map(|(topic, partition, it)| OffsetToCommit {
         topic: &topic.name,
         topic_id: topic.id,
@@ -170,7 +170,7 @@ fn offsets(topics: &RequestedTopics<Committed>) -> Vec<OffsetToCommit<'_>> {
 }
 
 /// The error code of a partition, by its index among the partitions passed to the coordinator.
-fn code(result: &Result<RefusedPartitions, ErrorCode>, position: usize) -> ErrorCode {
+fn partition_error(result: &Result<RefusedPartitions, ErrorCode>, position: usize) -> ErrorCode {
     match result {
         Ok(refused) => refused.code(position),
         Err(error) => *error,
@@ -178,7 +178,7 @@ fn code(result: &Result<RefusedPartitions, ErrorCode>, position: usize) -> Error
 }
 
 fn commit_response(
-    topics: RequestedTopics<Committed>,
+    topics: RequestedTopics<CommittedOffset>,
     code: impl Fn(usize) -> ErrorCode,
 ) -> OffsetCommitResponse {
     let topics = topics.results(code).into_iter().map(|topic| {
@@ -208,7 +208,7 @@ pub struct PendingTxnCommit {
     /// The request, with its topics moved to `topics`.
     request: TxnOffsetCommitRequest,
     version: i16,
-    topics: RequestedTopics<Committed>,
+    topics: RequestedTopics<CommittedOffset>,
 }
 
 impl PendingTxnCommit {
@@ -224,16 +224,16 @@ impl PendingTxnCommit {
         image: &dyn MetadataImage,
         may_read: impl FnMut(&str) -> bool,
     ) -> Result<Self, TxnOffsetCommitResponse> {
-        Self::find(request, version, find_in(image, version >= TXN_COMMIT_BY_ID, may_read))
+        Self::with_lookup(request, version, topic_lookup(image, version >= TXN_TOPIC_IDS_VERSION, may_read))
     }
 
-    fn find<'i>(
+    fn with_lookup<'i>(
         mut request: TxnOffsetCommitRequest,
         version: i16,
         find: impl FnMut(&str, TopicId) -> Result<TopicView<'i>, ErrorCode>,
     ) -> Result<Self, TxnOffsetCommitResponse> {
         let topics = topics!(take(&mut request.topics), |topic| topic.topic_id());
-        let topics = RequestedTopics::new(topics, version >= TXN_COMMIT_BY_ID, find);
+        let topics = RequestedTopics::new(topics, version >= TXN_TOPIC_IDS_VERSION, find);
         if topics.is_all_rejected() || request.group_id.is_empty() {
             return Err(txn_commit_response(topics, version, |_| ErrorCode::InvalidGroupId));
         }
@@ -246,7 +246,7 @@ impl PendingTxnCommit {
         version: i16,
         error: ErrorCode,
     ) -> TxnOffsetCommitResponse {
-        Self::find(request, version, |_, _| Err(error)).err().unwrap_or_default()
+        Self::with_lookup(request, version, |_, _| Err(error)).err().unwrap_or_default()
     }
 
     /// The group id, by which the host finds the coordinator.
@@ -291,12 +291,12 @@ impl PendingTxnCommit {
     ) -> TxnOffsetCommitResponse {
         // The coordinator maps the errors of its own writes, but never sees verification errors.
         let result = result.map_err(|error| WriteFailure::Refused(error.code()).code());
-        txn_commit_response(self.topics, self.version, |position| code(&result, position))
+        txn_commit_response(self.topics, self.version, |position| partition_error(&result, position))
     }
 }
 
 fn txn_commit_response(
-    topics: RequestedTopics<Committed>,
+    topics: RequestedTopics<CommittedOffset>,
     version: i16,
     code: impl Fn(usize) -> ErrorCode,
 ) -> TxnOffsetCommitResponse {
@@ -344,7 +344,7 @@ impl PendingDelete {
             let partitions = topic.partitions.iter().map(|it| (it.partition_index, ()));
             (topic.name, TopicId::ZERO.into(), partitions.collect())
         });
-        let topics = RequestedTopics::new(topics, false, find_in(image, false, may_read));
+        let topics = RequestedTopics::new(topics, false, topic_lookup(image, false, may_read));
         Ok(Self { group_id: request.group_id, topics })
     }
 

@@ -10,7 +10,7 @@ use kafka_protocol::messages::{ConsumerGroupHeartbeatRequest, ConsumerGroupHeart
 use kafka_protocol::protocol::StrBytes;
 
 use super::classic::GroupClient;
-use super::listing::not_found;
+use super::admin::not_found_message;
 use super::str_bytes;
 use crate::error_code::ErrorCode;
 use crate::group::{
@@ -73,7 +73,7 @@ pub fn consumer_heartbeat_response(
         Err(error) => {
             return response
                 .with_error_code(error.code().code())
-                .with_error_message(message(error));
+                .with_error_message(error_message(error));
         }
     };
     let assignment = outcome.assignment.map(|partitions| {
@@ -96,7 +96,7 @@ pub fn consumer_heartbeat_response(
 }
 
 /// The error message. As in Kafka, it is null for the coordinator's own failures.
-fn message(error: ConsumerGroupError) -> Option<StrBytes> {
+fn error_message(error: ConsumerGroupError) -> Option<StrBytes> {
     match error {
         ConsumerGroupError::Failed | ConsumerGroupError::Unavailable { .. } => None,
         error => Some(StrBytes::from_string(error.to_string())),
@@ -124,12 +124,12 @@ pub fn described_consumer_group(
             let exists = error == ConsumerGroupError::NotConsumer;
             return described
                 .with_error_code(error.code().code())
-                .with_error_message(Some(not_found(group_id, exists, "consumer")));
+                .with_error_message(Some(not_found_message(group_id, exists, "consumer")));
         }
         Err(error) => {
             return described
                 .with_error_code(error.code().code())
-                .with_error_message(message(error));
+                .with_error_message(error_message(error));
         }
     };
     described

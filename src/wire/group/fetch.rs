@@ -20,11 +20,11 @@ use crate::group::offsets::{
 use crate::metadata::{MetadataImage, TopicView};
 
 /// The first version with a group-level error code. Earlier versions set it on each partition.
-const GROUP_ERROR: i16 = 2;
+const GROUP_ERROR_VERSION: i16 = 2;
 /// The first version with several groups.
-const BATCHED_GROUPS: i16 = 8;
+const BATCHED_GROUPS_VERSION: i16 = 8;
 /// The first version with topic ids instead of names.
-const BY_ID: i16 = 10;
+const TOPIC_IDS_VERSION: i16 = 10;
 
 /// One group of an in-flight `OffsetFetch` request.
 ///
@@ -58,7 +58,7 @@ pub struct PendingFetch {
     /// The requested group, with topic names and current topic ids resolved, and without the
     /// rejected topics.
     group: OffsetFetchRequestGroup,
-    refused: Vec<OffsetFetchResponseTopics>,
+    rejected_topics: Vec<OffsetFetchResponseTopics>,
 }
 
 impl PendingFetch {
@@ -84,16 +84,16 @@ impl PendingFetch {
         let groups = groups(request, version).into_iter();
         let groups = groups.filter(|group| seen.insert(group.group_id.clone()));
         let groups = groups.map(|mut group| {
-            let mut refused = Vec::new();
+            let mut rejected_topics = Vec::new();
             if let Some(topics) = &mut group.topics {
                 dedup_partitions(topics);
                 topics.retain_mut(|topic| {
                     let error = resolve_topic(topic, version, image, &mut may_describe).err();
-                    refused.extend(error.map(|error| topic_error(topic, error)));
+                    rejected_topics.extend(error.map(|error| topic_error(topic, error)));
                     error.is_none()
                 });
             }
-            Self { version, require_stable, group, refused }
+            Self { version, require_stable, group, rejected_topics }
         });
         groups.collect()
     }
@@ -166,7 +166,7 @@ impl PendingFetch {
                 let topics = topics.filter_map(|offsets| {
                     let (name, ..) = offsets.first()?;
                     let id = image.topic_by_name(name).map(TopicView::id);
-                    let is_named = self.version < BY_ID || id.is_some();
+                    let is_named = self.version < TOPIC_IDS_VERSION || id.is_some();
                     let partitions =
                         offsets.iter().map(|(_, it, offset)| partition(*it, offset.clone()));
                     (is_named && may_describe(name)).then(|| {
@@ -179,7 +179,7 @@ impl PendingFetch {
                 topics.collect()
             }
         };
-        topics.extend(self.refused);
+        topics.extend(self.rejected_topics);
         OffsetFetchResponseGroup::default().with_group_id(self.group.group_id).with_topics(topics)
     }
 }
@@ -191,7 +191,7 @@ pub fn offset_fetch_response(
     version: i16,
 ) -> OffsetFetchResponse {
     let response = OffsetFetchResponse::default();
-    if version >= BATCHED_GROUPS {
+    if version >= BATCHED_GROUPS_VERSION {
         return response.with_groups(groups);
     }
     let group = groups.into_iter().next().unwrap_or_default();
@@ -224,7 +224,7 @@ pub(super) fn fetch_error_response(
 
 /// The groups of a request, in the batched form of version 8 and later.
 fn groups(request: OffsetFetchRequest, version: i16) -> Vec<OffsetFetchRequestGroup> {
-    if version >= BATCHED_GROUPS {
+    if version >= BATCHED_GROUPS_VERSION {
         return request.groups;
     }
     let topics = request.topics.map(|topics| {
@@ -259,7 +259,7 @@ fn resolve_topic(
     image: &dyn MetadataImage,
     may_describe: &mut impl FnMut(&str) -> bool,
 ) -> Result<(), ErrorCode> {
-    if version >= BY_ID {
+    if version >= TOPIC_IDS_VERSION {
         let found = image.topic_by_id(topic.topic_id.into()).ok_or(ErrorCode::UnknownTopicId)?;
         topic.name = str_bytes(found.name()).into();
     } else {
@@ -285,12 +285,12 @@ fn group_error(
     version: i16,
     error: ErrorCode,
 ) -> OffsetFetchResponseGroup {
-    let refused = OffsetFetchResponseGroup::default().with_group_id(group.group_id.clone());
-    if version >= GROUP_ERROR {
-        return refused.with_error_code(error.code());
+    let response = OffsetFetchResponseGroup::default().with_group_id(group.group_id.clone());
+    if version >= GROUP_ERROR_VERSION {
+        return response.with_error_code(error.code());
     }
     let topics = group.topics.iter().flatten().map(|topic| topic_error(topic, error));
-    refused.with_topics(topics.collect())
+    response.with_topics(topics.collect())
 }
 
 fn partition(index: i32, offset: FetchedOffset) -> OffsetFetchResponsePartitions {

@@ -136,7 +136,7 @@ mod commit;
 mod consumer;
 mod errors;
 mod fetch;
-mod listing;
+mod admin;
 mod requested_topics;
 
 pub(super) use classic::join_error_response;
@@ -150,6 +150,6 @@ pub use consumer::{
 };
 pub use errors::error_response;
 pub use fetch::{PendingFetch, offset_fetch_response};
-pub use listing::{deleted_groups, described_group, listed_group, named_groups, with_group_filter};
+pub use admin::{deleted_groups, described_group, listed_group, named_groups, with_group_filter};
 
 use super::str_bytes;

@@ -24,7 +24,7 @@ pub(super) struct RequestedTopics<P> {
 pub(super) struct RequestedTopic<P> {
     pub(super) name: TopicName,
     pub(super) id: TopicId,
-    is_refused: bool,
+    is_rejected: bool,
     partitions: Vec<RequestedPartition<P>>,
 }
 
@@ -32,7 +32,7 @@ pub(super) struct RequestedTopic<P> {
 struct RequestedPartition<P> {
     index: i32,
     /// The error, if the partition is not passed to the coordinator.
-    refused: Option<ErrorCode>,
+    error: Option<ErrorCode>,
     data: P,
 }
 
@@ -64,7 +64,7 @@ impl<P> RequestedTopics<P> {
             };
             let partitions = partitions.into_iter().map(|(index, data)| RequestedPartition {
                 index,
-                refused: partition_error(index),
+                error: partition_error(index),
                 data,
             });
             RequestedTopic {
@@ -74,7 +74,7 @@ impl<P> RequestedTopics<P> {
                     _ => name,
                 },
                 id: found.map_or_else(|_| id.into(), TopicView::id),
-                is_refused: found.is_err(),
+                is_rejected: found.is_err(),
             }
         });
         Self { by_id, topics: topics.collect() }
@@ -83,7 +83,7 @@ impl<P> RequestedTopics<P> {
     /// The partitions that are passed to the coordinator, in request order.
     pub(super) fn accepted(&self) -> impl Iterator<Item = (&RequestedTopic<P>, i32, &P)> {
         self.topics.iter().flat_map(|topic| {
-            let accepted = topic.partitions.iter().filter(|it| it.refused.is_none());
+            let accepted = topic.partitions.iter().filter(|it| it.error.is_none());
             accepted.map(move |it| (topic, it.index, &it.data))
         })
     }
@@ -99,12 +99,12 @@ impl<P> RequestedTopics<P> {
     /// The order is Kafka's: request order if all partitions were accepted. Otherwise the rejected
     /// partitions come first, and each topic appears once.
     pub(super) fn results(self, code: impl Fn(usize) -> ErrorCode) -> Vec<TopicResult> {
-        let (mut refused, mut results) = (Vec::new(), Vec::new());
+        let (mut rejected, mut results) = (Vec::new(), Vec::new());
         let mut position = 0;
         for topic in self.topics {
             let (mut rejected_codes, mut accepted_codes) = (Vec::new(), Vec::new());
             for partition in topic.partitions {
-                if let Some(error) = partition.refused {
+                if let Some(error) = partition.error {
                     rejected_codes.push((partition.index, error.code()));
                 } else {
                     accepted_codes.push((partition.index, code(position).code()));
@@ -116,14 +116,14 @@ impl<P> RequestedTopics<P> {
             } else {
                 (topic.name, Uuid::nil())
             };
-            if topic.is_refused || !rejected_codes.is_empty() {
-                refused.push(TopicResult { name: name.clone(), id, partitions: rejected_codes });
+            if topic.is_rejected || !rejected_codes.is_empty() {
+                rejected.push(TopicResult { name: name.clone(), id, partitions: rejected_codes });
             }
             if !accepted_codes.is_empty() {
                 results.push(TopicResult { name, id, partitions: accepted_codes });
             }
         }
-        if refused.is_empty() { results } else { merge(refused.into_iter().chain(results)) }
+        if rejected.is_empty() { results } else { merge(rejected.into_iter().chain(results)) }
     }
 }
 
@@ -145,7 +145,7 @@ fn merge(topics: impl Iterator<Item = TopicResult>) -> Vec<TopicResult> {
 ///
 /// The errors are `UNKNOWN_TOPIC_ID`, `TOPIC_AUTHORIZATION_FAILED` and
 /// `UNKNOWN_TOPIC_OR_PARTITION`, in this order.
-pub(super) fn find_in<'i>(
+pub(super) fn topic_lookup<'i>(
     image: &'i dyn MetadataImage,
     by_id: bool,
     mut may_read: impl FnMut(&str) -> bool,

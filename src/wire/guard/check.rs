@@ -1,14 +1,14 @@
 //! Validation of a message's bytes against its schema.
 
 use super::cursor::Cursor;
-use super::schema::{Field, Kind, Layout, with_tag};
+use super::schema::{Field, FieldKind, Layout, find_tagged_field};
 use crate::wire::WireError;
 use crate::wire::fields::FIRST_PRIVATE_TAG;
 use alloc::format;
 
 /// Kafka's limits on array elements, tagged fields per section, and string length in bytes.
 const MAX_ELEMENTS: usize = 1_000_000;
-const MAX_TAGS: usize = 10_000;
+const MAX_TAGGED_FIELDS: usize = 10_000;
 const MAX_STRING: usize = 32_767;
 
 /// Validates a header or body, starting at the cursor. Returns whether `kafka-protocol` decodes the
@@ -16,10 +16,10 @@ const MAX_STRING: usize = 32_767;
 ///
 /// O(fields and elements present); allocates nothing.
 pub(super) fn check(cursor: &mut Cursor<'_>, layout: &Layout) -> Result<CheckResult, WireError> {
-    let tag_budget = UnknownTagBudget::of(cursor.remaining());
-    let mut check = Check { cursor, layout, tag_budget, is_canonical: true, elements: 0 };
-    check.structure(layout.name, layout.fields)?;
-    Ok(CheckResult { is_canonical: check.is_canonical, elements: check.elements })
+    let tag_budget = UnknownTagBudget::for_length(cursor.remaining());
+    let mut checker = Checker { cursor, layout, tag_budget, is_canonical: true, elements: 0 };
+    checker.structure(layout.name, layout.fields)?;
+    Ok(CheckResult { is_canonical: checker.is_canonical, elements: checker.elements })
 }
 
 /// The result of [`check`].
@@ -45,7 +45,7 @@ impl UnknownTagBudget {
     const FREE_SECTIONS: usize = 16;
     const BYTES_PER_SECTION: usize = 32;
 
-    pub(super) const fn of(length: usize) -> Self {
+    pub(super) const fn for_length(length: usize) -> Self {
         Self { sections_left: Self::FREE_SECTIONS + length / Self::BYTES_PER_SECTION }
     }
 
@@ -54,14 +54,14 @@ impl UnknownTagBudget {
 
     /// Takes one section from the budget. Returns whether the section's unknown fields may be
     /// decoded.
-    pub(super) const fn admit(&mut self) -> bool {
-        let is_admitted = self.sections_left > 0;
+    pub(super) const fn try_acquire(&mut self) -> bool {
+        let is_acquired = self.sections_left > 0;
         self.sections_left = self.sections_left.saturating_sub(1);
-        is_admitted
+        is_acquired
     }
 }
 
-struct Check<'c, 'a> {
+struct Checker<'c, 'a> {
     cursor: &'c mut Cursor<'a>,
     layout: &'c Layout,
     tag_budget: UnknownTagBudget,
@@ -69,7 +69,7 @@ struct Check<'c, 'a> {
     elements: usize,
 }
 
-impl Check<'_, '_> {
+impl Checker<'_, '_> {
     fn structure(&mut self, name: &'static str, fields: &'static [Field]) -> Result<(), WireError> {
         let Layout { version, codec_version, .. } = *self.layout;
         for field in fields {
@@ -82,7 +82,7 @@ impl Check<'_, '_> {
             }
         }
         if self.cursor.is_flexible() {
-            self.tags(name, fields)?;
+            self.tagged_fields(name, fields)?;
         }
         Ok(())
     }
@@ -95,22 +95,22 @@ impl Check<'_, '_> {
     fn kind(
         &mut self,
         name: &'static str,
-        kind: &'static Kind,
+        kind: &'static FieldKind,
         is_nullable: bool,
     ) -> Result<(), WireError> {
         let offset = self.cursor.offset();
         match kind {
-            Kind::Fixed(size) => self.cursor.take(name, *size).map(drop),
-            Kind::Boolean => self.cursor.take(name, 1).map(drop),
-            Kind::Struct(fields) => self.structure(name, fields),
-            Kind::Option(fields) => match self.cursor.int8(name)? {
+            FieldKind::Fixed(size) => self.cursor.take(name, *size).map(drop),
+            FieldKind::Boolean => self.cursor.take(name, 1).map(drop),
+            FieldKind::Struct(fields) => self.structure(name, fields),
+            FieldKind::Option(fields) => match self.cursor.int8(name)? {
                 -1 => Ok(()),
                 presence_byte => {
                     self.is_canonical &= presence_byte == 1;
                     if presence_byte < 0 { Ok(()) } else { self.structure(name, fields) }
                 }
             },
-            Kind::String | Kind::ShortString => {
+            FieldKind::String | FieldKind::ShortString => {
                 let length = self.cursor.string_length(name, kind)?;
                 let length = self.check_length(name, offset, length, is_nullable)?;
                 if length > MAX_STRING {
@@ -118,12 +118,12 @@ impl Check<'_, '_> {
                 }
                 self.cursor.take(name, length).map(drop)
             }
-            Kind::Bytes => {
+            FieldKind::Bytes => {
                 let length = self.cursor.length(name)?;
                 let length = self.check_length(name, offset, length, is_nullable)?;
                 self.cursor.take(name, length).map(drop)
             }
-            Kind::Array(element) => {
+            FieldKind::Array(element) => {
                 let count = self.cursor.length(name)?;
                 let count = self.check_length(name, offset, count, is_nullable)?;
                 self.elements(name, offset, count, element)
@@ -136,7 +136,7 @@ impl Check<'_, '_> {
         name: &'static str,
         offset: usize,
         count: usize,
-        element: &'static Kind,
+        element: &'static FieldKind,
     ) -> Result<(), WireError> {
         let element_size = element.min_size(self.layout.version, self.cursor.is_flexible());
         let remaining = self.cursor.remaining();
@@ -159,7 +159,7 @@ impl Check<'_, '_> {
             });
         }
         self.elements += count;
-        if let Kind::Fixed(size) = element {
+        if let FieldKind::Fixed(size) = element {
             return self.cursor.take(name, count * size).map(drop);
         }
         for _ in 0..count {
@@ -198,13 +198,13 @@ impl Check<'_, '_> {
 
     /// Validates a tagged fields section. Tags may come in any order, and the declared size of a
     /// known field is ignored.
-    fn tags(&mut self, name: &'static str, fields: &'static [Field]) -> Result<(), WireError> {
+    fn tagged_fields(&mut self, name: &'static str, fields: &'static [Field]) -> Result<(), WireError> {
         let mut has_unknown = false;
         for _ in 0..tag_count(self.cursor, name)? {
             let offset = self.cursor.offset();
             let tag = self.cursor.varint(name)?;
             let size = self.cursor.varint(name)?;
-            if let Some(field) = with_tag(fields, tag) {
+            if let Some(field) = find_tagged_field(fields, tag) {
                 if !field.exists(self.layout.version) {
                     return Err(self.malformed(field.name, offset, "is of a later version"));
                 }
@@ -217,7 +217,7 @@ impl Check<'_, '_> {
             }
         }
         if has_unknown {
-            self.is_canonical &= self.tag_budget.admit();
+            self.is_canonical &= self.tag_budget.try_acquire();
         }
         Ok(())
     }
@@ -227,8 +227,8 @@ impl Check<'_, '_> {
 pub(super) fn tag_count(cursor: &mut Cursor<'_>, name: &'static str) -> Result<usize, WireError> {
     let offset = cursor.offset();
     let count = to_usize(cursor.varint(name)?);
-    if count > MAX_TAGS {
-        return Err(WireError::TooManyUnknownTags { offset, limit: MAX_TAGS });
+    if count > MAX_TAGGED_FIELDS {
+        return Err(WireError::TooManyUnknownTags { offset, limit: MAX_TAGGED_FIELDS });
     }
     Ok(count)
 }

@@ -1,21 +1,21 @@
 //! Reading bytes from an untrusted peer.
 
-use super::schema::Kind;
+use super::schema::FieldKind;
 use crate::wire::WireError;
 
 /// A bounds-checked read position in a message.
 #[derive(Clone, Debug)]
 pub(super) struct Cursor<'a> {
     bytes: &'a [u8],
-    /// Invariant: `at <= bytes.len()`.
-    at: usize,
+    /// Invariant: `position <= bytes.len()`.
+    position: usize,
     /// Whether lengths are compact.
     is_flexible: bool,
 }
 
 impl<'a> Cursor<'a> {
-    pub(super) const fn new(bytes: &'a [u8], at: usize, is_flexible: bool) -> Self {
-        Self { bytes, at, is_flexible }
+    pub(super) const fn new(bytes: &'a [u8], position: usize, is_flexible: bool) -> Self {
+        Self { bytes, position, is_flexible }
     }
 
     pub(super) const fn is_flexible(&self) -> bool {
@@ -23,11 +23,11 @@ impl<'a> Cursor<'a> {
     }
 
     pub(super) const fn offset(&self) -> usize {
-        self.at
+        self.position
     }
 
     pub(super) const fn remaining(&self) -> usize {
-        self.bytes.len().saturating_sub(self.at)
+        self.bytes.len().saturating_sub(self.position)
     }
 
     /// Reads the next `length` bytes.
@@ -36,9 +36,9 @@ impl<'a> Cursor<'a> {
         field: &'static str,
         length: usize,
     ) -> Result<&'a [u8], WireError> {
-        let rest = self.bytes.get(self.at..).unwrap_or_default();
+        let rest = self.bytes.get(self.position..).unwrap_or_default();
         let taken = rest.get(..length).ok_or_else(|| self.truncated(field, length))?;
-        self.at += length;
+        self.position += length;
         Ok(taken)
     }
 
@@ -46,9 +46,9 @@ impl<'a> Cursor<'a> {
     pub(super) fn string_length(
         &mut self,
         field: &'static str,
-        kind: &Kind,
+        kind: &FieldKind,
     ) -> Result<i32, WireError> {
-        if self.is_flexible && matches!(kind, Kind::String) {
+        if self.is_flexible && matches!(kind, FieldKind::String) {
             return self.compact_length(field);
         }
         self.array(field).map(|bytes| i16::from_be_bytes(bytes).into())
@@ -69,7 +69,7 @@ impl<'a> Cursor<'a> {
 
     /// Reads an unsigned varint. Only the low four bits of the fifth byte are used.
     pub(super) fn varint(&mut self, field: &'static str) -> Result<u32, WireError> {
-        let offset = self.at;
+        let offset = self.position;
         let mut value = 0;
         for shift in [0, 7, 14, 21, 28] {
             let [byte] = self.array(field)?;
@@ -86,13 +86,13 @@ impl<'a> Cursor<'a> {
     }
 
     fn array<const N: usize>(&mut self, field: &'static str) -> Result<[u8; N], WireError> {
-        let next = self.bytes.get(self.at..).and_then(<[u8]>::first_chunk);
+        let next = self.bytes.get(self.position..).and_then(<[u8]>::first_chunk);
         let Some(&chunk) = next else { return Err(self.truncated(field, N)) };
-        self.at += N;
+        self.position += N;
         Ok(chunk)
     }
 
     const fn truncated(&self, field: &'static str, needed: usize) -> WireError {
-        WireError::Truncated { field, offset: self.at, needed, remaining: self.remaining() }
+        WireError::Truncated { field, offset: self.position, needed, remaining: self.remaining() }
     }
 }

@@ -50,14 +50,14 @@ pub fn supported_response_versions(api_key: i16) -> Option<RangeInclusive<i16>> 
 
 /// A message that has been checked.
 #[derive(Debug)]
-pub(super) struct Checked {
-    header: Part,
-    body: Part,
+pub(super) struct CheckedMessage {
+    header: CheckedPart,
+    body: CheckedPart,
 }
 
 /// The header or the body of a message that has been checked.
 #[derive(Debug)]
-struct Part {
+struct CheckedPart {
     layout: Layout,
     range: Range<usize>,
     /// Whether `kafka-protocol` reads these bytes as Kafka does, if all strings are UTF-8.
@@ -65,7 +65,7 @@ struct Part {
     elements: usize,
 }
 
-impl Checked {
+impl CheckedMessage {
     /// The number of array elements and unknown tagged fields.
     pub(super) const fn elements(&self) -> usize {
         self.header.elements + self.body.elements
@@ -92,8 +92,8 @@ pub(super) fn check_request(
     bytes: &[u8],
     api_key: i16,
     version: i16,
-) -> Result<Checked, WireError> {
-    let message = at_version(REQUESTS, api_key, version)?;
+) -> Result<CheckedMessage, WireError> {
+    let message = find_schema(REQUESTS, api_key, version)?;
     check_parts(bytes, message.request_header(version), message.body(version))
 }
 
@@ -103,8 +103,8 @@ pub(super) fn check_streams_request(
     bytes: &[u8],
     api_key: i16,
     version: i16,
-) -> Result<Checked, WireError> {
-    let message = at_version(messages::streams::REQUESTS, api_key, version)?;
+) -> Result<CheckedMessage, WireError> {
+    let message = find_schema(messages::streams::REQUESTS, api_key, version)?;
     let mut checked = check_parts(bytes, message.request_header(version), message.body(version))?;
     checked.body.is_canonical = false;
     Ok(checked)
@@ -115,8 +115,8 @@ pub(super) fn check_response(
     bytes: &[u8],
     api_key: i16,
     version: i16,
-) -> Result<Checked, WireError> {
-    let message = at_version(RESPONSES, api_key, version)?;
+) -> Result<CheckedMessage, WireError> {
+    let message = find_schema(RESPONSES, api_key, version)?;
     check_parts(bytes, message.response_header(version), message.body(version))
 }
 
@@ -126,11 +126,11 @@ pub(super) fn check_controller_response(
     bytes: &[u8],
     api_key: i16,
     version: i16,
-) -> Result<Checked, WireError> {
+) -> Result<CheckedMessage, WireError> {
     if find(RESPONSES, api_key).is_some() {
         return check_response(bytes, api_key, version);
     }
-    let message = at_version(messages::controller::RESPONSES, api_key, version)?;
+    let message = find_schema(messages::controller::RESPONSES, api_key, version)?;
     check_parts(bytes, message.response_header(version), message.body(version))
 }
 
@@ -142,7 +142,7 @@ pub(super) fn encode_request<E: Display>(
     out: &mut BytesMut,
     encode: impl FnOnce(&mut BytesMut, i16) -> Result<(), E>,
 ) -> Result<(), WireError> {
-    encode_body(at_version(REQUESTS, api_key, version)?, version, out, encode)
+    encode_body(find_schema(REQUESTS, api_key, version)?, version, out, encode)
 }
 
 /// Like [`encode_request`], for a response. If a response has no schema here, `kafka-protocol`
@@ -153,7 +153,7 @@ pub(super) fn encode_response<E: Display>(
     out: &mut BytesMut,
     encode: impl FnOnce(&mut BytesMut, i16) -> Result<(), E>,
 ) -> Result<(), WireError> {
-    match at_version(RESPONSES, api_key, version) {
+    match find_schema(RESPONSES, api_key, version) {
         Err(WireError::UnsupportedApi { .. }) => {
             encode(out, version).map_err(malformed(api_key, version))
         }
@@ -183,7 +183,7 @@ fn find(messages: &'static [Message], api_key: i16) -> Option<&'static Message> 
     index.ok().and_then(|index| messages.get(index))
 }
 
-fn at_version(
+fn find_schema(
     messages: &'static [Message],
     api_key: i16,
     version: i16,
@@ -197,13 +197,13 @@ fn at_version(
 }
 
 /// Trailing bytes after the body are ignored.
-fn check_parts(bytes: &[u8], header: Layout, body: Layout) -> Result<Checked, WireError> {
-    let header = Part::check(bytes, 0, header)?;
-    let body = Part::check(bytes, header.range.end, body)?;
-    Ok(Checked { header, body })
+fn check_parts(bytes: &[u8], header: Layout, body: Layout) -> Result<CheckedMessage, WireError> {
+    let header = CheckedPart::check(bytes, 0, header)?;
+    let body = CheckedPart::check(bytes, header.range.end, body)?;
+    Ok(CheckedMessage { header, body })
 }
 
-impl Part {
+impl CheckedPart {
     fn check(bytes: &[u8], start: usize, layout: Layout) -> Result<Self, WireError> {
         let mut cursor = Cursor::new(bytes, start, layout.is_flexible);
         let CheckResult { is_canonical, elements } = check(&mut cursor, &layout)?;

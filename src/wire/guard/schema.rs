@@ -36,7 +36,7 @@ pub(super) const fn response<R: Request>() -> Message {
 }
 
 /// Like [`request`], for a message that has no `kafka-protocol` type.
-pub(super) const fn untyped(api: StreamsApi) -> Message {
+pub(super) const fn streams_request(api: StreamsApi) -> Message {
     let versions = api.versions();
     Message::empty(api as i16, VersionRange { min: *versions.start(), max: *versions.end() })
 }
@@ -100,7 +100,7 @@ const REQUEST_HEADER: &[Field] = &[
     Field::new("request_api_key", INT16),
     Field::new("request_api_version", INT16),
     Field::new("correlation_id", INT32),
-    Field::new("client_id", Kind::ShortString).nullable(),
+    Field::new("client_id", FieldKind::ShortString).nullable(),
 ];
 
 const RESPONSE_HEADER: &[Field] = &[Field::new("correlation_id", INT32)];
@@ -122,7 +122,7 @@ pub(super) struct Layout {
 #[derive(Debug)]
 pub(super) struct Field {
     pub(super) name: &'static str,
-    pub(super) kind: Kind,
+    pub(super) kind: FieldKind,
     since: i16,
     until: i16,
     nullable_since: i16,
@@ -133,7 +133,7 @@ pub(super) struct Field {
 
 impl Field {
     /// An untagged field, at every version, never null.
-    pub(super) const fn new(name: &'static str, kind: Kind) -> Self {
+    pub(super) const fn new(name: &'static str, kind: FieldKind) -> Self {
         Self {
             name,
             kind,
@@ -146,7 +146,7 @@ impl Field {
     }
 
     /// A field in the section of tagged fields.
-    pub(super) const fn tagged(tag: u32, name: &'static str, kind: Kind) -> Self {
+    pub(super) const fn tagged(tag: u32, name: &'static str, kind: FieldKind) -> Self {
         Self { tag: Some(tag), ..Self::new(name, kind) }
     }
 
@@ -196,7 +196,7 @@ impl Field {
 
 /// A field's type. Lengths of strings, bytes and arrays are compact at flexible versions.
 #[derive(Debug)]
-pub(super) enum Kind {
+pub(super) enum FieldKind {
     /// An integer or UUID of this many bytes.
     Fixed(usize),
     /// One byte; any nonzero value is true.
@@ -212,20 +212,20 @@ pub(super) enum Kind {
     Option(&'static [Field]),
 }
 
-pub(super) const BOOLEAN: Kind = Kind::Boolean;
-pub(super) const INT8: Kind = Kind::Fixed(1);
-pub(super) const INT16: Kind = Kind::Fixed(2);
-pub(super) const UINT16: Kind = Kind::Fixed(2);
-pub(super) const INT32: Kind = Kind::Fixed(4);
-pub(super) const INT64: Kind = Kind::Fixed(8);
-pub(super) const UUID: Kind = Kind::Fixed(16);
+pub(super) const BOOLEAN: FieldKind = FieldKind::Boolean;
+pub(super) const INT8: FieldKind = FieldKind::Fixed(1);
+pub(super) const INT16: FieldKind = FieldKind::Fixed(2);
+pub(super) const UINT16: FieldKind = FieldKind::Fixed(2);
+pub(super) const INT32: FieldKind = FieldKind::Fixed(4);
+pub(super) const INT64: FieldKind = FieldKind::Fixed(8);
+pub(super) const UUID: FieldKind = FieldKind::Fixed(16);
 
 /// Returns the field with this tag, regardless of version.
-pub(super) fn with_tag(fields: &'static [Field], tag: u32) -> Option<&'static Field> {
+pub(super) fn find_tagged_field(fields: &'static [Field], tag: u32) -> Option<&'static Field> {
     fields.iter().find(|field| field.tag == Some(tag))
 }
 
-impl Kind {
+impl FieldKind {
     /// The fields of a structure, or of an array's elements.
     const fn fields(&self) -> &'static [Field] {
         match self {

@@ -3,7 +3,7 @@
 //! schema, and a schema that differs from `kafka-protocol` fails here.
 
 use super::messages::{REQUESTS, RESPONSES};
-use super::schema::{Field, Kind, Message, with_tag};
+use super::schema::{Field, FieldKind, Message, find_tagged_field};
 use super::{check_request, check_response};
 use crate::wire::{MAX_AMPLIFICATION, WireError, decode_request, decode_response};
 use alloc::vec::Vec;
@@ -26,7 +26,7 @@ struct MessageBuilder {
     flexible: bool,
     bytes: Vec<u8>,
     /// The index of the next array, in schema order.
-    next: usize,
+    next_array: usize,
     target: Option<(usize, Fill)>,
 }
 
@@ -37,17 +37,17 @@ enum Fill {
     /// This many elements, each with an unknown tagged field if that is possible.
     Tagged(usize),
     /// This declared count, without any elements.
-    Claim(u32),
+    DeclaredCount(u32),
 }
 
-fn arrays(fields: &[Field]) -> usize {
-    fields.iter().map(|field| arrays_in(&field.kind)).sum()
+fn array_count(fields: &[Field]) -> usize {
+    fields.iter().map(|field| array_count_in(&field.kind)).sum()
 }
 
-fn arrays_in(kind: &Kind) -> usize {
+fn array_count_in(kind: &FieldKind) -> usize {
     match kind {
-        Kind::Array(element) => 1 + arrays_in(element),
-        Kind::Struct(fields) => arrays(fields),
+        FieldKind::Array(element) => 1 + array_count_in(element),
+        FieldKind::Struct(fields) => array_count(fields),
         _ => 0,
     }
 }
@@ -59,34 +59,34 @@ impl MessageBuilder {
         version: i16,
         target: Option<(usize, Fill)>,
     ) -> Vec<u8> {
-        let mut sparse = Self {
+        let mut builder = Self {
             version,
             flexible: message.is_flexible(version),
             bytes: Vec::new(),
-            next: 0,
+            next_array: 0,
             target,
         };
         if side == Side::Request {
-            sparse.bytes.extend(message.api_key.to_be_bytes());
-            sparse.bytes.extend(version.to_be_bytes());
-            sparse.bytes.extend([0, 0, 0, 7, 0xff, 0xff]);
+            builder.bytes.extend(message.api_key.to_be_bytes());
+            builder.bytes.extend(version.to_be_bytes());
+            builder.bytes.extend([0, 0, 0, 7, 0xff, 0xff]);
         } else {
-            sparse.bytes.extend([0, 0, 0, 7]);
+            builder.bytes.extend([0, 0, 0, 7]);
         }
         let key = ApiKey::try_from(message.api_key).unwrap();
         let has_tags = match side {
             Side::Request => key.request_header_version(version) == 2,
             Side::Response => key.response_header_version(version) == 1,
         };
-        sparse.bytes.extend(has_tags.then_some(0));
-        sparse.structure(message.fields);
-        sparse.bytes
+        builder.bytes.extend(has_tags.then_some(0));
+        builder.structure(message.fields);
+        builder.bytes
     }
 
     fn structure(&mut self, fields: &'static [Field]) {
         let mut tagged = Vec::new();
         for field in fields {
-            let first = self.next;
+            let first = self.next_array;
             if field.is_untagged(self.version) {
                 self.value(&field.kind);
             } else if (0..8).any(|tag| self.has_tag(fields, tag, field))
@@ -96,7 +96,7 @@ impl MessageBuilder {
                 self.value(&field.kind);
                 tagged.push((field, core::mem::replace(&mut self.bytes, outer)));
             }
-            self.next = first + arrays_in(&field.kind);
+            self.next_array = first + array_count_in(&field.kind);
         }
         if self.flexible {
             self.varint(tagged.len());
@@ -111,60 +111,60 @@ impl MessageBuilder {
 
     fn has_tag(&self, fields: &'static [Field], tag: u32, field: &Field) -> bool {
         field.exists(self.version)
-            && with_tag(fields, tag).is_some_and(|tagged| core::ptr::eq(tagged, field))
+            && find_tagged_field(fields, tag).is_some_and(|tagged| core::ptr::eq(tagged, field))
     }
 
     fn contains_target(&self, field: &Field) -> bool {
-        let indexes = self.next..self.next + arrays_in(&field.kind);
+        let indexes = self.next_array..self.next_array + array_count_in(&field.kind);
         self.target.is_some_and(|(target, _)| indexes.contains(&target))
     }
 
-    fn value(&mut self, kind: &'static Kind) {
+    fn value(&mut self, kind: &'static FieldKind) {
         match kind {
             // In an enum field, 0 is `UNKNOWN`, which `DescribeAcls` rejects.
-            Kind::Fixed(1) => self.bytes.push(1),
-            Kind::Fixed(size) => self.bytes.extend(vec![0; *size]),
-            Kind::Boolean => self.bytes.push(0),
-            Kind::Option(_) => self.bytes.push(u8::MAX),
-            Kind::String if self.flexible => self.bytes.push(1),
-            Kind::String | Kind::ShortString => self.bytes.extend([0, 0]),
-            Kind::Bytes => self.count(0),
-            Kind::Struct(fields) => self.structure(fields),
-            Kind::Array(element) => self.array(element),
+            FieldKind::Fixed(1) => self.bytes.push(1),
+            FieldKind::Fixed(size) => self.bytes.extend(vec![0; *size]),
+            FieldKind::Boolean => self.bytes.push(0),
+            FieldKind::Option(_) => self.bytes.push(u8::MAX),
+            FieldKind::String if self.flexible => self.bytes.push(1),
+            FieldKind::String | FieldKind::ShortString => self.bytes.extend([0, 0]),
+            FieldKind::Bytes => self.count(0),
+            FieldKind::Struct(fields) => self.structure(fields),
+            FieldKind::Array(element) => self.array(element),
         }
     }
 
-    fn array(&mut self, element: &'static Kind) {
-        let index = self.next;
-        let inner = index + 1..index + 1 + arrays_in(element);
-        self.next += 1;
+    fn array(&mut self, element: &'static FieldKind) {
+        let index = self.next_array;
+        let inner = index + 1..index + 1 + array_count_in(element);
+        self.next_array += 1;
         match self.target {
             Some((target, Fill::Elements(count))) if target == index => {
                 self.count(u32::try_from(count).unwrap());
                 for _ in 0..count {
-                    self.next = inner.start;
+                    self.next_array = inner.start;
                     self.value(element);
                 }
             }
             Some((target, Fill::Tagged(count))) if target == index => {
                 self.count(u32::try_from(count).unwrap());
                 for _ in 0..count {
-                    self.next = inner.start;
+                    self.next_array = inner.start;
                     self.value(element);
-                    if let (Kind::Struct(_), true) = (element, self.flexible) {
+                    if let (FieldKind::Struct(_), true) = (element, self.flexible) {
                         assert_eq!(self.bytes.pop(), Some(0));
                         self.bytes.extend([1, 99, 0]);
                     }
                 }
             }
-            Some((target, Fill::Claim(count))) if target == index => self.count(count),
+            Some((target, Fill::DeclaredCount(count))) if target == index => self.count(count),
             Some((target, _)) if inner.contains(&target) => {
                 self.count(1);
                 self.value(element);
             }
             _ => self.count(0),
         }
-        self.next = inner.end;
+        self.next_array = inner.end;
     }
 
     fn count(&mut self, count: u32) {
@@ -184,12 +184,12 @@ impl MessageBuilder {
     }
 }
 
-/// Calls `then` with each message, at each version.
-fn for_each_message(mut then: impl FnMut(Side, &'static Message, i16)) {
+/// Calls `call` with each message, at each version.
+fn for_each_message(mut call: impl FnMut(Side, &'static Message, i16)) {
     for (side, messages) in [(Side::Request, REQUESTS), (Side::Response, RESPONSES)] {
         for message in messages {
             for version in message.versions() {
-                then(side, message, version);
+                call(side, message, version);
             }
         }
     }
@@ -221,7 +221,7 @@ fn the_smallest_elements_decode_within_the_bound() {
     let mut arrays_filled = 0;
     let mut worst = 0;
     for_each_message(|side, message, version| {
-        for index in 0..arrays(message.fields) {
+        for index in 0..array_count(message.fields) {
             let fill = Some((index, Fill::Elements(2_000)));
             let bytes = MessageBuilder::message(side, message, version, fill);
             let length = u64::try_from(bytes.len()).unwrap();
@@ -246,7 +246,7 @@ fn the_smallest_elements_decode_within_the_bound() {
 #[test]
 fn oversized_counts_are_rejected_without_allocating() {
     for_each_message(|side, message, version| {
-        for index in 0..arrays(message.fields) {
+        for index in 0..array_count(message.fields) {
             let one_element =
                 MessageBuilder::message(side, message, version, Some((index, Fill::Elements(1))));
             let empty =
@@ -258,7 +258,7 @@ fn oversized_counts_are_rejected_without_allocating() {
             let element = one_element.len() - empty.len();
             let too_many = u32::try_from(empty.len() / element + 1).unwrap();
             for claim in [too_many, 1 << 20, i32::MAX.cast_unsigned()] {
-                let fill = Some((index, Fill::Claim(claim)));
+                let fill = Some((index, Fill::DeclaredCount(claim)));
                 let bytes = Bytes::from(MessageBuilder::message(side, message, version, fill));
                 let mut result = Ok(());
                 let memory = allocation_counter::measure(|| {
@@ -279,7 +279,7 @@ fn oversized_counts_are_rejected_without_allocating() {
 #[test]
 fn unknown_tagged_fields_decode_within_the_bound() {
     for_each_message(|side, message, version| {
-        for index in 0..arrays(message.fields) {
+        for index in 0..array_count(message.fields) {
             let fill = Some((index, Fill::Tagged(2_000)));
             let bytes = MessageBuilder::message(side, message, version, fill);
             let bound = bytes.len() * MAX_AMPLIFICATION + usize::try_from(FIXED_ALLOWANCE).unwrap();

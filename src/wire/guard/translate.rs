@@ -2,7 +2,7 @@
 
 use super::check::{UnknownTagBudget, tag_count, to_usize};
 use super::cursor::Cursor;
-use super::schema::{Field, Kind, Layout, with_tag};
+use super::schema::{Field, FieldKind, Layout, find_tagged_field};
 use super::utf8;
 use crate::wire::WireError;
 use crate::wire::fields::{ExtraField, FIRST_PRIVATE_TAG};
@@ -20,7 +20,7 @@ use core::mem::{replace, take};
 ///   [`crate::wire::fields`] finds it.
 pub(super) fn to_codec(bytes: &[u8], layout: &Layout) -> Result<Vec<u8>, WireError> {
     let Layout { version, codec_version, .. } = *layout;
-    translate(bytes, layout, version, codec_version, UnknownTagBudget::of(bytes.len()))
+    translate(bytes, layout, version, codec_version, UnknownTagBudget::for_length(bytes.len()))
 }
 
 /// The reverse of [`to_codec`]: re-encodes the output of `kafka-protocol` from `codec_version` to
@@ -39,15 +39,15 @@ fn translate(
 ) -> Result<Vec<u8>, WireError> {
     let cursor = Cursor::new(bytes, 0, layout.is_flexible);
     let out = Vec::with_capacity(bytes.len());
-    let mut translation = Translation { cursor, from, to, tag_budget, out };
-    translation.structure(layout.name, layout.fields)?;
-    Ok(translation.out)
+    let mut translator = Translator { cursor, from, to, tag_budget, out };
+    translator.structure(layout.name, layout.fields)?;
+    Ok(translator.out)
 }
 
 /// The maximum length of a string with an `i16` length prefix.
-const MAX_SHORT: usize = 32_767;
+const MAX_SHORT_STRING: usize = 32_767;
 
-struct Translation<'a> {
+struct Translator<'a> {
     cursor: Cursor<'a>,
     from: i16,
     to: i16,
@@ -58,12 +58,12 @@ struct Translation<'a> {
 /// The position in `out` at which to insert a field that is tagged in the input and untagged in the
 /// output.
 struct Insertion {
-    at: usize,
-    kind: &'static Kind,
+    position: usize,
+    kind: &'static FieldKind,
     extra: &'static ExtraField,
 }
 
-impl<'a> Translation<'a> {
+impl<'a> Translator<'a> {
     fn structure(&mut self, name: &'static str, fields: &'static [Field]) -> Result<(), WireError> {
         let mut moved = Vec::new();
         let mut insertions = Vec::new();
@@ -73,7 +73,7 @@ impl<'a> Translation<'a> {
                 (true, false) => moved.extend(self.move_to_tag(field)?),
                 (false, true) => match field.extra {
                     Some(extra) => {
-                        insertions.push(Insertion { at: self.out.len(), kind: &field.kind, extra });
+                        insertions.push(Insertion { position: self.out.len(), kind: &field.kind, extra });
                     }
                     // A topic name that the input version replaces with a topic id.
                     None => self.put_length(&field.kind, Some(0)),
@@ -82,7 +82,7 @@ impl<'a> Translation<'a> {
             }
         }
         if self.cursor.is_flexible() {
-            self.tags(name, fields, moved, &insertions)?;
+            self.tagged_fields(name, fields, moved, &insertions)?;
         }
         Ok(())
     }
@@ -91,35 +91,35 @@ impl<'a> Translation<'a> {
         self.kind(field.name, &field.kind)
     }
 
-    fn kind(&mut self, name: &'static str, kind: &'static Kind) -> Result<(), WireError> {
+    fn kind(&mut self, name: &'static str, kind: &'static FieldKind) -> Result<(), WireError> {
         match kind {
-            Kind::Fixed(size) => self.out.extend(self.cursor.take(name, *size)?),
-            Kind::Boolean => self.out.push((self.cursor.take(name, 1)? != [0]).into()),
-            Kind::Struct(fields) => self.structure(name, fields)?,
-            Kind::Option(fields) => {
+            FieldKind::Fixed(size) => self.out.extend(self.cursor.take(name, *size)?),
+            FieldKind::Boolean => self.out.push((self.cursor.take(name, 1)? != [0]).into()),
+            FieldKind::Struct(fields) => self.structure(name, fields)?,
+            FieldKind::Option(fields) => {
                 let is_null = self.cursor.int8(name)? < 0;
                 self.out.push(if is_null { u8::MAX } else { 1 });
                 if !is_null {
                     self.structure(name, fields)?;
                 }
             }
-            Kind::String | Kind::ShortString => {
+            FieldKind::String | FieldKind::ShortString => {
                 let offset = self.cursor.offset();
                 let string = self.string(name, kind)?;
                 let length = string.as_deref().map(str::len);
-                let is_short = !self.cursor.is_flexible() || matches!(kind, Kind::ShortString);
-                if let Some(length) = length.filter(|length| is_short && *length > MAX_SHORT) {
+                let is_short = !self.cursor.is_flexible() || matches!(kind, FieldKind::ShortString);
+                if let Some(length) = length.filter(|length| is_short && *length > MAX_SHORT_STRING) {
                     return Err(WireError::TextTooLong { field: name, offset, length });
                 }
                 self.put_length(kind, length);
                 self.out.extend(string.as_deref().unwrap_or_default().as_bytes());
             }
-            Kind::Bytes => {
+            FieldKind::Bytes => {
                 let length = usize::try_from(self.cursor.length(name)?).ok();
                 self.put_length(kind, length);
                 self.out.extend(self.cursor.take(name, length.unwrap_or(0))?);
             }
-            Kind::Array(element) => {
+            FieldKind::Array(element) => {
                 let count = usize::try_from(self.cursor.length(name)?).ok();
                 self.put_length(kind, count);
                 for _ in 0..count.unwrap_or(0) {
@@ -133,19 +133,19 @@ impl<'a> Translation<'a> {
     fn string(
         &mut self,
         name: &'static str,
-        kind: &Kind,
+        kind: &FieldKind,
     ) -> Result<Option<Cow<'a, str>>, WireError> {
         let length = usize::try_from(self.cursor.string_length(name, kind)?).ok();
         let string = length.map(|length| self.cursor.take(name, length)).transpose()?;
-        Ok(string.map(utf8::read))
+        Ok(string.map(utf8::decode_lossy))
     }
 
     /// Converts an untagged field to its private tagged field; `None` if it has its default value.
     /// A string is stored without its length prefix. Storing a short string could exceed the
     /// amplification bound, so each string counts against the budget for unknown tagged fields.
     fn move_to_tag(&mut self, field: &'static Field) -> Result<Option<(u32, Vec<u8>)>, WireError> {
-        let value = if let Kind::String = field.kind {
-            let string = self.string(field.name, &field.kind)?.filter(|_| self.tag_budget.admit());
+        let value = if let FieldKind::String = field.kind {
+            let string = self.string(field.name, &field.kind)?.filter(|_| self.tag_budget.try_acquire());
             string.map(|string| string.into_owned().into_bytes())
         } else {
             let value = self.capture(|this| this.value(field))?;
@@ -154,7 +154,7 @@ impl<'a> Translation<'a> {
         Ok(field.extra.zip(value).map(|(extra, value)| (extra.tag, value)))
     }
 
-    fn tags(
+    fn tagged_fields(
         &mut self,
         name: &'static str,
         fields: &'static [Field],
@@ -165,26 +165,26 @@ impl<'a> Translation<'a> {
         for _ in 0..tag_count(&mut self.cursor, name)? {
             let tag = self.cursor.varint(name)?;
             let size = self.cursor.varint(name)?;
-            if let Some(field) = with_tag(fields, tag) {
+            if let Some(field) = find_tagged_field(fields, tag) {
                 tagged.push((tag, self.capture(|this| this.value(field))?));
             } else {
                 unknown.push((tag, self.cursor.take(name, to_usize(size))?));
             }
         }
         // Insert the fields in reverse order, since each insertion shifts the bytes after it.
-        for Insertion { at, kind, extra } in insertions.iter().rev() {
+        for Insertion { position, kind, extra } in insertions.iter().rev() {
             let value = unknown.iter().find(|(tag, _)| *tag == extra.tag).map(|(_, value)| *value);
             let value = self.capture(|this| {
-                if let (Kind::String, Some(string)) = (kind, value) {
+                if let (FieldKind::String, Some(string)) = (kind, value) {
                     this.put_length(kind, Some(string.len()));
                 }
                 this.out.extend(value.unwrap_or(extra.default));
                 Ok(())
             })?;
-            self.out.splice(at..at, value);
+            self.out.splice(position..position, value);
         }
         unknown.retain(|(tag, _)| *tag < FIRST_PRIVATE_TAG);
-        if !unknown.is_empty() && !self.tag_budget.admit() {
+        if !unknown.is_empty() && !self.tag_budget.try_acquire() {
             unknown.clear();
         }
         self.put_varint(tagged.len() + unknown.len());
@@ -209,13 +209,13 @@ impl<'a> Translation<'a> {
     }
 
     /// Writes the length of a value of this kind; `None` for null.
-    fn put_length(&mut self, kind: &Kind, length: Option<usize>) {
+    fn put_length(&mut self, kind: &FieldKind, length: Option<usize>) {
         match kind {
-            Kind::ShortString => self.put_short(length),
+            FieldKind::ShortString => self.put_i16_length(length),
             _ if self.cursor.is_flexible() => {
                 self.put_varint(length.map_or(0, |length| length + 1));
             }
-            Kind::String => self.put_short(length),
+            FieldKind::String => self.put_i16_length(length),
             _ => {
                 let length = length.map_or(-1, |length| i32::try_from(length).unwrap_or(i32::MAX));
                 self.out.extend(length.to_be_bytes());
@@ -223,7 +223,7 @@ impl<'a> Translation<'a> {
         }
     }
 
-    fn put_short(&mut self, length: Option<usize>) {
+    fn put_i16_length(&mut self, length: Option<usize>) {
         let length = length.map_or(-1, |length| i16::try_from(length).unwrap_or(i16::MAX));
         self.out.extend(length.to_be_bytes());
     }

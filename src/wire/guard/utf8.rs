@@ -9,7 +9,7 @@ use core::char::REPLACEMENT_CHARACTER;
 /// The length of a malformed sequence follows Java's rule. That rule differs from
 /// [`String::from_utf8_lossy`] for a surrogate, which is one sequence of three bytes, and for a
 /// character that is truncated by the end of the input.
-pub(super) fn read(bytes: &[u8]) -> Cow<'_, str> {
+pub(super) fn decode_lossy(bytes: &[u8]) -> Cow<'_, str> {
     let malformed = match core::str::from_utf8(bytes) {
         Ok(string) => return Cow::Borrowed(string),
         Err(malformed) => malformed,

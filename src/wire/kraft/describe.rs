@@ -7,7 +7,7 @@ use kafka_protocol::messages::{DescribeQuorumRequest, DescribeQuorumResponse};
 use kafka_protocol::protocol::StrBytes;
 use uuid::Uuid;
 
-use super::partition::{is_metadata, listeners, only, topic_name};
+use super::partition::{is_metadata, listeners, single, topic_name};
 use crate::error_code::ErrorCode;
 use crate::kraft::{NodeDescription, QuorumDescription, ReplicaDescription};
 
@@ -26,7 +26,7 @@ pub fn describe_quorum_response(
     }
     let (partition, nodes) = match description {
         Some(description) => (partition(description), description.nodes.iter().map(node).collect()),
-        None => (failed(0, ErrorCode::NotLeaderOrFollower), [].into()),
+        None => (partition_error(0, ErrorCode::NotLeaderOrFollower), [].into()),
     };
     let topic =
         TopicData::default().with_topic_name(topic_name()).with_partitions([partition].into());
@@ -35,8 +35,8 @@ pub fn describe_quorum_response(
 
 /// Whether the request lists only the metadata partition.
 fn is_for_metadata_partition(request: &DescribeQuorumRequest) -> bool {
-    let Some(topic) = only(&request.topics) else { return false };
-    let Some(partition) = only(&topic.partitions) else { return false };
+    let Some(topic) = single(&request.topics) else { return false };
+    let Some(partition) = single(&topic.partitions) else { return false };
     is_metadata(&topic.topic_name, partition.partition_index)
 }
 
@@ -44,14 +44,14 @@ fn unknown_partitions(request: &DescribeQuorumRequest) -> DescribeQuorumResponse
     let topics = request.topics.iter().map(|topic| {
         let partitions = topic.partitions.iter();
         let partitions = partitions
-            .map(|it| failed(it.partition_index, ErrorCode::UnknownTopicOrPartition))
+            .map(|it| partition_error(it.partition_index, ErrorCode::UnknownTopicOrPartition))
             .collect();
         TopicData::default().with_topic_name(topic.topic_name.clone()).with_partitions(partitions)
     });
     DescribeQuorumResponse::default().with_topics(topics.collect())
 }
 
-fn failed(partition_index: i32, error: ErrorCode) -> PartitionData {
+fn partition_error(partition_index: i32, error: ErrorCode) -> PartitionData {
     PartitionData::default()
         .with_partition_index(partition_index)
         .with_error_code(error.code())

@@ -7,7 +7,7 @@ use kafka_protocol::messages::end_quorum_epoch_response::{self, NodeEndpoint};
 use kafka_protocol::messages::{EndQuorumEpochRequest as Message, EndQuorumEpochResponse};
 use uuid::Uuid;
 
-use super::partition::{self, RequestOrigin, listeners, node_endpoints, only, topic_name};
+use super::partition::{self, RequestOrigin, listeners, node_endpoints, single, topic_name};
 use crate::kraft::message::{Answer, EndQuorumEpochRequest, Node, RequestHeader};
 use crate::kraft::voters::{BlankListenerName, Endpoints, Host, ReplicaKey};
 use crate::wire::str_bytes;
@@ -18,8 +18,8 @@ pub(super) fn parse_request<'m>(
     message: &'m Message,
     origin: &RequestOrigin<'_>,
 ) -> Result<(RequestHeader<'m>, EndQuorumEpochRequest), BlankListenerName> {
-    let metadata_partition = only(&message.topics).and_then(|topic| {
-        let partition = only(&topic.partitions)?;
+    let metadata_partition = single(&message.topics).and_then(|topic| {
+        let partition = single(&topic.partitions)?;
         partition::is_metadata(&topic.topic_name, partition.partition_index).then_some(partition)
     });
     let header = origin.header(message.cluster_id.as_ref(), metadata_partition.is_some());
@@ -87,8 +87,8 @@ pub(super) fn request(end: &EndQuorumEpochRequest, cluster_id: &str) -> Message 
 }
 
 pub(super) fn parse_response(message: &EndQuorumEpochResponse) -> Answer<()> {
-    let partition = only(&message.topics).and_then(|topic| {
-        let it = only(&topic.partitions)?;
+    let partition = single(&message.topics).and_then(|topic| {
+        let it = single(&topic.partitions)?;
         partition::is_metadata(&topic.topic_name, it.partition_index).then(|| {
             partition::partition_response(it.error_code, it.leader_id.0, it.leader_epoch, ())
         })

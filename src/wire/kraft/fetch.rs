@@ -3,7 +3,7 @@
 //! The topic is identified only by its id. As on Kafka's controllers, a request below version 13 is
 //! treated as a request for another topic.
 
-use super::partition::{self, METADATA_TOPIC_ID, RequestOrigin, only};
+use super::partition::{self, METADATA_TOPIC_ID, RequestOrigin, single};
 use crate::kraft::ReadRecords;
 use crate::kraft::log::{ControlMessage, MetadataBatch, MetadataBatches, OffsetAndEpoch};
 use crate::kraft::message::{
@@ -25,22 +25,22 @@ use kafka_protocol::messages::{FetchRequest as Message, FetchResponse};
 use uuid::Uuid;
 
 /// The first version of the response with a top-level error code.
-const TOP_LEVEL_ERROR: i16 = 7;
+const TOP_LEVEL_ERROR_VERSION: i16 = 7;
 
 /// The first version with the replica id in `ReplicaState` (KIP-903).
-const REPLICA_STATE: i16 = 15;
+const REPLICA_STATE_VERSION: i16 = 15;
 
 /// The first version of the response with endpoints.
-const NODE_ENDPOINTS: i16 = 16;
+const NODE_ENDPOINTS_VERSION: i16 = 16;
 
 /// The first version with the replica's directory id (KIP-853).
-const DIRECTORY_ID: i16 = 17;
+const DIRECTORY_ID_VERSION: i16 = 17;
 
 /// The first version with the high watermark that the replica knows (KIP-1166).
-const HIGH_WATERMARK: i16 = 18;
+const HIGH_WATERMARK_VERSION: i16 = 18;
 
 /// The value of `high_watermark` if the sender omits the field.
-const UNSUPPORTED: i64 = i64::MAX;
+const HIGH_WATERMARK_NOT_SUPPORTED: i64 = i64::MAX;
 
 /// The sentinel for an unknown offset or epoch.
 const UNKNOWN: i64 = -1;
@@ -49,15 +49,15 @@ pub(super) fn parse_request<'m>(
     message: &'m Message,
     origin: &RequestOrigin<'_>,
 ) -> (RequestHeader<'m>, FetchRecordsRequest) {
-    let metadata_partition = only(&message.topics).and_then(|topic| {
-        let partition = only(&topic.partitions)?;
+    let metadata_partition = single(&message.topics).and_then(|topic| {
+        let partition = single(&topic.partitions)?;
         let is_metadata = topic.topic_id == METADATA_TOPIC_ID && partition.partition == 0;
         is_metadata.then_some(partition)
     });
     let header = origin.header(message.cluster_id.as_ref(), metadata_partition.is_some());
     let empty = FetchPartition::default();
     let it = metadata_partition.unwrap_or(&empty);
-    let replica_id = if origin.version >= REPLICA_STATE {
+    let replica_id = if origin.version >= REPLICA_STATE_VERSION {
         message.replica_state.replica_id
     } else {
         message.replica_id
@@ -69,7 +69,7 @@ pub(super) fn parse_request<'m>(
         max_wait_ms: message.max_wait_ms,
         max_bytes: message.max_bytes,
         high_watermark: match it.high_watermark {
-            UNSUPPORTED => KnownHighWatermark::Unsupported,
+            HIGH_WATERMARK_NOT_SUPPORTED => KnownHighWatermark::Unsupported,
             offset @ 0.. => KnownHighWatermark::At(offset),
             _ => KnownHighWatermark::Unknown,
         },
@@ -83,10 +83,10 @@ pub(super) fn response(
     version: i16,
 ) -> FetchResponse {
     let mut response = FetchResponse::default();
-    if version >= TOP_LEVEL_ERROR {
+    if version >= TOP_LEVEL_ERROR_VERSION {
         response.error_code = reply.error.code();
     }
-    if version >= NODE_ENDPOINTS {
+    if version >= NODE_ENDPOINTS_VERSION {
         response.node_endpoints = reply.nodes.iter().map(endpoint).collect();
     }
     if let Some(it) = &reply.partition {
@@ -120,12 +120,12 @@ pub(super) fn request(fetch: &FetchRecordsRequest, cluster_id: &str, version: i1
         .with_current_leader_epoch(fetch.leader_epoch)
         .with_fetch_offset(fetch.log_end.offset)
         .with_last_fetched_epoch(fetch.log_end.epoch);
-    if version >= DIRECTORY_ID {
+    if version >= DIRECTORY_ID_VERSION {
         partition.replica_directory_id = Uuid::from_u128(fetch.replica.directory_bits());
     }
-    if version >= HIGH_WATERMARK {
+    if version >= HIGH_WATERMARK_VERSION {
         partition.high_watermark = match fetch.high_watermark {
-            KnownHighWatermark::Unsupported => UNSUPPORTED,
+            KnownHighWatermark::Unsupported => HIGH_WATERMARK_NOT_SUPPORTED,
             KnownHighWatermark::Unknown => UNKNOWN,
             KnownHighWatermark::At(offset) => offset,
         };
@@ -137,7 +137,7 @@ pub(super) fn request(fetch: &FetchRecordsRequest, cluster_id: &str, version: i1
         .with_max_wait_ms(fetch.max_wait_ms)
         .with_max_bytes(fetch.max_bytes)
         .with_topics(vec![topic]);
-    if version >= REPLICA_STATE {
+    if version >= REPLICA_STATE_VERSION {
         let replica_id = fetch.replica.id.into();
         message.replica_state = ReplicaState::default().with_replica_id(replica_id);
     } else {
@@ -149,14 +149,14 @@ pub(super) fn request(fetch: &FetchRecordsRequest, cluster_id: &str, version: i1
 pub(super) fn parse_response(
     message: &FetchResponse,
 ) -> Result<Answer<FetchedRecords<Vec<LogBatch>>>, WireError> {
-    let metadata_partition = only(&message.responses).and_then(|topic| {
-        let partition = only(&topic.partitions)?;
+    let metadata_partition = single(&message.responses).and_then(|topic| {
+        let partition = single(&topic.partitions)?;
         let is_metadata = topic.topic_id == METADATA_TOPIC_ID && partition.partition_index == 0;
         is_metadata.then_some(partition)
     });
     let partition = match metadata_partition {
         Some(it) => {
-            let (leader, body) = (&it.current_leader, fetched(it)?);
+            let (leader, body) = (&it.current_leader, fetched_records(it)?);
             let (leader_id, epoch) = (leader.leader_id.0, leader.leader_epoch);
             Some(partition::partition_response(it.error_code, leader_id, epoch, body))
         }
@@ -166,7 +166,7 @@ pub(super) fn parse_response(
     Ok(partition::quorum_response(message.error_code, partition, nodes))
 }
 
-fn fetched(partition: &PartitionData) -> Result<FetchedRecords<Vec<LogBatch>>, WireError> {
+fn fetched_records(partition: &PartitionData) -> Result<FetchedRecords<Vec<LogBatch>>, WireError> {
     let (diverging, snapshot) = (&partition.diverging_epoch, &partition.snapshot_id);
     let diverging = OffsetAndEpoch::new(diverging.end_offset, diverging.epoch);
     // A snapshot id with only one of its fields set is invalid. Pass it on for the replica to

@@ -12,7 +12,7 @@ use kafka_protocol::messages::fetch_snapshot_response::{
 use kafka_protocol::messages::{FetchSnapshotRequest as Message, FetchSnapshotResponse, TopicName};
 use uuid::Uuid;
 
-use super::partition::{self, RequestOrigin, node_endpoints, only, topic_name};
+use super::partition::{self, RequestOrigin, node_endpoints, single, topic_name};
 use crate::error_code::ErrorCode;
 use crate::kraft::ReadSnapshot;
 use crate::kraft::log::OffsetAndEpoch;
@@ -21,7 +21,7 @@ use crate::kraft::voters::{Host, ReplicaKey};
 use crate::wire::str_bytes;
 
 /// The first version with the replica's directory id (KIP-853).
-const DIRECTORY_ID: i16 = 1;
+const DIRECTORY_ID_VERSION: i16 = 1;
 
 node_endpoints!(NodeEndpoint);
 
@@ -30,7 +30,7 @@ pub(super) fn parse_request<'m>(
     origin: &RequestOrigin<'_>,
 ) -> (RequestHeader<'m>, FetchSnapshotRequest) {
     let metadata_partition =
-        only_partition(message).filter(|(topic, it)| partition::is_metadata(topic, it.partition));
+        single_partition(message).filter(|(topic, it)| partition::is_metadata(topic, it.partition));
     let header = origin.header(message.cluster_id.as_ref(), metadata_partition.is_some());
     let empty = RequestedPartition::default();
     let it = metadata_partition.map_or(&empty, |(_, partition)| partition);
@@ -45,14 +45,14 @@ pub(super) fn parse_request<'m>(
 }
 
 /// Returns the request's partition, if the request has exactly one partition.
-fn only_partition(message: &Message) -> Option<(&TopicName, &RequestedPartition)> {
-    let topic = only(&message.topics)?;
-    only(&topic.partitions).map(|partition| (&topic.name, partition))
+fn single_partition(message: &Message) -> Option<(&TopicName, &RequestedPartition)> {
+    let topic = single(&message.topics)?;
+    single(&topic.partitions).map(|partition| (&topic.name, partition))
 }
 
 /// The single partition of a request, if it is not the metadata partition.
 pub(super) fn other_partition(message: &Message) -> Option<(TopicName, i32)> {
-    let (topic, it) = only_partition(message)?;
+    let (topic, it) = single_partition(message)?;
     (!partition::is_metadata(topic, it.partition)).then(|| (topic.clone(), it.partition))
 }
 
@@ -106,7 +106,7 @@ pub(super) fn request(fetch: &FetchSnapshotRequest, cluster_id: &str, version: i
         .with_current_leader_epoch(fetch.leader_epoch)
         .with_snapshot_id(snapshot)
         .with_position(fetch.position);
-    if version >= DIRECTORY_ID {
+    if version >= DIRECTORY_ID_VERSION {
         partition.replica_directory_id = Uuid::from_u128(fetch.replica.directory_bits());
     }
     let topic = fetch_snapshot_request::TopicSnapshot::default()
@@ -120,8 +120,8 @@ pub(super) fn request(fetch: &FetchSnapshotRequest, cluster_id: &str, version: i
 }
 
 pub(super) fn parse_response(message: &FetchSnapshotResponse) -> Answer<FetchedSnapshot<Bytes>> {
-    let partition = only(&message.topics).and_then(|topic| {
-        let it = only(&topic.partitions)?;
+    let partition = single(&message.topics).and_then(|topic| {
+        let it = single(&topic.partitions)?;
         partition::is_metadata(&topic.name, it.index).then(|| {
             let (id, leader) = (&it.snapshot_id, &it.current_leader);
             let body = FetchedSnapshot {

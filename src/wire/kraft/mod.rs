@@ -6,7 +6,7 @@
 //! | a request arrives | [`Received::decode`], [`Received::asked`]; store the [`ReplyTo`] under the `RequestId` |
 //! | [`ReplicaEffect::Reply`](crate::kraft::ReplicaEffect::Reply) | [`ReplyTo::encode_reply`] |
 //! | a connection is established | [`encode_request`] of [`Request::ApiVersions`](crate::kraft::message::Request::ApiVersions), [`PeerVersions::decode`] |
-//! | [`ReplicaEffect::Send`](crate::kraft::ReplicaEffect::Send) | [`encode_request`]; store the preamble with the `Correlation` |
+//! | [`ReplicaEffect::Send`](crate::kraft::ReplicaEffect::Send) | [`encode_request`]; store the [`Preamble`](super::Preamble) with the `Correlation` |
 //! | a response arrives | [`decode_answer`] |
 //! | [`ReplicaEffect::Append`](crate::kraft::ReplicaEffect::Append) | [`encode_log_batch`](crate::kraft::log::encode_log_batch) |
 //!
@@ -68,16 +68,16 @@ mod end_quorum_epoch;
 mod fetch;
 mod fetch_snapshot;
 mod partition;
-mod sent;
-mod served;
+mod outbound;
+mod inbound;
 mod versions;
 mod vote;
 mod voters;
 
 pub use describe::describe_quorum_response;
 pub use fetch::log_batches;
-pub use sent::{RequestSender, decode_answer, encode_request};
-pub use served::{Asked, Received, ReplyTo};
+pub use outbound::{RequestSender, decode_answer, encode_request};
+pub use inbound::{Asked, Received, ReplyTo};
 pub use versions::{
     PeerVersions, api_versions_response, served_versions, unsupported_api_versions,
 };
@@ -89,4 +89,4 @@ pub use voters::{
 
 #[doc(hidden)]
 #[deprecated(note = "it is called `RequestSender`")]
-pub use sent::RequestSender as Sender;
+pub use outbound::RequestSender as Sender;

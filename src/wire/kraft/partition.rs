@@ -40,9 +40,9 @@ impl RequestOrigin<'_> {
 }
 
 /// Returns the list's element, if the list has exactly one element.
-pub(super) const fn only<T>(list: &[T]) -> Option<&T> {
+pub(super) const fn single<T>(list: &[T]) -> Option<&T> {
     match list {
-        [only] => Some(only),
+        [single] => Some(single),
         _ => None,
     }
 }
@@ -57,7 +57,7 @@ pub(super) fn is_metadata(topic: &TopicName, partition: i32) -> bool {
 }
 
 /// An unknown error code becomes [`ErrorCode::UnknownServerError`].
-pub(super) fn error(code: i16) -> ErrorCode {
+pub(super) fn error_from_code(code: i16) -> ErrorCode {
     ErrorCode::from_code(code).unwrap_or(ErrorCode::UnknownServerError)
 }
 
@@ -73,7 +73,7 @@ pub(super) fn partition_response<T>(
     body: T,
 ) -> PartitionAnswer<T> {
     let leader_id = (leader_id >= 0).then_some(leader_id);
-    PartitionAnswer { error: error(code), leader_id, epoch, body }
+    PartitionAnswer { error: error_from_code(code), leader_id, epoch, body }
 }
 
 pub(super) fn quorum_response<T>(
@@ -81,7 +81,7 @@ pub(super) fn quorum_response<T>(
     partition: Option<PartitionAnswer<T>>,
     nodes: Vec<Node>,
 ) -> Answer<T> {
-    Answer { error: error(code), partition, nodes }
+    Answer { error: error_from_code(code), partition, nodes }
 }
 
 /// Defines conversions for node endpoints with a `u16` port. Every response has its own endpoint

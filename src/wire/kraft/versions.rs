@@ -1,8 +1,8 @@
 //! The quorum's APIs, their versions, and version negotiation between two nodes.
 
-use super::partition::error;
-use super::sent::check_correlation;
-use super::served::ReplyTo;
+use super::partition::error_from_code;
+use super::outbound::check_correlation;
+use super::inbound::ReplyTo;
 use crate::error_code::ErrorCode;
 use crate::kraft::voters::SupportedVersions;
 use crate::wire::decode::decode_response_as;
@@ -14,11 +14,11 @@ use kafka_protocol::messages::{ApiKey, ApiVersionsRequest, ApiVersionsResponse};
 use kafka_protocol::protocol::StrBytes;
 
 /// An API key with its minimum and maximum version.
-type Api = (ApiKey, i16, i16);
+type ApiRange = (ApiKey, i16, i16);
 
 /// The APIs that a replica serves, sorted by key. `Fetch` below version 13 has no topic id, and
 /// gets an unknown topic error.
-const SERVED: [Api; 10] = [
+const SERVED_APIS: [ApiRange; 10] = [
     (ApiKey::Fetch, 4, 18),
     (ApiKey::ApiVersions, 0, 4),
     (ApiKey::Vote, 0, 2),
@@ -32,7 +32,7 @@ const SERVED: [Api; 10] = [
 ];
 
 /// The APIs whose requests a replica sends.
-pub(super) const SENT: [Api; 9] = [
+pub(super) const SENT_APIS: [ApiRange; 9] = [
     (ApiKey::Fetch, 13, 18),
     (ApiKey::ApiVersions, 0, 4),
     (ApiKey::Vote, 0, 2),
@@ -47,13 +47,13 @@ pub(super) const SENT: [Api; 9] = [
 /// The API keys and versions that [`Received::decode`](super::Received::decode) accepts, sorted by
 /// key. A node advertises them to its peers.
 pub fn served_versions() -> impl Iterator<Item = (i16, RangeInclusive<i16>)> {
-    SERVED.into_iter().map(|(key, first, last)| (key as i16, first..=last))
+    SERVED_APIS.into_iter().map(|(key, first, last)| (key as i16, first..=last))
 }
 
 /// # Errors
 /// [`WireError::UnsupportedApi`], [`WireError::UnsupportedVersion`].
 pub(super) fn check_served(api_key: i16, version: i16) -> Result<(), WireError> {
-    let mut served = SERVED.into_iter();
+    let mut served = SERVED_APIS.into_iter();
     match served.find(|(key, ..)| *key as i16 == api_key) {
         None => Err(WireError::UnsupportedApi { api_key }),
         Some((_, first, last)) if (first..=last).contains(&version) => Ok(()),
@@ -64,8 +64,8 @@ pub(super) fn check_served(api_key: i16, version: i16) -> Result<(), WireError> 
 }
 
 /// The minimum and maximum version at which a replica sends requests of this API.
-pub(super) fn sent(api: ApiKey) -> (i16, i16) {
-    let mut sent = SENT.into_iter();
+pub(super) fn sent_versions(api: ApiKey) -> (i16, i16) {
+    let mut sent = SENT_APIS.into_iter();
     sent.find(|(key, ..)| *key == api).map_or((0, 0), |(_, first, last)| (first, last))
 }
 
@@ -73,10 +73,10 @@ pub(super) fn sent(api: ApiKey) -> (i16, i16) {
 const KRAFT_VERSION: &str = "kraft.version";
 
 /// The first version of the response with features.
-const FEATURES: i16 = 3;
+const FEATURES_VERSION: i16 = 3;
 
 /// The first version of the response that may list features with minimum level 0 (KAFKA-17011).
-const LEVEL_ZERO: i16 = 4;
+const LEVEL_ZERO_VERSION: i16 = 4;
 
 /// The response to `ApiVersions`: these APIs with their versions, and `kraft.version` as the only
 /// supported feature.
@@ -85,7 +85,7 @@ pub fn api_versions_response(
     supported: SupportedVersions,
     version: i16,
 ) -> ApiVersionsResponse {
-    let has_feature = version >= LEVEL_ZERO || version >= FEATURES && supported.min() > 0;
+    let has_feature = version >= LEVEL_ZERO_VERSION || version >= FEATURES_VERSION && supported.min() > 0;
     let feature = has_feature.then(|| {
         SupportedFeatureKey::default()
             .with_name(StrBytes::from_static_str(KRAFT_VERSION))
@@ -126,7 +126,7 @@ pub(super) fn request() -> ApiVersionsRequest {
 
 /// The levels of `kraft.version` in a response; `None` if the feature is missing or its range is
 /// invalid.
-pub(super) fn supported(response: &ApiVersionsResponse) -> Option<SupportedVersions> {
+pub(super) fn kraft_versions(response: &ApiVersionsResponse) -> Option<SupportedVersions> {
     let mut features = response.supported_features.iter();
     let feature = features.find(|feature| feature.name.as_str() == KRAFT_VERSION)?;
     SupportedVersions::new(feature.min_version, feature.max_version).ok()
@@ -137,8 +137,8 @@ pub(super) fn supported(response: &ApiVersionsResponse) -> Option<SupportedVersi
 /// use [`Default`], which supports only `ApiVersions`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PeerVersions {
-    /// One entry for each API in [`SENT`].
-    latest: [Option<i16>; SENT.len()],
+    /// One entry for each API in [`SENT_APIS`].
+    latest: [Option<i16>; SENT_APIS.len()],
 }
 
 impl PeerVersions {
@@ -150,16 +150,16 @@ impl PeerVersions {
     ///
     /// # Errors
     /// Same as [`decode_answer`](super::decode_answer).
-    pub fn decode(sent: Preamble, response: Bytes) -> Result<(ErrorCode, Self), WireError> {
-        check_correlation(sent, &response)?;
+    pub fn decode(request: Preamble, response: Bytes) -> Result<(ErrorCode, Self), WireError> {
+        check_correlation(request, &response)?;
         let (_, response): (_, ApiVersionsResponse) =
-            decode_response_as(response, ApiKey::ApiVersions, sent.api_version)?;
-        Ok((error(response.error_code), Self::of(&response)))
+            decode_response_as(response, ApiKey::ApiVersions, request.api_version)?;
+        Ok((error_from_code(response.error_code), Self::of(&response)))
     }
 
     /// Negotiates the versions from a peer's `ApiVersions` response. O(APIs in the response).
     pub fn of(response: &ApiVersionsResponse) -> Self {
-        let latest = SENT.map(|(key, first, last)| {
+        let latest = SENT_APIS.map(|(key, first, last)| {
             let mut apis = response.api_keys.iter();
             let api = apis.find(|api| api.api_key == key as i16)?;
             let latest = last.min(api.max_version);
@@ -170,7 +170,7 @@ impl PeerVersions {
 
     /// The version at which a request of this API is sent; `None` if there is no common version.
     pub fn version(&self, api_key: i16) -> Option<i16> {
-        let position = SENT.iter().position(|(key, ..)| *key as i16 == api_key)?;
+        let position = SENT_APIS.iter().position(|(key, ..)| *key as i16 == api_key)?;
         self.latest.get(position).copied().flatten()
     }
 }
@@ -178,6 +178,6 @@ impl PeerVersions {
 impl Default for PeerVersions {
     fn default() -> Self {
         let only = |(key, _, last)| matches!(key, ApiKey::ApiVersions).then_some(last);
-        Self { latest: SENT.map(only) }
+        Self { latest: SENT_APIS.map(only) }
     }
 }

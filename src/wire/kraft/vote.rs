@@ -6,14 +6,14 @@ use kafka_protocol::messages::vote_response::{self, NodeEndpoint};
 use kafka_protocol::messages::{VoteRequest as Message, VoteResponse, vote_request};
 use uuid::Uuid;
 
-use super::partition::{self, RequestOrigin, node_endpoints, only, topic_name};
+use super::partition::{self, RequestOrigin, node_endpoints, single, topic_name};
 use crate::kraft::log::OffsetAndEpoch;
 use crate::kraft::message::{Answer, Node, RequestHeader, VoteRequest};
 use crate::kraft::voters::{Host, ReplicaKey};
 use crate::wire::str_bytes;
 
 /// The first version that can express a pre-vote.
-pub(super) const PRE_VOTE: i16 = 2;
+pub(super) const PRE_VOTE_VERSION: i16 = 2;
 
 node_endpoints!(NodeEndpoint);
 
@@ -21,8 +21,8 @@ pub(super) fn parse_request<'m>(
     message: &'m Message,
     origin: &RequestOrigin<'_>,
 ) -> (RequestHeader<'m>, VoteRequest) {
-    let metadata_partition = only(&message.topics).and_then(|topic| {
-        let partition = only(&topic.partitions)?;
+    let metadata_partition = single(&message.topics).and_then(|topic| {
+        let partition = single(&topic.partitions)?;
         partition::is_metadata(&topic.topic_name, partition.partition_index).then_some(partition)
     });
     let header = origin.header(message.cluster_id.as_ref(), metadata_partition.is_some());
@@ -76,8 +76,8 @@ pub(super) fn request(vote: &VoteRequest, cluster_id: &str) -> Message {
 }
 
 pub(super) fn parse_response(message: &VoteResponse) -> Answer<bool> {
-    let partition = only(&message.topics).and_then(|topic| {
-        let it = only(&topic.partitions)?;
+    let partition = single(&message.topics).and_then(|topic| {
+        let it = single(&topic.partitions)?;
         partition::is_metadata(&topic.topic_name, it.partition_index).then(|| {
             partition::partition_response(
                 it.error_code,

@@ -36,7 +36,7 @@ pub fn add_voter(
     let listeners = listeners.map(|it| (it.name.as_str(), it.host.as_str(), it.port));
     Ok(AddVoter {
         cluster_id: request.cluster_id.as_ref().map(StrBytes::as_str),
-        voter: key(request.voter_id, request.voter_directory_id),
+        voter: replica_key(request.voter_id, request.voter_directory_id),
         endpoints: Endpoints::from_request(listeners)?,
         acknowledge,
     })
@@ -46,7 +46,7 @@ pub fn add_voter(
 pub fn remove_voter(request: &RemoveRaftVoterRequest) -> RemoveVoter<'_> {
     RemoveVoter {
         cluster_id: request.cluster_id.as_ref().map(StrBytes::as_str),
-        voter: key(request.voter_id, request.voter_directory_id),
+        voter: replica_key(request.voter_id, request.voter_directory_id),
     }
 }
 
@@ -63,7 +63,7 @@ pub fn update_voter(
     Ok(UpdateVoter {
         cluster_id: request.cluster_id.as_ref().map(StrBytes::as_str),
         leader_epoch: request.current_leader_epoch,
-        voter: key(request.voter_id, request.voter_directory_id),
+        voter: replica_key(request.voter_id, request.voter_directory_id),
         endpoints: Endpoints::from_request(listeners)?,
         min_version: request.k_raft_version_feature.min_supported_version,
         max_version: request.k_raft_version_feature.max_supported_version,
@@ -93,12 +93,12 @@ pub fn remove_voter_request(remove: &RemoveVoter<'_>) -> RemoveRaftVoterRequest 
 /// The `UpdateRaftVoter` request for this change.
 pub fn update_voter_request(update: &UpdateVoter<'_>) -> UpdateRaftVoterRequest {
     let levels = (update.min_version, update.max_version);
-    let message = update_message(update.leader_epoch, update.voter, &update.endpoints, levels);
+    let message = update_voter_message(update.leader_epoch, update.voter, &update.endpoints, levels);
     message.with_cluster_id(update.cluster_id.map(str_bytes))
 }
 
 /// An `UpdateRaftVoter` request without the cluster id.
-pub(super) fn update_message(
+pub(super) fn update_voter_message(
     leader_epoch: i32,
     voter: ReplicaKey,
     endpoints: &Endpoints,
@@ -116,19 +116,19 @@ pub(super) fn update_message(
         .with_k_raft_version_feature(versions)
 }
 
-fn key(id: i32, directory_id: Uuid) -> ReplicaKey {
+fn replica_key(id: i32, directory_id: Uuid) -> ReplicaKey {
     ReplicaKey::from_wire(id, directory_id.as_u128())
 }
 
 /// The response to `AddRaftVoter`. The error message is null on success (KAFKA-18061).
 pub fn add_voter_response(result: &Result<(), ChangeError>) -> AddRaftVoterResponse {
-    let (code, message) = error(result);
+    let (code, message) = code_and_message(result);
     AddRaftVoterResponse::default().with_error_code(code).with_error_message(message)
 }
 
 /// The response to `RemoveRaftVoter`. The error message is null on success.
 pub fn remove_voter_response(result: &Result<(), ChangeError>) -> RemoveRaftVoterResponse {
-    let (code, message) = error(result);
+    let (code, message) = code_and_message(result);
     RemoveRaftVoterResponse::default().with_error_code(code).with_error_message(message)
 }
 
@@ -137,14 +137,14 @@ pub fn update_voter_response(
     result: &Result<(), ChangeError>,
     leader: Option<&CurrentLeader>,
 ) -> UpdateRaftVoterResponse {
-    let (code, _) = error(result);
+    let (code, _) = code_and_message(result);
     let leader = leader.map(|leader| {
-        let at = leader.endpoint.as_ref();
+        let endpoint = leader.endpoint.as_ref();
         WireLeader::default()
             .with_leader_id(leader.id.into())
             .with_leader_epoch(leader.epoch)
-            .with_host(at.map(|at| str_bytes(&at.host)).unwrap_or_default())
-            .with_port(at.map_or(0, |at| at.port.into()))
+            .with_host(endpoint.map(|endpoint| str_bytes(&endpoint.host)).unwrap_or_default())
+            .with_port(endpoint.map_or(0, |endpoint| endpoint.port.into()))
     });
     UpdateRaftVoterResponse::default()
         .with_error_code(code)
@@ -162,7 +162,7 @@ pub fn updated_leader(
     (leader_id.0, *leader_epoch, endpoints)
 }
 
-fn error(result: &Result<(), ChangeError>) -> (i16, Option<StrBytes>) {
+fn code_and_message(result: &Result<(), ChangeError>) -> (i16, Option<StrBytes>) {
     match result {
         Ok(()) => (ErrorCode::None.code(), None),
         Err(error) => (error.code().code(), Some(StrBytes::from_string(error.to_string()))),

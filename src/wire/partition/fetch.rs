@@ -1,6 +1,6 @@
 //! `Fetch` on the leader and on the follower, and a follower's `ListOffsets`.
 
-use super::check;
+use super::check_error_code;
 use crate::broker::{
     FetchOrigin, FetchResult, FetchedRecords, IsolationLevel, ReplicaFetch, ReplicaListOffsets,
     Replication,
@@ -102,7 +102,7 @@ pub fn fetched_partitions(
         topic.partitions.iter().map(|data| {
             let EpochEndOffset { epoch, end_offset, .. } = data.diverging_epoch;
             let partition = FetchedPartition {
-                error: check(data.error_code).err().unwrap_or(ErrorCode::None),
+                error: check_error_code(data.error_code).err().unwrap_or(ErrorCode::None),
                 high_watermark: data.high_watermark,
                 log_start_offset: data.log_start_offset,
                 diverging_epoch: (epoch != -1).then_some(OffsetAndEpoch::new(end_offset, epoch)),
@@ -138,5 +138,5 @@ pub fn list_offsets_request(request: &ReplicaListOffsets) -> ListOffsetsRequest 
 pub fn list_offsets_result(response: &ListOffsetsResponse) -> Result<i64, ErrorCode> {
     let partition = response.topics.first().and_then(|topic| topic.partitions.first());
     let partition = partition.ok_or(ErrorCode::UnknownServerError)?;
-    check(partition.error_code).map(|()| partition.offset)
+    check_error_code(partition.error_code).map(|()| partition.offset)
 }

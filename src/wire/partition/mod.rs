@@ -63,7 +63,7 @@ pub fn alter_partition_request(
 pub fn alter_partition_results(
     response: &AlterPartitionResponse,
 ) -> Result<impl Iterator<Item = (TopicIdPartition, Result<AcceptedIsr, ErrorCode>)>, ErrorCode> {
-    check(response.error_code)?;
+    check_error_code(response.error_code)?;
     Ok(response.topics.iter().flat_map(|topic| {
         topic.partitions.iter().map(|data| {
             (TopicIdPartition::new(topic.topic_id.into(), data.partition_index), accepted_isr(data))
@@ -134,7 +134,7 @@ fn proposal_data(proposal: &IsrProposal, version: i16) -> alter_partition_reques
 }
 
 fn accepted_isr(data: &alter_partition_response::PartitionData) -> Result<AcceptedIsr, ErrorCode> {
-    check(data.error_code)?;
+    check_error_code(data.error_code)?;
     if !(0..=1).contains(&data.leader_recovery_state) {
         return Err(ErrorCode::UnknownServerError);
     }
@@ -142,7 +142,7 @@ fn accepted_isr(data: &alter_partition_response::PartitionData) -> Result<Accept
     Ok(AcceptedIsr { leader_epoch: data.leader_epoch, partition_epoch: data.partition_epoch, isr })
 }
 
-fn check(code: i16) -> Result<(), ErrorCode> {
+fn check_error_code(code: i16) -> Result<(), ErrorCode> {
     match ErrorCode::from_code(code).unwrap_or(ErrorCode::UnknownServerError) {
         ErrorCode::None => Ok(()),
         error => Err(error),

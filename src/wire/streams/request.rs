@@ -120,15 +120,15 @@ impl HeartbeatRequest {
     ) -> T {
         let [active, standby, warmup] =
             [&self.active_tasks, &self.standby_tasks, &self.warmup_tasks]
-                .map(|tasks| view(tasks.as_deref(), |(id, partitions)| (&**id, &**partitions)));
+                .map(|tasks| map_list(tasks.as_deref(), |(id, partitions)| (&**id, &**partitions)));
         let [offsets, end_offsets] = [&self.task_offsets, &self.task_end_offsets].map(|offsets| {
-            view(offsets.as_deref(), |(subtopology, partition, offset)| TaskOffset {
+            map_list(offsets.as_deref(), |(subtopology, partition, offset)| TaskOffset {
                 subtopology,
                 partition: *partition,
                 offset: *offset,
             })
         });
-        let tags = view(self.client_tags.as_deref(), |(key, value)| (&**key, &**value));
+        let tags = map_list(self.client_tags.as_deref(), |(key, value)| (&**key, &**value));
         call(&StreamsHeartbeat {
             group_id: &self.group_id,
             member_id: &self.member_id,
@@ -154,8 +154,8 @@ impl HeartbeatRequest {
     }
 }
 
-fn view<'a, T, V>(list: Option<&'a [T]>, of: impl Fn(&'a T) -> V) -> Option<Vec<V>> {
-    list.map(|list| list.iter().map(of).collect())
+fn map_list<'a, T, V>(list: Option<&'a [T]>, convert: impl Fn(&'a T) -> V) -> Option<Vec<V>> {
+    list.map(|list| list.iter().map(convert).collect())
 }
 
 impl StreamsRequest {

@@ -91,14 +91,14 @@ pub fn encode_response(
     const THROTTLE_TIME_MS: i32 = 0;
     let Preamble { api_key, api_version: version, correlation_id } = request;
     let mut writer = Writer { version, out: Vec::new() };
-    writer.put(&correlation_id).end().put(&THROTTLE_TIME_MS);
+    writer.put(&correlation_id).end_struct().put(&THROTTLE_TIME_MS);
     let api = match body {
         StreamsResponse::Heartbeat { member_id, result } => {
             writer.heartbeat(member_id, result.as_ref());
             StreamsApi::Heartbeat
         }
         StreamsResponse::Describe(groups) => {
-            writer.structs(groups, Writer::group);
+            writer.struct_array(groups, Writer::group);
             StreamsApi::Describe
         }
         StreamsResponse::TopologyDescriptionUpdate { code, message } => {
@@ -107,12 +107,12 @@ pub fn encode_response(
         }
     };
     api.check(api_key, version)?;
-    out.extend_from_slice(&writer.end().out);
+    out.extend_from_slice(&writer.end_struct().out);
     Ok(())
 }
 
 /// The error message. As in Kafka, it is null for broker-side errors.
-fn message(error: &StreamsGroupError) -> Option<String> {
+fn error_message(error: &StreamsGroupError) -> Option<String> {
     match error.code() {
         ErrorCode::UnknownServerError | ErrorCode::UnsupportedVersion => None,
         _ if matches!(error, StreamsGroupError::Unavailable { .. }) => None,
@@ -132,7 +132,7 @@ impl Writer {
     }
 
     /// Ends a struct with an empty tagged fields section.
-    fn end(&mut self) -> &mut Self {
+    fn end_struct(&mut self) -> &mut Self {
         put_uvarint(0, &mut self.out);
         self
     }
@@ -161,18 +161,18 @@ impl Writer {
     }
 
     /// Writes an array of structs. `fields` writes the fields of one element.
-    fn structs<T>(&mut self, list: &[T], fields: impl Fn(&mut Self, &T)) -> &mut Self {
+    fn struct_array<T>(&mut self, list: &[T], fields: impl Fn(&mut Self, &T)) -> &mut Self {
         put_compact_count(Some(list.len()), &mut self.out);
         for element in list {
             fields(self, element);
-            self.end();
+            self.end_struct();
         }
         self
     }
 
     fn tasks(&mut self, tasks: &[Task]) {
         let subtopologies: Vec<_> = Task::by_subtopology(tasks).collect();
-        self.structs(&subtopologies, |writer, (id, tasks)| {
+        self.struct_array(&subtopologies, |writer, (id, tasks)| {
             let partitions: Vec<i32> = tasks.iter().map(|task| task.partition).collect();
             writer.string(id).put(&partitions);
         });
@@ -187,7 +187,7 @@ impl Writer {
             StreamsHeartbeatResponse { acceptable_recovery_lag: -1, ..<_>::default() };
         match result {
             Ok(_) => self.error(ErrorCode::None, None).string(member_id),
-            Err(error) => self.error(error.code(), message(error).as_deref()).string(""),
+            Err(error) => self.error(error.code(), error_message(error).as_deref()).string(""),
         };
         let response = result.unwrap_or(&default_response);
         self.put(&response.member_epoch).put(&response.heartbeat_interval_ms);
@@ -197,7 +197,7 @@ impl Writer {
         } else {
             self.put(&response.task_offset_interval_ms).put(&response.acceptable_recovery_lag);
         }
-        self.structs(&response.status, |writer, status| {
+        self.struct_array(&response.status, |writer, status| {
             writer.put(&status.code.number()).string(&status.detail);
         });
         for role in TaskRole::ALL {
@@ -211,7 +211,7 @@ impl Writer {
         }
         self.put(&response.endpoint_epoch);
         match &response.endpoints {
-            Some(endpoints) => self.structs(endpoints, Self::endpoint),
+            Some(endpoints) => self.struct_array(endpoints, Self::endpoint),
             None => self.null(),
         };
     }
@@ -219,7 +219,7 @@ impl Writer {
     fn endpoint(&mut self, endpoint: &EndpointPartitions) {
         self.put(&endpoint.endpoint);
         for topics in [&endpoint.active, &endpoint.standby] {
-            self.structs(topics, |writer, (topic, partitions)| {
+            self.struct_array(topics, |writer, (topic, partitions)| {
                 writer.string(topic.as_str()).put(partitions);
             });
         }
@@ -233,17 +233,17 @@ impl Writer {
             Ok(group) => {
                 self.error(ErrorCode::None, None).string(group_id).string(group.state.name());
                 self.put(&group.epoch).put(&group.assignment_epoch).topology(&group.topology);
-                self.structs(&group.members, Self::member);
+                self.struct_array(&group.members, Self::member);
             }
             Err(error) => {
                 let message = match error.code() {
                     ErrorCode::GroupIdNotFound => Some(format!("Group {group_id} not found.")),
                     ErrorCode::TopicAuthorizationFailed => Some(UNAUTHORIZED_TOPICS.into()),
-                    _ => message(error),
+                    _ => error_message(error),
                 };
                 self.error(error.code(), message.as_deref()).string(group_id).string("");
                 self.put(&0_i32).put(&0_i32).put(&NULL_STRUCT);
-                self.structs(&[], Self::member);
+                self.struct_array(&[], Self::member);
             }
         }
         self.put(&authorized_operations.unwrap_or(i32::MIN));
@@ -260,13 +260,13 @@ impl Writer {
 
     fn topology(&mut self, topology: &StreamsTopology) {
         self.put(&PRESENT_STRUCT).put(&topology.epoch);
-        self.structs(&topology.subtopologies, |writer, subtopology| {
+        self.struct_array(&topology.subtopologies, |writer, subtopology| {
             writer.put(&subtopology.id).put(&subtopology.source_topics);
             writer.put(&subtopology.repartition_sink_topics);
             writer.put(&subtopology.state_changelog_topics);
             writer.put(&subtopology.repartition_source_topics);
         });
-        self.end();
+        self.end_struct();
     }
 
     fn member(&mut self, member: &StreamsMemberDescription) {
@@ -276,7 +276,7 @@ impl Writer {
         self.string(&member.client_id).string(&member.client_host).put(&member.topology_epoch);
         self.put(&member.process_id).put(&member.user_endpoint).put(&member.client_tags);
         for offsets in [&member.task_offsets, &member.task_end_offsets] {
-            self.structs(offsets, |writer, (task, offset)| {
+            self.struct_array(offsets, |writer, (task, offset)| {
                 writer.string(&task.subtopology).put(&task.partition).put(offset);
             });
         }
@@ -284,7 +284,7 @@ impl Writer {
             for role in TaskRole::ALL {
                 self.tasks(tasks.of(role));
             }
-            self.end();
+            self.end_struct();
         }
         self.put(&IS_CLASSIC);
     }

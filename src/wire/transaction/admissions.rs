@@ -39,11 +39,11 @@ use crate::transaction_version::TransactionVersion;
 #[doc(alias = "AddPartitionsToTxnManager")]
 #[derive(Clone, Debug)]
 pub struct AdmissionBatch<W> {
-    admissions: Vec<(Batched, W)>,
+    admissions: Vec<(PendingAdmission, W)>,
 }
 
 #[derive(Clone, Debug)]
-struct Batched {
+struct PendingAdmission {
     transactional_id: Box<str>,
     producer: ProducerKey,
     partition: TopicPartition,
@@ -64,13 +64,13 @@ impl<W> AdmissionBatch<W> {
 
     /// Adds an admission. O(1).
     pub fn push(&mut self, transactional_id: &str, admission: &Admission, waiter: W) {
-        let batched = admission.with_request(transactional_id, |add, verify_only| Batched {
+        let pending = admission.with_request(transactional_id, |add, verify_only| PendingAdmission {
             transactional_id: transactional_id.into(),
             producer: add.producer,
             partition: admission.partition().clone(),
             verify_only,
         });
-        self.admissions.push((batched, waiter));
+        self.admissions.push((pending, waiter));
     }
 
     /// Builds the request, for version 4 or 5. O(n log n).
@@ -111,7 +111,7 @@ impl<W> AdmissionBatch<W> {
         let results = response.ok_or(ErrorCode::NetworkException).and_then(add_partitions_results);
         let results: Result<BTreeMap<_, _>, _> = results
             .map(|all| all.map(|(id, topic, index, code)| ((id, topic, index), code)).collect());
-        let code = |it: &Batched| {
+        let code = |it: &PendingAdmission| {
             let &(producer, verify_only) = sent.get(&*it.transactional_id)?;
             if producer.id == it.producer.id && producer.epoch > it.producer.epoch {
                 return Some(ErrorCode::InvalidProducerEpoch);

@@ -6,7 +6,7 @@ use kafka_protocol::messages::{
     InitProducerIdResponse, TransactionalId,
 };
 
-use super::{code_for, error_of};
+use super::{compatible_code, error_from_code};
 use crate::coordinator::partition_of;
 use crate::error_code::ErrorCode;
 use crate::producer::ProducerIdBlock;
@@ -17,7 +17,7 @@ use crate::transaction::{
 use crate::transaction_version::TransactionVersion;
 
 /// The first version of `EndTxn` that bumps the producer epoch (KIP-890).
-const EPOCH_BUMP: i16 = 5;
+const EPOCH_BUMP_VERSION: i16 = 5;
 
 /// The first versions whose clients know `PRODUCER_FENCED`: 4 for `InitProducerId`, and 2 for the
 /// other APIs.
@@ -57,7 +57,7 @@ pub fn init_producer_id_response(
 ) -> InitProducerIdResponse {
     let (error, producer) = split_result(result, NO_PRODUCER);
     InitProducerIdResponse::default()
-        .with_error_code(code_for(error, version, INIT_PRODUCER_ID_FENCED_VERSION))
+        .with_error_code(compatible_code(error, version, INIT_PRODUCER_ID_FENCED_VERSION))
         .with_producer_id(producer.id.into())
         .with_producer_epoch(producer.epoch)
 }
@@ -95,7 +95,7 @@ pub fn add_offsets_response(
     version: i16,
 ) -> AddOffsetsToTxnResponse {
     let (error, ()) = split_result(result, ());
-    AddOffsetsToTxnResponse::default().with_error_code(code_for(
+    AddOffsetsToTxnResponse::default().with_error_code(compatible_code(
         error,
         version,
         PRODUCER_FENCED_VERSION,
@@ -104,7 +104,7 @@ pub fn add_offsets_response(
 
 /// Converts an `EndTxn` request of this version for the coordinator.
 pub fn end_transaction(request: &EndTxnRequest, version: i16) -> EndTransaction<'_> {
-    let has_new_epoch = version >= EPOCH_BUMP;
+    let has_new_epoch = version >= EPOCH_BUMP_VERSION;
     EndTransaction {
         transactional_id: &request.transactional_id,
         producer: ProducerKey::new(*request.producer_id, request.producer_epoch),
@@ -121,7 +121,7 @@ pub fn end_transaction_response(
     let (error, producer) = split_result(result, None);
     let producer = producer.unwrap_or(NO_PRODUCER);
     EndTxnResponse::default()
-        .with_error_code(code_for(error, version, PRODUCER_FENCED_VERSION))
+        .with_error_code(compatible_code(error, version, PRODUCER_FENCED_VERSION))
         .with_producer_id(producer.id.into())
         .with_producer_epoch(producer.epoch)
 }
@@ -143,7 +143,7 @@ pub fn allocate_producer_ids(broker_id: i32, broker_epoch: i64) -> AllocateProdu
 pub fn allocated_producer_ids(
     response: &AllocateProducerIdsResponse,
 ) -> Result<ProducerIdBlock, ErrorCode> {
-    match error_of(response.error_code) {
+    match error_from_code(response.error_code) {
         ErrorCode::None => {
             ProducerIdBlock::new(*response.producer_id_start, response.producer_id_len)
                 .map_err(|_| ErrorCode::UnknownServerError)
@@ -165,6 +165,6 @@ pub fn allocate_producer_ids_response(
 }
 
 /// Converts a transactional id to its `kafka-protocol` type.
-pub(super) fn id(transactional_id: &str) -> TransactionalId {
+pub(super) fn to_wire_id(transactional_id: &str) -> TransactionalId {
     TransactionalId(super::str_bytes(transactional_id))
 }

@@ -10,7 +10,7 @@ use kafka_protocol::messages::write_txn_markers_response::{
 };
 use kafka_protocol::messages::{WriteTxnMarkersRequest, WriteTxnMarkersResponse};
 
-use super::{by_topic, error_of, str_bytes};
+use super::{by_topic, error_from_code, str_bytes};
 use crate::error_code::ErrorCode;
 use crate::topic::TopicPartition;
 use crate::transaction::{MarkId, MarkOutcome, ProducerKey, TransactionMarker};
@@ -49,12 +49,12 @@ use crate::wire::fields::TransactionVersionField as _;
 /// ```
 #[derive(Clone, Debug, Default)]
 pub struct MarkerBatch<C> {
-    markers: Vec<Batched<C>>,
+    markers: Vec<PendingMarker<C>>,
 }
 
 /// One marker, with the partitions to write it to.
 #[derive(Clone, Debug)]
-struct Batched<C> {
+struct PendingMarker<C> {
     coordinator: C,
     mark: MarkId,
     marker: TransactionMarker,
@@ -86,7 +86,7 @@ impl<C: PartialEq> MarkerBatch<C> {
             }
             _ => {
                 let partitions = [partition].into();
-                self.markers.push(Batched { coordinator, mark, marker, partitions });
+                self.markers.push(PendingMarker { coordinator, mark, marker, partitions });
             }
         }
     }
@@ -129,7 +129,7 @@ impl<C: PartialEq> MarkerBatch<C> {
             for topic in &marker.topics {
                 for partition in &topic.partitions {
                     let key = (*marker.producer_id, topic.name.as_str(), partition.partition_index);
-                    let error = error_of(partition.error_code);
+                    let error = error_from_code(partition.error_code);
                     if *errors.entry(key).or_insert(error) != error {
                         errors.insert(key, ErrorCode::UnknownServerError);
                     }

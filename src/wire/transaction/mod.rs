@@ -81,7 +81,7 @@
 
 mod admissions;
 mod client;
-mod listing;
+mod admin;
 mod markers;
 mod partitions;
 
@@ -91,9 +91,9 @@ pub use client::{
     allocated_producer_ids, end_transaction, end_transaction_response, init_producer_id,
     init_producer_id_response, with_add_offsets,
 };
-pub use listing::{ListFilters, transaction_state};
+pub use admin::{ListFilters, transaction_state};
 pub use markers::{MarkerBatch, markers, markers_response};
-pub(super) use partitions::BATCHED;
+pub(super) use partitions::BATCHED_VERSION;
 pub use partitions::{
     AddPartitionsReply, AddedPartitions, add_partitions_request, add_partitions_results,
     added_partitions,
@@ -116,14 +116,14 @@ fn by_topic(partitions: &[TopicPartition]) -> impl Iterator<Item = (TopicName, V
 }
 
 /// The error with this code. An unknown code becomes `UNKNOWN_SERVER_ERROR`.
-fn error_of(code: i16) -> ErrorCode {
+fn error_from_code(code: i16) -> ErrorCode {
     ErrorCode::from_code(code).unwrap_or(ErrorCode::UnknownServerError)
 }
 
-/// The error code for a request of this version. Below version `fenced`, `PRODUCER_FENCED` becomes
+/// The error code for a request of this version. Below `fenced_version`, `PRODUCER_FENCED` becomes
 /// `INVALID_PRODUCER_EPOCH`.
-fn code_for(error: ErrorCode, version: i16, fenced: i16) -> i16 {
-    let is_known = version >= fenced || error != ErrorCode::ProducerFenced;
+fn compatible_code(error: ErrorCode, version: i16, fenced_version: i16) -> i16 {
+    let is_known = version >= fenced_version || error != ErrorCode::ProducerFenced;
     let error = if is_known { error } else { ErrorCode::InvalidProducerEpoch };
     error.code()
 }

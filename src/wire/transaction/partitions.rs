@@ -11,15 +11,15 @@ use kafka_protocol::messages::add_partitions_to_txn_response::{
 };
 use kafka_protocol::messages::{AddPartitionsToTxnRequest, AddPartitionsToTxnResponse};
 
-use super::client::{PRODUCER_FENCED_VERSION, id};
-use super::{code_for, error_of, str_bytes};
+use super::client::{PRODUCER_FENCED_VERSION, to_wire_id};
+use super::{compatible_code, error_from_code, str_bytes};
 use crate::error_code::ErrorCode;
 use crate::topic::TopicName;
 use crate::transaction::{AddPartitions, ProducerKey, TopicPartitions};
 use crate::transaction_version::TransactionVersion;
 
 /// The first version that brokers send, with many transactions.
-pub(in crate::wire) const BATCHED: i16 = 4;
+pub(in crate::wire) const BATCHED_VERSION: i16 = 4;
 
 /// The topics that clients may not add to a transaction.
 const INTERNAL_TOPICS: [&str; 3] =
@@ -77,7 +77,7 @@ pub fn added_partitions(
     request: &AddPartitionsToTxnRequest,
     version: i16,
 ) -> impl ExactSizeIterator<Item = AddedPartitions<'_>> {
-    let is_batched = version >= BATCHED;
+    let is_batched = version >= BATCHED_VERSION;
     let count = if is_batched { request.transactions.len() } else { 1 };
     (0..count).map(move |index| match request.transactions.get(index) {
         Some(it) if is_batched => AddedPartitions {
@@ -201,7 +201,7 @@ impl AddPartitionsReply {
         };
         let results = added_partitions(request, version).map(|added| {
             let result = AddPartitionsToTxnResult::default()
-                .with_transactional_id(id(added.transactional_id))
+                .with_transactional_id(to_wire_id(added.transactional_id))
                 .with_topic_results(added.topics.iter().map(topic).collect());
             (result, false)
         });
@@ -209,29 +209,29 @@ impl AddPartitionsReply {
         Self { version, missing: results.len(), results }
     }
 
-    /// Sets the same result for all partitions of the transaction at index `number` in the request.
+    /// Sets the same result for all partitions of the transaction at `index` in the request.
     /// Later calls for that transaction are ignored.
     #[doc(alias = "set_result")]
-    pub fn answer(&mut self, number: usize, result: Result<(), ErrorCode>) {
-        self.answer_each(number, core::iter::repeat(result));
+    pub fn answer(&mut self, index: usize, result: Result<(), ErrorCode>) {
+        self.answer_each(index, core::iter::repeat(result));
     }
 
-    /// Sets the results of the transaction at index `number`, one per partition in request order.
+    /// Sets the results of the transaction at `index`, one per partition in request order.
     /// Later calls for that transaction are ignored.
     #[doc(alias = "set_partition_results")]
     pub fn answer_each(
         &mut self,
-        number: usize,
+        index: usize,
         results: impl IntoIterator<Item = Result<(), ErrorCode>>,
     ) {
-        let Some((answer, has_results @ false)) = self.results.get_mut(number) else { return };
+        let Some((answer, has_results @ false)) = self.results.get_mut(index) else { return };
         *has_results = true;
         self.missing -= 1;
         let partitions =
             { answer.topic_results.iter_mut() }.flat_map(|topic| &mut topic.results_by_partition);
         for (partition, result) in partitions.zip(results) {
             let error = result.err().unwrap_or(ErrorCode::None);
-            partition.partition_error_code = code_for(error, self.version, PRODUCER_FENCED_VERSION);
+            partition.partition_error_code = compatible_code(error, self.version, PRODUCER_FENCED_VERSION);
         }
     }
 
@@ -244,7 +244,7 @@ impl AddPartitionsReply {
     pub fn finish(self) -> AddPartitionsToTxnResponse {
         let results = self.results.into_iter().map(|(result, _)| result);
         let response = AddPartitionsToTxnResponse::default();
-        if self.version >= BATCHED {
+        if self.version >= BATCHED_VERSION {
             response.with_results_by_transaction(results.collect())
         } else {
             let topics = results.flat_map(|result| result.topic_results);
@@ -284,7 +284,7 @@ pub fn add_partitions_request<'a>(
     }
     let transactions = merged.into_iter().map(|(add, verify_only, topics)| {
         AddPartitionsToTxnTransaction::default()
-            .with_transactional_id(id(add.transactional_id))
+            .with_transactional_id(to_wire_id(add.transactional_id))
             .with_producer_id(add.producer.id.into())
             .with_producer_epoch(add.producer.epoch)
             .with_verify_only(verify_only)
@@ -320,14 +320,14 @@ fn merge_topics(topics: &[TopicPartitions<'_>]) -> Vec<AddPartitionsToTxnTopic> 
 pub fn add_partitions_results(
     response: &AddPartitionsToTxnResponse,
 ) -> Result<impl Iterator<Item = (&str, &str, i32, ErrorCode)>, ErrorCode> {
-    match error_of(response.error_code) {
+    match error_from_code(response.error_code) {
         ErrorCode::None => {}
         error => return Err(error),
     }
     Ok(response.results_by_transaction.iter().flat_map(|transaction| {
         transaction.topic_results.iter().flat_map(move |topic| {
             topic.results_by_partition.iter().map(move |it| {
-                let error = error_of(it.partition_error_code);
+                let error = error_from_code(it.partition_error_code);
                 (
                     transaction.transactional_id.as_str(),
                     topic.name.as_str(),

@@ -1,7 +1,7 @@
 //! The cluster and its topics.
 
 use crate::wire::fields::{CLUSTER_ID, IS_CORDONED, NODE_ID};
-use crate::wire::guard::schema::Kind::{self, Array, String, Struct};
+use crate::wire::guard::schema::FieldKind::{self, Array, String, Struct};
 use crate::wire::guard::schema::{
     BOOLEAN, Field, INT8, INT16, INT32, INT64, Message, UUID, request, response,
 };
@@ -193,7 +193,7 @@ pub(in crate::wire::guard) const DESCRIBE_TOPIC_PARTITIONS: Message = Message {
         Field::new("response_partition_limit", INT32),
         Field::new(
             "cursor",
-            Kind::Option(&[Field::new("topic_name", String), Field::new("partition_index", INT32)]),
+            FieldKind::Option(&[Field::new("topic_name", String), Field::new("partition_index", INT32)]),
         ),
     ],
     ..request::<DescribeTopicPartitionsRequest>()

@@ -1,6 +1,6 @@
 //! The configs of topics, groups and brokers.
 
-use crate::wire::guard::schema::Kind::{Array, String, Struct};
+use crate::wire::guard::schema::FieldKind::{Array, String, Struct};
 use crate::wire::guard::schema::{BOOLEAN, Field, INT8, Message, request};
 use kafka_protocol::messages::{
     AlterConfigsRequest, DescribeConfigsRequest, IncrementalAlterConfigsRequest,

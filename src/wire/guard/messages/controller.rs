@@ -1,6 +1,6 @@
 //! The controller's responses to a broker.
 
-use crate::wire::guard::schema::Kind::{Array, Bytes, String, Struct};
+use crate::wire::guard::schema::FieldKind::{Array, Bytes, String, Struct};
 use crate::wire::guard::schema::{
     BOOLEAN, Field, INT8, INT16, INT32, INT64, Message, UUID, response,
 };

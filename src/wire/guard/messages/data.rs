@@ -1,6 +1,6 @@
 //! Reading and writing records.
 
-use crate::wire::guard::schema::Kind::{Array, Bytes, String, Struct};
+use crate::wire::guard::schema::FieldKind::{Array, Bytes, String, Struct};
 use crate::wire::guard::schema::{
     Field, INT8, INT16, INT32, INT64, Message, UUID, request, response,
 };

@@ -1,7 +1,7 @@
 //! Groups and their members.
 
 use crate::wire::fields::ERROR_MESSAGE;
-use crate::wire::guard::schema::Kind::{Array, Bytes, String, Struct};
+use crate::wire::guard::schema::FieldKind::{Array, Bytes, String, Struct};
 use crate::wire::guard::schema::{
     BOOLEAN, Field, INT8, INT16, INT32, Message, UUID, request, response,
 };

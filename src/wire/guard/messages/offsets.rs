@@ -1,7 +1,7 @@
 //! The offsets that groups commit.
 
 use crate::wire::fields::TOPIC_ID;
-use crate::wire::guard::schema::Kind::{Array, String, Struct};
+use crate::wire::guard::schema::FieldKind::{Array, String, Struct};
 use crate::wire::guard::schema::{
     BOOLEAN, Field, INT16, INT32, INT64, Message, NEVER, UUID, request, response,
 };

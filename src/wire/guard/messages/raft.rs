@@ -1,6 +1,6 @@
 //! The messages between replicas of the metadata quorum, other than `Fetch`.
 
-use crate::wire::guard::schema::Kind::{Array, Bytes, String, Struct};
+use crate::wire::guard::schema::FieldKind::{Array, Bytes, String, Struct};
 use crate::wire::guard::schema::{
     BOOLEAN, Field, INT16, INT32, INT64, Message, UINT16, UUID, request, response,
 };

@@ -1,6 +1,6 @@
 //! Replication of data partitions.
 
-use crate::wire::guard::schema::Kind::{Array, String, Struct};
+use crate::wire::guard::schema::FieldKind::{Array, String, Struct};
 use crate::wire::guard::schema::{
     Field, INT8, INT16, INT32, INT64, Message, UUID, request, response,
 };

@@ -1,26 +1,26 @@
 //! Streams groups. `kafka-protocol` has no types for these messages.
 
-use crate::wire::guard::schema::Kind::{self, Array, Option, String, Struct};
+use crate::wire::guard::schema::FieldKind::{self, Array, Option, String, Struct};
 use crate::wire::guard::schema::{
-    BOOLEAN, Field, INT8, INT16, INT32, INT64, Message, UINT16, untyped,
+    BOOLEAN, Field, INT8, INT16, INT32, INT64, Message, UINT16, streams_request,
 };
 use crate::wire::streams::StreamsApi;
 
 /// The streams group requests, sorted by API key.
 pub(in crate::wire::guard) const REQUESTS: &[Message] = &[HEARTBEAT, DESCRIBE, DESCRIPTION_UPDATE];
 
-const STRINGS: Kind = Array(&String);
+const STRINGS: FieldKind = Array(&String);
 
-const KEY_VALUES: Kind = Array(&Struct(&[Field::new("key", String), Field::new("value", String)]));
+const KEY_VALUES: FieldKind = Array(&Struct(&[Field::new("key", String), Field::new("value", String)]));
 
-const TOPICS: Kind = Array(&Struct(&[
+const TOPICS: FieldKind = Array(&Struct(&[
     Field::new("name", String),
     Field::new("partitions", INT32),
     Field::new("replication_factor", INT16),
     Field::new("topic_configs", KEY_VALUES),
 ]));
 
-const SUBTOPOLOGY: Kind = Struct(&[
+const SUBTOPOLOGY: FieldKind = Struct(&[
     Field::new("subtopology_id", String),
     Field::new("source_topics", STRINGS),
     Field::new("source_topic_regex", STRINGS),
@@ -37,12 +37,12 @@ const SUBTOPOLOGY: Kind = Struct(&[
     ),
 ]);
 
-const TASKS: Kind = Array(&Struct(&[
+const TASKS: FieldKind = Array(&Struct(&[
     Field::new("subtopology_id", String),
     Field::new("partitions", Array(&INT32)),
 ]));
 
-const TASK_OFFSETS: Kind = Array(&Struct(&[
+const TASK_OFFSETS: FieldKind = Array(&Struct(&[
     Field::new("subtopology_id", String),
     Field::new("partition", INT32),
     Field::new("offset", INT64),
@@ -74,7 +74,7 @@ const HEARTBEAT: Message = Message {
         Field::new("task_end_offsets", TASK_OFFSETS).nullable(),
         Field::new("shutdown_application", BOOLEAN),
     ],
-    ..untyped(StreamsApi::Heartbeat)
+    ..streams_request(StreamsApi::Heartbeat)
 };
 
 const DESCRIBE: Message = Message {
@@ -83,10 +83,10 @@ const DESCRIBE: Message = Message {
         Field::new("include_authorized_operations", BOOLEAN),
         Field::new("include_topology_description", BOOLEAN).since(1),
     ],
-    ..untyped(StreamsApi::Describe)
+    ..streams_request(StreamsApi::Describe)
 };
 
-const NODE: Kind = Struct(&[
+const NODE: FieldKind = Struct(&[
     Field::new("name", String),
     Field::new("node_type", INT8),
     Field::new("source_topics", STRINGS),
@@ -95,7 +95,7 @@ const NODE: Kind = Struct(&[
     Field::new("successors", STRINGS),
 ]);
 
-const DESCRIPTION: Kind = Struct(&[
+const DESCRIPTION: FieldKind = Struct(&[
     Field::new(
         "subtopologies",
         Array(&Struct(&[Field::new("subtopology_id", String), Field::new("nodes", Array(&NODE))])),
@@ -113,5 +113,5 @@ const DESCRIPTION_UPDATE: Message = Message {
         Field::new("topology_epoch", INT32),
         Field::new("topology_description", DESCRIPTION),
     ],
-    ..untyped(StreamsApi::TopologyDescriptionUpdate)
+    ..streams_request(StreamsApi::TopologyDescriptionUpdate)
 };

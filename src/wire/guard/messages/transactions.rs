@@ -1,9 +1,9 @@
 //! Producer ids and transactions.
 
 use crate::wire::fields::TRANSACTION_VERSION;
-use crate::wire::guard::schema::Kind::{Array, String, Struct};
+use crate::wire::guard::schema::FieldKind::{Array, String, Struct};
 use crate::wire::guard::schema::{
-    BOOLEAN, Field, INT8, INT16, INT32, INT64, Kind, Message, request, response,
+    BOOLEAN, Field, INT8, INT16, INT32, INT64, FieldKind, Message, request, response,
 };
 use kafka_protocol::messages::{
     AddOffsetsToTxnRequest, AddPartitionsToTxnRequest, AllocateProducerIdsRequest,
@@ -55,7 +55,7 @@ pub(in crate::wire::guard) const ADD_PARTITIONS_TO_TXN: Message = Message {
 };
 
 /// The results of the partitions of each topic.
-const TOPIC_RESULTS: Kind = Array(&Struct(&[
+const TOPIC_RESULTS: FieldKind = Array(&Struct(&[
     Field::new("name", String),
     Field::new(
         "results_by_partition",

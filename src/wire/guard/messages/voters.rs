@@ -1,7 +1,7 @@
 //! `DescribeQuorum`, and the voter changes of the metadata quorum.
 
 use crate::wire::fields::ACK_WHEN_COMMITTED;
-use crate::wire::guard::schema::Kind::{Array, String, Struct};
+use crate::wire::guard::schema::FieldKind::{Array, String, Struct};
 use crate::wire::guard::schema::{
     BOOLEAN, Field, INT16, INT32, Message, UINT16, UUID, request, response,
 };

@@ -9,7 +9,7 @@ use kafka_protocol::messages::{ListTransactionsRequest, ListTransactionsResponse
 use kafka_protocol::protocol::StrBytes;
 
 use super::by_topic;
-use super::client::id;
+use super::client::to_wire_id;
 use crate::error_code::ErrorCode;
 use crate::transaction::{ProducerKey, TransactionEntry, TransactionFilter, TransactionState};
 
@@ -23,7 +23,7 @@ pub fn transaction_state(
     transactional_id: &str,
     entry: Result<&TransactionEntry, ErrorCode>,
 ) -> DescribedState {
-    let state = DescribedState::default().with_transactional_id(id(transactional_id));
+    let state = DescribedState::default().with_transactional_id(to_wire_id(transactional_id));
     let entry = match entry {
         Ok(entry) => entry,
         Err(error) => return state.with_error_code(error.code()),
@@ -121,7 +121,7 @@ impl<'m> ListFilters<'m> {
     ) -> ListTransactionsResponse {
         let states = transactions.into_iter().map(|(transactional_id, producer, state)| {
             ListedState::default()
-                .with_transactional_id(id(transactional_id))
+                .with_transactional_id(to_wire_id(transactional_id))
                 .with_producer_id(producer.id.into())
                 .with_transaction_state(StrBytes::from_static_str(state.name()))
         });

@@ -53,7 +53,7 @@ pub fn described_group(
             let exists = error == ClassicGroupError::NotClassic;
             return dead
                 .with_error_code(error.code().code())
-                .with_error_message(Some(not_found(group_id, exists, "classic")));
+                .with_error_message(Some(not_found_message(group_id, exists, "classic")));
         }
         Err(error) => return described.with_error_code(error.code().code()),
     };
@@ -75,7 +75,7 @@ pub fn described_group(
 
 /// The error message for a group that does not exist, or is not of the requested type. Kafka's
 /// tools print it.
-pub(super) fn not_found(group_id: &str, exists: bool, group_type: &str) -> StrBytes {
+pub(super) fn not_found_message(group_id: &str, exists: bool, group_type: &str) -> StrBytes {
     StrBytes::from_string(if exists {
         format!("Group {group_id} is not a {group_type} group.")
     } else {

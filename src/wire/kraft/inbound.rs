@@ -184,7 +184,7 @@ impl ReplyTo {
             (ApiKey::UpdateRaftVoter, Reply::VoterChange { result, leader }) => {
                 self.encode(&update_voter_response(result, leader.as_ref()))
             }
-            _ => Err(self.other_api()),
+            _ => Err(self.unsupported_api()),
         }
     }
 
@@ -221,7 +221,7 @@ impl ReplyTo {
             ApiKey::ApiVersions => {
                 self.encode(&ApiVersionsResponse::default().with_error_code(code))
             }
-            _ => Err(self.other_api()),
+            _ => Err(self.unsupported_api()),
         }
     }
 
@@ -240,10 +240,10 @@ impl ReplyTo {
     }
 
     fn api(&self) -> Result<ApiKey, WireError> {
-        ApiKey::try_from(self.preamble.api_key).map_err(|()| self.other_api())
+        ApiKey::try_from(self.preamble.api_key).map_err(|()| self.unsupported_api())
     }
 
-    const fn other_api(&self) -> WireError {
+    const fn unsupported_api(&self) -> WireError {
         WireError::UnsupportedApi { api_key: self.preamble.api_key }
     }
 }

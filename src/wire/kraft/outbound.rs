@@ -1,10 +1,10 @@
 //! Requests that a replica sends, and the responses to them.
 
-use super::partition::error;
-use super::vote::PRE_VOTE;
+use super::partition::error_from_code;
+use super::vote::PRE_VOTE_VERSION;
 use super::voters::{
     ACK_WHEN_COMMITTED_VERSION, add_voter_request, encode_add_voter, remove_voter_request,
-    update_message,
+    update_voter_message,
 };
 use super::{
     PeerVersions, begin_quorum_epoch, end_quorum_epoch, fetch, fetch_snapshot, updated_leader,
@@ -47,75 +47,75 @@ pub fn encode_request(
     correlation_id: i32,
 ) -> Result<(Preamble, Bytes), WireError> {
     let cluster_id = sender.cluster_id;
-    let at = |key, first| Outgoing::new(key, first, sender, peer, correlation_id);
+    let encoder_for = |key, first| RequestEncoder::new(key, first, sender, peer, correlation_id);
     match request {
         Request::Vote(vote) => {
-            let first = if vote.is_pre_vote { PRE_VOTE } else { 0 };
-            at(ApiKey::Vote, first)?.encode(&vote::request(vote, cluster_id))
+            let first = if vote.is_pre_vote { PRE_VOTE_VERSION } else { 0 };
+            encoder_for(ApiKey::Vote, first)?.encode(&vote::request(vote, cluster_id))
         }
         Request::BeginQuorumEpoch(begin) => {
             let message = begin_quorum_epoch::request(begin, cluster_id);
-            at(ApiKey::BeginQuorumEpoch, 0)?.encode(&message)
+            encoder_for(ApiKey::BeginQuorumEpoch, 0)?.encode(&message)
         }
         Request::EndQuorumEpoch(end) => {
-            at(ApiKey::EndQuorumEpoch, 0)?.encode(&end_quorum_epoch::request(end, cluster_id))
+            encoder_for(ApiKey::EndQuorumEpoch, 0)?.encode(&end_quorum_epoch::request(end, cluster_id))
         }
         Request::Fetch(fetch) => {
-            let out = at(ApiKey::Fetch, 0)?;
-            out.encode(&fetch::request(fetch, cluster_id, out.version))
+            let encoder = encoder_for(ApiKey::Fetch, 0)?;
+            encoder.encode(&fetch::request(fetch, cluster_id, encoder.version))
         }
         Request::FetchSnapshot(fetch) => {
-            let out = at(ApiKey::FetchSnapshot, 0)?;
-            out.encode(&fetch_snapshot::request(fetch, cluster_id, out.version))
+            let encoder = encoder_for(ApiKey::FetchSnapshot, 0)?;
+            encoder.encode(&fetch_snapshot::request(fetch, cluster_id, encoder.version))
         }
         Request::UpdateVoter(update) => {
             let UpdateVoterRequest { leader_epoch, voter, endpoints, supported_versions } = update;
             let levels = (supported_versions.min(), supported_versions.max());
-            let message = update_message(*leader_epoch, *voter, endpoints, levels);
+            let message = update_voter_message(*leader_epoch, *voter, endpoints, levels);
             let message = message.with_cluster_id(Some(str_bytes(cluster_id)));
-            at(ApiKey::UpdateRaftVoter, 0)?.encode(&message)
+            encoder_for(ApiKey::UpdateRaftVoter, 0)?.encode(&message)
         }
         Request::AddVoter(AddVoterRequest { timeout_ms, voter, endpoints }) => {
             let (cluster_id, endpoints) = (Some(cluster_id), endpoints.clone());
             let acknowledge = Acknowledge::Appended;
             let add = AddVoter { cluster_id, voter: *voter, endpoints, acknowledge };
             let message = add_voter_request(&add, *timeout_ms);
-            let out = at(ApiKey::AddRaftVoter, ACK_WHEN_COMMITTED_VERSION)?;
-            let (preamble, mut bytes) = out.header(0)?;
-            encode_add_voter(&message, acknowledge, out.version, &mut bytes)?;
+            let encoder = encoder_for(ApiKey::AddRaftVoter, ACK_WHEN_COMMITTED_VERSION)?;
+            let (preamble, mut bytes) = encoder.header(0)?;
+            encode_add_voter(&message, acknowledge, encoder.version, &mut bytes)?;
             Ok((preamble, bytes.freeze()))
         }
         Request::RemoveVoter(voter) => {
             let remove = RemoveVoter { cluster_id: Some(cluster_id), voter: *voter };
-            at(ApiKey::RemoveRaftVoter, 0)?.encode(&remove_voter_request(&remove))
+            encoder_for(ApiKey::RemoveRaftVoter, 0)?.encode(&remove_voter_request(&remove))
         }
-        Request::ApiVersions => at(ApiKey::ApiVersions, 0)?.encode(&versions::request()),
+        Request::ApiVersions => encoder_for(ApiKey::ApiVersions, 0)?.encode(&versions::request()),
     }
 }
 
 /// A request that is being encoded.
-struct Outgoing<'a> {
+struct RequestEncoder<'a> {
     key: ApiKey,
     version: i16,
     sender: &'a RequestSender<'a>,
     correlation_id: i32,
 }
 
-impl<'a> Outgoing<'a> {
-    /// Selects the latest common version, which must be at least `needed`.
+impl<'a> RequestEncoder<'a> {
+    /// Selects the latest common version, which must be at least `min_version`.
     fn new(
         key: ApiKey,
-        needed: i16,
+        min_version: i16,
         sender: &'a RequestSender<'a>,
         peer: &PeerVersions,
         correlation_id: i32,
     ) -> Result<Self, WireError> {
         let api_key = key as i16;
         match peer.version(api_key) {
-            Some(version) if version >= needed => Ok(Self { key, version, sender, correlation_id }),
+            Some(version) if version >= min_version => Ok(Self { key, version, sender, correlation_id }),
             common => {
-                let (first, last) = versions::sent(key);
-                let (first, version) = (first.max(needed), common.unwrap_or(-1));
+                let (first, last) = versions::sent_versions(key);
+                let (first, version) = (first.max(min_version), common.unwrap_or(-1));
                 Err(WireError::UnsupportedVersion { api_key, version, first, last })
             }
         }
@@ -152,8 +152,8 @@ impl<'a> Outgoing<'a> {
 }
 
 /// Decodes a peer's response, starting at its header, for
-/// [`Replica::handle_response`](crate::kraft::Replica::handle_response). `sent` is the preamble of
-/// the request, and `listener` is the controller listener that the replicas use.
+/// [`Replica::handle_response`](crate::kraft::Replica::handle_response). `request` is the preamble
+/// of the request, and `listener` is the controller listener that the replicas use.
 ///
 /// Lengths, counts and batches are checked before anything is allocated for them, as in
 /// [`decode_request`](crate::wire::decode_request): a leader cannot choose how much memory its
@@ -168,17 +168,17 @@ impl<'a> Outgoing<'a> {
 /// After any error, close the connection, and pass [`Response::Failed`] to the replica.
 #[doc(alias = "decode_response")]
 pub fn decode_answer(
-    sent: Preamble,
+    request: Preamble,
     response: Bytes,
     listener: &ListenerName,
 ) -> Result<Response, WireError> {
-    check_correlation(sent, &response)?;
-    let Preamble { api_key, api_version: version, .. } = sent;
+    check_correlation(request, &response)?;
+    let Preamble { api_key, api_version: version, .. } = request;
     let (_, response) = decode_response(response, api_key, version)?;
     Ok(match response {
         ResponseKind::ApiVersions(response) => Response::api_versions(
-            error(response.error_code),
-            versions::supported(&response),
+            error_from_code(response.error_code),
+            versions::kraft_versions(&response),
             response.api_keys.iter().map(|api| api.api_key),
         ),
         ResponseKind::Vote(response) => Response::Vote(vote::parse_response(&response)),
@@ -192,14 +192,14 @@ pub fn decode_answer(
         ResponseKind::FetchSnapshot(response) => {
             Response::FetchSnapshot(fetch_snapshot::parse_response(&response))
         }
-        ResponseKind::AddRaftVoter(response) => Response::AddVoter(error(response.error_code)),
+        ResponseKind::AddRaftVoter(response) => Response::AddVoter(error_from_code(response.error_code)),
         ResponseKind::RemoveRaftVoter(response) => {
-            Response::RemoveVoter(error(response.error_code))
+            Response::RemoveVoter(error_from_code(response.error_code))
         }
         ResponseKind::UpdateRaftVoter(response) => {
             let (leader_id, epoch, leader_endpoints) = updated_leader(&response, listener);
             Response::UpdateVoter {
-                error: error(response.error_code),
+                error: error_from_code(response.error_code),
                 leader_id: (leader_id >= 0).then_some(leader_id),
                 epoch,
                 leader_endpoints,
@@ -210,12 +210,12 @@ pub fn decode_answer(
 }
 
 /// Checks that a response has the correlation id of the request.
-pub(super) fn check_correlation(sent: Preamble, response: &[u8]) -> Result<(), WireError> {
+pub(super) fn check_correlation(request: Preamble, response: &[u8]) -> Result<(), WireError> {
     let Some(received) = response.first_chunk().copied().map(i32::from_be_bytes) else {
         let remaining = response.len();
         return Err(WireError::Truncated { field: "header", offset: 0, needed: 4, remaining });
     };
-    let expected = sent.correlation_id;
+    let expected = request.correlation_id;
     if received != expected {
         return Err(WireError::Correlation { expected, received });
     }
