@@ -38,9 +38,9 @@ pub struct FetchCache {
     pub(super) config: CacheConfig,
     pub(super) sessions: Sessions,
     /// Empty unless the host marks changes.
-    pub(super) watched: WatchIndex,
+    pub(super) watch_index: WatchIndex,
     /// The number of calls to [`mark_all`](Self::mark_all).
-    pub(super) marked_all: u64,
+    pub(super) mark_all_count: u64,
     /// The session count of each principal. Empty unless there is a limit per principal.
     pub(super) principals: HashMap<u64, u32, FixedState>,
     pub(super) shards: Shards,
@@ -62,8 +62,8 @@ impl FetchCache {
         let seed = config.hash_seed;
         Self {
             sessions: Sessions::default(),
-            watched: WatchIndex::new(seed),
-            marked_all: 0,
+            watch_index: WatchIndex::new(seed),
+            mark_all_count: 0,
             principals: HashMap::with_hasher(FixedState::with_seed(seed)),
             shards: Shards::new(&config),
             stats: CacheStats::default(),
@@ -80,7 +80,7 @@ impl FetchCache {
     /// that session in the cache that contains it.
     pub fn of_shard(config: CacheConfig, shard: u32) -> Option<Self> {
         let mut cache = Self::new(config);
-        cache.shards.only(shard as usize)?;
+        cache.shards.retain_only(shard as usize)?;
         Some(cache)
     }
 
@@ -148,8 +148,8 @@ impl FetchCache {
         }
         let pending = session.accept(request, now);
         let partitions = session.cached_size;
-        if self.shards.are_ordered {
-            self.reorder(key);
+        if self.shards.has_eviction_order {
+            self.touch_session(key);
         }
         if has_grown && let Some(session) = self.take_if_over_limit(key, partitions) {
             return FetchContext::over_limit(request.version, session.id, session.table);
@@ -206,7 +206,7 @@ impl FetchCache {
     pub fn visit<'a>(&'a mut self, context: &'a FetchContext) -> Visit<'a> {
         match &context.fetch {
             Fetch::OfSession(pending, _) => match self.sessions.awaiting_mut(pending) {
-                Some(session) => session.visit(self.marked_all),
+                Some(session) => session.visit(self.mark_all_count),
                 None => self.shards.detached(pending).map_or_else(Visit::nothing, Visit::all),
             },
             Fetch::Uncached(uncached) => uncached.table().map_or_else(Visit::nothing, Visit::all),
@@ -271,7 +271,7 @@ impl FetchCache {
         match context.fetch {
             Fetch::OfSession(pending, _) => match self.sessions.awaiting_mut(&pending) {
                 Some(session) => {
-                    let repeated = session.report(reads, self.marked_all);
+                    let repeated = session.report(reads, self.mark_all_count);
                     if repeated > self.config.limits.repeated_partitions as usize {
                         self.take(pending.key, Removal::OverLimit);
                     }

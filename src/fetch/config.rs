@@ -36,7 +36,9 @@ pub(super) struct Limits {
 /// Whether the host reports partition changes to the cache, so that fetches can skip unchanged
 /// partitions.
 ///
-/// With change tracking a partition of a session is in one of these states:
+/// With change tracking a partition of a session is in one of these states. A `Clean`
+/// partition is skipped by fetches; [`FetchCache::quiet_at`](super::FetchCache::quiet_at) calls it
+/// quiet. A `CleanListed` partition becomes `Clean` when a visit skips it.
 ///
 #[doc = include_str!("../../docs/pictures/tracked_partitions.svg")]
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]

@@ -15,7 +15,7 @@ use crate::time::Monotonic;
 impl FetchCache {
     /// Checks the limits for a new session, and evicts a session if the shard is full. Returns the
     /// shard's session id range, or `None` if a limit is reached or no session can be evicted.
-    pub(super) fn make_room(
+    pub(super) fn reserve_session_slot(
         &mut self,
         new: &NewSession,
         now: Monotonic,
@@ -27,7 +27,7 @@ impl FetchCache {
         if partitions > u64::from(limits.session_partitions)
             || self.stats.partitions.saturating_add(partitions) > limits.cached_partitions
             || self.stats.bytes.saturating_add(bytes) > limits.cached_bytes
-            || self.sessions_of(new.principal) >= limits.principal_sessions
+            || self.session_count_of(new.principal) >= limits.principal_sessions
         {
             return None;
         }
@@ -46,7 +46,7 @@ impl FetchCache {
     }
 
     /// The session count of a principal. Always 0 unless there is a limit per principal.
-    pub(super) fn sessions_of(&self, principal: u64) -> u32 {
+    pub(super) fn session_count_of(&self, principal: u64) -> u32 {
         self.principals.get(&principal).copied().unwrap_or(0)
     }
 
@@ -66,7 +66,7 @@ impl FetchCache {
                 let priority = session.priority();
                 (session.id, &mut session.eviction_key, priority)
             }));
-            self.shards.are_ordered = true;
+            self.shards.has_eviction_order = true;
         }
         while let Some((used, id)) = order.stale(now) {
             let key = self.sessions.find(id)?;
@@ -74,7 +74,7 @@ impl FetchCache {
             if session.last_used == used {
                 return Some((key, EvictionReason::Stale));
             }
-            order.renew(id, &mut session.eviction_key, session.last_used);
+            order.update_last_used(id, &mut session.eviction_key, session.last_used);
         }
         let (id, reason) = order.victim_by_priority(is_privileged, size)?;
         Some((self.sessions.find(id)?, reason))
@@ -82,7 +82,7 @@ impl FetchCache {
 
     /// Records the use of a session in the eviction order of its shard.
     #[inline(never)]
-    pub(super) fn reorder(&mut self, key: u32) {
+    pub(super) fn touch_session(&mut self, key: u32) {
         if let Some(session) = self.sessions.get_mut(key)
             && let Some(shard) = self.shards.get_mut(session.id)
         {
@@ -111,11 +111,11 @@ pub(super) struct EvictionOrder {
 
 #[derive(Clone, Debug, Default)]
 struct Orders {
-    uses: BTreeSet<(Monotonic, i32)>,
+    by_last_used: BTreeSet<(Monotonic, i32)>,
     /// The sessions that any new session may evict.
-    for_all: BTreeSet<Rank>,
+    evictable_by_all: BTreeSet<Rank>,
     /// The sessions that a new privileged session may evict.
-    for_privileged: BTreeSet<Rank>,
+    evictable_by_privileged: BTreeSet<Rank>,
 }
 
 /// A session's sort keys in the eviction orders. Valid while the orders are maintained.
@@ -192,8 +192,8 @@ impl EvictionOrder {
     ) {
         let is_old = self.exceeds_threshold(priority.created, priority.last_used);
         // If the clock went backwards, the stored time would be later than the last use.
-        let went_back = priority.last_used < eviction_key.used;
-        if went_back || priority.size != eviction_key.size || is_old != eviction_key.is_old {
+        let clock_went_back = priority.last_used < eviction_key.used;
+        if clock_went_back || priority.size != eviction_key.size || is_old != eviction_key.is_old {
             self.remove(id, *eviction_key);
             self.insert(id, eviction_key, priority);
         }
@@ -207,17 +207,18 @@ impl EvictionOrder {
     }
 
     /// Returns the least recently used session, if it is stale by its stored timestamp. If the
-    /// session was used after that timestamp, call [`renew`](Self::renew) and retry.
+    /// session was used after that timestamp, call [`update_last_used`](Self::update_last_used) and
+    /// retry.
     pub(super) fn stale(&self, now: Monotonic) -> Option<(Monotonic, i32)> {
-        let &(used, id) = self.orders.as_ref()?.uses.first()?;
+        let &(used, id) = self.orders.as_ref()?.by_last_used.first()?;
         self.exceeds_threshold(used, now).then_some((used, id))
     }
 
     /// Updates a session's timestamp in the order by last use.
-    pub(super) fn renew(&mut self, id: i32, eviction_key: &mut EvictionKey, last_used: Monotonic) {
+    pub(super) fn update_last_used(&mut self, id: i32, eviction_key: &mut EvictionKey, last_used: Monotonic) {
         if let Some(orders) = &mut self.orders {
-            orders.uses.remove(&(eviction_key.used, id));
-            orders.uses.insert((last_used, id));
+            orders.by_last_used.remove(&(eviction_key.used, id));
+            orders.by_last_used.insert((last_used, id));
         }
         eviction_key.used = last_used;
     }
@@ -230,7 +231,7 @@ impl EvictionOrder {
         size: u32,
     ) -> Option<(i32, EvictionReason)> {
         let orders = self.orders.as_ref()?;
-        let order = if is_privileged { &orders.for_privileged } else { &orders.for_all };
+        let order = if is_privileged { &orders.evictable_by_privileged } else { &orders.evictable_by_all };
         let &(victim_is_privileged, victim_size, id) = order.first()?;
         // Session ids are positive, so a session of equal privilege and size is not evicted.
         if (is_privileged, size, 0) < (victim_is_privileged, victim_size, id) {
@@ -247,22 +248,22 @@ impl EvictionOrder {
 
 impl Orders {
     fn insert(&mut self, id: i32, eviction_key: EvictionKey) {
-        self.uses.insert((eviction_key.used, id));
+        self.by_last_used.insert((eviction_key.used, id));
         let rank = (eviction_key.is_privileged, eviction_key.size, id);
         if !eviction_key.is_privileged || eviction_key.is_old {
-            self.for_privileged.insert(rank);
+            self.evictable_by_privileged.insert(rank);
         }
         if eviction_key.is_old {
-            self.for_all.insert(rank);
+            self.evictable_by_all.insert(rank);
         }
     }
 
     fn remove(&mut self, id: i32, eviction_key: EvictionKey) {
-        self.uses.remove(&(eviction_key.used, id));
+        self.by_last_used.remove(&(eviction_key.used, id));
         let rank = (eviction_key.is_privileged, eviction_key.size, id);
-        self.for_privileged.remove(&rank);
+        self.evictable_by_privileged.remove(&rank);
         if eviction_key.is_old {
-            self.for_all.remove(&rank);
+            self.evictable_by_all.remove(&rank);
         }
     }
 }

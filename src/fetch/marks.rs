@@ -16,7 +16,7 @@ use super::request::{FetcherKind, Profile};
 use super::session::Session;
 use super::table::{NIL, TableDelta, as_u32};
 use super::topics::{Key, UNWATCHED};
-use super::tracking::Tracked;
+use super::tracking::TrackingState;
 use crate::slab::Slab;
 use crate::time::Monotonic;
 use crate::topic::{TopicId, TopicName};
@@ -93,8 +93,8 @@ impl FetchCache {
         change: Change,
         mut on_marked: impl FnMut(Marked),
     ) {
-        let Self { watched, sessions, .. } = self;
-        for watcher in watched.watchers(topic_id, topic, partition) {
+        let Self { watch_index, sessions, .. } = self;
+        for watcher in watch_index.watchers(topic_id, topic, partition) {
             let session = sessions.get_mut(watcher.session);
             if let Some(marked) = session.and_then(|it| it.mark(watcher.topic, partition, change)) {
                 on_marked(marked);
@@ -106,7 +106,7 @@ impl FetchCache {
     /// visit. Use it if the host does not know which partitions a change affects, as with new ACLs.
     /// O(1).
     pub const fn mark_all(&mut self) {
-        self.marked_all = self.marked_all.wrapping_add(1);
+        self.mark_all_count = self.mark_all_count.wrapping_add(1);
     }
 
     /// Returns the time of the last request during which this partition was quiet: it had nothing
@@ -135,7 +135,7 @@ impl FetchCache {
         let topic = table.find_topic(Key::new(session.uses_topic_ids, &topic_id, topic))?;
         let entry = table.entry(table.find_in_topic(topic, partition)?)?;
         let visits = session.visits.as_ref()?;
-        if entry.tracked() == Tracked::Quiet { visits.quiet_at() } else { None }
+        if entry.state() == TrackingState::Clean { visits.last_skipped_at() } else { None }
     }
 
     pub(super) const fn tracks_changes(&self) -> bool {
@@ -167,7 +167,7 @@ impl FetchCache {
         let Some(session) = self.sessions.get_mut(session_key) else { return };
         *session.table = session.table.compacted();
         if let Some(visits) = &mut session.visits {
-            visits.renumber(&session.table);
+            visits.rebuild(&session.table);
         }
         self.watch_all(session_key);
     }
@@ -197,9 +197,9 @@ impl FetchCache {
         let Some(topic) = session.table.topics.get_mut(topic_index) else { return };
         if topic.watch == UNWATCHED {
             let key = topic.watch_key(session.uses_topic_ids);
-            topic.watch = self.watched.insert(key, session_key, topic_index, partition);
+            topic.watch = self.watch_index.insert(key, session_key, topic_index, partition);
         } else {
-            self.watched.cover(topic.watch, partition);
+            self.watch_index.add_partition(topic.watch, partition);
         }
     }
 
@@ -207,7 +207,7 @@ impl FetchCache {
         let Some(session) = self.sessions.get_mut(session_key) else { return };
         let Some(topic) = session.table.topics.get_mut(topic) else { return };
         if topic.watch != UNWATCHED {
-            self.watched.remove(topic.watch, &topic.watch_key(session.uses_topic_ids));
+            self.watch_index.remove(topic.watch, &topic.watch_key(session.uses_topic_ids));
             topic.watch = UNWATCHED;
         }
     }
@@ -219,7 +219,7 @@ impl Session {
     #[inline]
     fn mark(&mut self, topic: u32, partition: i32, change: Change) -> Option<Marked> {
         let visits = self.visits.as_mut()?;
-        if !change.affects(self.asked_by, self.profile) {
+        if !change.affects(self.last_fetcher, self.profile) {
             return None;
         }
         let slot = self.table.find_in_topic(topic, partition)?;
@@ -232,9 +232,9 @@ impl Session {
         let quiet_at = visits.mark(slot, entry);
         Some(Marked {
             session_id: self.id,
-            fetcher: self.asked_by,
+            fetcher: self.last_fetcher,
             quiet_at,
-            is_waiting: self.awaited().is_some(),
+            is_waiting: self.pending_fetch().is_some(),
         })
     }
 }
@@ -247,7 +247,7 @@ impl Session {
 pub(super) struct WatchIndex {
     topics: HashTable<WatchedTopic>,
     /// The number of topics that are keyed by name.
-    named: usize,
+    by_name_count: usize,
     watchers: Slab<Watcher>,
     hasher: FixedState,
 }
@@ -272,8 +272,8 @@ struct Watcher {
     session: u32,
     /// The topic's index in the session's table.
     topic: u32,
-    /// A one-hash Bloom filter of the session's partitions, see [`bit_of`]. A partition whose bit
-    /// is clear is not in the session.
+    /// A one-hash Bloom filter of the session's partitions, see [`filter_bit`]. A partition whose
+    /// bit is clear is not in the session.
     partitions: NonZeroU64,
     /// The next and the previous watcher of the same topic.
     next: u32,
@@ -281,10 +281,10 @@ struct Watcher {
 }
 
 /// How many unused watchers an empty index keeps capacity for.
-const SPARE: usize = 16;
+const RETAINED_WATCHERS: usize = 16;
 
 /// The partition's bit in a 64-bit filter.
-const fn bit_of(partition: i32) -> NonZeroU64 {
+const fn filter_bit(partition: i32) -> NonZeroU64 {
     let bit = 1 << (partition.cast_unsigned() & 63);
     if let Some(bit) = NonZeroU64::new(bit) { bit } else { NonZeroU64::MIN }
 }
@@ -296,13 +296,13 @@ impl WatchIndex {
 
     pub(super) fn new(seed: u64) -> Self {
         let hasher = FixedState::with_seed(seed);
-        Self { topics: HashTable::new(), named: 0, watchers: Slab::default(), hasher }
+        Self { topics: HashTable::new(), by_name_count: 0, watchers: Slab::default(), hasher }
     }
 
     /// Adds a topic of a session, with one of its partitions. Returns the watcher's key that
-    /// [`cover`](Self::cover) and [`remove`](Self::remove) take.
+    /// [`add_partition`](Self::add_partition) and [`remove`](Self::remove) take.
     fn insert(&mut self, key: WatchKey, session: u32, topic: u32, partition: i32) -> u32 {
-        let partitions = bit_of(partition);
+        let partitions = filter_bit(partition);
         let watch =
             self.watchers.insert(Watcher { session, topic, partitions, next: NIL, previous: NIL });
         let hasher = &self.hasher;
@@ -313,7 +313,7 @@ impl WatchIndex {
                 self.link(watch, second);
             }
             Entry::Vacant(free) => {
-                self.named += usize::from(key.is_name());
+                self.by_name_count += usize::from(key.is_name());
                 free.insert(WatchedTopic { key, first: watch });
             }
         }
@@ -331,9 +331,9 @@ impl WatchIndex {
     }
 
     /// Adds a partition to a watcher's Bloom filter.
-    fn cover(&mut self, watch: u32, partition: i32) {
+    fn add_partition(&mut self, watch: u32, partition: i32) {
         if let Some(watcher) = self.watchers.get_mut(watch) {
-            watcher.partitions |= bit_of(partition);
+            watcher.partitions |= filter_bit(partition);
         }
     }
 
@@ -348,10 +348,10 @@ impl WatchIndex {
             topic.get_mut().first = next;
             if next == NIL {
                 topic.remove();
-                self.named -= usize::from(key.is_name());
+                self.by_name_count -= usize::from(key.is_name());
             }
         }
-        if self.topics.is_empty() && self.watchers.slot_count() > SPARE {
+        if self.topics.is_empty() && self.watchers.slot_count() > RETAINED_WATCHERS {
             *self = Self { hasher: self.hasher.clone(), ..Self::new(0) };
         }
     }
@@ -363,9 +363,9 @@ impl WatchIndex {
             WatchKey::Id(other) => *other == id,
             WatchKey::Name(_) => false,
         });
-        let by_name = if self.named == 0 { None } else { self.first_by_name(name) };
+        let by_name = if self.by_name_count == 0 { None } else { self.first_by_name(name) };
         let list = |first| successors(first, |it: &&Watcher| self.watchers.get(it.next));
-        let bit = bit_of(partition).get();
+        let bit = filter_bit(partition).get();
         list(by_id).chain(list(by_name)).filter(move |it| it.partitions.get() & bit != 0)
     }
 
@@ -412,7 +412,7 @@ mod tests {
             session: u32,
             partition: i32,
         },
-        Cover {
+        AddPartition {
             which: usize,
             partition: i32,
         },
@@ -427,7 +427,7 @@ mod tests {
                 Operation::Insert { key, session, partition }
             }),
             (any::<usize>(), -2_i32..70)
-                .prop_map(|(which, partition)| Operation::Cover { which, partition }),
+                .prop_map(|(which, partition)| Operation::AddPartition { which, partition }),
             any::<usize>().prop_map(|which| Operation::Remove { which }),
         ]
     }
@@ -462,10 +462,10 @@ mod tests {
                         let covered = BTreeSet::from([partition]);
                         listed.insert((session, topic), (key_index, watch, covered));
                     }
-                    Operation::Cover { which, partition } => {
+                    Operation::AddPartition { which, partition } => {
                         let Some(at) = nth(&listed, which) else { continue };
                         let (_, watch, covered) = listed.get_mut(&at).unwrap();
-                        index.cover(*watch, partition);
+                        index.add_partition(*watch, partition);
                         covered.insert(partition);
                     }
                     Operation::Remove { which } => {

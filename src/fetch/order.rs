@@ -14,17 +14,17 @@ use super::table::{NIL, as_u32};
 pub(super) struct Order {
     slots: Vec<u32>,
     /// The number of holes before the first slot.
-    head: usize,
+    leading_holes: usize,
     /// The position of the first element. Positions wrap around.
-    first: u32,
+    first_position: u32,
 }
 
 /// The number of holes that is tolerated regardless of the number of slots.
-const SPARE: usize = 16;
+const SPARE_HOLES: usize = 16;
 
 impl Order {
     pub(super) fn with_capacity(slots: usize) -> Self {
-        Self { slots: Vec::with_capacity(slots), head: 0, first: 0 }
+        Self { slots: Vec::with_capacity(slots), leading_holes: 0, first_position: 0 }
     }
 
     /// Reserves capacity for this many slots in an empty order.
@@ -53,43 +53,43 @@ impl Order {
     /// The position of the next slot that is appended.
     #[inline]
     pub(super) const fn end(&self) -> u32 {
-        self.first.wrapping_add(as_u32(self.slots.len()))
+        self.first_position.wrapping_add(as_u32(self.slots.len()))
     }
 
     /// How far from the front a position is, counting holes.
     #[inline]
     pub(super) const fn rank(&self, position: u32) -> u32 {
-        position.wrapping_sub(self.first)
+        position.wrapping_sub(self.first_position)
     }
 
     /// Leaves a hole at a position.
     #[inline]
     pub(super) fn remove(&mut self, position: u32) {
         let rank = self.rank(position) as usize;
-        if rank == self.head {
-            self.head += 1;
+        if rank == self.leading_holes {
+            self.leading_holes += 1;
         } else if let Some(slot) = self.slots.get_mut(rank) {
             *slot = NIL;
             return;
         }
-        while self.slots.get(self.head) == Some(&NIL) {
-            self.head += 1;
+        while self.slots.get(self.leading_holes) == Some(&NIL) {
+            self.leading_holes += 1;
         }
     }
 
     /// Removes the holes if they outnumber the `live` slots. Calls `moved` with each slot whose
     /// position may have changed, and its new position. Amortised O(1) per removal.
-    pub(super) fn pack(&mut self, live: usize, mut moved: impl FnMut(Slot, u32)) {
-        if self.slots.len() <= 2 * live + SPARE {
+    pub(super) fn remove_holes(&mut self, live: usize, mut moved: impl FnMut(Slot, u32)) {
+        if self.slots.len() <= 2 * live + SPARE_HOLES {
             return;
         }
-        self.slots.drain(..self.head);
-        self.first = self.first.wrapping_add(as_u32(self.head));
-        self.head = 0;
+        self.slots.drain(..self.leading_holes);
+        self.first_position = self.first_position.wrapping_add(as_u32(self.leading_holes));
+        self.leading_holes = 0;
         if self.slots.len() == live {
             return;
         }
-        let mut position = self.first;
+        let mut position = self.first_position;
         self.slots.retain(|&slot| {
             if slot == NIL {
                 return false;
@@ -103,8 +103,8 @@ impl Order {
     /// Removes all slots.
     pub(super) fn clear(&mut self) {
         self.slots.clear();
-        self.head = 0;
-        self.first = 0;
+        self.leading_holes = 0;
+        self.first_position = 0;
     }
 
     /// The slots in order.
@@ -114,7 +114,7 @@ impl Order {
 
     /// The slots in order, with holes that are [`NIL`].
     pub(super) fn as_slice(&self) -> &[u32] {
-        self.slots.get(self.head..).unwrap_or_default()
+        self.slots.get(self.leading_holes..).unwrap_or_default()
     }
 }
 
@@ -127,10 +127,10 @@ mod tests {
     proptest! {
         #[test]
         fn slots_keep_their_order_through_holes_and_packing(
-            first: u32,
+            first_position: u32,
             operations in proptest::collection::vec((0_u8..8, any::<usize>()), 1..200),
         ) {
-            let mut order = Order { slots: Vec::new(), head: 0, first };
+            let mut order = Order { slots: Vec::new(), leading_holes: 0, first_position };
             let mut positions = BTreeMap::new();
             let mut plain: Vec<u32> = Vec::new();
             for (next, (operation, which)) in (0_u32..).zip(operations) {
@@ -151,10 +151,10 @@ mod tests {
                         order.remove(positions.insert(slot, position).unwrap());
                     }
                     _ => {
-                        order.pack(plain.len(), |slot, position| {
+                        order.remove_holes(plain.len(), |slot, position| {
                             positions.insert(slot.0, position);
                         });
-                        prop_assert!(order.slots.len() <= 2 * plain.len() + SPARE);
+                        prop_assert!(order.slots.len() <= 2 * plain.len() + SPARE_HOLES);
                     }
                 }
                 let slots: Vec<u32> = order.iter().map(|slot| slot.0).collect();

@@ -13,8 +13,8 @@ use crate::topic::{TopicId, TopicName};
 pub struct Slot(pub(super) u32);
 
 impl Slot {
-    /// The slot as an index. It is below the number of partitions that the context has or had, so a
-    /// host can index an array of its own with it.
+    /// The slot as an index. Slots are dense: the index is below the highest partition count that
+    /// the session or full request has had. A host can use it to index an array.
     pub const fn as_usize(self) -> usize {
         self.0 as usize
     }
@@ -270,18 +270,18 @@ pub struct ResponseTopic<T> {
 /// Groups the included `reads` into the topics of a response. Call it after
 /// [`FetchCache::finish`](super::FetchCache::finish).
 ///
-/// `found` has an item for each read, in the same order: the topic's id and name, and the host's
-/// response data for the partition. Adjacent partitions of one topic are grouped into one
+/// `partitions` has an item for each read, in the same order: the topic's id and name, and the
+/// host's response data for the partition. Adjacent partitions of one topic are grouped into one
 /// [`ResponseTopic`]. O(reads).
 ///
 /// [`FetchRequest::with_lists`](super::FetchRequest::with_lists) has an example.
 pub fn response_topics<T>(
     version: i16,
     reads: &[PartitionRead],
-    found: impl IntoIterator<Item = (TopicId, Option<TopicName>, T)>,
+    partitions: impl IntoIterator<Item = (TopicId, Option<TopicName>, T)>,
 ) -> Vec<ResponseTopic<T>> {
     let mut topics: Vec<ResponseTopic<T>> = Vec::new();
-    let included = reads.iter().zip(found).filter(|(read, _)| read.is_included());
+    let included = reads.iter().zip(partitions).filter(|(read, _)| read.is_included());
     for (_, (id, name, partition)) in included {
         let is_same_topic = |last: &&mut ResponseTopic<T>| {
             if version >= FIRST_VERSION_WITH_TOPIC_IDS { last.id == id } else { last.name == name }

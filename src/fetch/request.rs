@@ -206,7 +206,7 @@ impl FetchRequest<'_> {
         }
     }
 
-    /// Calls `then` with a copy of this request that has the `requested` and `forgotten`
+    /// Calls `f` with a copy of this request that has the `requested` and `forgotten`
     /// partitions. Both iterators yield partitions in wire order, each with its topic's id and
     /// name. The id is used from version 13 on, the name in older versions.
     ///
@@ -257,7 +257,7 @@ impl FetchRequest<'_> {
         self,
         requested: impl IntoIterator<Item = (TopicId, &'t str, PartitionRequest)>,
         forgotten: impl IntoIterator<Item = (TopicId, &'t str, i32)>,
-        then: impl FnOnce(&FetchRequest<'_>) -> R,
+        f: impl FnOnce(&FetchRequest<'_>) -> R,
     ) -> R {
         let (requested, forgotten) = (ByTopic::new(requested), ByTopic::new(forgotten));
         let topics =
@@ -269,7 +269,7 @@ impl FetchRequest<'_> {
             partitions,
         });
         let forgotten: Vec<_> = forgotten.collect();
-        then(&FetchRequest { topics: &topics, forgotten: &forgotten, ..self })
+        f(&FetchRequest { topics: &topics, forgotten: &forgotten, ..self })
     }
 
     /// Whether this version names topics by id.
@@ -292,7 +292,7 @@ impl<'t, P> ByTopic<'t, P> {
             partitions.push(partition);
             let end = partitions.len();
             match topics.last_mut() {
-                Some(open) if open.0 == id && open.1 == name => open.2 = end,
+                Some(last) if last.0 == id && last.1 == name => last.2 = end,
                 _ => topics.push((id, name, end)),
             }
         }

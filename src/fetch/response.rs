@@ -58,14 +58,14 @@ pub fn inclusion(reported: Reported, read: &PartitionRead) -> (bool, Reported) {
 
 #[inline]
 fn must_respond(reported: Reported, read: &PartitionRead) -> bool {
-    differs(reported, read)
+    offsets_changed(reported, read)
         || read.error() != ErrorCode::None
         || read.records_size() > 0
         || read.redirects()
 }
 
 #[inline]
-const fn differs(reported: Reported, read: &PartitionRead) -> bool {
+const fn offsets_changed(reported: Reported, read: &PartitionRead) -> bool {
     reported.high_watermark != read.high_watermark()
         || reported.log_start_offset != read.log_start_offset()
 }
@@ -99,7 +99,7 @@ pub fn retention(reported: Reported, read: &PartitionRead) -> Option<Retention> 
         Some(Retention::Error)
     } else if read.redirects() {
         Some(Retention::Redirect)
-    } else if differs(reported, read) {
+    } else if offsets_changed(reported, read) {
         Some(Retention::Untold)
     } else {
         None
@@ -108,15 +108,15 @@ pub fn retention(reported: Reported, read: &PartitionRead) -> Option<Retention> 
 
 impl PartitionTable {
     /// Decides which of the reads an incremental response includes, and stores the reported
-    /// offsets. Partitions that return records move to the end of the order. `done` is then called
-    /// with each read's entry, even if the entry is free.
+    /// offsets. Partitions that return records move to the end of the order. `on_entry` is then
+    /// called with each read's entry, even if the entry is free.
     ///
     /// Returns how many partitions are included although they are unchanged. Amortised O(reads).
     #[inline]
     pub(super) fn report(
         &mut self,
         reads: &mut [PartitionRead],
-        mut done: impl FnMut(&mut Entry, &PartitionRead),
+        mut on_entry: impl FnMut(&mut Entry, &PartitionRead),
     ) -> usize {
         // Partitions that return records in every fetch are already contiguous at the end of the
         // order, in the order of the reads, and need not move.
@@ -136,7 +136,7 @@ impl PartitionTable {
                 }
                 entry.reported = reported;
             }
-            done(entry, read);
+            on_entry(entry, read);
         }
         if runs > 1 || run_end != end {
             self.move_to_end(reads);
@@ -160,7 +160,7 @@ impl PartitionTable {
                 self.order.remove(old);
             }
         }
-        self.pack();
+        self.remove_holes();
     }
 
     /// Prepares the table for a new session: keeps the partitions that were read, in the order of
@@ -204,7 +204,7 @@ impl PartitionTable {
 /// The first flexible version: lengths are varints and structs end with tagged fields.
 const FIRST_FLEXIBLE: i16 = 12;
 /// From this version on responses have the same fields.
-const LAST: i16 = FIRST_VERSION_WITH_TOPIC_IDS;
+const LAST_LAYOUT: i16 = FIRST_VERSION_WITH_TOPIC_IDS;
 
 /// The size in bytes of each part of a response, in one version of the Fetch API.
 #[derive(Clone, Copy, Debug)]
@@ -223,10 +223,10 @@ struct Sizes {
 
 /// The sizes, indexed by version.
 #[allow(clippy::indexing_slicing, clippy::cast_sign_loss, reason = "evaluated when it is compiled")]
-static SIZES: [Sizes; LAST as usize + 1] = {
-    let mut sizes = [Sizes::new(0); LAST as usize + 1];
+static SIZES: [Sizes; LAST_LAYOUT as usize + 1] = {
+    let mut sizes = [Sizes::new(0); LAST_LAYOUT as usize + 1];
     let mut version = 1;
-    while version <= LAST {
+    while version <= LAST_LAYOUT {
         sizes[version as usize] = Sizes::new(version);
         version += 1;
     }
@@ -300,7 +300,7 @@ impl Sizes {
 
     /// The size of the rarely set fields.
     #[cold]
-    fn rare_fields(self, read: &PartitionRead) -> u64 {
+    fn rare_fields_size(self, read: &PartitionRead) -> u64 {
         let aborted = read.aborted_transactions().map_or(0, u64::from);
         let mut bytes = u64::from(self.aborted) * aborted + self.extra_length_bytes(aborted);
         if !self.is_flexible {
@@ -372,7 +372,7 @@ impl PartitionTable {
                 bytes += sizes.extra_length_bytes(records);
             }
             if read.has_rare_fields() {
-                bytes += sizes.rare_fields(read);
+                bytes += sizes.rare_fields_size(read);
             }
         }
         bytes +=

@@ -29,7 +29,7 @@ pub(super) struct Session {
     /// The epoch that the next request must carry, from 1 on.
     pub(super) epoch: i32,
     /// The epoch of the accepted request that waits for its response, or 0.
-    awaited: i32,
+    pending_epoch: i32,
     /// The number of partitions at the last use.
     pub(super) cached_size: u32,
     pub(super) last_used: Monotonic,
@@ -37,7 +37,7 @@ pub(super) struct Session {
     pub(super) profile: Profile,
     /// Whether the last request came from a consumer or a follower. Any client that knows the
     /// session id may use the session.
-    pub(super) asked_by: FetcherKind,
+    pub(super) last_fetcher: FetcherKind,
     pub(super) uses_topic_ids: bool,
     /// Whether there may be unresolved topics.
     pub(super) has_unresolved_topics: bool,
@@ -61,11 +61,11 @@ impl Session {
             generation: 0,
             id,
             epoch: 1,
-            awaited: 0,
+            pending_epoch: 0,
             cached_size: as_u32(table.len()),
             last_used: now,
             profile,
-            asked_by: fetcher,
+            last_fetcher: fetcher,
             uses_topic_ids: table.topics.uses_ids,
             has_unresolved_topics: table.topics.has_unresolved(),
             bytes: Self::bytes(&table, visits.is_some()),
@@ -97,7 +97,7 @@ impl Session {
     ) {
         self.table.put_all(request, names, Some(delta));
         self.table.remove_all(request, delta);
-        self.table.pack();
+        self.table.remove_holes();
         self.has_unresolved_topics = self.table.topics.has_unresolved();
         if let Some(visits) = &mut self.visits {
             for slot in delta.added.iter().chain(&delta.altered).copied().map(Slot) {
@@ -113,10 +113,10 @@ impl Session {
     pub(super) fn accept(&mut self, request: &FetchRequest<'_>, now: Monotonic) -> PendingFetch {
         let FetchMetadata { session_id, epoch } = request.metadata;
         self.last_used = now;
-        self.awaited = epoch;
+        self.pending_epoch = epoch;
         self.epoch = FetchMetadata::next_epoch(epoch);
-        if (self.asked_by, self.profile) != (request.fetcher, request.profile) {
-            self.asked_by = request.fetcher;
+        if (self.last_fetcher, self.profile) != (request.fetcher, request.profile) {
+            self.last_fetcher = request.fetcher;
             self.profile = request.profile;
             if let Some(visits) = &mut self.visits {
                 visits.mark_all();
@@ -126,8 +126,8 @@ impl Session {
     }
 
     /// The request that waits for its response, if there is one.
-    pub(super) fn awaited(&self) -> Option<PendingFetch> {
-        let &Self { key, generation, id: session_id, awaited: epoch, .. } = self;
+    pub(super) fn pending_fetch(&self) -> Option<PendingFetch> {
+        let &Self { key, generation, id: session_id, pending_epoch: epoch, .. } = self;
         (epoch != 0).then_some(PendingFetch { key, generation, session_id, epoch })
     }
 
@@ -135,14 +135,14 @@ impl Session {
     /// the request began in another cache, whose state this cache imported.
     #[inline]
     const fn awaits(&self, pending: &PendingFetch) -> bool {
-        self.awaited == pending.epoch
+        self.pending_epoch == pending.epoch
             && self.id == pending.session_id
             && self.generation == pending.generation
     }
 
     /// Finishes the pending request with a throttled response, which reports nothing.
     pub(super) const fn throttle(&mut self) {
-        self.awaited = 0;
+        self.pending_epoch = 0;
     }
 
     pub(super) const fn priority(&self) -> EvictionPriority {
@@ -151,42 +151,42 @@ impl Session {
         EvictionPriority { is_privileged, size, created, last_used }
     }
 
-    /// The partitions that the accepted request visits. `marked_all` is the number of calls to
+    /// The partitions that the accepted request visits. `mark_all_count` is the number of calls to
     /// `FetchCache::mark_all`.
     #[inline]
-    pub(super) fn visit(&mut self, marked_all: u64) -> Visit<'_> {
+    pub(super) fn visit(&mut self, mark_all_count: u64) -> Visit<'_> {
         match &mut self.visits {
-            Some(visits) => visits.visit(&mut self.table, self.last_used, marked_all),
+            Some(visits) => visits.visit(&mut self.table, self.last_used, mark_all_count),
             None => Visit::all(&self.table),
         }
     }
 
     /// Finishes the pending request with a response to these reads: see [`PartitionTable::report`].
     #[inline]
-    pub(super) fn report(&mut self, reads: &mut [PartitionRead], marked_all: u64) -> usize {
-        self.awaited = 0;
+    pub(super) fn report(&mut self, reads: &mut [PartitionRead], mark_all_count: u64) -> usize {
+        self.pending_epoch = 0;
         match &mut self.visits {
             None => self.table.report_untracked(reads),
-            Some(visits) if reads.is_empty() && !visits.is_all(marked_all) => 0,
-            Some(visits) => visits.report(&mut self.table, reads, marked_all),
+            Some(visits) if reads.is_empty() && !visits.is_full_visit(mark_all_count) => 0,
+            Some(visits) => visits.report(&mut self.table, reads, mark_all_count),
         }
     }
 
     /// Exports the session's state.
-    pub(super) fn export(&self, marked_all: u64) -> SessionState {
+    pub(super) fn export(&self, mark_all_count: u64) -> SessionState {
         let visits = self.visits.as_ref();
         SessionState {
             id: self.id,
             epoch: self.epoch,
             uses_topic_ids: self.uses_topic_ids,
             fetcher: self.fetcher,
-            asked_by: self.asked_by,
+            asked_by: self.last_fetcher,
             principal: self.principal,
             profile: self.profile,
             created: self.created,
             last_used: self.last_used,
-            visits_all: visits.is_none_or(|visits| visits.is_all(marked_all)),
-            quiet_at: visits.and_then(VisitList::quiet_at),
+            visits_all: visits.is_none_or(|visits| visits.is_full_visit(mark_all_count)),
+            quiet_at: visits.and_then(VisitList::last_skipped_at),
             partitions: self.table.export().collect(),
         }
     }

@@ -89,7 +89,7 @@ pub(super) struct Shards {
     first: usize,
     pub(super) router: ShardRouter,
     /// Whether any shard has built its eviction order.
-    pub(super) are_ordered: bool,
+    pub(super) has_eviction_order: bool,
 }
 
 impl Shards {
@@ -101,11 +101,11 @@ impl Shards {
             order: EvictionOrder::new(config.eviction_ms),
             detached: DetachedSessions::new(&config.limits),
         };
-        Self { all: router.ranges().map(new).collect(), first: 0, router, are_ordered: false }
+        Self { all: router.ranges().map(new).collect(), first: 0, router, has_eviction_order: false }
     }
 
     /// Drops all shards except `shard`. Returns `None` if there is no such shard.
-    pub(super) fn only(&mut self, shard: usize) -> Option<()> {
+    pub(super) fn retain_only(&mut self, shard: usize) -> Option<()> {
         let only = self.all.drain(..).nth(shard)?;
         self.all.push(only);
         self.first = shard;
@@ -209,14 +209,14 @@ impl FetchCache {
         if new.table.is_sparse() {
             *new.table = new.table.compacted();
         }
-        if let Some(ids) = self.make_room(&new, now, &mut response.evicted)
-            && let Some(id) = free_id(ids, random, |id| self.sessions.find(id).is_some())
+        if let Some(ids) = self.reserve_session_slot(&new, now, &mut response.evicted)
+            && let Some(id) = new_session_id(ids, random, |id| self.sessions.find(id).is_some())
         {
             let NewSession { table, fetcher, .. } = &new;
             debug!(session_id = id, partitions = table.len(), ?fetcher, "fetch session created");
             response.session_id = id;
             self.stats.created += 1;
-            let visits = self.tracks_changes().then(|| VisitList::new(self.marked_all));
+            let visits = self.tracks_changes().then(|| VisitList::new(self.mark_all_count));
             self.insert(Session::new(id, new, visits, now));
         } else {
             self.stats.refused += 1;
@@ -252,7 +252,7 @@ impl FetchCache {
     /// Removes a session. Returns its table, unless a pending fetch still needs the table.
     pub(super) fn remove(&mut self, key: u32, why: Removal) -> Option<Box<PartitionTable>> {
         let session = self.take(key, why)?;
-        let Some(pending) = session.awaited() else { return Some(session.table) };
+        let Some(pending) = session.pending_fetch() else { return Some(session.table) };
         if let Some(shard) = self.shards.get_mut(pending.session_id) {
             shard.detached.push(pending, session.table);
         }
@@ -293,7 +293,7 @@ impl FetchCache {
 }
 
 /// Generates an unused session id in this range.
-fn free_id(
+fn new_session_id(
     ids: Range<i32>,
     random: &mut impl Random,
     is_taken: impl Fn(i32) -> bool,
@@ -330,13 +330,13 @@ mod tests {
     fn all_ids_of_a_range_are_found_whatever_is_drawn() {
         for draw in [0, 1, 2, 3, u32::MAX] {
             let mut taken = Vec::new();
-            while let Some(id) = free_id(5..8, &mut Stuck(draw), |id| taken.contains(&id)) {
+            while let Some(id) = new_session_id(5..8, &mut Stuck(draw), |id| taken.contains(&id)) {
                 taken.push(id);
             }
             taken.sort_unstable();
             assert_eq!(taken, [5, 6, 7], "{draw}");
             taken.remove(1);
-            assert_eq!(free_id(5..8, &mut Stuck(draw), |id| taken.contains(&id)), Some(6));
+            assert_eq!(new_session_id(5..8, &mut Stuck(draw), |id| taken.contains(&id)), Some(6));
         }
     }
 }

@@ -61,8 +61,8 @@ pub struct SessionState {
     pub last_used: Monotonic,
     /// Whether the next fetch visits all partitions. Always `true` without change tracking.
     pub visits_all: bool,
-    /// The time of the last request during which all unchanged partitions were quiet (not visited).
-    /// `None` if there is no such time.
+    /// The time of the last request that skipped the quiet partitions, which are unchanged and have
+    /// nothing to report. `None` if there is no such time.
     pub quiet_at: Option<Monotonic>,
     /// The partitions in the order of the session.
     pub partitions: Vec<CachedPartition>,
@@ -181,7 +181,7 @@ impl FetchCache {
     /// Fetches in progress are not exported. If their contexts are finished in a cache that
     /// imported the state, the responses are errors, and the clients ask for new sessions.
     pub fn export(&self) -> CacheState {
-        let sessions = self.sessions.iter().map(|session| session.export(self.marked_all));
+        let sessions = self.sessions.iter().map(|session| session.export(self.mark_all_count));
         let mut sessions: Vec<_> = sessions.collect();
         sort_by_key(&mut sessions, |session| session.id);
         CacheState { sessions, next_shard: self.shards.router.counter() }
@@ -230,7 +230,7 @@ impl FetchCache {
             {
                 return Err(StateError::ShardFull { shard, capacity, sessions });
             }
-            let (sessions, max) = (self.sessions_of(principal), limits.principal_sessions);
+            let (sessions, max) = (self.session_count_of(principal), limits.principal_sessions);
             if sessions > max {
                 return Err(StateError::PrincipalSessions { principal, sessions, max });
             }
@@ -247,12 +247,12 @@ impl FetchCache {
         let &SessionState { id, fetcher, profile, principal, .. } = state;
         let table = state.table(self.config.hash_seed);
         let tracks_changes = self.tracks_changes();
-        let visits = tracks_changes.then(|| VisitList::import(state, &table, self.marked_all));
+        let visits = tracks_changes.then(|| VisitList::import(state, &table, self.mark_all_count));
         let new = NewSession { table, fetcher, profile, principal };
         let mut session = Session::new(id, new, visits, state.created);
         session.epoch = state.epoch;
         session.last_used = state.last_used;
-        session.asked_by = state.asked_by;
+        session.last_fetcher = state.asked_by;
         self.insert(session);
     }
 

@@ -13,19 +13,19 @@ use super::request::{FetchParams, FetchRequest, PartitionRequest};
 use super::response::Reported;
 use super::state::CachedPartition;
 use super::topics::{Key, Run, Topic, TopicTable};
-use super::tracking::Tracked;
+use super::tracking::TrackingState;
 use crate::metadata::TopicNames;
 
 /// The absence of a slot, a topic index or a position in the order.
 pub(super) const NIL: u32 = u32::MAX;
 
 /// How many unused slots a table may keep regardless of its size.
-const SPARE: usize = 16;
+const SPARE_SLOTS: usize = 16;
 
 /// How an absent epoch is stored.
 const NO_EPOCH: i32 = -1;
 
-/// The number of bits in an entry's topic index. The two bits above them hold a [`Tracked`].
+/// The number of bits in an entry's topic index. The two bits above them hold a [`TrackingState`].
 const TOPIC_BITS: u32 = 30;
 const TOPIC_MASK: u32 = (1 << TOPIC_BITS) - 1;
 /// The topic index of an entry that is on the free list.
@@ -37,7 +37,7 @@ pub(super) struct Entry {
     fetch_offset: i64,
     fetcher_log_start_offset: i64,
     pub(super) reported: Reported,
-    /// The topic's index in the table, and a [`Tracked`].
+    /// The topic's index in the table, and a [`TrackingState`].
     topic: u32,
     pub(super) partition: i32,
     // Not adjacent to the other epoch: the compiler would store both as one vector, which is slower
@@ -93,17 +93,17 @@ impl Entry {
         self.topic() != FREE
     }
 
-    pub(super) const fn tracked(&self) -> Tracked {
+    pub(super) const fn state(&self) -> TrackingState {
         match self.topic >> TOPIC_BITS {
-            0 => Tracked::Quiet,
-            1 => Tracked::Settled,
-            2 => Tracked::Due,
-            _ => Tracked::Marked,
+            0 => TrackingState::Clean,
+            1 => TrackingState::CleanListed,
+            2 => TrackingState::Due,
+            _ => TrackingState::Marked,
         }
     }
 
-    pub(super) const fn set_tracked(&mut self, tracked: Tracked) {
-        self.topic = self.topic & TOPIC_MASK | (tracked as u32) << TOPIC_BITS;
+    pub(super) const fn set_state(&mut self, state: TrackingState) {
+        self.topic = self.topic & TOPIC_MASK | (state as u32) << TOPIC_BITS;
     }
 }
 
@@ -292,7 +292,7 @@ impl PartitionTable {
         if let Some(free) = self.entries.get_mut(slot as usize) {
             self.free_entry = free.position;
             // The slot may still be in the visit list, so its tracking state is kept.
-            new.set_tracked(free.tracked());
+            new.set_state(free.state());
             *free = new;
         }
         slot
@@ -347,9 +347,9 @@ impl PartitionTable {
     }
 
     /// Removes the holes of the order if they outnumber the partitions.
-    pub(super) fn pack(&mut self) {
+    pub(super) fn remove_holes(&mut self) {
         let entries = &mut self.entries;
-        self.order.pack(self.live as usize, |slot, position| {
+        self.order.remove_holes(self.live as usize, |slot, position| {
             if let Some(entry) = entries.get_mut(slot.as_usize()) {
                 entry.position = position;
             }
@@ -372,8 +372,8 @@ impl PartitionTable {
     /// of [`compacted`](Self::compacted).
     pub(super) fn is_sparse(&self) -> bool {
         let (topics, topic_capacity) = self.topics.usage();
-        self.entries.capacity() > 4 * self.len() + SPARE
-            || topic_capacity > (4 * topics + SPARE).max(self.len())
+        self.entries.capacity() > 4 * self.len() + SPARE_SLOTS
+            || topic_capacity > (4 * topics + SPARE_SLOTS).max(self.len())
     }
 
     /// Returns a copy without unused capacity. Slots and topic indexes are reassigned.
@@ -400,7 +400,7 @@ impl PartitionTable {
                 partition: entry.partition,
                 params: entry.params(),
                 reported: entry.reported,
-                is_changed: entry.tracked().is_due(),
+                is_changed: entry.state().is_due(),
             })
         })
     }
@@ -418,7 +418,7 @@ impl PartitionTable {
         if let Some(entry) = self.entry_mut(Slot(slot)) {
             entry.reported = exported.reported;
             if exported.is_changed {
-                entry.set_tracked(Tracked::Due);
+                entry.set_state(TrackingState::Due);
             }
         }
     }

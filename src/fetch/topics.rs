@@ -17,7 +17,7 @@ use crate::topic::{TopicId, TopicName};
 pub(super) const UNWATCHED: u32 = NIL;
 
 /// Up to this many topics are searched linearly, without a hash table.
-const UNINDEXED: usize = 8;
+const LINEAR_SEARCH_MAX: usize = 8;
 
 /// A topic of a session. One topic id can have several `Topic`s, one for each name that it resolved
 /// to: partitions added before and after the name became known belong to different `Topic`s. A
@@ -59,18 +59,18 @@ pub(super) struct Run {
     slot: u32,
     partition: i32,
     /// The stride between partition indexes, positive or negative; 0 if there is no run.
-    step: i32,
+    stride: i32,
 }
 
 impl Run {
     /// The length of the longest prefix of `partitions` that forms a run.
     pub(super) fn length(partitions: &[PartitionRequest]) -> usize {
         let Some(first) = partitions.first().filter(|first| first.partition >= 0) else { return 0 };
-        let step = Self::new(0, partitions).step;
+        let stride = Self::new(0, partitions).stride;
         let mut next = first.partition;
         let rest = partitions.iter().skip(1).take_while(|requested| {
-            next = next.wrapping_add(step);
-            step != 0 && next >= 0 && requested.partition == next
+            next = next.wrapping_add(stride);
+            stride != 0 && next >= 0 && requested.partition == next
         });
         1 + rest.count()
     }
@@ -79,14 +79,14 @@ impl Run {
     pub(super) fn new(slot: u32, partitions: &[PartitionRequest]) -> Self {
         let mut indexes = partitions.iter().map(|requested| requested.partition);
         let partition = indexes.next().unwrap_or(0);
-        let step = indexes.next().map_or(1, |next| next.wrapping_sub(partition));
-        Self { slot, partition, step }
+        let stride = indexes.next().map_or(1, |next| next.wrapping_sub(partition));
+        Self { slot, partition, stride }
     }
 
     /// The slot of a partition if it is in the run.
     #[inline]
     pub(super) fn slot_of(self, partition: i32) -> Option<Slot> {
-        let steps = partition.wrapping_sub(self.partition).checked_div(self.step)?;
+        let steps = partition.wrapping_sub(self.partition).checked_div(self.stride)?;
         Some(Slot(self.slot.wrapping_add(steps.cast_unsigned())))
     }
 }
@@ -123,7 +123,7 @@ impl<'a> Key<'a> {
 #[derive(Clone, Debug)]
 pub(super) struct TopicTable {
     topics: Vec<Topic>,
-    /// The hash index. Empty until there are more than [`UNINDEXED`] topics.
+    /// The hash index. Empty until there are more than [`LINEAR_SEARCH_MAX`] topics.
     index: HashTable<u32>,
     free: Vec<u32>,
     /// A superset of the indexes of unresolved topics.
@@ -135,7 +135,7 @@ pub(super) struct TopicTable {
 
 impl TopicTable {
     pub(super) fn new(uses_ids: bool, topics: usize) -> Self {
-        let indexed = if topics > UNINDEXED { topics } else { 0 };
+        let indexed = if topics > LINEAR_SEARCH_MAX { topics } else { 0 };
         Self {
             topics: Vec::with_capacity(topics),
             index: HashTable::with_capacity(indexed),
@@ -199,7 +199,7 @@ impl TopicTable {
     }
 
     fn find_where(&self, hash: u32, is_match: impl Fn(&Topic) -> bool) -> Option<u32> {
-        if self.topics.len() <= UNINDEXED {
+        if self.topics.len() <= LINEAR_SEARCH_MAX {
             let is_match = |it: &Topic| it.hash == hash && it.partitions > 0 && is_match(it);
             return self.topics.iter().position(is_match).map(as_u32);
         }
@@ -256,7 +256,7 @@ impl TopicTable {
         if is_unresolved && !was_listed {
             self.unresolved.push(index);
         }
-        if self.topics.len() > UNINDEXED {
+        if self.topics.len() > LINEAR_SEARCH_MAX {
             self.index(index, hash);
         }
         index
@@ -340,8 +340,8 @@ mod tests {
             let params = FetchParams::new(0, 0);
             let mut partition = first;
             let mut requested = alloc::vec![PartitionRequest { partition, params }];
-            for step in steps {
-                partition = partition.wrapping_add(if is_down { step.wrapping_neg() } else { step });
+            for stride in steps {
+                partition = partition.wrapping_add(if is_down { stride.wrapping_neg() } else { stride });
                 requested.push(PartitionRequest { partition, params });
             }
             let (run, rest) = requested.split_at(Run::length(&requested));

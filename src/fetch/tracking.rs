@@ -13,29 +13,31 @@ use crate::time::Monotonic;
 ///
 /// | state | listed | after a mark | after a visit | after a response that leaves nothing to report | after any other response |
 /// | --- | --- | --- | --- | --- | --- |
-/// | `Quiet` | no | `Marked` | `Quiet` | `Quiet` | `Due` |
-/// | `Settled` | yes | `Marked` | `Quiet` | `Settled` | `Due` |
-/// | `Due` | yes | `Marked` | `Due` | `Settled` | `Due` |
+/// | `Clean` | no | `Marked` | `Clean` | `Clean` | `Due` |
+/// | `CleanListed` | yes | `Marked` | `Clean` | `CleanListed` | `Due` |
+/// | `Due` | yes | `Marked` | `Due` | `CleanListed` | `Due` |
 /// | `Marked` | yes | `Marked` | `Due` | `Marked` | `Marked` |
 ///
 /// "Listed" means in the [`VisitList`]. A response covers only the changes up to its visit, so it
-/// never clears a mark that came after the visit. A visit of the whole session leaves `Settled`
-/// unchanged. The response to that visit makes each partition `Quiet` if the partition has nothing
+/// never clears a mark that came after the visit. A visit of the whole session leaves `CleanListed`
+/// unchanged. The response to that visit makes each partition `Clean` if the partition has nothing
 /// left to report.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
-pub(super) enum Tracked {
+pub(super) enum TrackingState {
     /// The partition has nothing to report and is not visited.
-    Quiet,
-    /// The last response left nothing to report. From the next request on the partition is quiet.
-    Settled,
+    Clean,
+    /// The last response left nothing to report. The partition stays in the list until a visit
+    /// removes it.
+    CleanListed,
     /// The next fetch visits the partition.
     Due,
-    /// The next fetch visits the partition, whatever the response in progress reports.
+    /// The partition was marked after the last visit. The next fetch visits it, since the pending
+    /// response may not include the change.
     Marked,
 }
 
-impl Tracked {
+impl TrackingState {
     /// Whether the next fetch visits the partition.
     pub(super) const fn is_due(self) -> bool {
         matches!(self, Self::Due | Self::Marked)
@@ -45,30 +47,31 @@ impl Tracked {
 /// The partitions of a session that its next response may have to include.
 #[derive(Clone, Debug)]
 pub(super) struct VisitList {
-    /// The slots of all partitions that are not quiet, without duplicates. Some slots may have been
-    /// freed since they were added. After a visit the slots are in the order of the session.
+    /// The slots of all partitions that are not `Clean`, without duplicates. Some slots may have
+    /// been freed since they were added. After a visit the slots are in the order of the session.
     slots: Vec<u32>,
-    /// `Due` or `Marked` if the next fetch visits all partitions, listed or not; else `Quiet`.
-    all: Tracked,
-    /// The time of the last request that skipped all partitions that are now quiet.
-    quiet_at: Option<Monotonic>,
+    /// `Due` or `Marked` if the next fetch visits all partitions, listed or not; else `Clean`.
+    full_visit: TrackingState,
+    /// The time of the last request that skipped the clean partitions. `None` until there is such a
+    /// request, and after the response to a full visit. The public API calls it `quiet_at`.
+    last_skipped_at: Option<Monotonic>,
     /// The number of calls to `FetchCache::mark_all` that this session has observed.
-    marked_all: u64,
+    mark_all_count: u64,
 }
 
 impl VisitList {
     /// The list of a new session, whose first fetch visits everything.
-    pub(super) const fn new(marked_all: u64) -> Self {
-        Self { slots: Vec::new(), all: Tracked::Marked, quiet_at: None, marked_all }
+    pub(super) const fn new(mark_all_count: u64) -> Self {
+        Self { slots: Vec::new(), full_visit: TrackingState::Marked, last_skipped_at: None, mark_all_count }
     }
 
     /// Builds the list of an imported session from the partitions that are due in `table`.
-    pub(super) fn import(state: &SessionState, table: &PartitionTable, marked_all: u64) -> Self {
+    pub(super) fn import(state: &SessionState, table: &PartitionTable, mark_all_count: u64) -> Self {
         Self {
-            slots: due(table).collect(),
-            all: if state.visits_all { Tracked::Marked } else { Tracked::Quiet },
-            quiet_at: state.quiet_at,
-            marked_all,
+            slots: due_slots(table).collect(),
+            full_visit: if state.visits_all { TrackingState::Marked } else { TrackingState::Clean },
+            last_skipped_at: state.quiet_at,
+            mark_all_count,
         }
     }
 
@@ -77,71 +80,70 @@ impl VisitList {
         2 * table.entries.len() * size_of::<u32>()
     }
 
-    /// Whether the next fetch visits all partitions. `marked_all` is the number of calls to
+    /// Whether the next fetch visits all partitions. `mark_all_count` is the number of calls to
     /// `FetchCache::mark_all`.
-    pub(super) const fn is_all(&self, marked_all: u64) -> bool {
-        self.all.is_due() || self.marked_all != marked_all
+    pub(super) const fn is_full_visit(&self, mark_all_count: u64) -> bool {
+        self.full_visit.is_due() || self.mark_all_count != mark_all_count
     }
 
-    pub(super) const fn quiet_at(&self) -> Option<Monotonic> {
-        self.quiet_at
+    pub(super) const fn last_skipped_at(&self) -> Option<Monotonic> {
+        self.last_skipped_at
     }
 
     /// Makes the next fetch visit all partitions.
     pub(super) const fn mark_all(&mut self) {
-        self.all = Tracked::Marked;
+        self.full_visit = TrackingState::Marked;
     }
 
-    const fn observe(&mut self, marked_all: u64) {
-        if self.marked_all != marked_all {
-            self.marked_all = marked_all;
+    const fn sync_mark_all(&mut self, mark_all_count: u64) {
+        if self.mark_all_count != mark_all_count {
+            self.mark_all_count = mark_all_count;
             self.mark_all();
         }
     }
 
     /// Rebuilds the list after the partitions got new slots. Must not be called between a visit and
     /// its response.
-    pub(super) fn renumber(&mut self, table: &PartitionTable) {
-        self.slots = due(table).collect();
+    pub(super) fn rebuild(&mut self, table: &PartitionTable) {
+        self.slots = due_slots(table).collect();
     }
 
-    /// Marks a partition. If it was quiet until now, returns the time of the last request during
-    /// which it was quiet.
+    /// Marks a partition. If it was `Clean`, returns the time of the last request that skipped it.
     #[inline]
     pub(super) fn mark(&mut self, slot: Slot, entry: &mut Entry) -> Option<Monotonic> {
-        let was_quiet = entry.tracked() == Tracked::Quiet;
-        entry.set_tracked(Tracked::Marked);
-        if !was_quiet {
+        let was_clean = entry.state() == TrackingState::Clean;
+        entry.set_state(TrackingState::Marked);
+        if !was_clean {
             return None;
         }
         self.slots.push(slot.0);
-        self.quiet_at
+        self.last_skipped_at
     }
 
-    /// Returns the partitions to visit, in the order of the session. `accepted` is the time at
+    /// Returns the partitions to visit, in the order of the session. `accepted_at` is the time at
     /// which the session accepted the request.
     pub(super) fn visit<'a>(
         &'a mut self,
         table: &'a mut PartitionTable,
-        accepted: Monotonic,
-        marked_all: u64,
+        accepted_at: Monotonic,
+        mark_all_count: u64,
     ) -> Visit<'a> {
-        self.observe(marked_all);
-        if self.all.is_due() {
+        self.sync_mark_all(mark_all_count);
+        if self.full_visit.is_due() {
             return self.visit_all(table);
         }
-        self.quiet_at = Some(accepted);
+        self.last_skipped_at = Some(accepted_at);
         if self.slots.is_empty() { Visit::nothing() } else { self.visit_listed(table) }
     }
 
     #[inline(never)]
     fn visit_all<'a>(&mut self, table: &'a mut PartitionTable) -> Visit<'a> {
-        self.all = Tracked::Due;
+        self.full_visit = TrackingState::Due;
         for &slot in &self.slots {
             if let Some(entry) = table.entries.get_mut(slot as usize)
-                && entry.tracked() == Tracked::Marked
+                && entry.state() == TrackingState::Marked
             {
-                entry.set_tracked(Tracked::Due);
+                entry.set_state(TrackingState::Due);
             }
         }
         Visit::all(table)
@@ -152,8 +154,8 @@ impl VisitList {
         let (mut is_sorted, mut last) = (true, 0);
         self.slots.retain(|&slot| {
             let Some(entry) = table.entries.get_mut(slot as usize) else { return false };
-            let is_due = entry.is_live() && entry.tracked().is_due();
-            entry.set_tracked(if is_due { Tracked::Due } else { Tracked::Quiet });
+            let is_due = entry.is_live() && entry.state().is_due();
+            entry.set_state(if is_due { TrackingState::Due } else { TrackingState::Clean });
             if is_due {
                 let rank = table.order.rank(entry.position);
                 is_sorted &= last <= rank;
@@ -173,22 +175,22 @@ impl VisitList {
         &mut self,
         table: &mut PartitionTable,
         reads: &mut [PartitionRead],
-        marked_all: u64,
+        mark_all_count: u64,
     ) -> usize {
-        self.observe(marked_all);
-        match self.all {
+        self.sync_mark_all(mark_all_count);
+        match self.full_visit {
             // The next fetch visits all partitions anyway.
-            Tracked::Marked => table.report_untracked(reads),
-            Tracked::Due => {
+            TrackingState::Marked => table.report_untracked(reads),
+            TrackingState::Due => {
                 let live = table.entries.iter_mut().filter(|entry| entry.is_live());
-                for entry in live.filter(|entry| !entry.tracked().is_due()) {
-                    entry.set_tracked(Tracked::Due);
+                for entry in live.filter(|entry| !entry.state().is_due()) {
+                    entry.set_state(TrackingState::Due);
                 }
                 let repeated = self.report_listed(table, reads);
-                self.settle_all(table);
+                self.rebuild_after_full_visit(table);
                 repeated
             }
-            Tracked::Quiet | Tracked::Settled => self.report_listed(table, reads),
+            TrackingState::Clean | TrackingState::CleanListed => self.report_listed(table, reads),
         }
     }
 
@@ -198,40 +200,40 @@ impl VisitList {
                 return;
             }
             let has_more = retention(entry.reported, read).is_some();
-            if has_more == entry.tracked().is_due() {
+            if has_more == entry.state().is_due() {
                 return;
             }
-            match entry.tracked() {
-                Tracked::Quiet => {
+            match entry.state() {
+                TrackingState::Clean => {
                     self.slots.push(read.slot().0);
-                    entry.set_tracked(Tracked::Due);
+                    entry.set_state(TrackingState::Due);
                 }
-                Tracked::Settled => entry.set_tracked(Tracked::Due),
-                Tracked::Due => entry.set_tracked(Tracked::Settled),
-                Tracked::Marked => {}
+                TrackingState::CleanListed => entry.set_state(TrackingState::Due),
+                TrackingState::Due => entry.set_state(TrackingState::CleanListed),
+                TrackingState::Marked => {}
             }
         })
     }
 
     /// Rebuilds the list from the due partitions, after the response to a visit of all partitions.
-    /// No partition was quiet during that request.
-    fn settle_all(&mut self, table: &mut PartitionTable) {
-        self.all = Tracked::Quiet;
-        self.quiet_at = None;
+    /// That request skipped no partition.
+    fn rebuild_after_full_visit(&mut self, table: &mut PartitionTable) {
+        self.full_visit = TrackingState::Clean;
+        self.last_skipped_at = None;
         self.slots.clear();
         for (slot, entry) in table.entries.iter_mut().enumerate() {
-            if entry.is_live() && entry.tracked().is_due() {
+            if entry.is_live() && entry.state().is_due() {
                 self.slots.push(as_u32(slot));
             } else {
-                entry.set_tracked(Tracked::Quiet);
+                entry.set_state(TrackingState::Clean);
             }
         }
     }
 }
 
 /// The slots of the partitions that the next fetch visits.
-fn due(table: &PartitionTable) -> impl Iterator<Item = u32> {
+fn due_slots(table: &PartitionTable) -> impl Iterator<Item = u32> {
     let entries = table.entries.iter().enumerate();
-    let due = entries.filter(|(_, entry)| entry.is_live() && entry.tracked().is_due());
+    let due = entries.filter(|(_, entry)| entry.is_live() && entry.state().is_due());
     due.map(|(slot, _)| as_u32(slot))
 }

@@ -71,9 +71,9 @@ impl Append {
     }
 
     /// The staged copies of the changed producers, if there is more than one batch.
-    pub(super) fn stage(&self) -> Option<&Stage> {
+    pub(super) fn buffer(&self) -> Option<&StagingBuffer> {
         match &self.staged {
-            Staged::Many(stage) => Some(stage),
+            Staged::Many(buffer) => Some(buffer),
             Staged::Nothing | Staged::One(_) => None,
         }
     }
@@ -114,8 +114,8 @@ impl<'a> HeldAppend<'a> {
     /// [`ProducerAppendError`].
     pub fn push(&mut self, batch: &ProducerBatch) -> Result<ProducerVerdict, ProducerAppendError> {
         if matches!(self.append.staged, Staged::One(_)) {
-            let stage = self.states.spare_stage.take().unwrap_or_default();
-            self.states.stage(&mut self.append, stage);
+            let buffer = self.states.spare_buffer.take().unwrap_or_default();
+            self.states.move_to_buffer(&mut self.append, buffer);
         }
         self.states.push(&mut self.append, batch)
     }
@@ -139,7 +139,7 @@ pub(super) enum Staged {
     /// One batch, the usual case, is applied in place.
     One(PackedBatch),
     /// Several batches are applied to copies of the entries.
-    Many(Box<Stage>),
+    Many(Box<StagingBuffer>),
 }
 
 /// An accepted batch. It is packed to keep `Append` small, since `commit` takes the append by
@@ -155,13 +155,13 @@ pub(super) struct PackedBatch {
     timestamp: i64,
     /// Data: the base sequence. Marker: the coordinator epoch.
     sequence_or_epoch: i32,
-    /// The slot of the producer, or [`NEW`].
+    /// The slot of the producer, or [`NO_SLOT`].
     slot: u32,
     epoch: i16,
     kind: Kind,
     position: Option<Position>,
     /// The guard of the verification that this batch completes.
-    pub(super) verified: Option<Guard>,
+    pub(super) verification_guard: Option<Guard>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -169,15 +169,15 @@ enum Kind {
     Plain,
     Transactional,
     Marker(MarkerKind),
-    Emptied,
+    EmptiedMarker,
 }
 
 /// The slot of an unknown producer.
-const NEW: u32 = u32::MAX;
+const NO_SLOT: u32 = u32::MAX;
 
 impl PackedBatch {
     #[inline]
-    pub(super) fn new(batch: &ProducerBatch, slot: Option<u32>, verified: Option<Guard>) -> Self {
+    pub(super) fn new(batch: &ProducerBatch, slot: Option<u32>, verification_guard: Option<Guard>) -> Self {
         let (kind, sequence_or_epoch, timestamp) = match batch.content {
             Content::Data { base_sequence, max_timestamp, is_transactional: false } => {
                 (Kind::Plain, base_sequence, max_timestamp)
@@ -188,7 +188,7 @@ impl PackedBatch {
             Content::Marker(EndMarker { kind, coordinator_epoch, timestamp }) => {
                 (Kind::Marker(kind), coordinator_epoch, timestamp)
             }
-            Content::EmptiedMarker { max_timestamp } => (Kind::Emptied, 0, max_timestamp),
+            Content::EmptiedMarker { max_timestamp } => (Kind::EmptiedMarker, 0, max_timestamp),
         };
         Self {
             producer_id: batch.producer_id,
@@ -196,18 +196,18 @@ impl PackedBatch {
             last_offset: batch.last_offset,
             timestamp: timestamp.as_millis(),
             sequence_or_epoch,
-            slot: slot.unwrap_or(NEW),
+            slot: slot.unwrap_or(NO_SLOT),
             epoch: batch.producer_epoch,
             kind,
             position: if matches!(kind, Kind::Transactional) { batch.position } else { None },
-            verified,
+            verification_guard,
         }
     }
 
     /// The slot of the producer; `None` if it is new.
     #[inline]
     pub(super) fn slot(&self) -> Option<u32> {
-        if self.slot == NEW { None } else { Some(self.slot) }
+        if self.slot == NO_SLOT { None } else { Some(self.slot) }
     }
 
     #[inline]
@@ -232,7 +232,7 @@ impl PackedBatch {
                     coordinator_epoch: sequence_or_epoch,
                     timestamp,
                 }),
-                Kind::Emptied => Content::EmptiedMarker { max_timestamp: timestamp },
+                Kind::EmptiedMarker => Content::EmptiedMarker { max_timestamp: timestamp },
             },
             position: self.position,
         }
@@ -241,14 +241,14 @@ impl PackedBatch {
 
 /// Copies of the producers that an append of several batches changes.
 #[derive(Debug, Default)]
-pub(super) struct Stage {
+pub(super) struct StagingBuffer {
     pub(super) producers: Vec<StagedProducer>,
     /// Each producer's index in `producers`.
     by_id: HashMap<i64, usize, FixedState>,
     /// The number of new producers in `producers`.
-    pub(super) new: usize,
+    pub(super) new_producers: usize,
     /// The change in the number of existing producers that have an open transaction.
-    pub(super) open: isize,
+    pub(super) open_delta: isize,
     pub(super) started: Vec<OngoingTransaction>,
     pub(super) completed: Vec<CompletedTransaction>,
 }
@@ -259,13 +259,13 @@ pub(super) struct StagedProducer {
     pub(super) slot: Option<u32>,
     pub(super) entry: ProducerEntry,
     /// The guard of the verification that the append completes.
-    pub(super) verified: Option<Guard>,
+    pub(super) verification_guard: Option<Guard>,
 }
 
-/// The capacity of a list that a [`Stage`] keeps for the next append.
+/// The capacity of a list that a [`StagingBuffer`] keeps for the next append.
 const RETAINED_CAPACITY: usize = 1024;
 
-impl Stage {
+impl StagingBuffer {
     /// The staged copy of a producer.
     pub(super) fn find(&self, producer_id: i64) -> Option<&StagedProducer> {
         self.producers.get(*self.by_id.get(&producer_id)?)
@@ -274,39 +274,39 @@ impl Stage {
     /// Applies a batch to the staged copy of its producer. `committed` is the producer's entry
     /// before the append.
     pub(super) fn push(&mut self, packed: &PackedBatch, committed: &ProducerEntry) {
-        let (id, batch, slot, verified) =
-            (packed.producer_id, packed.batch(), packed.slot(), packed.verified);
+        let (id, batch, slot, verification_guard) =
+            (packed.producer_id, packed.batch(), packed.slot(), packed.verification_guard);
         let at = *self.by_id.entry(id).or_insert_with(|| {
-            self.producers.push(StagedProducer { id, slot, entry: *committed, verified: None });
-            self.new += usize::from(slot.is_none());
+            self.producers.push(StagedProducer { id, slot, entry: *committed, verification_guard: None });
+            self.new_producers += usize::from(slot.is_none());
             self.producers.len() - 1
         });
         let Some(producer) = self.producers.get_mut(at) else {
             return;
         };
-        producer.verified = verified.or(producer.verified);
-        producer.entry.restage(&batch, committed);
+        producer.verification_guard = verification_guard.or(producer.verification_guard);
+        producer.entry.stage_epoch(&batch, committed);
         let is_known = isize::from(producer.slot.is_some());
         match producer.entry.apply(&batch) {
             TransactionChange::Unchanged => {}
             TransactionChange::Started => {
-                self.open += is_known;
+                self.open_delta += is_known;
                 self.started.push(OngoingTransaction::started(&batch));
             }
             TransactionChange::Completed(completed) => {
-                self.open -= is_known;
+                self.open_delta -= is_known;
                 self.completed.push(completed);
             }
         }
     }
 
-    /// Clears the stage for the next append.
+    /// Clears the buffer for the next append.
     pub(super) fn clear(&mut self) {
         self.producers.clear();
         self.producers.shrink_to(RETAINED_CAPACITY);
         self.by_id.clear();
         self.by_id.shrink_to(RETAINED_CAPACITY);
-        (self.new, self.open) = (0, 0);
+        (self.new_producers, self.open_delta) = (0, 0);
         self.started.clear();
         self.started.shrink_to(RETAINED_CAPACITY);
         self.completed.clear();

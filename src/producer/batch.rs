@@ -3,7 +3,7 @@
 use core::cmp::Ordering;
 
 use crate::codec::{
-    BATCH_HEADER_SIZE, BatchHeader, Fixed, Reader, Record, RecordBatch, RecordBatchError, seal,
+    BATCH_HEADER_SIZE, BatchHeader, FixedWriter, Reader, Record, RecordBatch, RecordBatchError, set_length_and_crc,
 };
 use crate::time::Timestamp;
 
@@ -145,7 +145,7 @@ pub const MAX_SEQUENCE: i32 = i32::MAX;
 /// offset commit.
 pub const NO_SEQUENCE: i32 = -1;
 
-/// The sequence `by` records after `sequence`, for a `by` of 0 and above. Never panics.
+/// The sequence `delta` records after `sequence`, for a `delta` of 0 and above. Never panics.
 ///
 /// ```
 /// use kafka_coordination::producer::{MAX_SEQUENCE, increment};
@@ -153,15 +153,15 @@ pub const NO_SEQUENCE: i32 = -1;
 /// assert_eq!(increment(5, 5), 10);
 /// assert_eq!(increment(MAX_SEQUENCE - 10, 20), 9);
 /// ```
-pub const fn increment(sequence: i32, by: i32) -> i32 {
-    sequence.wrapping_add(by) & MAX_SEQUENCE
+pub const fn increment(sequence: i32, delta: i32) -> i32 {
+    sequence.wrapping_add(delta) & MAX_SEQUENCE
 }
 
-/// The sequence `by` records before `sequence`, for a `by` of 0 and above. Never panics.
+/// The sequence `delta` records before `sequence`, for a `delta` of 0 and above. Never panics.
 ///
 /// `decrement(-1, 0)` is 2147483647, as in Kafka. No validation depends on it.
-pub const fn decrement(sequence: i32, by: i32) -> i32 {
-    sequence.wrapping_sub(by) & MAX_SEQUENCE
+pub const fn decrement(sequence: i32, delta: i32) -> i32 {
+    sequence.wrapping_sub(delta) & MAX_SEQUENCE
 }
 
 /// The sequence of the last record of a batch; -1 if the records have none.
@@ -330,7 +330,7 @@ pub fn encode_marker(
     };
     // A length of 0 to 63 as a varint.
     let varint = |length: u8| [length << 1];
-    let mut bytes = Fixed::new()
+    let mut bytes = FixedWriter::new()
         .put(header.to_bytes())
         .put(varint(16))
         .put([0, 0, 0]) // attributes, timestamp delta, offset delta
@@ -342,6 +342,6 @@ pub fn encode_marker(
         .put(marker.coordinator_epoch.to_be_bytes())
         .put([0]) // headers count
         .bytes();
-    seal(&mut bytes);
+    set_length_and_crc(&mut bytes);
     bytes
 }

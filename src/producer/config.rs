@@ -145,12 +145,12 @@ impl ProducerConfig {
     ///
     /// The ids are kept until `next_forgotten` returns them, and take 8 bytes each.
     #[must_use]
-    pub const fn with_forgotten_named(mut self, named: bool) -> Self {
-        self.reports_removed_ids = named;
+    pub const fn with_forgotten_named(mut self, enabled: bool) -> Self {
+        self.reports_removed_ids = enabled;
         self
     }
 
-    /// Sets the guard of the first verification. 1 by default.
+    /// Sets the initial value of the verification guard counter. 1 by default.
     ///
     /// A host that replaces the state of a partition while verifications are in progress sets a
     /// guard that the old state never issued. Kafka has one counter for all partitions of a

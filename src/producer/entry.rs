@@ -187,7 +187,7 @@ impl ProducerEntry {
     /// epoch. The cached batches of `committed` are then restored, as in Kafka, which merges the
     /// staged entry into the committed entry. This happens only on a follower whose leader had lost
     /// its producer state.
-    pub(super) fn restage(&mut self, batch: &ProducerBatch, committed: &Self) {
+    pub(super) fn stage_epoch(&mut self, batch: &ProducerBatch, committed: &Self) {
         let is_emptied = matches!(batch.content, Content::EmptiedMarker { .. });
         if self.epoch != batch.producer_epoch && !is_emptied {
             self.set_epoch(batch.producer_epoch);
@@ -250,7 +250,7 @@ impl ProducerEntry {
         put_varlong(self.last_timestamp.as_millis(), &mut out);
         put_varlong(self.transaction, &mut out);
         put_varlong(self.window.len.into(), &mut out);
-        let mut previous = self.before_window();
+        let mut previous = self.delta_base();
         for batch in self.window.iter() {
             // Each field is delta-encoded against its expected value, which usually takes one byte.
             let expected = previous.next(batch.offset_delta);
@@ -290,7 +290,7 @@ impl ProducerEntry {
             let (field, value) = ("number of batches", batches);
             return Err(ProducerEntryError::Value { field, value });
         }
-        let mut previous = entry.before_window();
+        let mut previous = entry.delta_base();
         for _ in 0..batches {
             let offset_delta = checked_field(reader.varlong("offset delta")?, "offset delta", 0)?;
             let expected = previous.next(offset_delta);
@@ -313,7 +313,7 @@ impl ProducerEntry {
     }
 
     /// The base against which the first batch of the window is delta-encoded.
-    const fn before_window(&self) -> CachedBatch {
+    const fn delta_base(&self) -> CachedBatch {
         CachedBatch {
             last_sequence: -1,
             last_offset: -1,
@@ -323,13 +323,13 @@ impl ProducerEntry {
     }
 }
 
-/// Converts a field's value, checking that it fits `T` and is at least `least`.
+/// Converts a field's value, checking that it fits `T` and is at least `min`.
 fn checked_field<T: TryFrom<i64> + PartialOrd + Copy>(
     value: i64,
     field: &'static str,
-    least: T,
+    min: T,
 ) -> Result<T, ProducerEntryError> {
-    let number = T::try_from(value).ok().filter(|number| *number >= least);
+    let number = T::try_from(value).ok().filter(|number| *number >= min);
     number.ok_or(ProducerEntryError::Value { field, value })
 }
 
@@ -391,12 +391,12 @@ pub struct BatchWindow {
     next: u8,
     len: u8,
     offset_deltas: [i32; WINDOW],
-    ends: [End; WINDOW],
+    ends: [BatchEnd; WINDOW],
 }
 
 /// The end of a batch: its last offset, and its timestamp in ms.
 #[derive(Clone, Copy)]
-struct End {
+struct BatchEnd {
     offset: i64,
     timestamp: i64,
 }
@@ -408,7 +408,7 @@ impl BatchWindow {
         next: 0,
         len: 0,
         offset_deltas: [0; WINDOW],
-        ends: [End { offset: 0, timestamp: 0 }; WINDOW],
+        ends: [BatchEnd { offset: 0, timestamp: 0 }; WINDOW],
     };
 
     /// The number of batches, 0 to 5.
@@ -432,7 +432,7 @@ impl BatchWindow {
         }
         // Read `ends` at all positions, and mask out the positions that do not match. The CPU then
         // loads their cache lines in parallel, before the match is known.
-        let (mut matches, mut end) = (0_u32, End { offset: 0, timestamp: 0 });
+        let (mut matches, mut end) = (0_u32, BatchEnd { offset: 0, timestamp: 0 });
         for position in 0..WINDOW {
             if let (Some(&last), Some(it)) =
                 (self.last_sequences.get(position), self.ends.get(position))
@@ -498,7 +498,7 @@ impl BatchWindow {
         if let (Some(sequence), Some(delta), Some(end)) = fields {
             *sequence = batch.last_sequence;
             *delta = batch.offset_delta;
-            *end = End { offset: batch.last_offset, timestamp: batch.timestamp.as_millis() };
+            *end = BatchEnd { offset: batch.last_offset, timestamp: batch.timestamp.as_millis() };
         }
         self.next = if at + 1 == WINDOW { 0 } else { self.next + 1 };
         if self.len() < WINDOW {

@@ -6,7 +6,7 @@ use core::cmp::Reverse;
 use tracing::debug;
 
 use super::states::ProducerStates;
-use super::table::{NEVER, ProducerTable};
+use super::table::{NEVER_EXPIRES, ProducerTable};
 use crate::time::Timestamp;
 
 /// The number of producers evicted at once is the limit divided by this value.
@@ -25,22 +25,22 @@ impl ProducerStates {
     #[doc(alias = "removeExpiredProducers")]
     pub fn expire(&mut self, now: Timestamp) -> usize {
         self.verifications.expire(self.config.expiration_ms, now);
-        let Some(last) = self.last_expired(now) else {
+        let Some(last) = self.expiry_cutoff(now) else {
             return 0;
         };
-        let is_due = |stamp| stamp <= last;
-        let due = self.table.count(is_due);
-        if due > 0 {
-            debug!(count = due, "producers expired");
+        let is_expired = |timestamp| timestamp <= last;
+        let expired = self.table.count_where(is_expired);
+        if expired > 0 {
+            debug!(count = expired, "producers expired");
             if self.config.reports_removed_ids {
-                self.forgotten.extend(self.table.due(is_due));
+                self.removed_ids.extend(self.table.ids_where(is_expired));
             }
-            self.table.remove_due(is_due, due);
+            self.table.remove_where(is_expired, expired);
             self.revision += 1;
         }
         // The heap is rebuilt if the limit is reached again.
         self.eviction_heap = None;
-        due
+        expired
     }
 
     /// Returns the id of the next producer that was removed by expiration, eviction, truncation, or
@@ -53,7 +53,7 @@ impl ProducerStates {
     /// [`ProducerConfig::with_forgotten_named`](super::ProducerConfig::with_forgotten_named) is
     /// set.
     pub fn next_forgotten(&mut self) -> Option<i64> {
-        while let Some(producer_id) = self.forgotten.pop() {
+        while let Some(producer_id) = self.removed_ids.pop() {
             if self.table.find(producer_id).is_none() {
                 return Some(producer_id);
             }
@@ -62,9 +62,9 @@ impl ProducerStates {
     }
 
     /// The highest timestamp that has expired; `None` if the subtraction underflows.
-    pub(super) fn last_expired(&self, now: Timestamp) -> Option<i64> {
+    pub(super) fn expiry_cutoff(&self, now: Timestamp) -> Option<i64> {
         let last = now.as_millis().checked_sub(self.config.expiration_ms)?;
-        Some(last.min(NEVER - 1))
+        Some(last.min(NEVER_EXPIRES - 1))
     }
 
     /// The number of producers over the limit after `new` producers are added.
@@ -75,7 +75,7 @@ impl ProducerStates {
 
     /// Evicts at least enough producers to fit `new` more, unless too few producers can be evicted.
     /// Amortised O(log n) per producer, however many transactions are open.
-    pub(super) fn make_room(&mut self, new: usize) {
+    pub(super) fn evict_for(&mut self, new: usize) {
         let excess = self.excess(new);
         if excess == 0 {
             return;
@@ -88,7 +88,7 @@ impl ProducerStates {
             && let Some(slot) = eviction_heap.next(table)
         {
             if self.config.reports_removed_ids {
-                self.forgotten.extend(table.id(slot));
+                self.removed_ids.extend(table.id(slot));
             }
             table.remove(slot);
             count += 1;
@@ -99,14 +99,14 @@ impl ProducerStates {
         }
     }
 
-    /// Records a change of a producer's timestamp in the eviction heap. `previous` is [`NEVER`] for
-    /// a new producer.
+    /// Records a change of a producer's timestamp in the eviction heap. `previous` is
+    /// [`NEVER_EXPIRES`] for a new producer.
     #[inline]
-    pub(super) fn track_timestamp(&mut self, producer_id: i64, previous: i64, stamp: i64) {
+    pub(super) fn track_timestamp(&mut self, producer_id: i64, previous: i64, timestamp: i64) {
         if let Some(eviction_heap) = &mut self.eviction_heap
-            && stamp < previous
+            && timestamp < previous
         {
-            eviction_heap.push(producer_id, stamp, &self.table);
+            eviction_heap.push(producer_id, timestamp, &self.table);
         }
     }
 }
@@ -130,14 +130,14 @@ impl EvictionHeap {
 
     /// Builds the heap of all producers that can expire. O(n).
     pub(super) fn of(table: &ProducerTable) -> Self {
-        let can_expire = |&(_, stamp): &(i64, i64)| stamp < NEVER;
-        let entries = { table.stamps() }.filter(can_expire).map(|(id, stamp)| Reverse((stamp, id)));
+        let can_expire = |&(_, timestamp): &(i64, i64)| timestamp < NEVER_EXPIRES;
+        let entries = { table.timestamps() }.filter(can_expire).map(|(id, timestamp)| Reverse((timestamp, id)));
         Self { entries: entries.collect() }
     }
 
     /// Pushes a producer that is new, or whose timestamp decreased. Amortised O(log n).
-    pub(super) fn push(&mut self, producer_id: i64, stamp: i64, table: &ProducerTable) {
-        self.entries.push(Reverse((stamp, producer_id)));
+    pub(super) fn push(&mut self, producer_id: i64, timestamp: i64, table: &ProducerTable) {
+        self.entries.push(Reverse((timestamp, producer_id)));
         if self.entries.len() > 2 * table.len() + Self::MIN_ENTRIES {
             *self = Self::of(table);
         }
@@ -149,21 +149,22 @@ impl EvictionHeap {
         // If many entries are outdated, rebuilding the heap is cheaper than correcting them.
         let mut corrections = table.len() / 16 + Self::MIN_ENTRIES;
         loop {
-            let Reverse((heap_stamp, id)) = *self.entries.peek()?;
+            let Reverse((heap_timestamp, id)) = *self.entries.peek()?;
             let slot = table.find(id);
-            match slot.and_then(|slot| table.stamp(slot)) {
-                Some(stamp) if heap_stamp < stamp && stamp < NEVER => {
+            match slot.and_then(|slot| table.timestamp(slot)) {
+                Some(timestamp) if heap_timestamp < timestamp && timestamp < NEVER_EXPIRES => {
                     if let Some(mut first) = self.entries.peek_mut() {
-                        *first = Reverse((stamp, id));
+                        *first = Reverse((timestamp, id));
                     }
                 }
-                stamp => {
+                timestamp => {
                     self.entries.pop();
-                    if stamp == Some(heap_stamp) {
+                    if timestamp == Some(heap_timestamp) {
                         return slot;
                     }
                     // The producer was removed, or has an open transaction. When the transaction
-                    // ends, the timestamp decreases from `NEVER` and the producer is pushed again.
+                    // ends, the timestamp decreases from `NEVER_EXPIRES` and the producer is pushed
+                    // again.
                 }
             }
             corrections = corrections.saturating_sub(1);

@@ -124,8 +124,8 @@ impl ProducerStates {
         let producers = slots.filter_map(|slot| {
             let (producer_id, entry) = (self.table.id(slot)?, *self.table.entry(slot)?);
             let is_open = entry.current_transaction().is_some();
-            let stamp = self.table.stamp(slot).filter(|_| by_append && !is_open);
-            let heard_of = stamp.map_or_else(|| entry.last_timestamp(), Timestamp::from_millis);
+            let timestamp = self.table.timestamp(slot).filter(|_| by_append && !is_open);
+            let heard_of = timestamp.map_or_else(|| entry.last_timestamp(), Timestamp::from_millis);
             Some(ProducerRow { producer_id, entry, heard_of })
         });
         let mut verifications: Vec<_> = { self.verifications.iter() }
@@ -147,7 +147,7 @@ impl ProducerStates {
     }
 
     /// Imports an exported state. O(n). Verification guards continue from the exported state, not
-    /// from the config's first guard.
+    /// from the initial value in the config.
     ///
     /// # Errors
     /// [`ProducerStateError`], if the state contradicts itself.
@@ -158,8 +158,8 @@ impl ProducerStates {
         state.check()?;
         let mut states = Self::new(config.with_first_guard(state.next_guard));
         for &ProducerRow { producer_id, entry, heard_of } in &state.producers {
-            let stamp = expiry_timestamp(&states.config, &entry, heard_of);
-            states.table.insert(producer_id, &entry, stamp);
+            let timestamp = expiry_timestamp(&states.config, &entry, heard_of);
+            states.table.insert(producer_id, &entry, timestamp);
         }
         for &transaction in &state.ongoing {
             states.transactions.start(transaction);
@@ -178,8 +178,8 @@ impl ProducerStates {
         }
         states.end_offset = state.end_offset;
         states.confirmed_end_offset = state.map_end_offset;
-        states.snapshots.list(state.snapshots.iter().copied());
-        states.snapshots.set_last(state.last_snapshot_offset);
+        states.snapshots.set_offsets(state.snapshots.iter().copied());
+        states.snapshots.set_last_taken(state.last_snapshot_offset);
         Ok(states)
     }
 }
@@ -201,7 +201,7 @@ impl ExportedProducers {
     }
 
     fn check_producers(&self) -> Result<(), ProducerStateError> {
-        let mut ids = set(self.producers.len());
+        let mut ids = new_set(self.producers.len());
         for &ProducerRow { producer_id, entry, .. } in &self.producers {
             let epoch = entry.epoch();
             if producer_id < 0 || epoch < -1 {
@@ -230,7 +230,7 @@ impl ExportedProducers {
                 return Err(ProducerStateError::Transaction { producer_id, first_offset });
             }
         }
-        let mut accounted = set(self.ongoing.len());
+        let mut accounted = new_set(self.ongoing.len());
         let mut account = |producer_id: i64, first_offset: i64| {
             let is_owner = owners.get(&first_offset) == Some(&producer_id);
             if is_owner && accounted.insert(first_offset) {
@@ -246,16 +246,16 @@ impl ExportedProducers {
         for ended in &self.unconfirmed {
             let &CompletedTransaction { producer_id, first_offset, last_offset, .. } = ended;
             account(producer_id, first_offset)?;
-            check_span(producer_id, first_offset, last_offset)?;
+            check_offset_range(producer_id, first_offset, last_offset)?;
         }
         let orphan = { self.ongoing.iter() }.find(|it| !accounted.contains(&it.first_offset));
         if let Some(&OngoingTransaction { first_offset, producer_id, .. }) = orphan {
             return Err(ProducerStateError::Transaction { producer_id, first_offset });
         }
-        let mut starts = set(self.unreplicated.len());
+        let mut starts = new_set(self.unreplicated.len());
         for it in &self.unreplicated {
             let &UnreplicatedTransaction { first_offset, producer_id, last_offset, .. } = it;
-            check_span(producer_id, first_offset, last_offset)?;
+            check_offset_range(producer_id, first_offset, last_offset)?;
             if owners.contains_key(&first_offset) || !starts.insert(first_offset) {
                 return Err(ProducerStateError::Transaction { producer_id, first_offset });
             }
@@ -264,7 +264,7 @@ impl ExportedProducers {
     }
 
     fn check_verifications(&self) -> Result<(), ProducerStateError> {
-        let (mut ids, mut guards) = (set(0), set(0));
+        let (mut ids, mut guards) = (new_set(0), new_set(0));
         for &(producer_id, verification) in &self.verifications {
             let guard = verification.guard();
             let number = guard.number();
@@ -280,7 +280,7 @@ impl ExportedProducers {
     }
 }
 
-const fn check_span(
+const fn check_offset_range(
     producer_id: i64,
     first_offset: i64,
     last_offset: i64,
@@ -291,7 +291,7 @@ const fn check_span(
     Err(ProducerStateError::Transaction { producer_id, first_offset })
 }
 
-fn set(capacity: usize) -> HashSet<i64, FixedState> {
+fn new_set(capacity: usize) -> HashSet<i64, FixedState> {
     HashSet::with_capacity_and_hasher(capacity, FixedState::default())
 }
 

@@ -45,13 +45,13 @@ impl Index {
 
     /// The position at which probing for a hash starts.
     #[inline]
-    fn home(&self, hash: u32) -> usize {
-        let home = (u64::from(hash) * self.buckets.len() as u64) >> u32::BITS;
-        usize::try_from(home).unwrap_or_default()
+    fn probe_start(&self, hash: u32) -> usize {
+        let probe_start = (u64::from(hash) * self.buckets.len() as u64) >> u32::BITS;
+        usize::try_from(probe_start).unwrap_or_default()
     }
 
     #[inline]
-    const fn after(&self, position: usize) -> usize {
+    const fn next_position(&self, position: usize) -> usize {
         if position + 1 == self.buckets.len() { 0 } else { position + 1 }
     }
 
@@ -68,13 +68,13 @@ impl Index {
         hash: u32,
         mut matches: impl FnMut(u32) -> bool,
     ) -> Result<(usize, u32), usize> {
-        let mut position = self.home(hash);
+        let mut position = self.probe_start(hash);
         // Terminates, since at least a quarter of the buckets are empty.
         while let Some(bucket) = self.buckets.get(position).filter(|it| it.slot != EMPTY.slot) {
             if bucket.hash == hash && matches(bucket.slot) {
                 return Ok((position, bucket.slot));
             }
-            position = self.after(position);
+            position = self.next_position(position);
         }
         Err(position)
     }
@@ -127,14 +127,14 @@ impl Index {
     pub(super) fn remove(&mut self, hash: u32, slot: u32) {
         let Ok((mut gap, _)) = self.probe(hash, |it| it == slot) else { return };
         self.len -= 1;
-        let mut position = self.after(gap);
+        let mut position = self.next_position(gap);
         while let Some(&bucket) = self.buckets.get(position).filter(|it| it.slot != EMPTY.slot) {
             // Backward shift: a bucket moves into the gap unless its probing starts after the gap.
-            if self.distance(self.home(bucket.hash), position) >= self.distance(gap, position) {
+            if self.distance(self.probe_start(bucket.hash), position) >= self.distance(gap, position) {
                 self.set(gap, bucket);
                 gap = position;
             }
-            position = self.after(position);
+            position = self.next_position(position);
         }
         self.set(gap, EMPTY);
     }
@@ -153,7 +153,7 @@ impl Index {
 }
 
 /// The number of elements per page. A power of two.
-const PAGE: usize = 4096;
+const PAGE_LEN: usize = 4096;
 
 /// A vector in pages, which grows without copying its elements.
 ///
@@ -166,34 +166,34 @@ pub(super) struct Pages<T> {
 
 impl<T: Copy> Pages<T> {
     pub(super) fn with_capacity(elements: usize) -> Self {
-        let full = elements / PAGE;
-        let mut pages: Vec<_> = (0..full).map(|_| Vec::with_capacity(PAGE)).collect();
-        if !elements.is_multiple_of(PAGE) {
-            pages.push(Vec::with_capacity(elements % PAGE));
+        let full = elements / PAGE_LEN;
+        let mut pages: Vec<_> = (0..full).map(|_| Vec::with_capacity(PAGE_LEN)).collect();
+        if !elements.is_multiple_of(PAGE_LEN) {
+            pages.push(Vec::with_capacity(elements % PAGE_LEN));
         }
         Self { pages }
     }
 
     #[inline]
     pub(super) fn get(&self, at: usize) -> Option<&T> {
-        self.pages.get(at / PAGE)?.get(at % PAGE)
+        self.pages.get(at / PAGE_LEN)?.get(at % PAGE_LEN)
     }
 
     #[inline]
     pub(super) fn get_mut(&mut self, at: usize) -> Option<&mut T> {
-        self.pages.get_mut(at / PAGE)?.get_mut(at % PAGE)
+        self.pages.get_mut(at / PAGE_LEN)?.get_mut(at % PAGE_LEN)
     }
 
     /// Appends an element. `len` is the current number of elements.
     #[inline]
     pub(super) fn push(&mut self, len: usize, element: T) {
-        let page = len / PAGE;
+        let page = len / PAGE_LEN;
         if page == self.pages.len() {
             self.pages.push(Vec::new());
         }
         if let Some(page) = self.pages.get_mut(page) {
             if page.len() == page.capacity() {
-                page.reserve_exact((len / 8).max(4).min(PAGE - page.len()));
+                page.reserve_exact((len / 8).max(4).min(PAGE_LEN - page.len()));
             }
             page.push(element);
         }
@@ -201,9 +201,9 @@ impl<T: Copy> Pages<T> {
 
     /// Drops all elements from index `len` on, and the pages that are then empty.
     pub(super) fn truncate(&mut self, len: usize) {
-        self.pages.truncate(len.div_ceil(PAGE));
-        if let Some(page) = self.pages.get_mut(len / PAGE) {
-            page.truncate(len % PAGE);
+        self.pages.truncate(len.div_ceil(PAGE_LEN));
+        if let Some(page) = self.pages.get_mut(len / PAGE_LEN) {
+            page.truncate(len % PAGE_LEN);
         }
     }
 }

@@ -133,10 +133,10 @@ pub fn judge(
     match batch.content {
         Content::Data { base_sequence, is_transactional, .. } => {
             let data = Data { base_sequence, offset_delta, is_transactional };
-            judge_data(entry, batch, data, circumstances)
+            validate_data(entry, batch, data, circumstances)
         }
-        Content::Marker(marker) => judge_marker(entry, batch, Some(marker), circumstances),
-        Content::EmptiedMarker { .. } => judge_marker(entry, batch, None, circumstances),
+        Content::Marker(marker) => validate_marker(entry, batch, Some(marker), circumstances),
+        Content::EmptiedMarker { .. } => validate_marker(entry, batch, None, circumstances),
     }
 }
 
@@ -145,7 +145,7 @@ pub fn judge(
 ///
 /// Valid only while no verification of the producer is pending.
 #[inline]
-pub(super) fn judge_fast_path(
+pub(super) fn validate_fast_path(
     entry: &ProducerEntry,
     batch: &ProducerBatch,
 ) -> Option<ProducerVerdict> {
@@ -172,7 +172,7 @@ struct Data {
 }
 
 #[inline]
-fn judge_data(
+fn validate_data(
     entry: &ProducerEntry,
     batch: &ProducerBatch,
     data: Data,
@@ -219,11 +219,11 @@ fn check_sequence_and_epoch_range(
     origin: Origin,
 ) -> Result<(), ProducerAppendError> {
     let &ProducerBatch { producer_id, producer_epoch: epoch, .. } = batch;
-    let least = if origin == Origin::Client { (0, 0) } else { (NO_SEQUENCE, NO_EPOCH) };
-    if base_sequence < least.0 {
+    let min = if origin == Origin::Client { (0, 0) } else { (NO_SEQUENCE, NO_EPOCH) };
+    if base_sequence < min.0 {
         return Err(ProducerAppendError::Sequence { producer_id, base_sequence });
     }
-    if epoch < least.1 {
+    if epoch < min.1 {
         return Err(ProducerAppendError::Epoch { producer_id, epoch });
     }
     Ok(())
@@ -300,7 +300,7 @@ fn check_transaction(
     let Some(first_offset) = entry.current_transaction() else {
         return Ok(());
     };
-    let refusal = if !data.is_transactional {
+    let error = if !data.is_transactional {
         ProducerAppendError::OutsideTransaction { producer_id, first_offset }
     } else if epoch > entry.epoch() {
         ProducerAppendError::EpochInTransaction { producer_id, epoch, current: entry.epoch() }
@@ -308,13 +308,13 @@ fn check_transaction(
         return Ok(());
     };
     if origin == Origin::Replication {
-        debug!(producer_id, %refusal, "replicated all the same");
+        debug!(producer_id, refusal = %error, "replicated all the same");
         return Ok(());
     }
-    Err(refusal)
+    Err(error)
 }
 
-fn judge_marker(
+fn validate_marker(
     entry: &ProducerEntry,
     batch: &ProducerBatch,
     marker: Option<EndMarker>,
@@ -348,8 +348,8 @@ fn judge_marker(
         Ok(())
     });
     match verdict {
-        Err(refusal) if circumstances.origin == Origin::Replication => {
-            debug!(producer_id, %refusal, "replicated all the same");
+        Err(error) if circumstances.origin == Origin::Replication => {
+            debug!(producer_id, refusal = %error, "replicated all the same");
             Ok(ProducerVerdict::New)
         }
         verdict => verdict.map(|()| ProducerVerdict::New),

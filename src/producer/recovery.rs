@@ -119,7 +119,7 @@ impl ProducerStates {
     /// Sets the known snapshots to the offsets of the files in the log's directory.
     /// [`snapshot_offset`](super::snapshot_offset) parses them from the file names.
     pub fn list_snapshots(&mut self, offsets: impl IntoIterator<Item = i64>) {
-        self.snapshots.list(offsets);
+        self.snapshots.set_offsets(offsets);
     }
 
     /// Drops the snapshots that belong to no segment, given the segments' base offsets. The highest
@@ -139,7 +139,7 @@ impl ProducerStates {
             self.end_offset = offset;
         }
         self.advance_confirmed_end();
-        self.snapshots.set_last(self.snapshots.latest().unwrap_or(offset));
+        self.snapshots.set_last_taken(self.snapshots.latest().unwrap_or(offset));
     }
 
     /// Handles a truncation of the log to the range from `log_start` to `log_end`, exclusive.
@@ -155,7 +155,7 @@ impl ProducerStates {
         if must_load {
             tracing::info!(log_start, log_end, "producer state must be reloaded after truncation");
             self.clear(log_start);
-            self.snapshots.set_last(log_start);
+            self.snapshots.set_last_taken(log_start);
         } else {
             self.on_log_start(log_start);
         }
@@ -167,13 +167,13 @@ impl ProducerStates {
     #[doc(alias = "truncateFullyAndStartAt")]
     pub fn truncate_fully(&mut self, offset: i64) -> Vec<i64> {
         self.clear(offset);
-        self.snapshots.set_last(0);
+        self.snapshots.set_last_taken(0);
         self.snapshots.remove_all(|_| true)
     }
 
     fn clear(&mut self, end_offset: i64) {
         if self.config.reports_removed_ids {
-            self.forgotten.extend(self.table.due(|_| true));
+            self.removed_ids.extend(self.table.ids_where(|_| true));
         }
         self.table.clear();
         self.eviction_heap = None;
@@ -194,7 +194,7 @@ impl ProducerStates {
             ReloadFrom::Newest => None,
             ReloadFrom::OneBefore => self.snapshots.iter().nth_back(1),
             ReloadFrom::AtMost(offset) => {
-                self.snapshots.latest_until(offset).or_else(|| self.snapshots.oldest())
+                self.snapshots.floor(offset).or_else(|| self.snapshots.oldest())
             }
             ReloadFrom::LogStart => return None,
         };
@@ -228,8 +228,8 @@ impl ProducerStates {
                 ongoing.push(OngoingTransaction { first_offset, producer_id, position: None });
             }
             let last_seen = entry.last_timestamp().min(now);
-            let stamp = expiry_timestamp(&self.config, &entry, last_seen);
-            if !table.insert(producer_id, &entry, stamp) {
+            let timestamp = expiry_timestamp(&self.config, &entry, last_seen);
+            if !table.insert(producer_id, &entry, timestamp) {
                 return Err(ProducerLoadError::DuplicateProducer { producer_id });
             }
         }
@@ -242,21 +242,21 @@ impl ProducerStates {
                 first_offset: twice.first_offset,
             });
         }
-        let last_expired = self.last_expired(now);
-        let is_due = |stamp| last_expired.is_some_and(|last| stamp <= last);
-        let expired = table.count(is_due);
+        let expiry_cutoff = self.expiry_cutoff(now);
+        let is_expired = |timestamp| expiry_cutoff.is_some_and(|last| timestamp <= last);
+        let expired = table.count_where(is_expired);
 
         self.clear(offset);
         if self.config.reports_removed_ids {
-            self.forgotten.extend(table.due(is_due));
+            self.removed_ids.extend(table.ids_where(is_expired));
         }
-        table.remove_due(is_due, expired);
+        table.remove_where(is_expired, expired);
         self.table = table;
         for transaction in ongoing {
             self.transactions.start(transaction);
         }
-        self.make_room(0);
-        self.snapshots.set_last(offset);
+        self.evict_for(0);
+        self.snapshots.set_last_taken(offset);
         Ok(expired)
     }
 }
@@ -325,14 +325,14 @@ pub struct Rebuild {
     log_end: i64,
     from: ReloadFrom,
     /// Whether the log after the snapshot is read.
-    replays: bool,
+    must_replay: bool,
     phase: Phase,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Phase {
     /// Write the snapshots from this index of `snapshot_offsets` on, without reading the log.
-    Trust(usize),
+    WriteSnapshots(usize),
     Truncate,
     /// Load a snapshot. The field is the offset of the previous attempt.
     Load(Option<i64>),
@@ -363,8 +363,8 @@ impl ProducerStates {
         sort(&mut segments);
         segments.dedup();
         let trusts = missing == MissingSnapshots::Trust && self.snapshots().latest().is_none();
-        let phase = if trusts { Phase::Trust(0) } else { Phase::Truncate };
-        Rebuild { segments, log_start, log_end, from, replays: true, phase }
+        let phase = if trusts { Phase::WriteSnapshots(0) } else { Phase::Truncate };
+        Rebuild { segments, log_start, log_end, from, must_replay: true, phase }
     }
 }
 
@@ -374,13 +374,13 @@ impl Rebuild {
     pub fn next_step(&mut self, states: &mut ProducerStates) -> Option<RebuildStep> {
         loop {
             match self.phase {
-                Phase::Trust(index) => {
+                Phase::WriteSnapshots(index) => {
                     let wanted = self.snapshot_offsets();
                     let Some(&offset) = wanted.get(index) else {
                         self.phase = Phase::Done;
                         continue;
                     };
-                    self.phase = Phase::Trust(index + 1);
+                    self.phase = Phase::WriteSnapshots(index + 1);
                     states.set_map_end_offset(offset);
                     if let Some(due) = states.snapshot_due() {
                         return Some(RebuildStep::Write(due));
@@ -388,7 +388,7 @@ impl Rebuild {
                 }
                 Phase::Truncate => {
                     let was_empty = states.is_empty() && states.map_end_offset() >= self.log_end;
-                    self.replays = !was_empty;
+                    self.must_replay = !was_empty;
                     let truncation = states.truncate(self.log_start, self.log_end);
                     self.phase = if truncation.must_load {
                         Phase::Load(None)
@@ -412,9 +412,9 @@ impl Rebuild {
                     self.phase = Phase::Load(Some(offset));
                     return Some(RebuildStep::Load(offset));
                 }
-                Phase::Replay(..) if !self.replays => self.phase = Phase::Finish,
-                Phase::Replay(index, is_saved) => {
-                    if let Some(step) = self.replay(states, index, is_saved) {
+                Phase::Replay(..) if !self.must_replay => self.phase = Phase::Finish,
+                Phase::Replay(index, wrote_snapshot) => {
+                    if let Some(step) = self.replay(states, index, wrote_snapshot) {
                         return Some(step);
                     }
                 }
@@ -439,7 +439,7 @@ impl Rebuild {
         &mut self,
         states: &mut ProducerStates,
         index: usize,
-        is_saved: bool,
+        wrote_snapshot: bool,
     ) -> Option<RebuildStep> {
         let end = states.map_end_offset();
         let base = self.segments.get(index).copied().filter(|&base| base < self.log_end);
@@ -455,7 +455,7 @@ impl Rebuild {
             return None;
         }
         states.set_map_end_offset(from);
-        if !is_saved
+        if !wrote_snapshot
             && self.snapshot_offsets().contains(&base)
             && let Some(due) = states.snapshot_due()
         {
@@ -510,12 +510,12 @@ impl Snapshots {
     }
 
     /// The newest snapshot at or below `offset`.
-    fn latest_until(&self, offset: i64) -> Option<i64> {
+    fn floor(&self, offset: i64) -> Option<i64> {
         self.offsets.range(..=offset).next_back().copied()
     }
 
     /// Replaces all offsets. Negative offsets are ignored.
-    pub(super) fn list(&mut self, offsets: impl IntoIterator<Item = i64>) {
+    pub(super) fn set_offsets(&mut self, offsets: impl IntoIterator<Item = i64>) {
         self.offsets = offsets.into_iter().filter(|&offset| offset >= 0).collect();
     }
 
@@ -524,7 +524,7 @@ impl Snapshots {
         self.last = offset;
     }
 
-    pub(super) const fn set_last(&mut self, offset: i64) {
+    pub(super) const fn set_last_taken(&mut self, offset: i64) {
         self.last = offset;
     }
 

@@ -9,7 +9,7 @@ use thiserror::Error;
 use super::batch::NO_SEQUENCE;
 use super::entry::{BatchWindow, CachedBatch, NO_OFFSET, ProducerEntry};
 use super::states::ProducerStates;
-use crate::codec::{Fixed, Reader, crc32c};
+use crate::codec::{FixedWriter, Reader, crc32c};
 use crate::time::Timestamp;
 
 const SUFFIX: &str = ".snapshot";
@@ -104,13 +104,13 @@ impl From<&SnapshotEntry> for ProducerEntry {
 const VERSION: i16 = 1;
 
 /// The size of the header: version, checksum and count.
-const HEADER: usize = 10;
+const HEADER_SIZE: usize = 10;
 
 /// The position from which the checksum covers the bytes.
-const CHECKED_FROM: usize = 6;
+const CRC_RANGE_START: usize = 6;
 
 /// The size of a producer's entry.
-const ENTRY: usize = 46;
+const ENTRY_SIZE: usize = 46;
 
 /// Why a snapshot cannot be parsed. The host deletes the file and tries an older snapshot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
@@ -153,7 +153,7 @@ pub enum ProducerSnapshotError {
 /// ```
 #[derive(Clone, Copy, Debug)]
 pub struct Snapshot<'a> {
-    entries: &'a [[u8; ENTRY]],
+    entries: &'a [[u8; ENTRY_SIZE]],
 }
 
 impl<'a> Snapshot<'a> {
@@ -166,8 +166,8 @@ impl<'a> Snapshot<'a> {
     /// [`ProducerSnapshotError`].
     pub fn parse(bytes: &'a [u8]) -> Result<Self, ProducerSnapshotError> {
         let actual = bytes.len();
-        let truncated = ProducerSnapshotError::Truncated { expected: HEADER as u64, actual };
-        let (header, body) = bytes.split_first_chunk::<HEADER>().ok_or(truncated)?;
+        let truncated = ProducerSnapshotError::Truncated { expected: HEADER_SIZE as u64, actual };
+        let (header, body) = bytes.split_first_chunk::<HEADER_SIZE>().ok_or(truncated)?;
         let mut header = Reader::new(header);
         let version = header.int16("version").unwrap_or_default();
         if version != VERSION {
@@ -176,15 +176,15 @@ impl<'a> Snapshot<'a> {
         let checksum = header.int32("checksum").unwrap_or_default().cast_unsigned();
         let count = header.int32("count").unwrap_or_default();
         let producers = u64::try_from(count).map_err(|_| ProducerSnapshotError::Count { count })?;
-        let expected = HEADER as u64 + producers * ENTRY as u64;
+        let expected = HEADER_SIZE as u64 + producers * ENTRY_SIZE as u64;
         if (actual as u64) < expected {
             return Err(ProducerSnapshotError::Truncated { expected, actual });
         }
-        let (entries, rest) = body.as_chunks::<ENTRY>();
+        let (entries, rest) = body.as_chunks::<ENTRY_SIZE>();
         if actual as u64 > expected || !rest.is_empty() {
             return Err(ProducerSnapshotError::Trailing { expected, actual });
         }
-        let actual = crc32c(&[bytes.get(CHECKED_FROM..).unwrap_or_default()]);
+        let actual = crc32c(&[bytes.get(CRC_RANGE_START..).unwrap_or_default()]);
         if actual != checksum {
             return Err(ProducerSnapshotError::Checksum { expected: checksum, actual });
         }
@@ -220,7 +220,7 @@ fn check(entry: &SnapshotEntry) -> Result<(), ProducerSnapshotError> {
         ("offset delta", entry.offset_delta.into(), 0),
         ("transaction first offset", entry.current_txn_first_offset, -1),
     ];
-    match fields.into_iter().find(|&(_, value, least)| value < least) {
+    match fields.into_iter().find(|&(_, value, min)| value < min) {
         Some((field, value, _)) => Err(ProducerSnapshotError::Field { producer_id, field, value }),
         None => Ok(()),
     }
@@ -230,19 +230,19 @@ fn check(entry: &SnapshotEntry) -> Result<(), ProducerSnapshotError> {
 /// first 2147483647 producers are written, as the count is an `i32`.
 pub fn encode_snapshot(entries: impl ExactSizeIterator<Item = SnapshotEntry>, out: &mut Vec<u8>) {
     let start = out.len();
-    out.reserve_exact(HEADER + entries.len() * ENTRY);
+    out.reserve_exact(HEADER_SIZE + entries.len() * ENTRY_SIZE);
     out.extend_from_slice(&VERSION.to_be_bytes());
-    out.extend_from_slice(&[0; HEADER - 2]);
+    out.extend_from_slice(&[0; HEADER_SIZE - 2]);
     let mut count = 0_i32;
     for entry in entries.take(i32::MAX as usize) {
         out.extend_from_slice(&write(&entry));
         count += 1;
     }
-    if let Some(field) = out.get_mut(start + CHECKED_FROM..start + HEADER) {
+    if let Some(field) = out.get_mut(start + CRC_RANGE_START..start + HEADER_SIZE) {
         field.copy_from_slice(&count.to_be_bytes());
     }
-    let checksum = crc32c(&[out.get(start + CHECKED_FROM..).unwrap_or_default()]);
-    if let Some(field) = out.get_mut(start + 2..start + CHECKED_FROM) {
+    let checksum = crc32c(&[out.get(start + CRC_RANGE_START..).unwrap_or_default()]);
+    if let Some(field) = out.get_mut(start + 2..start + CRC_RANGE_START) {
         field.copy_from_slice(&checksum.to_be_bytes());
     }
 }
@@ -267,8 +267,8 @@ impl ProducerStates {
 }
 
 #[inline]
-fn write(entry: &SnapshotEntry) -> [u8; ENTRY] {
-    Fixed::new()
+fn write(entry: &SnapshotEntry) -> [u8; ENTRY_SIZE] {
+    FixedWriter::new()
         .put(entry.producer_id.to_be_bytes())
         .put(entry.producer_epoch.to_be_bytes())
         .put(entry.last_sequence.to_be_bytes())
@@ -282,7 +282,7 @@ fn write(entry: &SnapshotEntry) -> [u8; ENTRY] {
 
 /// Decodes a producer's entry. The array has exactly the size of the fields, so no read fails.
 #[inline]
-fn read(bytes: &[u8; ENTRY]) -> SnapshotEntry {
+fn read(bytes: &[u8; ENTRY_SIZE]) -> SnapshotEntry {
     let mut fields = Reader::new(bytes);
     SnapshotEntry {
         producer_id: fields.int64("producer id").unwrap_or_default(),

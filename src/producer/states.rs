@@ -1,5 +1,5 @@
-//! The producer state of one partition log, and the path of an append: begin, push, log write,
-//! commit.
+//! The producer state of one partition log, and the steps of an append: validate the batches, write
+//! them to the log, and commit the state changes.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -8,14 +8,14 @@ use core::mem;
 use thiserror::Error;
 use tracing::info;
 
-use super::append::{Append, HeldAppend, PackedBatch, Stage, Staged};
+use super::append::{Append, HeldAppend, PackedBatch, StagingBuffer, Staged};
 use super::batch::{Origin, ProducerBatch};
 use super::config::{ExpiryTime, ProducerConfig};
 use super::entry::{ProducerEntry, TransactionChange};
 use super::expiry::EvictionHeap;
-use super::judge::{Circumstances, ProducerAppendError, ProducerVerdict, judge, judge_fast_path};
+use super::judge::{Circumstances, ProducerAppendError, ProducerVerdict, judge, validate_fast_path};
 use super::recovery::Snapshots;
-use super::table::{NEVER, ProducerTable};
+use super::table::{NEVER_EXPIRES, ProducerTable};
 use super::transactions::{OngoingTransaction, Transactions};
 use super::verification::{Verification, Verifications};
 use crate::time::Timestamp;
@@ -31,18 +31,19 @@ pub struct ProducerStates {
     /// The eviction heap. Built when the limit on producers is reached, and dropped by `expire`.
     pub(super) eviction_heap: Option<EvictionHeap>,
     /// The ids of removed producers that `next_forgotten` has not returned yet.
-    pub(super) forgotten: Vec<i64>,
+    pub(super) removed_ids: Vec<i64>,
     pub(super) transactions: Transactions,
     pub(super) verifications: Verifications,
     pub(super) snapshots: Snapshots,
-    /// The map end offset once all completed transactions are confirmed.
+    /// The value that `confirmed_end_offset` takes when the host has called `confirm_completed` for
+    /// every completed transaction.
     pub(super) end_offset: i64,
     /// The current map end offset: the exclusive end of the log prefix that this state covers.
     pub(super) confirmed_end_offset: i64,
     /// Incremented whenever a producer changes, to detect an outdated append.
     pub(super) revision: u64,
-    /// The stage of the last append of several batches. Reused to avoid allocations.
-    pub(super) spare_stage: Option<Box<Stage>>,
+    /// The staging buffer of the last append of several batches. Reused to avoid allocations.
+    pub(super) spare_buffer: Option<Box<StagingBuffer>>,
 }
 
 /// Misuse: an append cannot be committed, because the producer state changed after the append
@@ -69,14 +70,14 @@ impl ProducerStates {
         Self {
             table: ProducerTable::new(config.hash_seed),
             eviction_heap: None,
-            forgotten: Vec::new(),
+            removed_ids: Vec::new(),
             transactions: Transactions::new(),
             verifications: Verifications::new(config.first_guard, config.hash_seed),
             snapshots: Snapshots::new(),
             end_offset: 0,
             confirmed_end_offset: 0,
             revision: 0,
-            spare_stage: None,
+            spare_buffer: None,
             config,
         }
     }
@@ -143,7 +144,7 @@ impl ProducerStates {
         if append.origin == Origin::Client
             && self.verifications.is_empty()
             && let Some((slot, entry)) = found
-            && let Some(verdict) = judge_fast_path(entry, batch)
+            && let Some(verdict) = validate_fast_path(entry, batch)
         {
             if verdict == ProducerVerdict::New {
                 append.staged = Staged::One(PackedBatch::new(batch, Some(slot), None));
@@ -164,7 +165,7 @@ impl ProducerStates {
         slot: Option<u32>,
     ) -> Result<ProducerVerdict, ProducerAppendError> {
         let verification = self.verifications.get(batch.producer_id);
-        let verdict = self.judge(append, batch, self.entry(slot), verification, slot.is_none())?;
+        let verdict = self.validate(append, batch, self.entry(slot), verification, slot.is_none())?;
         match verdict {
             ProducerVerdict::Duplicate(_) => return Ok(verdict),
             ProducerVerdict::NoProducer => {}
@@ -194,16 +195,16 @@ impl ProducerStates {
             return Err(ProducerAppendError::Offsets { base_offset, last_offset });
         }
         if matches!(append.staged, Staged::One(_)) {
-            self.stage(append, Box::default());
+            self.move_to_buffer(append, Box::default());
         }
         let slot = self.table.find(batch.producer_id);
         let mut verification = self.verifications.get(batch.producer_id);
-        let staged = append.stage().and_then(|stage| stage.find(batch.producer_id)).copied();
+        let staged = append.buffer().and_then(|buffer| buffer.find(batch.producer_id)).copied();
         let verdict = if let Some(staged) = &staged {
-            verification = verification.filter(|it| staged.verified != Some(it.guard()));
-            self.judge(append, batch, &staged.entry, verification, false)?
+            verification = verification.filter(|it| staged.verification_guard != Some(it.guard()));
+            self.validate(append, batch, &staged.entry, verification, false)?
         } else {
-            self.judge(append, batch, self.entry(slot), verification, slot.is_none())?
+            self.validate(append, batch, self.entry(slot), verification, slot.is_none())?
         };
         match verdict {
             ProducerVerdict::Duplicate(_) => return Ok(verdict),
@@ -211,8 +212,8 @@ impl ProducerStates {
             ProducerVerdict::New => {
                 let completed = verification.filter(|it| !it.outlives(batch));
                 let packed = PackedBatch::new(batch, slot, completed.map(Verification::guard));
-                if let Staged::Many(stage) = &mut append.staged {
-                    stage.push(&packed, self.entry(slot));
+                if let Staged::Many(buffer) = &mut append.staged {
+                    buffer.push(&packed, self.entry(slot));
                 }
             }
         }
@@ -220,16 +221,17 @@ impl ProducerStates {
         Ok(verdict)
     }
 
-    /// Moves the only batch of an append to an empty stage, so that more batches can follow.
-    pub(super) fn stage(&self, append: &mut Append, mut stage: Box<Stage>) {
+    /// Moves the only batch of an append to an empty staging buffer, so that more batches can
+    /// follow.
+    pub(super) fn move_to_buffer(&self, append: &mut Append, mut buffer: Box<StagingBuffer>) {
         if let Staged::One(packed) = append.staged {
-            stage.push(&packed, self.entry(packed.slot()));
-            append.staged = Staged::Many(stage);
+            buffer.push(&packed, self.entry(packed.slot()));
+            append.staged = Staged::Many(buffer);
         }
     }
 
     #[inline]
-    fn judge(
+    fn validate(
         &self,
         append: &Append,
         batch: &ProducerBatch,
@@ -256,7 +258,7 @@ impl ProducerStates {
                 return Err(ProducerAppendError::TransactionOffset { first_offset });
             }
             if is_new && append.origin != Origin::Replication {
-                self.check_room(append)?;
+                self.check_producer_limit(append)?;
             }
         }
         Ok(verdict)
@@ -264,8 +266,8 @@ impl ProducerStates {
 
     /// Checks that another new producer fits within the limit, or that a producer can be evicted
     /// for it.
-    fn check_room(&self, append: &Append) -> Result<(), ProducerAppendError> {
-        let (new, open) = append.stage().map_or((0, 0), |stage| (stage.new, stage.open));
+    fn check_producer_limit(&self, append: &Append) -> Result<(), ProducerAppendError> {
+        let (new, open) = append.buffer().map_or((0, 0), |buffer| (buffer.new_producers, buffer.open_delta));
         let (producers, max) = (self.table.len(), self.config.producers_max);
         let open = self.transactions.ongoing_count().saturating_add_signed(open);
         if producers + new >= max as usize && open + new >= max as usize {
@@ -292,7 +294,7 @@ impl ProducerStates {
             Staged::Nothing | Staged::Many(_) => None,
         };
         let many = match staged {
-            Staged::Many(stage) => stage.producers.as_slice(),
+            Staged::Many(buffer) => buffer.producers.as_slice(),
             Staged::Nothing | Staged::One(_) => &[],
         };
         one.into_iter().chain(many.iter().map(|staged| (staged.id, staged.entry)))
@@ -321,8 +323,8 @@ impl ProducerStates {
                 self.revision += 1;
             }
             Staged::Many(_) => {
-                if let Staged::Many(stage) = mem::replace(&mut append.staged, Staged::Nothing) {
-                    self.commit_many(stage, now)?;
+                if let Staged::Many(buffer) = mem::replace(&mut append.staged, Staged::Nothing) {
+                    self.commit_many(buffer, now)?;
                 }
                 self.revision += 1;
             }
@@ -339,10 +341,10 @@ impl ProducerStates {
         let batch = &packed.batch();
         let change = if let Some(slot) = packed.slot() {
             let found = self.table.slot_mut(slot, batch.producer_id);
-            let (entry, stamp) = found.ok_or(CommitError)?;
+            let (entry, timestamp) = found.ok_or(CommitError)?;
             let change = entry.apply(batch);
             let last_seen = expiry_timestamp(&self.config, entry, now);
-            let previous = mem::replace(stamp, last_seen);
+            let previous = mem::replace(timestamp, last_seen);
             self.track_timestamp(batch.producer_id, previous, last_seen);
             change
         } else {
@@ -350,15 +352,15 @@ impl ProducerStates {
                 if self.table.find(batch.producer_id).is_some() {
                     return Err(CommitError);
                 }
-                self.make_room(1);
+                self.evict_for(1);
             }
             let mut entry = ProducerEntry::UNKNOWN;
             let change = entry.apply(batch);
-            let stamp = expiry_timestamp(&self.config, &entry, now);
-            if !self.table.insert(batch.producer_id, &entry, stamp) {
+            let timestamp = expiry_timestamp(&self.config, &entry, now);
+            if !self.table.insert(batch.producer_id, &entry, timestamp) {
                 return Err(CommitError);
             }
-            self.track_timestamp(batch.producer_id, NEVER, stamp);
+            self.track_timestamp(batch.producer_id, NEVER_EXPIRES, timestamp);
             change
         };
         match change {
@@ -368,50 +370,51 @@ impl ProducerStates {
             }
             TransactionChange::Completed(completed) => self.transactions.end(completed),
         }
-        if let Some(guard) = packed.verified {
-            self.verifications.remove_guarded(batch.producer_id, guard);
+        if let Some(guard) = packed.verification_guard {
+            self.verifications.remove_if_guard(batch.producer_id, guard);
         }
         Ok(())
     }
 
-    fn commit_many(&mut self, mut stage: Box<Stage>, now: Timestamp) -> Result<(), CommitError> {
-        let slots_match = stage.producers.iter().all(|staged| match staged.slot {
+    fn commit_many(&mut self, mut buffer: Box<StagingBuffer>, now: Timestamp) -> Result<(), CommitError> {
+        let slots_match = buffer.producers.iter().all(|staged| match staged.slot {
             Some(slot) => self.table.id(slot) == Some(staged.id),
             None => self.table.find(staged.id).is_none(),
         });
         if !slots_match {
             return Err(CommitError);
         }
-        for staged in &stage.producers {
+        for staged in &buffer.producers {
             if let Some(slot) = staged.slot
-                && let Some((entry, stamp)) = self.table.slot_mut(slot, staged.id)
+                && let Some((entry, timestamp)) = self.table.slot_mut(slot, staged.id)
             {
                 *entry = staged.entry;
                 let last_seen = expiry_timestamp(&self.config, entry, now);
-                let previous = mem::replace(stamp, last_seen);
+                let previous = mem::replace(timestamp, last_seen);
                 self.track_timestamp(staged.id, previous, last_seen);
             }
         }
-        // Eviction moves slots, so it must follow the updates by slot.
-        self.make_room(stage.new);
-        for staged in &stage.producers {
+        // Evict only now: eviction moves producers to other slots, which invalidates the staged
+        // slots that the loop above uses.
+        self.evict_for(buffer.new_producers);
+        for staged in &buffer.producers {
             if staged.slot.is_none() {
-                let stamp = expiry_timestamp(&self.config, &staged.entry, now);
-                self.table.insert(staged.id, &staged.entry, stamp);
-                self.track_timestamp(staged.id, NEVER, stamp);
+                let timestamp = expiry_timestamp(&self.config, &staged.entry, now);
+                self.table.insert(staged.id, &staged.entry, timestamp);
+                self.track_timestamp(staged.id, NEVER_EXPIRES, timestamp);
             }
-            if let Some(guard) = staged.verified {
-                self.verifications.remove_guarded(staged.id, guard);
+            if let Some(guard) = staged.verification_guard {
+                self.verifications.remove_if_guard(staged.id, guard);
             }
         }
-        for transaction in stage.started.drain(..) {
+        for transaction in buffer.started.drain(..) {
             self.transactions.start(transaction);
         }
-        for completed in stage.completed.drain(..) {
+        for completed in buffer.completed.drain(..) {
             self.transactions.end(completed);
         }
-        stage.clear();
-        self.spare_stage = Some(stage);
+        buffer.clear();
+        self.spare_buffer = Some(buffer);
         Ok(())
     }
 
@@ -477,7 +480,7 @@ impl ProducerStates {
 
     /// Changes the config. A lower producer limit or a shorter expiration takes effect when the
     /// next producer is added, [`expire`](Self::expire) is called, or a snapshot is loaded. The
-    /// first guard and the hash seed are unchanged.
+    /// initial value of the verification guard counter and the hash seed have no effect here.
     pub fn reconfigure(&mut self, config: ProducerConfig) {
         self.config = config;
     }
@@ -489,7 +492,8 @@ fn log_rejection(batch: &ProducerBatch, error: &ProducerAppendError) {
     info!(producer_id, producer_epoch, %error, "batch refused");
 }
 
-/// The timestamp from which a producer's age is counted, or `NEVER` while a transaction is open.
+/// The timestamp from which a producer's age is counted, or `NEVER_EXPIRES` while a transaction is
+/// open.
 #[inline]
 pub(super) fn expiry_timestamp(
     config: &ProducerConfig,
@@ -497,11 +501,11 @@ pub(super) fn expiry_timestamp(
     now: Timestamp,
 ) -> i64 {
     if entry.current_transaction().is_some() {
-        return NEVER;
+        return NEVER_EXPIRES;
     }
-    let stamp = match config.expiry_time {
+    let timestamp = match config.expiry_time {
         ExpiryTime::Record => entry.last_timestamp(),
         ExpiryTime::Append => now,
     };
-    stamp.as_millis().min(NEVER - 1)
+    timestamp.as_millis().min(NEVER_EXPIRES - 1)
 }

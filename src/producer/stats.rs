@@ -26,7 +26,7 @@ impl ProducerStates {
     pub fn stats(&self) -> ProducerStats {
         /// The size of a producer id, with its entries in the hash table and in the expiration
         /// order.
-        const KEY: usize = 40;
+        const KEY_BYTES: usize = 40;
         let producers = self.table.len();
         let ongoing_transactions = self.transactions.ongoing_count();
         let unreplicated_transactions = self.transactions.unreplicated_count();
@@ -37,9 +37,9 @@ impl ProducerStates {
             ongoing_transactions,
             unreplicated_transactions,
             verifications,
-            bytes: producers * (KEY + size_of::<ProducerEntry>())
-                + transactions * (KEY + size_of::<UnreplicatedTransaction>())
-                + verifications * (KEY + size_of::<Verification>()),
+            bytes: producers * (KEY_BYTES + size_of::<ProducerEntry>())
+                + transactions * (KEY_BYTES + size_of::<UnreplicatedTransaction>())
+                + verifications * (KEY_BYTES + size_of::<Verification>()),
         }
     }
 }

@@ -74,7 +74,7 @@ impl TransactionSupport {
             ErrorCode::ConcurrentTransactions if !self.adds_partitions() => {
                 ErrorCode::NotEnoughReplicas
             }
-            other => self.known_error(other),
+            other => self.supported_error(other),
         }
     }
 
@@ -84,11 +84,11 @@ impl TransactionSupport {
             // Clients retry `COORDINATOR_LOAD_IN_PROGRESS` without another `FindCoordinator`
             // request.
             ErrorCode::NetworkException => ErrorCode::CoordinatorLoadInProgress,
-            other => self.known_error(other),
+            other => self.supported_error(other),
         }
     }
 
-    const fn known_error(self, error: ErrorCode) -> ErrorCode {
+    const fn supported_error(self, error: ErrorCode) -> ErrorCode {
         match (error, self) {
             (ErrorCode::ProducerFenced, _) => ErrorCode::InvalidProducerEpoch,
             (ErrorCode::ClusterAuthorizationFailed, _)

@@ -8,7 +8,7 @@ use super::entry::ProducerEntry;
 use super::index::{Index, Pages};
 
 /// The timestamp of a producer that cannot expire, because it has an open transaction.
-pub(super) const NEVER: i64 = i64::MAX;
+pub(super) const NEVER_EXPIRES: i64 = i64::MAX;
 
 /// Producers in slots 0 to n - 1.
 ///
@@ -20,8 +20,8 @@ pub(super) struct ProducerTable {
     index: Index,
     hasher: FixedState,
     slots: Pages<Slot>,
-    /// When the producer was last seen, in ms, or [`NEVER`].
-    stamps: Vec<i64>,
+    /// When the producer was last seen, in ms, or [`NEVER_EXPIRES`].
+    timestamps: Vec<i64>,
     /// Whether ids ascend from slot to slot.
     is_sorted: bool,
 }
@@ -44,13 +44,13 @@ impl ProducerTable {
             index: Index::with_capacity(producers),
             hasher: FixedState::with_seed(seed),
             slots: Pages::with_capacity(producers),
-            stamps: Vec::with_capacity(producers),
+            timestamps: Vec::with_capacity(producers),
             is_sorted: true,
         }
     }
 
     pub(super) const fn len(&self) -> usize {
-        self.stamps.len()
+        self.timestamps.len()
     }
 
     #[inline]
@@ -80,8 +80,8 @@ impl ProducerTable {
     }
 
     #[inline]
-    pub(super) fn stamp(&self, slot: u32) -> Option<i64> {
-        self.stamps.get(slot as usize).copied()
+    pub(super) fn timestamp(&self, slot: u32) -> Option<i64> {
+        self.timestamps.get(slot as usize).copied()
     }
 
     #[inline]
@@ -100,14 +100,14 @@ impl ProducerTable {
         slot: u32,
         producer_id: i64,
     ) -> Option<(&mut ProducerEntry, &mut i64)> {
-        let stamp = self.stamps.get_mut(slot as usize)?;
+        let timestamp = self.timestamps.get_mut(slot as usize)?;
         let slot = self.slots.get_mut(slot as usize).filter(|it| it.id == producer_id)?;
-        Some((&mut slot.entry, stamp))
+        Some((&mut slot.entry, timestamp))
     }
 
     /// Adds a producer. Returns `false` if it is there already.
     #[inline]
-    pub(super) fn insert(&mut self, producer_id: i64, entry: &ProducerEntry, stamp: i64) -> bool {
+    pub(super) fn insert(&mut self, producer_id: i64, entry: &ProducerEntry, timestamp: i64) -> bool {
         let (len, hash, slots) = (self.len(), self.hash(producer_id), &self.slots);
         let matches = |slot| slots.get(slot as usize).is_some_and(|it| it.id == producer_id);
         if !self.index.try_insert(hash, as_slot(len), matches) {
@@ -115,38 +115,38 @@ impl ProducerTable {
         }
         let last = len.checked_sub(1).and_then(|last| self.id(as_slot(last)));
         self.is_sorted &= last.is_none_or(|last| last < producer_id);
-        if len == self.stamps.capacity() {
-            self.stamps.reserve_exact((len / 4).max(4));
+        if len == self.timestamps.capacity() {
+            self.timestamps.reserve_exact((len / 4).max(4));
         }
-        self.stamps.push(stamp);
+        self.timestamps.push(timestamp);
         self.slots.push(len, Slot { id: producer_id, entry: *entry });
         true
     }
 
-    /// The number of producers whose timestamp satisfies `is_due`. O(n).
-    pub(super) fn count(&self, is_due: impl Fn(i64) -> bool) -> usize {
-        self.stamps.iter().filter(|&&stamp| is_due(stamp)).count()
+    /// The number of producers whose timestamp satisfies `predicate`. O(n).
+    pub(super) fn count_where(&self, predicate: impl Fn(i64) -> bool) -> usize {
+        self.timestamps.iter().filter(|&&timestamp| predicate(timestamp)).count()
     }
 
-    /// The ids of the producers whose timestamp satisfies `is_due`.
-    pub(super) fn due(&self, is_due: impl Fn(i64) -> bool) -> impl Iterator<Item = i64> {
-        self.stamps().filter(move |&(_, stamp)| is_due(stamp)).map(|(id, _)| id)
+    /// The ids of the producers whose timestamp satisfies `predicate`.
+    pub(super) fn ids_where(&self, predicate: impl Fn(i64) -> bool) -> impl Iterator<Item = i64> {
+        self.timestamps().filter(move |&(_, timestamp)| predicate(timestamp)).map(|(id, _)| id)
     }
 
     /// The id and timestamp of each producer, in slot order.
-    pub(super) fn stamps(&self) -> impl Iterator<Item = (i64, i64)> {
-        (0..).zip(&self.stamps).filter_map(|(slot, &stamp)| Some((self.id(slot)?, stamp)))
+    pub(super) fn timestamps(&self) -> impl Iterator<Item = (i64, i64)> {
+        (0..).zip(&self.timestamps).filter_map(|(slot, &timestamp)| Some((self.id(slot)?, timestamp)))
     }
 
-    /// Removes the `count` producers whose timestamp satisfies `is_due`.
-    pub(super) fn remove_due(&mut self, is_due: impl Fn(i64) -> bool, count: usize) {
+    /// Removes the `count` producers whose timestamp satisfies `predicate`.
+    pub(super) fn remove_where(&mut self, predicate: impl Fn(i64) -> bool, count: usize) {
         if count == 0 {
             return;
         }
         if count <= self.len() / 8 {
             // In reverse, so that a producer that moves into a gap has already been checked.
             for slot in (0..as_slot(self.len())).rev() {
-                if self.stamp(slot).is_some_and(&is_due) {
+                if self.timestamp(slot).is_some_and(&predicate) {
                     self.remove(slot);
                 }
             }
@@ -154,7 +154,7 @@ impl ProducerTable {
         }
         let mut kept = 0;
         for slot in 0..self.len() {
-            if self.stamps.get(slot).is_none_or(|&stamp| is_due(stamp)) {
+            if self.timestamps.get(slot).is_none_or(|&timestamp| predicate(timestamp)) {
                 continue;
             }
             if kept < slot {
@@ -173,12 +173,12 @@ impl ProducerTable {
 
     /// Copies a producer from one slot to another.
     fn relocate(&mut self, from: usize, to: usize) {
-        let from = (self.slots.get(from).copied(), self.stamps.get(from).copied());
-        if let (Some(slot), Some(stamp)) = from
-            && let (Some(to_slot), Some(to_stamp)) =
-                (self.slots.get_mut(to), self.stamps.get_mut(to))
+        let from = (self.slots.get(from).copied(), self.timestamps.get(from).copied());
+        if let (Some(slot), Some(timestamp)) = from
+            && let (Some(to_slot), Some(to_timestamp)) =
+                (self.slots.get_mut(to), self.timestamps.get_mut(to))
         {
-            (*to_slot, *to_stamp) = (slot, stamp);
+            (*to_slot, *to_timestamp) = (slot, timestamp);
         }
     }
 
@@ -200,9 +200,9 @@ impl ProducerTable {
     /// is unused.
     fn truncate(&mut self, len: usize) {
         self.slots.truncate(len);
-        self.stamps.truncate(len);
-        if self.stamps.capacity() / 4 > len {
-            self.stamps.shrink_to(len);
+        self.timestamps.truncate(len);
+        if self.timestamps.capacity() / 4 > len {
+            self.timestamps.shrink_to(len);
         }
         self.is_sorted |= len == 0;
     }
@@ -228,7 +228,7 @@ impl ProducerTable {
             assert_eq!(self.find(self.id(slot).unwrap()), Some(slot));
         }
         assert!(self.slots.get(self.len()).is_none());
-        assert!(!self.is_sorted || self.stamps().is_sorted_by_key(|(id, _)| id));
+        assert!(!self.is_sorted || self.timestamps().is_sorted_by_key(|(id, _)| id));
     }
 }
 
@@ -255,30 +255,30 @@ mod tests {
         ) {
             let (mut table, mut map) = (ProducerTable::new(7), BTreeMap::new());
             for (producers, last) in steps {
-                for (id, stamp) in producers {
+                for (id, timestamp) in producers {
                     let epoch = i16::try_from(id % 100).unwrap();
                     match table.find(id) {
-                        Some(slot) if stamp == 0 => {
-                            *table.slot_mut(slot, id).unwrap().1 = stamp;
+                        Some(slot) if timestamp == 0 => {
+                            *table.slot_mut(slot, id).unwrap().1 = timestamp;
                             prop_assert!(!table.insert(id, &entry(epoch), 1));
                         }
-                        Some(slot) => *table.slot_mut(slot, id).unwrap().1 = stamp,
-                        None => prop_assert!(table.insert(id, &entry(epoch), stamp)),
+                        Some(slot) => *table.slot_mut(slot, id).unwrap().1 = timestamp,
+                        None => prop_assert!(table.insert(id, &entry(epoch), timestamp)),
                     }
-                    map.insert(id, stamp);
+                    map.insert(id, timestamp);
                 }
                 table.check();
-                let due = table.count(|stamp| stamp <= last);
-                table.remove_due(|stamp| stamp <= last, due);
+                let expired = table.count_where(|timestamp| timestamp <= last);
+                table.remove_where(|timestamp| timestamp <= last, expired);
                 table.check();
                 let before = map.len();
-                map.retain(|_, stamp| *stamp > last);
-                prop_assert_eq!(before - map.len(), due);
+                map.retain(|_, timestamp| *timestamp > last);
+                prop_assert_eq!(before - map.len(), expired);
                 let found: Vec<_> = { table.sorted() }
                     .into_iter()
-                    .map(|slot| (table.id(slot).unwrap(), table.stamp(slot).unwrap()))
+                    .map(|slot| (table.id(slot).unwrap(), table.timestamp(slot).unwrap()))
                     .collect();
-                prop_assert_eq!(found, map.iter().map(|(&id, &stamp)| (id, stamp)).collect::<Vec<_>>());
+                prop_assert_eq!(found, map.iter().map(|(&id, &timestamp)| (id, timestamp)).collect::<Vec<_>>());
                 for &id in map.keys() {
                     prop_assert_eq!(i64::from(table.get(id).unwrap().epoch()), id % 100);
                 }

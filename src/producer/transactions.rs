@@ -152,7 +152,7 @@ impl ProducerStates {
 /// All transactions of a partition.
 #[derive(Clone, Debug)]
 pub(super) struct Transactions {
-    ongoing: Ordered<OngoingTransaction>,
+    ongoing: OffsetMap<OngoingTransaction>,
     unreplicated: Unreplicated,
     /// The completed transactions, in log order. They stay ongoing until the host has written the
     /// transaction index.
@@ -162,7 +162,7 @@ pub(super) struct Transactions {
 impl Transactions {
     pub(super) const fn new() -> Self {
         Self {
-            ongoing: Ordered::new(),
+            ongoing: OffsetMap::new(),
             unreplicated: Unreplicated::new(),
             unconfirmed: VecDeque::new(),
         }
@@ -281,12 +281,12 @@ impl Transactions {
 /// Removed values leave gaps, which are compacted once they make up half of the slots. The first
 /// and the last slot are never gaps.
 #[derive(Clone, Debug)]
-struct Ordered<T> {
+struct OffsetMap<T> {
     slots: VecDeque<(i64, Option<T>)>,
     len: usize,
 }
 
-impl<T> Ordered<T> {
+impl<T> OffsetMap<T> {
     const fn new() -> Self {
         Self { slots: VecDeque::new(), len: 0 }
     }
@@ -363,7 +363,7 @@ struct Unreplicated {
     by_marker: VecDeque<UnreplicatedTransaction>,
     /// A monotonic queue of the transactions that start before all transactions with later markers.
     /// Its front has the lowest first offset.
-    lowest: VecDeque<UnreplicatedTransaction>,
+    min_queue: VecDeque<UnreplicatedTransaction>,
     first_offsets: HashSet<i64, FixedState>,
 }
 
@@ -371,7 +371,7 @@ impl Unreplicated {
     const fn new() -> Self {
         Self {
             by_marker: VecDeque::new(),
-            lowest: VecDeque::new(),
+            min_queue: VecDeque::new(),
             first_offsets: HashSet::with_hasher(FixedState::with_seed(0)),
         }
     }
@@ -382,7 +382,7 @@ impl Unreplicated {
 
     fn clear(&mut self) {
         self.by_marker.clear();
-        self.lowest.clear();
+        self.min_queue.clear();
         self.first_offsets.clear();
     }
 
@@ -399,24 +399,24 @@ impl Unreplicated {
         let marker = transaction.last_offset;
         if self.by_marker.back().is_none_or(|last| last.last_offset <= marker) {
             self.by_marker.push_back(transaction);
-            self.add_lowest(transaction);
+            self.push_min_queue(transaction);
             return;
         }
         let at = self.by_marker.partition_point(|it| it.last_offset <= marker);
         self.by_marker.insert(at, transaction);
-        self.lowest.clear();
+        self.min_queue.clear();
         for at in 0..self.by_marker.len() {
             if let Some(&transaction) = self.by_marker.get(at) {
-                self.add_lowest(transaction);
+                self.push_min_queue(transaction);
             }
         }
     }
 
-    fn add_lowest(&mut self, transaction: UnreplicatedTransaction) {
-        while { self.lowest.back() }.is_some_and(|it| it.first_offset > transaction.first_offset) {
-            self.lowest.pop_back();
+    fn push_min_queue(&mut self, transaction: UnreplicatedTransaction) {
+        while { self.min_queue.back() }.is_some_and(|it| it.first_offset > transaction.first_offset) {
+            self.min_queue.pop_back();
         }
-        self.lowest.push_back(transaction);
+        self.min_queue.push_back(transaction);
     }
 
     /// Removes the transactions whose marker is below this offset.
@@ -428,14 +428,14 @@ impl Unreplicated {
             self.by_marker.pop_front();
             self.first_offsets.remove(&first_offset);
             if self.first().is_some_and(|it| it.first_offset == first_offset) {
-                self.lowest.pop_front();
+                self.min_queue.pop_front();
             }
         }
     }
 
     /// The transaction with the lowest first offset.
     fn first(&self) -> Option<&UnreplicatedTransaction> {
-        self.lowest.front()
+        self.min_queue.front()
     }
 
     /// Iterates by first offset. O(n log n).
@@ -455,7 +455,7 @@ mod tests {
     proptest! {
         #[test]
         fn ordered_values_do_what_a_map_does(operations in prop::collection::vec((any::<bool>(), 0_i64..40), 0..300)) {
-            let (mut ordered, mut map) = (Ordered::new(), BTreeMap::new());
+            let (mut ordered, mut map) = (OffsetMap::new(), BTreeMap::new());
             for (step, (inserts, key)) in operations.into_iter().enumerate() {
                 if inserts {
                     ordered.insert(key, step);

@@ -39,7 +39,7 @@ impl Guard {
 }
 
 impl Default for Guard {
-    /// The first guard.
+    /// The initial value of the verification guard counter.
     fn default() -> Self {
         Self(NonZeroU64::MIN)
     }
@@ -200,7 +200,7 @@ impl ProducerStates {
     /// then blocks the producer's next transaction. Do not call this if responses must match
     /// Kafka's exactly.
     pub fn abandon_verification(&mut self, producer_id: i64, guard: Guard) -> bool {
-        self.verifications.remove_guarded(producer_id, guard)
+        self.verifications.remove_if_guard(producer_id, guard)
     }
 
     /// The pending verification of a producer.
@@ -311,12 +311,12 @@ impl Verifications {
     }
 
     /// Removes the verification that has this guard.
-    pub(super) fn remove_guarded(&mut self, producer_id: i64, guard: Guard) -> bool {
-        let has_it = self.get(producer_id).is_some_and(|pending| pending.guard == guard);
-        if has_it {
+    pub(super) fn remove_if_guard(&mut self, producer_id: i64, guard: Guard) -> bool {
+        let is_match = self.get(producer_id).is_some_and(|pending| pending.guard == guard);
+        if is_match {
             self.pending.remove(&producer_id);
         }
-        has_it
+        is_match
     }
 
     /// Removes the verifications that are at least `age_ms` old.

@@ -116,10 +116,10 @@ fn epoch_states() {
 /// The states of a partition in a fetch session, from the table in the docs of their enum.
 #[test]
 fn tracked_partitions() {
-    const STATES: [&str; 4] = ["Quiet", "Settled", "Due", "Marked"];
+    const STATES: [&str; 4] = ["Clean", "CleanListed", "Due", "Marked"];
     const NOTE: &str = "In every state, a mark of the host makes a partition Marked.";
     const EVENTS: [&str; 4] = ["mark", "visit", "nothing left", "something left"];
-    let text = file_with("src/fetch", "enum Tracked {");
+    let text = file_with("src/fetch", "enum TrackingState {");
     let rows = text.lines().filter_map(|line| line.strip_prefix("/// | `"));
     let mut transitions: Vec<Transition<'_>> = Vec::new();
     for row in rows {

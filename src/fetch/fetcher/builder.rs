@@ -1,6 +1,6 @@
 //! The request builder: compares the partitions to fetch with the partitions in the session.
 
-use super::entries::{Entries, Entry, NO_SLOT, PartitionData, Pending};
+use super::entries::{Entries, Entry, NO_SLOT, PartitionData, PendingChange};
 use super::plan::{FetchPlan, SessionPartition};
 use super::{Dropped, FetcherSession};
 use crate::fetch::request::PartitionRequest;
@@ -41,15 +41,15 @@ impl FetcherSession {
     #[doc(alias = "newBuilder")]
     pub fn wish(&mut self) -> WishList<'_> {
         self.roll_back_open_builder();
-        self.topics.free_idle();
-        self.known_ids.open();
+        self.topics.remove_unused();
+        self.known_ids.begin();
         self.requested.clear();
         self.dropped.clear();
-        self.forgotten = 0;
-        self.is_open = true;
+        self.forgotten_count = 0;
+        self.has_open_builder = true;
         WishList {
             generation: self.next_generation(),
-            is_full: self.next.is_full(),
+            is_full: self.next_metadata.is_full(),
             lacks_ids: false,
             existing_count: 0,
             topic: NO_SLOT,
@@ -95,7 +95,7 @@ impl FetcherSession {
         let has_same_partitions =
             !has_removed && builder.existing_count == count && !builder.needs_full_diff;
         if has_same_partitions && builder.session.known_ids.uses_topic_ids() {
-            return builder.build_alterations();
+            return builder.build_altered_only();
         }
         builder.add_remaining(removal);
         builder.build()
@@ -103,14 +103,14 @@ impl FetcherSession {
 
     /// Rolls back the changes of a builder that was dropped without being built.
     pub(super) fn roll_back_open_builder(&mut self) {
-        if !mem::take(&mut self.is_open) {
+        if !mem::take(&mut self.has_open_builder) {
             return;
         }
         for (slot, previous) in self.changes.drain() {
             self.entries.get_mut(slot).data = previous;
         }
         while let Some(slot) = self.requested.pop() {
-            if self.entries.get(slot).pending == Pending::NEW {
+            if self.entries.get(slot).pending == PendingChange::NEW {
                 self.remove_entry(slot);
             }
         }
@@ -118,7 +118,7 @@ impl FetcherSession {
 
     fn add_entry(&mut self, topic: u32, data: PartitionData) -> u32 {
         self.topics.entry_added(topic);
-        self.entries.insert(topic, data, Pending::NEW)
+        self.entries.insert(topic, data, PendingChange::NEW)
     }
 
     pub(super) fn remove_entry(&mut self, slot: u32) {
@@ -172,20 +172,20 @@ impl<'a> WishList<'a> {
         };
         let can_use_ids = can_forget_by_id && !lacks_ids;
         session.known_ids.finish(can_use_ids.then_some(generation));
-        session.is_open = false;
+        session.has_open_builder = false;
         FetchPlan::new(session, can_use_ids)
     }
 
     /// Builds a request that sends only the altered partitions. The session keeps all its
     /// partitions and topic ids, whether or not they were added to this builder.
-    fn build_alterations(self) -> FetchPlan<'a> {
+    fn build_altered_only(self) -> FetchPlan<'a> {
         let session = self.session;
         session.requested.clear();
         session.changes.move_slots_to(&mut session.requested);
         // Partitions of one topic usually have adjacent slots. Sorted, they share one topic element
         // in the request.
         session.requested.sort_unstable();
-        session.is_open = false;
+        session.has_open_builder = false;
         FetchPlan::new(session, true)
     }
 
@@ -206,7 +206,7 @@ impl<'a> WishList<'a> {
     /// Makes `name` with `id` the topic that partitions are added to.
     #[inline]
     fn select_topic(&mut self, id: TopicId, name: &str) {
-        if self.id != id || !self.session.topics.is(self.topic, name) {
+        if self.id != id || !self.session.topics.has_name(self.topic, name) {
             self.switch_topic(id, name);
         }
     }
@@ -214,11 +214,11 @@ impl<'a> WishList<'a> {
     #[inline(never)]
     fn switch_topic(&mut self, id: TopicId, name: &str) {
         let session = &mut *self.session;
-        let guesses = guesses(&session.entries, self.last);
+        let guesses = likely_slots(&session.entries, self.last);
         let mut guesses = guesses
             .into_iter()
             .map(|slot| session.entries.try_get(slot).map_or(NO_SLOT, |entry| entry.topic));
-        let found = guesses.find(|topic| session.topics.is(*topic, name));
+        let found = guesses.find(|topic| session.topics.has_name(*topic, name));
         let topic = found.unwrap_or_else(|| session.topics.intern(name));
         self.set_topic(id, topic);
     }
@@ -252,9 +252,9 @@ impl<'a> WishList<'a> {
                 entry.seen = self.generation;
                 self.existing_count += 1;
                 self.last = slot;
-                if !entry.data.is(self.id, request) {
+                if !entry.data.matches(self.id, request) {
                     self.needs_full_diff |= entry.data.id != self.id;
-                    entry.record(slot, &mut session.changes);
+                    entry.save_previous(slot, &mut session.changes);
                     entry.data = PartitionData::new(self.id, request);
                 }
             }
@@ -268,7 +268,7 @@ impl<'a> WishList<'a> {
         let session = &mut *self.session;
         let is_match =
             |entry: &Entry| entry.topic == self.topic && entry.data.partition == request.partition;
-        let guesses = guesses(&session.entries, self.last);
+        let guesses = likely_slots(&session.entries, self.last);
         let mut guesses = guesses.into_iter();
         let found = guesses.find(|slot| session.entries.try_get(*slot).is_some_and(is_match));
         let slot = found.unwrap_or_else(|| {
@@ -284,7 +284,7 @@ impl<'a> WishList<'a> {
         self.last = slot;
 
         let entry = session.entries.get_mut(slot);
-        let is_new = entry.pending == Pending::NEW;
+        let is_new = entry.pending == PendingChange::NEW;
         if entry.seen == self.generation {
             self.needs_full_diff = true;
         } else {
@@ -294,12 +294,12 @@ impl<'a> WishList<'a> {
                 session.requested.push(slot);
             }
         }
-        if entry.data.is(self.id, request) {
+        if entry.data.matches(self.id, request) {
             return;
         }
-        if !is_new && entry.recorded(slot, &session.changes).is_none() {
+        if !is_new && entry.previous_data(slot, &session.changes).is_none() {
             self.needs_full_diff |= entry.data.id != self.id;
-            entry.record(slot, &mut session.changes);
+            entry.save_previous(slot, &mut session.changes);
         }
         entry.data = PartitionData::new(self.id, request);
     }
@@ -313,10 +313,10 @@ impl FetcherSession {
         let has_added = self.requested.len() > existing_count;
         let has_removed = self.order.len() > existing_count;
         mem::swap(&mut self.order, &mut self.requested);
-        self.order_ascends = self.order.is_sorted();
+        self.is_order_sorted = self.order.is_sorted();
         if has_added {
             for &slot in &self.order {
-                self.entries.get_mut(slot).pending = Pending::NOTHING;
+                self.entries.get_mut(slot).pending = PendingChange::UNCHANGED;
             }
         }
         if has_removed {
@@ -340,7 +340,7 @@ impl FetcherSession {
     ) -> bool {
         let added = self.requested.len();
         for &slot in &self.requested {
-            self.entries.get_mut(slot).pending = Pending::NOTHING;
+            self.entries.get_mut(slot).pending = PendingChange::UNCHANGED;
         }
         let mut can_forget_by_id = true;
         let has_removed = existing_count < self.order.len();
@@ -352,12 +352,12 @@ impl FetcherSession {
             self.diff_all(generation, has_removed);
             self.changes.clear();
             can_forget_by_id = !self.dropped.iter().any(|dropped| dropped.id.is_zero());
-            self.forgotten = self.dropped.len();
+            self.forgotten_count = self.dropped.len();
             self.dropped.append(&mut self.replaced);
             self.link_dropped();
         }
         for &slot in self.requested.get(..added).unwrap_or_default() {
-            self.order_ascends &= self.order.last().is_none_or(|last| *last < slot);
+            self.is_order_sorted &= self.order.last().is_none_or(|last| *last < slot);
             self.order.push(slot);
         }
         can_forget_by_id
@@ -366,7 +366,7 @@ impl FetcherSession {
     /// Whether the changes were recorded in the session's order, so that the session need not be
     /// scanned.
     fn changes_are_in_order(&self) -> bool {
-        self.order_ascends && self.changes.slots().is_sorted()
+        self.is_order_sorted && self.changes.slots().is_sorted()
     }
 
     /// Removes the partitions that were not added to the builder, and lists the changed partitions,
@@ -378,7 +378,7 @@ impl FetcherSession {
         }
         for &slot in &order {
             let entry = self.entries.get(slot);
-            let Some(previous) = entry.recorded(slot, &self.changes) else { continue };
+            let Some(previous) = entry.previous_data(slot, &self.changes) else { continue };
             // A partition that was added twice may end up with its previous data.
             if *previous == entry.data {
                 continue;
@@ -407,7 +407,7 @@ impl FetcherSession {
         for position in 0..self.dropped.len() {
             let Some(&dropped) = self.dropped.get(position) else { return };
             // There are at most twice as many dropped partitions as entries, but the relevant
-            // indexes fit into 32 bits: see `Pending`.
+            // indexes fit into 32 bits: see `PendingChange`.
             let index = u32::try_from(position).unwrap_or(NO_SLOT);
             let previous = self.topics.record_dropped(dropped.topic, index);
             let (earlier, later) = self.dropped.split_at_mut(position);
@@ -433,7 +433,7 @@ impl Dropped {
 
 /// The likely slots of the partition that follows the entry in slot `last`.
 #[inline]
-fn guesses(entries: &Entries, last: u32) -> [u32; 2] {
+fn likely_slots(entries: &Entries, last: u32) -> [u32; 2] {
     let next = entries.try_get(last).map_or(NO_SLOT, |last| last.next);
     [last.wrapping_add(1), next]
 }

@@ -46,7 +46,7 @@ impl PartitionData {
     /// Compared field by field: the request was just written, and wider loads would stall on those
     /// stores.
     #[inline]
-    pub(super) fn is(&self, id: TopicId, request: &PartitionRequest) -> bool {
+    pub(super) fn matches(&self, id: TopicId, request: &PartitionRequest) -> bool {
         let params = &request.params;
         self.partition == request.partition
             && self.fetch_offset == params.fetch_offset
@@ -75,11 +75,11 @@ impl PartitionData {
 
 /// How the request builder in progress has changed an entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Pending(u32);
+pub(super) struct PendingChange(u32);
 
-impl Pending {
+impl PendingChange {
     /// The entry is unchanged.
-    pub(super) const NOTHING: Self = Self(u32::MAX);
+    pub(super) const UNCHANGED: Self = Self(u32::MAX);
     /// The builder in progress added the entry.
     pub(super) const NEW: Self = Self(u32::MAX - 1);
 
@@ -87,7 +87,7 @@ impl Pending {
     /// entry, the index is left over from an earlier builder and this entry is unchanged.
     fn change(index: usize) -> Self {
         // There are at most as many changes as entries.
-        Self(u32::try_from(index).unwrap_or(Self::NOTHING.0))
+        Self(u32::try_from(index).unwrap_or(Self::UNCHANGED.0))
     }
 }
 
@@ -99,7 +99,7 @@ pub(super) struct Entry {
     pub(super) topic: u32,
     /// The generation of the last builder or response that contained the entry.
     pub(super) seen: u32,
-    pub(super) pending: Pending,
+    pub(super) pending: PendingChange,
     /// A lookup hint: the slot of the entry that was added after this entry in the last builder.
     /// Not updated if that entry is in the adjacent slot. In a free entry, the next free slot.
     pub(super) next: u32,
@@ -108,13 +108,13 @@ pub(super) struct Entry {
 impl Entry {
     /// Records the data of the entry in `slot` before it is changed.
     #[inline]
-    pub(super) fn record(&mut self, slot: u32, changes: &mut Changes) {
-        self.pending = Pending::change(changes.len());
+    pub(super) fn save_previous(&mut self, slot: u32, changes: &mut Changes) {
+        self.pending = PendingChange::change(changes.len());
         changes.record(slot, &self.data);
     }
 
     /// The recorded data of the entry in `slot`.
-    pub(super) fn recorded<'a>(
+    pub(super) fn previous_data<'a>(
         &self,
         slot: u32,
         changes: &'a Changes,
@@ -219,12 +219,12 @@ impl Entries {
     }
 
     /// Inserts an entry. Its topic and partition must not be present yet.
-    pub(super) fn insert(&mut self, topic: u32, data: PartitionData, pending: Pending) -> u32 {
+    pub(super) fn insert(&mut self, topic: u32, data: PartitionData, pending: PendingChange) -> u32 {
         let entry = Entry { data, topic, seen: 0, pending, next: NO_SLOT };
         let slot = if self.free == NO_SLOT {
-            // Two values are reserved, see `Pending`. That many entries would take 256 GiB.
+            // Two values are reserved, see `PendingChange`. That many entries would take 256 GiB.
             let slot = u32::try_from(self.slots.len()).unwrap_or(NO_SLOT);
-            assert!(slot < Pending::NEW.0, "too many partitions in one fetch session");
+            assert!(slot < PendingChange::NEW.0, "too many partitions in one fetch session");
             self.slots.push(entry);
             slot
         } else {

@@ -21,7 +21,7 @@ pub use stats::FetcherStats;
 use super::request::{FetchMetadata, FetchParams, PartitionRequest};
 use crate::topic::{TopicId, TopicName};
 use alloc::vec::Vec;
-use entries::{Changes, Entries, NO_SLOT, PartitionData, Pending};
+use entries::{Changes, Entries, NO_SLOT, PartitionData, PendingChange};
 use foldhash::fast::FixedState;
 use thiserror::Error;
 use topics::{KnownIds, Topics};
@@ -118,7 +118,7 @@ use topics::{KnownIds, Topics};
 #[derive(Clone, Debug)]
 #[doc(alias = "FetchSessionHandler")]
 pub struct FetcherSession {
-    next: FetchMetadata,
+    next_metadata: FetchMetadata,
     leaked_session: LeakedSession,
     entries: Entries,
     topics: Topics,
@@ -126,12 +126,12 @@ pub struct FetcherSession {
     /// The session's partitions in session order, as slots of `entries`.
     order: Vec<u32>,
     /// Whether `order` is sorted by slot, so that comparing two slots compares their positions.
-    order_ascends: bool,
+    is_order_sorted: bool,
     /// The generation of the last builder or response. Each entry that was in that builder or
     /// response has this value in `seen`.
     generation: u32,
     /// Whether a builder was created and not built.
-    is_open: bool,
+    has_open_builder: bool,
     /// While a builder is in progress: the slots of its new partitions, or of all its partitions if
     /// the request is full. Once an incremental request is built: the slots to send.
     requested: Vec<u32>,
@@ -142,7 +142,7 @@ pub struct FetcherSession {
     /// While a request is built: its `toReplace` partitions.
     replaced: Vec<Dropped>,
     /// The number of `toForget` partitions in `dropped`.
-    forgotten: usize,
+    forgotten_count: usize,
     /// The counters that [`stats`](Self::stats) returns. The `partitions` gauge is not set here.
     counters: FetcherStats,
 }
@@ -167,20 +167,20 @@ impl FetcherSession {
     pub fn new(hash_seed: u64) -> Self {
         let hasher = FixedState::with_seed(hash_seed);
         Self {
-            next: FetchMetadata::INITIAL,
+            next_metadata: FetchMetadata::INITIAL,
             leaked_session: LeakedSession::default(),
             entries: Entries::new(hasher.clone()),
             topics: Topics::new(hash_seed),
             known_ids: KnownIds::new(hasher),
             order: Vec::new(),
-            order_ascends: true,
+            is_order_sorted: true,
             generation: 0,
-            is_open: false,
+            has_open_builder: false,
             requested: Vec::new(),
             changes: Changes::default(),
             dropped: Vec::new(),
             replaced: Vec::new(),
-            forgotten: 0,
+            forgotten_count: 0,
             counters: FetcherStats::default(),
         }
     }
@@ -194,7 +194,7 @@ impl FetcherSession {
 
     /// The session id and epoch of the next request.
     pub fn next_metadata(&self) -> FetchMetadata {
-        self.next
+        self.next_metadata
     }
 
     /// The session's partitions in session order, as of the last plan.
@@ -205,7 +205,7 @@ impl FetcherSession {
     /// The fetch parameters of this partition as of the last plan. O(1).
     pub fn params(&self, topic: &str, partition: i32) -> Option<FetchParams> {
         let slot = self.entries.find(self.topics.find(topic)?, partition)?;
-        let is_new = self.entries.get(slot).pending == Pending::NEW;
+        let is_new = self.entries.get(slot).pending == PendingChange::NEW;
         (!is_new).then(|| self.previous(slot).params())
     }
 
@@ -226,26 +226,26 @@ impl FetcherSession {
     /// full and carries the session id, so that the broker closes the session.
     pub fn handle_error(&mut self) {
         self.counters.failed_requests = self.counters.failed_requests.saturating_add(1);
-        self.next = self.next.next_close_existing_attempt_new();
+        self.next_metadata = self.next_metadata.next_close_existing_attempt_new();
     }
 
     /// Makes the next request close the session (KAFKA-7109). Build it from an empty builder.
     pub fn notify_close(&mut self) {
-        self.next = self.next.next_close_existing();
+        self.next_metadata = self.next_metadata.next_close_existing();
     }
 
     /// An entry's data as of the last plan. A dropped builder may have left other data in the
     /// entry.
     fn previous(&self, slot: u32) -> &PartitionData {
         let entry = self.entries.get(slot);
-        entry.recorded(slot, &self.changes).unwrap_or(&entry.data)
+        entry.previous_data(slot, &self.changes).unwrap_or(&entry.data)
     }
 
     /// Returns the generation for a new builder or response. No entry has this generation yet.
     fn next_generation(&mut self) -> u32 {
         if self.generation == u32::MAX {
             self.entries.reset_seen();
-            self.known_ids.renumber(1);
+            self.known_ids.set_generation(1);
             self.generation = 1;
         }
         self.generation += 1;
@@ -322,7 +322,7 @@ impl FetcherSession {
             return Err(RestoreError::Epoch { next });
         }
         let mut session = Self::new(hash_seed);
-        session.next = next;
+        session.next_metadata = next;
         for partition in partitions {
             session.restore_partition(partition)?;
         }
@@ -338,7 +338,7 @@ impl FetcherSession {
         }
         let data = PartitionData::new(id, &PartitionRequest { partition, params });
         self.topics.entry_added(topic);
-        self.order.push(self.entries.insert(topic, data, Pending::NOTHING));
+        self.order.push(self.entries.insert(topic, data, PendingChange::UNCHANGED));
         Ok(())
     }
 
@@ -389,9 +389,9 @@ mod tests {
     /// the request.
     fn round(session: &mut FetcherSession, id: TopicId, name: &str) -> usize {
         let request = |partition| PartitionRequest { partition, params: FetchParams::new(0, 100) };
-        let mut wish = session.wish();
-        wish.add_topic(id, name, (0..PARTITIONS).map(request));
-        let sent = wish.build().to_send().len();
+        let mut builder = session.wish();
+        builder.add_topic(id, name, (0..PARTITIONS).map(request));
+        let sent = builder.build().to_send().len();
         let head = ResponseHead {
             version: 13,
             error: ErrorCode::None,

@@ -67,7 +67,7 @@ impl<'a> FetchPlan<'a> {
 
     /// The session id and epoch of the request.
     pub fn metadata(&self) -> FetchMetadata {
-        self.session.next
+        self.session.next_metadata
     }
 
     /// Whether every partition of the request has a topic id. If not, the request must use a
@@ -83,7 +83,7 @@ impl<'a> FetchPlan<'a> {
 
     /// Whether the session is empty and nothing is forgotten. A follower sends no such request.
     pub fn is_empty(&self) -> bool {
-        self.session.order.is_empty() && self.session.forgotten == 0
+        self.session.order.is_empty() && self.session.forgotten_count == 0
     }
 
     /// The partitions that the request lists. A full request lists all partitions. An incremental
@@ -173,13 +173,13 @@ impl<'a> FetchPlan<'a> {
     }
 
     fn slots_to_send(&self) -> &'a [u32] {
-        if self.session.next.is_full() { &self.session.order } else { &self.session.requested }
+        if self.session.next_metadata.is_full() { &self.session.order } else { &self.session.requested }
     }
 
     /// The `toForget` partitions and the `toReplace` partitions.
     fn dropped(&self) -> (&'a [Dropped], &'a [Dropped]) {
         let dropped = &self.session.dropped;
-        dropped.split_at_checked(self.session.forgotten).unwrap_or_default()
+        dropped.split_at_checked(self.session.forgotten_count).unwrap_or_default()
     }
 
     fn forgotten_partitions(&self, dropped: &'a [Dropped]) -> ForgottenPartitions<'a> {

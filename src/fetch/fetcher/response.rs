@@ -2,7 +2,7 @@
 //! next request.
 
 use super::FetcherSession;
-use super::entries::Pending;
+use super::entries::PendingChange;
 use crate::error_code::ErrorCode;
 use crate::fetch::request::{FIRST_VERSION_WITH_TOPIC_IDS, FetchMetadata};
 use crate::topic::TopicId;
@@ -122,42 +122,42 @@ impl FetcherSession {
     ) -> ResponseVerdict {
         self.roll_back_open_builder();
         let (verdict, next) = if head.error == ErrorCode::None {
-            let contents = self.read(head.version, topics);
-            if self.next.is_full() {
-                self.verify_full(head, contents)
+            let counts = self.count_partitions(head.version, topics);
+            if self.next_metadata.is_full() {
+                self.verify_full(head, counts)
             } else {
-                self.verify_incremental(head, contents)
+                self.verify_incremental(head, counts)
             }
         } else if head.error == ErrorCode::FetchSessionIdNotFound {
             (ResponseVerdict::Failed(head.error), FetchMetadata::INITIAL)
         } else {
-            let next = self.next.next_close_existing_attempt_new();
+            let next = self.next_metadata.next_close_existing_attempt_new();
             (ResponseVerdict::Failed(head.error), next)
         };
         if !verdict.is_processable() {
             tracing::debug!(
-                session_id = self.next.session_id,
-                epoch = self.next.epoch,
+                session_id = self.next_metadata.session_id,
+                epoch = self.next_metadata.epoch,
                 ?verdict,
                 "fetch response is not processed"
             );
         }
         self.counters.count_response(verdict);
-        self.next = next;
+        self.next_metadata = next;
         verdict
     }
 
     fn verify_full(
         &self,
         head: ResponseHead,
-        contents: Contents,
+        counts: ResponseCounts,
     ) -> (ResponseVerdict, FetchMetadata) {
-        if contents.partitions == 0 && head.throttle_time_ms > 0 {
+        if counts.partitions == 0 && head.throttle_time_ms > 0 {
             return (ResponseVerdict::Throttled, FetchMetadata::INITIAL);
         }
         let mismatch = Mismatch {
-            missing_partitions: self.order.len() - contents.in_session,
-            ..contents.extra
+            missing_partitions: self.order.len() - counts.in_session,
+            ..counts.extra
         };
         if !mismatch.is_none() {
             let next = match self.leaked_session {
@@ -179,26 +179,26 @@ impl FetcherSession {
     fn verify_incremental(
         &self,
         head: ResponseHead,
-        contents: Contents,
+        counts: ResponseCounts,
     ) -> (ResponseVerdict, FetchMetadata) {
-        if !contents.extra.is_none() {
-            let next = self.next.next_close_existing_attempt_new();
-            return (ResponseVerdict::Invalid(contents.extra), next);
+        if !counts.extra.is_none() {
+            let next = self.next_metadata.next_close_existing_attempt_new();
+            return (ResponseVerdict::Invalid(counts.extra), next);
         }
         if head.session_id == FetchMetadata::INVALID_SESSION_ID {
             return (ResponseVerdict::Closed, FetchMetadata::INITIAL);
         }
-        (ResponseVerdict::Continued, self.next.next_incremental())
+        (ResponseVerdict::Continued, self.next_metadata.next_incremental())
     }
 
     /// Looks up the partitions of a response in the session, and counts them.
-    fn read<'t, P: IntoIterator<Item = i32>>(
+    fn count_partitions<'t, P: IntoIterator<Item = i32>>(
         &mut self,
         version: i16,
         topics: impl IntoIterator<Item = AnsweredTopic<'t, P>>,
-    ) -> Contents {
+    ) -> ResponseCounts {
         let generation = self.next_generation();
-        let mut contents = Contents::default();
+        let mut counts = ResponseCounts::default();
         for AnsweredTopic { id, name, partitions } in topics {
             let topic = if version < FIRST_VERSION_WITH_TOPIC_IDS {
                 self.topics.find(name)
@@ -206,31 +206,31 @@ impl FetcherSession {
                 let topic = self.known_ids.topic(id);
                 if topic.is_none() {
                     // The zero id is skipped, even if it has partitions.
-                    contents.extra.extra_topic_ids += usize::from(!id.is_zero());
+                    counts.extra.extra_topic_ids += usize::from(!id.is_zero());
                     continue;
                 }
                 topic
             };
             for partition in partitions {
-                contents.partitions += 1;
+                counts.partitions += 1;
                 let slot = topic.and_then(|topic| self.entries.find(topic, partition));
                 let Some(slot) = slot else {
-                    contents.extra.extra_partitions += 1;
+                    counts.extra.extra_partitions += 1;
                     continue;
                 };
                 let entry = self.entries.get_mut(slot);
-                contents.in_session += usize::from(entry.seen != generation);
+                counts.in_session += usize::from(entry.seen != generation);
                 entry.seen = generation;
-                debug_assert!(entry.pending != Pending::NEW, "no request builder is open");
+                debug_assert!(entry.pending != PendingChange::NEW, "no request builder is open");
             }
         }
-        contents
+        counts
     }
 }
 
 /// The partition counts of a response.
 #[derive(Clone, Copy, Debug, Default)]
-struct Contents {
+struct ResponseCounts {
     /// Partitions whose topic name is known, including duplicates.
     partitions: usize,
     /// Distinct partitions that are in the session.

@@ -31,12 +31,12 @@ impl Named for Topic {
 pub(super) struct Topics {
     all: Registry<Topic>,
     /// Topics without entries. The last plan may still refer to them.
-    idle: Vec<u32>,
+    unused: Vec<u32>,
 }
 
 impl Topics {
     pub(super) fn new(hash_seed: u64) -> Self {
-        Self { all: Registry::new(hash_seed), idle: Vec::new() }
+        Self { all: Registry::new(hash_seed), unused: Vec::new() }
     }
 
     #[cfg(test)]
@@ -60,7 +60,7 @@ impl Topics {
 
     /// Whether the topic with this index, if there is one, has this name.
     #[inline]
-    pub(super) fn is(&self, index: u32, name: &str) -> bool {
+    pub(super) fn has_name(&self, index: u32, name: &str) -> bool {
         self.all.get(index).is_some_and(|topic| is_same(&topic.name, name))
     }
 
@@ -97,13 +97,13 @@ impl Topics {
         let topic = self.get_mut(index);
         topic.entries -= 1;
         if topic.entries == 0 {
-            self.idle.push(index);
+            self.unused.push(index);
         }
     }
 
     /// Removes the topics without entries.
-    pub(super) fn free_idle(&mut self) {
-        while let Some(index) = self.idle.pop() {
+    pub(super) fn remove_unused(&mut self) {
+        while let Some(index) = self.unused.pop() {
             self.all.remove(index);
         }
     }
@@ -131,7 +131,7 @@ fn is_same(one: &str, other: &str) -> bool {
 }
 
 /// The number of unused ids that is tolerated without a clean-up.
-const SLACK: usize = 16;
+const SPARE_IDS: usize = 16;
 
 /// A topic id, with its topic in the last finished builder and in the builder in progress.
 #[derive(Clone, Copy, Debug)]
@@ -163,17 +163,17 @@ pub(super) struct KnownIds {
     index: HashTable<u32>,
     hasher: FixedState,
     /// The generation of the last finished builder; 0 if its request does not use topic ids.
-    built: u32,
+    built_generation: u32,
     /// The number of ids in the last finished builder.
-    live: usize,
+    built_count: usize,
     /// The number of ids in the builder in progress.
-    bound: usize,
+    pending_count: usize,
 }
 
 #[allow(clippy::indexing_slicing, reason = "the index holds numbers of ids")]
 impl KnownIds {
     pub(super) fn new(hasher: FixedState) -> Self {
-        Self { ids: Vec::new(), index: HashTable::new(), hasher, built: 0, live: 0, bound: 0 }
+        Self { ids: Vec::new(), index: HashTable::new(), hasher, built_generation: 0, built_count: 0, pending_count: 0 }
     }
 
     /// The number of ids, including unused ids.
@@ -189,19 +189,19 @@ impl KnownIds {
 
     /// All ids of the request built last, with their topics.
     pub(super) fn iter(&self) -> impl Iterator<Item = (TopicId, u32)> {
-        let built = self.generation();
-        self.ids.iter().filter_map(move |known| Some((known.id, known.topic(built?)?)))
+        let built_generation = self.generation();
+        self.ids.iter().filter_map(move |known| Some((known.id, known.topic(built_generation?)?)))
     }
 
     /// Starts a builder: discards the ids of an unfinished builder, and drops unused ids if there
     /// are many.
-    pub(super) fn open(&mut self) {
-        self.bound = 0;
-        if self.ids.len() <= 2 * self.live + SLACK {
+    pub(super) fn begin(&mut self) {
+        self.pending_count = 0;
+        if self.ids.len() <= 2 * self.built_count + SPARE_IDS {
             return;
         }
-        let built = self.built;
-        self.ids.retain(|known| built != 0 && known.topic(built).is_some());
+        let built_generation = self.built_generation;
+        self.ids.retain(|known| built_generation != 0 && known.topic(built_generation).is_some());
         self.index.clear();
         for index in (0..).take(self.ids.len()) {
             self.add_to_index(index);
@@ -217,36 +217,36 @@ impl KnownIds {
         let index = index.unwrap_or_else(|| self.add(id));
         let known = &mut self.ids[index as usize];
         if known.topic(generation).is_none() {
-            let kept = usize::from(known.bindings[0].generation == self.built);
+            let kept = usize::from(known.bindings[0].generation == self.built_generation);
             known.bindings[kept] = binding;
-            self.bound += 1;
+            self.pending_count += 1;
         }
         index
     }
 
     /// Finishes the builder `generation`. Pass `None` if its request does not use topic ids.
     pub(super) fn finish(&mut self, generation: Option<u32>) {
-        self.built = generation.unwrap_or(0);
-        self.live = generation.map_or(0, |_| self.bound);
+        self.built_generation = generation.unwrap_or(0);
+        self.built_count = generation.map_or(0, |_| self.pending_count);
     }
 
     /// Changes the generation of the last finished builder, if there is one, to `generation`.
-    pub(super) fn renumber(&mut self, generation: u32) {
-        let built = self.built;
+    pub(super) fn set_generation(&mut self, generation: u32) {
+        let built_generation = self.built_generation;
         for binding in self.ids.iter_mut().flat_map(|known| &mut known.bindings) {
             binding.generation =
-                if built != 0 && binding.generation == built { generation } else { 0 };
+                if built_generation != 0 && binding.generation == built_generation { generation } else { 0 };
         }
-        self.built = if built == 0 { 0 } else { generation };
+        self.built_generation = if built_generation == 0 { 0 } else { generation };
     }
 
     /// Whether the request built last uses topic ids.
     pub(super) const fn uses_topic_ids(&self) -> bool {
-        self.built != 0
+        self.built_generation != 0
     }
 
     fn generation(&self) -> Option<u32> {
-        (self.built != 0).then_some(self.built)
+        (self.built_generation != 0).then_some(self.built_generation)
     }
 
     fn index(&self, id: TopicId) -> Option<u32> {
