@@ -43,7 +43,7 @@ pub enum GroupConfigError {
 }
 
 /// The name of a config, and its value.
-type Named = (&'static str, i32);
+type NamedValue = (&'static str, i32);
 
 impl GroupConfigError {
     pub(super) fn at_least(
@@ -55,19 +55,19 @@ impl GroupConfigError {
         if value < min { Err(Self::TooSmall { name, value, min }) } else { Ok(()) }
     }
 
-    pub(super) const fn at_most(config: Named, other: Named) -> Result<(), Self> {
+    pub(super) const fn at_most(config: NamedValue, other: NamedValue) -> Result<(), Self> {
         Self::order(config.1 <= other.1, config, "at most", other)
     }
 
-    pub(super) const fn less_than(config: Named, other: Named) -> Result<(), Self> {
+    pub(super) const fn less_than(config: NamedValue, other: NamedValue) -> Result<(), Self> {
         Self::order(config.1 < other.1, config, "less than", other)
     }
 
     const fn order(
         holds: bool,
-        (name, value): Named,
+        (name, value): NamedValue,
         relation: &'static str,
-        (other, other_value): Named,
+        (other, other_value): NamedValue,
     ) -> Result<(), Self> {
         if holds { Ok(()) } else { Err(Self::Order { name, value, relation, other, other_value }) }
     }

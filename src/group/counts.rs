@@ -27,7 +27,7 @@ impl<K: Ord> Counts<K> {
         *count == 0 && self.0.remove(value).is_some()
     }
 
-    pub(super) fn of<Q: Ord + ?Sized>(&self, value: &Q) -> u32
+    pub(super) fn count<Q: Ord + ?Sized>(&self, value: &Q) -> u32
     where
         K: Borrow<Q>,
     {

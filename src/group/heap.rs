@@ -19,7 +19,7 @@ pub(super) const fn allocation(bytes: usize) -> usize {
 /// keys.
 ///
 /// Deviation: Kafka does not limit this memory.
-pub(super) const fn long_key(group_id: &[u8]) -> usize {
+pub(super) const fn long_key_bytes(group_id: &[u8]) -> usize {
     group_id.len().saturating_sub(64)
 }
 

@@ -19,7 +19,7 @@ pub(super) fn random_uuid(random: &mut dyn Random) -> Uuid {
 /// URL-safe base64 that do not begin with `-`.
 pub(super) fn generate_member_id(random: &mut dyn Random) -> Box<str> {
     let id = loop {
-        let id = base64_id::write(random_uuid(random).as_u128());
+        let id = base64_id::encode(random_uuid(random).as_u128());
         if !id.starts_with(b"-") {
             break id;
         }

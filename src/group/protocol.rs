@@ -127,7 +127,7 @@ impl<'a> Subscription<'a> {
         let mut subscription = Self {
             version,
             topics: List::read(reader, ENCODING, "topics")?,
-            user_data: reader.long_bytes("user data")?,
+            user_data: reader.nullable_bytes("user data")?,
             owned: List::default(),
             generation: -1,
             rack_id: None,
@@ -139,7 +139,7 @@ impl<'a> Subscription<'a> {
             subscription.generation = reader.int32("generation")?;
         }
         if version >= 3 {
-            subscription.rack_id = reader.short_bytes("rack id")?.map(Text::from);
+            subscription.rack_id = reader.nullable_string_bytes("rack id")?.map(Text::from);
         }
         Ok(subscription)
     }
@@ -182,7 +182,7 @@ pub fn subscribed_topics(bytes: &[u8]) -> Result<List<'_, Text<'_>>, ProtocolErr
     let mut reader = Reader::new(bytes);
     reader.int16("version")?;
     let topics = List::read(&mut reader, ENCODING, "topics")?;
-    reader.long_bytes("user data")?;
+    reader.nullable_bytes("user data")?;
     Ok(topics)
 }
 
@@ -211,7 +211,7 @@ impl<'a> Assignment<'a> {
         Ok(Self {
             version: read_version(reader)?,
             partitions: List::read(reader, ENCODING, "assigned partitions")?,
-            user_data: reader.long_bytes("user data")?,
+            user_data: reader.nullable_bytes("user data")?,
         })
     }
 

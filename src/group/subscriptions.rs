@@ -11,7 +11,7 @@ use thiserror::Error;
 use tracing::debug;
 
 use super::name_order::compare_names;
-use super::topic_hash::{Brokers, MetadataHash, TopicHash, TopicHasher};
+use super::topic_hash::{BrokerFilter, MetadataHash, TopicHash, TopicHasher};
 use crate::metadata::{ChangedTopic, ImageChanges, MetadataImage, TopicView};
 use crate::slab::{Named, Registry};
 use crate::sort::sort;
@@ -40,7 +40,7 @@ pub struct Subscriptions {
     /// Counts updates, so that each update returns a group only once.
     update: u64,
     // Buffers.
-    wanted: Vec<u32>,
+    new_topics: Vec<u32>,
     bytes: Vec<u8>,
     affected: Vec<u32>,
 }
@@ -85,7 +85,7 @@ enum Lookup {
     /// It does not exist.
     Missing,
     /// It exists, and all its replicas are on these brokers.
-    Exists { hash: TopicHash, brokers: Brokers },
+    Exists { hash: TopicHash, brokers: BrokerFilter },
 }
 
 impl Topic {
@@ -107,7 +107,7 @@ impl Topic {
             // The hasher's cached racks are from the last update's image.
             let mut other = TopicHasher::new();
             let hasher = if image.offset() == offset { hasher } else { &mut other };
-            let (hash, brokers) = hasher.hash_with_known_racks(image, topic);
+            let (hash, brokers) = hasher.hash_with_cached_racks(image, topic);
             Lookup::Exists { hash, brokers }
         });
         if image.offset() >= offset {
@@ -132,7 +132,7 @@ impl Named for Topic {
 
 /// Whether a topic's cached hash is dropped or kept when its last group unsubscribes.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Unused {
+pub(super) enum UnusedHash {
     Dropped,
     Kept,
 }
@@ -148,7 +148,7 @@ impl Subscriptions {
             offset: i64::MIN,
             computed: 0,
             update: 0,
-            wanted: Vec::new(),
+            new_topics: Vec::new(),
             bytes: Vec::new(),
             affected: Vec::new(),
         }
@@ -160,14 +160,14 @@ impl Subscriptions {
     /// not in the order of their UTF-16 code units, which for legal names is the order of their
     /// bytes, also O(n log n) comparisons. A change costs O(log groups) for each topic.
     pub fn subscribe<T: AsRef<str>>(&mut self, group: &str, topics: impl IntoIterator<Item = T>) {
-        self.replace(group, topics, Unused::Dropped);
+        self.replace(group, topics, UnusedHash::Dropped);
     }
 
     /// Like [`subscribe`](Self::subscribe), but restores an earlier subscription after a failed
     /// write. As in Kafka, the hashes of topics that only the rolled-back subscription had are kept
     /// until those topics change, because the member will retry.
     pub fn roll_back<T: AsRef<str>>(&mut self, group: &str, topics: impl IntoIterator<Item = T>) {
-        self.replace(group, topics, Unused::Kept);
+        self.replace(group, topics, UnusedHash::Kept);
     }
 
     /// Removes a group that is empty or deleted, or whose shard moved to another coordinator. O(its
@@ -268,7 +268,7 @@ impl Subscriptions {
         image: &(impl MetadataImage + ?Sized),
     ) -> impl ExactSizeIterator<Item = &str> {
         self.start_update(image.offset());
-        self.hasher.forget_racks();
+        self.hasher.clear_rack_cache();
         let topics: Vec<_> = self.topics.iter_mut().map(|(key, _)| key).collect();
         for topic in topics {
             self.invalidate(topic);
@@ -304,10 +304,10 @@ impl Subscriptions {
     }
 
     fn invalidate_racks(&mut self, racks: &[i32], image: &(impl MetadataImage + ?Sized)) {
-        self.hasher.forget_racks();
+        self.hasher.clear_rack_cache();
         let mut racks: Vec<_> = racks.into();
         sort(&mut racks);
-        let mut brokers = Brokers::default();
+        let mut brokers = BrokerFilter::default();
         for &broker in &racks {
             brokers.insert(broker);
         }
@@ -374,7 +374,7 @@ impl Subscriptions {
         group: &str,
         name: &str,
         is_subscribed: bool,
-        unused: Unused,
+        mode: UnusedHash,
     ) {
         let key = self.groups.find_or_insert(group, || Group::new(group));
         let Self { groups, topics, .. } = self;
@@ -403,7 +403,7 @@ impl Subscriptions {
             groups.remove(key);
         }
         if let Some(topic) = left {
-            self.leave(key, topic, unused);
+            self.unsubscribe(key, topic, mode);
         }
     }
 
@@ -414,7 +414,7 @@ impl Subscriptions {
 
     /// The memory of its buffers, and the unused capacity of its tables. O(1).
     pub(super) fn spare_bytes(&self) -> usize {
-        let keys = self.wanted.capacity() + self.affected.capacity();
+        let keys = self.new_topics.capacity() + self.affected.capacity();
         let buffers = self.bytes.capacity() + keys * size_of::<u32>();
         self.topics.spare_bytes() + self.groups.spare_bytes() + buffers
     }
@@ -423,53 +423,53 @@ impl Subscriptions {
         &mut self,
         group: &str,
         topics: impl IntoIterator<Item = T>,
-        unused: Unused,
+        mode: UnusedHash,
     ) {
-        let mut wanted = mem::take(&mut self.wanted);
-        wanted.clear();
+        let mut new_topics = mem::take(&mut self.new_topics);
+        new_topics.clear();
         for name in topics {
             let name = name.as_ref();
-            wanted.push(self.topics.find_or_insert(name, || Topic::new(name)));
+            new_topics.push(self.topics.find_or_insert(name, || Topic::new(name)));
         }
-        wanted.sort_unstable_by(|&a, &b| compare(&self.topics, a, b));
-        wanted.dedup();
-        self.set_topics(group, &wanted, unused);
-        self.wanted = wanted;
+        new_topics.sort_unstable_by(|&a, &b| compare(&self.topics, a, b));
+        new_topics.dedup();
+        self.set_topics(group, &new_topics, mode);
+        self.new_topics = new_topics;
     }
 
     /// Sets the group's topics to these keys, which are sorted by topic name.
-    fn set_topics(&mut self, group: &str, wanted: &[u32], unused: Unused) {
-        if wanted.is_empty() && self.groups.find(group).is_none() {
+    fn set_topics(&mut self, group: &str, new_topics: &[u32], mode: UnusedHash) {
+        if new_topics.is_empty() && self.groups.find(group).is_none() {
             return;
         }
         let key = self.groups.find_or_insert(group, || Group::new(group));
         let Some(entry) = self.groups.get_mut(key) else { return };
-        if entry.topics == wanted {
+        if entry.topics == new_topics {
             return;
         }
         entry.metadata_hash = None;
-        let before = mem::replace(&mut entry.topics, wanted.into());
-        let mut after = wanted.iter().copied().peekable();
+        let before = mem::replace(&mut entry.topics, new_topics.into());
+        let mut after = new_topics.iter().copied().peekable();
         for old in before {
             while after.next_if(|&new| compare(&self.topics, new, old).is_lt()).is_some() {}
             if after.next_if_eq(&old).is_none() {
-                self.leave(key, old, unused);
+                self.unsubscribe(key, old, mode);
             }
         }
-        for &topic in wanted {
+        for &topic in new_topics {
             if let Some(topic) = self.topics.get_mut(topic) {
                 topic.groups.insert(key);
             }
         }
-        if wanted.is_empty() {
+        if new_topics.is_empty() {
             self.groups.remove(key);
         }
     }
 
-    fn leave(&mut self, group: u32, topic: u32, unused: Unused) {
+    fn unsubscribe(&mut self, group: u32, topic: u32, mode: UnusedHash) {
         let Some(entry) = self.topics.get_mut(topic) else { return };
         entry.groups.remove(&group);
-        let is_kept = unused == Unused::Kept && entry.hash().is_some();
+        let is_kept = mode == UnusedHash::Kept && entry.hash().is_some();
         if entry.groups.is_empty() && !is_kept {
             self.topics.remove(topic);
         }

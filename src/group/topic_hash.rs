@@ -180,19 +180,19 @@ impl TopicHasher {
         &'a mut self,
         image: &'a I,
     ) -> ImageHasher<'a, I> {
-        self.forget_racks();
+        self.clear_rack_cache();
         ImageHasher { hasher: self, image }
     }
 
     /// Returns the hash, and the brokers with replicas of the topic. Uses the cached racks, so no
-    /// rack may have changed since [`forget_racks`](Self::forget_racks).
-    pub(super) fn hash_with_known_racks(
+    /// rack may have changed since [`clear_rack_cache`](Self::clear_rack_cache).
+    pub(super) fn hash_with_cached_racks(
         &mut self,
         image: &(impl MetadataImage + ?Sized),
         topic: TopicView<'_>,
-    ) -> (TopicHash, Brokers) {
+    ) -> (TopicHash, BrokerFilter) {
         let count = topic.partition_count();
-        let mut brokers = Brokers::default();
+        let mut brokers = BrokerFilter::default();
         let mut large = None;
         self.buffer.clear();
         let (high, low) = Uuid::from(topic.id()).as_u64_pair();
@@ -223,7 +223,7 @@ impl TopicHasher {
         (TopicHash::from_i64(hash), brokers)
     }
 
-    pub(super) fn forget_racks(&mut self) {
+    pub(super) fn clear_rack_cache(&mut self) {
         self.racks.clear();
     }
 
@@ -252,15 +252,15 @@ pub struct ImageHasher<'a, I: ?Sized> {
 impl<I: MetadataImage + ?Sized> ImageHasher<'_, I> {
     /// As [`TopicHasher::topic_hash`].
     pub fn topic_hash(&mut self, topic: TopicView<'_>) -> TopicHash {
-        self.hasher.hash_with_known_racks(self.image, topic).0
+        self.hasher.hash_with_cached_racks(self.image, topic).0
     }
 }
 
 /// A 64-bit filter of broker ids, with false positives for ids that are equal modulo 64.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Brokers(u64);
+pub(super) struct BrokerFilter(u64);
 
-impl Brokers {
+impl BrokerFilter {
     #[inline]
     pub(super) const fn insert(&mut self, broker: i32) {
         self.0 |= 1 << (broker.cast_unsigned() % u64::BITS);

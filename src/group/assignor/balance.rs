@@ -14,14 +14,14 @@ pub(super) struct Balancer<'a> {
     /// The subscribers of the current topic, sorted by size.
     by_size: Vec<u32>,
     stacks: Stacks,
-    /// The cached spread of the last member set, valid until a size changes. Consecutive topics
+    /// The cached size range of the last member set, valid until a size changes. Consecutive topics
     /// often have the same subscribers.
-    measured: Option<(MemberSet<'a>, Spread)>,
+    cached: Option<(MemberSet<'a>, SizeRange)>,
 }
 
 impl<'a> Balancer<'a> {
     pub(super) fn new(sizes: Vec<usize>) -> Self {
-        Self { sizes: Sizes(sizes), by_size: Vec::new(), stacks: Stacks::default(), measured: None }
+        Self { sizes: Sizes(sizes), by_size: Vec::new(), stacks: Stacks::default(), cached: None }
     }
 
     pub(super) fn into_sizes(self) -> Vec<usize> {
@@ -33,31 +33,31 @@ impl<'a> Balancer<'a> {
         if !owners.contains(&NO_OWNER) {
             return;
         }
-        let spread = self.spread(subscribers);
-        self.sizes.sort_by_size(subscribers, spread, &mut self.by_size);
-        let mut least_loaded = LeastLoaded::new(spread);
+        let range = self.range(subscribers);
+        self.sizes.sort_by_size(subscribers, range, &mut self.by_size);
+        let mut least_loaded = LeastLoaded::new(range);
         for owner in owners.iter_mut().filter(|owner| **owner == NO_OWNER) {
             let Some(receiver) = least_loaded.next(&self.by_size, &self.sizes) else { break };
             self.sizes.transfer(owner, receiver);
         }
-        self.measured = None;
+        self.cached = None;
     }
 
     /// Moves partitions of a topic from the most loaded subscribers to the least loaded, until
     /// their sizes differ by one or the most loaded have no partition of the topic left. Returns
     /// whether any partition moved.
     pub(super) fn balance(&mut self, subscribers: MemberSet<'a>, owners: &mut [u32]) -> bool {
-        let spread = self.spread(subscribers);
+        let range = self.range(subscribers);
         // A partition moves if and only if its owner's size exceeds the minimum size by two or
         // more.
-        let can_give = |size| size > spread.least + 1;
-        if !can_give(spread.most) || !owners.iter().any(|&owner| can_give(self.sizes.of(owner))) {
+        let can_give = |size| size > range.least + 1;
+        if !can_give(range.most) || !owners.iter().any(|&owner| can_give(self.sizes.of(owner))) {
             return false;
         }
-        self.sizes.sort_by_size(subscribers, spread, &mut self.by_size);
+        self.sizes.sort_by_size(subscribers, range, &mut self.by_size);
         self.stacks.fill(self.sizes.0.len(), &self.by_size, owners);
         let (mut most_loaded, mut least_loaded) =
-            (MostLoaded::new(&self.by_size), LeastLoaded::new(spread));
+            (MostLoaded::new(&self.by_size), LeastLoaded::new(range));
         while let Some(donor) = most_loaded.next(&self.by_size, &self.sizes)
             && most_loaded.level > least_loaded.goal
         {
@@ -72,21 +72,21 @@ impl<'a> Balancer<'a> {
                 _ => break,
             }
         }
-        self.measured = None;
+        self.cached = None;
         true
     }
 
-    fn spread(&mut self, members: MemberSet<'a>) -> Spread {
-        match self.measured {
-            Some((measured, spread)) if measured == members => spread,
-            _ => self.measured.insert((members, self.sizes.spread(members))).1,
+    fn range(&mut self, members: MemberSet<'a>) -> SizeRange {
+        match self.cached {
+            Some((cached, range)) if cached == members => range,
+            _ => self.cached.insert((members, self.sizes.range(members))).1,
         }
     }
 }
 
 /// The minimum and maximum size in a set of members.
 #[derive(Clone, Copy)]
-struct Spread {
+struct SizeRange {
     least: usize,
     most: usize,
 }
@@ -109,17 +109,17 @@ impl Sizes {
         }
     }
 
-    fn spread(&self, members: MemberSet<'_>) -> Spread {
+    fn range(&self, members: MemberSet<'_>) -> SizeRange {
         let sizes = members.iter().map(|member| self.of(member));
         let (least, most) =
             sizes.fold((usize::MAX, 0), |(least, most), size| (least.min(size), most.max(size)));
-        Spread { least: least.min(most), most }
+        SizeRange { least: least.min(most), most }
     }
 
     /// Sorts members by size, then by index.
-    fn sort_by_size(&self, members: MemberSet<'_>, spread: Spread, by_size: &mut Vec<u32>) {
-        let level = |member| self.of(member) - spread.least;
-        let levels = spread.most - spread.least + 1;
+    fn sort_by_size(&self, members: MemberSet<'_>, range: SizeRange, by_size: &mut Vec<u32>) {
+        let level = |member| self.of(member) - range.least;
+        let levels = range.most - range.least + 1;
         // A counting sort pays only if many members share a size. The loops use `for_each`, which
         // iterates over the bitset word by word.
         if levels > members.len() / 8 {
@@ -151,8 +151,8 @@ struct LeastLoaded {
 }
 
 impl LeastLoaded {
-    fn new(spread: Spread) -> Self {
-        Self { end: 0, next: 0, goal: spread.least }
+    fn new(range: SizeRange) -> Self {
+        Self { end: 0, next: 0, goal: range.least }
     }
 
     fn next(&mut self, by_size: &[u32], sizes: &Sizes) -> Option<u32> {

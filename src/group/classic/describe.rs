@@ -152,13 +152,13 @@ impl<'a> InspectedClassicGroup<'a> {
             group_id,
             born,
             state: classic.state,
-            changed: classic.changed,
+            changed: classic.state_time,
             generation: classic.generation,
             protocol_type: classic.protocol_type.as_deref(),
             protocol: classic.protocol.as_deref(),
             leader: classic.leader_id(),
-            phase: classic.phase.as_ref().map(Timer::at),
-            is_initial: classic.initial.is_some(),
+            phase: classic.phase_timer.as_ref().map(Timer::at),
+            is_initial: classic.initial_delay.is_some(),
             members: classic
                 .members
                 .iter()

@@ -74,7 +74,7 @@ pub(in crate::group) struct ClassicGroup {
     pub(in crate::group) generation: i32,
     pub(in crate::group) members: Members,
     /// The time of the last state change; `None` if loaded from a record version without it.
-    pub(in crate::group) changed: Option<Timestamp>,
+    pub(in crate::group) state_time: Option<Timestamp>,
     pub(in crate::group) protocol_type: Option<Arc<str>>,
     pub(in crate::group) protocol: Option<Arc<str>>,
     /// The group leader. Invariant: `Some` as long as there are members.
@@ -83,9 +83,9 @@ pub(in crate::group) struct ClassicGroup {
     pub(in crate::group) topics: Option<Vec<TopicName>>,
     /// The deadline for `JoinGroup` in `PreparingRebalance`, and for `SyncGroup` in the other
     /// states.
-    pub(in crate::group) phase: Option<Timer>,
+    pub(in crate::group) phase_timer: Option<Timer>,
     /// `Some` during the initial rebalance delay.
-    pub(super) initial: Option<InitialDelay>,
+    pub(super) initial_delay: Option<InitialDelay>,
     /// Set from a downgrade until the next generation begins.
     pub(in crate::group) downgrade: Option<Downgrade>,
     /// The sorted ids of the consumer protocol members whose removal downgraded the group. They did
@@ -113,15 +113,15 @@ impl ClassicGroup {
     pub(in crate::group) fn new(seed: u64, now: Timestamp) -> Self {
         Self {
             state: ClassicGroupState::Empty,
-            changed: Some(now),
+            state_time: Some(now),
             protocol_type: None,
             protocol: None,
             generation: 0,
             leader: None,
             members: Members::new(seed),
             topics: None,
-            phase: None,
-            initial: None,
+            phase_timer: None,
+            initial_delay: None,
             is_assigning: false,
             downgrade: None,
             fenced_consumers: Box::default(),
@@ -141,7 +141,7 @@ impl ClassicGroup {
 
     /// Whether each member's owned partitions are known. O(1), but O(members) after loading a
     /// downgraded group.
-    pub(in crate::group) fn knows_owners(&self) -> bool {
+    pub(in crate::group) fn owners_are_known(&self) -> bool {
         !self.downgrade.is_some_and(|it| it.is_loaded)
             || self.members.iter().all(|(_, _, member)| member.synced_assignment.is_none())
     }
@@ -162,7 +162,7 @@ impl ClassicGroup {
         group: GroupKey,
         timers: &mut Timers<TimerKey>,
     ) {
-        timers.resume(&mut self.phase, TimerKey::Group(group));
+        timers.resume(&mut self.phase_timer, TimerKey::Group(group));
         self.members
             .each_slot(|key, slot| timers.resume(&mut slot.session, session_timer(group, key)));
     }
@@ -266,7 +266,7 @@ pub(in crate::group) struct ClassicGroupMut<'c> {
 impl ClassicGroupMut<'_> {
     pub(super) fn transition_to(&mut self, state: ClassicGroupState) {
         self.group.state = state;
-        self.group.changed = Some(self.time);
+        self.group.state_time = Some(self.time);
         if state == ClassicGroupState::Empty {
             self.group.oversized_assignment_bytes = None;
             self.emptied.push(self.incarnation.key);
@@ -310,14 +310,14 @@ impl ClassicGroupMut<'_> {
     }
 
     /// Sets the deadline of the current join or sync phase to `ms` from now.
-    pub(super) fn set_phase(&mut self, ms: i32) {
+    pub(super) fn set_phase_timer(&mut self, ms: i32) {
         let key = TimerKey::Group(self.incarnation.key);
         let at = self.now.saturating_add(ms.into());
-        self.runtime.timers().set(&mut self.group.phase, key, at);
+        self.runtime.timers().set(&mut self.group.phase_timer, key, at);
     }
 
-    pub(super) fn cancel_phase(&mut self) {
-        self.runtime.timers().cancel(&mut self.group.phase);
+    pub(super) fn cancel_phase_timer(&mut self) {
+        self.runtime.timers().cancel(&mut self.group.phase_timer);
     }
 }
 

@@ -117,7 +117,7 @@ impl ClassicGroupMut<'_> {
             let id = slot.id.clone();
             return Ok(Some(self.add(&id, request, join)));
         }
-        let key = self.group.members.check(join.member_id, join.instance_id)?;
+        let key = self.group.members.validate(join.member_id, join.instance_id)?;
         Ok(self.rejoin_member(key, request, join))
     }
 
@@ -139,7 +139,7 @@ impl ClassicGroupMut<'_> {
             Some(_) => Joiner::Member,
         };
         let max = self.config.group_max_size;
-        if accepts(self.group.state, joiner, members.len(), members.joining(), max) {
+        if accepts(self.group.state, joiner, members.len(), members.awaiting_join(), max) {
             return Ok(());
         }
         if let Some(key) = key {
@@ -170,13 +170,13 @@ impl ClassicGroupMut<'_> {
         }
         let key = self.group.members.add_pending(&id, join.session_timeout_ms);
         self.renew_session(key);
-        let response = JoinAnswer::refused(ClassicGroupError::MemberIdRequired, Some(id));
+        let response = JoinAnswer::error(ClassicGroupError::MemberIdRequired, Some(id));
         self.respond_to_join(Awaiting::new(request), response);
         None
     }
 
     fn add(&mut self, id: &Arc<str>, request: RequestId, join: &JoinGroup<'_>) -> ClassicEvent {
-        if let Some(initial) = &mut self.group.initial {
+        if let Some(initial) = &mut self.group.initial_delay {
             initial.is_extended = true;
         }
         if self.group.members.is_empty() {
@@ -235,7 +235,7 @@ impl ClassicGroupMut<'_> {
         // Deviation: Kafka never responds to the superseded request.
         if let Some(former) = former {
             let id = self.group.members.slot(key).map(|slot| slot.id.clone());
-            self.respond_to_join(former, JoinAnswer::refused(ClassicGroupError::Superseded, id));
+            self.respond_to_join(former, JoinAnswer::error(ClassicGroupError::Superseded, id));
         }
     }
 
@@ -249,7 +249,7 @@ impl ClassicGroupMut<'_> {
         let (former_id, session_ms) = (slot.id.clone(), slot.session_timeout_ms);
         let fenced = ClassicGroupError::FencedInstance;
         if let Some(awaiting) = self.group.members.set_join(key, None) {
-            self.respond_to_join(awaiting, JoinAnswer::refused(fenced, Some(former_id)));
+            self.respond_to_join(awaiting, JoinAnswer::error(fenced, Some(former_id)));
         }
         if let Some(awaiting) = self.group.members.set_sync(key, None) {
             self.respond_to_sync(awaiting, fenced);
@@ -290,7 +290,7 @@ impl ClassicGroupMut<'_> {
             downgrade.has_new_static_id = true;
         }
         if self.group.state != ClassicGroupState::Stable
-            || self.group.elect_protocol() != self.group.protocol
+            || self.group.select_protocol() != self.group.protocol
             || self.group.rejoin_needs_rebalance(key, &former_protocols)
         {
             self.rebalance_or_complete("a static member has rejoined, and needs a new assignment");

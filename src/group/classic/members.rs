@@ -59,7 +59,7 @@ pub(in crate::group) struct Member {
 
 impl Member {
     /// Creates a member without awaiting requests.
-    pub(in crate::group) fn idle(
+    pub(in crate::group) fn new(
         instance_id: Option<Arc<str>>,
         (client_id, client_host): (&str, &str),
         rebalance_timeout_ms: i32,
@@ -110,8 +110,8 @@ pub(in crate::group) struct MemberSlot {
     /// The session deadline.
     pub(in crate::group) session: Option<Timer>,
     pub(in crate::group) session_timeout_ms: i32,
-    before: Option<MemberKey>,
-    after: Option<MemberKey>,
+    prev: Option<MemberKey>,
+    next: Option<MemberKey>,
     /// `None`: the client has received the id and has not joined with it. Such an id is *pending*.
     pub(in crate::group) member: Option<Box<Member>>,
 }
@@ -124,29 +124,29 @@ impl Named for MemberSlot {
 
 /// An intrusive doubly linked list of slots, in insertion order.
 #[derive(Clone, Copy, Debug, Default)]
-struct Order {
+struct SlotList {
     first: Option<MemberKey>,
     last: Option<MemberKey>,
     length: usize,
 }
 
-impl Order {
+impl SlotList {
     fn push(&mut self, slots: &mut Registry<MemberSlot>, key: MemberKey) {
-        let before = self.last.replace(key);
-        *before.and_then(|it| slots.get_mut(it.0)).map_or(&mut self.first, |it| &mut it.after) =
+        let prev = self.last.replace(key);
+        *prev.and_then(|it| slots.get_mut(it.0)).map_or(&mut self.first, |it| &mut it.next) =
             Some(key);
         if let Some(slot) = slots.get_mut(key.0) {
-            (slot.before, slot.after) = (before, None);
+            (slot.prev, slot.next) = (prev, None);
         }
         self.length += 1;
     }
 
     fn remove(&mut self, slots: &mut Registry<MemberSlot>, key: MemberKey) {
-        let Some(&MemberSlot { before, after, .. }) = slots.get(key.0) else { return };
-        *before.and_then(|it| slots.get_mut(it.0)).map_or(&mut self.first, |it| &mut it.after) =
-            after;
-        *after.and_then(|it| slots.get_mut(it.0)).map_or(&mut self.last, |it| &mut it.before) =
-            before;
+        let Some(&MemberSlot { prev, next, .. }) = slots.get(key.0) else { return };
+        *prev.and_then(|it| slots.get_mut(it.0)).map_or(&mut self.first, |it| &mut it.next) =
+            next;
+        *next.and_then(|it| slots.get_mut(it.0)).map_or(&mut self.last, |it| &mut it.prev) =
+            prev;
         self.length -= 1;
     }
 }
@@ -157,13 +157,13 @@ impl Order {
 #[derive(Clone, Debug)]
 pub(in crate::group) struct Members {
     slots: Registry<MemberSlot>,
-    order: Order,
-    pending: Order,
+    order: SlotList,
+    pending: SlotList,
     /// Static members by instance id. Invariant: one entry per static member, and no others.
     instances: HashMap<Arc<str>, MemberKey, FixedState>,
     protocols: ProtocolCounts,
     rebalance_timeouts: Counts<i32>,
-    joining: usize,
+    awaiting_join: usize,
     pending_syncs: usize,
     /// The heap size of ids and members, without assignments.
     bytes: usize,
@@ -183,12 +183,12 @@ impl Members {
     pub(in crate::group) fn new(seed: u64) -> Self {
         Self {
             slots: Registry::new(seed),
-            order: Order::default(),
-            pending: Order::default(),
+            order: SlotList::default(),
+            pending: SlotList::default(),
             instances: HashMap::with_hasher(FixedState::with_seed(seed)),
             protocols: ProtocolCounts::new(seed),
             rebalance_timeouts: Counts::default(),
-            joining: 0,
+            awaiting_join: 0,
             pending_syncs: 0,
             bytes: 0,
         }
@@ -204,7 +204,7 @@ impl Members {
             || count(|_| true) == self.len()
                 && self.iter_pending().count() == self.pending()
                 && self.len() + self.pending() == self.slots.len()
-                && count(|it| it.join.is_some()) == self.joining
+                && count(|it| it.join.is_some()) == self.awaiting_join
                 && count(|it| it.is_sync_pending) == self.pending_syncs
                 && count(|it| it.instance_id.is_some()) == self.instances.len()
                 && timeouts.max().as_ref() == self.rebalance_timeouts.max()
@@ -224,8 +224,8 @@ impl Members {
     }
 
     /// How many members wait for the response to `JoinGroup`.
-    pub(in crate::group) const fn joining(&self) -> usize {
-        self.joining
+    pub(in crate::group) const fn awaiting_join(&self) -> usize {
+        self.awaiting_join
     }
 
     /// Whether every member has sent the `SyncGroup` of this generation.
@@ -235,7 +235,7 @@ impl Members {
 
     /// Whether the join phase is complete: each member has joined, and no id is pending.
     pub(in crate::group) const fn have_all_joined(&self) -> bool {
-        self.joining == self.order.length && self.pending.length == 0
+        self.awaiting_join == self.order.length && self.pending.length == 0
     }
 
     #[inline]
@@ -271,7 +271,7 @@ impl Members {
 
     /// The member that joined after the member `key`.
     pub(in crate::group) fn after(&self, key: MemberKey) -> Option<MemberKey> {
-        self.slot(key)?.after
+        self.slot(key)?.next
     }
 
     /// The oldest pending member id.
@@ -286,7 +286,7 @@ impl Members {
         let mut next = self.order.first;
         iter::from_fn(move || {
             let (key, slot) = (next?, self.slot(next?)?);
-            next = slot.after;
+            next = slot.next;
             Some((key, slot, slot.member.as_deref()?))
         })
     }
@@ -308,7 +308,7 @@ impl Members {
 
     /// Validates a request's member id and instance id, and returns the member's key. O(1).
     #[inline]
-    pub(in crate::group) fn check(
+    pub(in crate::group) fn validate(
         &self,
         member_id: &str,
         instance_id: Option<&str>,
@@ -356,8 +356,8 @@ impl Members {
             id: id.clone(),
             session: None,
             session_timeout_ms,
-            before: None,
-            after: None,
+            prev: None,
+            next: None,
             member: None,
         };
         MemberKey(self.slots.find_or_insert(id, || slot))
@@ -369,8 +369,8 @@ impl Members {
         let protocols = self.protocols.to_protocols(join.protocols);
         let timeout_ms = join.rebalance_timeout();
         let instance_id = join.instance_id.map(Arc::from);
-        let idle = Member::idle(instance_id, client, timeout_ms, protocols, Bytes::new());
-        let member = Member { is_new: true, synced_assignment: None, ..idle };
+        let base = Member::new(instance_id, client, timeout_ms, protocols, Bytes::new());
+        let member = Member { is_new: true, synced_assignment: None, ..base };
         self.insert(id, join.session_timeout_ms, member)
     }
 
@@ -388,7 +388,7 @@ impl Members {
         }
         self.bytes += member.metadata_bytes();
         self.rebalance_timeouts.add(member.rebalance_timeout_ms);
-        self.joining += usize::from(member.join.is_some());
+        self.awaiting_join += usize::from(member.join.is_some());
         self.pending_syncs += usize::from(member.is_sync_pending);
         if let Some(slot) = self.slots.get_mut(key.0) {
             slot.member = Some(Box::new(member));
@@ -408,7 +408,7 @@ impl Members {
             self.instances.remove(instance_id);
         }
         self.protocols.remove(&member.protocols);
-        self.joining -= usize::from(member.join.is_some());
+        self.awaiting_join -= usize::from(member.join.is_some());
         self.pending_syncs -= usize::from(member.is_sync_pending);
         self.bytes -= member.metadata_bytes();
         self.rebalance_timeouts.remove(&member.rebalance_timeout_ms);
@@ -486,8 +486,8 @@ impl Members {
     ) -> Option<Awaiting> {
         let member = self.slots.get_mut(key.0)?.member.as_deref_mut()?;
         let former = core::mem::replace(&mut member.join, join);
-        self.joining += usize::from(join.is_some());
-        self.joining -= usize::from(former.is_some());
+        self.awaiting_join += usize::from(join.is_some());
+        self.awaiting_join -= usize::from(former.is_some());
         former
     }
 

@@ -62,13 +62,13 @@ struct Count {
 #[derive(Clone, Debug, Default)]
 pub(in crate::group) struct ProtocolCounts {
     counts: HashMap<Arc<str>, Count, FixedState>,
-    lists: u64,
+    list_serial: u64,
 }
 
 impl ProtocolCounts {
     /// `seed` seeds the hash table, whose keys clients choose.
     pub(in crate::group) const fn new(seed: u64) -> Self {
-        Self { counts: HashMap::with_hasher(FixedState::with_seed(seed)), lists: 0 }
+        Self { counts: HashMap::with_hasher(FixedState::with_seed(seed)), list_serial: 0 }
     }
 
     pub(in crate::group) fn table_bytes(&self) -> usize {
@@ -91,9 +91,9 @@ impl ProtocolCounts {
 
     /// Adds a member's protocols to the counts. O(protocols).
     pub(in crate::group) fn add(&mut self, protocols: &[Protocol]) {
-        self.lists += 1;
+        self.list_serial += 1;
         for Protocol { name, .. } in protocols {
-            let list = self.lists;
+            let list = self.list_serial;
             match self.counts.get_mut(name) {
                 Some(count) if count.list == list => {}
                 Some(count) => *count = Count { members: count.members + 1, list },
@@ -104,11 +104,11 @@ impl ProtocolCounts {
 
     /// Removes a member's protocols from the counts. O(protocols).
     pub(in crate::group) fn remove(&mut self, protocols: &[Protocol]) {
-        self.lists += 1;
+        self.list_serial += 1;
         for Protocol { name, .. } in protocols {
             let Some(count) = self.counts.get_mut(name) else { continue };
-            if count.list != self.lists {
-                *count = Count { members: count.members.saturating_sub(1), list: self.lists };
+            if count.list != self.list_serial {
+                *count = Count { members: count.members.saturating_sub(1), list: self.list_serial };
             }
         }
         // A second pass, because a name may repeat in the list.
@@ -202,7 +202,7 @@ impl ClassicGroup {
     /// Recomputes the subscribed topics for a new generation. O(bytes).
     pub(in crate::group) fn update_subscribed_topics(&mut self) {
         let name = |topic: &Text<'_>| TopicName::from(&*topic.to_str_lossy());
-        self.topics = self.subscribed().map(|topics| topics.iter().map(name).collect());
+        self.topics = self.decode_topics().map(|topics| topics.iter().map(name).collect());
         self.recount();
     }
 
@@ -246,7 +246,7 @@ impl ClassicGroup {
     }
 
     /// The subscribed topics of all members, sorted and distinct. `None` if they cannot be decoded.
-    fn subscribed(&self) -> Option<Vec<Text<'_>>> {
+    fn decode_topics(&self) -> Option<Vec<Text<'_>>> {
         let mut topics = Vec::new();
         if !self.has_protocol_type(CONSUMER) {
             return None;

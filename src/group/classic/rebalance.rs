@@ -18,7 +18,7 @@ use crate::request_id::RequestId;
 
 impl ClassicGroup {
     /// The protocol that the members would select now. O(protocols of all members).
-    pub(in crate::group) fn elect_protocol(&self) -> Option<Arc<str>> {
+    pub(in crate::group) fn select_protocol(&self) -> Option<Arc<str>> {
         let names = self
             .members
             .iter()
@@ -64,7 +64,7 @@ impl ClassicGroup {
             next = self.members.after(key);
             if let Some(join) = self.members.set_join(key, None).filter(|it| !it.has_response) {
                 let id = self.members.slot(key).map(|slot| slot.id.clone());
-                respond(join.request, ClassicResponse::Join(JoinAnswer::refused(error, id)));
+                respond(join.request, ClassicResponse::Join(JoinAnswer::error(error, id)));
             }
             if let Some(sync) = self.members.set_sync(key, None).filter(|it| !it.has_response) {
                 respond(sync.request, ClassicResponse::Sync(Err(error)));
@@ -107,12 +107,12 @@ impl ClassicGroupMut<'_> {
             let delay_ms = self.config.initial_rebalance_delay_ms;
             let remaining_ms = timeout_ms.saturating_sub(delay_ms).max(0);
             // Deviation: in Kafka a member that joined during an earlier delay may extend this one.
-            self.group.initial = Some(InitialDelay { delay_ms, remaining_ms, is_extended: false });
-            self.set_phase(delay_ms);
+            self.group.initial_delay = Some(InitialDelay { delay_ms, remaining_ms, is_extended: false });
+            self.set_phase_timer(delay_ms);
         } else if self.group.members.have_all_joined() {
             self.complete_join_phase();
         } else {
-            self.set_phase(timeout_ms);
+            self.set_phase_timer(timeout_ms);
         }
     }
 
@@ -144,7 +144,7 @@ impl ClassicGroupMut<'_> {
     /// short.
     pub(super) fn try_complete_join_phase(&mut self) {
         if self.group.state == ClassicGroupState::PreparingRebalance
-            && self.group.initial.is_none()
+            && self.group.initial_delay.is_none()
             && self.group.members.have_all_joined()
             && !self.awaits_downgrade()
         {
@@ -156,7 +156,7 @@ impl ClassicGroupMut<'_> {
     fn join_timed_out(&mut self) {
         let max_ms = self.config.initial_rebalance_delay_ms;
         let extended =
-            self.group.initial.as_mut().filter(|it| it.is_extended && it.remaining_ms != 0);
+            self.group.initial_delay.as_mut().filter(|it| it.is_extended && it.remaining_ms != 0);
         let Some(initial) = extended else { return self.complete_join_phase() };
         let delay_ms = max_ms.min(initial.remaining_ms);
         *initial = InitialDelay {
@@ -164,17 +164,17 @@ impl ClassicGroupMut<'_> {
             remaining_ms: initial.remaining_ms.saturating_sub(initial.delay_ms).max(0),
             is_extended: false,
         };
-        self.set_phase(delay_ms);
+        self.set_phase_timer(delay_ms);
     }
 
     /// Ends the join phase: dynamic members that have not rejoined are removed, and the others
     /// begin the next generation. O(protocols of all members).
     fn complete_join_phase(&mut self) {
         if self.awaits_downgrade() {
-            return self.set_phase(self.group.members.rebalance_timeout_ms().max(1));
+            return self.set_phase_timer(self.group.members.rebalance_timeout_ms().max(1));
         }
         let members = &self.group.members;
-        if members.joining() < members.len() {
+        if members.awaiting_join() < members.len() {
             self.each_member(|handle, key| {
                 let is_absent =
                     |member: &Member| member.instance_id.is_none() && member.join().is_none();
@@ -184,22 +184,22 @@ impl ClassicGroupMut<'_> {
             });
             self.replace_absent_leader();
         }
-        self.group.initial = None;
-        if !self.group.members.is_empty() && self.group.members.joining() == 0 {
+        self.group.initial_delay = None;
+        if !self.group.members.is_empty() && self.group.members.awaiting_join() == 0 {
             // Only static members are left, and none has rejoined. Wait until their sessions
             // expire.
             let timeout_ms = self.group.members.rebalance_timeout_ms();
-            return self.set_phase(timeout_ms.max(1));
+            return self.set_phase_timer(timeout_ms.max(1));
         }
         self.group.downgrade = None;
         // Deviation: Kafka overflows to negative generations, which mean "none" elsewhere.
         self.group.generation = self.group.generation.checked_add(1).unwrap_or(1);
         let (generation, members) = (self.group.generation, self.group.members.len());
         info!(group = self.id, generation, members, "a generation begins");
-        self.group.protocol = self.group.elect_protocol();
+        self.group.protocol = self.group.select_protocol();
         self.group.update_subscribed_topics();
         if self.group.members.is_empty() {
-            self.cancel_phase();
+            self.cancel_phase_timer();
             self.transition_to(ClassicGroupState::Empty);
             self.write_group();
             return;
@@ -217,7 +217,7 @@ impl ClassicGroupMut<'_> {
             }
             handle.renew_session(key);
         });
-        self.set_phase(self.group.members.rebalance_timeout_ms());
+        self.set_phase_timer(self.group.members.rebalance_timeout_ms());
     }
 
     /// Whether the next generation has to wait until the downgrade is committed. O(1), but
@@ -250,7 +250,7 @@ impl ClassicGroupMut<'_> {
         let Some(member) = self.group.members.remove(key) else { return };
         let error = ClassicGroupError::UnknownMember;
         if let Some(awaiting) = member.join() {
-            self.respond_to_join(awaiting, JoinAnswer::refused(error, None));
+            self.respond_to_join(awaiting, JoinAnswer::error(error, None));
         }
         // Deviation: Kafka never responds to the awaiting `SyncGroup`.
         if let Some(awaiting) = member.sync {
@@ -265,7 +265,7 @@ impl ClassicGroupMut<'_> {
         &mut self,
         heartbeat: &Heartbeat<'_>,
     ) -> Result<(), ClassicGroupError> {
-        let key = self.group.members.check(heartbeat.member_id, heartbeat.instance_id)?;
+        let key = self.group.members.validate(heartbeat.member_id, heartbeat.instance_id)?;
         ClassicGroupError::check_generation(heartbeat.generation, self.group.generation)?;
         self.renew_session(key);
         if self.group.state == ClassicGroupState::PreparingRebalance {
@@ -301,7 +301,7 @@ impl ClassicGroupMut<'_> {
         let pending = members.find(leaving.member_id);
         match pending.filter(|&key| members.member(key).is_none()) {
             Some(key) => Ok(key),
-            None => members.check(leaving.member_id, leaving.instance_id),
+            None => members.validate(leaving.member_id, leaving.instance_id),
         }
     }
 
@@ -326,7 +326,7 @@ impl ClassicGroupMut<'_> {
 
     /// Handles the deadline of the join phase or of the sync phase.
     pub(in crate::group) fn phase_timed_out(&mut self) {
-        self.cancel_phase();
+        self.cancel_phase_timer();
         match self.group.state {
             ClassicGroupState::Empty => {}
             ClassicGroupState::PreparingRebalance => self.join_timed_out(),

@@ -65,7 +65,7 @@ impl ClassicGroupMut<'_> {
             generation: group.generation,
             protocol: protocol.map(Text::from),
             leader: leader.as_deref().map(Text::from),
-            state_time: group.changed,
+            state_time: group.state_time,
             members: List::from(&*members),
         };
         let record = GroupRecord::GroupMetadata { group_id: self.id.into(), value: Some(value) };
@@ -125,7 +125,7 @@ pub(in crate::group) fn load_classic_group(
         let protocols =
             protocol.iter().map(|name| Protocol::new(name.clone(), member.subscription));
         let session_ms = member.session_timeout_ms;
-        let member = Member::idle(
+        let member = Member::new(
             instance_id,
             (&*string(member.client_id), &*string(member.client_host)),
             rebalance_timeout(member.rebalance_timeout_ms, session_ms),
@@ -139,7 +139,7 @@ pub(in crate::group) fn load_classic_group(
     if !members.is_empty() {
         group.state = ClassicGroupState::Stable;
     }
-    group.changed = record.state_time;
+    group.state_time = record.state_time;
     group.protocol_type = Some(string(record.protocol_type)).filter(|it| !it.is_empty());
     group.protocol = protocol;
     group.generation = record.generation;

@@ -168,7 +168,7 @@ pub struct JoinAnswer {
 }
 
 impl JoinAnswer {
-    pub(in crate::group) const fn refused(
+    pub(in crate::group) const fn error(
         error: ClassicGroupError,
         member_id: Option<Arc<str>>,
     ) -> Self {

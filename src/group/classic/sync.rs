@@ -19,7 +19,7 @@ impl ClassicGroupMut<'_> {
         request: RequestId,
         sync: &SyncGroup<'_>,
     ) -> Result<Option<ClassicEvent>, ClassicGroupError> {
-        let key = self.group.members.check(sync.member_id, sync.instance_id)?;
+        let key = self.group.members.validate(sync.member_id, sync.instance_id)?;
         ClassicGroupError::check_generation(sync.generation, self.group.generation)?;
         self.check_protocol(key, sync)?;
         match self.group.state {
@@ -85,7 +85,7 @@ impl ClassicGroupMut<'_> {
     fn mark_synced(&mut self, key: MemberKey) {
         self.group.members.set_sync_pending(key, false);
         if self.group.members.have_all_synced() {
-            self.cancel_phase();
+            self.cancel_phase_timer();
         }
     }
 
@@ -188,7 +188,7 @@ impl ClassicGroupMut<'_> {
         let failed = Some(Awaiting { request, has_response: true });
         let response = if member.join() == awaiting {
             self.group.members.set_join(key, failed);
-            ClassicResponse::Join(JoinAnswer::refused(error, None))
+            ClassicResponse::Join(JoinAnswer::error(error, None))
         } else if member.sync == awaiting {
             self.group.members.set_sync(key, failed);
             ClassicResponse::Sync(Err(error))

@@ -71,7 +71,7 @@ impl ConsumerConfig {
     /// Deviation: votes for assignors that are not configured do not count. In Kafka such a vote,
     /// left from an earlier config, blocks all further target assignments. Kafka also breaks ties
     /// by the iteration order of two hash tables, which may disagree forever.
-    pub(super) fn preferred(&self, group: &ConsumerGroup) -> Option<&SharedAssignor> {
+    pub(super) fn assignor_of(&self, group: &ConsumerGroup) -> Option<&SharedAssignor> {
         Some(&self.assignors.get(self.preferred_index(group)?)?.assignor)
     }
 

@@ -12,7 +12,7 @@ use hashbrown::HashMap;
 use super::config::ConsumerConfig;
 use super::describe::ConsumerGroupState;
 use super::reconcile::{CurrentAssignment, OwnedPartition};
-use super::regex::{Resolutions, Resolver};
+use super::regex::{RegexResolutions, RegexResolver};
 use crate::group::classic::{ClassicConfig, Protocol, ProtocolCounts, protocols_bytes};
 use crate::group::counts::{Counts, DEBUG_CHECK_MAX_MEMBERS};
 use crate::group::heap::{self, HeapSize};
@@ -24,7 +24,7 @@ use crate::group::name_order::compare_names;
 use crate::group::regex::GroupRegexes;
 use crate::group::runtime::{Records, Usage};
 use crate::group::shared_list::SharedList;
-use crate::group::subscriptions::{Subscriptions, Unused};
+use crate::group::subscriptions::{Subscriptions, UnusedHash};
 use crate::group::topic_hash::MetadataHash;
 use crate::group_record::TextTooLong;
 use crate::time::Timestamp;
@@ -44,8 +44,8 @@ pub(in crate::group) struct ConsumerContext<'c> {
     /// The configs of classic groups, for a downgrade.
     pub(in crate::group) classic: &'c ClassicConfig,
     pub(in crate::group) hash_seed: u64,
-    pub(in crate::group) resolutions: &'c mut Resolutions,
-    pub(in crate::group) resolver: &'c mut dyn Resolver,
+    pub(in crate::group) resolutions: &'c mut RegexResolutions,
+    pub(in crate::group) resolver: &'c mut dyn RegexResolver,
 }
 
 /// A group-level record, or its tombstone.
@@ -54,8 +54,8 @@ pub(in crate::group) enum ConsumerRecord {
     /// The group epoch, with the metadata hash of the subscribed topics.
     Epoch(Option<(i32, MetadataHash)>),
     /// Whether the log has a `ConsumerGroupPartitionMetadata` record, from before Kafka 4.1.
-    Legacy(bool),
-    Regex(Box<str>, Option<Resolution>),
+    PartitionMetadata(bool),
+    Regex(Box<str>, Option<ResolvedRegex>),
 }
 
 /// The value of a member's `ConsumerGroupMemberMetadata` record.
@@ -125,7 +125,7 @@ impl ConsumerMember {
 
 /// The topics that a regular expression matches.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(in crate::group) struct Resolution {
+pub(in crate::group) struct ResolvedRegex {
     /// Distinct, and in UTF-16 order.
     pub(in crate::group) topics: SharedList<TopicName>,
     /// The offset of the metadata image that the regex was resolved against.
@@ -137,7 +137,7 @@ pub(in crate::group) struct Resolution {
 #[derive(Clone, Debug, Default)]
 pub(in crate::group) struct RegexEntry {
     pub(in crate::group) subscribers: u32,
-    pub(in crate::group) resolution: Option<Resolution>,
+    pub(in crate::group) resolution: Option<ResolvedRegex>,
 }
 
 /// The [`GroupType`] of consumer groups. Its counts depend only on the current members and regexes,
@@ -211,7 +211,7 @@ impl GroupType for Consumer {
                 group.metadata.load(epoch, hash);
                 ConsumerRecord::Epoch(former)
             }
-            ConsumerRecord::Legacy(is_present) => ConsumerRecord::Legacy(mem::replace(
+            ConsumerRecord::PartitionMetadata(is_present) => ConsumerRecord::PartitionMetadata(mem::replace(
                 &mut group.specific.has_legacy_record,
                 is_present,
             )),
@@ -273,12 +273,12 @@ impl GroupType for Consumer {
     }
 
     /// O(log topics) and a memmove for each added or removed topic.
-    fn sync_subscription(&mut self, id: &str, subscriptions: &mut Subscriptions, unused: Unused) {
+    fn sync_subscription(&mut self, id: &str, subscriptions: &mut Subscriptions, mode: UnusedHash) {
         let Some(changed) = self.changed_topics.replace(Vec::new()) else {
-            return subscriptions.replace(id, self.topics(), unused);
+            return subscriptions.replace(id, self.topics(), mode);
         };
         for topic in changed {
-            subscriptions.set_topic(id, &topic, self.topics.of(&topic) > 0, unused);
+            subscriptions.set_topic(id, &topic, self.topics.count(&topic) > 0, mode);
         }
     }
 
@@ -352,7 +352,7 @@ impl Consumer {
     }
 
     /// Replaces the resolution of a regex, and returns the previous one.
-    fn resolve(&mut self, regex: &str, resolution: Option<Resolution>) -> Option<Resolution> {
+    fn resolve(&mut self, regex: &str, resolution: Option<ResolvedRegex>) -> Option<ResolvedRegex> {
         let added = resolution.as_ref().map(|now| now.topics.clone()).unwrap_or_default();
         if let Some(now) = &resolution {
             self.bytes += now.heap_size();
@@ -426,7 +426,7 @@ impl ConsumerGroup {
     /// Whether a member subscribes to this topic, by name or through a resolved regex. O(log
     /// topics).
     pub(in crate::group) fn is_subscribed_to(&self, topic: &str) -> bool {
-        self.specific.topics.of(topic) > 0
+        self.specific.topics.count(topic) > 0
     }
 
     pub(in crate::group) fn regex_entry(&self, regex: &str) -> Option<&RegexEntry> {
@@ -448,11 +448,11 @@ impl ConsumerGroup {
             let order = |name: &TopicName| compare_names(name, topic);
             topics.binary_search_by(order).is_ok()
         };
-        is_in(&member.topics) || self.matches(member).is_some_and(is_in)
+        is_in(&member.topics) || self.regex_topics(member).is_some_and(is_in)
     }
 
     /// The topics that a member's regular expression matches, if it is resolved.
-    pub(in crate::group) fn matches(&self, member: &MemberMetadata) -> Option<&[TopicName]> {
+    pub(in crate::group) fn regex_topics(&self, member: &MemberMetadata) -> Option<&[TopicName]> {
         let entry = self.specific.regex_entries.get(member.regex()?)?;
         entry.resolution.as_ref().map(|resolution| &*resolution.topics)
     }
@@ -472,11 +472,11 @@ impl ConsumerGroup {
 
     /// Whether a member subscribes to any topic, existing or not.
     pub(super) fn is_subscribed(&self, member: &MemberMetadata) -> bool {
-        !member.topics.is_empty() || self.matches(member).is_some_and(|topics| !topics.is_empty())
+        !member.topics.is_empty() || self.regex_topics(member).is_some_and(|topics| !topics.is_empty())
     }
 
     /// Whether all subscribed regexes are resolved.
-    pub(in crate::group) fn knows_topics(&self) -> bool {
+    pub(in crate::group) fn regexes_resolved(&self) -> bool {
         self.specific.subscribed_regexes == 0
             || self.regexes().resolved >= self.specific.subscribed_regexes
     }
@@ -496,7 +496,7 @@ impl ConsumerGroup {
     }
 
     /// The quota usage that is added if a regex gets this resolution.
-    pub(super) fn resolution_growth(&self, regex: &str, resolution: &Resolution) -> Usage {
+    pub(super) fn resolution_growth(&self, regex: &str, resolution: &ResolvedRegex) -> Usage {
         let before = self.regex_entry(regex).and_then(|it| it.resolution.as_ref());
         let bytes = resolution.heap_size() + self.new_topics_bytes(&resolution.topics);
         Usage::bytes(bytes.saturating_sub(before.map_or(0, HeapSize::heap_size)))
@@ -530,7 +530,7 @@ fn names_bytes(topics: &[TopicName]) -> usize {
     heap::array::<TopicName>(topics.len()) + names.sum::<usize>()
 }
 
-impl HeapSize for Resolution {
+impl HeapSize for ResolvedRegex {
     fn heap_size(&self) -> usize {
         names_bytes(&self.topics)
     }

@@ -33,7 +33,7 @@ use crate::topic::{TopicId, TopicIdPartition, TopicName};
 
 /// What a request has changed in its member.
 #[derive(Clone, Copy, Debug)]
-pub(in crate::group) struct Update {
+pub(in crate::group) struct MemberUpdate {
     pub(in crate::group) member: MemberKey,
     /// The request added the member to the group.
     is_new: bool,
@@ -100,7 +100,7 @@ impl ConsumerGroupMut<'_> {
         member_id: &str,
         compiles: bool,
         updated: impl FnOnce(Option<&MemberMetadata>) -> Option<MemberMetadata>,
-    ) -> Result<Update, ConsumerGroupError> {
+    ) -> Result<MemberUpdate, ConsumerGroupError> {
         let (key, lacks_target, mut bump) = match sender {
             Sender::Member(key) => (Some(key), false, None),
             Sender::New => (None, false, None),
@@ -151,7 +151,7 @@ impl ConsumerGroupMut<'_> {
         {
             bump = bump.or(Some("regex cannot be resolved"));
         }
-        Ok(Update { member, is_new: key.is_none(), has_new_subscription, bump, lacks_target })
+        Ok(MemberUpdate { member, is_new: key.is_none(), has_new_subscription, bump, lacks_target })
     }
 
     /// Bumps the group epoch if `reason` is set, or if a metadata refresh is due and finds a
@@ -166,17 +166,17 @@ impl ConsumerGroupMut<'_> {
         if reason.is_none() && !self.group.metadata.has_expired(self.now) {
             return Ok(());
         }
-        self.bump(reason)?;
+        self.bump_epoch(reason)?;
         self.group.metadata.refreshed(self.now);
         if self.group.specific.has_legacy_record {
-            self.write(Change::Group(ConsumerRecord::Legacy(false)));
+            self.write(Change::Group(ConsumerRecord::PartitionMetadata(false)));
         }
         Ok(())
     }
 
     /// Writes a new group epoch if `reason` is set, or if the metadata hash or the target
     /// assignment is out of date. Returns whether the epoch was bumped.
-    pub(super) fn bump(&mut self, reason: Option<&'static str>) -> Result<bool, ModernError> {
+    pub(super) fn bump_epoch(&mut self, reason: Option<&'static str>) -> Result<bool, ModernError> {
         let hash = self.metadata_hash();
         let reason = match reason {
             Some(reason) => reason,
@@ -207,12 +207,12 @@ impl ConsumerGroupMut<'_> {
             is_subscribed: group.is_subscribed(member.metadata()),
             owned,
         };
-        let reads = |topic| {
+        let subscribes_to = |topic| {
             let topic = self.image.topic_by_id(topic).map(TopicView::name);
             topic.is_some_and(|name| group.member_subscribes_to(member.metadata(), name))
         };
         let before = member.assignment();
-        let next = reconcile(before, &target, reads, |partition| group.is_free(partition));
+        let next = reconcile(before, &target, subscribes_to, |partition| group.is_free(partition));
         let Some(next) = next.map_err(|_| ConsumerGroupError::UnknownState)? else {
             return Ok(false);
         };
@@ -264,7 +264,7 @@ impl ConsumerGroupMut<'_> {
         let regexes: BTreeSet<Box<str>> = regexes.map(Box::from).collect();
         self.remove_members(members, |group| {
             group.delete_unused_regexes(regexes);
-            group.bump(Some(removal.reason())).map(drop)
+            group.bump_epoch(Some(removal.reason())).map(drop)
         })
     }
 
@@ -278,7 +278,7 @@ impl ConsumerGroupMut<'_> {
     /// `Limit`; `Failed`, if the assignor fails.
     pub(in crate::group) fn assign(
         &mut self,
-        update: Option<&Update>,
+        update: Option<&MemberUpdate>,
     ) -> Result<(), ConsumerGroupError> {
         let group = &*self.group;
         if !group.needs_target()
@@ -288,8 +288,8 @@ impl ConsumerGroupMut<'_> {
             return Ok(());
         }
         let without_target = update.filter(|it| it.lacks_target).map(|it| it.member);
-        let assignor = self.context.config.preferred(group).ok_or(ConsumerGroupError::Failed)?;
-        let input = Input::new(group, self.image);
+        let assignor = self.context.config.assignor_of(group).ok_or(ConsumerGroupError::Failed)?;
+        let input = AssignorInput::new(group, self.image);
         let partitions = input.topics.iter().filter_map(|topic| topic.partitions);
         let partitions = partitions.fold(0_usize, |sum, count| sum.saturating_add(count as usize));
         let added = partitions.saturating_sub(group.specific.peak_partitions);
@@ -334,7 +334,7 @@ impl ConsumerGroup {
         let is_stale = |member: &ConsumerMember| {
             let topics = member.target().chunk_by(|one, next| one.topic_id == next.topic_id);
             let mut topics = topics.filter_map(|topic| image.topic_by_id(topic.first()?.topic_id));
-            (has_failed || self.matches(member.metadata()).is_some())
+            (has_failed || self.regex_topics(member.metadata()).is_some())
                 && topics.any(|topic| !self.member_subscribes_to(member.metadata(), topic.name()))
         };
         self.specific.subscribed_regexes > 0
@@ -437,14 +437,14 @@ impl TargetRecord for Target {
 ///
 /// Deviation: the subscription type (homogeneous or heterogeneous) is recomputed each time. Kafka
 /// may pass the type from before a regex changed.
-struct Input<'g> {
+struct AssignorInput<'g> {
     group: &'g ConsumerGroup,
     /// The subscribed topics that exist, sorted by name.
     existing: Vec<TopicView<'g>>,
     topics: Vec<TopicSpec>,
 }
 
-impl<'g> Input<'g> {
+impl<'g> AssignorInput<'g> {
     fn new(group: &'g ConsumerGroup, image: &'g dyn MetadataImage) -> Self {
         let existing: Vec<_> =
             group.specific.topics().filter_map(|it| image.topic_by_name(it)).collect();
@@ -464,7 +464,7 @@ impl<'g> Input<'g> {
 
     /// The indexes of the topics that a member subscribes to.
     fn subscription(&self, member: &MemberMetadata) -> Vec<u32> {
-        let names = member.topics.iter().chain(self.group.matches(member).unwrap_or_default());
+        let names = member.topics.iter().chain(self.group.regex_topics(member).unwrap_or_default());
         let indexes = names.filter_map(|name| {
             let index = self.existing.binary_search_by(|topic| topic.name().cmp(name));
             self.topic_index(self.existing.get(index.ok()?)?.id())

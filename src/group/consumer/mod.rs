@@ -28,4 +28,4 @@ pub(super) use group::{
 };
 pub(super) use reconcile::assignment_epoch;
 pub(super) use records::sorted_topics;
-pub(super) use regex::{Resolutions, Resolver};
+pub(super) use regex::{RegexResolutions, RegexResolver};

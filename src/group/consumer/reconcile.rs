@@ -34,9 +34,9 @@ pub struct MemberTarget<'a> {
 /// epoch, then gains partitions as other members release them. So no partition has two owners, and
 /// a member waits only for the owners of its target partitions.
 ///
-/// `reads` returns whether a topic exists and the member subscribes to it; it is called once for
-/// each run of partitions of a topic. `is_free` returns whether no member owns a partition.
-/// O(partitions of the member); allocates only the new assignment.
+/// `subscribes_to` returns whether a topic exists and the member subscribes to it; it is called
+/// once for each run of partitions of a topic. `is_free` returns whether no member owns a
+/// partition. O(partitions of the member); allocates only the new assignment.
 ///
 /// ```
 /// use kafka_coordination::group::{CurrentAssignment, MemberState, MemberTarget, reconcile};
@@ -65,7 +65,7 @@ pub struct MemberTarget<'a> {
 pub fn reconcile(
     member: &CurrentAssignment,
     target: &MemberTarget<'_>,
-    reads: impl Fn(TopicId) -> bool,
+    subscribes_to: impl Fn(TopicId) -> bool,
     is_free: impl Fn(TopicIdPartition) -> bool,
 ) -> Result<Option<CurrentAssignment>, UnknownMemberState> {
     let stays = match member.state {
@@ -78,8 +78,8 @@ pub fn reconcile(
     };
     let next = match (stays, target.has_new_subscription) {
         (true, false) => None,
-        (true, true) => revoke_unsubscribed(member, target, reads),
-        (false, _) => Some(advance(member, target, reads, is_free)),
+        (true, true) => revoke_unsubscribed(member, target, subscribes_to),
+        (false, _) => Some(advance(member, target, subscribes_to, is_free)),
     };
     Ok(next.filter(|next| next != member))
 }
@@ -98,12 +98,12 @@ enum Transition {
 fn advance(
     member: &CurrentAssignment,
     target: &MemberTarget<'_>,
-    reads: impl Fn(TopicId) -> bool,
+    subscribes_to: impl Fn(TopicId) -> bool,
     is_free: impl Fn(TopicIdPartition) -> bool,
 ) -> CurrentAssignment {
     let is_free = |wanted| is_free(wanted) || find(&member.pending, wanted).is_some();
     let partitions_with = |kinds: &'static [Transition]| {
-        let all = transitions(member, target, &reads, &is_free);
+        let all = transitions(member, target, &subscribes_to, &is_free);
         all.filter_map(|(owned, transition)| kinds.contains(&transition).then_some(owned))
     };
     let revoked: Vec<OwnedPartition> = partitions_with(&[Transition::Revoked]).collect();
@@ -136,11 +136,11 @@ fn advance(
 fn transitions<'a>(
     member: &'a CurrentAssignment,
     target: &'a MemberTarget<'_>,
-    reads: &'a impl Fn(TopicId) -> bool,
+    subscribes_to: &'a impl Fn(TopicId) -> bool,
     is_free: &'a impl Fn(TopicIdPartition) -> bool,
 ) -> impl Iterator<Item = (OwnedPartition, Transition)> + 'a {
     let topics = target.partitions.chunk_by(|one, next| one.topic_id == next.topic_id);
-    let read = topics.filter(|topic| topic.first().is_some_and(|first| reads(first.topic_id)));
+    let read = topics.filter(|topic| topic.first().is_some_and(|first| subscribes_to(first.topic_id)));
     let mut wanted = read.flatten().copied().peekable();
     let mut assigned = member.assigned.iter().copied().peekable();
     let epoch = target.epoch;
@@ -164,12 +164,12 @@ fn transitions<'a>(
 fn revoke_unsubscribed(
     member: &CurrentAssignment,
     target: &MemberTarget<'_>,
-    reads: impl Fn(TopicId) -> bool,
+    subscribes_to: impl Fn(TopicId) -> bool,
 ) -> Option<CurrentAssignment> {
     let topics =
         || member.assigned.chunk_by(|one, next| one.partition.topic_id == next.partition.topic_id);
     let is_read = |topic: &&[OwnedPartition]| {
-        topic.first().is_some_and(|first| reads(first.partition.topic_id))
+        topic.first().is_some_and(|first| subscribes_to(first.partition.topic_id))
     };
     let mut pending: Vec<OwnedPartition> =
         topics().filter(|topic| !is_read(topic)).flatten().copied().collect();

@@ -6,7 +6,7 @@ use alloc::vec::Vec;
 use core::ops::Range;
 
 use super::group::{
-    ClassicMetadata, Consumer, ConsumerGroup, ConsumerRecord, MemberMetadata, Resolution,
+    ClassicMetadata, Consumer, ConsumerGroup, ConsumerRecord, MemberMetadata, ResolvedRegex,
 };
 use super::reconcile::{CurrentAssignment, OwnedPartition};
 use crate::codec::SHORT_STRING_MAX;
@@ -41,13 +41,13 @@ impl<'a> Change<'a, Consumer> {
                 Self::Group(ConsumerRecord::Epoch(value.as_ref().map(epoch)))
             }
             GroupRecord::ConsumerGroupPartitionMetadata { is_present, .. } => {
-                Self::Group(ConsumerRecord::Legacy(*is_present))
+                Self::Group(ConsumerRecord::PartitionMetadata(*is_present))
             }
             GroupRecord::ConsumerGroupTargetAssignmentMetadata { value, .. } => {
-                Self::Assigned(value.as_ref().map(|value| (value.epoch, value.time)))
+                Self::TargetMetadata(value.as_ref().map(|value| (value.epoch, value.time)))
             }
             GroupRecord::ConsumerGroupRegularExpression { regex, value, .. } => {
-                let resolution = |value: &ConsumerGroupRegularExpressionValue<'_>| Resolution {
+                let resolution = |value: &ConsumerGroupRegularExpressionValue<'_>| ResolvedRegex {
                     topics: sorted_topics(value.topics.iter().map(Text::to_str_lossy)),
                     version: value.version,
                     time: value.time,
@@ -108,10 +108,10 @@ impl<'a> Change<'a, Consumer> {
                 });
                 GroupRecord::ConsumerGroupMetadata { group_id, value }
             }
-            Self::Group(ConsumerRecord::Legacy(is_present)) => {
+            Self::Group(ConsumerRecord::PartitionMetadata(is_present)) => {
                 GroupRecord::ConsumerGroupPartitionMetadata { group_id, is_present }
             }
-            Self::Assigned(change) => {
+            Self::TargetMetadata(change) => {
                 let value =
                     |(epoch, time)| ConsumerGroupTargetAssignmentMetadataValue { epoch, time };
                 GroupRecord::ConsumerGroupTargetAssignmentMetadata {
@@ -121,7 +121,7 @@ impl<'a> Change<'a, Consumer> {
             }
             Self::Group(ConsumerRecord::Regex(ref regex, ref resolution)) => {
                 names = record_strings(resolution.as_ref().map_or(&[], |it| &it.topics));
-                let value = resolution.as_ref().map(|&Resolution { version, time, .. }| {
+                let value = resolution.as_ref().map(|&ResolvedRegex { version, time, .. }| {
                     ConsumerGroupRegularExpressionValue { topics: (&*names).into(), version, time }
                 });
                 let regex = (&**regex).into();
@@ -174,13 +174,13 @@ impl ConsumerGroup {
         let resolved = self.regex_entries().filter(|(_, regex)| regex.resolution.is_some());
         { members().map(|member| Change::<Consumer>::Assignment(member, None)) }
             .chain(members().map(|member| Change::Target(member, None)))
-            .chain([Change::Assigned(None)])
+            .chain([Change::TargetMetadata(None)])
             .chain(members().map(|member| Change::Metadata(member, None)))
             .chain(
                 resolved.map(|(regex, _)| Change::Group(ConsumerRecord::Regex(regex.into(), None))),
             )
             .chain([
-                Change::Group(ConsumerRecord::Legacy(false)),
+                Change::Group(ConsumerRecord::PartitionMetadata(false)),
                 Change::Group(ConsumerRecord::Epoch(None)),
             ])
             .for_each(|tombstone| tombstone.put(id, records));

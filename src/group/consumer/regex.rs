@@ -5,7 +5,7 @@ use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use tracing::warn;
 
-use super::group::{ConsumerGroupMut, ConsumerRecord, Resolution};
+use super::group::{ConsumerGroupMut, ConsumerRecord, ResolvedRegex};
 use super::records::sorted_topics;
 use super::request::ConsumerGroupError;
 use crate::group::modern::Change;
@@ -31,14 +31,14 @@ pub struct ResolvedExpressions<'a> {
 
 /// The coordinator-wide state of regex resolution.
 #[derive(Clone, Debug, Default)]
-pub(in crate::group) struct Resolutions {
+pub(in crate::group) struct RegexResolutions {
     /// The groups whose regexes the host is resolving.
     pub(in crate::group) running: BTreeSet<Box<str>>,
     pub(in crate::group) new_topics: NewTopics,
 }
 
 /// Asks the host to resolve the regexes of a group.
-pub(in crate::group) trait Resolver {
+pub(in crate::group) trait RegexResolver {
     fn resolve(&mut self, request: RequestId, group_id: Box<str>, regexes: Vec<Box<str>>);
 }
 
@@ -140,7 +140,7 @@ impl ConsumerGroupMut<'_> {
             let before = known.resolution.as_ref().map(|resolution| &resolution.topics);
             let is_changed = before.map_or(!topics.is_empty(), |before| *before != topics);
             let (version, time) = (resolved.image_offset, resolved.started);
-            let resolution = Resolution { topics, version, time };
+            let resolution = ResolvedRegex { topics, version, time };
             if self.admit_resolution(regex, &resolution) {
                 resolutions.push((regex, resolution, is_changed));
             }
@@ -168,7 +168,7 @@ impl ConsumerGroupMut<'_> {
         &mut self,
         has_other_topics: bool,
     ) -> Result<(), ConsumerGroupError> {
-        if self.bump(has_other_topics.then_some("regex matches other topics"))? {
+        if self.bump_epoch(has_other_topics.then_some("regex matches other topics"))? {
             self.group.metadata.refreshed(self.now);
         }
         Ok(())
@@ -176,7 +176,7 @@ impl ConsumerGroupMut<'_> {
 
     /// Whether a resolution fits into the memory limit. If not, the regex keeps its current topics,
     /// and the group backs off.
-    fn admit_resolution(&mut self, regex: &str, resolution: &Resolution) -> bool {
+    fn admit_resolution(&mut self, regex: &str, resolution: &ResolvedRegex) -> bool {
         let checked = self.quota().check(self.group.resolution_growth(regex, resolution));
         if let Err(limit) = checked {
             warn!(group = self.id, regex, %limit, "a regular expression was not resolved");

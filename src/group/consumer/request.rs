@@ -172,7 +172,7 @@ impl From<ModernError> for ConsumerGroupError {
             ModernError::UnreleasedInstance => Self::InstanceInUse,
             ModernError::FencedEpoch { received, current } => Self::Epoch { received, current },
             ModernError::Limit(limit) => Self::Limit(limit),
-            ModernError::LastEpoch => Self::Failed,
+            ModernError::EpochOverflow => Self::Failed,
             ModernError::BackingOff { is_oversized: true } => Self::TooLarge,
             ModernError::BackingOff { .. } => {
                 Self::Unavailable { code: ErrorCode::CoordinatorNotAvailable }

@@ -43,7 +43,7 @@ pub struct GroupFilter<'a> {
 impl GroupFilter<'_> {
     /// Deviation: the filter `NotReady` matches the state of that name. Kafka accepts only
     /// `not_ready`.
-    fn passes(&self, group: &ListedGroup<'_>) -> bool {
+    fn matches(&self, group: &ListedGroup<'_>) -> bool {
         let is_not_ready = group.state == StreamsGroupState::NotReady.name();
         let is_state = |state: &&str| {
             let is = |name| state.trim().eq_ignore_ascii_case(name);
@@ -123,7 +123,7 @@ impl GroupCoordinator {
         // A filter may be long, so cache its result for each of the few states and types.
         let mut verdicts = BTreeMap::new();
         Ok(self.committed_groups().map(|group| group.listed()).filter(move |group| {
-            *verdicts.entry((group.state, group.group_type)).or_insert_with(|| filter.passes(group))
+            *verdicts.entry((group.state, group.group_type)).or_insert_with(|| filter.matches(group))
         }))
     }
 
@@ -179,7 +179,7 @@ impl GroupCoordinator {
             Kind::Consumer(group) => group.put_tombstones(id, &mut self.runtime.journal.records),
             Kind::Classic(_) => self.runtime.put_classic_tombstone(id),
             Kind::Streams(group) => {
-                group.specific.end(&mut self.runtime.timers);
+                group.specific.on_delete(&mut self.runtime.timers);
                 StreamsGroup::put_tombstones(id, &mut self.runtime.journal.records);
             }
             Kind::Unsupported(_) => {
@@ -187,7 +187,7 @@ impl GroupCoordinator {
             }
         }
         if let Some(undo) = self.remove_group(key) {
-            self.runtime.journal.changed(undo);
+            self.runtime.journal.push_undo(undo);
         }
     }
 

@@ -4,7 +4,7 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use tracing::debug;
 
-use super::modern::Coordinated;
+use super::modern::ServedType;
 use super::output::{GroupOutput, GroupResponse};
 use super::rollback::{CommittedGroup, Undo};
 use super::table::{Group, Kind};
@@ -16,7 +16,7 @@ use crate::group::classic::{
     SKIP_ASSIGNMENT, SyncGroup, check_first_protocols,
 };
 use crate::group::consumer::{Consumer, ConsumerGroupError};
-use crate::group::migration::{ClassicMemberResponse, Joined, Upgrade};
+use crate::group::migration::{ClassicMemberResponse, JoinOutcome, Upgrade};
 use crate::group::modern::{ModernUndo, Removal, UndoEntry};
 use crate::group::runtime::{
     GroupEnv, GroupKey, Incarnation, Records, TimeoutKind, TimerKey, Timers, WriteFailure,
@@ -28,7 +28,7 @@ use crate::request_id::RequestId;
 enum GroupLookup {
     Classic(GroupKey),
     /// A consumer group, which may have members of both protocols.
-    Mixed(GroupKey),
+    Consumer(GroupKey),
     /// No group, or a group that cannot have classic members now.
     Other(Option<GroupKey>),
 }
@@ -47,7 +47,7 @@ impl ClassicRuntime for GroupRuntime {
     }
 
     fn is_uncommitted(&self, group: GroupKey) -> bool {
-        self.journal.changes().any(|undo| matches!(undo, Undo::Group { key, .. } if *key == group))
+        self.journal.undo_entries().any(|undo| matches!(undo, Undo::Group { key, .. } if *key == group))
     }
 }
 
@@ -61,7 +61,7 @@ impl GroupCoordinator {
         let lookup =
             self.config.classic.check_join(join).and_then(|()| self.look_up(join.group_id));
         let group = match lookup {
-            Ok(GroupLookup::Mixed(key)) => {
+            Ok(GroupLookup::Consumer(key)) => {
                 return self.join_consumer_group(request, key, join, env);
             }
             Ok(GroupLookup::Classic(key)) => self.check_join_limits(Some(key), join).map(|()| key),
@@ -83,7 +83,7 @@ impl GroupCoordinator {
                     | ClassicGroupError::Coordinator { .. }
             );
             let member_id = Some(join.member_id).filter(|id| !has_no_id && !id.is_empty());
-            let response = JoinAnswer::refused(error, member_id.map(Arc::from));
+            let response = JoinAnswer::error(error, member_id.map(Arc::from));
             self.respond(request, GroupResponse::JoinGroup(response));
             None
         });
@@ -160,7 +160,7 @@ impl GroupCoordinator {
                 self.finish_classic_operation(event, env);
                 Ok(())
             }
-            GroupLookup::Mixed(key) => {
+            GroupLookup::Consumer(key) => {
                 let handle =
                     self.modern::<Consumer>(key, env).ok_or(ClassicGroupError::UnknownMember);
                 let event = handle?.sync_classic_member(request, sync)?;
@@ -186,7 +186,7 @@ impl GroupCoordinator {
     ) {
         let result = self.look_up(heartbeat.group_id).and_then(|lookup| match lookup {
             GroupLookup::Classic(key) => self.classic(key, env)?.heartbeat(heartbeat),
-            GroupLookup::Mixed(key) => self.handle_classic_heartbeat(key, heartbeat, env),
+            GroupLookup::Consumer(key) => self.handle_classic_heartbeat(key, heartbeat, env),
             GroupLookup::Other(_) => Err(ClassicGroupError::UnknownMember),
         });
         let response = GroupResponse::Heartbeat(match result {
@@ -213,7 +213,7 @@ impl GroupCoordinator {
             Ok(GroupLookup::Classic(key)) => {
                 self.classic(key, env).map(|mut handle| handle.leave(leave))
             }
-            Ok(GroupLookup::Mixed(key)) => self.leave_consumer_group(key, leave, env),
+            Ok(GroupLookup::Consumer(key)) => self.leave_consumer_group(key, leave, env),
             Ok(GroupLookup::Other(_)) => {
                 let unknown = Err(ClassicGroupError::UnknownMember);
                 let members = leave.members.iter().map(|it| it.response(unknown)).collect();
@@ -248,7 +248,7 @@ impl GroupCoordinator {
         self.runtime.check_available().map_err(|code| ClassicGroupError::Coordinator { code })?;
         Ok(match self.groups.find(group_id).map(|(key, group)| (key, &group.kind)) {
             Some((key, Kind::Classic(_))) => GroupLookup::Classic(key),
-            Some((key, Kind::Consumer(group))) if !group.is_empty() => GroupLookup::Mixed(key),
+            Some((key, Kind::Consumer(group))) if !group.is_empty() => GroupLookup::Consumer(key),
             found => GroupLookup::Other(found.map(|(key, _)| key)),
         })
     }
@@ -350,8 +350,8 @@ impl GroupCoordinator {
         let unknown = || (ClassicGroupError::UnknownMember, None);
         let group = self.modern::<Consumer>(key, env).ok_or_else(unknown);
         let event = match group.and_then(|mut group| group.join(request, join, env.random)) {
-            Ok(Joined::Respond(event)) => Ok(DeferredEvent::ClassicMember(event)),
-            Ok(Joined::Downgrade(classic, needs_rebalance)) => self
+            Ok(JoinOutcome::Respond(event)) => Ok(DeferredEvent::ClassicMember(event)),
+            Ok(JoinOutcome::Downgrade(classic, needs_rebalance)) => self
                 .downgrade_by_joiner(request, key, *classic, needs_rebalance, join, env)
                 .ok_or_else(unknown),
             Err(refusal) => Err(refusal),
@@ -359,8 +359,8 @@ impl GroupCoordinator {
         match event {
             Ok(event) => self.finish_operation(Some(event), env),
             Err((error, member_id)) => {
-                self.abandon();
-                let response = JoinAnswer::refused(error, member_id);
+                self.roll_back_operation();
+                let response = JoinAnswer::error(error, member_id);
                 self.respond(request, GroupResponse::JoinGroup(response));
             }
         }
@@ -383,7 +383,7 @@ impl GroupCoordinator {
         if !handle.group.has_consumer_member()
             && handle.bump_epoch_if_due(None).and_then(|()| handle.assign(None)).is_err()
         {
-            self.abandon();
+            self.roll_back_operation();
             handle = self.modern::<Consumer>(key, env).ok_or(ClassicGroupError::UnknownMember)?;
         }
         if !handle.group.must_rejoin(member) {
@@ -447,15 +447,15 @@ impl GroupCoordinator {
         member_id: &str,
         timeout: TimeoutKind,
     ) {
-        let timer = self.runtime.journal.changes_mut().find_map(|undo| match undo {
+        let timer = self.runtime.journal.undo_entries_mut().find_map(|undo| match undo {
             Undo::Group { before: Some(group), .. } if group.serial == incarnation.serial => {
                 let Kind::Consumer(group) = &mut group.kind else { return None };
                 let member = group.find(member_id)?;
                 group.timer(member, timeout)
             }
             Undo::Consumer(ModernUndo {
-                group, former: UndoEntry::LastOfMember(_, it, _), ..
-            }) if *group == incarnation.key && it.id() == member_id => Some(it.timers.of(timeout)),
+                group, former: UndoEntry::MemberRemoved(_, it, _), ..
+            }) if *group == incarnation.key && it.id() == member_id => Some(it.timers.slot(timeout)),
             _ => None,
         });
         if let Some(timer) = timer {

@@ -12,14 +12,14 @@ use super::table::{Group, Kind};
 use crate::group::classic::ClassicGroupError;
 use crate::group::consumer::{
     Consumer, ConsumerGroupDescription, ConsumerGroupError, ConsumerHeartbeat,
-    ConsumerHeartbeatAnswer, GroupSettings, ResolvedExpressions, Resolver,
+    ConsumerHeartbeatAnswer, GroupSettings, ResolvedExpressions, RegexResolver,
 };
 use crate::group::modern::{JOIN_EPOCH, LEAVE_EPOCH, ModernError, Removal};
 use crate::group::runtime::{GroupEnv, GroupKey, MemberKey, Usage};
 use crate::metadata::MetadataImage;
 use crate::request_id::RequestId;
 
-impl Resolver for VecDeque<GroupOutput> {
+impl RegexResolver for VecDeque<GroupOutput> {
     fn resolve(&mut self, request: RequestId, group_id: Box<str>, regexes: Vec<Box<str>>) {
         self.push_back(GroupOutput::ResolveRegexes { request, group_id, regexes });
     }
@@ -52,7 +52,7 @@ impl GroupCoordinator {
                 if matches!(error, ConsumerGroupError::Epoch { .. } | ConsumerGroupError::Fenced) {
                     info!(group, member, reason = %error, "member fenced");
                 }
-                self.abandon();
+                self.roll_back_operation();
                 self.respond(request, GroupResponse::ConsumerGroupHeartbeat(Err(error)));
             }
         }
@@ -120,7 +120,7 @@ impl GroupCoordinator {
     /// consumer that is rejected repeatedly keeps a classic group from ever completing its
     /// rebalance.
     fn release_awaiting_members(&mut self) {
-        for undo in self.runtime.journal.draft() {
+        for undo in self.runtime.journal.current_undo() {
             if let Undo::Group { before: Some(group), .. } = undo
                 && let Kind::Classic(classic) = &mut group.kind
             {
@@ -162,7 +162,7 @@ impl GroupCoordinator {
     /// part has its own group epoch, so the log may end after any part. Kafka writes one batch.
     ///
     /// # Errors
-    /// `LastEpoch`, if the group epoch would overflow. Nothing changed.
+    /// `EpochOverflow`, if the group epoch would overflow. Nothing changed.
     pub(super) fn remove_consumers(
         &mut self,
         key: GroupKey,
@@ -175,7 +175,7 @@ impl GroupCoordinator {
         let parts = handle.split_removal(members);
         if parts.len() > 1 {
             let more = i32::try_from(parts.len() - 1).unwrap_or(i32::MAX);
-            handle.group.next_epoch()?.checked_add(more).ok_or(ModernError::LastEpoch)?;
+            handle.group.next_epoch()?.checked_add(more).ok_or(ModernError::EpochOverflow)?;
             for part in parts {
                 handle.remove_consumers(part, removal)?;
                 handle.journal.split_point();
@@ -214,7 +214,7 @@ impl GroupCoordinator {
             group.backoff.resolution_failed(group.now);
         }
         if matches!(result, Some(Err(_))) {
-            self.abandon();
+            self.roll_back_operation();
         }
         self.finish_operation(None, env);
     }
@@ -232,7 +232,7 @@ impl GroupCoordinator {
         self.runtime.check_available().map_err(|code| ConsumerGroupError::Unavailable { code })?;
         match self.committed_group(group_id) {
             Some(ref committed @ CommittedGroup { kind: Kind::Consumer(group), .. }) => {
-                Ok(group.before(committed.later()).description(&self.config.consumer, image))
+                Ok(group.before(committed.undo_log()).description(&self.config.consumer, image))
             }
             Some(_) => Err(ConsumerGroupError::NotConsumer),
             None => Err(ConsumerGroupError::NoGroup),

@@ -3,7 +3,7 @@
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 
-use super::modern::Coordinated;
+use super::modern::ServedType;
 use super::output::{GroupAnswer, GroupResponse};
 use super::table::Kind;
 use super::{DeferredEvent, GroupCoordinator};
@@ -158,7 +158,7 @@ impl InspectGroups<'_> {
 
     /// The responses that wait for replication.
     pub fn waiting_responses(&self) -> impl Iterator<Item = (RequestId, &GroupResponse)> {
-        self.0.runtime.journal.waiting().filter_map(|event| match event {
+        self.0.runtime.journal.deferred_events().filter_map(|event| match event {
             DeferredEvent::Respond(request, response) => Some((*request, response)),
             _ => None,
         })

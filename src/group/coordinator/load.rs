@@ -5,7 +5,7 @@ use alloc::collections::BTreeSet;
 use tracing::warn;
 
 use super::GroupCoordinator;
-use super::table::{Group, Kind, Subject, UnsupportedGroup, UnsupportedType};
+use super::table::{Group, Kind, RecordScope, UnsupportedGroup, UnsupportedType};
 use crate::codec::Reader;
 use crate::group::classic::load_classic_group;
 use crate::group::consumer::Consumer;
@@ -193,9 +193,9 @@ impl GroupCoordinator {
         let key_type = reader.int16("type")?;
         let is_unsupported = |kind| kind == UnsupportedType::Share || self.config.streams.is_none();
         let found = UnsupportedType::of_key(key_type).filter(|&(kind, _)| is_unsupported(kind));
-        let (kind, subject) = found.ok_or(error)?;
+        let (kind, scope) = found.ok_or(error)?;
         let id = Text::read(&mut reader, false, "group id")?;
-        let has_member = subject != Subject::Group;
+        let has_member = scope != RecordScope::Group;
         let member = has_member.then(|| Text::read(&mut reader, false, "member id")).transpose()?;
         if let bytes @ 1.. = reader.len() {
             return Err(GroupRecordError::Trailing { bytes });
@@ -205,7 +205,7 @@ impl GroupCoordinator {
             self.replay_unsupported(id, kind, true);
         }
         if let Some(group) = self.groups.key(id).and_then(|key| self.unsupported(key, kind))
-            && let Some(member) = member.filter(|_| subject == Subject::Member)
+            && let Some(member) = member.filter(|_| scope == RecordScope::Member)
         {
             let member = member.as_bytes();
             if is_present && group.members.insert(member.into()) {
@@ -233,7 +233,7 @@ impl GroupCoordinator {
 /// left. If the coordinator moves before the rebalance is over, Kafka does not notify the other
 /// members, and the partitions of the departed members have no consumer.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Loading {
+pub(super) struct LoadState {
     /// The log offset of the record that is being replayed.
     offset: i64,
     /// The most recently deleted consumer group, and the log offset after its last tombstone.
@@ -242,7 +242,7 @@ pub(super) struct Loading {
     downgraded: BTreeSet<Box<str>>,
 }
 
-impl Loading {
+impl LoadState {
     fn on_consumer_record(&mut self, id: &str, is_tombstone: bool) {
         self.downgraded.remove(id);
         if is_tombstone {

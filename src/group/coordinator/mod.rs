@@ -33,14 +33,14 @@ use crate::group::migration::ClassicMemberResponse;
 use crate::group::modern::{Backoff, FiredTimer};
 use crate::group::offsets::{DueCursor, OffsetStore};
 use crate::group::runtime::{
-    Due, GroupEnv, GroupKey, GroupStats, GroupWriteId, GroupWriteKind, Incarnation, Quota, Runtime,
+    Deadline, GroupEnv, GroupKey, GroupStats, GroupWriteId, GroupWriteKind, Incarnation, Quota, Runtime,
     TimerKey, Usage, WriteFailure,
 };
 use crate::group::subscriptions::Subscriptions;
 use crate::metadata::ChangedTopic;
 use crate::request_id::RequestId;
 use crate::time::Monotonic;
-use load::Loading;
+use load::LoadState;
 use modern::PerType;
 use rollback::Undo;
 use table::{Group, GroupTable, Kind};
@@ -150,7 +150,7 @@ pub struct GroupCoordinator {
     subscriptions: Subscriptions,
     /// The last write that began before the latest metadata image change.
     last_write_before_image: GroupWriteId,
-    loading: Loading,
+    loading: LoadState,
     /// Deleted topics that may still have committed offsets: the offset tombstones are not known to
     /// be committed, or the partition is being loaded.
     deleted_topics: Vec<ChangedTopic>,
@@ -158,7 +158,7 @@ pub struct GroupCoordinator {
     last_topic_deletion: GroupWriteId,
     /// Groups that may have lost their last member, or that are new.
     emptied: Vec<GroupKey>,
-    next_expiration: Option<Due>,
+    next_expiration: Option<Deadline>,
     /// Where the offset expiration in progress resumes.
     expiration_cursor: Option<DueCursor>,
     /// The event counters. `stats()` computes the gauges on demand.
@@ -178,7 +178,7 @@ impl GroupCoordinator {
             rolled_back: Vec::new(),
             subscriptions: Subscriptions::new(hash_seed),
             last_write_before_image: GroupWriteId(0),
-            loading: Loading::default(),
+            loading: LoadState::default(),
             deleted_topics: Vec::new(),
             last_topic_deletion: GroupWriteId(0),
             emptied: Vec::new(),
@@ -226,7 +226,7 @@ impl GroupCoordinator {
         env: &mut GroupEnv<'_>,
     ) {
         match self.runtime.journal.appended(write, result) {
-            Some(refusal) => self.refused(write, refusal, env),
+            Some(refusal) => self.roll_back_write(write, refusal, env),
             None => self.complete_deferred(env),
         }
     }
@@ -248,7 +248,7 @@ impl GroupCoordinator {
     /// Returns when to call [`handle_timeout`](Self::handle_timeout) next. The deadline may be
     /// earlier than needed. O(1).
     pub fn next_deadline(&self) -> Option<Monotonic> {
-        self.runtime.next_deadline().into_iter().chain(self.next_expiration.map(Due::at)).min()
+        self.runtime.next_deadline().into_iter().chain(self.next_expiration.map(Deadline::at)).min()
     }
 
     /// Handles the earliest expired deadline; equal deadlines are handled in the order in which
@@ -297,8 +297,8 @@ impl GroupCoordinator {
     /// Like `finish_operation`, for an operation that a deferred event or a timer triggers. The
     /// caller runs `complete_deferred`.
     fn defer_operation(&mut self, event: Option<DeferredEvent>, env: &GroupEnv<'_>) {
-        self.watch_emptied(env);
-        let changes = self.runtime.journal.draft().map(|it| &*it);
+        self.schedule_emptied(env);
+        let changes = self.runtime.journal.current_undo().map(|it| &*it);
         self.per_type.streams.queue_epoch_changes(changes, &self.groups);
         self.runtime.finish(GroupWriteKind::Plain, event, env.now, env.time);
     }
@@ -361,7 +361,7 @@ impl GroupCoordinator {
     /// Calls [`put_group`](Self::put_group), and adds the undo entry to the current operation.
     fn create_group(&mut self, found: Option<GroupKey>, id: &str, kind: Kind) -> GroupKey {
         let (key, undo) = self.put_group(found, id, kind);
-        self.runtime.journal.changed(undo);
+        self.runtime.journal.push_undo(undo);
         key
     }
 

@@ -13,19 +13,19 @@ use super::rollback::Undo;
 use super::streams::StreamsState;
 use super::table::{Group, Kind};
 use super::{DeferredEvent, GroupCoordinator};
-use crate::group::consumer::{Consumer, ConsumerContext, GroupSettings, Resolutions};
+use crate::group::consumer::{Consumer, ConsumerContext, GroupSettings, RegexResolutions};
 use crate::group::heap::HeapSize;
 use crate::group::modern::{
     Change, FiredTimer, GroupType, ModernGroup, ModernGroupMut, ModernSettings, ModernUndo, Removal,
 };
 use crate::group::runtime::{GroupEnv, GroupKey, Incarnation, MemberKey, TimeoutKind};
 use crate::group::streams::{EffectiveConfig, Streams};
-use crate::group::subscriptions::Unused;
+use crate::group::subscriptions::UnusedHash;
 use crate::metadata::ImageChanges;
 use crate::sort::sort_by_key;
 
 /// A group type that the coordinator serves.
-pub(super) trait Coordinated: GroupType {
+pub(super) trait ServedType: GroupType {
     fn kind(group: ModernGroup<Self>) -> Kind;
     fn of(kind: &Kind) -> Option<&ModernGroup<Self>>;
     fn of_mut(kind: &mut Kind) -> Option<&mut ModernGroup<Self>>;
@@ -41,7 +41,7 @@ pub(super) trait Coordinated: GroupType {
     ) -> (ModernSettings, Self::Context<'c>);
 }
 
-/// Implements the conversions of [`Coordinated`] for one variant of [`Kind`] and [`Undo`].
+/// Implements the conversions of [`ServedType`] for one variant of [`Kind`] and [`Undo`].
 macro_rules! variant_methods {
     ($variant:ident) => {
         fn kind(group: ModernGroup<Self>) -> Kind {
@@ -66,7 +66,7 @@ macro_rules! variant_methods {
     };
 }
 
-impl Coordinated for Consumer {
+impl ServedType for Consumer {
     variant_methods!(Consumer);
 
     fn context<'c>(
@@ -92,7 +92,7 @@ impl Coordinated for Consumer {
     }
 }
 
-impl Coordinated for Streams {
+impl ServedType for Streams {
     variant_methods!(Streams);
 
     fn context<'c>(
@@ -111,7 +111,7 @@ impl Coordinated for Streams {
 pub(super) struct PerType {
     /// The configs of consumer groups that override the broker's.
     pub(super) consumer_overrides: HashMap<Box<str>, GroupSettings, FixedState>,
-    pub(super) resolutions: Resolutions,
+    pub(super) resolutions: RegexResolutions,
     pub(super) streams: StreamsState,
 }
 
@@ -120,13 +120,13 @@ impl PerType {
         let hash_seed = config.offsets.hash_seed;
         Self {
             consumer_overrides: HashMap::with_hasher(FixedState::with_seed(hash_seed)),
-            resolutions: Resolutions::default(),
+            resolutions: RegexResolutions::default(),
             streams: StreamsState::new(config),
         }
     }
 }
 
-impl<K: Coordinated> From<ModernUndo<K>> for Undo {
+impl<K: ServedType> From<ModernUndo<K>> for Undo {
     fn from(undo: ModernUndo<K>) -> Self {
         K::undo(undo)
     }
@@ -134,7 +134,7 @@ impl<K: Coordinated> From<ModernUndo<K>> for Undo {
 
 impl GroupCoordinator {
     /// Borrows the group with this key, if it is of this type.
-    pub(super) fn modern<'c, 'e: 'c, K: Coordinated>(
+    pub(super) fn modern<'c, 'e: 'c, K: ServedType>(
         &'c mut self,
         key: GroupKey,
         env: &GroupEnv<'e>,
@@ -167,7 +167,7 @@ impl GroupCoordinator {
     }
 
     /// Borrows the group with this id, if it is of this type.
-    pub(super) fn find_modern<'c, 'e: 'c, K: Coordinated>(
+    pub(super) fn find_modern<'c, 'e: 'c, K: ServedType>(
         &'c mut self,
         group_id: &str,
         env: &GroupEnv<'e>,
@@ -176,19 +176,19 @@ impl GroupCoordinator {
     }
 
     /// Creates an empty group of this type.
-    pub(super) fn new_modern<K: Coordinated>(&self) -> Kind {
+    pub(super) fn new_modern<K: ServedType>(&self) -> Kind {
         K::kind(ModernGroup::new(self.config.offsets.hash_seed))
     }
 
     /// Replaces a classic group with an empty group of type `K`, and writes the classic tombstone.
-    pub(super) fn replace_classic_group<K: Coordinated>(&mut self, key: GroupKey, id: &str) {
+    pub(super) fn replace_classic_group<K: ServedType>(&mut self, key: GroupKey, id: &str) {
         self.runtime.put_classic_tombstone(id);
         self.create_group(Some(key), id, self.new_modern::<K>());
     }
 
     /// Replays a record. Unless it is a tombstone, it creates the group, replacing a group of
     /// another type.
-    pub(super) fn replay_modern<K: Coordinated>(
+    pub(super) fn replay_modern<K: ServedType>(
         &mut self,
         id: &str,
         change: Change<'_, K>,
@@ -204,14 +204,14 @@ impl GroupCoordinator {
             if K::has_no_records(group) {
                 self.remove_group(key);
             } else if !self.runtime.is_loading() {
-                group.specific.sync_subscription(id, &mut self.subscriptions, Unused::Dropped);
+                group.specific.sync_subscription(id, &mut self.subscriptions, UnusedHash::Dropped);
             }
         }
     }
 
     /// Starts the timers of all members after a load. Each group compares its topics with the
     /// metadata image at its next heartbeat.
-    pub(super) fn start_after_load<K: Coordinated>(&mut self, env: &GroupEnv<'_>) {
+    pub(super) fn start_after_load<K: ServedType>(&mut self, env: &GroupEnv<'_>) {
         let groups = self.groups.iter().filter(|(_, group)| K::of(&group.kind).is_some());
         let mut keys: Vec<GroupKey> = groups.map(|(key, _)| key).collect();
         sort_by_key(&mut keys, |&key| self.groups.get(key).map(|group| &*group.id));
@@ -247,7 +247,7 @@ impl GroupCoordinator {
                 self.finish_operation(Some(DeferredEvent::TimerFired(fired)), env);
             }
             Some((false, fired)) => {
-                self.abandon();
+                self.roll_back_operation();
                 self.retry_timer(&fired, env);
             }
             None => debug_assert!(false, "a timer has no member"),

@@ -80,7 +80,7 @@ impl GroupCoordinator {
         });
         if committed.is_ok() && key.is_none() {
             let undo = self.put_simple_group(commit.group_id, env.time);
-            self.runtime.journal.changed(undo);
+            self.runtime.journal.push_undo(undo);
         }
         if committed.as_ref().is_ok_and(|&(_, renews_session)| renews_session)
             && let Some(mut handle) = key.and_then(|key| self.classic(key, env).ok())
@@ -89,7 +89,7 @@ impl GroupCoordinator {
             handle.renew_session(member);
         }
         let response = OffsetsAnswer::Commit(committed.map(|(refused, _)| refused));
-        self.finish_offsets(context.batch(), request, response, env);
+        self.finish_offsets(context.write_kind(), request, response, env);
     }
 
     /// `WriteTxnMarkers`, for this partition: commits or aborts the producer's pending offsets. The
@@ -138,9 +138,9 @@ impl GroupCoordinator {
         };
         let fetched = match group.as_ref().map(|group| (group, group.kind)) {
             Some((it, Kind::Consumer(group))) => {
-                read_as(group.member_before(member_id, it.later()))
+                read_as(group.member_before(member_id, it.undo_log()))
             }
-            Some((it, Kind::Streams(group))) => read_as(group.member_before(member_id, it.later())),
+            Some((it, Kind::Streams(group))) => read_as(group.member_before(member_id, it.undo_log())),
             other => with_view(other.map(|(_, kind)| kind), member_id, None, read),
         };
         let waits = fetch.require_stable && fetched.is_ok();
@@ -217,7 +217,7 @@ impl GroupCoordinator {
     /// order.
     #[doc(alias = "replayEndTransactionMarker")]
     pub fn replay_end(&mut self, producer_id: i64, is_committed: bool) {
-        self.runtime.replay_end(producer_id, is_committed);
+        self.runtime.replay_end_transaction_marker(producer_id, is_committed);
     }
 
     /// Replays an offset record, or the tombstone of a group. A simple group is a placeholder until
@@ -232,7 +232,7 @@ impl GroupCoordinator {
         match (self.groups.find_mut(id), self.runtime.journal.store.has_offsets(id.into())) {
             (None, true) => _ = self.put_simple_group(id, NOT_LOADED),
             (Some((key, Group { kind: Kind::Classic(group), .. })), false)
-                if group.changed == Some(NOT_LOADED) =>
+                if group.state_time == Some(NOT_LOADED) =>
             {
                 self.runtime.journal.store.mark_deleted(id.into());
                 self.runtime.journal.store.commit_all();
@@ -257,12 +257,12 @@ impl GroupCoordinator {
         self.emptied = self.groups.iter().map(|(key, _)| key).collect();
         for &key in &self.emptied {
             if let Some(Group { kind: Kind::Classic(group), .. }) = self.groups.get_mut(key)
-                && group.changed == Some(NOT_LOADED)
+                && group.state_time == Some(NOT_LOADED)
             {
-                group.changed = Some(env.time);
+                group.state_time = Some(env.time);
             }
         }
-        self.watch_emptied(env);
+        self.schedule_emptied(env);
         self.emptied = Vec::new();
         self.schedule_expiration(env);
     }
@@ -274,7 +274,7 @@ impl GroupCoordinator {
     }
 
     /// Registers the groups that have become empty for offset expiration.
-    pub(super) fn watch_emptied(&mut self, env: &GroupEnv<'_>) {
+    pub(super) fn schedule_emptied(&mut self, env: &GroupEnv<'_>) {
         while let Some(key) = self.emptied.pop() {
             let Some(group) = self.groups.get_mut(key) else { continue };
             match &mut group.kind {
@@ -298,7 +298,7 @@ impl GroupCoordinator {
             let topics = core::mem::take(&mut self.deleted_topics);
             self.delete_offsets_of_topics(&topics, true, env);
         }
-        self.watch_emptied(env);
+        self.schedule_emptied(env);
         let (mut due, mut work) = (Vec::<Box<[u8]>>::new(), 0);
         for (next, id, offsets) in self.runtime.journal.store.due_groups(cursor, env.time) {
             if work >= EXPIRATION_OFFSETS {
@@ -353,10 +353,10 @@ impl GroupCoordinator {
         env: &GroupEnv<'_>,
     ) {
         if response.is_err() {
-            self.abandon();
+            self.roll_back_operation();
             return self.respond(request, GroupResponse::Offsets(response));
         }
-        self.watch_emptied(env);
+        self.schedule_emptied(env);
         let event = DeferredEvent::Respond(request, GroupResponse::Offsets(response));
         self.runtime.finish(kind, Some(event), env.now, env.time);
         self.complete_deferred(env);
@@ -383,7 +383,7 @@ fn with_view<R>(
                     ClassicGroupState::CompletingRebalance => ClassicState::CompletingRebalance,
                     ClassicGroupState::Stable => ClassicState::Stable,
                 },
-                state_time: group.changed,
+                state_time: group.state_time,
                 protocol_type: group.protocol_type.as_deref(),
                 generation: group.generation,
                 topics: if group.topics.is_some() { known } else { Topics::Unknown },
@@ -394,7 +394,7 @@ fn with_view<R>(
         }
         Some(Kind::Consumer(group)) => {
             let known = Topics::Known(&|topic| group.is_subscribed_to(topic));
-            let topics = if group.knows_topics() { known } else { Topics::Unknown };
+            let topics = if group.regexes_resolved() { known } else { Topics::Unknown };
             let epoch = |member: &_, it: &OffsetToCommit<'_>| {
                 assignment_epoch(member, TopicIdPartition::new(it.topic_id, it.partition))
             };
@@ -404,7 +404,7 @@ fn with_view<R>(
             let epoch = |member: &_, it: &OffsetToCommit<'_>| {
                 group.task_epoch(member, it.topic, it.partition)
             };
-            with_modern(group, member_id, Topics::Known(&|topic| group.reads(topic)), epoch, with)
+            with_modern(group, member_id, Topics::Known(&|topic| group.is_subscribed_to(topic)), epoch, with)
         }
         Some(Kind::Unsupported(group)) if group.is_share() => with(Some(&GroupView::Share)),
         Some(Kind::Unsupported(group)) => {

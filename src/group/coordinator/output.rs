@@ -98,7 +98,7 @@ impl GroupResponse {
         let code = failure.code();
         let classic = ClassicGroupError::Coordinator { code };
         match self {
-            Self::JoinGroup(_) => Self::JoinGroup(JoinAnswer::refused(classic, None)),
+            Self::JoinGroup(_) => Self::JoinGroup(JoinAnswer::error(classic, None)),
             Self::SyncGroup(_) => Self::SyncGroup(Err(classic)),
             Self::Heartbeat(_) => Self::Heartbeat(Err(classic)),
             Self::LeaveGroup(_) => Self::LeaveGroup(Err(classic)),

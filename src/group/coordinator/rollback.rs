@@ -7,14 +7,14 @@ use alloc::vec::Vec;
 use tracing::warn;
 
 use super::GroupCoordinator;
-use super::modern::Coordinated;
+use super::modern::ServedType;
 use super::table::{Group, Kind};
 use crate::group::consumer::{Consumer, ConsumerRecord};
 use crate::group::heap::{self, HeapSize};
 use crate::group::modern::{DroppedTimers, GroupType, ModernGroup, ModernUndo, UndoEntry};
 use crate::group::runtime::{GroupEnv, GroupKey, GroupWriteId, MemberKey, Rollback};
 use crate::group::streams::Streams;
-use crate::group::subscriptions::Unused;
+use crate::group::subscriptions::UnusedHash;
 use crate::sort::sort_by_key;
 use crate::time::Monotonic;
 
@@ -47,7 +47,7 @@ impl Undo {
         match self {
             Self::Group { before, .. } => before.as_deref().map(CommittedGroup::of),
             Self::Consumer(_) | Self::Streams(_) => group.map(|mut group| {
-                group.later.push(self);
+                group.undo_log.push(self);
                 group
             }),
         }
@@ -67,7 +67,7 @@ impl HeapSize for Undo {
 
 /// A summary of the changes that a rejected write made to one group.
 #[derive(Clone, Debug, Default)]
-struct RefusedWork {
+struct UndoSummary {
     records: usize,
     /// The write created, replaced or removed the whole group.
     is_whole_group: bool,
@@ -76,31 +76,31 @@ struct RefusedWork {
     members: Vec<MemberKey>,
 }
 
-impl RefusedWork {
+impl UndoSummary {
     fn add<K: GroupType>(&mut self, undo: &ModernUndo<K>) {
-        self.is_assignment |= matches!(undo.former, UndoEntry::Assigned(..));
+        self.is_assignment |= matches!(undo.former, UndoEntry::TargetMetadata(..));
         self.members.extend(undo.member());
     }
 }
 
 impl GroupCoordinator {
     /// Aborts the current operation: drops its records, and rolls back its changes.
-    pub(super) fn abandon(&mut self) {
-        let undone = self.runtime.journal.abandon();
+    pub(super) fn roll_back_operation(&mut self) {
+        let undone = self.runtime.journal.roll_back_operation();
         self.roll_back_all(undone);
         self.rolled_back.clear();
     }
 
     /// Rolls back a write that the log has refused, and all later writes. O(changes log changes),
     /// and O(members) for a group that is restored as a whole or has members of both protocols.
-    pub(super) fn refused(
+    pub(super) fn roll_back_write(
         &mut self,
         write: GroupWriteId,
         rollback: Rollback<Undo>,
         env: &GroupEnv<'_>,
     ) {
         self.per_type.streams.queue_epoch_changes(rollback.undo.iter(), &self.groups);
-        let mut works = self.refused_work(&rollback.undo);
+        let mut summaries = self.summarize_undo(&rollback.undo);
         for dropped in self.roll_back_all(rollback.undo).into_iter().rev() {
             let Some((key, group)) = self.groups.find_mut(&dropped.group) else { continue };
             match &mut group.kind {
@@ -113,47 +113,47 @@ impl GroupCoordinator {
                 Kind::Classic(_) | Kind::Unsupported(_) => {}
             }
         }
-        for (key, work) in &works {
-            self.back_off(*key, work, rollback.is_oversized, env.now);
+        for (key, summary) in &summaries {
+            self.back_off(*key, summary, rollback.is_oversized, env.now);
         }
         self.complete_deferred(env);
         self.rolled_back.clear();
-        sort_by_key(&mut works, |(key, _)| self.groups.get(*key).map(|group| &*group.id));
+        sort_by_key(&mut summaries, |(key, _)| self.groups.get(*key).map(|group| &*group.id));
         let has_new_image = write <= self.last_write_before_image;
-        for (key, work) in works {
+        for (key, summary) in summaries {
             match self.groups.get(key).map(|group| &group.kind) {
                 Some(Kind::Classic(_)) => {
                     _ = self.classic(key, env).map(|mut it| it.restore_sessions());
                 }
                 Some(Kind::Consumer(_)) => {
-                    self.restore::<Consumer>(key, work, has_new_image, env);
+                    self.restore::<Consumer>(key, summary, has_new_image, env);
                     if let Some(mut handle) = self.modern::<Consumer>(key, env) {
                         handle.cancel_needless_join_timers();
                     }
                 }
-                Some(Kind::Streams(_)) => self.restore::<Streams>(key, work, has_new_image, env),
+                Some(Kind::Streams(_)) => self.restore::<Streams>(key, summary, has_new_image, env),
                 Some(Kind::Unsupported(_)) | None => {}
             }
         }
     }
 
     /// Summarizes `undone` per group. Call it before the rollback.
-    fn refused_work(&self, undone: &[Undo]) -> Vec<(GroupKey, RefusedWork)> {
-        let mut groups = BTreeMap::<GroupKey, RefusedWork>::new();
+    fn summarize_undo(&self, undone: &[Undo]) -> Vec<(GroupKey, UndoSummary)> {
+        let mut groups = BTreeMap::<GroupKey, UndoSummary>::new();
         for undo in undone {
-            let work = groups.entry(undo.group()).or_default();
-            work.records += 1;
+            let summary = groups.entry(undo.group()).or_default();
+            summary.records += 1;
             match undo {
-                Undo::Group { .. } => work.is_whole_group = true,
-                Undo::Streams(undo) => work.add(undo),
+                Undo::Group { .. } => summary.is_whole_group = true,
+                Undo::Streams(undo) => summary.add(undo),
                 Undo::Consumer(undo) => {
-                    work.add(undo);
+                    summary.add(undo);
                     if let UndoEntry::Group(ConsumerRecord::Regex(regex, _)) = &undo.former {
                         let group =
                             self.groups.get(undo.group).and_then(|it| Consumer::of(&it.kind));
                         let regex = group.and_then(|group| group.regex_entry(regex));
                         // A regex without a resolution means that the record was a tombstone.
-                        work.is_resolution |= regex.is_some_and(|it| it.resolution.is_some());
+                        summary.is_resolution |= regex.is_some_and(|it| it.resolution.is_some());
                     }
                 }
             }
@@ -162,15 +162,15 @@ impl GroupCoordinator {
     }
 
     /// Starts a back-off, so that a group does not repeat expensive work at once.
-    fn back_off(&mut self, key: GroupKey, work: &RefusedWork, is_oversized: bool, now: Monotonic) {
+    fn back_off(&mut self, key: GroupKey, undo: &UndoSummary, is_oversized: bool, now: Monotonic) {
         let Some(Group { id, backoff, .. }) = self.groups.get_mut(key) else { return };
         let group = &**id;
-        if work.is_resolution {
+        if undo.is_resolution {
             warn!(group, "the log has refused the topics of regular expressions");
             backoff.resolution_failed(now);
         }
-        if (work.is_whole_group || work.is_assignment)
-            && (is_oversized || work.records >= BACKOFF_MIN_RECORDS)
+        if (undo.is_whole_group || undo.is_assignment)
+            && (is_oversized || undo.records >= BACKOFF_MIN_RECORDS)
         {
             warn!(group, is_oversized, "the log has refused an assignment or migration");
             backoff.rebalance_failed(now, is_oversized);
@@ -179,10 +179,10 @@ impl GroupCoordinator {
 
     /// Restores the state that is not persisted, such as timers. `has_new_image` is whether the
     /// metadata image has changed since the write began.
-    fn restore<K: Coordinated>(
+    fn restore<K: ServedType>(
         &mut self,
         key: GroupKey,
-        work: RefusedWork,
+        summary: UndoSummary,
         has_new_image: bool,
         env: &GroupEnv<'_>,
     ) {
@@ -191,7 +191,7 @@ impl GroupCoordinator {
                 // The metadata change was matched against the rolled-back subscription.
                 handle.group.metadata.request_refresh();
             }
-            handle.restore_timers((!work.is_whole_group).then_some(work.members));
+            handle.restore_timers((!summary.is_whole_group).then_some(summary.members));
         }
         let is_empty = |group: &&Group| K::of(&group.kind).is_some_and(ModernGroup::is_empty);
         if let Some(group) = self.groups.get(key).filter(is_empty) {
@@ -215,10 +215,10 @@ impl GroupCoordinator {
             let Some(Group { id, kind, .. }) = self.groups.get_mut(key) else { continue };
             match kind {
                 Kind::Consumer(group) => {
-                    group.specific.sync_subscription(id, &mut self.subscriptions, Unused::Kept);
+                    group.specific.sync_subscription(id, &mut self.subscriptions, UnusedHash::Kept);
                 }
                 Kind::Streams(group) => {
-                    group.specific.sync_subscription(id, &mut self.subscriptions, Unused::Kept);
+                    group.specific.sync_subscription(id, &mut self.subscriptions, UnusedHash::Kept);
                 }
                 Kind::Classic(_) | Kind::Unsupported(_) => {}
             }
@@ -226,7 +226,7 @@ impl GroupCoordinator {
         dropped
     }
 
-    fn roll_back_record<K: Coordinated>(&mut self, undo: ModernUndo<K>) -> Option<DroppedTimers> {
+    fn roll_back_record<K: ServedType>(&mut self, undo: ModernUndo<K>) -> Option<DroppedTimers> {
         let group = self.groups.get_mut(undo.group);
         let group = group.and_then(|Group { id, kind, .. }| Some((id, K::of_mut(kind)?)));
         debug_assert!(group.is_some(), "undo entries are applied newest first");
@@ -248,7 +248,7 @@ impl GroupCoordinator {
             Kind::Unsupported(_) => {}
         }
         group.subscribe(&mut self.subscriptions);
-        self.groups.put_back(key, *group);
+        self.groups.restore(key, *group);
         self.emptied.push(key);
     }
 
@@ -256,7 +256,7 @@ impl GroupCoordinator {
     pub(super) fn committed_group(&self, group_id: &str) -> Option<CommittedGroup<'_>> {
         let live = self.groups.find(group_id);
         let mut found = live.map(|(key, group)| (key, CommittedGroup::of(group)));
-        for change in self.runtime.journal.changes().rev() {
+        for change in self.runtime.journal.undo_entries().rev() {
             let key = change.group();
             if found.as_ref().is_none_or(|(found, _)| *found == key) {
                 let before = change.before(found.take().map(|(_, group)| group));
@@ -269,7 +269,7 @@ impl GroupCoordinator {
     /// Returns the committed state of all groups. O(groups and uncommitted changes).
     pub(super) fn committed_groups(&self) -> impl Iterator<Item = CommittedGroup<'_>> {
         let mut changed = BTreeMap::new();
-        for change in self.runtime.journal.changes().rev() {
+        for change in self.runtime.journal.undo_entries().rev() {
             let now = || self.groups.get(change.group()).map(CommittedGroup::of);
             let group = changed.entry(change.group()).or_insert_with(now);
             *group = change.before(group.take());
@@ -289,24 +289,24 @@ pub(super) struct CommittedGroup<'a> {
     pub(super) id: &'a str,
     pub(super) kind: &'a Kind,
     /// The undo entries of the group's uncommitted records, newest first.
-    later: Vec<&'a Undo>,
+    undo_log: Vec<&'a Undo>,
 }
 
 impl<'a> CommittedGroup<'a> {
     /// Views a group with all its changes, committed or not.
     pub(super) fn of(group: &'a Group) -> Self {
-        Self { id: &group.id, kind: &group.kind, later: Vec::new() }
+        Self { id: &group.id, kind: &group.kind, undo_log: Vec::new() }
     }
 
     /// The undo entries of the group's uncommitted records, newest first.
-    pub(super) fn later<K: Coordinated + 'a>(
+    pub(super) fn undo_log<K: ServedType + 'a>(
         &self,
     ) -> impl DoubleEndedIterator<Item = &'a ModernUndo<K>> {
-        self.later.iter().copied().filter_map(K::of_undo)
+        self.undo_log.iter().copied().filter_map(K::of_undo)
     }
 
     /// The state of `group` before its uncommitted records.
-    pub(super) fn state<K: Coordinated + 'a>(&self, group: &ModernGroup<K>) -> K::State {
-        self.later::<K>().next_back().map_or_else(|| K::state(group), |undo| undo.state)
+    pub(super) fn state<K: ServedType + 'a>(&self, group: &ModernGroup<K>) -> K::State {
+        self.undo_log::<K>().next_back().map_or_else(|| K::state(group), |undo| undo.state)
     }
 }

@@ -7,7 +7,7 @@ use hashbrown::HashMap;
 use tracing::info;
 
 use super::config::GroupConfig;
-use super::modern::Coordinated;
+use super::modern::ServedType;
 use super::output::GroupResponse;
 use super::rollback::{CommittedGroup, Undo};
 use super::table::{Group, GroupTable, Kind};
@@ -134,7 +134,7 @@ impl GroupCoordinator {
             let (group, member) = (heartbeat.group_id, heartbeat.member_id);
             info!(group, member, reason = %error, "member fenced");
         }
-        self.abandon();
+        self.roll_back_operation();
         self.respond(request, GroupResponse::StreamsGroupHeartbeat(result));
     }
 
@@ -202,7 +202,7 @@ impl GroupCoordinator {
         self.check_streams_available()?;
         match self.committed_group(group_id) {
             Some(ref committed @ CommittedGroup { kind: Kind::Streams(group), .. }) => {
-                Ok(group.before(committed.later()).describe(self.per_type.streams.config(group_id)))
+                Ok(group.before(committed.undo_log()).describe(self.per_type.streams.config(group_id)))
             }
             _ => Err(StreamsGroupError::GroupNotFound),
         }

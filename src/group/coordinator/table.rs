@@ -60,7 +60,7 @@ impl Totals {
         update(&mut self.usage.groups, 1);
         update(&mut self.usage.members, members + pending);
         // A member has up to three records.
-        let keys = 3 * members * heap::long_key(group.id.as_bytes());
+        let keys = 3 * members * heap::long_key_bytes(group.id.as_bytes());
         update(&mut self.usage.bytes, group.heap_size() + keys);
         update(&mut self.non_empty_groups, usize::from(members > 0));
         update(&mut self.pending_members, pending);
@@ -195,15 +195,15 @@ impl GroupTable {
     }
 
     /// Restores a removed group under the key that it had.
-    pub(super) fn put_back(&mut self, key: GroupKey, group: Group) {
+    pub(super) fn restore(&mut self, key: GroupKey, group: Group) {
         self.borrow(Some(key));
-        self.groups.put_back(key.0, group);
+        self.groups.restore(key.0, group);
     }
 
     /// Returns the slot of a timer. `None` if its group or member is gone.
     pub(super) fn timer(&mut self, key: TimerKey) -> Option<&mut Option<Timer>> {
         match (&mut self.get_mut(key.group())?.kind, key) {
-            (Kind::Classic(group), TimerKey::Group(_)) => Some(&mut group.phase),
+            (Kind::Classic(group), TimerKey::Group(_)) => Some(&mut group.phase_timer),
             (Kind::Classic(group), TimerKey::Member(_, member, _)) => {
                 Some(&mut group.members.slot_mut(member)?.session)
             }
@@ -213,7 +213,7 @@ impl GroupTable {
             (Kind::Streams(group), TimerKey::Member(_, member, timeout)) => {
                 group.timer(member, timeout)
             }
-            (Kind::Streams(group), TimerKey::Group(_)) => Some(&mut group.specific.delay),
+            (Kind::Streams(group), TimerKey::Group(_)) => Some(&mut group.specific.initial_delay),
             (Kind::Consumer(_) | Kind::Unsupported(_), _) => None,
         }
     }
@@ -227,16 +227,16 @@ pub(super) enum UnsupportedType {
 }
 
 impl UnsupportedType {
-    /// Maps a record key type to its group type and subject. `None` for the group's own metadata
+    /// Maps a record key type to its group type and scope. `None` for the group's own metadata
     /// record, and for other group types.
-    pub(super) const fn of_key(key_type: i16) -> Option<(Self, Subject)> {
+    pub(super) const fn of_key(key_type: i16) -> Option<(Self, RecordScope)> {
         match key_type {
-            10 => Some((Self::Share, Subject::Member)),
-            9 | 12 | 15 => Some((Self::Share, Subject::Group)),
-            13 | 14 => Some((Self::Share, Subject::Assignment)),
-            19 => Some((Self::Streams, Subject::Member)),
-            18 | 20 | 23 => Some((Self::Streams, Subject::Group)),
-            21 | 22 => Some((Self::Streams, Subject::Assignment)),
+            10 => Some((Self::Share, RecordScope::Member)),
+            9 | 12 | 15 => Some((Self::Share, RecordScope::Group)),
+            13 | 14 => Some((Self::Share, RecordScope::Assignment)),
+            19 => Some((Self::Streams, RecordScope::Member)),
+            18 | 20 | 23 => Some((Self::Streams, RecordScope::Group)),
+            21 | 22 => Some((Self::Streams, RecordScope::Assignment)),
             _ => None,
         }
     }
@@ -244,7 +244,7 @@ impl UnsupportedType {
 
 /// What a record describes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Subject {
+pub(super) enum RecordScope {
     /// The topology, partitions or assignment epoch of a group. The key has no member id.
     Group,
     /// A member's metadata.

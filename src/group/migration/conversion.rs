@@ -7,7 +7,7 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 use tracing::info;
 
-use super::embedded::{assignment_bytes, known_partitions, subscribed};
+use super::embedded::{assignment_bytes, known_partitions, member_metadata};
 use crate::codec::SHORT_STRING_MAX;
 use crate::error_code::ErrorCode;
 use crate::group::classic::{
@@ -28,7 +28,7 @@ use crate::time::Timestamp;
 use crate::topic::TopicIdPartition;
 
 /// A member of the classic group, converted for the consumer group.
-struct Converted {
+struct NewMember {
     id: Box<str>,
     metadata: MemberMetadata,
     /// The partitions that the member was assigned, or may still consume.
@@ -39,24 +39,24 @@ struct Converted {
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Claim {
     /// The member consumes the partition, and keeps it.
-    Keeps,
+    Retained,
     /// The member may still consume the partition, and has to revoke it.
-    Releases,
+    Revoking,
     /// The member's last `JoinGroup` reported the partition as owned; it may not be revoked yet.
     Reported,
     /// The partition is assigned to the member, which may not have synced yet.
-    Awaits,
+    Assigned,
 }
 
 impl Claim {
-    const fn is_leaving(self) -> bool {
-        matches!(self, Self::Releases | Self::Reported)
+    const fn is_revoking(self) -> bool {
+        matches!(self, Self::Revoking | Self::Reported)
     }
 }
 
 /// The contents of the consumer group that a classic group is upgraded to.
 pub(in crate::group) struct Upgrade {
-    members: Vec<Converted>,
+    members: Vec<NewMember>,
     epoch: i32,
     /// No rebalance was in progress.
     was_reconciled: bool,
@@ -91,7 +91,7 @@ impl Upgrade {
         backoff.may_rebalance(env.now)?;
         // Deviation: Kafka assumes that members own their targets, and gives a partition to a
         // second consumer.
-        if !classic.knows_owners() {
+        if !classic.owners_are_known() {
             let code = ErrorCode::CoordinatorLoadInProgress;
             return Err(ConsumerGroupError::Unavailable { code });
         }
@@ -129,7 +129,7 @@ impl Upgrade {
             let target = member.owned.iter().copied().collect();
             handle.write(Change::Target(&member.id, Some(target)));
         }
-        handle.write(Change::Assigned(Some((epoch, Timestamp::default()))));
+        handle.write(Change::TargetMetadata(Some((epoch, Timestamp::default()))));
         for member in &members {
             let owned = member.owned.iter();
             let assignment = CurrentAssignment {
@@ -143,7 +143,7 @@ impl Upgrade {
                 handle.sync_timers(member);
             }
         }
-        !was_reconciled || !is_covered(handle.group, handle.image)
+        !was_reconciled || !is_fully_assigned(handle.group, handle.image)
     }
 }
 
@@ -152,7 +152,7 @@ impl Upgrade {
 ///
 /// Deviation: Kafka does not check this. If a static member causes the upgrade, an unfinished
 /// assignment stays the target.
-fn is_covered(group: &ConsumerGroup, image: &dyn MetadataImage) -> bool {
+fn is_fully_assigned(group: &ConsumerGroup, image: &dyn MetadataImage) -> bool {
     let topics = group.specific.topics().filter_map(|name| image.topic_by_name(name));
     let partitions = topics.filter_map(|topic| usize::try_from(topic.partition_count()).ok());
     let read = group.members().flat_map(|(_, member)| {
@@ -169,7 +169,7 @@ fn is_covered(group: &ConsumerGroup, image: &dyn MetadataImage) -> bool {
 /// Returns the converted members sorted by id, and whether any member still owns a partition that
 /// it has to revoke. `None` if a subscription or assignment cannot be decoded, or an assignment has
 /// user data.
-fn convert(group: &ClassicGroup, image: &dyn MetadataImage) -> Option<(Vec<Converted>, bool)> {
+fn convert(group: &ClassicGroup, image: &dyn MetadataImage) -> Option<(Vec<NewMember>, bool)> {
     let protocol = group.protocol.as_deref().unwrap_or_default();
     let mut slots: Vec<_> = group.members.iter().collect();
     sort_by_key(&mut slots, |&(_, slot, _)| &slot.id);
@@ -187,22 +187,22 @@ fn convert(group: &ClassicGroup, image: &dyn MetadataImage) -> Option<(Vec<Conve
             client_host: member.client_host.clone(),
             rebalance_timeout_ms: member.rebalance_timeout_ms,
             classic: Some(Arc::new(classic)),
-            ..subscribed(&subscription)
+            ..member_metadata(&subscription)
         };
         let claims = claims(member, &subscription, image)?;
         claimed.extend(claims.into_iter().map(|(partition, claim)| (partition, index, claim)));
-        Some(Converted { id: (&*slot.id).into(), metadata, owned: Vec::new() })
+        Some(NewMember { id: (&*slot.id).into(), metadata, owned: Vec::new() })
     });
-    let mut members: Vec<Converted> = members.collect::<Option<_>>()?;
+    let mut members: Vec<NewMember> = members.collect::<Option<_>>()?;
     sort(&mut claimed);
     let mut has_unrevoked = false;
     for claimants in claimed.chunk_by(|(one, ..), (next, ..)| one == next) {
         // If all claimants were assigned the partition, the first owns it. Otherwise the strongest
         // claim wins.
-        let is_held = claimants.iter().any(|&(.., claim)| claim.is_leaving());
+        let is_held = claimants.iter().any(|&(.., claim)| claim.is_revoking());
         let &(partition, index, claim) =
             claimants.iter().min_by_key(|&&(.., claim)| is_held.then_some(claim))?;
-        has_unrevoked |= claim.is_leaving();
+        has_unrevoked |= claim.is_revoking();
         members.get_mut(index)?.owned.push(partition);
     }
     Some((members, has_unrevoked))
@@ -227,10 +227,10 @@ fn claims(
     };
     let read = read
         .into_iter()
-        .map(|it| (it, if is_assigned(&it) { Claim::Keeps } else { Claim::Releases }));
+        .map(|it| (it, if is_assigned(&it) { Claim::Retained } else { Claim::Revoking }));
     let maybe_owned =
         maybe_owned.into_iter().filter(|it| !is_assigned(it)).map(|it| (it, Claim::Reported));
-    Some(read.chain(maybe_owned).chain(assigned.iter().map(|&it| (it, Claim::Awaits))).collect())
+    Some(read.chain(maybe_owned).chain(assigned.iter().map(|&it| (it, Claim::Assigned))).collect())
 }
 
 /// The sorted partitions of an assignment. `None` if it cannot be decoded, or has user data.
@@ -331,7 +331,7 @@ impl ConsumerGroupMut<'_> {
             // In a corrupt log, two members can have the same instance id.
             let instance_id =
                 metadata.instance_id.as_deref().filter(|id| group.find_instance(id) == Some(key));
-            let mut entry = Member::idle(
+            let mut entry = Member::new(
                 instance_id.map(Arc::from),
                 (&metadata.client_id, &metadata.client_host),
                 rebalance_timeout(
@@ -344,7 +344,7 @@ impl ConsumerGroupMut<'_> {
             entry.synced_assignment = Some(synced_assignment);
             classic.members.insert(&member.id().into(), classic_metadata.session_timeout_ms, entry);
         }
-        classic.protocol = classic.elect_protocol();
+        classic.protocol = classic.select_protocol();
         let protocol = classic.protocol.clone().unwrap_or_default();
         for (_, member) in group.members() {
             let Some(entry) = classic.members.find(member.id()) else { continue };

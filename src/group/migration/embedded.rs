@@ -58,7 +58,7 @@ pub(super) fn assignment_bytes(
 }
 
 /// The member metadata that a classic member's subscription provides: its topics and rack.
-pub(super) fn subscribed(subscription: &Subscription<'_>) -> MemberMetadata {
+pub(super) fn member_metadata(subscription: &Subscription<'_>) -> MemberMetadata {
     let rack_id = subscription.rack_id.filter(|rack| !rack.is_empty());
     MemberMetadata {
         rack_id: rack_id.map(|rack| (&*rack.to_str_lossy()).into()),

@@ -4,7 +4,7 @@ use alloc::boxed::Box;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
-use super::embedded::{assignment_bytes, known_partitions, subscribed};
+use super::embedded::{assignment_bytes, known_partitions, member_metadata};
 use crate::codec::SHORT_STRING_MAX;
 use crate::error_code::ErrorCode;
 use crate::group::classic::{
@@ -25,7 +25,7 @@ use crate::sort::sort;
 use crate::topic::TopicId;
 
 /// The remaining step of a `JoinGroup` that a consumer group has accepted.
-pub(in crate::group) enum Joined {
+pub(in crate::group) enum JoinOutcome {
     Respond(Box<ClassicMemberResponse>),
     /// A static member's rejoin downgrades the group. Holds the classic group that is to replace
     /// the consumer group, and whether it needs a rebalance.
@@ -41,7 +41,7 @@ impl ConsumerGroupMut<'_> {
         request: RequestId,
         join: &JoinGroup<'_>,
         random: &mut dyn Random,
-    ) -> Result<Joined, JoinError> {
+    ) -> Result<JoinOutcome, JoinError> {
         let refused = |error| (error, None);
         let group = &*self.group;
         let bytes = join.member_id.len();
@@ -87,7 +87,7 @@ impl ConsumerGroupMut<'_> {
         sender: Sender,
         member_id: &str,
         join: &JoinGroup<'_>,
-    ) -> Result<Joined, ClassicGroupError> {
+    ) -> Result<JoinOutcome, ClassicGroupError> {
         let first = join.protocols.first().ok_or(ClassicGroupError::Protocols)?;
         let subscription =
             Subscription::decode(first.metadata).map_err(|_| ClassicGroupError::Protocols)?;
@@ -106,7 +106,7 @@ impl ConsumerGroupMut<'_> {
         if downgrades {
             let needs_rebalance = !self.group.is_reconciled_without(member_id);
             let classic = self.downgrade(&[], Some(member_id), generation);
-            return Ok(Joined::Downgrade(Box::new(classic), needs_rebalance));
+            return Ok(JoinOutcome::Downgrade(Box::new(classic), needs_rebalance));
         }
         self.assign(Some(&update)).map_err(failed)?;
         let owned = known_partitions(subscription.owned.iter(), self.image);
@@ -135,7 +135,7 @@ impl ConsumerGroupMut<'_> {
             sync_ms: Some(join.rebalance_timeout()),
             response: ClassicResponse::Join(response),
         };
-        Ok(Joined::Respond(event.into()))
+        Ok(JoinOutcome::Respond(event.into()))
     }
 
     /// Whether the group is downgraded if this member rejoins with the classic protocol.
@@ -229,7 +229,7 @@ fn classic_metadata(
         .iter()
         .map(|protocol| Protocol::new(protocol.name.into(), protocol.metadata));
     let instance_id = join.instance_id.map(Box::from);
-    let subscribed = subscribed(subscription);
+    let subscribed = member_metadata(subscription);
     MemberMetadata {
         instance_id: instance_id.or_else(|| before.and_then(|it| it.instance_id.clone())),
         rack_id: subscribed.rack_id.or_else(|| before.and_then(|it| it.rack_id.clone())),

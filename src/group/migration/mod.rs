@@ -14,4 +14,4 @@ mod embedded;
 mod members;
 
 pub(super) use conversion::Upgrade;
-pub(super) use members::{ClassicMemberResponse, Joined};
+pub(super) use members::{ClassicMemberResponse, JoinOutcome};

@@ -14,7 +14,7 @@ pub(in crate::group) struct Bounded {
 
 impl Bounded {
     /// Returns `group_value` clamped to the bounds, or the broker's value if it is `None`.
-    pub(in crate::group) fn of(self, group_value: Option<i32>) -> i32 {
+    pub(in crate::group) fn effective(self, group_value: Option<i32>) -> i32 {
         let (min, max) = self.bounds;
         group_value.map_or(self.value, |group_value| group_value.min(max).max(min))
     }
@@ -118,9 +118,9 @@ impl ModernConfig {
         assignment_interval_ms: Option<i32>,
     ) -> ModernSettings {
         ModernSettings {
-            session_timeout_ms: self.session_timeout_ms.of(session_timeout_ms),
-            heartbeat_interval_ms: self.heartbeat_interval_ms.of(heartbeat_interval_ms),
-            assignment_interval_ms: self.assignment_interval_ms.of(assignment_interval_ms),
+            session_timeout_ms: self.session_timeout_ms.effective(session_timeout_ms),
+            heartbeat_interval_ms: self.heartbeat_interval_ms.effective(heartbeat_interval_ms),
+            assignment_interval_ms: self.assignment_interval_ms.effective(assignment_interval_ms),
         }
     }
 }

@@ -25,7 +25,7 @@ pub(in crate::group) const FIRST_EPOCH: i32 = 1;
 pub(in crate::group) enum Change<'a, K: GroupType> {
     Group(K::Record),
     /// The assignment epoch, and when the target assignment was computed.
-    Assigned(Option<(i32, Timestamp)>),
+    TargetMetadata(Option<(i32, Timestamp)>),
     Metadata(&'a str, Option<Box<K::Metadata>>),
     Target(&'a str, Option<K::Target>),
     Assignment(&'a str, Option<K::Assignment>),
@@ -43,12 +43,12 @@ impl<K: GroupType> Change<'_, K> {
 #[derive(Clone, Debug)]
 pub(in crate::group) enum UndoEntry<K: GroupType> {
     Group(K::Record),
-    Assigned(i32, Timestamp),
+    TargetMetadata(i32, Timestamp),
     /// The member with this key is new.
-    NoMember(MemberKey),
+    MemberAdded(MemberKey),
     Member(MemberKey, MemberField<K>),
     /// The change deleted the member's last record, and with it the member's entry.
-    LastOfMember(MemberKey, Box<Member<K>>, MemberField<K>),
+    MemberRemoved(MemberKey, Box<Member<K>>, MemberField<K>),
 }
 
 /// One of the three records of a member.
@@ -239,9 +239,9 @@ impl<K: GroupType> ModernGroup<K> {
     /// group epoch was corrupt.
     ///
     /// # Errors
-    /// `LastEpoch`.
+    /// `EpochOverflow`.
     pub(in crate::group) fn next_epoch(&self) -> Result<i32, ModernError> {
-        self.epoch().max(self.assignment_epoch).checked_add(1).ok_or(ModernError::LastEpoch)
+        self.epoch().max(self.assignment_epoch).checked_add(1).ok_or(ModernError::EpochOverflow)
     }
 
     /// Whether the target assignment was computed for an earlier group epoch.
@@ -251,7 +251,7 @@ impl<K: GroupType> ModernGroup<K> {
 
     /// Whether all members are `Stable` at the assignment epoch.
     pub(in crate::group) fn is_reconciled(&self) -> bool {
-        self.reconciled.of(&self.assignment_epoch) as usize == self.len()
+        self.reconciled.count(&self.assignment_epoch) as usize == self.len()
     }
 
     /// Whether the log has a record of a member, or of a target assignment.
@@ -310,7 +310,7 @@ impl<K: GroupType> ModernGroup<K> {
             || members().filter(|it| it.is_member()).count() == self.len()
                 && members().map(Member::id).is_sorted()
                 && members().filter(|it| it.has_left_temporarily()).count() == self.temporarily_left
-                && reconciled() == self.reconciled.of(&epoch) as usize
+                && reconciled() == self.reconciled.count(&epoch) as usize
                 && self.instances.iter().all(|(id, key)| is_owner((id, key)))
                 && K::is_consistent(self)
     }
@@ -320,8 +320,8 @@ impl<K: GroupType> ModernGroup<K> {
     pub(in crate::group) fn apply(&mut self, change: Change<'_, K>) -> Option<UndoEntry<K>> {
         match change {
             Change::Group(record) => Some(UndoEntry::Group(K::apply(self, record))),
-            Change::Assigned(change) => {
-                let former = UndoEntry::Assigned(self.assignment_epoch, self.assignment_time);
+            Change::TargetMetadata(change) => {
+                let former = UndoEntry::TargetMetadata(self.assignment_epoch, self.assignment_time);
                 (self.assignment_epoch, self.assignment_time) =
                     change.unwrap_or_else(|| (FIRST_EPOCH, Timestamp::default()));
                 Some(former)
@@ -346,21 +346,21 @@ impl<K: GroupType> ModernGroup<K> {
     pub(super) fn roll_back(&mut self, former: UndoEntry<K>) {
         match former {
             UndoEntry::Group(record) => _ = K::apply(self, record),
-            UndoEntry::Assigned(epoch, time) => {
+            UndoEntry::TargetMetadata(epoch, time) => {
                 (self.assignment_epoch, self.assignment_time) = (epoch, time);
             }
-            UndoEntry::NoMember(key) => {
-                self.exchange(key, MemberField::Metadata(None));
-                self.exchange(key, MemberField::Target(None));
-                self.exchange(key, MemberField::Assignment(None));
+            UndoEntry::MemberAdded(key) => {
+                self.replace_field(key, MemberField::Metadata(None));
+                self.replace_field(key, MemberField::Target(None));
+                self.replace_field(key, MemberField::Assignment(None));
                 self.member_bytes -=
                     self.members.remove(key.0).map_or(0, |it| Member::<K>::bytes(it.id()));
             }
-            UndoEntry::Member(key, field) => _ = self.exchange(key, field),
-            UndoEntry::LastOfMember(key, member, field) => {
+            UndoEntry::Member(key, field) => _ = self.replace_field(key, field),
+            UndoEntry::MemberRemoved(key, member, field) => {
                 self.member_bytes += Member::<K>::bytes(member.id());
-                self.members.put_back(key.0, *member);
-                self.exchange(key, field);
+                self.members.restore(key.0, *member);
+                self.replace_field(key, field);
             }
         }
     }
@@ -381,20 +381,20 @@ impl<K: GroupType> ModernGroup<K> {
             }
             self.member_bytes += Member::<K>::bytes(id);
             let key = MemberKey(self.members.find_or_insert(id, || member));
-            self.exchange(key, field);
-            return Some(UndoEntry::NoMember(key));
+            self.replace_field(key, field);
+            return Some(UndoEntry::MemberAdded(key));
         };
-        let former = self.exchange(key, change(self.member(key)?))?;
+        let former = self.replace_field(key, change(self.member(key)?))?;
         if self.member(key).is_some_and(|it| it.is_member() || it.target.is_some()) {
             return Some(UndoEntry::Member(key, former));
         }
         let member = self.members.remove(key.0)?;
         self.member_bytes -= Member::<K>::bytes(id);
-        Some(UndoEntry::LastOfMember(key, Box::new(member), former))
+        Some(UndoEntry::MemberRemoved(key, Box::new(member), former))
     }
 
     /// Replaces a field of a member, updates the indexes, and returns the former value.
-    fn exchange(&mut self, key: MemberKey, field: MemberField<K>) -> Option<MemberField<K>> {
+    fn replace_field(&mut self, key: MemberKey, field: MemberField<K>) -> Option<MemberField<K>> {
         let member = self.members.get_mut(key.0)?;
         let before = member.counts();
         let former = match field {

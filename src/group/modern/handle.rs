@@ -16,7 +16,7 @@ use crate::group::runtime::{
     GroupJournal, GroupKey, GroupLimit, GroupStats, Incarnation, MemberKey, Quota, RecordsSize,
     TimeoutKind, Timer, TimerKey, Timers, Usage,
 };
-use crate::group::subscriptions::{Subscriptions, Unused};
+use crate::group::subscriptions::{Subscriptions, UnusedHash};
 use crate::group::topic_hash::MetadataHash;
 use crate::metadata::MetadataImage;
 use crate::time::{Monotonic, Timestamp};
@@ -66,7 +66,7 @@ impl<K: GroupType> ModernGroupMut<'_, K> {
         change.put(self.id, self.journal.records());
         let (had_members, state) = (!self.group.is_empty(), K::state(self.group));
         if let Some(former) = self.group.apply(change) {
-            self.journal.changed(ModernUndo { group: self.key, former, state });
+            self.journal.push_undo(ModernUndo { group: self.key, former, state });
         }
         if had_members && self.group.is_empty() {
             self.emptied.push(self.key);
@@ -98,7 +98,7 @@ impl<K: GroupType> ModernGroupMut<'_, K> {
 
     /// Registers the group's current topics in `Subscriptions`, which routes metadata changes.
     pub(in crate::group) fn sync_subscription(&mut self) {
-        self.group.specific.sync_subscription(self.id, self.subscriptions, Unused::Dropped);
+        self.group.specific.sync_subscription(self.id, self.subscriptions, UnusedHash::Dropped);
     }
 
     /// The hash of the topics that the group subscribes to now.
@@ -145,7 +145,7 @@ impl<K: GroupType> ModernGroupMut<'_, K> {
                 self.journal.split_point();
             }
         }
-        self.write(Change::Assigned(Some((self.group.epoch(), self.time))));
+        self.write(Change::TargetMetadata(Some((self.group.epoch(), self.time))));
         self.journal.split_point();
     }
 
@@ -154,12 +154,12 @@ impl<K: GroupType> ModernGroupMut<'_, K> {
             return debug_assert!(false, "only members have timers");
         };
         let at = self.now.saturating_add(ms.into());
-        self.timers.set(member.timers.of(timeout), TimerKey::Member(self.key, key, timeout), at);
+        self.timers.set(member.timers.slot(timeout), TimerKey::Member(self.key, key, timeout), at);
     }
 
     pub(in crate::group) fn cancel_timer(&mut self, member: MemberKey, timeout: TimeoutKind) {
         if let Some(member) = self.group.member_mut(member) {
-            self.timers.cancel(member.timers.of(timeout));
+            self.timers.cancel(member.timers.slot(timeout));
         }
     }
 
@@ -278,7 +278,7 @@ pub(in crate::group) struct MemberTimers {
 }
 
 impl MemberTimers {
-    pub(in crate::group) fn of(&mut self, timeout: TimeoutKind) -> &mut Option<Timer> {
+    pub(in crate::group) fn slot(&mut self, timeout: TimeoutKind) -> &mut Option<Timer> {
         match timeout {
             TimeoutKind::Session => &mut self.session,
             TimeoutKind::Rebalance => &mut self.rebalance,
@@ -309,7 +309,7 @@ impl MemberTimers {
 
     pub(super) fn cancel(&mut self, timers: &mut Timers<TimerKey>) {
         for timeout in self.kinds() {
-            timers.cancel(self.of(timeout));
+            timers.cancel(self.slot(timeout));
         }
     }
 
@@ -321,7 +321,7 @@ impl MemberTimers {
         timers: &mut Timers<TimerKey>,
     ) {
         for timeout in self.kinds() {
-            timers.resume(self.of(timeout), TimerKey::Member(group, member, timeout));
+            timers.resume(self.slot(timeout), TimerKey::Member(group, member, timeout));
         }
     }
 

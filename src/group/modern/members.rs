@@ -267,7 +267,7 @@ impl<K: GroupType> ModernGroupMut<'_, K> {
     /// deleted. A group without members needs no target for that epoch.
     ///
     /// # Errors
-    /// `LastEpoch`, and nothing changed; or the error of `bump`.
+    /// `EpochOverflow`, and nothing changed; or the error of `bump`.
     pub(in crate::group) fn remove_members(
         &mut self,
         members: &[MemberKey],
@@ -288,7 +288,7 @@ impl<K: GroupType> ModernGroupMut<'_, K> {
         }
         bump(self)?;
         if self.group.is_empty() {
-            self.write(Change::Assigned(Some((epoch, Timestamp::default()))));
+            self.write(Change::TargetMetadata(Some((epoch, Timestamp::default()))));
         }
         Ok(())
     }

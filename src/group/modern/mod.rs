@@ -22,7 +22,7 @@ use core::fmt;
 
 use crate::group::heap::HeapSize;
 use crate::group::runtime::{GroupLimit, Records};
-use crate::group::subscriptions::{Subscriptions, Unused};
+use crate::group::subscriptions::{Subscriptions, UnusedHash};
 use crate::group_record::TextTooLong;
 use crate::topic::TopicName;
 
@@ -70,7 +70,7 @@ pub(super) trait GroupType: Clone + fmt::Debug + HeapSize {
         &mut self,
         group_id: &str,
         subscriptions: &mut Subscriptions,
-        unused: Unused,
+        mode: UnusedHash,
     );
 
     /// Updates the indexes after a record, or its rollback, has replaced `before`.
@@ -142,7 +142,7 @@ pub(super) enum ModernError {
     Limit(GroupLimit),
     /// The group epoch would overflow. Deviation: Kafka wraps to a negative epoch, and never
     /// computes a target assignment again.
-    LastEpoch,
+    EpochOverflow,
     /// The group is backing off after a failed assignment or migration. `is_oversized` is whether
     /// that write exceeded a batch.
     BackingOff {

@@ -24,8 +24,8 @@ impl<K: GroupType> ModernUndo<K> {
     /// The member that this entry restores or changes.
     pub(in crate::group) const fn member(&self) -> Option<MemberKey> {
         match self.former {
-            UndoEntry::Member(key, _) | UndoEntry::LastOfMember(key, ..) => Some(key),
-            UndoEntry::Group(_) | UndoEntry::Assigned(..) | UndoEntry::NoMember(_) => None,
+            UndoEntry::Member(key, _) | UndoEntry::MemberRemoved(key, ..) => Some(key),
+            UndoEntry::Group(_) | UndoEntry::TargetMetadata(..) | UndoEntry::MemberAdded(_) => None,
         }
     }
 }
@@ -39,10 +39,10 @@ impl<K: GroupType> HeapSize for ModernUndo<K> {
             _ => 0,
         };
         match &self.former {
-            UndoEntry::Assigned(..) | UndoEntry::NoMember(_) => 0,
+            UndoEntry::TargetMetadata(..) | UndoEntry::MemberAdded(_) => 0,
             UndoEntry::Group(record) => record.heap_size(),
             UndoEntry::Member(_, field) => field_bytes(field),
-            UndoEntry::LastOfMember(_, member, field) => {
+            UndoEntry::MemberRemoved(_, member, field) => {
                 heap::array::<Member<K>>(1) + Member::<K>::bytes(member.id()) + field_bytes(field)
             }
         }
@@ -83,12 +83,12 @@ impl<K: GroupType> ModernGroup<K> {
         let mut current = now.and_then(|member| member.current.as_ref());
         for undo in changes {
             let field = match &undo.former {
-                UndoEntry::NoMember(new) if key == Some(*new) => {
+                UndoEntry::MemberAdded(new) if key == Some(*new) => {
                     (key, metadata, current) = (None, None, None);
                     continue;
                 }
                 UndoEntry::Member(member, field) if key == Some(*member) => field,
-                UndoEntry::LastOfMember(gone, member, field) if member.id() == id => {
+                UndoEntry::MemberRemoved(gone, member, field) if member.id() == id => {
                     key = Some(*gone);
                     field
                 }
@@ -114,7 +114,7 @@ impl<K: GroupType> ModernGroup<K> {
         timers: &mut Timers<TimerKey>,
     ) -> Option<DroppedTimers> {
         let mut dropped = None;
-        if let UndoEntry::NoMember(key) = undo.former
+        if let UndoEntry::MemberAdded(key) = undo.former
             && let Some(member) = self.member_mut(key)
         {
             // The timers of a classic member start only when its join is committed.
@@ -125,7 +125,7 @@ impl<K: GroupType> ModernGroup<K> {
             });
             member.timers.cancel(timers);
         }
-        let restored = undo.member().filter(|_| matches!(undo.former, UndoEntry::LastOfMember(..)));
+        let restored = undo.member().filter(|_| matches!(undo.former, UndoEntry::MemberRemoved(..)));
         self.roll_back(undo.former);
         if let Some((key, member)) = restored.and_then(|key| Some((key, self.member_mut(key)?))) {
             member.timers.resume(undo.group, key, timers);
@@ -167,7 +167,7 @@ impl<K: GroupType> ModernGroup<K> {
         key: MemberKey,
         timeout: TimeoutKind,
     ) -> Option<&mut Option<Timer>> {
-        self.member_mut(key).map(|member| member.timers.of(timeout))
+        self.member_mut(key).map(|member| member.timers.slot(timeout))
     }
 }
 

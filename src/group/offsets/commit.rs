@@ -36,7 +36,7 @@ pub(in crate::group) struct CommitContext {
 
 impl CommitContext {
     /// The kind of batch that has the records of the commit.
-    pub(in crate::group) fn batch(&self) -> GroupWriteKind {
+    pub(in crate::group) fn write_kind(&self) -> GroupWriteKind {
         self.producer.map_or(GroupWriteKind::Plain, |Producer { id, epoch }| {
             GroupWriteKind::Transactional { producer_id: id, producer_epoch: epoch }
         })
@@ -49,7 +49,7 @@ impl OffsetStore {
     /// commit renews the session of a classic member. O(partitions).
     ///
     /// # Errors
-    /// [`OffsetsError`]. The operation has to be abandoned.
+    /// [`OffsetsError`]. The operation has to be rolled back.
     pub(in crate::group) fn commit(
         &mut self,
         commit: &CommitOffsets<'_>,
@@ -60,7 +60,7 @@ impl OffsetStore {
         let (producer_id, time) = (context.producer.map(|producer| producer.id), context.time);
         let group_id = Text::from(commit.group_id);
         let found = self.find(group_id);
-        let is_simple = group.is_none() && self.knows(group_id);
+        let is_simple = group.is_none() && self.group_exists(group_id);
         let group = group.or_else(|| is_simple.then_some(&GroupView::SIMPLE));
         let log = |error: &OffsetsError| {
             let (group, member) = (commit.group_id, commit.caller.member_id);
@@ -146,13 +146,13 @@ impl OffsetStore {
                 let partition = offset.partition;
                 let metadata_bytes = OffsetMetadata::bytes(offset.metadata.len(), expires);
                 added.bytes += metadata_bytes;
-                match keys.and_then(|(group, topic)| self.live(Key { group, topic, partition })) {
+                match keys.and_then(|(group, topic)| self.committed(Key { group, topic, partition })) {
                     None => added.offsets += 1,
                     Some(_) if is_transactional => {}
                     // A request may list a partition twice, so cap `freed` at what is added.
                     Some(slot) => {
                         let entry = self.offset_metadata.get(slot.metadata);
-                        freed += entry.map_or(0, OffsetMetadata::own_bytes).min(metadata_bytes);
+                        freed += entry.map_or(0, OffsetMetadata::unshared_bytes).min(metadata_bytes);
                     }
                 }
             }
@@ -160,7 +160,7 @@ impl OffsetStore {
                 added.bytes += PAGE_BYTES + name.len();
             }
         }
-        let key_bytes = heap::long_key(commit.group_id.as_bytes());
+        let key_bytes = heap::long_key_bytes(commit.group_id.as_bytes());
         added.bytes += added.offsets * (size_of::<Slot>() + key_bytes);
         added.bytes -= freed;
         if is_transactional {
@@ -220,7 +220,7 @@ pub struct Permit<'a> {
 }
 
 impl Permit<'_> {
-    const EVERYTHING: Self = Self { member: None };
+    const ALLOW_ALL: Self = Self { member: None };
 
     /// Checks that this partition's offset may be committed. If not, the whole request fails.
     ///
@@ -252,7 +252,7 @@ pub fn may_commit<'a>(
     let has_epochs = caller.version
         >= if is_transactional { TXN_MEMBER_EPOCH_VERSION } else { MEMBER_EPOCH_VERSION };
     match group {
-        None if caller.epoch < 0 => Ok(Permit::EVERYTHING),
+        None if caller.epoch < 0 => Ok(Permit::ALLOW_ALL),
         None if has_epochs => Err(OffsetsError::UnknownGroup),
         None => Err(OffsetsError::Generation { received: caller.epoch, current: -1 }),
         Some(GroupView::Classic(group)) => check_classic(group, caller, is_transactional),
@@ -272,7 +272,7 @@ fn check_classic<'a>(
         return Err(OffsetsError::Dead);
     }
     if caller.epoch < 0 && group.state == ClassicState::Empty {
-        return Ok(Permit::EVERYTHING);
+        return Ok(Permit::ALLOW_ALL);
     }
     if caller.epoch >= 0 || !caller.member_id.is_empty() || caller.instance_id.is_some() {
         if caller.instance_id.is_some() {
@@ -294,7 +294,7 @@ fn check_classic<'a>(
     if !is_transactional && group.state == ClassicState::CompletingRebalance {
         return Err(OffsetsError::Rebalance);
     }
-    Ok(Permit::EVERYTHING)
+    Ok(Permit::ALLOW_ALL)
 }
 
 fn check_consumer<'a>(
@@ -306,7 +306,7 @@ fn check_consumer<'a>(
     let is_anonymous =
         caller.epoch == -1 && caller.member_id.is_empty() && caller.instance_id.is_none();
     if (caller.epoch < 0 && group.empty_since.is_some()) || (is_transactional && is_anonymous) {
-        return Ok(Permit::EVERYTHING);
+        return Ok(Permit::ALLOW_ALL);
     }
     let member = group.member.ok_or(OffsetsError::UnknownMember)?;
     if !is_transactional && !member.is_classic && !has_epochs {
@@ -319,7 +319,7 @@ fn check_consumer<'a>(
         OffsetsError::StaleEpoch { received, current }
     };
     match received.cmp(&current) {
-        core::cmp::Ordering::Equal => Ok(Permit::EVERYTHING),
+        core::cmp::Ordering::Equal => Ok(Permit::ALLOW_ALL),
         core::cmp::Ordering::Greater => Err(error),
         core::cmp::Ordering::Less => Ok(Permit { member: Some((member, received, error)) }),
     }

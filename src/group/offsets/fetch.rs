@@ -43,7 +43,7 @@ impl OffsetStore {
                     _ => last.insert((name, self.find_topic(name.into()))).1,
                 };
                 let key = Key { group: group?, topic: topic?, partition };
-                if is_stable && self.is_open(key) {
+                if is_stable && self.has_pending(key) {
                     return Some(FetchedOffset::Unstable);
                 }
                 let slot = self.groups.get(key.group)?.pages.get(key.topic, partition)?;
@@ -90,7 +90,7 @@ impl OffsetStore {
         };
         let mut last = None;
         for (key, slot) in self.slots(group, None) {
-            if is_stable && self.is_open(key) {
+            if is_stable && self.has_pending(key) {
                 continue;
             }
             let topic_id = match last {
@@ -106,7 +106,7 @@ impl OffsetStore {
             }
         }
         if is_stable {
-            self.open_keys(group).for_each(|key| put(key, FetchedOffset::Unstable));
+            self.pending_keys(group).for_each(|key| put(key, FetchedOffset::Unstable));
         }
         sort_by(&mut found, |one, other| (&one.0, one.1).cmp(&(&other.0, other.1)));
         found

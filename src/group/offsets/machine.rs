@@ -47,7 +47,7 @@ pub enum OffsetsEffect {
     },
 }
 
-/// The undo entry for the deletion of a group of the host.
+/// The undo entry for deleting a group that the host manages. It holds the group id.
 #[derive(Clone, Debug)]
 struct DeletedGroup(Box<str>);
 
@@ -70,15 +70,15 @@ impl<U: HeapSize, T, E> Runtime<U, T, E, OffsetStore> {
     }
 
     /// Replays the marker of a transaction.
-    pub(in crate::group) fn replay_end(&mut self, producer_id: i64, is_committed: bool) {
+    pub(in crate::group) fn replay_end_transaction_marker(&mut self, producer_id: i64, is_committed: bool) {
         if self.is_replaying() {
             self.journal.store.end_transaction(producer_id, is_committed);
             self.journal.store.commit_all();
         }
     }
 
-    /// Applies the marker of a transaction. The caller finishes the operation with the marker's
-    /// write.
+    /// Applies a transaction marker to the store. The caller then calls `finish` with the marker's
+    /// write kind, which queues the marker for the log.
     pub(in crate::group) fn end_transaction(&mut self, end: &TransactionEnd) -> OffsetsAnswer {
         let response = OffsetsAnswer::EndTransaction(Ok(()));
         if let Err(error) = self.check_offsets_available() {
@@ -99,7 +99,7 @@ impl<U: HeapSize, T, E> Runtime<U, T, E, OffsetStore> {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct OffsetsStats {
-    /// Groups that have offsets, or that wait for their expiration.
+    /// Groups that have offsets, and empty groups that offset expiration has not removed yet.
     pub groups: u64,
     /// Committed offsets.
     pub offsets: u64,
@@ -157,7 +157,7 @@ impl Offsets {
 
     /// Replays a transaction marker, in log order with the other records.
     pub fn replay_end(&mut self, producer_id: i64, is_committed: bool) {
-        self.runtime.replay_end(producer_id, is_committed);
+        self.runtime.replay_end_transaction_marker(producer_id, is_committed);
     }
 
     /// Completes the load of a partition that is fully read and fully committed: requests are
@@ -247,7 +247,7 @@ impl Offsets {
             self.runtime.effects.push_back(OffsetsEffect::RenewSession { request });
         }
         let response = OffsetsAnswer::Commit(committed.map(|(refused, _)| refused));
-        self.finish_operation(context.batch(), request, response, now, time);
+        self.finish_operation(context.write_kind(), request, response, now, time);
     }
 
     /// Handles `WriteTxnMarkers` for this partition: commits or discards the producer's pending
@@ -330,9 +330,9 @@ impl Offsets {
 
     /// Handles `DeleteGroups` for one group. Returns whether the group was deleted. O(offsets).
     ///
-    /// `group` has the view of the host's group and the keys of that group's records in this
-    /// partition. Their tombstones are written after the offsets' tombstones. If the append fails,
-    /// the group [must be restored](OffsetsEffect::RestoreGroup).
+    /// If the host manages this group, `group` is its view and the encoded keys of its records in
+    /// this partition. The tombstones for these keys are written after the offsets' tombstones. If
+    /// the append fails, the group [must be restored](OffsetsEffect::RestoreGroup).
     pub fn delete_group(
         &mut self,
         request: RequestId,
@@ -341,13 +341,13 @@ impl Offsets {
         now: Monotonic,
         time: Timestamp,
     ) -> bool {
-        let (view, own_keys) = group.unzip();
+        let (view, record_keys) = group.unzip();
         let store = &self.runtime.journal.store;
         let result =
             self.runtime.check_offsets_available().and_then(|()| store.may_delete(group_id, view));
         if result.is_ok() {
             self.runtime.journal.delete_group_offsets(group_id);
-            self.put_group_tombstones(group_id, own_keys);
+            self.put_group_tombstones(group_id, record_keys);
         }
         let response = OffsetsAnswer::DeleteGroup(result);
         self.finish_operation(GroupWriteKind::Plain, request, response, now, time);
@@ -361,8 +361,8 @@ impl Offsets {
         self.runtime.journal.store.group_ids()
     }
 
-    /// Reports that a group of the host has become empty, or was loaded empty. If it has no
-    /// offsets, the next expiration removes it. O(log groups).
+    /// Reports that a group that the host manages has become empty, or was loaded empty. If the
+    /// group has no offsets, the next expiration removes it. O(log groups).
     pub fn group_is_empty(&mut self, group_id: &str, group: &GroupView<'_>) {
         self.runtime.journal.store.schedule_if_empty(group_id.into(), group);
     }
@@ -390,10 +390,10 @@ impl Offsets {
         if self.runtime.check_available().is_err() {
             return false;
         }
-        let (view, own_keys) = group.unzip();
+        let (view, record_keys) = group.unzip();
         let is_gone = self.runtime.journal.expire_offsets(group_id.into(), view, true, time);
         if is_gone {
-            self.put_group_tombstones(group_id, own_keys);
+            self.put_group_tombstones(group_id, record_keys);
         }
         self.runtime.journal.finish(GroupWriteKind::Plain, time);
         is_gone
@@ -410,12 +410,12 @@ impl Offsets {
         }
     }
 
-    fn put_group_tombstones(&mut self, group_id: &str, own_keys: Option<&[&[u8]]>) {
-        if let Some(own_keys) = own_keys {
-            for key in own_keys {
+    fn put_group_tombstones(&mut self, group_id: &str, record_keys: Option<&[&[u8]]>) {
+        if let Some(record_keys) = record_keys {
+            for key in record_keys {
                 self.runtime.journal.records.put_tombstone(key);
             }
-            self.runtime.journal.changed(DeletedGroup(group_id.into()));
+            self.runtime.journal.push_undo(DeletedGroup(group_id.into()));
         } else {
             // Kafka also writes this tombstone for simple groups, which have no record.
             self.runtime.put_classic_tombstone(group_id);
@@ -473,7 +473,7 @@ impl Offsets {
         time: Timestamp,
     ) {
         if answer.is_err() {
-            self.runtime.journal.abandon();
+            self.runtime.journal.roll_back_operation();
             return self.runtime.effects.push_back(OffsetsEffect::Answer { request, answer });
         }
         self.runtime.finish(kind, Some((request, answer)), now, time);

@@ -212,7 +212,7 @@ const fn page_bytes(slots: &Vec<Slot>) -> usize {
 
 /// The offset of a partition, if this page has one.
 #[inline]
-pub(super) fn live_in(page: &mut [Slot], partition: i32) -> Option<&mut Slot> {
+pub(super) fn committed_in(page: &mut [Slot], partition: i32) -> Option<&mut Slot> {
     page.get_mut(find(page, partition).ok()?).filter(|slot| !slot.is_vacant())
 }
 
@@ -246,7 +246,7 @@ impl OffsetMetadata {
         if metadata == 0 && !expires { 0 } else { size_of::<Self>() + heap::allocation(metadata) }
     }
 
-    pub(super) fn own_bytes(&self) -> usize {
+    pub(super) fn unshared_bytes(&self) -> usize {
         Self::bytes(self.metadata.len(), self.expires.is_some())
     }
 }
@@ -257,20 +257,20 @@ pub(super) struct MetadataTable {
     entries: Slab<OffsetMetadata>,
     shared: HashTable<(TopicId, u32)>,
     hasher: FixedState,
-    /// The sum of [`own_bytes`](OffsetMetadata::own_bytes) over all offsets.
-    own_bytes: usize,
+    /// The sum of [`unshared_bytes`](OffsetMetadata::unshared_bytes) over all offsets.
+    unshared_bytes: usize,
 }
 
 impl HeapSize for MetadataTable {
     fn heap_size(&self) -> usize {
-        self.own_bytes + self.shared.len() * size_of::<OffsetMetadata>()
+        self.unshared_bytes + self.shared.len() * size_of::<OffsetMetadata>()
     }
 }
 
 impl MetadataTable {
     pub(super) fn new(seed: u64) -> Self {
         let hasher = FixedState::with_seed(seed);
-        Self { entries: Slab::default(), shared: HashTable::new(), hasher, own_bytes: 0 }
+        Self { entries: Slab::default(), shared: HashTable::new(), hasher, unshared_bytes: 0 }
     }
 
     /// The memory of its tables beyond the entries in use.
@@ -302,7 +302,7 @@ impl MetadataTable {
     pub(super) fn retain(&mut self, key: u32, offsets: usize) {
         if let Some(entry) = self.entries.get_mut(key) {
             entry.references += offsets;
-            self.own_bytes += offsets * entry.own_bytes();
+            self.unshared_bytes += offsets * entry.unshared_bytes();
         }
     }
 
@@ -310,7 +310,7 @@ impl MetadataTable {
     #[inline]
     pub(super) fn release(&mut self, key: u32) {
         let Some(entry) = self.entries.get_mut(key) else { return };
-        self.own_bytes -= entry.own_bytes();
+        self.unshared_bytes -= entry.unshared_bytes();
         entry.references -= 1;
         if entry.references == 0 {
             let hash = entry.topic_id.seeded_hash(&self.hasher);

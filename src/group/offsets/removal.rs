@@ -24,7 +24,7 @@ impl<U: HeapSize, T> Journal<U, T, OffsetStore> {
     fn delete_offsets(&mut self, keys: Vec<Key>) {
         self.split_point();
         for key in keys {
-            if self.store.live(key).is_some() || self.store.is_open(key) {
+            if self.store.committed(key).is_some() || self.store.has_pending(key) {
                 let tombstone =
                     GroupRecord::OffsetCommit { key: self.store.resolve_key(key), value: None };
                 let written = self.records.put_record(&tombstone);
@@ -40,7 +40,7 @@ impl<U: HeapSize, T> Journal<U, T, OffsetStore> {
         let mut keys = Vec::new();
         if let Some(group) = self.store.find(group_id.into()) {
             keys.extend(self.store.slots(group, None).map(|(key, _)| key));
-            keys.extend(self.store.open_keys(group));
+            keys.extend(self.store.pending_keys(group));
         }
         sort(&mut keys);
         self.delete_offsets(keys);
@@ -57,7 +57,7 @@ impl<U: HeapSize, T> Journal<U, T, OffsetStore> {
         may_delete_group: bool,
         now: Timestamp,
     ) -> bool {
-        if group.is_none() && !self.store.knows(group_id) {
+        if group.is_none() && !self.store.group_exists(group_id) {
             // The group was deleted after it became due.
             self.store.mark_deleted(group_id);
             return false;
@@ -82,9 +82,9 @@ impl<U: HeapSize, T> Journal<U, T, OffsetStore> {
     pub(in crate::group) fn delete_topics(
         &mut self,
         topics: &[(&str, TopicId)],
-        or_unknown_id: bool,
+        match_zero_id: bool,
     ) -> bool {
-        let keys = self.store.keys_of_deleted_topics(topics, or_unknown_id);
+        let keys = self.store.keys_of_deleted_topics(topics, match_zero_id);
         let has_offsets = !keys.is_empty();
         if has_offsets {
             info!(
@@ -109,7 +109,7 @@ impl<U: HeapSize, T> Journal<U, T, OffsetStore> {
         group: Option<&GroupView<'_>>,
     ) -> Result<RefusedPartitions, OffsetsError> {
         match group {
-            None if !self.store.knows(group_id.into()) => return Err(OffsetsError::UnknownGroup),
+            None if !self.store.group_exists(group_id.into()) => return Err(OffsetsError::UnknownGroup),
             Some(GroupView::Share) => return Err(OffsetsError::UnknownGroup),
             Some(GroupView::Classic(group)) => match group.state {
                 ClassicState::Dead => return Err(OffsetsError::UnknownGroup),
@@ -144,7 +144,7 @@ impl OffsetStore {
         group: Option<&GroupView<'_>>,
     ) -> Result<(), OffsetsError> {
         match group {
-            None if !self.knows(group_id.into()) => Err(OffsetsError::UnknownGroup),
+            None if !self.group_exists(group_id.into()) => Err(OffsetsError::UnknownGroup),
             Some(GroupView::Classic(group))
                 if !matches!(group.state, ClassicState::Empty | ClassicState::Dead) =>
             {
@@ -168,14 +168,14 @@ impl OffsetStore {
     ) -> (Vec<Key>, bool) {
         let Some(group) = self.find(group_id) else { return (Vec::new(), true) };
         let (base, mut has_no_others) =
-            (view.expiry_base(), self.open_keys(group).next().is_none());
+            (view.expiry_base(), self.pending_keys(group).next().is_none());
         let mut keys = Vec::new();
         let mut subscribed: Option<(u32, bool)> = None;
         for (key, slot) in self.slots(group, None).filter(|(_, slot)| !slot.is_vacant()) {
             let value = self.value(slot);
             let is_expired =
                 is_due(value.commit_time, value.expire_time, base, now, self.retention_ms)
-                    && !self.is_open(key)
+                    && !self.has_pending(key)
                     && !match subscribed {
                         Some((topic, is_subscribed)) if topic == key.topic => is_subscribed,
                         _ => {
@@ -217,12 +217,12 @@ impl OffsetStore {
     }
 
     /// Returns the keys of the offsets of deleted topics, in all groups. O(those offsets × log).
-    /// With `or_unknown_id`, offsets without a topic id match by topic name alone.
+    /// With `match_zero_id`, offsets without a topic id match by topic name alone.
     ///
     /// Deviation: Kafka also deletes an offset committed for a re-created topic, if a transaction
     /// has a pending offset of the old topic. It writes a tombstone for the committed offset and
     /// one for each pending offset, although one is enough.
-    fn keys_of_deleted_topics(&self, topics: &[(&str, TopicId)], or_unknown_id: bool) -> Vec<Key> {
+    fn keys_of_deleted_topics(&self, topics: &[(&str, TopicId)], match_zero_id: bool) -> Vec<Key> {
         let known =
             topics.iter().filter_map(|&(name, id)| Some((self.find_topic(name.into())?, id)));
         let mut topics: Vec<(u32, TopicId)> = known.collect();
@@ -233,12 +233,12 @@ impl OffsetStore {
         sort_by_key(&mut keys, |&key| (key.group, Reverse(key)));
         keys.dedup();
         keys.retain(|key| {
-            let pending = { self.open.range((*key, i64::MIN)..=(*key, i64::MAX)) }
+            let pending = { self.pending_index.range((*key, i64::MIN)..=(*key, i64::MAX)) }
                 .filter_map(|&(key, producer_id)| self.pending.get(&(producer_id, key)));
             let mut ids =
-                self.live(*key).into_iter().chain(pending).map(|it| self.value(it).topic_id);
+                self.committed(*key).into_iter().chain(pending).map(|it| self.value(it).topic_id);
             ids.all(|id| {
-                or_unknown_id && id.is_zero() || topics.binary_search(&(key.topic, id)).is_ok()
+                match_zero_id && id.is_zero() || topics.binary_search(&(key.topic, id)).is_ok()
             })
         });
         keys

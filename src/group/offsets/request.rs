@@ -170,8 +170,8 @@ impl RefusedPartitions {
 
     /// Returns the error code of the partition at this index of the request: `NONE` if it was not
     /// rejected. O(log rejected partitions).
-    pub fn code(&self, place: usize) -> ErrorCode {
-        if self.places.binary_search(&place).is_ok() { self.code } else { ErrorCode::None }
+    pub fn code(&self, index: usize) -> ErrorCode {
+        if self.places.binary_search(&index).is_ok() { self.code } else { ErrorCode::None }
     }
 
     /// Returns the indexes of the rejected partitions in the request, ascending.

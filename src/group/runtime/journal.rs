@@ -10,7 +10,7 @@ use alloc::vec::Vec;
 use core::mem;
 use tracing::warn;
 
-use super::timers::Due;
+use super::timers::Deadline;
 use super::write::{GroupWrite, GroupWriteId, GroupWriteKind, Records, RecordsSize};
 use crate::error_code::ErrorCode;
 use crate::group::heap::{self, HeapSize};
@@ -139,7 +139,7 @@ pub(crate) struct Operation {
 #[derive(Clone, Debug)]
 struct Deferred<T> {
     operation: Operation,
-    due: Due,
+    due: Deadline,
     event: T,
 }
 
@@ -160,7 +160,7 @@ pub(crate) struct Journal<U, T, S> {
     max_batch_bytes: usize,
     /// The records of the current operation.
     pub(crate) records: Records,
-    draft_undo: UndoSpan,
+    current_span: UndoSpan,
     /// Where the current operation will be split, and its last [split point](Self::split_point).
     splits: Vec<Mark>,
     last_split_point: Mark,
@@ -171,7 +171,7 @@ pub(crate) struct Journal<U, T, S> {
     /// The host has polled the next write, and has not reported the result of its append.
     is_in_flight: bool,
     /// The ids of the last write that was created, and of the last write that was committed.
-    last_begun: u64,
+    last_created: u64,
     last_committed: u64,
     high_watermark: i64,
     /// The memory of the records and undo entries of `writes`.
@@ -189,13 +189,13 @@ impl<U: HeapSize, T, S: UndoLog> Journal<U, T, S> {
             store,
             max_batch_bytes,
             records: Records::default(),
-            draft_undo: UndoSpan::default(),
+            current_span: UndoSpan::default(),
             splits: Vec::new(),
             last_split_point: Mark::default(),
             writes: VecDeque::new(),
             appended: 0,
             is_in_flight: false,
-            last_begun: 0,
+            last_created: 0,
             last_committed: 0,
             high_watermark: 0,
             write_bytes: 0,
@@ -213,7 +213,7 @@ impl<U: HeapSize, T, S: UndoLog> Journal<U, T, S> {
     /// replay without its later records. An operation that does not fit into one batch is split at
     /// such points.
     pub(crate) fn split_point(&mut self) {
-        let undo = UndoSpan { store_end: self.store.position(), ..self.draft_undo };
+        let undo = UndoSpan { store_end: self.store.position(), ..self.current_span };
         let here = Mark { records: self.records.size(), undo };
         let start = self.splits.last().map(|split| split.records).unwrap_or_default();
         let previous = mem::replace(&mut self.last_split_point, here);
@@ -224,9 +224,9 @@ impl<U: HeapSize, T, S: UndoLog> Journal<U, T, S> {
     }
 
     /// Adds the undo entry of a change that the current operation has made.
-    pub(crate) fn changed(&mut self, undo: U) {
-        self.draft_undo.entries += 1;
-        self.draft_undo.bytes += undo.heap_size();
+    pub(crate) fn push_undo(&mut self, undo: U) {
+        self.current_span.entries += 1;
+        self.current_span.bytes += undo.heap_size();
         self.undo.push_back(undo);
     }
 
@@ -237,22 +237,22 @@ impl<U: HeapSize, T, S: UndoLog> Journal<U, T, S> {
         }
         self.split_point();
         let (end, splits) = (self.last_split_point, mem::take(&mut self.splits));
-        let mut draft = mem::take(&mut self.records);
+        let mut records = mem::take(&mut self.records);
         let store_end = self.start_operation().store_start;
         let mut start =
             Mark { undo: UndoSpan { store_end, ..UndoSpan::default() }, ..Mark::default() };
         let mut first_write = None;
         for split in splits {
-            let mut part = draft.slice(start.records, split.records);
+            let mut part = records.slice(start.records, split.records);
             let id = self.enqueue(kind, timestamp, &mut part, split.undo_since(&start));
             first_write.get_or_insert(id);
             start = split;
         }
         if first_write.is_some() {
-            draft = draft.slice(start.records, end.records);
+            records = records.slice(start.records, end.records);
         }
-        let last_write = self.enqueue(kind, timestamp, &mut draft, end.undo_since(&start));
-        self.records = draft;
+        let last_write = self.enqueue(kind, timestamp, &mut records, end.undo_since(&start));
+        self.records = records;
         Operation { first_write: first_write.or(Some(last_write)), last_write }
     }
 
@@ -262,7 +262,7 @@ impl<U: HeapSize, T, S: UndoLog> Journal<U, T, S> {
         self.splits.clear();
         self.last_split_point = Mark::default();
         let next = UndoSpan { store_start: position, ..UndoSpan::default() };
-        UndoSpan { store_end: position, ..mem::replace(&mut self.draft_undo, next) }
+        UndoSpan { store_end: position, ..mem::replace(&mut self.current_span, next) }
     }
 
     /// Moves records into the last write if that has room, else into a new write. Returns the
@@ -290,11 +290,11 @@ impl<U: HeapSize, T, S: UndoLog> Journal<U, T, S> {
             self.write_bytes += last.record_bytes - before + undo.bytes;
             return last.id;
         }
-        self.last_begun += 1;
+        self.last_created += 1;
         let record_bytes = records.heap_size();
         self.write_bytes += record_bytes + undo.bytes;
         self.writes.push_back(PendingWrite {
-            id: self.last_begun,
+            id: self.last_created,
             kind,
             timestamp,
             records: mem::take(records),
@@ -304,7 +304,7 @@ impl<U: HeapSize, T, S: UndoLog> Journal<U, T, S> {
             undo,
             record_bytes,
         });
-        self.last_begun
+        self.last_created
     }
 
     /// Ends an operation without records. Its changes are rolled back with the last write whose
@@ -326,21 +326,21 @@ impl<U: HeapSize, T, S: UndoLog> Journal<U, T, S> {
 
     /// Defers an event until the writes of `operation` and all earlier writes are committed, or one
     /// of them fails. `due` is when the event times out.
-    pub(crate) fn defer(&mut self, operation: Operation, due: Due, event: T) {
+    pub(crate) fn defer(&mut self, operation: Operation, due: Deadline, event: T) {
         self.deferred.push_back(Deferred { operation, due, event });
     }
 
     /// The undo entries of the current operation, oldest first.
-    pub(crate) fn draft(&mut self) -> impl Iterator<Item = &mut U> {
-        let others = self.undo.len() - self.draft_undo.entries;
+    pub(crate) fn current_undo(&mut self) -> impl Iterator<Item = &mut U> {
+        let others = self.undo.len() - self.current_span.entries;
         self.undo.range_mut(others..)
     }
 
     /// Drops the records of the current operation, and rolls the store back. Returns the undo
     /// entries to roll back, newest first.
-    pub(crate) fn abandon(&mut self) -> Vec<U> {
+    pub(crate) fn roll_back_operation(&mut self) -> Vec<U> {
         self.records.clear();
-        self.roll_back(self.draft_undo)
+        self.roll_back(self.current_span)
     }
 
     /// Rolls back the last undo entries.
@@ -352,7 +352,7 @@ impl<U: HeapSize, T, S: UndoLog> Journal<U, T, S> {
 
     /// Returns the id of the last write that was created.
     pub(crate) const fn last_write(&self) -> GroupWriteId {
-        GroupWriteId(self.last_begun)
+        GroupWriteId(self.last_created)
     }
 
     /// Whether this write or an earlier one is neither committed nor rolled back.
@@ -431,7 +431,7 @@ impl<U: HeapSize, T, S: UndoLog> Journal<U, T, S> {
     }
 
     /// When the oldest deferred event times out.
-    pub(crate) fn next_due(&self) -> Option<Due> {
+    pub(crate) fn next_due(&self) -> Option<Deadline> {
         self.deferred.front().map(|deferred| deferred.due)
     }
 
@@ -466,7 +466,7 @@ impl<U: HeapSize, T, S: UndoLog> Journal<U, T, S> {
     }
 
     /// The deferred events, in the order of their operations.
-    pub(crate) fn waiting(&self) -> impl Iterator<Item = &T> {
+    pub(crate) fn deferred_events(&self) -> impl Iterator<Item = &T> {
         self.deferred.iter().map(|deferred| &deferred.event)
     }
 
@@ -474,19 +474,19 @@ impl<U: HeapSize, T, S: UndoLog> Journal<U, T, S> {
     pub(crate) fn is_idle(&self) -> bool {
         self.writes.is_empty()
             && self.records.is_empty()
-            && self.draft_undo.entries == 0
-            && self.draft_undo.store_start == self.store.position()
+            && self.current_span.entries == 0
+            && self.current_span.store_start == self.store.position()
             && self.deferred.is_empty()
             && self.failed.is_empty()
     }
 
     /// The undo entries, oldest first. Rolling them all back gives the committed state.
-    pub(crate) fn changes(&self) -> impl DoubleEndedIterator<Item = &U> {
+    pub(crate) fn undo_entries(&self) -> impl DoubleEndedIterator<Item = &U> {
         self.undo.iter()
     }
 
-    /// Like `changes`, but mutable, to update what a rollback would restore.
-    pub(crate) fn changes_mut(&mut self) -> impl DoubleEndedIterator<Item = &mut U> {
+    /// Like `undo_entries`, but mutable, to update what a rollback would restore.
+    pub(crate) fn undo_entries_mut(&mut self) -> impl DoubleEndedIterator<Item = &mut U> {
         self.undo.iter_mut()
     }
 
@@ -497,7 +497,7 @@ impl<U: HeapSize, T, S: UndoLog> Journal<U, T, S> {
         }
         self.write_bytes
             + heap::queue::<PendingWrite>(self.writes.len())
-            + heap::queue::<U>(self.undo.len() - self.draft_undo.entries)
+            + heap::queue::<U>(self.undo.len() - self.current_span.entries)
             + heap::queue::<Deferred<T>>(self.deferred.len())
             + self.store.undo_bytes()
     }

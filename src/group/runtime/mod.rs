@@ -12,7 +12,7 @@ pub use write::{GroupWrite, GroupWriteId, GroupWriteKind};
 
 pub(super) use journal::{Journal, Rollback, UndoLog};
 pub(super) use limits::{Limits, Quota, Usage};
-pub(super) use timers::{Due, TimeoutKind, Timer, TimerKey, Timers};
+pub(super) use timers::{Deadline, TimeoutKind, Timer, TimerKey, Timers};
 pub(super) use write::{Records, RecordsSize};
 
 use alloc::collections::VecDeque;
@@ -47,7 +47,7 @@ pub(super) struct Incarnation {
 pub(super) struct Runtime<U, T, E, S> {
     status: Status,
     /// The log end offset, from the end of the replay until the high watermark reaches it.
-    replayed_end: Option<i64>,
+    log_end_offset: Option<i64>,
     commit_timeout_ms: i32,
     /// The limits, with zero usage. The method `quota` fills in the current usage.
     pub(super) quota: Quota,
@@ -64,7 +64,7 @@ impl<U: HeapSize, T, E, S: UndoLog> Runtime<U, T, E, S> {
     ) -> Self {
         Self {
             status: Status::Loading,
-            replayed_end: None,
+            log_end_offset: None,
             commit_timeout_ms,
             quota: Quota { limits, used: Usage::NONE, pending_bytes: 0, loaded_bytes: 0 },
             journal,
@@ -87,14 +87,14 @@ impl<U: HeapSize, T, E, S: UndoLog> Runtime<U, T, E, S> {
 
     /// Whether records of the log are still applied.
     pub(super) const fn is_replaying(&self) -> bool {
-        self.is_loading() && self.replayed_end.is_none()
+        self.is_loading() && self.log_end_offset.is_none()
     }
 
     /// Ends the replay at the end of the log. Returns whether it was under way.
     pub(super) const fn end_replay(&mut self, log_end_offset: i64) -> bool {
         let was_replaying = self.is_replaying();
         if was_replaying {
-            self.replayed_end = Some(log_end_offset);
+            self.log_end_offset = Some(log_end_offset);
         }
         was_replaying
     }
@@ -103,7 +103,7 @@ impl<U: HeapSize, T, E, S: UndoLog> Runtime<U, T, E, S> {
     pub(super) const fn end_load(&mut self) -> bool {
         let was_loading = self.is_loading();
         if was_loading {
-            (self.status, self.replayed_end) = (Status::Ready, None);
+            (self.status, self.log_end_offset) = (Status::Ready, None);
         }
         was_loading
     }
@@ -146,12 +146,12 @@ impl<U: HeapSize, T, E, S: UndoLog> Runtime<U, T, E, S> {
     pub(super) fn committed(&mut self, high_watermark: i64) -> bool {
         self.journal.committed(high_watermark);
         heap::trim(&mut self.effects);
-        self.replayed_end.is_some_and(|end| end <= high_watermark)
+        self.log_end_offset.is_some_and(|end| end <= high_watermark)
     }
 
     /// Returns a lower bound on when the next timer fires or deferred event times out. O(1).
     pub(super) fn next_deadline(&self) -> Option<Monotonic> {
-        self.timers.next().into_iter().chain(self.journal.next_due().map(Due::at)).min()
+        self.timers.next().into_iter().chain(self.journal.next_due().map(Deadline::at)).min()
     }
 }
 
@@ -159,7 +159,7 @@ impl<U: HeapSize, T, E, S: UndoLog> Runtime<U, T, E, S> {
 /// does not depend on other group types. The methods forward to [`Journal`].
 pub(super) trait GroupJournal<U> {
     fn records(&mut self) -> &mut Records;
-    fn changed(&mut self, undo: U);
+    fn push_undo(&mut self, undo: U);
     fn fits_batch(&self, records: RecordsSize) -> bool;
     fn split_point(&mut self);
     fn pending_bytes(&self) -> usize;
@@ -170,8 +170,8 @@ impl<G, U: From<G> + HeapSize, T, S: UndoLog> GroupJournal<G> for Journal<U, T, 
         &mut self.records
     }
 
-    fn changed(&mut self, undo: G) {
-        Self::changed(self, undo.into());
+    fn push_undo(&mut self, undo: G) {
+        Self::push_undo(self, undo.into());
     }
 
     fn fits_batch(&self, records: RecordsSize) -> bool {

@@ -38,12 +38,12 @@ impl TimerKey {
 
 /// A deadline. Equal times are ordered by when they were set.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Due {
+pub(crate) struct Deadline {
     at: Monotonic,
     order: u64,
 }
 
-impl Due {
+impl Deadline {
     pub(crate) const fn at(self) -> Monotonic {
         self.at
     }
@@ -53,9 +53,9 @@ impl Due {
 /// queue alone.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Timer {
-    due: Due,
+    due: Deadline,
     /// Its key in the queue: never later than `due`.
-    queued: Due,
+    queued: Deadline,
 }
 
 impl Timer {
@@ -67,19 +67,19 @@ impl Timer {
 /// The queue of all timers. `K` identifies the owner of a timer.
 #[derive(Clone, Debug)]
 pub(crate) struct Timers<K> {
-    queue: BTreeMap<Due, K>,
-    set: u64,
+    queue: BTreeMap<Deadline, K>,
+    sequence: u64,
 }
 
 impl<K: Copy> Timers<K> {
     pub(crate) const fn new() -> Self {
-        Self { queue: BTreeMap::new(), set: 0 }
+        Self { queue: BTreeMap::new(), sequence: 0 }
     }
 
     /// Returns a deadline that is ordered with these timers, but is not queued here.
-    pub(crate) const fn due(&mut self, at: Monotonic) -> Due {
-        self.set += 1;
-        Due { at, order: self.set }
+    pub(crate) const fn due(&mut self, at: Monotonic) -> Deadline {
+        self.sequence += 1;
+        Deadline { at, order: self.sequence }
     }
 
     /// Sets or resets a timer. O(1) if a running timer is postponed, else O(log timers).
@@ -124,7 +124,7 @@ impl<K: Copy> Timers<K> {
         now: Monotonic,
         holder: &mut H,
         find: fn(&mut H, K) -> Option<&mut Option<Timer>>,
-    ) -> Option<(Due, K)> {
+    ) -> Option<(Deadline, K)> {
         while let Some((&queued, &key)) =
             self.queue.first_key_value().filter(|(due, _)| due.at <= now)
         {
@@ -155,7 +155,7 @@ impl<K: Copy> Timers<K> {
 
 impl<K> HeapSize for Timers<K> {
     fn heap_size(&self) -> usize {
-        heap::tree::<(Due, K)>(self.queue.len())
+        heap::tree::<(Deadline, K)>(self.queue.len())
     }
 }
 

@@ -169,7 +169,7 @@ impl StreamsConfig {
         let rack_aware_tags =
             overrides.rack_aware_tags.unwrap_or_else(|| self.rack_aware_tags.clone());
         let config = |key: &str, value| AssignmentConfig { key: key.into(), value };
-        let standbys = self.standby_replicas.of(overrides.standby_replicas);
+        let standbys = self.standby_replicas.effective(overrides.standby_replicas);
         let mut assignment = vec![config(STANDBY_REPLICAS, standbys.to_string())];
         if !rack_aware_tags.is_empty() {
             assignment.push(config(RACK_AWARE_TAGS, rack_aware_tags.join(",")));
@@ -187,7 +187,7 @@ impl StreamsConfig {
                 .unwrap_or(self.initial_rebalance_delay_ms),
             task_offset_interval_ms: self
                 .task_offset_interval_ms
-                .of(overrides.task_offset_interval_ms),
+                .effective(overrides.task_offset_interval_ms),
             acceptable_recovery_lag: { overrides.acceptable_recovery_lag }
                 .map_or(self.acceptable_recovery_lag, |lag| lag.max(0)),
             rack_aware_tags,

@@ -130,11 +130,11 @@ pub fn configure(
 ) -> Result<ConfiguredTopology, TopologyError> {
     check_ids(topology)?;
     let subtopologies = in_kafka_order(topology);
-    let mut plan = Plan { subtopologies, existing: &partitions, planned: BTreeMap::new() };
+    let mut plan = Planner { subtopologies, existing: &partitions, planned: BTreeMap::new() };
     match plan.configure() {
         Ok(configured) => Ok(configured),
-        Err(Stop::Invalid(error)) => Err(error),
-        Err(Stop::NotReady(status)) => Ok(ConfiguredTopology {
+        Err(PlanError::Invalid(error)) => Err(error),
+        Err(PlanError::NotReady(status)) => Ok(ConfiguredTopology {
             status: Some(status),
             subtopologies: Vec::new(),
             internal_topics: Vec::new(),
@@ -174,20 +174,20 @@ fn in_kafka_order(topology: &StreamsTopology) -> Vec<&Subtopology> {
     ordered.into_iter().map(|(_, subtopology)| subtopology).collect()
 }
 
-/// Why a plan ends early.
-enum Stop {
+/// Why planning ends early.
+enum PlanError {
     Invalid(TopologyError),
     NotReady(Status),
 }
 
-impl From<TopologyError> for Stop {
+impl From<TopologyError> for PlanError {
     fn from(error: TopologyError) -> Self {
         Self::Invalid(error)
     }
 }
 
-const fn incorrectly_partitioned(detail: String) -> Stop {
-    Stop::NotReady(Status { code: StatusCode::IncorrectlyPartitionedTopics, detail })
+const fn incorrectly_partitioned(detail: String) -> PlanError {
+    PlanError::NotReady(Status { code: StatusCode::IncorrectlyPartitionedTopics, detail })
 }
 
 /// Formats the first three names, and the count of the rest.
@@ -209,15 +209,15 @@ fn copartitioned<'t>(of: &'t Subtopology, group: &CopartitionGroup) -> Option<Ve
     sources.chain(repartitions).map(|name| name.map(String::as_str)).collect()
 }
 
-struct Plan<'t> {
+struct Planner<'t> {
     subtopologies: Vec<&'t Subtopology>,
     existing: &'t dyn Fn(&str) -> Option<i32>,
     /// The partition counts of internal topics that are determined so far.
     planned: BTreeMap<&'t str, i32>,
 }
 
-impl<'t> Plan<'t> {
-    fn configure(&mut self) -> Result<ConfiguredTopology, Stop> {
+impl<'t> Planner<'t> {
+    fn configure(&mut self) -> Result<ConfiguredTopology, PlanError> {
         let groups = self.subtopologies.iter().flat_map(|&subtopology| {
             subtopology.copartition_groups.iter().map(move |it| copartitioned(subtopology, it))
         });
@@ -253,7 +253,7 @@ impl<'t> Plan<'t> {
         self.subtopologies.iter().flat_map(|&subtopology| &subtopology.repartition_source_topics)
     }
 
-    fn check_sources(&self) -> Result<(), Stop> {
+    fn check_sources(&self) -> Result<(), PlanError> {
         let sources = self.subtopologies.iter().flat_map(|it| &it.source_topics);
         let mut missing = BTreeSet::new();
         missing.extend(sources.map(String::as_str).filter(|it| (self.existing)(it).is_none()));
@@ -261,7 +261,7 @@ impl<'t> Plan<'t> {
             return Ok(());
         }
         let detail = format!("Source topics {} are missing.", summarize(missing.into_iter()));
-        Err(Stop::NotReady(Status { code: StatusCode::MissingSourceTopics, detail }))
+        Err(PlanError::NotReady(Status { code: StatusCode::MissingSourceTopics, detail }))
     }
 
     /// Gives each repartition sink topic the largest known partition count among the inputs of the
@@ -314,7 +314,7 @@ impl<'t> Plan<'t> {
     /// Deviation: if the fixed partition counts in the topology differ, a copartition group with
     /// only repartition topics is checked only against its own fixed counts. Kafka never accepts
     /// such a topology.
-    fn copartition(&mut self, groups: Vec<Vec<&'t str>>) -> Result<(), Stop> {
+    fn copartition(&mut self, groups: Vec<Vec<&'t str>>) -> Result<(), PlanError> {
         let (mut repartitions, mut fixed) = (BTreeSet::new(), BTreeSet::new());
         for topic in self.repartition_topics() {
             repartitions.insert(&*topic.name);
@@ -347,7 +347,7 @@ impl<'t> Plan<'t> {
     }
 
     /// Returns the partition count that all of these topics share; `None` if there is no topic.
-    fn common_count(&self, topics: &[&str]) -> Result<Option<i32>, Stop> {
+    fn common_count(&self, topics: &[&str]) -> Result<Option<i32>, PlanError> {
         let counts = topics.iter().filter_map(|&topic| Some((topic, self.count(topic)?)));
         let mut counts: Vec<_> = counts.collect();
         let first = counts.first().map(|&(_, count)| count);
@@ -405,7 +405,7 @@ impl<'t> Plan<'t> {
     }
 
     /// Returns the internal topics to create, and checks the partition counts of the existing ones.
-    fn missing(&self, topics: &[(&InternalTopic, i32)]) -> Result<Vec<InternalTopic>, Stop> {
+    fn missing(&self, topics: &[(&InternalTopic, i32)]) -> Result<Vec<InternalTopic>, PlanError> {
         let mut missing = Vec::new();
         for &(topic, partitions) in topics {
             let name = &topic.name;

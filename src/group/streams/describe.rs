@@ -8,7 +8,7 @@ use core::fmt;
 use super::barrier::{TopologyDescription, TopologyEpochs};
 use super::config::EffectiveConfig;
 use super::configure::by_id;
-use super::group::{Streams, StreamsGroup, Summary};
+use super::group::{Streams, StreamsGroup, StateSummary};
 use super::tasks::{CurrentTasks, Task, Tasks};
 use crate::group::modern::{GroupType, Member};
 use crate::group::runtime::{TimeoutKind, Timer};
@@ -115,7 +115,7 @@ pub struct StreamsMemberDescription {
 impl StreamsGroup {
     /// O(members, tasks and the size of the topology).
     pub(in crate::group) fn describe(&self, config: &EffectiveConfig) -> StreamsGroupDescription {
-        let Summary { state, epochs } = Streams::state(self);
+        let StateSummary { state, epochs } = Streams::state(self);
         StreamsGroupDescription {
             state,
             epoch: self.epoch(),
@@ -218,7 +218,7 @@ impl InspectedStreamsGroup {
             session: member.timers.get(TimeoutKind::Session).map(Timer::at),
             rebalance: member.timers.get(TimeoutKind::Rebalance).map(Timer::at),
         });
-        let delay = group.specific.delay.as_ref().map(Timer::at);
+        let delay = group.specific.initial_delay.as_ref().map(Timer::at);
         Self { description: group.describe(config), delay, members: members.collect() }
     }
 }

@@ -22,7 +22,7 @@ use crate::group::heap::{self, HeapSize};
 use crate::group::modern::{Change, FIRST_EPOCH, GroupType, Member, ModernGroup, ModernGroupMut};
 use crate::group::runtime::{Records, Timer, TimerKey, Timers};
 use crate::group::shared_list::SharedList;
-use crate::group::subscriptions::{Subscriptions, Unused};
+use crate::group::subscriptions::{Subscriptions, UnusedHash};
 use crate::group::topic_hash::MetadataHash;
 use crate::group_record::{AssignmentConfig, StreamsGroupMetadataValue};
 use crate::metadata::TopicView;
@@ -36,12 +36,12 @@ pub(in crate::group) type StreamsGroup = ModernGroup<Streams>;
 pub(in crate::group) type StreamsGroupMut<'c> = ModernGroupMut<'c, Streams>;
 
 /// A task, its role, and the process that holds it; `None` counts all processes.
-type Holding = (Task, TaskRole, Option<Arc<str>>);
+type HeldTask = (Task, TaskRole, Option<Arc<str>>);
 
 /// The memory of a member's task: in its target, in its current assignment, in the index of
 /// holders, and in the input of the assignor.
 pub(super) const TASK_BYTES: usize =
-    3 * size_of::<Task>() + 2 * heap::tree_entry::<(Holding, u32)>();
+    3 * size_of::<Task>() + 2 * heap::tree_entry::<(HeldTask, u32)>();
 
 /// A record of the group as a whole, or its tombstone.
 #[derive(Clone, Debug)]
@@ -70,7 +70,7 @@ fn metadata_bytes(value: Option<&StreamsGroupMetadataValue>) -> usize {
 
 /// The most frequently read fields of a group's committed state. Each undo entry has a copy.
 #[derive(Clone, Copy, Debug)]
-pub(in crate::group) struct Summary {
+pub(in crate::group) struct StateSummary {
     pub(in crate::group) state: StreamsGroupState,
     pub(in crate::group) epochs: TopologyEpochs,
 }
@@ -130,7 +130,7 @@ pub(in crate::group) struct Streams {
     /// Deviation: this index is derived from the members, so it stays correct after a rollback or
     /// compaction. In Kafka, members can then wait for a standby that no member holds, or two
     /// members get the same active task.
-    holders: Counts<Holding>,
+    holders: Counts<HeldTask>,
     /// The number of members whose assigned tasks differ from their target.
     misaligned: usize,
     /// The [memory](tasks_bytes) of the tasks of all targets, and of the tasks that members hold.
@@ -138,7 +138,7 @@ pub(in crate::group) struct Streams {
     held_bytes: usize,
     pub(super) soft: SoftState,
     /// The initial rebalance delay, while it runs.
-    pub(in crate::group) delay: Option<Timer>,
+    pub(in crate::group) initial_delay: Option<Timer>,
 }
 
 /// The memory of tasks, including their copies in a target and in a current assignment.
@@ -152,7 +152,7 @@ impl HeapSize for Streams {
         let SoftState { task_offsets, task_offsets_bytes, shutdown, endpoints, .. } = &self.soft;
         metadata_bytes(self.record.as_deref())
             + self.topology.as_deref().map_or(0, HeapSize::heap_size)
-            + heap::tree::<(Holding, u32)>(0)
+            + heap::tree::<(HeldTask, u32)>(0)
             + self.task_bytes()
             + heap::tree::<(Box<str>, TaskOffsets)>(task_offsets.len())
             + task_offsets_bytes
@@ -169,14 +169,14 @@ impl Streams {
 
     /// Cancels the initial delay and any shutdown request when the group is deleted or converted.
     /// As in Kafka, a rollback restores neither.
-    pub(in crate::group) fn end(&mut self, timers: &mut Timers<TimerKey>) {
-        timers.cancel(&mut self.delay);
+    pub(in crate::group) fn on_delete(&mut self, timers: &mut Timers<TimerKey>) {
+        timers.cancel(&mut self.initial_delay);
         self.soft.shutdown = None;
     }
 
     /// Returns where a task is held in a role, relative to `process`. O(log tasks).
     pub(super) fn holder(&self, role: TaskRole, task: &Task, process: &Arc<str>) -> Holder {
-        let is_held = |process| self.holders.of(&(task.clone(), role, process)) > 0;
+        let is_held = |process| self.holders.count(&(task.clone(), role, process)) > 0;
         if !is_held(None) {
             Holder::None
         } else if is_held(Some(Arc::clone(process))) {
@@ -194,11 +194,11 @@ impl Streams {
     /// Updates `holders`: removes the tasks of `before` in `process`, and adds the member's current
     /// tasks.
     fn update_holders(&mut self, member: &Member<Self>, before: &CurrentTasks, process: &str) {
-        for holding in holdings(before, process) {
-            self.holders.remove(&holding);
+        for held in held_tasks(before, process) {
+            self.holders.remove(&held);
         }
-        for holding in holdings(member.assignment(), &member.metadata().process_id) {
-            self.holders.add(holding);
+        for held in held_tasks(member.assignment(), &member.metadata().process_id) {
+            self.holders.add(held);
         }
     }
 
@@ -208,10 +208,10 @@ impl Streams {
     }
 }
 
-fn holdings<'a>(
+fn held_tasks<'a>(
     member: &'a CurrentTasks,
     process: &str,
-) -> impl Iterator<Item = Holding> + use<'a> {
+) -> impl Iterator<Item = HeldTask> + use<'a> {
     let process = Arc::<str>::from(process);
     let tasks = member.assigned.tasks.iter().chain(member.pending.tasks.iter());
     tasks.flat_map(move |(role, task)| {
@@ -233,7 +233,7 @@ impl GroupType for Streams {
     type Target = Tasks;
     type Assignment = CurrentTasks;
     type Record = GroupRecord;
-    type State = Summary;
+    type State = StateSummary;
     type Context<'c> = &'c EffectiveConfig;
 
     fn new(_hash_seed: u64) -> Self {
@@ -265,7 +265,7 @@ impl GroupType for Streams {
         records::put(change, group_id, records)
     }
 
-    fn state(group: &StreamsGroup) -> Summary {
+    fn state(group: &StreamsGroup) -> StateSummary {
         let (record, topology) =
             (group.specific.record.as_deref(), group.specific.topology.as_deref());
         let current = topology.map(|topology| topology.value.epoch);
@@ -285,7 +285,7 @@ impl GroupType for Streams {
             failed: record.failed_description_topology_epoch,
         });
         let (current, is_empty) = (current.unwrap_or(-1), group.is_empty());
-        Summary { state, epochs: TopologyEpochs { current, description, is_empty } }
+        StateSummary { state, epochs: TopologyEpochs { current, description, is_empty } }
     }
 
     fn has_no_records(group: &StreamsGroup) -> bool {
@@ -297,7 +297,7 @@ impl GroupType for Streams {
     fn is_consistent(group: &StreamsGroup) -> bool {
         let members = || group.members().map(|(_, member)| member);
         let is_held =
-            |(role, task): (_, &Task)| group.specific.holders.of(&(task.clone(), role, None)) > 0;
+            |(role, task): (_, &Task)| group.specific.holders.count(&(task.clone(), role, None)) > 0;
         // A target without a member counts too.
         members().filter(|it| it.assignment().assigned.tasks != *it.target()).count()
             <= group.specific.misaligned
@@ -308,9 +308,9 @@ impl GroupType for Streams {
         self.topology.iter().flat_map(|topology| &topology.required_topics)
     }
 
-    fn sync_subscription(&mut self, id: &str, subscriptions: &mut Subscriptions, unused: Unused) {
+    fn sync_subscription(&mut self, id: &str, subscriptions: &mut Subscriptions, mode: UnusedHash) {
         if !mem::replace(&mut self.is_subscribed, true) {
-            subscriptions.replace(id, self.topics(), unused);
+            subscriptions.replace(id, self.topics(), mode);
         }
     }
 
@@ -352,7 +352,7 @@ impl GroupType for Streams {
 
 impl StreamsGroup {
     /// Whether its members read a topic. O(log topics).
-    pub(in crate::group) fn reads(&self, topic: &str) -> bool {
+    pub(in crate::group) fn is_subscribed_to(&self, topic: &str) -> bool {
         !self.is_empty()
             && self.specific.topology.as_ref().is_some_and(|it| it.reader(topic).is_some())
     }
@@ -373,7 +373,7 @@ impl StreamsGroup {
     /// Adds the tombstones of a group without members, and does not apply them: the caller removes
     /// or replaces the group as a whole.
     pub(in crate::group) fn put_tombstones(id: &str, records: &mut Records) {
-        Change::<Streams>::Assigned(None).put(id, records);
+        Change::<Streams>::TargetMetadata(None).put(id, records);
         Change::<Streams>::Group(GroupRecord::Metadata(None)).put(id, records);
         Change::<Streams>::Group(GroupRecord::Topology(None)).put(id, records);
     }

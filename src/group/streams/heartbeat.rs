@@ -12,7 +12,7 @@ use super::barrier::DescriptionEpochs;
 use super::configure::{ConfiguredTopology, Topology, TopologyError, check_ids, configure};
 use super::describe::StreamsGroupState;
 use super::group::{Configuration, GroupRecord, SoftState, Streams, StreamsGroupMut};
-use super::member::{MemberMetadata, Update};
+use super::member::{MemberMetadata, MemberUpdate};
 use super::reconcile::{TaskTarget, reconcile};
 use super::request::{
     Status, StatusCode, StreamsGroupError, StreamsHeartbeat, StreamsHeartbeatResponse,
@@ -30,7 +30,7 @@ const MISSING_CLIENT_TAGS: i16 = 1;
 
 /// The effect of a heartbeat on its member's assignment.
 #[derive(Clone, Copy)]
-struct Progress {
+struct Outcome {
     is_delayed: bool,
     has_new_tasks: bool,
 }
@@ -61,12 +61,12 @@ impl StreamsGroupMut<'_> {
         }
         let offsets = self.updated_task_offsets(request)?;
         let replaced = offsets.map(|it| self.group.specific.soft.set_task_offsets(id, Some(it)));
-        let progress =
+        let outcome =
             self.rebalance(update, state, configured, configuration.metadata_hash, report);
-        if let Some(offsets) = replaced.filter(|_| progress.is_err()) {
+        if let Some(offsets) = replaced.filter(|_| outcome.is_err()) {
             self.group.specific.soft.set_task_offsets(id, offsets);
         }
-        self.respond(request, update, progress?, configured)
+        self.respond(request, update, outcome?, configured)
     }
 
     /// Resets the soft state. As in Kafka, the heartbeat that creates a group keeps no soft state
@@ -122,12 +122,12 @@ impl StreamsGroupMut<'_> {
     /// needed. `state` is the group's state before the request.
     fn rebalance(
         &mut self,
-        update: Update,
+        update: MemberUpdate,
         state: StreamsGroupState,
         configured: &ConfiguredTopology,
         hash: MetadataHash,
         report: Option<TaskReport<'_>>,
-    ) -> Result<Progress, StreamsGroupError> {
+    ) -> Result<Outcome, StreamsGroupError> {
         let (specific, config) = (&self.group.specific, self.context);
         let topology = specific.topology.as_ref().filter(|_| configured.is_ready());
         let validated = topology.map_or(-1, |topology| topology.value.epoch);
@@ -162,7 +162,7 @@ impl StreamsGroupMut<'_> {
             self.start_initial_delay();
         }
         let is_delayed = self.update_target(configured, realigns, update.is_new)?;
-        Ok(Progress { is_delayed, has_new_tasks: self.reconcile_member(update.member, report)? })
+        Ok(Outcome { is_delayed, has_new_tasks: self.reconcile_member(update.member, report)? })
     }
 
     /// Writes the group's record with the next epoch.
@@ -212,7 +212,7 @@ impl StreamsGroupMut<'_> {
     ) -> Result<bool, StreamsGroupError> {
         let (group, nothing) = (&*self.group, Tasks::EMPTY);
         let member = group.member(key).ok_or(StreamsGroupError::UnknownMember)?;
-        let tasks = if group.specific.delay.is_some() { &nothing } else { member.target() };
+        let tasks = if group.specific.initial_delay.is_some() { &nothing } else { member.target() };
         let target = TaskTarget { epoch: group.assignment_epoch(), tasks, owned };
         let process = LazyCell::new(|| Arc::from(&*member.metadata().process_id));
         let before = member.assignment();
@@ -238,8 +238,8 @@ impl StreamsGroupMut<'_> {
     fn respond(
         &mut self,
         request: &StreamsHeartbeat<'_>,
-        update: Update,
-        progress: Progress,
+        update: MemberUpdate,
+        outcome: Outcome,
         configured: &ConfiguredTopology,
     ) -> Result<StreamsHeartbeatResponse, StreamsGroupError> {
         self.renew_session(update.member);
@@ -253,14 +253,14 @@ impl StreamsGroupMut<'_> {
             heartbeat_interval_ms: self.settings.heartbeat_interval_ms,
             task_offset_interval_ms: self.context.task_offset_interval_ms,
             acceptable_recovery_lag: self.context.acceptable_recovery_lag,
-            status: self.status(metadata, request.version, progress.is_delayed, configured),
-            tasks: (request.joins() || progress.has_new_tasks || report_differs)
+            status: self.status(metadata, request.version, outcome.is_delayed, configured),
+            tasks: (request.joins() || outcome.has_new_tasks || report_differs)
                 .then(|| tasks.clone()),
             topics_to_create: configured.topics_to_create.clone(),
             topology_epochs: Streams::state(self.group).epochs,
             ..StreamsHeartbeatResponse::default()
         };
-        if update.has_new_endpoint || progress.has_new_tasks && metadata.user_endpoint.is_some() {
+        if update.has_new_endpoint || outcome.has_new_tasks && metadata.user_endpoint.is_some() {
             self.group.specific.soft.endpoints.bump_epoch();
         }
         response.endpoint_epoch = self.group.specific.soft.endpoints.epoch;
@@ -288,7 +288,7 @@ impl StreamsGroupMut<'_> {
             add(StatusCode::StaleTopology, detail);
         }
         if is_delayed {
-            let cause = match specific.delay {
+            let cause = match specific.initial_delay {
                 Some(_) => "the initial rebalance delay",
                 None => "the assignment interval",
             };

@@ -117,7 +117,7 @@ fn updated(
 
 /// What a request has changed in its member.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Update {
+pub(super) struct MemberUpdate {
     pub(super) member: MemberKey,
     /// Whether the request added the member to the group.
     pub(super) is_new: bool,
@@ -173,7 +173,7 @@ impl StreamsGroupMut<'_> {
         &mut self,
         sender: Sender,
         request: &StreamsHeartbeat<'_>,
-    ) -> Result<Update, StreamsGroupError> {
+    ) -> Result<MemberUpdate, StreamsGroupError> {
         let id = request.member_id;
         let (key, mut bump) = match sender {
             Sender::Member(key) => (Some(key), None),
@@ -212,7 +212,7 @@ impl StreamsGroupMut<'_> {
             self.write(Change::Metadata(id, Some(Box::new(metadata))));
         }
         let member = key.or_else(|| self.group.find(id)).ok_or(StreamsGroupError::UnknownMember)?;
-        Ok(Update { member, is_new: key.is_none(), has_new_endpoint, bump })
+        Ok(MemberUpdate { member, is_new: key.is_none(), has_new_endpoint, bump })
     }
 
     /// The task offsets of a member after its request; `None` if they stay as they are.

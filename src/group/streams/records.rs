@@ -17,7 +17,7 @@ use crate::group::runtime::Records;
 use crate::group_record::{
     AssignmentConfig, StreamsGroupCurrentMemberAssignmentValue as CurrentValue, StreamsGroupRecord,
     StreamsGroupTargetAssignmentMemberValue as TargetValue,
-    StreamsGroupTargetAssignmentMetadataValue as AssignedValue, StreamsRecordValue as Value,
+    StreamsGroupTargetAssignmentMetadataValue as TargetMetadataValue, StreamsRecordValue as Value,
     TaskIds,
 };
 use crate::sort::sort;
@@ -38,7 +38,7 @@ pub(in crate::group) fn change_of(value: Value<'_>) -> Change<'_, Streams> {
             Change::Group(GroupRecord::Topology(value.map(Topology::new).map(Arc::new)))
         }
         Value::TargetAssignmentMetadata(value) => {
-            Change::Assigned(value.map(|it| (it.epoch, it.time)))
+            Change::TargetMetadata(value.map(|it| (it.epoch, it.time)))
         }
         Value::MemberMetadata(id, mut value) => {
             if let Some(value) = &mut value {
@@ -111,8 +111,8 @@ pub(super) fn put(
         Change::Group(GroupRecord::Topology(topology)) => {
             Value::Topology(topology.as_ref().map(|topology| topology.value.clone()))
         }
-        Change::Assigned(value) => Value::TargetAssignmentMetadata(
-            value.map(|(epoch, time)| AssignedValue { epoch, time }),
+        Change::TargetMetadata(value) => Value::TargetAssignmentMetadata(
+            value.map(|(epoch, time)| TargetMetadataValue { epoch, time }),
         ),
         Change::Metadata(id, metadata) => Value::MemberMetadata(id, metadata.as_deref().cloned()),
         Change::Target(id, target) => {

@@ -370,7 +370,7 @@ impl From<ModernError> for StreamsGroupError {
                 Self::FencedEpoch { received, current }
             }
             ModernError::Limit(limit) => Self::Limit(limit),
-            ModernError::LastEpoch => Self::Failed,
+            ModernError::EpochOverflow => Self::Failed,
             ModernError::BackingOff { is_oversized: true } => Self::TooLarge,
             ModernError::BackingOff { .. } => {
                 Self::Unavailable { code: ErrorCode::CoordinatorNotAvailable }

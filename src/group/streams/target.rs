@@ -36,16 +36,16 @@ impl StreamsGroupMut<'_> {
     /// Later joins do not extend it.
     pub(super) fn start_initial_delay(&mut self) {
         let delay_ms = self.context.initial_rebalance_delay_ms;
-        if delay_ms > 0 && self.group.specific.delay.is_none() {
+        if delay_ms > 0 && self.group.specific.initial_delay.is_none() {
             let at = self.now.saturating_add(delay_ms.into());
-            self.timers.set(&mut self.group.specific.delay, TimerKey::Group(self.key), at);
+            self.timers.set(&mut self.group.specific.initial_delay, TimerKey::Group(self.key), at);
         }
     }
 
     /// Ends the initial delay, and assigns the tasks of the topology that the last heartbeat
     /// configured. If that is not possible now, the next heartbeat assigns them.
     pub(in crate::group) fn end_initial_delay(&mut self) {
-        self.timers.cancel(&mut self.group.specific.delay);
+        self.timers.cancel(&mut self.group.specific.initial_delay);
         if let Some(configuration) = self.group.specific.soft.configuration.clone()
             && let Ok(configured) = &configuration.topology
             && !self.group.is_empty()
@@ -66,11 +66,11 @@ impl StreamsGroupMut<'_> {
         realigns: bool,
         is_new_member: bool,
     ) -> Result<bool, StreamsGroupError> {
-        if self.group.specific.delay.is_some() || !self.group.needs_target() {
-            return Ok(self.group.specific.delay.is_some());
+        if self.group.specific.initial_delay.is_some() || !self.group.needs_target() {
+            return Ok(self.group.specific.initial_delay.is_some());
         }
         if realigns {
-            self.write(Change::Assigned(Some((self.group.epoch(), self.group.assignment_time()))));
+            self.write(Change::TargetMetadata(Some((self.group.epoch(), self.group.assignment_time()))));
             return Ok(false);
         }
         if self.is_within_assignment_interval() || self.backoff.may_rebalance(self.now).is_err() {

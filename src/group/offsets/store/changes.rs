@@ -30,7 +30,7 @@ pub(super) struct Change {
 impl UndoLog for OffsetStore {
     fn position(&self) -> u32 {
         // Memory runs out long before there are 2^32 changes.
-        self.first.wrapping_add(u32::try_from(self.changes.len()).unwrap_or(u32::MAX))
+        self.undo_start.wrapping_add(u32::try_from(self.changes.len()).unwrap_or(u32::MAX))
     }
 
     fn commit_to(&mut self, position: u32) {
@@ -39,11 +39,11 @@ impl UndoLog for OffsetStore {
             self.offset_metadata.release(before.metadata);
             match kind {
                 ChangeKind::Committed => {}
-                ChangeKind::Removed => self.clear_slot(key, self.first),
+                ChangeKind::Removed => self.clear_slot(key, self.undo_start),
                 ChangeKind::Pending(_) => self.release(key),
                 ChangeKind::Known(_) => self.release_group(key.group),
             }
-            self.first = self.first.wrapping_add(1);
+            self.undo_start = self.undo_start.wrapping_add(1);
         }
         heap::trim(&mut self.changes);
     }
@@ -81,7 +81,7 @@ impl UndoLog for OffsetStore {
 impl OffsetStore {
     /// Counts the undo entries before `position`: 0 if a replay has already committed beyond it.
     fn entries_before(&self, position: u32) -> usize {
-        let entries = position.wrapping_sub(self.first) as usize;
+        let entries = position.wrapping_sub(self.undo_start) as usize;
         if entries <= self.changes.len() { entries } else { 0 }
     }
 
@@ -121,7 +121,7 @@ impl OffsetStore {
 
     /// Returns the index of the change that wrote `slot`, if that index is less than `below`.
     fn change_of(&self, slot: &Slot, key: Key, below: usize) -> Option<usize> {
-        let index = slot.change.wrapping_sub(self.first) as usize;
+        let index = slot.change.wrapping_sub(self.undo_start) as usize;
         let change = self.changes.get(index).filter(|_| index < below)?;
         let is_same_slot =
             change.key == key && matches!(change.kind, ChangeKind::Committed | ChangeKind::Removed);

@@ -11,7 +11,7 @@ use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use core::ops::Bound;
 
 use super::config::OffsetsConfig;
-use super::pages::{MetadataTable, Pages, Slot, live_in};
+use super::pages::{MetadataTable, Pages, Slot, committed_in};
 use crate::group::heap::{self, HeapSize};
 use crate::group::runtime::{UndoLog, Usage};
 use crate::group_record::{GroupRecord, OffsetCommitKey, OffsetCommitValue, PartitionFields, Text};
@@ -44,7 +44,7 @@ pub(super) struct Group {
     /// A group of this name exists, even if it has no offsets.
     is_known: bool,
     /// The next expiration has to check the group, even if it has no offsets.
-    is_watched: bool,
+    needs_check: bool,
 }
 
 impl Group {
@@ -110,17 +110,17 @@ pub(in crate::group) struct OffsetStore {
     pub(super) offset_metadata: MetadataTable,
     pub(super) pending: BTreeMap<(i64, Key), Slot>,
     /// The keys of `pending`, ordered by partition and then producer id.
-    pub(super) open: BTreeSet<(Key, i64)>,
+    pub(super) pending_index: BTreeSet<(Key, i64)>,
     /// Groups by the time at which an expiration has to check them.
     due: BTreeSet<(i64, u32)>,
-    /// The undo log. `first` is the position of its first entry; positions wrap around.
+    /// The undo log. `undo_start` is the position of its first entry; positions wrap around.
     changes: VecDeque<Change>,
-    first: u32,
+    undo_start: u32,
     /// How many records were applied.
     sequence: u64,
     /// How many committed offsets there are.
     offsets: usize,
-    /// The memory of names and pages, and of [long keys](heap::long_key).
+    /// The memory of names and pages, and of [long keys](heap::long_key_bytes).
     bytes: usize,
 }
 
@@ -135,10 +135,10 @@ impl OffsetStore {
             topics: Registry::new(seed),
             offset_metadata: MetadataTable::new(seed),
             pending: BTreeMap::new(),
-            open: BTreeSet::new(),
+            pending_index: BTreeSet::new(),
             due: BTreeSet::new(),
             changes: VecDeque::new(),
-            first: 0,
+            undo_start: 0,
             sequence: 0,
             offsets: 0,
             bytes: 0,
@@ -208,7 +208,7 @@ impl OffsetStore {
             .filter(|((id, _), _)| *id == producer_id)
         {
             self.set_pending(producer_id, key, Slot::vacant(key.partition));
-            let present = self.live(key).map(|present| present.sequence);
+            let present = self.committed(key).map(|present| present.sequence);
             if is_committed && wins(slot.sequence, present) {
                 self.offset_metadata.retain(slot.metadata, 1);
                 self.set(key, slot);
@@ -234,7 +234,7 @@ impl OffsetStore {
                 offsets: 0,
                 references: 0,
                 is_known: false,
-                is_watched: false,
+                needs_check: false,
             }
         })
     }
@@ -253,7 +253,7 @@ impl OffsetStore {
         let groups = self.topics.get(topic).into_iter().flat_map(|topic| &topic.groups);
         groups.flat_map(move |&group| {
             let committed = self.slots(group, Some(topic)).filter(|(_, slot)| !slot.is_vacant());
-            committed.map(|(key, _)| key).chain(self.open_keys_of_topic(group, topic))
+            committed.map(|(key, _)| key).chain(self.pending_topic_keys(group, topic))
         })
     }
 
@@ -284,9 +284,9 @@ impl OffsetStore {
     }
 
     /// The keys of a group's pending offsets of a topic.
-    fn open_keys_of_topic(&self, group: u32, topic: u32) -> impl Iterator<Item = Key> {
+    fn pending_topic_keys(&self, group: u32, topic: u32) -> impl Iterator<Item = Key> {
         let key = |partition| Key { group, topic, partition };
-        self.open.range((key(i32::MIN), i64::MIN)..=(key(i32::MAX), i64::MAX)).map(|&(key, _)| key)
+        self.pending_index.range((key(i32::MIN), i64::MIN)..=(key(i32::MAX), i64::MAX)).map(|&(key, _)| key)
     }
 
     pub(super) fn find_topic(&self, name: Text<'_>) -> Option<u32> {
@@ -294,7 +294,7 @@ impl OffsetStore {
     }
 
     /// Whether there is a group of this name, according to its offsets.
-    pub(in crate::group) fn knows(&self, group_id: Text<'_>) -> bool {
+    pub(in crate::group) fn group_exists(&self, group_id: Text<'_>) -> bool {
         self.find(group_id).and_then(|index| self.groups.get(index)).is_some_and(Group::exists)
     }
 
@@ -383,7 +383,7 @@ impl OffsetStore {
         let (mut slot, mut change) = (slots.next()?, self.position());
         let pages = &mut self.groups.get_mut(group)?.pages;
         let Some(page) = pages.page_mut(topic, slot.partition) else { return Some(slot) };
-        while let Some(present) = live_in(page, slot.partition) {
+        while let Some(present) = committed_in(page, slot.partition) {
             let key = Key { group, topic, partition: slot.partition };
             self.changes.push_back(Change { key, kind: ChangeKind::Committed, before: *present });
             *present = Slot { change, ..slot };
@@ -397,7 +397,7 @@ impl OffsetStore {
         while let Some(producer_id) = self.first_producer(key) {
             self.set_pending(producer_id, key, Slot::vacant(key.partition));
         }
-        if self.live(key).is_some() {
+        if self.committed(key).is_some() {
             self.set(key, Slot::vacant(key.partition));
         }
     }
@@ -433,7 +433,7 @@ impl OffsetStore {
         let Some(group) = self.groups.get_mut(index) else { return };
         group.offsets = if is_gone { group.offsets - 1 } else { group.offsets + 1 };
         self.offsets = if is_gone { self.offsets - 1 } else { self.offsets + 1 };
-        let key_bytes = heap::long_key(&group.name);
+        let key_bytes = heap::long_key_bytes(&group.name);
         self.bytes = if is_gone { self.bytes - key_bytes } else { self.bytes + key_bytes };
         if group.offsets == 0 {
             self.schedule_expiration(index, NEXT_EXPIRATION);
@@ -480,7 +480,7 @@ impl OffsetStore {
     ) {
         let index = self.entry(group_id);
         let Some(group) = self.groups.get_mut(index) else { return };
-        group.is_watched = true;
+        group.needs_check = true;
         if group.offsets == 0 {
             self.schedule_expiration(index, NEXT_EXPIRATION);
         } else if let Some(since) = since {
@@ -492,7 +492,7 @@ impl OffsetStore {
     /// first.
     pub(super) fn reschedule_expiration(&mut self, index: u32) {
         let Some(group) = self.groups.get_mut(index) else { return };
-        group.is_watched = false;
+        group.needs_check = false;
         let is_unused = group.offsets == 0 && group.is_known;
         let earliest = self.slots(index, None).map(|(_, slot)| self.due_at(slot)).min();
         self.set_due(index, if is_unused { NEXT_EXPIRATION } else { earliest.unwrap_or(NEVER) });
@@ -517,7 +517,7 @@ impl OffsetStore {
     /// Replaces or removes a producer's pending transactional offset.
     fn set_pending(&mut self, producer_id: i64, key: Key, slot: Slot) {
         // The undo entry keeps the group and topic keys alive, even if nothing is pending any more.
-        self.hold(key);
+        self.retain(key);
         let before = self.put_pending(producer_id, key, slot);
         self.changes.push_back(Change { key, kind: ChangeKind::Pending(producer_id), before });
     }
@@ -528,16 +528,16 @@ impl OffsetStore {
         } else {
             self.pending.insert((producer_id, key), slot)
         };
-        let key_bytes = self.groups.get(key.group).map_or(0, |group| heap::long_key(&group.name));
+        let key_bytes = self.groups.get(key.group).map_or(0, |group| heap::long_key_bytes(&group.name));
         match (before.is_some(), slot.is_vacant()) {
             (false, false) => {
                 self.bytes += key_bytes;
-                self.open.insert((key, producer_id));
-                self.hold(key);
+                self.pending_index.insert((key, producer_id));
+                self.retain(key);
             }
             (true, true) => {
                 self.bytes -= key_bytes;
-                self.open.remove(&(key, producer_id));
+                self.pending_index.remove(&(key, producer_id));
                 if self.groups.get(key.group).is_some_and(|group| group.offsets == 0) {
                     self.schedule_expiration(key.group, NEXT_EXPIRATION);
                 }
@@ -548,7 +548,7 @@ impl OffsetStore {
         before.unwrap_or_else(|| Slot::vacant(key.partition))
     }
 
-    fn hold(&mut self, key: Key) {
+    fn retain(&mut self, key: Key) {
         if let Some(group) = self.groups.get_mut(key.group) {
             group.references += 1;
         }
@@ -573,7 +573,7 @@ impl OffsetStore {
     /// Drops one reference to a topic, and removes the topic with its last reference.
     fn release_topic(&mut self, Key { group, topic, .. }: Key) {
         let is_used = self.slots(group, Some(topic)).next().is_some()
-            || self.open_keys_of_topic(group, topic).next().is_some();
+            || self.pending_topic_keys(group, topic).next().is_some();
         let Some(entry) = self.topics.get_mut(topic) else { return };
         if !is_used {
             entry.groups.remove(&group);
@@ -588,7 +588,7 @@ impl OffsetStore {
     /// Removes a group without offsets and references.
     fn remove_if_unused(&mut self, index: u32) {
         let is_unused = |group: &Group| {
-            group.pages.is_empty() && group.references == 0 && !group.is_known && !group.is_watched
+            group.pages.is_empty() && group.references == 0 && !group.is_known && !group.needs_check
         };
         if self.groups.get(index).is_some_and(is_unused) {
             self.set_due(index, NEVER);
@@ -597,25 +597,25 @@ impl OffsetStore {
     }
 
     /// The committed offset of a partition.
-    pub(super) fn live(&self, key: Key) -> Option<&Slot> {
+    pub(super) fn committed(&self, key: Key) -> Option<&Slot> {
         let slot = self.groups.get(key.group)?.pages.get(key.topic, key.partition);
         slot.filter(|slot| !slot.is_vacant())
     }
 
     /// A producer whose open transaction has a pending offset of a partition.
     fn first_producer(&self, key: Key) -> Option<i64> {
-        self.open.range((key, i64::MIN)..=(key, i64::MAX)).next().map(|&(_, id)| id)
+        self.pending_index.range((key, i64::MIN)..=(key, i64::MAX)).next().map(|&(_, id)| id)
     }
 
     /// Whether any open transaction has a pending offset of a partition.
-    pub(super) fn is_open(&self, key: Key) -> bool {
-        !self.open.is_empty() && self.first_producer(key).is_some()
+    pub(super) fn has_pending(&self, key: Key) -> bool {
+        !self.pending_index.is_empty() && self.first_producer(key).is_some()
     }
 
     /// The partitions of a group for which open transactions have pending offsets, in order.
-    pub(super) fn open_keys(&self, group: u32) -> impl Iterator<Item = Key> {
+    pub(super) fn pending_keys(&self, group: u32) -> impl Iterator<Item = Key> {
         let first = Key { group, ..Key::FIRST };
-        let open = self.open.range((first, i64::MIN)..).map(|&(key, _)| key);
+        let open = self.pending_index.range((first, i64::MIN)..).map(|&(key, _)| key);
         let mut last = None;
         open.take_while(move |key| key.group == group)
             .filter(move |&key| last.replace(key) != Some(key))
@@ -630,9 +630,9 @@ impl OffsetStore {
 /// Whether a pending transactional offset replaces the committed offset when its transaction
 /// commits: it does if its record is later in the log. The arguments are the positions of the two
 /// records. The position of the marker does not matter.
-pub const fn wins(staged: u64, present: Option<u64>) -> bool {
-    match present {
-        Some(present) => staged > present,
+pub const fn wins(pending: u64, committed: Option<u64>) -> bool {
+    match committed {
+        Some(committed) => pending > committed,
         None => true,
     }
 }

@@ -5,7 +5,7 @@ use alloc::vec::Vec;
 use super::{Journal, UndoLog, WriteFailure};
 use crate::error_code::ErrorCode;
 use crate::group::heap::HeapSize;
-use crate::group::runtime::timers::Due;
+use crate::group::runtime::timers::Deadline;
 use crate::group::runtime::{GroupWrite, GroupWriteKind, Timers};
 use crate::time::{Monotonic, Timestamp};
 
@@ -52,7 +52,7 @@ fn change(journal: &mut Strings, name: &'static str, has_record: bool) {
         journal.records.put_tombstone(name.as_bytes());
     }
     journal.store.changes += 1;
-    journal.changed(name);
+    journal.push_undo(name);
 }
 
 fn run(journal: &mut Strings, name: &'static str, has_record: bool) {
@@ -84,7 +84,7 @@ fn operations_share_the_next_write_and_wait_for_the_high_watermark() {
     assert_eq!(completed(&mut journal), []);
     journal.committed(8);
     assert_eq!(completed(&mut journal), [("a", Ok(()))]);
-    assert_eq!(journal.changes().copied().collect::<Vec<_>>(), ["b", "c"]);
+    assert_eq!(journal.undo_entries().copied().collect::<Vec<_>>(), ["b", "c"]);
     assert_eq!(journal.store, Counter { changes: 3, committed: 1 });
 }
 
@@ -104,24 +104,24 @@ fn a_refused_write_rolls_back_what_came_after_it() {
     let others = Err(WriteFailure::RefusedWithOthers);
     let alone = Err(WriteFailure::Refused(ErrorCode::MessageTooLarge));
     assert_eq!(completed(&mut journal), [("b", alone), ("c", others), ("d", others)]);
-    assert_eq!(journal.changes().copied().collect::<Vec<_>>(), ["a"]);
+    assert_eq!(journal.undo_entries().copied().collect::<Vec<_>>(), ["a"]);
     assert_eq!((journal.store.changes, journal.pending_bytes()), (1, pending_bytes));
     journal.appended(second.id(), Ok(1));
     assert_eq!(journal.poll_write(), None);
 }
 
 #[test]
-fn an_abandoned_operation_leaves_nothing() {
+fn a_rolled_back_operation_leaves_nothing() {
     let mut journal = journal();
     run(&mut journal, "a", true);
     for name in ["b", "c", "d"] {
         change(&mut journal, name, true);
         journal.split_point();
     }
-    assert_eq!(journal.abandon(), ["d", "c", "b"]);
+    assert_eq!(journal.roll_back_operation(), ["d", "c", "b"]);
     run(&mut journal, "e", true);
     assert_eq!(keys(&journal.poll_write().unwrap()), [b"a", b"e"]);
-    assert_eq!(journal.changes().copied().collect::<Vec<_>>(), ["a", "e"]);
+    assert_eq!(journal.undo_entries().copied().collect::<Vec<_>>(), ["a", "e"]);
     assert_eq!(journal.store.changes, 2);
 }
 
@@ -156,15 +156,15 @@ fn an_operation_without_records_completes_at_once_in_an_idle_journal() {
     let mut journal = journal();
     run(&mut journal, "a", false);
     assert_eq!(completed(&mut journal), [("a", Ok(()))]);
-    assert_eq!((journal.changes().count(), journal.store.committed), (0, 1));
+    assert_eq!((journal.undo_entries().count(), journal.store.committed), (0, 1));
 }
 
 #[test]
 fn a_timeout_rolls_nothing_back() {
     let mut journal = journal();
     run(&mut journal, "a", true);
-    assert_eq!(journal.next_due().map(Due::at), Some(Monotonic::from_millis(5)));
+    assert_eq!(journal.next_due().map(Deadline::at), Some(Monotonic::from_millis(5)));
     journal.time_out();
     assert_eq!(completed(&mut journal), [("a", Err(WriteFailure::TimedOut))]);
-    assert_eq!((journal.next_due(), journal.changes().count()), (None, 1));
+    assert_eq!((journal.next_due(), journal.undo_entries().count()), (None, 1));
 }
