@@ -194,7 +194,9 @@ impl<M> Coordinators<M> {
     pub fn get(&mut self, partition: u32) -> Result<&mut M, CoordinatorError> {
         match self.elected.get_mut(&partition) {
             None => Err(CoordinatorError::Elsewhere { partition }),
-            Some(CoordinatorEntry { is_loading: true, .. }) => Err(CoordinatorError::Loading { partition }),
+            Some(CoordinatorEntry { is_loading: true, .. }) => {
+                Err(CoordinatorError::Loading { partition })
+            }
             Some(elected) => Ok(&mut elected.coordinator),
         }
     }

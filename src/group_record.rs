@@ -44,11 +44,11 @@
 mod classic;
 mod consumer;
 mod error;
-mod strict_reader;
 mod key;
 mod offset;
 mod record;
 mod streams;
+mod strict_reader;
 mod value;
 
 pub use crate::codec::{Element, List, ListIter, Text, TextTooLong};

@@ -61,7 +61,8 @@ impl Admission {
         transactional_id: &str,
         send: impl FnOnce(&AddPartitions<'_>, bool) -> T,
     ) -> T {
-        let Admitted { partition: TopicPartition { topic, partition }, producer, .. } = &self.unconfirmed;
+        let Admitted { partition: TopicPartition { topic, partition }, producer, .. } =
+            &self.unconfirmed;
         let add = AddPartitions {
             transactional_id,
             producer: *producer,
@@ -125,7 +126,12 @@ impl PartitionLog {
         let (ProducerKey { id, epoch }, bump) = (producer, support.epoch_bump());
         let guard = self.producers.start_verification(id, sequence, epoch, bump, now)?;
         Ok(guard.map(|guard| Admission {
-            unconfirmed: Admitted { partition: self.partition().clone(), leader_epoch, producer, guard },
+            unconfirmed: Admitted {
+                partition: self.partition().clone(),
+                leader_epoch,
+                producer,
+                guard,
+            },
             support,
             is_offset_commit: false,
         }))
@@ -142,7 +148,9 @@ impl PartitionLog {
             return Ok(unconfirmed);
         }
         let is_final = !code.is_retriable() && code != ErrorCode::ConcurrentTransactions;
-        if let Some(guard) = self.verification_guard(&unconfirmed, unconfirmed.producer).filter(|_| is_final) {
+        if let Some(guard) =
+            self.verification_guard(&unconfirmed, unconfirmed.producer).filter(|_| is_final)
+        {
             self.producers.abandon_verification(unconfirmed.producer.id, guard);
         }
         let code = if is_offset_commit {
@@ -155,7 +163,11 @@ impl PartitionLog {
 
     /// Returns the verification guard, if `admitted` is for this producer, partition and leader
     /// epoch.
-    pub(super) fn verification_guard(&self, admitted: &Admitted, producer: ProducerKey) -> Option<Guard> {
+    pub(super) fn verification_guard(
+        &self,
+        admitted: &Admitted,
+        producer: ProducerKey,
+    ) -> Option<Guard> {
         let applies = admitted.producer == producer
             && admitted.partition == *self.partition()
             && Some(admitted.leader_epoch) == self.leader_epoch();

@@ -8,7 +8,7 @@ use thiserror::Error;
 use super::log::PartitionLog;
 use crate::codec::{
     BATCH_HEADER_SIZE, BatchHeader, RecordBatch, RecordBatchError, put_record,
-    write_length_and_checksum,
+    set_header_length_and_crc,
 };
 use crate::error_code::ErrorCode;
 use crate::producer::{ProducerAppendError, VerificationError};
@@ -118,7 +118,7 @@ impl EncodedHeader {
     /// Encodes the header for these encoded records. O(bytes), for the checksum.
     pub(super) fn new(fields: BatchHeader, records: &[u8]) -> Self {
         let mut bytes = fields.to_bytes();
-        write_length_and_checksum(&mut bytes, records);
+        set_header_length_and_crc(&mut bytes, records);
         Self { fields, bytes }
     }
 

@@ -454,7 +454,9 @@ impl PartitionLog {
             content,
             position: None,
         };
-        if let ProducerVerdict::Duplicate(original) = self.producers.push(&mut append, &producer_batch)? {
+        if let ProducerVerdict::Duplicate(original) =
+            self.producers.push(&mut append, &producer_batch)?
+        {
             let offsets = original.first_offset()..original.last_offset.saturating_add(1);
             return Ok(Appended { offsets, max_timestamp: original.timestamp, is_duplicate: true });
         }

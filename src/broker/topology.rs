@@ -128,9 +128,7 @@ impl GroupShard {
     pub fn join(&mut self, request: RequestId, join: &JoinGroup<'_>, env: &mut GroupEnv<'_>) {
         let group = CoordinatorGroups(&self.coordinator).latest(join.group_id);
         if group.is_some_and(|group| group.wants_cleanup()) {
-            self.driver
-                .intercepted
-                .insert(request, Intercepted::Join(OwnedJoin::new(join).into()));
+            self.driver.intercepted.insert(request, Intercepted::Join(OwnedJoin::new(join).into()));
         }
         self.coordinator.join(request, join, env);
     }
@@ -232,12 +230,8 @@ impl GroupShard {
                 GetEnding::Failed
             }
         };
-        let status = driver.manager.described(
-            &group_id,
-            epoch,
-            ending,
-            &CoordinatorGroups(coordinator),
-        );
+        let status =
+            driver.manager.described(&group_id, epoch, ending, &CoordinatorGroups(coordinator));
         group.topology_description = result.unwrap_or_default();
         group.topology_description_status = status.code();
         driver.respond_to_describe(request, Ok(group));
@@ -346,8 +340,11 @@ impl TopologyDriver {
                 groups.write_description_epochs(operation.number(), &[], env);
             }
             TopologyEffect::Set { operation, call } => {
-                if let Some((_, PendingRequest::Push(description))) = self.pending.get_mut(&operation) {
-                    self.plugin_calls.extend(description.take().map(|it| PluginCall::Set(call, it)));
+                if let Some((_, PendingRequest::Push(description))) =
+                    self.pending.get_mut(&operation)
+                {
+                    self.plugin_calls
+                        .extend(description.take().map(|it| PluginCall::Set(call, it)));
                 }
             }
             TopologyEffect::Delete(call) => self.plugin_calls.push_back(PluginCall::Delete(call)),
@@ -358,14 +355,18 @@ impl TopologyDriver {
             }
             TopologyEffect::DeleteGroups { operation, remaining, .. } => {
                 // A group whose plugin call has failed keeps the result of the first attempt.
-                if let Some((request, PendingRequest::DeleteGroups(first))) = self.pending.remove(&operation) {
+                if let Some((request, PendingRequest::DeleteGroups(first))) =
+                    self.pending.remove(&operation)
+                {
                     self.intercepted.insert(request, Intercepted::DeleteGroups(first));
                     let group_ids: Vec<&str> = remaining.iter().map(Arc::as_ref).collect();
                     groups.delete_groups(request, &group_ids, env);
                 }
             }
             TopologyEffect::Join { operation, .. } => {
-                if let Some((request, PendingRequest::Join(join, _))) = self.pending.remove(&operation) {
+                if let Some((request, PendingRequest::Join(join, _))) =
+                    self.pending.remove(&operation)
+                {
                     join.with_request(|join| groups.join(request, join, env));
                 }
             }
@@ -408,10 +409,14 @@ impl TopologyDriver {
                 {
                     ClassicJoin::Refused => return Some(response),
                     // The group has changed while the response waited for a commit.
-                    ClassicJoin::Admitted => join.with_request(|join| groups.join(request, join, env)),
+                    ClassicJoin::Admitted => {
+                        join.with_request(|join| groups.join(request, join, env))
+                    }
                     ClassicJoin::Pending(operation) => {
-                        self.pending
-                            .insert(operation, (request, PendingRequest::Join(join, first.clone())));
+                        self.pending.insert(
+                            operation,
+                            (request, PendingRequest::Join(join, first.clone())),
+                        );
                     }
                 }
                 return None;
@@ -430,8 +435,10 @@ impl TopologyDriver {
                 let blocked = first.iter().filter(|it| has_description(it)).map(|(id, _)| &**id);
                 let operation =
                     self.manager.delete_groups(blocked, &CoordinatorGroups(groups), env.now);
-                self.pending
-                    .insert(operation, (request, PendingRequest::DeleteGroups(core::mem::take(first))));
+                self.pending.insert(
+                    operation,
+                    (request, PendingRequest::DeleteGroups(core::mem::take(first))),
+                );
                 return None;
             }
             _ => {}

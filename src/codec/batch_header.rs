@@ -238,7 +238,8 @@ pub(crate) fn set_length_and_crc(batch: &mut [u8]) {
 
 /// Fills in the length and the CRC in `header`, for a batch with these encoded `records`.
 pub(crate) fn set_header_length_and_crc(header: &mut [u8; BATCH_HEADER_SIZE], records: &[u8]) {
-    let length = i32::try_from(BATCH_HEADER_SIZE - LOG_OVERHEAD + records.len()).unwrap_or(i32::MAX);
+    let length =
+        i32::try_from(BATCH_HEADER_SIZE - LOG_OVERHEAD + records.len()).unwrap_or(i32::MAX);
     put_at(header, LOG_OVERHEAD - 4, length.to_be_bytes());
     let checksum = crc32c(&[&header[CRC_COVERAGE_START..], records]);
     put_at(header, CRC_POSITION, checksum.to_be_bytes());

@@ -25,7 +25,7 @@ pub use text::Text;
 pub use writer::TextTooLong;
 
 pub(crate) use batch_header::{
-    BATCH_HEADER_SIZE, MAGIC, checksums, set_length_and_crc, set_header_length_and_crc,
+    BATCH_HEADER_SIZE, MAGIC, checksums, set_header_length_and_crc, set_length_and_crc,
 };
 pub use batch_header::{BatchHeader, Compression, TimestampType};
 pub(crate) use checksum::crc32c;
@@ -33,7 +33,7 @@ pub(crate) use reader::{Malformed, Reader};
 pub(crate) use record_batch::split_first_batch;
 pub use record_batch::{Record, RecordBatch, RecordBatchError, Records};
 pub(crate) use writer::{
-    FixedWriter, SHORT_STRING_MAX, check_short_string, put_bytes, put_compact_bytes, put_compact_count,
-    put_compact_string, put_count, put_short_string, put_string, put_tagged_field, put_tagged_field_with,
-    put_uvarint, put_varlong,
+    FixedWriter, SHORT_STRING_MAX, check_short_string, put_bytes, put_compact_bytes,
+    put_compact_count, put_compact_string, put_count, put_short_string, put_string,
+    put_tagged_field, put_tagged_field_with, put_uvarint, put_varlong,
 };

@@ -125,7 +125,8 @@ impl From<Malformed> for RecordBatchError {
 pub(crate) fn split_first_batch(bytes: &[u8]) -> Result<(&[u8], &[u8]), RecordBatchError> {
     let available = bytes.len();
     let incomplete = RecordBatchError::Incomplete { needed: BATCH_HEADER_SIZE, available };
-    let length = { bytes.get(LOG_OVERHEAD - 4..) }.and_then(<[u8]>::first_chunk).ok_or(incomplete)?;
+    let length =
+        { bytes.get(LOG_OVERHEAD - 4..) }.and_then(<[u8]>::first_chunk).ok_or(incomplete)?;
     let length = i32::from_be_bytes(*length);
     if length < MIN_BATCH_LENGTHS.0 {
         return Err(RecordBatchError::BatchLength { length });
@@ -359,7 +360,10 @@ fn read_length(
 
 /// Reads length-prefixed bytes.
 #[inline]
-fn read_bytes<'a>(reader: &mut Reader<'a>, field: &'static str) -> Result<&'a [u8], RecordBatchError> {
+fn read_bytes<'a>(
+    reader: &mut Reader<'a>,
+    field: &'static str,
+) -> Result<&'a [u8], RecordBatchError> {
     let length = read_length(reader, field, 0)?;
     Ok(reader.take(usize::try_from(length).unwrap_or(usize::MAX), field)?)
 }

@@ -31,8 +31,11 @@ impl<'a> Text<'a> {
         is_flexible: bool,
         field: &'static str,
     ) -> Result<Option<Self>, Malformed> {
-        let bytes =
-            if is_flexible { reader.compact_bytes(field) } else { reader.nullable_string_bytes(field) };
+        let bytes = if is_flexible {
+            reader.compact_bytes(field)
+        } else {
+            reader.nullable_string_bytes(field)
+        };
         Ok(bytes?.map(Self))
     }
 

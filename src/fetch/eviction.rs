@@ -215,7 +215,12 @@ impl EvictionOrder {
     }
 
     /// Updates a session's timestamp in the order by last use.
-    pub(super) fn update_last_used(&mut self, id: i32, eviction_key: &mut EvictionKey, last_used: Monotonic) {
+    pub(super) fn update_last_used(
+        &mut self,
+        id: i32,
+        eviction_key: &mut EvictionKey,
+        last_used: Monotonic,
+    ) {
         if let Some(orders) = &mut self.orders {
             orders.by_last_used.remove(&(eviction_key.used, id));
             orders.by_last_used.insert((last_used, id));
@@ -231,7 +236,8 @@ impl EvictionOrder {
         size: u32,
     ) -> Option<(i32, EvictionReason)> {
         let orders = self.orders.as_ref()?;
-        let order = if is_privileged { &orders.evictable_by_privileged } else { &orders.evictable_by_all };
+        let order =
+            if is_privileged { &orders.evictable_by_privileged } else { &orders.evictable_by_all };
         let &(victim_is_privileged, victim_size, id) = order.first()?;
         // Session ids are positive, so a session of equal privilege and size is not evicted.
         if (is_privileged, size, 0) < (victim_is_privileged, victim_size, id) {

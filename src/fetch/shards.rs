@@ -101,7 +101,12 @@ impl Shards {
             order: EvictionOrder::new(config.eviction_ms),
             detached: DetachedSessions::new(&config.limits),
         };
-        Self { all: router.ranges().map(new).collect(), first: 0, router, has_eviction_order: false }
+        Self {
+            all: router.ranges().map(new).collect(),
+            first: 0,
+            router,
+            has_eviction_order: false,
+        }
     }
 
     /// Drops all shards except `shard`. Returns `None` if there is no such shard.

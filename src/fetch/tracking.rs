@@ -62,11 +62,20 @@ pub(super) struct VisitList {
 impl VisitList {
     /// The list of a new session, whose first fetch visits everything.
     pub(super) const fn new(mark_all_count: u64) -> Self {
-        Self { slots: Vec::new(), full_visit: TrackingState::Marked, last_skipped_at: None, mark_all_count }
+        Self {
+            slots: Vec::new(),
+            full_visit: TrackingState::Marked,
+            last_skipped_at: None,
+            mark_all_count,
+        }
     }
 
     /// Builds the list of an imported session from the partitions that are due in `table`.
-    pub(super) fn import(state: &SessionState, table: &PartitionTable, mark_all_count: u64) -> Self {
+    pub(super) fn import(
+        state: &SessionState,
+        table: &PartitionTable,
+        mark_all_count: u64,
+    ) -> Self {
         Self {
             slots: due_slots(table).collect(),
             full_visit: if state.visits_all { TrackingState::Marked } else { TrackingState::Clean },

@@ -163,8 +163,11 @@ impl<'a> Element<'a> for GroupMetadataMember<'a> {
             if version >= 1 { reader.int32("rebalance time-out")? } else { NO_REBALANCE_TIMEOUT };
         let session_timeout_ms = reader.int32("session time-out")?;
         let mut bytes = |field| {
-            let bytes =
-                if is_flexible { reader.compact_bytes(field) } else { reader.long_bytes(field) };
+            let bytes = if is_flexible {
+                reader.compact_bytes(field)
+            } else {
+                reader.nullable_bytes(field)
+            };
             bytes?.ok_or(Malformed::Length { field, length: -1 })
         };
         let (subscription, assignment) = (bytes("subscription")?, bytes("assignment")?);

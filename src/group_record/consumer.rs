@@ -7,7 +7,7 @@ use super::error::GroupRecordError;
 use super::read_version;
 use crate::codec::{
     Element, Encoding, List, Malformed, Reader, Text, put_compact_bytes, put_compact_count,
-    put_tag, put_tag_with, put_uvarint,
+    put_tagged_field, put_tagged_field_with, put_uvarint,
 };
 use crate::time::Timestamp;
 use crate::topic::TopicId;
@@ -82,7 +82,7 @@ impl<'a> ConsumerGroupMemberMetadataValue<'a> {
         let is_written = self.classic != Some(ClassicMemberMetadata::default());
         put_uvarint(u32::from(is_written), out);
         if is_written {
-            put_tag_with(0, out, |out| match &self.classic {
+            put_tagged_field_with(0, out, |out| match &self.classic {
                 None => put_uvarint(NULL, out),
                 Some(classic) => classic.put(out),
             });
@@ -166,7 +166,7 @@ impl ConsumerGroupTargetAssignmentMetadataValue {
         let is_written = self.time != Timestamp::default();
         put_uvarint(u32::from(is_written), out);
         if is_written {
-            put_tag(0, &self.time.as_millis().to_be_bytes(), out);
+            put_tagged_field(0, &self.time.as_millis().to_be_bytes(), out);
         }
     }
 
@@ -204,7 +204,7 @@ impl AssignedPartitions<'_> {
         let is_written = has_epochs && !self.epochs.is_empty();
         put_uvarint(u32::from(is_written), out);
         if is_written {
-            put_tag_with(0, out, |out| put_int32_array(&self.epochs, out));
+            put_tagged_field_with(0, out, |out| put_int32_array(&self.epochs, out));
         }
     }
 }

@@ -169,7 +169,11 @@ impl<'a> OffsetCommitValue<'a> {
         };
         let metadata = Text::read(reader, version == FLEXIBLE_VERSION, "metadata")?;
         let commit_time = Timestamp::from_millis(reader.int64("commit time")?);
-        let expires = if version == EXPIRE_TIME_VERSION { reader.int64("expiry time")? } else { NO_TIMESTAMP };
+        let expires = if version == EXPIRE_TIME_VERSION {
+            reader.int64("expiry time")?
+        } else {
+            NO_TIMESTAMP
+        };
         let mut topic_id = TopicId::ZERO;
         if version == FLEXIBLE_VERSION {
             reader.tagged_fields(|tag, field| -> Result<(), GroupRecordError> {

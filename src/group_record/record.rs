@@ -170,7 +170,8 @@ impl<'a> GroupRecord<'a> {
             let is_legacy = key_type == LEGACY_OFFSET_COMMIT;
             let key = OffsetCommitKey::read(key)?;
             let max_version = if is_legacy { 0 } else { offset::FLEXIBLE_VERSION };
-            let value = value.map(|value| OffsetCommitValue::read(value, max_version)).transpose()?;
+            let value =
+                value.map(|value| OffsetCommitValue::read(value, max_version)).transpose()?;
             return Ok(if is_legacy {
                 Self::LegacyOffsetCommit { key, value }
             } else {
@@ -289,7 +290,8 @@ impl<'a> GroupRecord<'a> {
         };
         out.extend_from_slice(&key_type.to_be_bytes());
         put_short_string(Some(self.group_id().as_bytes()), "a group id", out)?;
-        key_suffix.map_or(Ok(()), |(text, field)| put_short_string(Some(text.as_bytes()), field, out))
+        key_suffix
+            .map_or(Ok(()), |(text, field)| put_short_string(Some(text.as_bytes()), field, out))
     }
 
     /// Appends the value to `out`, in the version that Kafka writes. Returns whether a value was

@@ -14,9 +14,9 @@ pub use record::{
 pub use topology::{CopartitionGroup, InternalTopic, StreamsTopology, Subtopology};
 
 use super::error::GroupRecordError;
-use super::strict_reader::{StrictReader, put_version_and_epoch};
 use super::read_version;
-use crate::codec::{self, Flexible, flexible_struct, put_tag, put_uvarint};
+use super::strict_reader::{StrictReader, put_version_and_epoch};
+use crate::codec::{self, Flexible, flexible_struct, put_tagged_field, put_uvarint};
 use alloc::string::String;
 use alloc::vec::Vec;
 
@@ -85,7 +85,7 @@ impl StreamsGroupMetadataValue {
         put_uvarint(fields.iter().flatten().map(|_| 1).sum(), out);
         for (tag, field) in (0..).zip(fields) {
             if let Some(field) = field {
-                put_tag(tag, &field, out);
+                put_tagged_field(tag, &field, out);
             }
         }
     }
@@ -134,7 +134,9 @@ impl StreamsGroupMetadataValue {
     }
 }
 
-fn read_configs(field: &mut StrictReader<'_>) -> Result<Option<Vec<AssignmentConfig>>, GroupRecordError> {
+fn read_configs(
+    field: &mut StrictReader<'_>,
+) -> Result<Option<Vec<AssignmentConfig>>, GroupRecordError> {
     let Some(count) = field.compact_length()? else { return Ok(None) };
     let mut configs = Vec::new();
     for _ in 0..count {

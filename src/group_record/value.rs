@@ -1,9 +1,9 @@
 //! The values of the metadata records of consumer groups and share groups.
 
 use super::error::GroupRecordError;
-use super::strict_reader::{StrictReader, put_version_and_epoch};
 use super::read_version;
-use crate::codec::{self, put_tag, put_uvarint};
+use super::strict_reader::{StrictReader, put_version_and_epoch};
+use crate::codec::{self, put_tagged_field, put_uvarint};
 use alloc::vec::Vec;
 
 /// The value of a consumer group's metadata record.
@@ -35,7 +35,7 @@ impl ConsumerGroupMetadataValue {
         let hash = (self.metadata_hash != 0).then_some(self.metadata_hash.to_be_bytes());
         put_uvarint(u32::from(hash.is_some()), out);
         if let Some(hash) = hash {
-            put_tag(0, &hash, out);
+            put_tagged_field(0, &hash, out);
         }
     }
 

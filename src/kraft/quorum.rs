@@ -524,7 +524,8 @@ impl QuorumState {
     ) -> Result<Entered, TransitionError> {
         let EpochState::Leader(leader) = &self.state else { return Err(self.wrong_state()) };
         let (epoch, local_id) = (leader.epoch(), leader.id());
-        let next = new_resigned(&self.config, epoch, local_id, preferred_successors, log, random, now);
+        let next =
+            new_resigned(&self.config, epoch, local_id, preferred_successors, log, random, now);
         Ok(self.transition_to(EpochState::Resigned(next), None))
     }
 }

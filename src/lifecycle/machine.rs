@@ -179,7 +179,9 @@ impl BrokerLifecycle {
                     self.transition_to(BrokerState::Recovery);
                 }
             }
-            BrokerState::Recovery if !response.is_fenced => self.transition_to(BrokerState::Running),
+            BrokerState::Recovery if !response.is_fenced => {
+                self.transition_to(BrokerState::Running)
+            }
             BrokerState::PendingControlledShutdown if response.should_shut_down => self.close(),
             BrokerState::PendingControlledShutdown if !self.has_shutdown_response => {
                 self.has_shutdown_response = true;

@@ -85,7 +85,11 @@ impl ClusterImage {
         self.brokers.iter().map(|(&id, broker)| (id, broker.rack()))
     }
 
-    fn apply_change(&mut self, change: &Change, dirty_ids: &mut DirtyIds) -> Result<(), ImageError> {
+    fn apply_change(
+        &mut self,
+        change: &Change,
+        dirty_ids: &mut DirtyIds,
+    ) -> Result<(), ImageError> {
         match *change {
             Change::CreateTopic { id, ref name } => {
                 self.create_topic(id, name)?;

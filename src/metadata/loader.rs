@@ -238,7 +238,8 @@ impl MetadataLoader {
                 self.transaction = None;
             }
             (_, transaction) => {
-                let StagedImage { image, dirty } = transaction.as_mut().unwrap_or(&mut self.committed);
+                let StagedImage { image, dirty } =
+                    transaction.as_mut().unwrap_or(&mut self.committed);
                 image.replay(record, dirty)?;
             }
         }

@@ -62,8 +62,9 @@ impl<'a> ReplicaLists<'a> {
     #[inline]
     fn store(&self) -> StoredLists {
         let [replicas, isr, others @ ..] = self.brokers();
-        let inline_count =
-            |list: &List<'_, i32>| u8::try_from(list.len()).ok().filter(|_| list.len() <= MAX_INLINE);
+        let inline_count = |list: &List<'_, i32>| {
+            u8::try_from(list.len()).ok().filter(|_| list.len() <= MAX_INLINE)
+        };
         if let (Some(replica_count), Some(isr_count)) = (inline_count(replicas), inline_count(isr))
             && others.iter().all(|list| list.is_empty())
         {

@@ -120,7 +120,10 @@ impl ClusterImage {
             self.topics.keys().copied().collect()
         } else {
             let name = TopicName::from(to_arc_str(name));
-            Vec::from([*self.ids_by_name.get(&name).ok_or(ReplayError::UnknownTopicName { name })?])
+            Vec::from([*self
+                .ids_by_name
+                .get(&name)
+                .ok_or(ReplayError::UnknownTopicName { name })?])
         };
         for topic_id in topics {
             let with_elr = self.partitions(topic_id).filter(|(_, partition)| {

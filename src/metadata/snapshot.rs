@@ -4,7 +4,8 @@ use super::batch::{Batch, RecordValue};
 use super::cluster::ClusterImage;
 use super::error::{Fault, LoadError, ReplayError};
 use super::features::{
-    MV_CORDONING, MV_DIRECTORIES, MV_ELR, ELR_VERSION, METADATA_VERSION, METADATA_VERSIONS, MV_ZK_MIGRATION,
+    ELR_VERSION, METADATA_VERSION, METADATA_VERSIONS, MV_CORDONING, MV_DIRECTORIES, MV_ELR,
+    MV_ZK_MIGRATION,
 };
 use super::image::Partitions as _;
 use super::node::{BrokerRegistration, ControllerRegistration, Listener, SupportedFeature};
@@ -136,7 +137,8 @@ impl ClusterImage {
             let record = encode(TopicRecord { name: topic.name.as_str().into(), topic_id }, 0);
             let partitions = (0..).zip(&topic.partitions);
             iter::once(record).chain(
-                partitions.map(move |(index, it)| encode_partition(topic_id, index, it, level, has_elr)),
+                partitions
+                    .map(move |(index, it)| encode_partition(topic_id, index, it, level, has_elr)),
             )
         });
         let configs = self.state.configs.iter().flat_map(|(kind, resource, entries)| {
@@ -175,7 +177,11 @@ fn encode_broker(broker_id: i32, broker: &BrokerRegistration, level: i16) -> Enc
         rack: broker.rack().map(Into::into),
         fenced: broker.is_fenced(),
         in_controlled_shutdown: broker.is_in_controlled_shutdown(),
-        log_dirs: if level >= MV_DIRECTORIES { broker.directories().into() } else { List::default() },
+        log_dirs: if level >= MV_DIRECTORIES {
+            broker.directories().into()
+        } else {
+            List::default()
+        },
         cordoned_log_dirs: broker
             .cordoned_directories()
             .filter(|_| level >= MV_CORDONING)

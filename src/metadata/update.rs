@@ -1,7 +1,7 @@
 //! A published image, and its difference from the previous one.
 
 use super::access;
-use super::cluster::{ClusterImage, Topic, DirtyIds};
+use super::cluster::{ClusterImage, DirtyIds, Topic};
 use super::configs::ConfigResourceType;
 use super::delta::ImageChanges;
 use super::image::Partitions as _;
@@ -231,7 +231,12 @@ impl ImageUpdate {
             // If the topic id now has another name, the id was reused for a different topic.
             let is_reused = before.zip(after).is_some_and(|(old, new)| old.name != new.name);
             let replaced = diff_partitions(id, before.filter(|_| is_reused), None, None);
-            replaced.chain(diff_partitions(id, before.filter(|_| !is_reused), after, indexes.as_ref()))
+            replaced.chain(diff_partitions(
+                id,
+                before.filter(|_| !is_reused),
+                after,
+                indexes.as_ref(),
+            ))
         })
     }
 

@@ -146,7 +146,7 @@ pub fn decode_partition_metadata(text: &str) -> Result<TopicId, CheckpointError>
     }
     let id = values.next().flatten().and_then(|id| {
         let id = id.strip_suffix("==").unwrap_or(id).as_bytes().try_into().ok()?;
-        Some(TopicId::from_u128(base64_id::read(id).ok()?.bits))
+        Some(TopicId::from_u128(base64_id::decode(id).ok()?.bits))
     });
     id.filter(|id| !id.is_zero()).ok_or(malformed(2, "`topic_id: ` and a topic id"))
 }

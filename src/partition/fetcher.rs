@@ -337,7 +337,8 @@ impl ReplicaManager {
         tracing::warn!(leader = fetch.leader_id, "fetch request failed");
         self.end_backoffs(now);
         let fetcher = self.cx.fetchers.by_leader.get(&fetch.leader_id);
-        let partition_keys: Vec<_> = fetcher.iter().flat_map(|it| &it.partition_keys).copied().collect();
+        let partition_keys: Vec<_> =
+            fetcher.iter().flat_map(|it| &it.partition_keys).copied().collect();
         for key in partition_keys {
             if let Some(partition) = self.partitions.get_mut(key).filter(|it| it.is_ready()) {
                 partition.back_off(&mut self.cx, now);

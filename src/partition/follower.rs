@@ -219,7 +219,9 @@ impl ReplicaManager {
             // that differs from this replica's log (KAFKA-14704).
             (ErrorCode::None, Some(diverging)) => {
                 match partition.log.truncation_offset(diverging) {
-                    ..0 => partition.mark_failed("the diverging epoch has a negative end offset", cx),
+                    ..0 => {
+                        partition.mark_failed("the diverging epoch has a negative end offset", cx)
+                    }
                     end_offset => {
                         let operation = LogOperation::Truncate { end_offset };
                         return Some(partition.begin_update(operation, None, cx));
@@ -247,7 +249,8 @@ impl ReplicaManager {
     ) -> Option<LogUpdate> {
         let cx = &mut self.cx;
         let partition = self.partitions.get_mut(request.key);
-        let partition = partition.filter(|partition| partition.is_awaiting_host(request.leader_epoch))?;
+        let partition =
+            partition.filter(|partition| partition.is_awaiting_host(request.leader_epoch))?;
         let end_offset = partition.log.end_offset();
         match (request.target, result) {
             (_, Err(error)) => partition.handle_error(error, cx, now),

@@ -28,7 +28,13 @@ pub(super) struct LagCheck {
 impl LagCheck {
     pub(super) const fn new(max_lag_ms: i64, start_time: Monotonic) -> Self {
         let interval_ms = max_lag_ms / 2;
-        Self { start_time, interval_ms, deadline: None, watched: Vec::new(), spare_buffer: Vec::new() }
+        Self {
+            start_time,
+            interval_ms,
+            deadline: None,
+            watched: Vec::new(),
+            spare_buffer: Vec::new(),
+        }
     }
 
     pub(super) fn watch(&mut self, key: PartitionKey, now: Monotonic) {

@@ -147,7 +147,12 @@ impl Context {
 impl ReplicaManager {
     /// Puts a leader's operation into the purgatory for at most `timeout_ms`, and updates the
     /// partition's watermarks.
-    pub(super) fn delay_operation(&mut self, operation: DelayedOperation, timeout_ms: i32, now: Monotonic) {
+    pub(super) fn delay_operation(
+        &mut self,
+        operation: DelayedOperation,
+        timeout_ms: i32,
+        now: Monotonic,
+    ) {
         let Some(partition) = self.partitions.get_mut(operation.key) else { return };
         if let Role::Leader(leader) = &mut partition.role {
             let deadline = now.saturating_add(i64::from(timeout_ms));

@@ -80,7 +80,12 @@ impl RemoteReplica {
 
     /// Starts a leader epoch, in which a member of the ISR has the full `replica.lag.time.max.ms`
     /// to fetch.
-    pub(super) fn start_epoch(&mut self, keeps_position: bool, leader_end_offset: i64, now: Monotonic) {
+    pub(super) fn start_epoch(
+        &mut self,
+        keeps_position: bool,
+        leader_end_offset: i64,
+        now: Monotonic,
+    ) {
         let time = if self.is_in_isr { now } else { NEVER };
         if keeps_position {
             self.last_fetch_time = time;
@@ -111,7 +116,8 @@ impl RemoteReplica {
         self.log_start_offset = fetch.log_start_offset;
         self.broker_epoch = fetch.broker_epoch;
         self.last_fetch_time = now;
-        self.last_fetch_leader_end_offset = self.last_fetch_leader_end_offset.max(leader_end_offset);
+        self.last_fetch_leader_end_offset =
+            self.last_fetch_leader_end_offset.max(leader_end_offset);
         self.is_idle = fetch.fetch_offset == leader_end_offset;
     }
 
@@ -137,9 +143,15 @@ impl RemoteReplica {
     /// Whether the follower is at the leader's log end offset, or was last caught up at most
     /// `max_lag_ms` ago.
     #[inline]
-    pub(super) fn is_caught_up(&self, leader_end_offset: i64, max_lag_ms: i64, now: Monotonic) -> bool {
+    pub(super) fn is_caught_up(
+        &self,
+        leader_end_offset: i64,
+        max_lag_ms: i64,
+        now: Monotonic,
+    ) -> bool {
         let time = self.last_caught_up_time;
-        self.log_end_offset == leader_end_offset || time != NEVER && now.millis_since(time) <= max_lag_ms
+        self.log_end_offset == leader_end_offset
+            || time != NEVER && now.millis_since(time) <= max_lag_ms
     }
 
     /// Whether the controller would accept the follower into the ISR (KIP-841, KIP-903).

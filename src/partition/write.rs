@@ -130,7 +130,9 @@ impl ReplicaManager {
                 follower.end_idle_period(self.cx.brokers.get(follower.broker));
             }
         }
-        partition.track_changes(&mut self.cx.effects, |log, changes| log.append(last_offset + 1, changes));
+        partition.track_changes(&mut self.cx.effects, |log, changes| {
+            log.append(last_offset + 1, changes)
+        });
         self.finish_append(append, base_offset..last_offset + 1, now);
         Ok(())
     }
@@ -191,8 +193,9 @@ impl ReplicaManager {
         };
         let start_offset = offset.max(partition.log.start_offset());
         let initial_low_watermark = leader.low_watermark(start_offset, &self.cx.brokers);
-        partition
-            .track_changes(&mut self.cx.effects, |log, changes| log.advance_start(offset, changes))?;
+        partition.track_changes(&mut self.cx.effects, |log, changes| {
+            log.advance_start(offset, changes)
+        })?;
 
         let kind = DelayedKind::DeleteRecords { initial_low_watermark };
         let operation = DelayedOperation { request, key, required_offset: offset, kind };
@@ -214,8 +217,9 @@ impl ReplicaManager {
         offset: i64,
     ) -> Result<(), PartitionError> {
         let partition = self.partitions.get_mut(key).ok_or(PartitionError::NotOpen)?;
-        partition
-            .track_changes(&mut self.cx.effects, |log, changes| log.advance_start(offset, changes))?;
+        partition.track_changes(&mut self.cx.effects, |log, changes| {
+            log.advance_start(offset, changes)
+        })?;
         partition.include_in_next_fetch(&mut self.cx);
         Ok(())
     }

@@ -177,7 +177,11 @@ const NO_SLOT: u32 = u32::MAX;
 
 impl PackedBatch {
     #[inline]
-    pub(super) fn new(batch: &ProducerBatch, slot: Option<u32>, verification_guard: Option<Guard>) -> Self {
+    pub(super) fn new(
+        batch: &ProducerBatch,
+        slot: Option<u32>,
+        verification_guard: Option<Guard>,
+    ) -> Self {
         let (kind, sequence_or_epoch, timestamp) = match batch.content {
             Content::Data { base_sequence, max_timestamp, is_transactional: false } => {
                 (Kind::Plain, base_sequence, max_timestamp)
@@ -277,7 +281,12 @@ impl StagingBuffer {
         let (id, batch, slot, verification_guard) =
             (packed.producer_id, packed.batch(), packed.slot(), packed.verification_guard);
         let at = *self.by_id.entry(id).or_insert_with(|| {
-            self.producers.push(StagedProducer { id, slot, entry: *committed, verification_guard: None });
+            self.producers.push(StagedProducer {
+                id,
+                slot,
+                entry: *committed,
+                verification_guard: None,
+            });
             self.new_producers += usize::from(slot.is_none());
             self.producers.len() - 1
         });

@@ -3,7 +3,8 @@
 use core::cmp::Ordering;
 
 use crate::codec::{
-    BATCH_HEADER_SIZE, BatchHeader, FixedWriter, Reader, Record, RecordBatch, RecordBatchError, set_length_and_crc,
+    BATCH_HEADER_SIZE, BatchHeader, FixedWriter, Reader, Record, RecordBatch, RecordBatchError,
+    set_length_and_crc,
 };
 use crate::time::Timestamp;
 

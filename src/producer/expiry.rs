@@ -131,7 +131,9 @@ impl EvictionHeap {
     /// Builds the heap of all producers that can expire. O(n).
     pub(super) fn of(table: &ProducerTable) -> Self {
         let can_expire = |&(_, timestamp): &(i64, i64)| timestamp < NEVER_EXPIRES;
-        let entries = { table.timestamps() }.filter(can_expire).map(|(id, timestamp)| Reverse((timestamp, id)));
+        let entries = { table.timestamps() }
+            .filter(can_expire)
+            .map(|(id, timestamp)| Reverse((timestamp, id)));
         Self { entries: entries.collect() }
     }
 

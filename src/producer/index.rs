@@ -130,7 +130,9 @@ impl Index {
         let mut position = self.next_position(gap);
         while let Some(&bucket) = self.buckets.get(position).filter(|it| it.slot != EMPTY.slot) {
             // Backward shift: a bucket moves into the gap unless its probing starts after the gap.
-            if self.distance(self.probe_start(bucket.hash), position) >= self.distance(gap, position) {
+            if self.distance(self.probe_start(bucket.hash), position)
+                >= self.distance(gap, position)
+            {
                 self.set(gap, bucket);
                 gap = position;
             }

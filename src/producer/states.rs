@@ -8,12 +8,14 @@ use core::mem;
 use thiserror::Error;
 use tracing::info;
 
-use super::append::{Append, HeldAppend, PackedBatch, StagingBuffer, Staged};
+use super::append::{Append, HeldAppend, PackedBatch, Staged, StagingBuffer};
 use super::batch::{Origin, ProducerBatch};
 use super::config::{ExpiryTime, ProducerConfig};
 use super::entry::{ProducerEntry, TransactionChange};
 use super::expiry::EvictionHeap;
-use super::judge::{Circumstances, ProducerAppendError, ProducerVerdict, judge, validate_fast_path};
+use super::judge::{
+    Circumstances, ProducerAppendError, ProducerVerdict, judge, validate_fast_path,
+};
 use super::recovery::Snapshots;
 use super::table::{NEVER_EXPIRES, ProducerTable};
 use super::transactions::{OngoingTransaction, Transactions};
@@ -165,7 +167,8 @@ impl ProducerStates {
         slot: Option<u32>,
     ) -> Result<ProducerVerdict, ProducerAppendError> {
         let verification = self.verifications.get(batch.producer_id);
-        let verdict = self.validate(append, batch, self.entry(slot), verification, slot.is_none())?;
+        let verdict =
+            self.validate(append, batch, self.entry(slot), verification, slot.is_none())?;
         match verdict {
             ProducerVerdict::Duplicate(_) => return Ok(verdict),
             ProducerVerdict::NoProducer => {}
@@ -267,7 +270,8 @@ impl ProducerStates {
     /// Checks that another new producer fits within the limit, or that a producer can be evicted
     /// for it.
     fn check_producer_limit(&self, append: &Append) -> Result<(), ProducerAppendError> {
-        let (new, open) = append.buffer().map_or((0, 0), |buffer| (buffer.new_producers, buffer.open_delta));
+        let (new, open) =
+            append.buffer().map_or((0, 0), |buffer| (buffer.new_producers, buffer.open_delta));
         let (producers, max) = (self.table.len(), self.config.producers_max);
         let open = self.transactions.ongoing_count().saturating_add_signed(open);
         if producers + new >= max as usize && open + new >= max as usize {
@@ -376,7 +380,11 @@ impl ProducerStates {
         Ok(())
     }
 
-    fn commit_many(&mut self, mut buffer: Box<StagingBuffer>, now: Timestamp) -> Result<(), CommitError> {
+    fn commit_many(
+        &mut self,
+        mut buffer: Box<StagingBuffer>,
+        now: Timestamp,
+    ) -> Result<(), CommitError> {
         let slots_match = buffer.producers.iter().all(|staged| match staged.slot {
             Some(slot) => self.table.id(slot) == Some(staged.id),
             None => self.table.find(staged.id).is_none(),

@@ -107,7 +107,12 @@ impl ProducerTable {
 
     /// Adds a producer. Returns `false` if it is there already.
     #[inline]
-    pub(super) fn insert(&mut self, producer_id: i64, entry: &ProducerEntry, timestamp: i64) -> bool {
+    pub(super) fn insert(
+        &mut self,
+        producer_id: i64,
+        entry: &ProducerEntry,
+        timestamp: i64,
+    ) -> bool {
         let (len, hash, slots) = (self.len(), self.hash(producer_id), &self.slots);
         let matches = |slot| slots.get(slot as usize).is_some_and(|it| it.id == producer_id);
         if !self.index.try_insert(hash, as_slot(len), matches) {
@@ -135,7 +140,9 @@ impl ProducerTable {
 
     /// The id and timestamp of each producer, in slot order.
     pub(super) fn timestamps(&self) -> impl Iterator<Item = (i64, i64)> {
-        (0..).zip(&self.timestamps).filter_map(|(slot, &timestamp)| Some((self.id(slot)?, timestamp)))
+        (0..)
+            .zip(&self.timestamps)
+            .filter_map(|(slot, &timestamp)| Some((self.id(slot)?, timestamp)))
     }
 
     /// Removes the `count` producers whose timestamp satisfies `predicate`.

@@ -413,7 +413,8 @@ impl Unreplicated {
     }
 
     fn push_min_queue(&mut self, transaction: UnreplicatedTransaction) {
-        while { self.min_queue.back() }.is_some_and(|it| it.first_offset > transaction.first_offset) {
+        while { self.min_queue.back() }.is_some_and(|it| it.first_offset > transaction.first_offset)
+        {
             self.min_queue.pop_back();
         }
         self.min_queue.push_back(transaction);

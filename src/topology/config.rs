@@ -266,7 +266,8 @@ impl BackoffConfig {
         let percent_of_delay = |percent: u32| u64::from(delay) * u64::from(percent) / 100;
         let sample = u128::from(random.below(NonZeroU32::MAX));
         // Twice the maximum backoff, times the largest random value, needs 65 bits.
-        let extra = u128::from(percent_of_delay(2 * self.jitter_percent)) * sample / u128::from(u32::MAX);
+        let extra =
+            u128::from(percent_of_delay(2 * self.jitter_percent)) * sample / u128::from(u32::MAX);
         let jittered = u128::from(percent_of_delay(100 - self.jitter_percent)) + extra;
         u32::try_from(jittered).unwrap_or(u32::MAX).min(self.max_ms)
     }
@@ -296,7 +297,11 @@ mod tests {
             (i32::MAX, u32::MAX, 3_600_000),
             (-1, 0, 24_000),
         ] {
-            assert_eq!(config.delay_ms(attempts, &mut FixedRandom(draw)), expected, "{attempts} {draw}");
+            assert_eq!(
+                config.delay_ms(attempts, &mut FixedRandom(draw)),
+                expected,
+                "{attempts} {draw}"
+            );
         }
     }
 

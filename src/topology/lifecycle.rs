@@ -50,8 +50,9 @@ impl TopologyManager {
         if has_timed_out {
             // Drop the queued effects of calls that have timed out.
             let calls = &self.calls;
-            let is_awaited =
-                |effect: &TopologyEffect| effect.call_token().is_none_or(|it| calls.get(it).is_some());
+            let is_awaited = |effect: &TopologyEffect| {
+                effect.call_token().is_none_or(|it| calls.get(it).is_some())
+            };
             self.effects.retain(is_awaited);
         }
         let interval = i64::from(self.config.cleanup_interval_ms);

@@ -14,7 +14,7 @@ use super::config::TopologyConfig;
 use super::operation::{
     Atomicity, BeliefWrite, DeletionStep, Kind, Operation, OperationId, Progress, TopologyEffect,
 };
-use super::plugin::{PendingCalls, PendingCall, Token};
+use super::plugin::{PendingCall, PendingCalls, Token};
 use super::state::TopologyCounters;
 use super::stored_epoch::StreamsGroup;
 use crate::time::Monotonic;
@@ -231,7 +231,12 @@ impl TopologyManager {
     }
 
     /// Registers a new plugin call with its deadline, and returns its token.
-    pub(super) fn register_call(&mut self, operation: OperationId, index: usize, now: Monotonic) -> Token {
+    pub(super) fn register_call(
+        &mut self,
+        operation: OperationId,
+        index: usize,
+        now: Monotonic,
+    ) -> Token {
         let token = self.next_token;
         self.next_token = Token::new(token.leader_epoch(), token.number().saturating_add(1));
         let deadline = now.saturating_add(i64::from(self.config.effective_timeout_ms()));

@@ -128,7 +128,8 @@ impl TopologyEffect {
 
     /// Whether this effect ends an operation: it is not a write, a commit wait or a plugin call.
     pub(super) const fn is_response(&self) -> bool {
-        !matches!(self, Self::Write { .. } | Self::AwaitCommit { .. }) && self.call_token().is_none()
+        !matches!(self, Self::Write { .. } | Self::AwaitCommit { .. })
+            && self.call_token().is_none()
     }
 }
 

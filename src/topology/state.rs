@@ -243,7 +243,8 @@ impl TopologyManager {
         TopologyStats {
             operations: self.operation_count() as u64,
             plugin_calls: self.calls.len() as u64,
-            backoff_windows: self.push_backoff.len().saturating_add(self.conversion_backoff.len()) as u64,
+            backoff_windows: self.push_backoff.len().saturating_add(self.conversion_backoff.len())
+                as u64,
             cleanup_candidates: self.uncleaned_count() as u64,
             counters: self.counters,
         }
@@ -403,7 +404,9 @@ impl TopologyState {
         let next = self.next_token;
         let is_epoch_valid = self.shard.is_none() || next.leader_epoch() >= 0;
         let is_issued = |call: &CallState| call.token < next;
-        if !is_epoch_valid || next.number() > SEQUENCE_MAX || !self.calls.last().is_none_or(is_issued)
+        if !is_epoch_valid
+            || next.number() > SEQUENCE_MAX
+            || !self.calls.last().is_none_or(is_issued)
         {
             return Err(TopologyStateError::Numbers { list: "calls" });
         }

@@ -19,9 +19,9 @@ use super::record::batch_bytes_bound;
 use super::request::{
     AddPartitions, EndTransaction, InitProducerId, TransactionEnv, TransactionError,
 };
-use super::slots::{Key, GenerationalSlab};
+use super::slots::{GenerationalSlab, Key};
 use super::stats::{TransactionCounters, Usage, id_bytes, list_bytes};
-use super::time::{Deadlines, Timer, ExpirationOrder, NEVER};
+use super::time::{Deadlines, ExpirationOrder, NEVER, Timer};
 use super::write::{DeferredEvent, Write};
 use crate::coordinator::Status;
 use crate::request_id::RequestId;
@@ -164,7 +164,9 @@ impl TransactionCoordinator {
     pub fn handle_timeout(&mut self, env: &mut TransactionEnv<'_>) {
         let has_deadline = |id, at| self.ids.get(id).is_some_and(|it| it.timeout_deadline == at);
         match self.deadlines.pop_expired(env.now) {
-            Some(Timer::Timeout(id, at)) if has_deadline(id, at) => self.abort_if_timed_out(id, env),
+            Some(Timer::Timeout(id, at)) if has_deadline(id, at) => {
+                self.abort_if_timed_out(id, env)
+            }
             None | Some(Timer::Timeout(..)) => {}
             Some(Timer::Retry(completion)) => self.retry(completion, env),
             Some(Timer::Write(write)) => self.write_timed_out(write),
@@ -406,7 +408,11 @@ impl TransactionCoordinator {
 
     const fn check_bytes(&self, additional: usize, max: usize) -> Result<(), TransactionError> {
         let bytes = self.usage.bytes;
-        if bytes + additional > max { Err(TransactionError::TooManyBytes { bytes }) } else { Ok(()) }
+        if bytes + additional > max {
+            Err(TransactionError::TooManyBytes { bytes })
+        } else {
+            Ok(())
+        }
     }
 
     const fn check_pending_writes(&self) -> Result<(), TransactionError> {

@@ -132,7 +132,9 @@ const fn last_epoch(values: &TransactionValues) -> i16 {
     match values.producer_epoch {
         _ if values.last_producer_epoch != NO_EPOCH => values.last_producer_epoch,
         0 if previous != NONE && previous != values.producer_id => MAX_CLIENT_EPOCH,
-        epoch @ 1..=MAX_CLIENT_EPOCH if is_complete && values.client_version.raises_epoch() => epoch - 1,
+        epoch @ 1..=MAX_CLIENT_EPOCH if is_complete && values.client_version.raises_epoch() => {
+            epoch - 1
+        }
         _ => NO_EPOCH,
     }
 }
@@ -300,8 +302,9 @@ fn decide_end_with_new_epoch(
     // A client that missed the response retries with its old producer id and epoch. Since then the
     // epoch was bumped, or the producer id was rotated.
     let is_bumped = received.epoch.checked_add(1) == Some(epoch);
-    let is_rotated =
-        received.id == current.previous_producer_id && received.epoch == MAX_CLIENT_EPOCH && epoch == 0;
+    let is_rotated = received.id == current.previous_producer_id
+        && received.epoch == MAX_CLIENT_EPOCH
+        && epoch == 0;
     if received.id != current.producer_id && !is_rotated {
         return Err(TransactionError::UnknownProducer { received });
     }

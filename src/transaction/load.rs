@@ -40,7 +40,8 @@ impl TransactionCoordinator {
     ) -> Result<(), TransactionRecordError> {
         let id = decode_transaction_key(key)?;
         let topic_names = &mut self.topic_names;
-        let topic = |name: &str| topic_names.get_or_insert_with(name, |it| TopicName::from(it)).clone();
+        let topic =
+            |name: &str| topic_names.get_or_insert_with(name, |it| TopicName::from(it)).clone();
         let entry = value.map(|value| decode_value(value, topic)).transpose()?;
         match (self.ids.find_mut(id), entry) {
             (Some((_, metadata)), Some(entry)) => {

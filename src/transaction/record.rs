@@ -9,7 +9,7 @@ use super::entry::{
 };
 use crate::codec::{
     BATCH_HEADER_SIZE, Malformed, Reader, put_compact_count, put_compact_string, put_count,
-    put_string, put_tag, put_uvarint,
+    put_string, put_tagged_field, put_uvarint,
 };
 use crate::time::Timestamp;
 use crate::topic::{TopicName, TopicPartition};
@@ -152,11 +152,11 @@ fn put_tagged_fields(values: &TransactionValues, out: &mut Vec<u8>) {
     out.push(fields.into_iter().map(u8::from).sum());
     for (tag, id) in [(PREVIOUS_PRODUCER_ID_TAG, previous), (NEXT_PRODUCER_ID_TAG, next)] {
         if id != NONE {
-            put_tag(tag, &id.to_be_bytes(), out);
+            put_tagged_field(tag, &id.to_be_bytes(), out);
         }
     }
     if client_version != 0 {
-        put_tag(CLIENT_VERSION_TAG, &i16::from(client_version).to_be_bytes(), out);
+        put_tagged_field(CLIENT_VERSION_TAG, &i16::from(client_version).to_be_bytes(), out);
     }
 }
 
@@ -316,7 +316,11 @@ fn read_partitions(
 ) -> Result<Vec<TopicPartition>, TransactionRecordError> {
     let mut partitions = Vec::new();
     let count = |reader: &mut Reader<'_>, min_size, field| {
-        if is_flexible { reader.compact_count(min_size, field) } else { reader.count(min_size, field) }
+        if is_flexible {
+            reader.compact_count(min_size, field)
+        } else {
+            reader.count(min_size, field)
+        }
     };
     let null = |field| TransactionRecordError::Value { field, value: -1 };
     let Some(topics) = count(reader, 2, "partitions")? else {

@@ -230,7 +230,8 @@ impl TransactionCoordinator {
         if due < metadata.timeout_deadline {
             let is_replacing = core::mem::replace(&mut metadata.timeout_deadline, due) != NEVER;
             let ids = &self.ids;
-            let is_valid = |id, at| ids.get(id).is_some_and(|metadata| metadata.timeout_deadline == at);
+            let is_valid =
+                |id, at| ids.get(id).is_some_and(|metadata| metadata.timeout_deadline == at);
             self.deadlines.set_timeout(due, id, is_replacing, is_valid);
         }
     }
@@ -271,7 +272,10 @@ impl TransactionCoordinator {
             // The transactional id stays in a bucket until its tombstone is committed.
             self.expiration_order.put(id, metadata);
             let values = &metadata.entry.values;
-            if values.updated > limit || metadata.pending_state.is_some() || !values.state.may_expire() {
+            if values.updated > limit
+                || metadata.pending_state.is_some()
+                || !values.state.may_expire()
+            {
                 continue;
             }
             metadata.pending_state = Some(TransactionState::Dead);

@@ -86,7 +86,10 @@ impl TransactionCoordinator {
         let Some(metadata) = self.ids.get_mut(id) else { return };
         metadata.pending_state = Some(change.values.state);
         let version = env.transaction_version;
-        self.start_write(WriteContent::Change(Transition { id, change, version, event, request }), env);
+        self.start_write(
+            WriteContent::Change(Transition { id, change, version, event, request }),
+            env,
+        );
     }
 
     pub(super) fn write_tombstones(&mut self, ids: Vec<u32>, env: &TransactionEnv<'_>) {
@@ -308,11 +311,17 @@ impl TransactionCoordinator {
     /// Fails the request of a write that is not committed in time. The write stays appended.
     pub(super) fn write_timed_out(&mut self, key: Key) {
         self.drop_stale_write_deadlines();
-        if let Some(Write { content: WriteContent::Change(transition), .. }) = self.writes.get_mut(key) {
+        if let Some(Write { content: WriteContent::Change(transition), .. }) =
+            self.writes.get_mut(key)
+        {
             let (event, request) = (transition.event, transition.request.take());
             let transactional_id = self.ids.get(transition.id).map(|metadata| &*metadata.id);
             warn!(transactional_id, "transaction record not committed in time");
-            self.fail(event, request, TransactionError::from_write_error(ErrorCode::RequestTimedOut));
+            self.fail(
+                event,
+                request,
+                TransactionError::from_write_error(ErrorCode::RequestTimedOut),
+            );
         }
     }
 

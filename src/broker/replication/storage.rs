@@ -273,7 +273,9 @@ impl Replication {
         let UpdatedLog { update, outcome } = updated;
         let result = match outcome {
             UpdateOutcome::Complete => self.manager.log_updated(update),
-            UpdateOutcome::Incomplete => self.manager.log_partly_updated(update, log.end_offset(), now),
+            UpdateOutcome::Incomplete => {
+                self.manager.log_partly_updated(update, log.end_offset(), now)
+            }
             UpdateOutcome::Refused => {
                 self.manager.log_update_refused(update, now);
                 Ok(())

@@ -219,7 +219,12 @@ impl Entries {
     }
 
     /// Inserts an entry. Its topic and partition must not be present yet.
-    pub(super) fn insert(&mut self, topic: u32, data: PartitionData, pending: PendingChange) -> u32 {
+    pub(super) fn insert(
+        &mut self,
+        topic: u32,
+        data: PartitionData,
+        pending: PendingChange,
+    ) -> u32 {
         let entry = Entry { data, topic, seen: 0, pending, next: NO_SLOT };
         let slot = if self.free == NO_SLOT {
             // Two values are reserved, see `PendingChange`. That many entries would take 256 GiB.

@@ -173,7 +173,11 @@ impl<'a> FetchPlan<'a> {
     }
 
     fn slots_to_send(&self) -> &'a [u32] {
-        if self.session.next_metadata.is_full() { &self.session.order } else { &self.session.requested }
+        if self.session.next_metadata.is_full() {
+            &self.session.order
+        } else {
+            &self.session.requested
+        }
     }
 
     /// The `toForget` partitions and the `toReplace` partitions.

@@ -173,7 +173,14 @@ pub(super) struct KnownIds {
 #[allow(clippy::indexing_slicing, reason = "the index holds numbers of ids")]
 impl KnownIds {
     pub(super) fn new(hasher: FixedState) -> Self {
-        Self { ids: Vec::new(), index: HashTable::new(), hasher, built_generation: 0, built_count: 0, pending_count: 0 }
+        Self {
+            ids: Vec::new(),
+            index: HashTable::new(),
+            hasher,
+            built_generation: 0,
+            built_count: 0,
+            pending_count: 0,
+        }
     }
 
     /// The number of ids, including unused ids.
@@ -234,8 +241,12 @@ impl KnownIds {
     pub(super) fn set_generation(&mut self, generation: u32) {
         let built_generation = self.built_generation;
         for binding in self.ids.iter_mut().flat_map(|known| &mut known.bindings) {
-            binding.generation =
-                if built_generation != 0 && binding.generation == built_generation { generation } else { 0 };
+            binding.generation = if built_generation != 0 && binding.generation == built_generation
+            {
+                generation
+            } else {
+                0
+            };
         }
         self.built_generation = if built_generation == 0 { 0 } else { generation };
     }

@@ -107,7 +107,8 @@ impl ClassicGroupMut<'_> {
             let delay_ms = self.config.initial_rebalance_delay_ms;
             let remaining_ms = timeout_ms.saturating_sub(delay_ms).max(0);
             // Deviation: in Kafka a member that joined during an earlier delay may extend this one.
-            self.group.initial_delay = Some(InitialDelay { delay_ms, remaining_ms, is_extended: false });
+            self.group.initial_delay =
+                Some(InitialDelay { delay_ms, remaining_ms, is_extended: false });
             self.set_phase_timer(delay_ms);
         } else if self.group.members.have_all_joined() {
             self.complete_join_phase();

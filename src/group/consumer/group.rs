@@ -211,10 +211,9 @@ impl GroupType for Consumer {
                 group.metadata.load(epoch, hash);
                 ConsumerRecord::Epoch(former)
             }
-            ConsumerRecord::PartitionMetadata(is_present) => ConsumerRecord::PartitionMetadata(mem::replace(
-                &mut group.specific.has_legacy_record,
-                is_present,
-            )),
+            ConsumerRecord::PartitionMetadata(is_present) => ConsumerRecord::PartitionMetadata(
+                mem::replace(&mut group.specific.has_legacy_record, is_present),
+            ),
             ConsumerRecord::Regex(regex, resolution) => {
                 let former = group.specific.resolve(&regex, resolution);
                 ConsumerRecord::Regex(regex, former)
@@ -472,7 +471,8 @@ impl ConsumerGroup {
 
     /// Whether a member subscribes to any topic, existing or not.
     pub(super) fn is_subscribed(&self, member: &MemberMetadata) -> bool {
-        !member.topics.is_empty() || self.regex_topics(member).is_some_and(|topics| !topics.is_empty())
+        !member.topics.is_empty()
+            || self.regex_topics(member).is_some_and(|topics| !topics.is_empty())
     }
 
     /// Whether all subscribed regexes are resolved.

@@ -140,7 +140,8 @@ fn transitions<'a>(
     is_free: &'a impl Fn(TopicIdPartition) -> bool,
 ) -> impl Iterator<Item = (OwnedPartition, Transition)> + 'a {
     let topics = target.partitions.chunk_by(|one, next| one.topic_id == next.topic_id);
-    let read = topics.filter(|topic| topic.first().is_some_and(|first| subscribes_to(first.topic_id)));
+    let read =
+        topics.filter(|topic| topic.first().is_some_and(|first| subscribes_to(first.topic_id)));
     let mut wanted = read.flatten().copied().peekable();
     let mut assigned = member.assigned.iter().copied().peekable();
     let epoch = target.epoch;

@@ -123,7 +123,9 @@ impl GroupCoordinator {
         // A filter may be long, so cache its result for each of the few states and types.
         let mut verdicts = BTreeMap::new();
         Ok(self.committed_groups().map(|group| group.listed()).filter(move |group| {
-            *verdicts.entry((group.state, group.group_type)).or_insert_with(|| filter.matches(group))
+            *verdicts
+                .entry((group.state, group.group_type))
+                .or_insert_with(|| filter.matches(group))
         }))
     }
 

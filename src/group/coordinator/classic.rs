@@ -47,7 +47,9 @@ impl ClassicRuntime for GroupRuntime {
     }
 
     fn is_uncommitted(&self, group: GroupKey) -> bool {
-        self.journal.undo_entries().any(|undo| matches!(undo, Undo::Group { key, .. } if *key == group))
+        self.journal
+            .undo_entries()
+            .any(|undo| matches!(undo, Undo::Group { key, .. } if *key == group))
     }
 }
 
@@ -454,8 +456,12 @@ impl GroupCoordinator {
                 group.timer(member, timeout)
             }
             Undo::Consumer(ModernUndo {
-                group, former: UndoEntry::MemberRemoved(_, it, _), ..
-            }) if *group == incarnation.key && it.id() == member_id => Some(it.timers.slot(timeout)),
+                group,
+                former: UndoEntry::MemberRemoved(_, it, _),
+                ..
+            }) if *group == incarnation.key && it.id() == member_id => {
+                Some(it.timers.slot(timeout))
+            }
             _ => None,
         });
         if let Some(timer) = timer {

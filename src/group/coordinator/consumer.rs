@@ -12,7 +12,7 @@ use super::table::{Group, Kind};
 use crate::group::classic::ClassicGroupError;
 use crate::group::consumer::{
     Consumer, ConsumerGroupDescription, ConsumerGroupError, ConsumerHeartbeat,
-    ConsumerHeartbeatAnswer, GroupSettings, ResolvedExpressions, RegexResolver,
+    ConsumerHeartbeatAnswer, GroupSettings, RegexResolver, ResolvedExpressions,
 };
 use crate::group::modern::{JOIN_EPOCH, LEAVE_EPOCH, ModernError, Removal};
 use crate::group::runtime::{GroupEnv, GroupKey, MemberKey, Usage};

@@ -33,8 +33,8 @@ use crate::group::migration::ClassicMemberResponse;
 use crate::group::modern::{Backoff, FiredTimer};
 use crate::group::offsets::{DueCursor, OffsetStore};
 use crate::group::runtime::{
-    Deadline, GroupEnv, GroupKey, GroupStats, GroupWriteId, GroupWriteKind, Incarnation, Quota, Runtime,
-    TimerKey, Usage, WriteFailure,
+    Deadline, GroupEnv, GroupKey, GroupStats, GroupWriteId, GroupWriteKind, Incarnation, Quota,
+    Runtime, TimerKey, Usage, WriteFailure,
 };
 use crate::group::subscriptions::Subscriptions;
 use crate::metadata::ChangedTopic;

@@ -140,7 +140,9 @@ impl GroupCoordinator {
             Some((it, Kind::Consumer(group))) => {
                 read_as(group.member_before(member_id, it.undo_log()))
             }
-            Some((it, Kind::Streams(group))) => read_as(group.member_before(member_id, it.undo_log())),
+            Some((it, Kind::Streams(group))) => {
+                read_as(group.member_before(member_id, it.undo_log()))
+            }
             other => with_view(other.map(|(_, kind)| kind), member_id, None, read),
         };
         let waits = fetch.require_stable && fetched.is_ok();
@@ -404,7 +406,13 @@ fn with_view<R>(
             let epoch = |member: &_, it: &OffsetToCommit<'_>| {
                 group.task_epoch(member, it.topic, it.partition)
             };
-            with_modern(group, member_id, Topics::Known(&|topic| group.is_subscribed_to(topic)), epoch, with)
+            with_modern(
+                group,
+                member_id,
+                Topics::Known(&|topic| group.is_subscribed_to(topic)),
+                epoch,
+                with,
+            )
         }
         Some(Kind::Unsupported(group)) if group.is_share() => with(Some(&GroupView::Share)),
         Some(Kind::Unsupported(group)) => {

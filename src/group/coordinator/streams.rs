@@ -201,9 +201,9 @@ impl GroupCoordinator {
     ) -> Result<StreamsGroupDescription, StreamsGroupError> {
         self.check_streams_available()?;
         match self.committed_group(group_id) {
-            Some(ref committed @ CommittedGroup { kind: Kind::Streams(group), .. }) => {
-                Ok(group.before(committed.undo_log()).describe(self.per_type.streams.config(group_id)))
-            }
+            Some(ref committed @ CommittedGroup { kind: Kind::Streams(group), .. }) => Ok(group
+                .before(committed.undo_log())
+                .describe(self.per_type.streams.config(group_id))),
             _ => Err(StreamsGroupError::GroupNotFound),
         }
     }

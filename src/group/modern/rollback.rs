@@ -125,7 +125,8 @@ impl<K: GroupType> ModernGroup<K> {
             });
             member.timers.cancel(timers);
         }
-        let restored = undo.member().filter(|_| matches!(undo.former, UndoEntry::MemberRemoved(..)));
+        let restored =
+            undo.member().filter(|_| matches!(undo.former, UndoEntry::MemberRemoved(..)));
         self.roll_back(undo.former);
         if let Some((key, member)) = restored.and_then(|key| Some((key, self.member_mut(key)?))) {
             member.timers.resume(undo.group, key, timers);

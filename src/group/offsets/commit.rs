@@ -146,13 +146,16 @@ impl OffsetStore {
                 let partition = offset.partition;
                 let metadata_bytes = OffsetMetadata::bytes(offset.metadata.len(), expires);
                 added.bytes += metadata_bytes;
-                match keys.and_then(|(group, topic)| self.committed(Key { group, topic, partition })) {
+                match keys
+                    .and_then(|(group, topic)| self.committed(Key { group, topic, partition }))
+                {
                     None => added.offsets += 1,
                     Some(_) if is_transactional => {}
                     // A request may list a partition twice, so cap `freed` at what is added.
                     Some(slot) => {
                         let entry = self.offset_metadata.get(slot.metadata);
-                        freed += entry.map_or(0, OffsetMetadata::unshared_bytes).min(metadata_bytes);
+                        freed +=
+                            entry.map_or(0, OffsetMetadata::unshared_bytes).min(metadata_bytes);
                     }
                 }
             }

@@ -70,7 +70,11 @@ impl<U: HeapSize, T, E> Runtime<U, T, E, OffsetStore> {
     }
 
     /// Replays the marker of a transaction.
-    pub(in crate::group) fn replay_end_transaction_marker(&mut self, producer_id: i64, is_committed: bool) {
+    pub(in crate::group) fn replay_end_transaction_marker(
+        &mut self,
+        producer_id: i64,
+        is_committed: bool,
+    ) {
         if self.is_replaying() {
             self.journal.store.end_transaction(producer_id, is_committed);
             self.journal.store.commit_all();

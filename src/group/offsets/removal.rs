@@ -109,7 +109,9 @@ impl<U: HeapSize, T> Journal<U, T, OffsetStore> {
         group: Option<&GroupView<'_>>,
     ) -> Result<RefusedPartitions, OffsetsError> {
         match group {
-            None if !self.store.group_exists(group_id.into()) => return Err(OffsetsError::UnknownGroup),
+            None if !self.store.group_exists(group_id.into()) => {
+                return Err(OffsetsError::UnknownGroup);
+            }
             Some(GroupView::Share) => return Err(OffsetsError::UnknownGroup),
             Some(GroupView::Classic(group)) => match group.state {
                 ClassicState::Dead => return Err(OffsetsError::UnknownGroup),

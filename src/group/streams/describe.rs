@@ -8,7 +8,7 @@ use core::fmt;
 use super::barrier::{TopologyDescription, TopologyEpochs};
 use super::config::EffectiveConfig;
 use super::configure::by_id;
-use super::group::{Streams, StreamsGroup, StateSummary};
+use super::group::{StateSummary, Streams, StreamsGroup};
 use super::tasks::{CurrentTasks, Task, Tasks};
 use crate::group::modern::{GroupType, Member};
 use crate::group::runtime::{TimeoutKind, Timer};

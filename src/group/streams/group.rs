@@ -296,8 +296,9 @@ impl GroupType for Streams {
 
     fn is_consistent(group: &StreamsGroup) -> bool {
         let members = || group.members().map(|(_, member)| member);
-        let is_held =
-            |(role, task): (_, &Task)| group.specific.holders.count(&(task.clone(), role, None)) > 0;
+        let is_held = |(role, task): (_, &Task)| {
+            group.specific.holders.count(&(task.clone(), role, None)) > 0
+        };
         // A target without a member counts too.
         members().filter(|it| it.assignment().assigned.tasks != *it.target()).count()
             <= group.specific.misaligned

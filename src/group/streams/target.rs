@@ -70,7 +70,10 @@ impl StreamsGroupMut<'_> {
             return Ok(self.group.specific.initial_delay.is_some());
         }
         if realigns {
-            self.write(Change::TargetMetadata(Some((self.group.epoch(), self.group.assignment_time()))));
+            self.write(Change::TargetMetadata(Some((
+                self.group.epoch(),
+                self.group.assignment_time(),
+            ))));
             return Ok(false);
         }
         if self.is_within_assignment_interval() || self.backoff.may_rebalance(self.now).is_err() {

@@ -4,7 +4,7 @@ use alloc::string::String;
 use alloc::vec::Vec;
 
 use crate::codec::{
-    Flexible, Malformed, Nullable, Reader, flexible_struct, put_tag_with, put_uvarint,
+    Flexible, Malformed, Nullable, Reader, flexible_struct, put_tagged_field_with, put_uvarint,
 };
 
 /// The metadata of a member of a streams group.
@@ -111,7 +111,7 @@ impl Flexible for TaskIds {
         self.partitions.put(out);
         put_uvarint(u32::from(self.assignment_epochs.is_some()), out);
         if let Some(epochs) = &self.assignment_epochs {
-            put_tag_with(0, out, |out| epochs.put(out));
+            put_tagged_field_with(0, out, |out| epochs.put(out));
         }
     }
 

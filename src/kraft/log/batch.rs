@@ -4,7 +4,7 @@ use super::control_record::{ControlMessage, ControlRecord, ControlRecordType};
 use super::record_error::{EncodeError, RecordError, write_or_roll_back};
 use crate::codec::{
     BATCH_HEADER_SIZE, BatchHeader, MAGIC, Malformed, Reader, RecordBatchError, checksums,
-    put_record, seal, split_first,
+    put_record, set_length_and_crc, split_first_batch,
 };
 use crate::kraft::message::{BatchContent, LogBatch};
 use crate::time::Timestamp;
@@ -47,7 +47,7 @@ impl<'a> MetadataBatches<'a> {
     }
 
     fn read(&mut self) -> Result<Option<MetadataBatch<'a>>, BatchError> {
-        let (bytes, rest) = match split_first(self.rest) {
+        let (bytes, rest) = match split_first_batch(self.rest) {
             Ok(split) => split,
             Err(RecordBatchError::BatchLength { length }) => {
                 return Err(BatchError::Length { length });
@@ -208,7 +208,7 @@ impl<'o> Encoder<'o> {
             }
             _ => return Err(EncodeError::TooLarge { length }),
         }
-        seal(batch);
+        set_length_and_crc(batch);
         Ok(())
     }
 }

@@ -108,7 +108,8 @@ impl ControlLog {
         match latest_snapshot {
             // The first read loads any snapshot, even the bootstrap checkpoint, which ends at 0.
             Some(id)
-                if self.next_offset == NOTHING_READ || self.needs_snapshot(log_start_offset, id) =>
+                if self.next_offset == NOTHING_READ
+                    || self.needs_snapshot(log_start_offset, id) =>
             {
                 return NextRead::Snapshot(id);
             }

@@ -113,8 +113,16 @@ impl Replica {
 
     /// Returns the leader's endpoints from the message or, if it has none, from the latest voter
     /// set.
-    pub(super) fn resolve_leader_endpoints(&self, leader_id: i32, received: &Endpoints) -> Endpoints {
-        if received.is_empty() { self.control.voters().endpoints(leader_id) } else { received.clone() }
+    pub(super) fn resolve_leader_endpoints(
+        &self,
+        leader_id: i32,
+        received: &Endpoints,
+    ) -> Endpoints {
+        if received.is_empty() {
+            self.control.voters().endpoints(leader_id)
+        } else {
+            received.clone()
+        }
     }
 
     /// Applies the leader and epoch of a message, if they are new. The caller has checked that the

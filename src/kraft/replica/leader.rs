@@ -138,13 +138,15 @@ impl Replica {
                     request: request.clone(),
                     deadline,
                 });
-                replica.next_poll = replica.next_poll.map_or(Some(deadline), |at| Some(at.min(deadline)));
+                replica.next_poll =
+                    replica.next_poll.map_or(Some(deadline), |at| Some(at.min(deadline)));
                 if let Some(evicted) = evicted {
                     replica.complete_fetch(&evicted, context);
                 }
                 return Ok(());
             }
-            let response = replica.versioned_response(header, Self::FETCH_NODES_VERSION, error, body);
+            let response =
+                replica.versioned_response(header, Self::FETCH_NODES_VERSION, error, body);
             replica.reply(id, Reply::Fetch(response));
             if error == ErrorCode::UnknownLeaderEpoch {
                 return replica.maybe_start_election_in_fetcher_epoch(request, context);
@@ -274,7 +276,8 @@ impl Replica {
     /// completing the fetch does not show that the fetcher is still alive.
     fn complete_fetch(&mut self, delayed: &DelayedFetch, context: &mut Context<'_>) {
         let (error, body) = self.serve_fetch(&delayed.request, None, context);
-        let response = self.versioned_response(&delayed.header, Self::FETCH_NODES_VERSION, error, body);
+        let response =
+            self.versioned_response(&delayed.header, Self::FETCH_NODES_VERSION, error, body);
         self.reply(delayed.id, Reply::Fetch(response));
     }
 

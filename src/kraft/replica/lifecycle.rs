@@ -164,7 +164,8 @@ impl Replica {
     /// `Send` effects are not included, since a request without a response times out.
     pub fn waits_for(&self) -> impl Iterator<Item = ReplicaEffect> {
         let end_offset = self.flush_requested_offset.min(self.log.end_offset());
-        let flush = (self.flushed_offset < end_offset).then_some(ReplicaEffect::Flush { end_offset });
+        let flush =
+            (self.flushed_offset < end_offset).then_some(ReplicaEffect::Flush { end_offset });
         let others = [self.log_change.as_ref(), self.listener.pending_delivery()];
         flush.into_iter().chain(others.into_iter().flatten().cloned())
     }

@@ -23,7 +23,12 @@ pub(super) struct ListenerContext {
 
 impl ListenerContext {
     pub(super) const fn new() -> Self {
-        Self { next_offset: None, pending_delivery: None, last_notified: (None, 0), is_listening: false }
+        Self {
+            next_offset: None,
+            pending_delivery: None,
+            last_notified: (None, 0),
+            is_listening: false,
+        }
     }
 
     /// The delivery that the state machine has not applied yet.

@@ -99,7 +99,8 @@ impl Connections {
 
     pub(super) fn is_backing_off(&self, node: i32, now: Monotonic) -> bool {
         self.states.get(&node).is_some_and(|state| {
-            matches!(state, ConnectionState::BackingOff { .. }) && self.remaining_ms(*state, now) > 0
+            matches!(state, ConnectionState::BackingOff { .. })
+                && self.remaining_ms(*state, now) > 0
         })
     }
 
@@ -290,7 +291,11 @@ impl Replica {
     }
 
     /// The API-specific fields of a successful response.
-    fn check_body<T>(&mut self, response: Answer<T>, context: &mut Context<'_>) -> Result<T, EarlyExit> {
+    fn check_body<T>(
+        &mut self,
+        response: Answer<T>,
+        context: &mut Context<'_>,
+    ) -> Result<T, EarlyExit> {
         let PartitionAnswer { error, body, .. } = self.check_partition(response, context)?;
         if error.is_none() { Ok(body) } else { Err(EarlyExit::Handled(Connection::BackOff)) }
     }
@@ -350,7 +355,11 @@ impl Replica {
             let generation = self.quorum.generation();
             self.maybe_transition(leader_id, epoch, endpoints, context)?;
             let is_new = generation != self.quorum.generation();
-            return Err(EarlyExit::Handled(if is_new { Connection::Free } else { Connection::BackOff }));
+            return Err(EarlyExit::Handled(if is_new {
+                Connection::Free
+            } else {
+                Connection::BackOff
+            }));
         }
         if let Some(leader_id) = leader_id {
             let known_leader = self.leader_id();
@@ -364,7 +373,11 @@ impl Replica {
                 self.become_follower(epoch, leader_id, endpoints, context)?;
             }
             if known_leader.is_none() || found_endpoints {
-                return if error.is_none() { Ok(()) } else { Err(EarlyExit::Handled(Connection::Free)) };
+                return if error.is_none() {
+                    Ok(())
+                } else {
+                    Err(EarlyExit::Handled(Connection::Free))
+                };
             }
         }
         match error {
@@ -378,7 +391,12 @@ impl Replica {
     }
 
     /// Sends a request to a node, unless one is in flight or the connection backs off.
-    pub(super) fn send(&mut self, to: Node, request: Request, context: &Context<'_>) -> SendOutcome {
+    pub(super) fn send(
+        &mut self,
+        to: Node,
+        request: Request,
+        context: &Context<'_>,
+    ) -> SendOutcome {
         self.connections.send(to, request, &mut self.effects, context.now)
     }
 

@@ -74,7 +74,9 @@ impl Replica {
                 info!(epoch, "election started");
             }
             ReplicaRole::Resigned => info!(epoch, "leader resigned"),
-            _ if leader_id.is_some() && (previous.epoch(), previous.leader_id()) != (epoch, leader_id) => {
+            _ if leader_id.is_some()
+                && (previous.epoch(), previous.leader_id()) != (epoch, leader_id) =>
+            {
                 self.counters.leader_changes = self.counters.leader_changes.saturating_add(1);
                 info!(epoch, leader_id, "leader elected");
             }

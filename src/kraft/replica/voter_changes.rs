@@ -11,8 +11,8 @@ use crate::kraft::leader::Leader;
 use crate::kraft::log::{ControlRecord, LogVoters};
 use crate::kraft::message::{AddVoter, Node, RemoveVoter, Request, Response, UpdateVoter};
 use crate::kraft::voter_changes::{
-    ChangeError, ChangeHandler, Connection, CurrentLeader, EffectSink, ProbeOutcome, Receiver,
-    ReceiverRole, UpgradeError, UpgradeMode, LeaderView, admit_add, admit_remove, admit_update,
+    ChangeError, ChangeHandler, Connection, CurrentLeader, EffectSink, LeaderView, ProbeOutcome,
+    Receiver, ReceiverRole, UpgradeError, UpgradeMode, admit_add, admit_remove, admit_update,
 };
 use crate::kraft::voters::{Endpoint, KRaftVersion};
 use crate::random::Random;
@@ -189,7 +189,9 @@ impl Replica {
         now: Monotonic,
         handler: impl FnOnce(&mut ChangeHandler, &mut Leader, LogVoters<'_>, &mut ReplicaSink<'_>) -> T,
     ) -> Option<T> {
-        let Self { leader_state: Some(leader_state), quorum, control, effects, connections, .. } = self
+        let Self {
+            leader_state: Some(leader_state), quorum, control, effects, connections, ..
+        } = self
         else {
             return None;
         };
@@ -268,7 +270,9 @@ impl Replica {
 
     /// Drops the leader-only state, and fails the request of a change in progress.
     pub(super) fn end_leadership(&mut self, leader: &Leader, now: Monotonic) {
-        if let Some(LeaderOnlyState { mut accumulator, mut changes, mut probe }) = self.leader_state.take() {
+        if let Some(LeaderOnlyState { mut accumulator, mut changes, mut probe }) =
+            self.leader_state.take()
+        {
             let (effects, connections) = (&mut self.effects, &mut self.connections);
             let (accumulator, probe, has_failed) = (&mut accumulator, &mut probe, false);
             let mut sink =

@@ -256,7 +256,8 @@ impl Replica {
     /// The replica does not lead.
     pub fn schedule_append(&mut self, now: Monotonic) -> Result<(), ReplicaAppendError> {
         let epoch = self.quorum.epoch();
-        let leader_state = self.leader_state.as_mut().ok_or(ReplicaAppendError::NotLeader { epoch })?;
+        let leader_state =
+            self.leader_state.as_mut().ok_or(ReplicaAppendError::NotLeader { epoch })?;
         leader_state.accumulator.schedule();
         self.next_poll = Some(now);
         Ok(())
@@ -265,7 +266,9 @@ impl Replica {
     /// Writes the batches that are due. Returns the milliseconds until the next drain.
     pub(super) fn append_due_batches(&mut self, context: &mut Context<'_>) -> Result<i64, Fatal> {
         let now = context.now;
-        let Some(LeaderOnlyState { accumulator, .. }) = &mut self.leader_state else { return Ok(i64::MAX) };
+        let Some(LeaderOnlyState { accumulator, .. }) = &mut self.leader_state else {
+            return Ok(i64::MAX);
+        };
         if accumulator.drain_in_ms(now) > 0 {
             return Ok(accumulator.drain_in_ms(now));
         }
@@ -329,7 +332,8 @@ impl Replica {
     /// Reports that the log is durable up to `end_offset`, exclusive.
     pub fn flushed(&mut self, end_offset: i64, random: &mut dyn Random, now: Monotonic) {
         self.run(now, random, |replica, context| {
-            replica.flushed_offset = replica.flushed_offset.max(end_offset.min(replica.log.end_offset()));
+            replica.flushed_offset =
+                replica.flushed_offset.max(end_offset.min(replica.log.end_offset()));
             let flushed = replica.flushed_offset;
             if let Some(leader) = replica.leader_mut() {
                 // The high watermark does not move before the leader has written in its epoch.

@@ -96,10 +96,12 @@ pub fn admit_update(
 
 fn check_cluster(cluster_id: Option<&str>, receiver: &Receiver<'_>) -> Result<(), ChangeError> {
     match cluster_id {
-        Some(cluster_id) if cluster_id != receiver.cluster_id => Err(ChangeError::InconsistentClusterId {
-            expected: receiver.cluster_id.into(),
-            received: cluster_id.into(),
-        }),
+        Some(cluster_id) if cluster_id != receiver.cluster_id => {
+            Err(ChangeError::InconsistentClusterId {
+                expected: receiver.cluster_id.into(),
+                received: cluster_id.into(),
+            })
+        }
         _ => Ok(()),
     }
 }

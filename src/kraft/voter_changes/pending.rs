@@ -114,7 +114,10 @@ impl ActiveChange {
     /// written nothing yet and was requested by the affected replica itself, which will retry.
     const fn is_preemptible(&self) -> bool {
         let Stage::Probing(probed) = &self.stage else { return false };
-        matches!(probed, ProbedChange::Update(_) | ProbedChange::Add { acknowledge: Acknowledge::Appended, .. })
+        matches!(
+            probed,
+            ProbedChange::Update(_) | ProbedChange::Add { acknowledge: Acknowledge::Appended, .. }
+        )
     }
 }
 
@@ -381,7 +384,8 @@ impl ChangeHandler {
         sink: &mut impl EffectSink,
     ) {
         let Some(high_watermark) = leader.high_watermark() else { return };
-        if matches!(self.last_voters_record, LastVotersRecord::At(offset) if offset < high_watermark) {
+        if matches!(self.last_voters_record, LastVotersRecord::At(offset) if offset < high_watermark)
+        {
             self.last_voters_record = LastVotersRecord::Nothing;
             let is_writing = |pending: &ActiveChange| matches!(pending.stage, Stage::Writing(_));
             if self.pending.as_ref().is_some_and(is_writing) {

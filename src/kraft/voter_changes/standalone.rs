@@ -358,7 +358,9 @@ impl VoterChanges {
         let Self { config, is_shutting_down, changes, queue } = self;
         changes.expire(leader, now, queue);
         match admit_remove(remove, &config.receiver(leader, *is_shutting_down)) {
-            Ok(()) => changes.remove(request, &remove.voter, LeaderView { leader, log, now }, queue),
+            Ok(()) => {
+                changes.remove(request, &remove.voter, LeaderView { leader, log, now }, queue)
+            }
             Err(error) => queue.respond(request, Err(error), None),
         }
     }

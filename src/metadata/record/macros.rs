@@ -123,7 +123,7 @@ pub struct $name $(<$life>)? {
                     $($(if self.$tagged != default.$tagged {
                         let (field, mut result) = (stringify!($tagged), Ok(()));
                         $(require_version(version, $tagged_since, field)?;)?
-                        put_tag_with($tag, out, |out| result = self.$tagged.encode(field, out));
+                        put_tagged_field_with($tag, out, |out| result = self.$tagged.encode(field, out));
                         result?;
                     })*)?
                     Ok(())

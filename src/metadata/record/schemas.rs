@@ -4,7 +4,8 @@ use super::FieldError;
 use super::field::{Field, Secret};
 use super::macros::{elements, first, records};
 use crate::codec::{
-    Element, Encoding, List, Malformed, Reader, Text, TextTooLong, put_tag_with, put_uvarint,
+    Element, Encoding, List, Malformed, Reader, Text, TextTooLong, put_tagged_field_with,
+    put_uvarint,
 };
 use crate::log_directory::LogDirectoryId;
 use crate::topic::TopicId;

@@ -112,9 +112,13 @@ impl ControllerConnection {
         broker_epoch: i64,
     ) -> Result<Call<Result<ProducerIdBlock, ErrorCode>>, WireError> {
         let version = self.version::<AllocateProducerIdsRequest>(0..=0)?;
-        self.encode_call(version, &allocate_producer_ids(broker_id, broker_epoch), |preamble, bytes| {
-            Ok(allocated_producer_ids(&decode::<AllocateProducerIdsRequest>(preamble, bytes)?))
-        })
+        self.encode_call(
+            version,
+            &allocate_producer_ids(broker_id, broker_epoch),
+            |preamble, bytes| {
+                Ok(allocated_producer_ids(&decode::<AllocateProducerIdsRequest>(preamble, bytes)?))
+            },
+        )
     }
 
     /// Encodes a request of any other API that [`decode_response`](crate::wire::decode_response)
@@ -168,7 +172,10 @@ impl ControllerConnection {
     }
 }
 
-pub(super) fn decode<R: Request>(preamble: Preamble, bytes: &Bytes) -> Result<R::Response, WireError> {
+pub(super) fn decode<R: Request>(
+    preamble: Preamble,
+    bytes: &Bytes,
+) -> Result<R::Response, WireError> {
     let (header, body) = guard::check_controller_response(bytes, R::KEY, preamble.api_version)?
         .decode(
             bytes,

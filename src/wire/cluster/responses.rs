@@ -109,7 +109,8 @@ impl<'a> ClusterView<'a> {
                 .with_is_internal(is_internal(name));
             if let Some(found) = found.filter(|topic| topic.partition_count() > 0) {
                 let partitions = image.partitions(found.id());
-                topic.partitions = partitions.map(|it| self.partition_metadata(it, version)).collect();
+                topic.partitions =
+                    partitions.map(|it| self.partition_metadata(it, version)).collect();
             } else if requested.is_none() {
                 continue;
             } else {

@@ -241,7 +241,9 @@ pub(super) fn list_transactions(
         |code: ErrorCode| ListTransactionsResponse::default().with_error_code(code.code());
     let filters = ListFilters::new(&request);
     let compiled = match filters.pattern().map(context.compile_id_pattern) {
-        Some(None) => return Exchange::from_response(error_result(ErrorCode::InvalidRegularExpression)),
+        Some(None) => {
+            return Exchange::from_response(error_result(ErrorCode::InvalidRegularExpression));
+        }
         compiled => compiled.flatten(),
     };
     let (response, shared) = (filters.response([]), Arc::new((request, compiled)));
@@ -255,13 +257,18 @@ pub(super) fn list_transactions(
             Ok(filters.response(listed).transaction_states)
         })
     });
-    Exchange::from_calls(calls, move |replies, context| match concatenate::<ListedTransaction>(replies) {
-        Ok(mut listed) => {
-            listed.retain(|it| {
-                context.allows(Operation::Describe, Resource::TransactionalId(&it.transactional_id))
-            });
-            response.with_transaction_states(listed)
+    Exchange::from_calls(calls, move |replies, context| {
+        match concatenate::<ListedTransaction>(replies) {
+            Ok(mut listed) => {
+                listed.retain(|it| {
+                    context.allows(
+                        Operation::Describe,
+                        Resource::TransactionalId(&it.transactional_id),
+                    )
+                });
+                response.with_transaction_states(listed)
+            }
+            Err(code) => error_result(code),
         }
-        Err(code) => error_result(code),
     })
 }

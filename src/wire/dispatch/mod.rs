@@ -184,7 +184,9 @@ impl<R> Exchange<R> {
         call: impl Into<Call>,
         respond: impl FnOnce(Reply) -> T + Send + Sync + 'static,
     ) -> Self {
-        Self::from_calls([call], |mut replies, _| respond(replies.pop().unwrap_or_else(Reply::missing)))
+        Self::from_calls([call], |mut replies, _| {
+            respond(replies.pop().unwrap_or_else(Reply::missing))
+        })
     }
 
     fn from_response(response: impl Into<R> + Send + Sync + 'static) -> Self {

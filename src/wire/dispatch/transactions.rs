@@ -116,7 +116,9 @@ pub(super) fn add_partitions(
     let version = context.version();
     let is_broker = version >= BATCHED_VERSION;
     if is_broker && let Err(code) = context.authorize(Operation::ClusterAction, Resource::Cluster) {
-        return Exchange::from_response(AddPartitionsToTxnResponse::default().with_error_code(code.code()));
+        return Exchange::from_response(
+            AddPartitionsToTxnResponse::default().with_error_code(code.code()),
+        );
     }
     let authorize = |resource: Resource<'_>| {
         if is_broker { Ok(()) } else { context.authorize(Operation::Write, resource) }
@@ -176,7 +178,9 @@ pub(super) fn add_offsets(request: &AddOffsetsToTxnRequest, context: &Context<'_
     let call = with_add_offsets(request, &topic, context.group_partitions, |add| {
         TransactionCall::add_partitions(add, false, context.transaction_partitions)
     });
-    Exchange::from_call(call, move |reply| add_offsets_response(add_partitions_result(reply.0), version))
+    Exchange::from_call(call, move |reply| {
+        add_offsets_response(add_partitions_result(reply.0), version)
+    })
 }
 
 pub(super) fn end_txn(request: EndTxnRequest, context: &Context<'_>) -> Exchange {

@@ -12,7 +12,9 @@ use kafka_protocol::messages::{FetchRequest as Message, TopicName as WireName};
 use kafka_protocol::protocol::StrBytes;
 use uuid::Uuid;
 
-use super::versions::{REPLICA_STATE_VERSION, SESSIONS_VERSION, FLEXIBLE_VERSION, TOPIC_IDS_VERSION};
+use super::versions::{
+    FLEXIBLE_VERSION, REPLICA_STATE_VERSION, SESSIONS_VERSION, TOPIC_IDS_VERSION,
+};
 
 /// The properties of a fetch request's sender that the host supplies.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
@@ -29,7 +31,11 @@ pub struct FetchSender {
 /// The replica id is a top-level field up to version 14, and in `ReplicaState` from version 15 on
 /// (KIP-903).
 pub fn replica_id(message: &Message, version: i16) -> i32 {
-    if version >= REPLICA_STATE_VERSION { *message.replica_state.replica_id } else { *message.replica_id }
+    if version >= REPLICA_STATE_VERSION {
+        *message.replica_state.replica_id
+    } else {
+        *message.replica_id
+    }
 }
 
 /// Calls `call` with a borrowed view of a `Fetch` request that was decoded at `version`, 4 to 18.
@@ -197,7 +203,8 @@ impl RequestBuilder {
 
     fn partition(&self, request: PartitionRequest) -> fetch_request::FetchPartition {
         let params = request.params;
-        let last_fetched_epoch = params.last_fetched_epoch.filter(|_| self.version >= FLEXIBLE_VERSION);
+        let last_fetched_epoch =
+            params.last_fetched_epoch.filter(|_| self.version >= FLEXIBLE_VERSION);
         fetch_request::FetchPartition::default()
             .with_partition(request.partition)
             .with_current_leader_epoch(params.leader_epoch.unwrap_or(-1))

@@ -16,7 +16,10 @@ use kafka_protocol::messages::{FetchRequest, FetchResponse, TopicName as WireNam
 use kafka_protocol::protocol::StrBytes;
 use uuid::Uuid;
 
-use super::versions::{NODE_ENDPOINTS_VERSION, PREFERRED_REPLICA_VERSION, SESSIONS_VERSION, FLEXIBLE_VERSION, TOPIC_IDS_VERSION};
+use super::versions::{
+    FLEXIBLE_VERSION, NODE_ENDPOINTS_VERSION, PREFERRED_REPLICA_VERSION, SESSIONS_VERSION,
+    TOPIC_IDS_VERSION,
+};
 
 /// Builds a fetch response, partition by partition, in response order.
 ///
@@ -140,7 +143,9 @@ pub fn partition_result(
     let &FetchPartition { slot, partition, .. } = partition;
     let fetched = match fetched {
         Ok(fetched) => fetched,
-        Err(error) => return (PartitionRead::failed(slot, error), partition_error(partition, error)),
+        Err(error) => {
+            return (PartitionRead::failed(slot, error), partition_error(partition, error));
+        }
     };
     let mut read = PartitionRead::new(slot, fetched.high_watermark, fetched.log_start_offset)
         .with_records(fetched.records.len().try_into().unwrap_or(u32::MAX));

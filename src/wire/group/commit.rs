@@ -102,7 +102,11 @@ impl PendingCommit {
         image: &dyn MetadataImage,
         may_read: impl FnMut(&str) -> bool,
     ) -> Result<Self, OffsetCommitResponse> {
-        Self::with_lookup(request, version, topic_lookup(image, version >= TOPIC_IDS_VERSION, may_read))
+        Self::with_lookup(
+            request,
+            version,
+            topic_lookup(image, version >= TOPIC_IDS_VERSION, may_read),
+        )
     }
 
     fn with_lookup<'i>(
@@ -224,7 +228,11 @@ impl PendingTxnCommit {
         image: &dyn MetadataImage,
         may_read: impl FnMut(&str) -> bool,
     ) -> Result<Self, TxnOffsetCommitResponse> {
-        Self::with_lookup(request, version, topic_lookup(image, version >= TXN_TOPIC_IDS_VERSION, may_read))
+        Self::with_lookup(
+            request,
+            version,
+            topic_lookup(image, version >= TXN_TOPIC_IDS_VERSION, may_read),
+        )
     }
 
     fn with_lookup<'i>(
@@ -291,7 +299,9 @@ impl PendingTxnCommit {
     ) -> TxnOffsetCommitResponse {
         // The coordinator maps the errors of its own writes, but never sees verification errors.
         let result = result.map_err(|error| WriteFailure::Refused(error.code()).code());
-        txn_commit_response(self.topics, self.version, |position| partition_error(&result, position))
+        txn_commit_response(self.topics, self.version, |position| {
+            partition_error(&result, position)
+        })
     }
 }
 

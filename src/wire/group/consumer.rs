@@ -9,8 +9,8 @@ use kafka_protocol::messages::consumer_group_heartbeat_response::{Assignment, To
 use kafka_protocol::messages::{ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse};
 use kafka_protocol::protocol::StrBytes;
 
-use super::classic::GroupClient;
 use super::admin::not_found_message;
+use super::classic::GroupClient;
 use super::str_bytes;
 use crate::error_code::ErrorCode;
 use crate::group::{

@@ -131,14 +131,15 @@
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 
+mod admin;
 mod classic;
 mod commit;
 mod consumer;
 mod errors;
 mod fetch;
-mod admin;
 mod requested_topics;
 
+pub use admin::{deleted_groups, described_group, listed_group, named_groups, with_group_filter};
 pub(super) use classic::join_error_response;
 pub use classic::{
     GroupClient, heartbeat, heartbeat_response, join_group_response, leave_group_response,
@@ -150,6 +151,5 @@ pub use consumer::{
 };
 pub use errors::error_response;
 pub use fetch::{PendingFetch, offset_fetch_response};
-pub use admin::{deleted_groups, described_group, listed_group, named_groups, with_group_filter};
 
 use super::str_bytes;

@@ -198,7 +198,11 @@ impl Checker<'_, '_> {
 
     /// Validates a tagged fields section. Tags may come in any order, and the declared size of a
     /// known field is ignored.
-    fn tagged_fields(&mut self, name: &'static str, fields: &'static [Field]) -> Result<(), WireError> {
+    fn tagged_fields(
+        &mut self,
+        name: &'static str,
+        fields: &'static [Field],
+    ) -> Result<(), WireError> {
         let mut has_unknown = false;
         for _ in 0..tag_count(self.cursor, name)? {
             let offset = self.cursor.offset();

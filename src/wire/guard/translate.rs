@@ -73,7 +73,11 @@ impl<'a> Translator<'a> {
                 (true, false) => moved.extend(self.move_to_tag(field)?),
                 (false, true) => match field.extra {
                     Some(extra) => {
-                        insertions.push(Insertion { position: self.out.len(), kind: &field.kind, extra });
+                        insertions.push(Insertion {
+                            position: self.out.len(),
+                            kind: &field.kind,
+                            extra,
+                        });
                     }
                     // A topic name that the input version replaces with a topic id.
                     None => self.put_length(&field.kind, Some(0)),
@@ -108,7 +112,8 @@ impl<'a> Translator<'a> {
                 let string = self.string(name, kind)?;
                 let length = string.as_deref().map(str::len);
                 let is_short = !self.cursor.is_flexible() || matches!(kind, FieldKind::ShortString);
-                if let Some(length) = length.filter(|length| is_short && *length > MAX_SHORT_STRING) {
+                if let Some(length) = length.filter(|length| is_short && *length > MAX_SHORT_STRING)
+                {
                     return Err(WireError::TextTooLong { field: name, offset, length });
                 }
                 self.put_length(kind, length);
@@ -145,7 +150,8 @@ impl<'a> Translator<'a> {
     /// amplification bound, so each string counts against the budget for unknown tagged fields.
     fn move_to_tag(&mut self, field: &'static Field) -> Result<Option<(u32, Vec<u8>)>, WireError> {
         let value = if let FieldKind::String = field.kind {
-            let string = self.string(field.name, &field.kind)?.filter(|_| self.tag_budget.try_acquire());
+            let string =
+                self.string(field.name, &field.kind)?.filter(|_| self.tag_budget.try_acquire());
             string.map(|string| string.into_owned().into_bytes())
         } else {
             let value = self.capture(|this| this.value(field))?;

@@ -67,17 +67,17 @@ mod describe;
 mod end_quorum_epoch;
 mod fetch;
 mod fetch_snapshot;
-mod partition;
-mod outbound;
 mod inbound;
+mod outbound;
+mod partition;
 mod versions;
 mod vote;
 mod voters;
 
 pub use describe::describe_quorum_response;
 pub use fetch::log_batches;
-pub use outbound::{RequestSender, decode_answer, encode_request};
 pub use inbound::{Asked, Received, ReplyTo};
+pub use outbound::{RequestSender, decode_answer, encode_request};
 pub use versions::{
     PeerVersions, api_versions_response, served_versions, unsupported_api_versions,
 };

@@ -57,9 +57,8 @@ pub fn encode_request(
             let message = begin_quorum_epoch::request(begin, cluster_id);
             encoder_for(ApiKey::BeginQuorumEpoch, 0)?.encode(&message)
         }
-        Request::EndQuorumEpoch(end) => {
-            encoder_for(ApiKey::EndQuorumEpoch, 0)?.encode(&end_quorum_epoch::request(end, cluster_id))
-        }
+        Request::EndQuorumEpoch(end) => encoder_for(ApiKey::EndQuorumEpoch, 0)?
+            .encode(&end_quorum_epoch::request(end, cluster_id)),
         Request::Fetch(fetch) => {
             let encoder = encoder_for(ApiKey::Fetch, 0)?;
             encoder.encode(&fetch::request(fetch, cluster_id, encoder.version))
@@ -112,7 +111,9 @@ impl<'a> RequestEncoder<'a> {
     ) -> Result<Self, WireError> {
         let api_key = key as i16;
         match peer.version(api_key) {
-            Some(version) if version >= min_version => Ok(Self { key, version, sender, correlation_id }),
+            Some(version) if version >= min_version => {
+                Ok(Self { key, version, sender, correlation_id })
+            }
             common => {
                 let (first, last) = versions::sent_versions(key);
                 let (first, version) = (first.max(min_version), common.unwrap_or(-1));
@@ -192,7 +193,9 @@ pub fn decode_answer(
         ResponseKind::FetchSnapshot(response) => {
             Response::FetchSnapshot(fetch_snapshot::parse_response(&response))
         }
-        ResponseKind::AddRaftVoter(response) => Response::AddVoter(error_from_code(response.error_code)),
+        ResponseKind::AddRaftVoter(response) => {
+            Response::AddVoter(error_from_code(response.error_code))
+        }
         ResponseKind::RemoveRaftVoter(response) => {
             Response::RemoveVoter(error_from_code(response.error_code))
         }

@@ -1,8 +1,8 @@
 //! The quorum's APIs, their versions, and version negotiation between two nodes.
 
-use super::partition::error_from_code;
-use super::outbound::check_correlation;
 use super::inbound::ReplyTo;
+use super::outbound::check_correlation;
+use super::partition::error_from_code;
 use crate::error_code::ErrorCode;
 use crate::kraft::voters::SupportedVersions;
 use crate::wire::decode::decode_response_as;
@@ -85,7 +85,8 @@ pub fn api_versions_response(
     supported: SupportedVersions,
     version: i16,
 ) -> ApiVersionsResponse {
-    let has_feature = version >= LEVEL_ZERO_VERSION || version >= FEATURES_VERSION && supported.min() > 0;
+    let has_feature =
+        version >= LEVEL_ZERO_VERSION || version >= FEATURES_VERSION && supported.min() > 0;
     let feature = has_feature.then(|| {
         SupportedFeatureKey::default()
             .with_name(StrBytes::from_static_str(KRAFT_VERSION))

@@ -93,7 +93,8 @@ pub fn remove_voter_request(remove: &RemoveVoter<'_>) -> RemoveRaftVoterRequest 
 /// The `UpdateRaftVoter` request for this change.
 pub fn update_voter_request(update: &UpdateVoter<'_>) -> UpdateRaftVoterRequest {
     let levels = (update.min_version, update.max_version);
-    let message = update_voter_message(update.leader_epoch, update.voter, &update.endpoints, levels);
+    let message =
+        update_voter_message(update.leader_epoch, update.voter, &update.endpoints, levels);
     message.with_cluster_id(update.cluster_id.map(str_bytes))
 }
 

@@ -64,12 +64,13 @@ impl<W> AdmissionBatch<W> {
 
     /// Adds an admission. O(1).
     pub fn push(&mut self, transactional_id: &str, admission: &Admission, waiter: W) {
-        let pending = admission.with_request(transactional_id, |add, verify_only| PendingAdmission {
-            transactional_id: transactional_id.into(),
-            producer: add.producer,
-            partition: admission.partition().clone(),
-            verify_only,
-        });
+        let pending =
+            admission.with_request(transactional_id, |add, verify_only| PendingAdmission {
+                transactional_id: transactional_id.into(),
+                producer: add.producer,
+                partition: admission.partition().clone(),
+                verify_only,
+            });
         self.admissions.push((pending, waiter));
     }
 

@@ -79,19 +79,19 @@
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 
+mod admin;
 mod admissions;
 mod client;
-mod admin;
 mod markers;
 mod partitions;
 
+pub use admin::{ListFilters, transaction_state};
 pub use admissions::AdmissionBatch;
 pub use client::{
     add_offsets_response, allocate_producer_ids, allocate_producer_ids_response,
     allocated_producer_ids, end_transaction, end_transaction_response, init_producer_id,
     init_producer_id_response, with_add_offsets,
 };
-pub use admin::{ListFilters, transaction_state};
 pub use markers::{MarkerBatch, markers, markers_response};
 pub(super) use partitions::BATCHED_VERSION;
 pub use partitions::{

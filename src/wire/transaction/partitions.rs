@@ -231,7 +231,8 @@ impl AddPartitionsReply {
             { answer.topic_results.iter_mut() }.flat_map(|topic| &mut topic.results_by_partition);
         for (partition, result) in partitions.zip(results) {
             let error = result.err().unwrap_or(ErrorCode::None);
-            partition.partition_error_code = compatible_code(error, self.version, PRODUCER_FENCED_VERSION);
+            partition.partition_error_code =
+                compatible_code(error, self.version, PRODUCER_FENCED_VERSION);
         }
     }
 

@@ -286,7 +286,9 @@ impl OffsetStore {
     /// The keys of a group's pending offsets of a topic.
     fn pending_topic_keys(&self, group: u32, topic: u32) -> impl Iterator<Item = Key> {
         let key = |partition| Key { group, topic, partition };
-        self.pending_index.range((key(i32::MIN), i64::MIN)..=(key(i32::MAX), i64::MAX)).map(|&(key, _)| key)
+        self.pending_index
+            .range((key(i32::MIN), i64::MIN)..=(key(i32::MAX), i64::MAX))
+            .map(|&(key, _)| key)
     }
 
     pub(super) fn find_topic(&self, name: Text<'_>) -> Option<u32> {
@@ -528,7 +530,8 @@ impl OffsetStore {
         } else {
             self.pending.insert((producer_id, key), slot)
         };
-        let key_bytes = self.groups.get(key.group).map_or(0, |group| heap::long_key_bytes(&group.name));
+        let key_bytes =
+            self.groups.get(key.group).map_or(0, |group| heap::long_key_bytes(&group.name));
         match (before.is_some(), slot.is_vacant()) {
             (false, false) => {
                 self.bytes += key_bytes;

@@ -193,7 +193,10 @@ pub(in crate::wire::guard) const DESCRIBE_TOPIC_PARTITIONS: Message = Message {
         Field::new("response_partition_limit", INT32),
         Field::new(
             "cursor",
-            FieldKind::Option(&[Field::new("topic_name", String), Field::new("partition_index", INT32)]),
+            FieldKind::Option(&[
+                Field::new("topic_name", String),
+                Field::new("partition_index", INT32),
+            ]),
         ),
     ],
     ..request::<DescribeTopicPartitionsRequest>()

@@ -11,7 +11,8 @@ pub(in crate::wire::guard) const REQUESTS: &[Message] = &[HEARTBEAT, DESCRIBE, D
 
 const STRINGS: FieldKind = Array(&String);
 
-const KEY_VALUES: FieldKind = Array(&Struct(&[Field::new("key", String), Field::new("value", String)]));
+const KEY_VALUES: FieldKind =
+    Array(&Struct(&[Field::new("key", String), Field::new("value", String)]));
 
 const TOPICS: FieldKind = Array(&Struct(&[
     Field::new("name", String),

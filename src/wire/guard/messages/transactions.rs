@@ -3,7 +3,7 @@
 use crate::wire::fields::TRANSACTION_VERSION;
 use crate::wire::guard::schema::FieldKind::{Array, String, Struct};
 use crate::wire::guard::schema::{
-    BOOLEAN, Field, INT8, INT16, INT32, INT64, FieldKind, Message, request, response,
+    BOOLEAN, Field, FieldKind, INT8, INT16, INT32, INT64, Message, request, response,
 };
 use kafka_protocol::messages::{
     AddOffsetsToTxnRequest, AddPartitionsToTxnRequest, AllocateProducerIdsRequest,
