@@ -410,7 +410,7 @@ impl TopologyDriver {
                     ClassicJoin::Refused => return Some(response),
                     // The group has changed while the response waited for a commit.
                     ClassicJoin::Admitted => {
-                        join.with_request(|join| groups.join(request, join, env))
+                        join.with_request(|join| groups.join(request, join, env));
                     }
                     ClassicJoin::Pending(operation) => {
                         self.pending.insert(

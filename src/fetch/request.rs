@@ -292,7 +292,7 @@ impl<'t, P> ByTopic<'t, P> {
             partitions.push(partition);
             let end = partitions.len();
             match topics.last_mut() {
-                Some(last) if last.0 == id && last.1 == name => last.2 = end,
+                Some(topic) if topic.0 == id && topic.1 == name => topic.2 = end,
                 _ => topics.push((id, name, end)),
             }
         }

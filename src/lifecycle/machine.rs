@@ -180,7 +180,7 @@ impl BrokerLifecycle {
                 }
             }
             BrokerState::Recovery if !response.is_fenced => {
-                self.transition_to(BrokerState::Running)
+                self.transition_to(BrokerState::Running);
             }
             BrokerState::PendingControlledShutdown if response.should_shut_down => self.close(),
             BrokerState::PendingControlledShutdown if !self.has_shutdown_response => {

@@ -220,7 +220,7 @@ impl ReplicaManager {
             (ErrorCode::None, Some(diverging)) => {
                 match partition.log.truncation_offset(diverging) {
                     ..0 => {
-                        partition.mark_failed("the diverging epoch has a negative end offset", cx)
+                        partition.mark_failed("the diverging epoch has a negative end offset", cx);
                     }
                     end_offset => {
                         let operation = LogOperation::Truncate { end_offset };

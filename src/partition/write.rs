@@ -131,7 +131,7 @@ impl ReplicaManager {
             }
         }
         partition.track_changes(&mut self.cx.effects, |log, changes| {
-            log.append(last_offset + 1, changes)
+            log.append(last_offset + 1, changes);
         });
         self.finish_append(append, base_offset..last_offset + 1, now);
         Ok(())

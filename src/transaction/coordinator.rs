@@ -165,7 +165,7 @@ impl TransactionCoordinator {
         let has_deadline = |id, at| self.ids.get(id).is_some_and(|it| it.timeout_deadline == at);
         match self.deadlines.pop_expired(env.now) {
             Some(Timer::Timeout(id, at)) if has_deadline(id, at) => {
-                self.abort_if_timed_out(id, env)
+                self.abort_if_timed_out(id, env);
             }
             None | Some(Timer::Timeout(..)) => {}
             Some(Timer::Retry(completion)) => self.retry(completion, env),

@@ -4,8 +4,8 @@
 use crate::log::{AppendOutcome, Log, data, marker, snapshot_entries};
 use kafka_coordination::Timestamp;
 use kafka_coordination::producer::{
-    MarkerKind, MissingSnapshots, ProducerConfig, ProducerLoadError, ProducerStates, RebuildStep,
-    ReloadFrom, SnapshotEntry, snapshot_offset,
+    MarkerKind, MissingSnapshots, Origin, ProducerConfig, ProducerLoadError, ProducerStates,
+    ProducerVerdict, RebuildStep, ReloadFrom, SnapshotEntry, snapshot_offset,
 };
 
 const ACCEPTED: AppendOutcome = AppendOutcome::Accepted;
@@ -196,13 +196,19 @@ fn new_producers_are_accepted_after_a_snapshot_of_any_size() {
         current_txn_first_offset: -1,
     };
     for loaded in (4_090..=4_098).chain([0, 1, 1_124, 3_640, 8_191]) {
-        let (mut log, total) = (Log::unverified(), loaded + 4_096);
+        let mut states = ProducerStates::default();
+        let (total, now) = (loaded + 4_096, Timestamp::from_millis(0));
         let entries: Vec<_> = (0..loaded).map(entry).collect();
-        log.states.load_snapshot(loaded, entries, Timestamp::from_millis(0)).unwrap();
+        states.load_snapshot(loaded, entries, now).unwrap();
         for producer_id in loaded..total {
-            assert_eq!(log.client(&data(producer_id, 0, 0, 0, producer_id)), ACCEPTED);
+            let mut append = states.append(Origin::Client);
+            assert_eq!(
+                append.push(&data(producer_id, 0, 0, 0, producer_id)),
+                Ok(ProducerVerdict::New)
+            );
+            append.commit(now);
         }
-        assert!((0..total).all(|id| log.states.producer(id).is_some()), "{loaded} loaded");
+        assert!((0..total).all(|id| states.producer(id).is_some()), "{loaded} loaded");
     }
 }
 

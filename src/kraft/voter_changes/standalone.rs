@@ -359,7 +359,7 @@ impl VoterChanges {
         changes.expire(leader, now, queue);
         match admit_remove(remove, &config.receiver(leader, *is_shutting_down)) {
             Ok(()) => {
-                changes.remove(request, &remove.voter, LeaderView { leader, log, now }, queue)
+                changes.remove(request, &remove.voter, LeaderView { leader, log, now }, queue);
             }
             Err(error) => queue.respond(request, Err(error), None),
         }
