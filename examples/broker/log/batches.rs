@@ -137,7 +137,9 @@ impl Batches {
 
     /// Concatenates the single-batch pieces at the end into one piece, if there are at least two.
     pub(super) fn end_piece(&mut self) {
-        let first = self.pieces.partition_point(|piece| piece.at < self.packed_until);
+        // The pieces to merge are the last few, so a scan touches less memory than a search.
+        let packed = self.pieces.iter().rposition(|piece| piece.at < self.packed_until);
+        let first = packed.map_or(0, |last| last + 1);
         self.packed_until = self.end_at;
         if self.pieces.len() - first < 2 {
             return;
