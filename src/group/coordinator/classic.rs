@@ -7,7 +7,7 @@ use tracing::debug;
 use super::modern::ServedType;
 use super::output::{GroupOutput, GroupResponse};
 use super::rollback::{CommittedGroup, Undo};
-use super::table::{Group, Kind};
+use super::table::{Group, GroupTable, Kind};
 use super::{DeferredEvent, GroupCoordinator, GroupRuntime};
 use crate::error_code::ErrorCode;
 use crate::group::classic::{
@@ -52,6 +52,9 @@ impl ClassicRuntime for GroupRuntime {
             .any(|undo| matches!(undo, Undo::Group { key, .. } if *key == group))
     }
 }
+
+/// How a group is borrowed from the table.
+type GetMut = fn(&mut GroupTable, GroupKey) -> Option<&mut Group>;
 
 impl GroupCoordinator {
     /// `JoinGroup`: a client becomes a member, or joins the next generation of its group. The
@@ -187,7 +190,9 @@ impl GroupCoordinator {
         env: &mut GroupEnv<'_>,
     ) {
         let result = self.look_up(heartbeat.group_id).and_then(|lookup| match lookup {
-            GroupLookup::Classic(key) => self.classic(key, env)?.heartbeat(heartbeat),
+            GroupLookup::Classic(key) => {
+                self.classic_with(GroupTable::get_mut_for_timers, key, env)?.heartbeat(heartbeat)
+            }
             GroupLookup::Consumer(key) => self.handle_classic_heartbeat(key, heartbeat, env),
             GroupLookup::Other(_) => Err(ClassicGroupError::UnknownMember),
         });
@@ -261,19 +266,29 @@ impl GroupCoordinator {
         key: GroupKey,
         env: &GroupEnv<'_>,
     ) -> Result<ClassicGroupMut<'_>, ClassicGroupError> {
+        self.classic_with(GroupTable::get_mut, key, env)
+    }
+
+    fn classic_with(
+        &mut self,
+        get_mut: GetMut,
+        key: GroupKey,
+        env: &GroupEnv<'_>,
+    ) -> Result<ClassicGroupMut<'_>, ClassicGroupError> {
         let unknown = ClassicGroupError::UnknownMember;
         let serial = self.groups.get(key).ok_or(unknown)?.serial;
-        self.classic_incarnation(Incarnation { key, serial }, env).ok_or(unknown)
+        self.classic_incarnation(get_mut, Incarnation { key, serial }, env).ok_or(unknown)
     }
 
     /// Borrows this incarnation of a classic group, even if its creation was just rolled back.
     fn classic_incarnation(
         &mut self,
+        get_mut: GetMut,
         incarnation: Incarnation,
         env: &GroupEnv<'_>,
     ) -> Option<ClassicGroupMut<'_>> {
         let Incarnation { key, serial } = incarnation;
-        let live = self.groups.get_mut(key).filter(|group| group.serial == serial);
+        let live = get_mut(&mut self.groups, key).filter(|group| group.serial == serial);
         // Changes are rolled back newest first, so `rolled_back` is sorted by descending serial.
         let group = live.or_else(|| {
             let index = self.rolled_back.binary_search_by(|group| serial.cmp(&group.serial));
@@ -315,7 +330,9 @@ impl GroupCoordinator {
         result: Result<(), WriteFailure>,
         env: &GroupEnv<'_>,
     ) {
-        let Some(mut handle) = self.classic_incarnation(group, env) else { return };
+        let Some(mut handle) = self.classic_incarnation(GroupTable::get_mut, group, env) else {
+            return;
+        };
         let is_stable = handle.complete_event(event, result);
         self.stats.generations += u64::from(is_stable);
         self.defer_operation(None, env);

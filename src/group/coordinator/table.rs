@@ -169,6 +169,12 @@ impl GroupTable {
         self.groups.get_mut(key.0)
     }
 
+    /// Like `get_mut`, for a caller that changes only timers. The totals do not count those, so
+    /// this saves recounting two groups.
+    pub(super) fn get_mut_for_timers(&mut self, key: GroupKey) -> Option<&mut Group> {
+        self.groups.get_mut(key.0)
+    }
+
     pub(super) fn find(&self, id: &str) -> Option<(GroupKey, &Group)> {
         self.key(id).and_then(|key| Some((key, self.get(key)?)))
     }
