@@ -109,7 +109,7 @@ pub struct Subscription<'a> {
     pub user_data: Option<&'a [u8]>,
     /// The partitions that the consumer owns, from version 1. A topic may occur more than once.
     pub owned: List<'a, TopicPartitions<'a>>,
-    /// The generation in which it was assigned the owned partitions, from version 2; -1 if unknown.
+    /// The generation in which the owned partitions were assigned, from version 2; -1 if unknown.
     pub generation: i32,
     /// The consumer's rack, from version 3. An empty string means no rack.
     pub rack_id: Option<Text<'a>>,

@@ -10,9 +10,9 @@ use core::mem;
 /// The partitions that the next lag check visits, and its deadline.
 ///
 /// Checks run at fixed intervals, not at each follower's exact deadline. While the ISR is smaller
-/// than `min.insync.replicas`, the high watermark does not advance, and a follower joins the ISR as
-/// soon as it reaches that offset, even if it is out of sync (KAFKA-19996). With exact deadlines,
-/// the follower would join and leave the ISR as fast as the controller responds.
+/// than `min.insync.replicas`, the high watermark does not advance. A follower that reaches the
+/// high watermark then joins the ISR, even if it is out of sync (KAFKA-19996). With exact
+/// deadlines, it would join and leave the ISR as fast as the controller responds.
 #[derive(Debug)]
 pub(super) struct LagCheck {
     start_time: Monotonic,

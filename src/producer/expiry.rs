@@ -25,10 +25,10 @@ impl ProducerStates {
     #[doc(alias = "removeExpiredProducers")]
     pub fn expire(&mut self, now: Timestamp) -> usize {
         self.verifications.expire(self.config.expiration_ms, now);
-        let Some(last) = self.expiry_cutoff(now) else {
+        let Some(cutoff) = self.expiry_cutoff(now) else {
             return 0;
         };
-        let is_expired = |timestamp| timestamp <= last;
+        let is_expired = |timestamp| timestamp <= cutoff;
         let expired = self.table.count_where(is_expired);
         if expired > 0 {
             debug!(count = expired, "producers expired");
@@ -48,8 +48,8 @@ impl ProducerStates {
     /// were returned.
     ///
     /// Hosts that store producers delete the stored entry of each returned id. Call this method
-    /// after each commit, expiration and truncation, but not between the write of an append and its
-    /// commit. Nothing is returned unless
+    /// after an append is committed, and after an expiration or truncation. Do not call it while an
+    /// append is written but not committed. Nothing is returned unless
     /// [`ProducerConfig::with_forgotten_named`](super::ProducerConfig::with_forgotten_named) is
     /// set.
     pub fn next_forgotten(&mut self) -> Option<i64> {
@@ -63,8 +63,8 @@ impl ProducerStates {
 
     /// The highest timestamp that has expired; `None` if the subtraction underflows.
     pub(super) fn expiry_cutoff(&self, now: Timestamp) -> Option<i64> {
-        let last = now.as_millis().checked_sub(self.config.expiration_ms)?;
-        Some(last.min(NEVER_EXPIRES - 1))
+        let cutoff = now.as_millis().checked_sub(self.config.expiration_ms)?;
+        Some(cutoff.min(NEVER_EXPIRES - 1))
     }
 
     /// The number of producers over the limit after `new` producers are added.
@@ -73,7 +73,7 @@ impl ProducerStates {
         (self.table.len() + new).saturating_sub(self.config.producers_max as usize)
     }
 
-    /// Evicts at least enough producers to fit `new` more, unless too few producers can be evicted.
+    /// Evicts producers to make room for `new` more. A producer with an open transaction stays.
     /// Amortised O(log n) per producer, however many transactions are open.
     pub(super) fn evict_for(&mut self, new: usize) {
         let excess = self.excess(new);

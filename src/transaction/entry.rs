@@ -132,7 +132,7 @@ impl ProducerKey {
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[allow(
     clippy::exhaustive_structs,
-    reason = "the fields of TransactionLogValue, and one beside them"
+    reason = "the fields of TransactionLogValue, plus the last producer epoch"
 )]
 pub struct TransactionValues {
     /// The producer id.
@@ -197,8 +197,8 @@ impl TransactionValues {
     /// When the open transaction has to be aborted: one millisecond after its timeout. `None` if no
     /// transaction is open, or it has no timeout.
     pub(super) fn timeout_at(&self) -> Option<Timestamp> {
-        let has_limit = self.state == TransactionState::Ongoing && self.timeout_ms != NO_TIMEOUT;
-        has_limit.then(|| self.started.saturating_add(i64::from(self.timeout_ms) + 1))
+        let can_time_out = self.state == TransactionState::Ongoing && self.timeout_ms != NO_TIMEOUT;
+        can_time_out.then(|| self.started.saturating_add(i64::from(self.timeout_ms) + 1))
     }
 }
 
@@ -319,7 +319,7 @@ pub(super) fn is_same_topic(one: &TopicName, other: &TopicName) -> bool {
 
 /// What a change does to the partitions.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[allow(clippy::exhaustive_enums, reason = "all that the rules do")]
+#[allow(clippy::exhaustive_enums, reason = "a transition keeps, clears or adds partitions")]
 pub enum PartitionChange {
     /// The partitions stay as they are.
     #[default]

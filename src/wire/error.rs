@@ -41,7 +41,7 @@ pub enum WireError {
         /// The number of bytes remaining.
         remaining: usize,
     },
-    /// A length or count is below -1 where null is not allowed.
+    /// A non-nullable field has a length or count below -1.
     #[error("{field} at byte {offset} has the length {length}")]
     NegativeLength {
         /// The field name.
@@ -107,7 +107,7 @@ pub enum WireError {
     },
     /// No longer returned.
     #[doc(hidden)]
-    #[deprecated(note = "tagged fields are taken in any order")]
+    #[deprecated(note = "tagged fields are accepted in any order")]
     #[error("tag {tag} of {field} at byte {offset} follows tag {previous}")]
     TagOrder { field: &'static str, offset: usize, tag: u32, previous: u32 },
     /// No longer returned.
@@ -117,7 +117,7 @@ pub enum WireError {
     TagSize { field: &'static str, offset: usize, size: usize, used: usize },
     /// No longer returned.
     #[doc(hidden)]
-    #[deprecated(note = "bytes behind the end of a message are left unread")]
+    #[deprecated(note = "trailing bytes are ignored")]
     #[error("{count} bytes follow the end of the message at byte {offset}")]
     TrailingBytes { offset: usize, count: usize },
     /// The response belongs to another request.

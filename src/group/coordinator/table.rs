@@ -59,7 +59,7 @@ impl Totals {
         };
         update(&mut self.usage.groups, 1);
         update(&mut self.usage.members, members + pending);
-        // A member has up to three records.
+        // A member has up to three records, and each key repeats the group id.
         let keys = 3 * members * heap::long_key_bytes(group.id.as_bytes());
         update(&mut self.usage.bytes, group.heap_size() + keys);
         update(&mut self.non_empty_groups, usize::from(members > 0));
@@ -251,7 +251,7 @@ impl UnsupportedType {
 /// What a record describes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum RecordScope {
-    /// The topology, partitions or assignment epoch of a group. The key has no member id.
+    /// A group-level record, such as the topology or the target assignment metadata.
     Group,
     /// A member's metadata.
     Member,

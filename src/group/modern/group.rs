@@ -169,6 +169,7 @@ impl<K: GroupType> Member<K> {
 pub(in crate::group) struct ModernGroup<K: GroupType> {
     /// The group epoch and metadata hash, set by a [record](GroupType::Record) of the group type.
     pub(in crate::group) metadata: GroupMetadata,
+    /// The state that is specific to consumer groups or to streams groups.
     pub(in crate::group) specific: K,
     /// When the last member left, or when the group was loaded empty. Not persisted.
     pub(in crate::group) empty_since: Option<Timestamp>,

@@ -207,7 +207,7 @@ pub enum NodeConfigError {
         /// The listener.
         listener: ListenerName,
     },
-    /// A broker-only node cannot become a voter.
+    /// `controller.quorum.auto.join.enable` is set on a broker-only node.
     #[error("controller.quorum.auto.join.enable is set, but the node is no controller")]
     BrokerJoins,
     /// A controller listener name is not in `listeners`. The names there are upper-cased, so a name
