@@ -58,7 +58,8 @@ impl ClassicGroupMut<'_> {
     ///
     /// Deviation: after a downgrade, a member may send the protocol name that it received from the
     /// consumer group. It gets `REBALANCE_IN_PROGRESS`, where Kafka responds with a fatal error
-    /// (KAFKA-21858).
+    /// (KAFKA-21858). So does a static member that joined a generation which a failover has lost,
+    /// if the group has reused that generation id without the member.
     fn check_protocol(
         &self,
         key: MemberKey,
@@ -76,7 +77,8 @@ impl ClassicGroupMut<'_> {
         }
         let member = group.members.member(key).zip(sync.protocol);
         let is_listed = member.is_some_and(|(member, name)| member.metadata(name).is_some());
-        if group.downgrade.is_some_and(|it| is_listed || it.is_loaded) {
+        let has_not_joined = member.is_some_and(|(it, _)| it.is_loaded && it.is_sync_pending());
+        if has_not_joined || group.downgrade.is_some_and(|it| is_listed || it.is_loaded) {
             return Err(ClassicGroupError::Rebalancing);
         }
         Err(ClassicGroupError::Protocols)

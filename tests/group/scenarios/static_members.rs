@@ -217,3 +217,29 @@ fn a_removed_consumer_finds_no_group_after_a_downgrade_that_another_member_cause
         .consumer_heartbeat(&ConsumerHeartbeat { member_epoch: 2, ..joining("expired", &["a"]) });
     assert_eq!(responses, [GroupAnswer::ConsumerHeartbeat(Err(ConsumerGroupError::NoGroup))]);
 }
+
+#[test]
+fn a_sync_for_a_generation_that_a_failover_has_lost_leads_to_a_rejoin() {
+    let mut host = Host::new(GroupConfig::default());
+    let [mut slow, mut other] = ["i", "j"].map(|it| Client::new(it, &["a"]));
+    (slow.protocols, other.protocols) = (&["range", "sticky"], &["range", "sticky"]);
+    form_stable_group(&mut host, [&mut other, &mut slow], HALVES);
+
+    // The second generation selects another protocol, and is never written.
+    let mut stale = other.clone();
+    other.protocols = &["sticky"];
+    other.join(&mut host);
+    slow.join(&mut host);
+    assert_eq!(slow.protocol.as_deref(), Some("sticky"));
+    host.reload();
+
+    stale.join(&mut host);
+    let responses = host.call(|groups, env| groups.inspect().end_phase(GROUP, env));
+    stale.receive_own(&responses);
+    assert_eq!(stale.protocol.as_deref(), Some("range"));
+    assert_eq!(slow.sync(&mut host, &[]), Err(ClassicGroupError::Rebalancing));
+
+    // A member that did join this generation gets Kafka's error.
+    stale.protocol = Some("sticky".into());
+    assert_eq!(stale.sync(&mut host, &[]), Err(ClassicGroupError::Protocols));
+}

@@ -563,6 +563,11 @@ impl World {
         let mut old = replayed(&self.config, compacted(&self.log, choice, true));
         compare(&groups(&mut old, &self.image), &logged, &BTreeSet::new(), "its old log");
         self.uncertain.clear();
+        // GM-17 cannot hold for a client that its group has begun a generation without: the record
+        // does not show who joined, so its protocol looks like that of a faulty client.
+        for client in self.clients.iter_mut().filter(|client| client.is_zombie) {
+            client.protocol = None;
+        }
         // A second lost response is known to the former coordinator only.
         for client in self.clients.iter_mut().filter(|client| client.sends_full_heartbeat) {
             client.is_zombie |= client.rebalance_protocol == RebalanceProtocol::Consumer;
