@@ -36,6 +36,11 @@ pub(crate) fn member_id(group: usize, member: usize) -> String {
     format!("consumer-{member:04}-0a1b2c3d-4e5f-4a6b-8c7d-{group:012}")
 }
 
+/// The default limits are too low for a million groups.
+fn config() -> GroupConfig {
+    GroupConfig::default().with_members_max(usize::MAX).with_bytes_max(usize::MAX)
+}
+
 /// A coordinator whose log commits every write immediately.
 pub(crate) struct Host {
     groups: GroupCoordinator,
@@ -47,7 +52,7 @@ pub(crate) struct Host {
 impl Host {
     /// `small` groups of one member, followed by the large groups.
     fn new(small: usize) -> Self {
-        let mut groups = GroupCoordinator::new(GroupConfig::default());
+        let mut groups = GroupCoordinator::new(config());
         let (mut key, mut value) = (Vec::new(), Vec::new());
         for group in 0..small + LARGE_GROUPS {
             let members = if group < small { 1 } else { MEMBERS };
@@ -85,7 +90,7 @@ impl Host {
 
     /// Creates a coordinator without groups.
     pub(crate) fn empty(image: ClusterImage) -> Self {
-        Self::of(GroupCoordinator::new(GroupConfig::default()), image)
+        Self::of(GroupCoordinator::new(config()), image)
     }
 
     /// Wraps a coordinator that has replayed its log, and finishes the load.
@@ -142,7 +147,7 @@ impl Host {
         let heartbeat = Heartbeat { group_id, member_id, instance_id: None, generation: 1 };
         self.call(
             |groups, env| groups.heartbeat(RequestId(1), &heartbeat, env),
-            |response| _ = black_box(response),
+            |response| assert!(matches!(black_box(response), GroupAnswer::Heartbeat(Ok(())))),
         );
     }
 

@@ -101,7 +101,7 @@ struct Log {
 
 impl Log {
     fn new() -> Self {
-        let mut offsets = Offsets::new(OffsetsConfig::default());
+        let mut offsets = Offsets::new(OffsetsConfig::default().with_bytes_max(usize::MAX));
         offsets.loaded();
         Self { offsets, end: 0 }
     }
@@ -109,6 +109,7 @@ impl Log {
     fn commit(&mut self, group_id: &str, parts: &[OffsetToCommit<'_>]) {
         let caller = Caller { version: 9, member_id: "", instance_id: None, epoch: -1 };
         let commit = CommitOffsets { group_id, caller, retention_ms: None, offsets: parts };
+        let start = self.end;
         self.offsets.commit(RequestId(1), &commit, None, NOW, TIME);
         while let Some(effect) = self.offsets.poll_effect() {
             if let OffsetsEffect::Append(write) = effect {
@@ -118,6 +119,7 @@ impl Log {
                 black_box(write);
             }
         }
+        assert!(self.end > start, "the commit is within the limits");
     }
 }
 
