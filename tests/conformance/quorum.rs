@@ -3,8 +3,10 @@
 
 use crate::fields::{Fields, same};
 use crate::pins;
+#[cfg(feature = "std")]
+use kafka_coordination::kraft::voters::DirectoryId;
 use kafka_coordination::kraft::voters::{
-    DirectoryId, Endpoint, Endpoints, ReplicaKey, SupportedVersions, VoterNode, VoterSet,
+    Endpoint, Endpoints, ReplicaKey, SupportedVersions, VoterNode, VoterSet,
 };
 use serde_json::{Value, json};
 

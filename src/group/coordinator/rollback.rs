@@ -92,7 +92,7 @@ impl GroupCoordinator {
     }
 
     /// Rolls back a write that the log has refused, and all later writes. O(changes log changes),
-    /// and O(members) for a group that is restored as a whole or has members of both protocols.
+    /// and O(members) for a group that is restored as a whole, or a consumer group with classic members.
     pub(super) fn roll_back_write(
         &mut self,
         write: GroupWriteId,

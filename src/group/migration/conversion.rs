@@ -8,7 +8,7 @@ use bytes::Bytes;
 use tracing::info;
 
 use super::embedded::{assignment_bytes, known_partitions, member_metadata};
-use crate::codec::SHORT_STRING_MAX;
+use crate::codec::check_short_string;
 use crate::error_code::ErrorCode;
 use crate::group::classic::{
     ClassicGroup, ClassicGroupState, Downgrade, Member, rebalance_timeout,
@@ -83,8 +83,6 @@ impl Upgrade {
         if !matches!(config.migration, MigrationPolicy::Bidirectional | MigrationPolicy::Upgrade)
             || !classic.has_protocol_type(CONSUMER)
             || classic.members.len() > config.modern.max_size
-            // Only a corrupt log has a member id that does not fit into a key.
-            || classic.members.iter().any(|(_, slot, _)| slot.id.len() > SHORT_STRING_MAX)
         {
             return Err(refused);
         }
@@ -175,6 +173,8 @@ fn convert(group: &ClassicGroup, image: &dyn MetadataImage) -> Option<(Vec<NewMe
     sort_by_key(&mut slots, |&(_, slot, _)| &slot.id);
     let mut claimed = Vec::new();
     let members = slots.into_iter().enumerate().map(|(index, (_, slot, member))| {
+        // Only a corrupt log has a member id that does not fit into a key.
+        check_short_string(slot.id.as_bytes(), "member id").ok()?;
         let first = member.protocols.first().map(|protocol| &protocol.metadata);
         let subscription = Subscription::decode(member.metadata(protocol).or(first)?).ok()?;
         let classic = ClassicMetadata {
