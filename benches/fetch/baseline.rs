@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use std::hash::BuildHasher;
 use std::hint::black_box;
 
-/// A cached partition. With the links of the session's order it needs 64 bytes.
+/// A cached partition. It takes 64 bytes, including the links of the session's partition list.
 #[derive(Clone, Copy)]
 #[allow(dead_code, reason = "what an entry has to hold is part of the baseline")]
 struct Entry {
@@ -39,7 +39,7 @@ struct ReadResult {
     is_included: bool,
 }
 
-/// One session of which every partition is visited.
+/// A fetch session in which every fetch visits all partitions.
 pub(crate) struct Baseline {
     ids: Vec<TopicId>,
     entries: Vec<Entry>,
@@ -202,7 +202,7 @@ impl Baseline {
     }
 }
 
-/// One session of which only the changed partitions are visited.
+/// A fetch session in which a fetch visits only the changed partitions.
 pub(crate) struct Changed(Baseline);
 
 impl Changed {
@@ -298,7 +298,7 @@ fn hash_of(id: i32) -> u64 {
     FixedState::with_seed(SEED).hash_one(id)
 }
 
-/// Sessions of ten partitions in two ordered maps.
+/// Sessions of ten partitions each, ordered for eviction by last use and by size.
 pub(crate) struct Sessions {
     by_use: BTreeMap<(i64, i32), u32>,
     by_size: BTreeMap<(bool, u32, i32), u32>,

@@ -55,7 +55,7 @@ pub(crate) fn bench(criterion: &mut Criterion) {
     }
 }
 
-/// Nothing changed, and change tracking is on.
+/// No partition has changed, and change tracking is on.
 fn idle_by_changes(criterion: &mut Criterion, partitions: usize) {
     let mut host = Host::new(partitions, ChangeTracking::On);
     let mut baseline = Changed::new(partitions);
@@ -98,7 +98,7 @@ fn changed(criterion: &mut Criterion, partitions: usize, percent: usize) {
     );
 }
 
-/// How the host identifies the partitions that it has read.
+/// How the host (the embedding broker) identifies the partitions that it has read.
 #[derive(Clone, Copy)]
 enum ReadKey {
     BySlot,
@@ -148,7 +148,7 @@ fn advance(logs: &mut [Log], step: usize, watermark: i64) {
     }
 }
 
-/// A full fetch closes the session and creates the next.
+/// A full fetch closes the session and creates a new one.
 fn created(criterion: &mut Criterion, partitions: usize) {
     let mut host = Host::new(partitions, ChangeTracking::Off);
     let mut baseline = Baseline::new(partitions);
@@ -171,7 +171,8 @@ fn marked(criterion: &mut Criterion, partitions: usize) {
     );
 }
 
-/// The cache is full, so the least recently used session is evicted. Each has ten partitions.
+/// The cache is full, so a new session evicts the least recently used one. Each session has ten
+/// partitions.
 fn created_with_eviction(criterion: &mut Criterion, sessions: usize) {
     let mut many = ManySessions::new(sessions);
     let mut baseline = Sessions::new(sessions);

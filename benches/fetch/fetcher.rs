@@ -1,10 +1,12 @@
-//! The fetcher's side: building one request, from the first partition to the plan.
+//! The fetcher's side: building one request, from adding the first partition to the list of
+//! partitions to send.
 //!
 //! *Repeated* is the workload of Kafka's `FetchSessionBenchmark`: the updated partitions are moved
 //! to the end of the list once, and every build gets that same list. *Changing* advances the fetch
 //! offsets of that percentage of the partitions on every build.
 //!
-//! Baseline: for each partition a lookup in a plain hash table, a comparison and a mark.
+//! Baseline: for each partition a lookup in a plain hash table, a comparison of the fetch
+//! parameters, and a store of the round number.
 
 use crate::ratio::paired;
 use criterion::Criterion;

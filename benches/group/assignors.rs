@@ -34,7 +34,7 @@ fn assign(criterion: &mut Criterion, name: &str, members: usize, subscriptions: 
     };
     let specs: Vec<TopicSpec> = (0..topics).map(spec).collect();
     let all: Vec<u32> = (0..topics).collect();
-    // Every other member does not subscribe to the first topic.
+    // Every second member does not subscribe to the first topic.
     let most = if subscriptions == Subscriptions::Mixed { &all[1..] } else { &all };
     let ids: Vec<String> = (0..members).map(|member| format!("member-{member:05}")).collect();
     let new = |(index, id): (usize, _)| MemberSpec {

@@ -1,7 +1,7 @@
 //! A metadata delta that changes ten topics, out of up to 100,000 topics with 10,000 subscribed
 //! groups; and a change of a broker's rack.
 //!
-//! Baseline: ten lookups of names in a table, and a mark on each topic and on each of its groups.
+//! Baseline: ten lookups of topic names in a table, and a change stamp on each topic and its group.
 
 use criterion::Criterion;
 use foldhash::fast::FixedState;
@@ -55,7 +55,7 @@ fn changed_topics(criterion: &mut Criterion, topics: u32) {
     };
     paired(criterion, &format!("change/10 topics/{topics}"), baseline, case);
 
-    // Each broker has replicas of three in 300 topics. The broker that changes has none.
+    // The broker whose rack changes has no replica of any topic.
     hashes(&mut subscriptions);
     let words = vec![1_u64 << 7; topics as usize];
     let baseline =

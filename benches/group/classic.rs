@@ -1,4 +1,5 @@
-//! Heartbeats of classic members, and rebalances of a group of 100, among few groups and many.
+//! Heartbeats of classic members, and rebalances of a group of 100 members, in coordinators with
+//! 1,000 to 1,000,000 groups.
 //!
 //! Baseline: the same lookups, stores, lists and records on plain tables.
 
@@ -45,7 +46,7 @@ pub(crate) struct Host {
 }
 
 impl Host {
-    /// `small` groups of one member, followed by the large groups.
+    /// Creates `small` groups of one member, followed by the large groups.
     fn new(small: usize) -> Self {
         let mut groups = GroupCoordinator::new(GroupConfig::default());
         let (mut key, mut value) = (Vec::new(), Vec::new());

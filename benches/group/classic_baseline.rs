@@ -40,7 +40,7 @@ pub(crate) struct Baseline {
 }
 
 impl Baseline {
-    /// `small` groups of one member, followed by the large groups.
+    /// Creates `small` groups of one member, followed by `large` groups of `members` members.
     pub(crate) fn new(small: usize, large: usize, members: usize, protocols: [&str; 2]) -> Self {
         let groups = (0..small + large).map(|group| {
             let count = if group < small { 1 } else { members };
@@ -71,7 +71,7 @@ impl Baseline {
         black_box(self.heartbeats.pop_front());
     }
 
-    /// All members join with these protocols, and sync.
+    /// Runs a rebalance: all members join with these protocols, and then sync.
     pub(crate) fn rebalance(
         &mut self,
         group_id: &str,

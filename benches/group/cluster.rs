@@ -14,7 +14,7 @@ pub(crate) fn id(topic: u32) -> TopicId {
     TopicId::from_u128(0x0102_0304_0506_0708_0000_0000_0000_0000 + u128::from(topic) + 1)
 }
 
-/// The replicas of a partition, each in another rack, placed as Kafka places them: leaders
+/// The replicas of a partition, each in a different rack, placed as Kafka places them: leaders
 /// round-robin, and followers with a shift that grows with each round.
 pub(crate) fn replicas(partition: i32, brokers: i32) -> [i32; 3] {
     let racks = brokers / 3;

@@ -1,5 +1,5 @@
-//! Heartbeats of the consumer protocol that change nothing, and commits of members, among few
-//! groups and many.
+//! Heartbeats of the consumer protocol that change nothing, and offset commits of members, in
+//! coordinators with 1,000 to 1,000,000 groups.
 //!
 //! Baseline of a heartbeat: lookups of the group and the member, a comparison of the client id and
 //! host, and a store of the session deadline. Baseline of a commit: the same lookups, a comparison

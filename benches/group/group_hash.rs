@@ -1,5 +1,5 @@
-//! The metadata hash of a group: cached, and after one of its topics has changed; and a heartbeat
-//! that does not need it.
+//! The metadata hash of a group: cached, and after one of its topics has changed. Also the check
+//! that a heartbeat makes when no metadata refresh is due.
 //!
 //! Baseline: eight bytes per topic, hashed once. For a repeated subscription, a lookup of each name
 //! in a table.

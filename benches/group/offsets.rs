@@ -1,5 +1,5 @@
-//! Offset commits and fetches, among few groups and among a million. Most groups have an offset for
-//! one partition, and some for 100.
+//! Offset commits and fetches, with 1,000 to 1,000,000 groups. Most groups have an offset for one
+//! partition, and some for 100.
 //!
 //! Baseline: lookups by group id and topic name, a value stored for each partition in a plain list,
 //! and the bytes of its record. The first record of a topic is encoded. The others are copies,
@@ -47,7 +47,8 @@ fn offsets(criterion: &mut Criterion, groups: usize) {
     }
     for count in [1, 10, 100] {
         let used = if count == 1 { groups } else { MULTI_PARTITION_GROUPS };
-        // Far apart, so that a lookup does not bring the next group into the CPU cache.
+        // Consecutive groups are far apart, so that a lookup does not bring the next group into the
+        // CPU cache.
         let (mut one, mut other) = (0, 0);
         let next = |at: &mut usize| {
             *at = (*at + 7_919) % used;
@@ -167,7 +168,7 @@ impl Commits {
                     first.end = records.len();
                 } else {
                     records.extend_from_within(first.clone());
-                    // The partition at the end of the key, and the value.
+                    // The last 46 bytes: the partition index at the end of the key, and the value.
                     let last: &mut [u8; 46] = records.last_chunk_mut().expect("it was copied");
                     last[..4].copy_from_slice(&part.partition.to_be_bytes());
                     last[6..14].copy_from_slice(&value.offset.to_be_bytes());

@@ -1,4 +1,4 @@
-//! Heartbeats that change nothing, in a stable streams group of few members and of many.
+//! Heartbeats that change nothing, in a stable streams group of 10 or 500 members.
 //!
 //! Baseline: the same as for a [consumer group heartbeat](crate::consumer).
 

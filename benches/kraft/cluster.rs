@@ -36,7 +36,8 @@ impl Random for ConstantRandom {
 /// The size of a memory page.
 const PAGE: usize = 4_096;
 
-/// Bytes that start in the middle of a page: copying between equal page offsets is slow.
+/// Returns a record value that starts in the middle of a page: copying between equal page offsets
+/// is slow.
 pub(crate) fn value(size: usize) -> Bytes {
     let buffer = Bytes::from(vec![7; size + 2 * PAGE]);
     let start = buffer.as_ptr().align_offset(PAGE) + PAGE / 2;

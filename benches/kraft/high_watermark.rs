@@ -1,4 +1,5 @@
-//! A follower's fetch, which moves the high watermark: followers fetch the end of the log in turn.
+//! A follower's fetch that advances the high watermark. The followers fetch at the log end offset,
+//! round-robin.
 //!
 //! Baseline: stores the offset, insertion-sorts a copy of all offsets, and compares the median with
 //! the high watermark.

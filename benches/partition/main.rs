@@ -45,7 +45,8 @@ fn main() {
     criterion.final_summary();
 }
 
-/// Each fetch goes to another partition. The baseline is the minimum of a row of three offsets.
+/// Benchmarks high watermark updates. Each fetch is for a different partition. The baseline takes
+/// the minimum of three log end offsets.
 fn high_watermark(criterion: &mut Criterion, size: i32) {
     const END: i64 = 1 << 40;
     let (mut manager, keys) = broker(1, size);
@@ -100,7 +101,7 @@ fn leader(criterion: &mut Criterion) {
     let mut keys = keys.iter().copied().cycle();
     let acks_all = Acks::All { request: RequestId(1), timeout_ms: 30_000 };
     for (name, acks) in [("acks=1", Acks::Leader), ("acks=all", acks_all)] {
-        // The second fetch moves the high watermark. Each write goes to another partition.
+        // The second fetch advances the high watermark. Each write goes to a different partition.
         criterion.bench_function(&format!("leader/append and two fetches, {name}"), |bencher| {
             bencher.iter(|| {
                 let key = keys.next().unwrap();

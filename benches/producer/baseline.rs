@@ -1,5 +1,5 @@
-//! The same work on plain tables and arrays, with nothing around it: no checks beyond what the
-//! response needs, no transactions, no verification.
+//! The baseline: producer states on plain tables and arrays, with no checks beyond what the
+//! response needs, no transactions and no transaction verification.
 
 use foldhash::fast::FixedState;
 use hashbrown::HashMap;

@@ -1,4 +1,5 @@
-//! The same work on a plain table: no jitter, no checks beyond what the response needs.
+//! The baseline: backoff windows in a plain table, with no jitter and no checks beyond what the
+//! response needs.
 
 use foldhash::fast::FixedState;
 use hashbrown::HashMap;

@@ -25,7 +25,7 @@ struct Entry {
     partitions: Vec<(TopicName, i32)>,
 }
 
-/// Entries by id, and the bytes of their records.
+/// The transaction metadata by transactional id, and a buffer for the encoded records.
 #[derive(Default)]
 pub(crate) struct Baseline {
     entries: Vec<Entry>,

@@ -1,5 +1,5 @@
-//! Arbitrary operations on session caches: a cache equals its model, and one with change tracking
-//! gives the same responses as one that visits all partitions.
+//! Arbitrary operations on fetch session caches: a cache matches its reference model, and a cache
+//! with change tracking gives the same responses as a cache that visits all partitions.
 #![no_main]
 #![allow(dead_code, reason = "the modules of the model tests have more than is used here")]
 

@@ -35,7 +35,7 @@ impl Input<'_> {
     }
 }
 
-/// The coordinator and its simulated host.
+/// The coordinator and its simulated host (the embedding broker).
 struct World {
     groups: GroupCoordinator,
     image: ClusterImage,

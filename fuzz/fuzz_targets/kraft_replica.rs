@@ -1,6 +1,6 @@
-//! Arbitrary inputs to one replica of a quorum: any responses from peers, a slow host, a clock that
-//! goes back, crashes. Nothing panics, messages depend only on durable state, and no vote or commit
-//! is undone.
+//! Arbitrary inputs to one replica of a quorum: any responses from peers, a host (the embedding
+//! broker) that is slow to complete I/O, a clock that goes back, crashes. Nothing panics, messages
+//! depend only on durable state, and no vote or commit is undone.
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;

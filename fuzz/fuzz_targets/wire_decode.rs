@@ -1,6 +1,6 @@
 //! Arbitrary bytes as requests, responses and log batches: decoding does not panic and takes
-//! bounded memory, a decoded message can be passed to the cache or the replica, and every request
-//! of the quorum can get a response.
+//! bounded memory, a decoded message converts to the input of the fetch session cache or the
+//! KRaft replica, and an error response can be encoded for every `KRaft` request.
 #![no_main]
 
 use bytes::{Bytes, BytesMut};
@@ -22,12 +22,12 @@ use std::ops::RangeInclusive;
 enum Decoder {
     Request,
     Response,
-    /// A request of the quorum.
+    /// A KRaft request.
     QuorumRequest,
-    /// A response of the quorum.
+    /// A KRaft response.
     QuorumResponse,
     Batches,
-    /// A request of a streams group.
+    /// A streams group request.
     Streams,
 }
 

@@ -56,7 +56,9 @@ pub(crate) struct SentMarker {
 pub(crate) enum Message {
     Request(Request),
     Response(Response),
+    /// A write's transaction verification (KIP-890), on its way to the transaction coordinator.
     Admit(Request, Admission),
+    /// The transaction coordinator's response to `Admit`.
     Admitted(Request, Admission, ErrorCode),
     Marker(SentMarker),
     MarkerResult(SentMarker, MarkOutcome),
@@ -92,7 +94,7 @@ pub(crate) struct Cluster {
     waiters: HashMap<RequestId, Waiter>,
     /// Writes that wait for the output partition's high watermark to reach their end offset.
     purgatory: Vec<(i64, Waiter)>,
-    /// The last request id, producer id or leader epoch.
+    /// The source of request ids, producer ids and leader epochs. It holds the last value used.
     counter: u64,
 }
 
@@ -356,7 +358,7 @@ impl Cluster {
             self.network
                 .extend(waiters.map(|(_, it)| it.respond(Err(ErrorCode::NotLeaderOrFollower))));
         }
-        // The old shard closes.
+        // The old shard sees the new leader epoch and closes.
         self.poll();
         if topic == OFFSETS {
             self.groups = GroupShard::new(GroupConfig::default(), epoch);
@@ -372,7 +374,7 @@ impl Cluster {
         self.poll();
     }
 
-    /// Replicates and delivers everything. Returns the last response to a client.
+    /// Replicates all logs and delivers all messages. Returns the last response to a client.
     pub(crate) fn run_until_idle(&mut self) -> Option<Response> {
         let mut last = None;
         loop {

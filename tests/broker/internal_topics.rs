@@ -1,4 +1,5 @@
-//! How often creating a streams group's internal topics is attempted, and how errors are reported.
+//! The backoff between attempts to create a streams group's internal topics, and how creation
+//! errors are reported.
 
 use kafka_coordination::Monotonic;
 use kafka_coordination::broker::InternalTopics;

@@ -97,7 +97,7 @@ fn a_stored_batch_has_its_offset_epoch_timestamp_and_a_valid_checksum() {
         assert_eq!((header.timestamp_type, header.max_timestamp), (timestamp_type, timestamp));
         assert_eq!(stored.bytes()[RECORDS..], bytes[RECORDS..]);
         // As in Kafka, a batch with the `LogAppendTime` flag is rejected unless the broker clears
-        // it.
+        // the flag.
         let flagged = validator.validate(&with_flag(0x08), 12, later, &mut reverse).map(drop);
         assert_eq!(flagged.is_ok(), timestamp_type == TimestampType::CreateTime);
     }
@@ -113,7 +113,7 @@ fn invalid_records_are_listed_up_to_a_limit() {
     assert!(errors.iter().map(|error| error.index).eq(0..10_000));
 }
 
-/// Encodes every batch as these bytes.
+/// A codec that encodes the records of every batch as these bytes.
 struct FixedCodec(Vec<u8>);
 
 impl RecordCodec for FixedCodec {

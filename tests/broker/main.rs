@@ -1,7 +1,8 @@
-//! The `broker` layer.
+//! Tests of the `broker` layer, which connects the state machines to partition logs.
 //!
 //! - [`log`]: one partition's log.
-//! - [`wiring`]: each host mistake that would break exactly-once is rejected, or is impossible.
+//! - [`wiring`]: each mistake of the host (the embedding broker) that would break exactly-once
+//!   semantics is rejected, or is impossible.
 //! - [`topology`], [`internal_topics`]: topology descriptions and internal topics of streams
 //!   groups.
 //!

@@ -1,15 +1,16 @@
-//! Host mistakes that would break exactly-once semantics or stall transactions.
+//! Mistakes of the host (the embedding broker) that would break exactly-once semantics or stall
+//! transactions. An admission is a transaction verification (KIP-890).
 //!
 //! | mistake | how the layer prevents it |
 //! | --- | --- |
-//! | a duplicate is written | decides whether `store` is called: `log::a_retry_is_stored_once` |
+//! | a duplicate is written | the log decides whether `store` is called: `log::a_retry_is_stored_once` |
 //! | a failed verification counts as a success | [`a_late_write_is_not_admitted`] |
 //! | the verification guard is used without a coordinator | the `compile_fail` example of `Admission` |
 //! | offsets or records are written unverified | [`a_write_without_admission_is_refused`] |
-//! | pending offsets are replayed as plain ones, or written so | has one `replay`, and encodes the batches: [`aborted_offsets_stay_aborted_after_a_load`] |
+//! | pending transactional offsets are written or replayed as plain commits | the shard encodes and replays the batches itself: [`aborted_offsets_stay_aborted_after_a_load`] |
 //! | `TxnOffsetCommit` is served as a plain commit | the host never sees the request: `offsets_of_a_transaction_count_only_if_it_commits` in `tests/wire/dispatch` |
-//! | a fetch lacks aborted transactions, or reads open ones | has one `fetch`: [`consumers_see_committed_transactions_only`] |
-//! | the last stable offset misses the high watermark | has one call for both: the same test |
+//! | a fetch omits the aborted transactions, or reads open transactions | the log's `fetch` handles both: [`consumers_see_committed_transactions_only`] |
+//! | the last stable offset does not follow the high watermark | one call advances both: the same test |
 //! | a marker bypasses the group coordinator | [`only_the_group_shard_writes_its_markers`] |
 
 use crate::cluster::{Cluster, Message, OFFSETS, OUTPUT, Reply, Request, STATE};
@@ -22,14 +23,15 @@ use kafka_coordination::{ErrorCode, TransactionVersion};
 
 const POSITION: Request = Request::FetchOffset { require_stable: true };
 
-/// A cluster at transaction version 0, where each transaction has the same epoch.
+/// Returns a cluster and an initialized producer, at transaction version 0, where the producer
+/// epoch is not bumped between transactions.
 fn start() -> (Cluster, ProducerKey) {
     let mut cluster = Cluster::new(TransactionVersion::V0);
     let Ok(Reply::Producer(producer)) = cluster.call(Request::Init) else { panic!() };
     (cluster, producer)
 }
 
-/// Writes `value` and commits the offset after it, in an open transaction.
+/// Produces `value` and commits the offset `value + 1`, in a transaction that stays open.
 fn transform(cluster: &mut Cluster, producer: ProducerKey, value: i32) {
     cluster.call(Request::AddPartitions(producer)).unwrap();
     cluster.call(Request::Produce(batch(producer, value, true, value.into()))).unwrap();

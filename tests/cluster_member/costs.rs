@@ -1,4 +1,8 @@
-//! The memory of a large image and the cost of an update (CM-8), measured by counting allocations.
+//! The memory of a large metadata image and the cost of an update, measured by counting
+//! allocations.
+//!
+//! The invariant is CM-8: an update allocates only for what has changed, and a `NoOpRecord`
+//! allocates nothing.
 
 use crate::large_cluster::{election, records, value};
 use crate::metadata_log::{batch, snapshot};

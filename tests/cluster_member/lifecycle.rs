@@ -1,5 +1,11 @@
-//! The broker lifecycle: invariants CM-9 to CM-11, config validation, `meta.properties` and the
-//! clean shutdown file.
+//! The broker lifecycle: its invariants, config validation, `meta.properties` and the clean
+//! shutdown file.
+//!
+//! | | invariant |
+//! | --- | --- |
+//! | CM-9 | at most one request is in flight; until shutdown, one is in flight or due within the heartbeat interval |
+//! | CM-10 | the broker state only moves forward; `want_fence` is set exactly until the broker is ready |
+//! | CM-11 | a heartbeat reports the last published metadata offset |
 
 use crate::large_cluster::{records, topic_id, value};
 use crate::metadata_log::batch;

@@ -1,4 +1,15 @@
-//! The invariants CM-1 to CM-7 of the loader over random logs, and its errors.
+//! The metadata loader: its invariants over random metadata logs, and its errors. A fault is a
+//! record that cannot be applied to the image, and is skipped.
+//!
+//! | | invariant |
+//! | --- | --- |
+//! | CM-1 | the image does not depend on how the log is split into batches, snapshots and publications |
+//! | CM-2 | an image has no record of an open or aborted metadata transaction |
+//! | CM-3 | published offsets never decrease, and a clone of an image never changes |
+//! | CM-4 | loading the snapshot of an image gives that image |
+//! | CM-5 | a fault changes only the offset; no input causes a panic or an unbounded allocation |
+//! | CM-6 | topic names and ids match one to one, partitions have no gaps, and each replica has a directory |
+//! | CM-7 | a broker that applies the local changes of each update has the replicas, roles and epochs of the last image |
 
 use crate::large_cluster::{records, topic_id, value};
 use crate::metadata_log::{batch, snapshot};
@@ -142,7 +153,8 @@ fn replicas(image: &ClusterImage) -> Replicas {
 proptest! {
     #![proptest_config(ProptestConfig { failure_persistence: None, ..Default::default() })]
 
-    /// The log is cut into batches and publications at random, and some batches arrive as snapshots.
+    /// The log is split into batches and publications at random, and some batches arrive as
+    /// snapshots.
     #[test]
     fn cm_1_to_4_6_and_7_hold_however_the_log_arrives(
         steps in steps(),

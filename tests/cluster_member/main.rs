@@ -1,4 +1,4 @@
-//! A broker as a member of a cluster: the metadata loader and the lifecycle.
+//! A broker as a member of a cluster: the metadata loader and the broker lifecycle.
 #![allow(
     clippy::cast_possible_truncation,
     clippy::cast_possible_wrap,

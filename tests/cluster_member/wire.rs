@@ -1,4 +1,4 @@
-//! Requests to the controller that no conformance vector covers, and corrupted responses.
+//! Requests to the controller that the `conformance` tests do not cover, and corrupted responses.
 
 use crate::large_cluster::{records, topic_id};
 use crate::metadata_log::batch;

@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Invariant {
-    /// An offset is committed with one record only.
+    /// No two different records are committed at the same offset.
     Pr12,
     /// A write that is acknowledged with `acks=all` is in the committed log at its offsets.
     Pr13,
@@ -28,15 +28,16 @@ pub(crate) enum Invariant {
     /// for it.
     Pr17,
     /// After the faults, all replicas are in the ISR with equal records, each high watermark is the
-    /// log end offset, and nothing is proposed, waiting or failed.
+    /// log end offset, and there is no pending ISR change, delayed operation or failed partition.
     Pr18,
     /// A broker acts on no metadata image that is older than its own registration.
     Cm12,
-    /// A coordinator exists exactly where the broker's image makes it the leader, in that epoch.
+    /// A broker hosts a coordinator exactly for the partitions that it leads in its metadata image,
+    /// and in that leader epoch.
     Cm13,
     /// A broker claims a clean shutdown only if it has lost no record.
     Cm14,
-    /// No response and no marker depends on a loaded record that is not committed.
+    /// A coordinator sends no response or marker that depends on a loaded but uncommitted record.
     LoadIsCommitted,
     /// An idempotent producer's batch is committed once, and each input is in the output once.
     NoDuplicate,
@@ -64,7 +65,7 @@ struct CommittedLog {
     records: Vec<BatchId>,
     /// The highest log start offset of any leader.
     start_offset: i64,
-    /// The offset of each batch of an idempotent producer, by its value.
+    /// The offset of each batch of an idempotent producer, keyed by the value of its first record.
     idempotent: BTreeMap<Vec<u8>, i64>,
 }
 

@@ -46,14 +46,14 @@ struct Broker {
     last_heartbeat: Monotonic,
     is_fenced: bool,
     is_shutting_down: bool,
-    /// The id of its last `AlterPartition` request.
+    /// The id of the broker's last `AlterPartition` request.
     last_alter_partition: u64,
 }
 
 #[derive(Default)]
 pub(crate) struct Controller {
     pub(crate) partitions: BTreeMap<TopicIdPartition, Partition>,
-    /// The current id of [`EVENTS`].
+    /// The current topic id of [`EVENTS`].
     pub(crate) events_topic: TopicId,
     brokers: BTreeMap<i32, Broker>,
     /// The records of the next batch, and its base offset.
@@ -106,7 +106,7 @@ impl Controller {
         }
     }
 
-    /// Appends the records since the last call as one batch.
+    /// Appends the records written since the last call to the metadata log, as one batch.
     pub(crate) fn commit(&mut self, cx: &mut Context) {
         if self.batch.is_empty() {
             return;
@@ -135,7 +135,7 @@ impl Controller {
         }
     }
 
-    /// Begins to replace a replica with this broker.
+    /// Starts a reassignment that replaces a random replica with this broker.
     pub(crate) fn reassign(&mut self, id: TopicIdPartition, broker: i32, cx: &mut Context) {
         let mut partition = self.partitions[&id].clone();
         if partition.reassignment.is_none() && !partition.replicas.contains(&broker) {
@@ -155,7 +155,8 @@ impl Controller {
         self.create_topic(EVENTS, self.events_topic, cx.plan.event_partitions, cx);
     }
 
-    /// A replica that is not active starts in the ELR, so that topics can precede the brokers.
+    /// Creates a topic. If the ISR is below min ISR, the inactive replicas start in the ELR, so
+    /// that a topic can be created before its brokers register.
     fn create_topic(&mut self, name: &str, topic_id: TopicId, partitions: i32, cx: &mut Context) {
         self.write(0, TopicRecord { name: name.into(), topic_id });
         for partition_id in 0..partitions {
@@ -313,7 +314,8 @@ impl Controller {
         if leader == Some(sender) { Ok(accepted) } else { Err(ErrorCode::NewLeaderElected) }
     }
 
-    /// Writes a `BrokerRegistrationChangeRecord`. `fenced` and `shutting_down` use its encoding.
+    /// Writes a `BrokerRegistrationChangeRecord`. `fenced` and `shutting_down` use the record's
+    /// encoding: 1 sets, -1 clears, and 0 changes nothing.
     fn change_broker(&mut self, id: i32, fenced: i8, shutting_down: i8, cx: &mut Context) {
         let broker = self.brokers.get_mut(&id).unwrap();
         broker.is_fenced = fenced == 1 || fenced == 0 && broker.is_fenced;
@@ -337,8 +339,9 @@ impl Controller {
         }
     }
 
-    /// Completes a change of the ISR or the replicas. `unclean` is a broker that may have lost
-    /// records in an unclean shutdown.
+    /// Applies a change of the ISR, the replicas or the leader, updates the ELR and the epochs, and
+    /// writes the `PartitionChangeRecord`. `unclean` is a broker that may have lost records in an
+    /// unclean shutdown.
     fn change(
         &mut self,
         id: TopicIdPartition,

@@ -1,4 +1,4 @@
-//! Rare states, each of which some run has to reach.
+//! Coverage of rare states: situations that the random faults must produce in at least one run.
 
 use std::fmt;
 

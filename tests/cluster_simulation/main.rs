@@ -1,4 +1,4 @@
-//! Whole clusters on the `broker` layer, with a virtual clock, network and disks.
+//! Simulates whole clusters on the `broker` layer, with a virtual clock, network and disks.
 //!
 //! Three to five brokers follow a model of Kafka's [`controller`], and serve [`clients`] under the
 //! faults of a [`plan`]. The [`checker`] has the invariants. A seed determines the whole run.
@@ -45,9 +45,9 @@ use world::run;
 
 /// The default seed count, unless an environment variable overrides it.
 const SEEDS: u64 = 8;
-/// A seed count that reaches every rare state; fewer seeds may not.
+/// A seed count that reaches every rare state (see [`coverage`]); fewer seeds may not.
 const SEEDS_TO_COVER: u64 = 2_000;
-/// The seed count within which each planted bug has to be found.
+/// The seed count within which each planted bug (see [`BUGS`]) has to violate an invariant.
 const SEEDS_TO_FIND: u64 = 2_000;
 
 fn variable(name: &str) -> Option<u64> {

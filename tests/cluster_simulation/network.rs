@@ -115,7 +115,7 @@ pub(crate) struct Context {
     pub(crate) metadata_log: Vec<Vec<u8>>,
     /// When each network partition between two nodes ends. The key has the smaller node first.
     pub(crate) cuts: BTreeMap<(Node, Node), Monotonic>,
-    /// Until when the messages from one node to another are held back.
+    /// For each sender and receiver, the time until which their messages are delayed.
     pub(crate) stalls: BTreeMap<(Node, Node), Monotonic>,
     events: BTreeMap<(Monotonic, u64), (Node, Box<Event>)>,
     counter: u64,

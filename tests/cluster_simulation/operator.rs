@@ -14,7 +14,7 @@ struct Injection {
     fault: Fault,
     partition: TopicIdPartition,
     broker: i32,
-    /// The other end of a link.
+    /// The other end of the link, for network faults.
     peer: Node,
     duration_ms: i64,
 }
@@ -60,7 +60,7 @@ impl Operator {
 fn random_injection(controller: &Controller, cx: &mut Context) -> Injection {
     let ids: Vec<_> = controller.partitions.keys().copied().collect();
     let partition = cx.rng.pick(&ids);
-    // Leaders and the members of an ISR are hit more often.
+    // Leaders and ISR members are picked more often.
     let Partition { isr, leader, .. } = &controller.partitions[&partition];
     let victims: Vec<_> = (0..cx.plan.brokers).chain(isr.iter().copied()).chain(*leader).collect();
     let (broker, peer) = (cx.rng.pick(&victims), cx.rng.pick(&victims));

@@ -18,7 +18,7 @@ pub(crate) const INPUT_PARTITIONS: i32 = 2;
 /// The record count of each input partition.
 pub(crate) const INPUTS: i64 = 10;
 pub(crate) const OUTPUT: TopicIdPartition = TopicIdPartition::new(TopicId::from_u128(4), 0);
-/// The topic whose records are deleted, and which is deleted and created again.
+/// The topic that the `DeleteRecords` and `RecreateTopic` faults act on.
 pub(crate) const EVENTS: &str = "events";
 
 /// The single random number generator of a run.
@@ -56,7 +56,7 @@ pub(crate) enum Fault {
     AlterPartitionOutage,
     /// A network partition between two brokers, or between a broker and the controller.
     CutLink,
-    /// The messages of one direction arrive late.
+    /// The messages in one direction of a link arrive late.
     StalledLink,
     /// The controller ends a broker's session early.
     Fence,
@@ -78,7 +78,7 @@ pub(crate) enum Fault {
     IsolatedLeader,
 }
 
-/// Each fault with its weight, if a run has it.
+/// Each fault with its base weight. A run multiplies each weight by 0, 1 or 3.
 const FAULTS: [(Fault, usize); 19] = [
     (Fault::Stop, 2),
     (Fault::ControlledShutdown, 2),

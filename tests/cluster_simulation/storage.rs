@@ -6,7 +6,7 @@ use kafka_coordination::producer::RecordBatch;
 use kafka_coordination::{ErrorCode, LeaderEpochs};
 use std::ops::Range;
 
-/// Enough of a batch to distinguish it from any other.
+/// The fields that distinguish a batch from any other.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct BatchId {
     pub(crate) base_offset: i64,
@@ -28,7 +28,7 @@ pub(crate) fn first_value<'a>(batch: &RecordBatch<'a>) -> &'a [u8] {
 pub(crate) struct Storage {
     pub(crate) batches: Vec<(BatchId, Vec<u8>)>,
     pub(crate) checkpoints: Vec<Checkpoint>,
-    /// The content of the three checkpoint files.
+    /// This field and the next two are the contents of Kafka's three checkpoint files.
     pub(crate) start_offset: i64,
     pub(crate) high_watermark: i64,
     pub(crate) epochs: LeaderEpochs,
@@ -87,7 +87,7 @@ impl Storage {
         }
     }
 
-    /// Drops a random count of batches at the end. The checkpoint files stay as they are.
+    /// Drops a random number of batches at the end. The three checkpoint files stay unchanged.
     pub(crate) fn lose_tail(&mut self, rng: &mut Rng) {
         let most = rng.pick(&[2, 5, usize::MAX]).min(self.batches.len());
         let kept = self.batches.len() - rng.below(most + 1);
@@ -100,7 +100,8 @@ impl Storage {
         }
     }
 
-    /// Returns the leader epoch checkpoint file's entries, plus the batches' epochs that it lacks.
+    /// Returns the entries of the leader epoch checkpoint file, plus any later epochs of the
+    /// batches.
     pub(crate) fn recovered_epochs(&self) -> LeaderEpochs {
         let mut epochs = self.epochs.clone();
         for (id, _) in &self.batches {

@@ -1,4 +1,4 @@
-//! One run: the nodes, the faults, and the recovery after them.
+//! One simulation run: the nodes, the faults, and the recovery after them.
 
 use crate::broker::{Broker, Bug, Disk};
 use crate::checker::{Invariant, Violation, unconverged};

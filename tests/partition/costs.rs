@@ -10,8 +10,8 @@ use kafka_coordination::{ErrorCode, RequestId, TopicIdPartition, TopicName};
 
 const PARTITIONS: i32 = 10_000;
 
-/// Opens more partitions, with three replicas in sync. Their followers have fetched if broker 1
-/// leads.
+/// Opens `PARTITIONS` more partitions, with three replicas in sync. If broker 1 is the leader, both
+/// followers fetch each partition once.
 fn add_partitions(host: &mut Host, leader: i32, mut opened: impl FnMut(PartitionKey)) {
     let (manager, topic) = (&mut host.manager, TopicName::from("orders"));
     for index in 1..=PARTITIONS {
@@ -51,7 +51,7 @@ fn an_idle_leader_has_no_deadline_and_a_lag_check_visits_only_partitions_with_wr
     assert_eq!((host.manager.next_deadline(), host.manager.stats().watched_partitions), (None, 0));
     assert!(host.manager.take_checkpoint_due());
 
-    // For an hour the followers' requests visit no partition.
+    // For an hour the followers send incremental fetches that read no partition.
     for _ in 0..7_200 {
         host.advance(500);
         host.manager.record_fetch_request(2, 200, host.now);
@@ -110,7 +110,8 @@ fn a_followers_request_touches_only_the_partitions_that_changed_and_allocates_no
     add_partitions(&mut host, 2, |key| keys.push(key));
     let (manager, now, mut session) = (&mut host.manager, host.now, FetcherSession::new(1));
     let mut end_offset = 0;
-    // Returns how many partitions the manager has listed, and how many the session sends.
+    // Runs one fetch. Returns the count of changed partitions that the manager lists, and the count
+    // that the session sends.
     let mut round = |has_records: bool| {
         let (fetch, partitions) = manager.begin_fetch(2, now).unwrap();
         let changed = partitions.changed().map(|it| SessionPartition {

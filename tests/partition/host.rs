@@ -1,4 +1,5 @@
-//! Broker 1 with one partition, whose replicas are 1, 2 and 3.
+//! The test host: the replica manager of broker 1, with one partition whose replicas are 1, 2 and
+//! 3.
 
 use kafka_coordination::partition::{
     AcceptedIsr, Acks, AlterPartitionRequest, BrokerState, Effect, FetchRead, FetchedBatch,
@@ -51,7 +52,7 @@ impl Host {
         self.manager.appended(append, last_offset, self.now).unwrap();
     }
 
-    /// A follower fetches from `offset`.
+    /// Serves a fetch of this follower from `offset`.
     pub(crate) fn fetch(&mut self, replica_id: i32, offset: i64) -> FetchRead {
         self.manager.follower_fetch(self.key, &fetch(replica_id, offset), self.now).unwrap()
     }
@@ -80,13 +81,14 @@ impl Host {
         self.manager.handle_timeout(self.now);
     }
 
-    /// The `AlterPartition` request that was sent since the last call.
+    /// Returns the `AlterPartition` request that was sent since the last call.
     pub(crate) fn proposal(&mut self) -> Option<AlterPartitionRequest> {
         self.poll();
         self.proposal.take()
     }
 
-    /// The controller responds to the proposal, with its new partition epoch or an error.
+    /// Delivers the controller's response to the ISR proposal: the new partition epoch, or an
+    /// error.
     pub(crate) fn controller_responds(&mut self, result: Result<i32, ErrorCode>) {
         let request = self.proposal().unwrap();
         let proposal = &request.partitions[0];
@@ -98,7 +100,7 @@ impl Host {
         self.manager.handle_alter_partition_response(request.id, [(ID, result)], self.now);
     }
 
-    /// The controller accepts the proposal, if there is one. Returns it.
+    /// Accepts the pending ISR proposal as the controller would, and returns it, if there is one.
     pub(crate) fn accept_proposal(&mut self) -> Option<AlterPartitionRequest> {
         self.poll();
         let request = self.proposal.clone()?;
@@ -106,7 +108,7 @@ impl Host {
         Some(request)
     }
 
-    /// The errors of the delayed operations that have completed since the last call.
+    /// Returns the error codes of the delayed operations that have completed since the last call.
     pub(crate) fn responses(&mut self) -> Vec<ErrorCode> {
         self.poll();
         std::mem::take(&mut self.responses)

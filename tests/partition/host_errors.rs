@@ -1,4 +1,4 @@
-//! Invalid input, results that arrive late, and limits.
+//! Invalid input from the host (the embedding broker), results that arrive late, and limits.
 
 use crate::host::{ACKS_ALL, Host, ID, batch, registration, response};
 use kafka_coordination::partition::{

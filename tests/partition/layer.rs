@@ -77,7 +77,7 @@ fn min_isr(resource_type: i8, resource: &str, min: &str) -> Vec<u8> {
 
 struct Storage {
     batches: Vec<Vec<u8>>,
-    /// How many batches fit.
+    /// The maximum number of batches.
     capacity: usize,
 }
 
@@ -198,7 +198,8 @@ fn a_follower_requests_the_high_watermark_again_when_its_leader_returns() {
     let mut follower = Follower::new(9);
     assert_eq!(follower.fetch(1, None, &batch(0, false)), Some(true));
     assert_eq!(follower.fetch(1, None, &[]), Some(false));
-    // Broker 3 may report a lower high watermark, and broker 2's session would not repeat its own.
+    // Broker 3 may report a lower high watermark, and broker 2's fetch session would not resend an
+    // unchanged high watermark.
     follower.broker.apply(&[change(Some(3), &[1, 2, 3])]);
     follower.broker.apply(&[change(Some(2), &[1, 2, 3])]);
     assert_eq!(follower.fetch(1, None, &[]), Some(true));

@@ -2,7 +2,7 @@
 //!
 //! | module | subject |
 //! | --- | --- |
-//! | `repairs` | the defects of Kafka that the crate does not have |
+//! | `repairs` | scenarios in which Kafka has a defect that the crate fixes |
 //! | `host_errors` | invalid input, late results and limits |
 //! | `layer` | what the `broker` layer adds, and its costs |
 //! | `costs` | work per operation, allocations and memory use |

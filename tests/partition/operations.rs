@@ -1,16 +1,17 @@
-//! Operations on broker 1, decoded from arbitrary bytes, and the invariants that hold after each.
+//! Operations on broker 1, decoded from arbitrary bytes, and the invariants that hold after each. A
+//! proposal is an ISR change that the leader requests with `AlterPartition`.
 //!
 //! | | invariant |
 //! | --- | --- |
-//! | PR-1 | start <= high watermark <= end. Epochs ascend, and none starts above the end |
-//! | PR-2 | a leader's high watermark and end never decrease, and its latest epoch is the leader epoch |
-//! | PR-3 | a leader's high watermark rises only at min ISR, and not above a member of the maximal ISR |
+//! | PR-1 | log start offset <= high watermark <= log end offset. Leader epochs ascend, and none starts above the log end offset |
+//! | PR-2 | a leader's high watermark and log end offset never decrease, and its log's latest epoch is the leader epoch |
+//! | PR-3 | a leader's high watermark does not advance under min ISR, nor above the log end offset of a member of the maximal ISR |
 //! | PR-4 | leader epoch and partition epoch never decrease |
-//! | PR-5 | one `AlterPartition` is in flight; a proposal has the leader, and adds one member or only removes |
-//! | PR-6 | a proposal ends only by acceptance, by an error that rules it out, or by a newer registration |
+//! | PR-5 | at most one `AlterPartition` is in flight; a proposed ISR contains the leader, and adds one member or only removes members |
+//! | PR-6 | a proposal ends only by acceptance, by an error that proves it was not applied, or by a newer partition registration |
 //! | PR-7 | a delayed operation completes once, by its deadline, and succeeds only on the leader |
 //! | PR-8 | a rejected or diverging request, and a stale response, change nothing |
-//! | PR-9 | the lag check leaves nothing undone in a partition that it does not watch |
+//! | PR-9 | the lag check misses no ISR shrink or high watermark advance, even in partitions that it skips |
 //! | PR-10 | skipping idle partitions changes no proposal (in `properties`) |
 //! | PR-11 | no input panics or overflows (allocations are in `costs`) |
 

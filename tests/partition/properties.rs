@@ -17,8 +17,8 @@ proptest! {
         operations::run(&bytes);
     }
 
-    /// PR-10. One leader reads the partition in every request of a follower. The other one skips it
-    /// when a session with change tracking would, and only records the request.
+    /// PR-10. The first leader reads the partition in every fetch of a follower. The second skips
+    /// it when a fetch session with change tracking would, and only records the request.
     #[test]
     fn skipping_idle_partitions_changes_no_proposal(
         steps in vec((0..8_u8, 2..=3_i32, 0..12_000_i64), 0..120),

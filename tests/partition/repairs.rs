@@ -18,7 +18,8 @@ fn a_write_waits_for_a_proposed_follower_when_the_metadata_of_the_previous_chang
     // Now the metadata of the first change arrives.
     host.register(1, (0, 1), &[1, 2]);
 
-    // The controller may already have added 3, and may elect it. So replication to 2 is not enough.
+    // The controller may already have added 3 to the ISR, and may elect it. So replication to 2 is
+    // not enough.
     host.fetch(2, 4);
     assert_eq!(host.responses(), []);
     host.fetch(3, 4);
@@ -32,7 +33,7 @@ fn a_leader_that_missed_an_epoch_forgets_its_followers_positions() {
     host.append(2, ACKS_ALL);
     host.fetch(3, 2);
     // Broker 2 leads epoch 1, in which 3 truncates the write. Then 2 is fenced and this broker is
-    // elected again. It learns all that from one metadata delta.
+    // re-elected. This broker sees both elections in one metadata delta.
     host.set_fenced(2, true);
     host.register(1, (2, 2), &[1, 3]);
 
@@ -47,7 +48,7 @@ fn a_leader_that_missed_an_epoch_forgets_its_followers_positions() {
 fn a_write_is_acknowledged_when_the_follower_that_it_waits_for_is_rejected_and_fenced() {
     let mut host = Host::new(1);
     host.register(1, (0, 0), &[1]);
-    // Follower 2 is proposed, and dies.
+    // Follower 2 is proposed for the ISR, and then crashes.
     host.fetch(2, 0);
     host.append(2, ACKS_ALL);
     host.controller_responds(Err(ErrorCode::IneligibleReplica));
@@ -107,7 +108,8 @@ fn a_follower_recovers_when_the_leaders_log_starts_inside_a_batch() {
     let diverging_epoch = Some(OffsetAndEpoch::new(7, 1));
     host.follow(FetchedPartition { diverging_epoch, ..response(7, 10) }, &[]);
 
-    // That batch starts below this log's end. The leader has deleted all records that this log has.
+    // That batch starts below this log's end offset. The leader has deleted all records that this
+    // log has.
     let operation = host.follow(response(7, 10), &[batch(5, 9, 2)]);
     assert_eq!(operation, Some(LogOperation::TruncateFully { start_offset: 5, batches: 1 }));
     let log = host.partition().log();

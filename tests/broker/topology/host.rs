@@ -1,4 +1,5 @@
-//! A shard with a plugin, whose log, plugin calls and leadership advance one step at a time.
+//! A group shard with a topology description plugin. The test advances the log, the plugin calls
+//! and the leadership one step at a time.
 
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use bytes::Bytes;
@@ -23,7 +24,9 @@ use crate::replica::{NOW, Replica};
 pub(super) const GROUP: &str = "words";
 /// The epoch of the group's topology.
 pub(super) const EPOCH: i32 = 3;
+/// The stored topology epoch if no description is stored.
 pub(super) const NONE: i32 = -1;
+/// The stored topology epoch while the plugin may or may not hold a description.
 pub(super) const UNCERTAIN: i32 = -2;
 
 pub(super) fn description() -> TopologyDescription {
@@ -41,7 +44,7 @@ pub(super) struct Host {
     applied: VecDeque<(PluginCall, Ending)>,
     /// Abandoned plugin calls: no shard waits for them, but they may still take effect.
     pub(super) zombies: Vec<PluginCall>,
-    /// Requests without a response.
+    /// The requests that have no response yet.
     pub(super) pending: BTreeSet<RequestId>,
     responses: BTreeMap<RequestId, GroupResponse>,
     next_request: u64,
@@ -151,7 +154,7 @@ impl Host {
         if is_done { Ending::Done } else { Ending::Failed(None) }
     }
 
-    /// Lets the next call take effect, if there is one.
+    /// Executes the next plugin call, if there is one.
     pub(super) fn apply(&mut self) -> bool {
         let Some(call) = self.calls.pop_front() else { return false };
         let ending = self.execute(&call);
@@ -159,14 +162,14 @@ impl Host {
         true
     }
 
-    /// Reports the result of the next call that has taken effect, if there is one.
+    /// Reports the result of the next executed plugin call to the shard, if there is one.
     pub(super) fn report(&mut self) -> bool {
         let Some((call, ending)) = self.applied.pop_front() else { return false };
         self.end(call, ending);
         true
     }
 
-    /// Reports the next call as failed. It may take effect nevertheless.
+    /// Reports the next plugin call as failed. It may still take effect later.
     pub(super) fn fail(&mut self, ending: Ending) {
         if let Some(call) = self.calls.pop_front() {
             self.zombies.extend(match &call {
@@ -192,7 +195,7 @@ impl Host {
         }
     }
 
-    /// Lets the abandoned calls take effect.
+    /// Executes the zombie calls.
     pub(super) fn apply_zombies(&mut self) {
         for call in core::mem::take(&mut self.zombies) {
             self.execute(&call);
@@ -216,7 +219,7 @@ impl Host {
         }
     }
 
-    /// Takes the leadership from the shard, which then responds to all pending requests.
+    /// Revokes the shard's leadership. The shard then responds to all pending requests.
     pub(super) fn resign(&mut self) {
         self.replica.log.set_leader_epoch(None);
         self.with_shard(|_, _| {});

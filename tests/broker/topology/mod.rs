@@ -26,7 +26,7 @@ fn joined() -> Host {
     host
 }
 
-/// A group whose description is stored, and whose member has left.
+/// Returns a group whose description is stored, and whose only member has left.
 fn abandoned() -> Host {
     let mut host = joined();
     let push = host.push(description());

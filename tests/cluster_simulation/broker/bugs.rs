@@ -1,4 +1,4 @@
-//! Planted bugs, which prove that the checks can fail.
+//! Planted bugs: deliberate defects, which prove that the invariant checks can fail.
 //!
 //! The crate has no switches for them. A broker with a bug alters the inputs or outputs of the
 //! `broker` layer, so that it behaves as if the crate had that bug.
@@ -23,8 +23,9 @@ use std::collections::BTreeMap;
 pub(crate) enum Bug {
     /// Before KIP-101.
     FollowerTruncatesToHighWatermark,
-    /// Before KIP-497, like the next variant.
+    /// Before KIP-497.
     ProposedMemberIsNotWaitedFor,
+    /// Before KIP-497.
     ShrinkCountsBeforeItIsConfirmed,
     /// KAFKA-7128.
     FollowerJoinsBelowEpochStart,
@@ -33,7 +34,7 @@ pub(crate) enum Bug {
     AnyErrorWithdrawsProposal,
     /// Before KIP-966.
     HighWatermarkRisesUnderMinIsr,
-    /// In requests and in late responses. Before KIP-320.
+    /// Neither requests nor late responses are checked. Before KIP-320.
     LeaderEpochsAreNotChecked,
     PositionsOutliveTimeAsFollower,
     /// KAFKA-15608.
@@ -221,7 +222,7 @@ impl Broker {
         let _ = self.read_partition(id, &origin, &params, cx);
     }
 
-    /// The first read of one partition of a follower's fetch.
+    /// Reads one partition for a follower's fetch, on the first attempt only, with the planted bug.
     pub(super) fn read_with_bugs(
         &mut self,
         id: TopicIdPartition,
@@ -315,7 +316,7 @@ impl Broker {
         let first = RecordBatch::read_first(data.records.as_deref().unwrap_or(&[]));
         let overlaps = first.is_ok_and(|it| it.0.header().base_offset < log.end_offset());
         match (cx.bug.unwrap(), truncation) {
-            // The truncation follows with the next response.
+            // The follower takes the high watermark now, and truncates only on the next response.
             (Bug::FollowerTakesDivergingHighWatermark, Some(_))
                 if log.high_watermark() < data.high_watermark.min(log.end_offset()) =>
             {

@@ -363,8 +363,8 @@ impl Broker {
         }
     }
 
-    /// Returns the partition's leader. Without one it returns the operator, so the request times
-    /// out.
+    /// Returns the partition's leader. If there is none, returns the fault injector, which never
+    /// responds, so the request times out.
     fn leader_of(&self, id: TopicIdPartition) -> Node {
         let partition = self.loader.image().partition(id.topic_id, id.partition);
         partition.unwrap().leader().map_or(Node::Operator, Node::Broker)

@@ -1,4 +1,4 @@
-//! Fetches: served from a session cache with change tracking, and sent as a follower.
+//! Fetch requests: served from a fetch session cache with change tracking, and sent as a follower.
 
 use super::{Broker, Sent};
 use crate::coverage::Rare;

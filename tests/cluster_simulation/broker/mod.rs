@@ -1,4 +1,5 @@
-//! A broker on the `broker` layer: its lifecycle, its metadata, its effects and its writes.
+//! A simulated broker on the `broker` layer: its lifecycle, metadata updates and writes, and the
+//! effects (I/O requests) that the state machines return.
 
 mod bugs;
 mod coordinators;
@@ -69,7 +70,7 @@ struct DelayedWrite {
 pub(crate) struct Broker {
     id: i32,
     pub(crate) disk: Disk,
-    /// `Some` while the process is not running.
+    /// When the broker restarts. `Some` while the process is not running.
     pub(crate) restart_at: Option<Monotonic>,
     pub(crate) paused_until: Monotonic,
     pub(crate) metadata_stalled_until: Monotonic,
@@ -536,7 +537,7 @@ impl Broker {
                 let (message, sent) = (request.clone(), Sent::AlterPartition(request));
                 let is_lost =
                     cx.now < self.alter_partition_lost_until && !self.loses_only_responses;
-                // The operator never responds, so a request that is sent to it is lost.
+                // The fault injector never responds, so a request that is sent to it is lost.
                 let to = if is_lost { Node::Operator } else { Node::Controller };
                 self.send(to, Request::AlterPartition(message), sent, cx);
             }
@@ -563,7 +564,7 @@ impl Broker {
         self.poll_shard(change.id, cx);
     }
 
-    /// Passes each replica to the checker.
+    /// Passes each replica to the checker, which compares it with the committed log.
     fn observe(&mut self, cx: &mut Context) {
         for partition in self.replication.manager().partitions() {
             let storage = self.disk.logs.get_mut(&partition.id()).unwrap();

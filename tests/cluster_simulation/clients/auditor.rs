@@ -1,4 +1,5 @@
-//! A `read_committed` consumer of the output, with a fetch session on any of its replicas.
+//! A `read_committed` consumer that verifies the output topic. It has a fetch session on any
+//! replica.
 
 use super::{Ledger, batches, fetch_request};
 use crate::broker::Bug;
@@ -20,7 +21,7 @@ pub(super) struct Auditor {
     session: Option<(i32, FetcherSession)>,
     call: Option<u64>,
     offset: i64,
-    /// The next offset of each input partition that the output must have.
+    /// For each input partition, the offset of the record that must appear next in the output.
     expected: [i64; INPUT_PARTITIONS as usize],
     /// The serial numbers of the transactions that the consumer has read.
     pub(super) seen: BTreeSet<u64>,

@@ -90,8 +90,8 @@ impl Clients {
         }
     }
 
-    /// Makes each producer of the events topic write one more batch. They pause when the faults
-    /// end.
+    /// Makes each producer of the events topic write one more batch. These producers stop writing
+    /// when the faults end.
     pub(crate) fn write_again(&mut self, cx: &mut Context) {
         for producer in &mut self.producers {
             producer.write_again(cx);

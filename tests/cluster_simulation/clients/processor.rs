@@ -84,7 +84,7 @@ impl Processor {
         }
     }
 
-    /// Whether the processor has fetched the final offset of each of its partitions.
+    /// Whether the processor has seen each of its partitions committed up to the end of the input.
     pub(super) fn is_done(&self) -> bool {
         self.step == Step::Idle && self.owned.iter().all(|id| self.finished.contains(id))
     }
