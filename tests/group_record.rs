@@ -248,7 +248,7 @@ proptest! {
         prop_assert_eq!(ShareGroupMetadataValue::decode(&whole), Ok(share));
     }
 
-    /// Damaged bytes are rejected, or decode to a value whose encoding is no longer than they are.
+    /// Corrupt bytes are rejected, or decode to a value whose encoding is no longer than the input.
     #[test]
     fn any_bytes_are_rejected_or_decoded(value in any_streams(), at in any::<prop::sample::Index>(), byte in any::<u8>(), noise in vec(any::<u8>(), 0..100)) {
         let mut damaged = encoded(|out| value.encode(out));
@@ -300,7 +300,7 @@ fn a_string_too_long_for_a_record_is_rejected_and_nothing_written() {
 
 #[test]
 fn array_lengths_are_checked_against_the_remaining_bytes() {
-    // A classic group that claims 2^31 - 1 members, a member that claims as many topics.
+    // A classic group claims 2^31 - 1 members, and a member claims as many topics.
     let group = bytes("0003 0000 00000000 ffff ffff 0000000000000000 7fffffff 0000");
     let member = bytes("0000 00 00 01 01 ffffffff07 00");
     let memory = allocation_counter::measure(|| {
@@ -316,7 +316,8 @@ fn arbitrary_string() -> impl Strategy<Value = Vec<u8>> {
     vec(any::<u8>(), 0..6)
 }
 
-/// Asserts that a record round-trips. Its `List`s are backed by slices before, and by bytes after.
+/// Asserts that a record round-trips. Its `List`s wrap slices before encoding, and bytes after
+/// decoding.
 fn assert_round_trip(record: &GroupRecord<'_>) -> Result<(), TestCaseError> {
     let key = encoded(|out| record.encode_key(out).unwrap());
     let value = encoded(|out| assert!(record.encode_value(out).unwrap()));

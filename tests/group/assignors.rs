@@ -167,7 +167,7 @@ impl Shuffler {
         TopicId::from_u128(self.pick(&halves) << 64 | self.pick(&halves) | (index as u128 + 1))
     }
 
-    /// A subset of the topics, in any order.
+    /// Returns a random subset of the topic indexes, in random order.
     fn list(&mut self, topics: usize) -> Vec<u32> {
         let mut list: Vec<u32> = (0..topics as u32).collect();
         self.shuffle(&mut list);
@@ -439,7 +439,7 @@ fn chain(members: u32, partitions: u32) -> Group {
     group
 }
 
-/// Even one bit for each pair of member and topic would be too much here.
+/// One bit for each pair of member and topic would already exceed the memory bound here.
 #[test]
 fn ga_11_memory_does_not_grow_with_members_times_topics() {
     assert_memory_is_bounded(&chain(20_000, 3));

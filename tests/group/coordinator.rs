@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 pub(crate) const ORDERS: TopicId = TopicId::from_u128((1 << 64) + 2);
 pub(crate) const PAYMENTS: TopicId = TopicId::from_u128(0x0123_4567_89ab_cdef_fedc_ba98_7654_3210);
 
-/// Brokers 1, 2 and 3 in the racks eu-1a, eu-1b and eu-1c.
+/// The racks of brokers 1, 2 and 3.
 pub(crate) const RACKS: [&str; 3] = ["eu-1a", "eu-1b", "eu-1c"];
 
 pub(crate) struct Coordinator {
@@ -45,7 +45,7 @@ impl Coordinator {
         coordinator
     }
 
-    /// Changes the cluster; returns the groups that must refresh, in the order of their ids.
+    /// Applies a metadata delta. Returns the sorted ids of the groups that must refresh.
     pub(crate) fn change(&mut self, describe: impl FnOnce(&mut ImageDelta)) -> Vec<String> {
         let mut delta = ImageDelta::new(self.image.offset() + 1);
         describe(&mut delta);
@@ -107,8 +107,8 @@ impl Coordinator {
         has_expired.then(|| self.refresh(group, GroupChange::Unchanged))
     }
 
-    /// Sends four such heartbeats, and returns whether the first bumped the group epoch. Asserts
-    /// that the others do not refresh.
+    /// Sends four heartbeats that change no subscription, and returns whether the first bumped the
+    /// group epoch. Asserts that the others do not refresh.
     pub(crate) fn bumps(&mut self, group: &str) -> bool {
         let is_bump = self.heartbeat(group).is_some_and(|update| update.is_bump());
         for _ in 0..3 {

@@ -1,4 +1,4 @@
-//! Intentional deviations from Kafka.
+//! Intentional deviations from Kafka in topic hashes and metadata refreshes.
 
 use crate::coordinator::{Coordinator, ORDERS};
 use kafka_coordination::Monotonic;
@@ -27,7 +27,7 @@ fn a_rack_change_alone_bumps_the_epoch() {
     assert_eq!(it.stored_hash("g"), -6_423_155_369_827_150_768, "as at first");
 }
 
-/// If the same delta also changes another topic, Kafka notices only the change of that topic.
+/// If a delta changes a rack and another topic, Kafka notices only the change of that topic.
 #[test]
 fn racks_that_change_with_another_topic_bump_both() {
     let mut it = Coordinator::with_orders();

@@ -6,7 +6,7 @@ use kafka_coordination::metadata::{ClusterImage, ImageDelta, MetadataImage, Topi
 
 const ID: TopicId = TopicId::from_u128(0x0102_0304_0506_0708_090a_0b0c_0d0e_0f10);
 
-/// Broker n is in rack n, except for broker 9, which has no rack.
+/// Returns an image in which broker n is in rack n, except for broker 9, which has no rack.
 fn cluster() -> ClusterImage {
     let mut delta = ImageDelta::new(1);
     for broker in 0..9 {
@@ -181,7 +181,7 @@ fn caching_rack_combinations_does_not_affect_the_hash() {
     }
 }
 
-/// Broker ids are looked up in a table of 1024 slots, which must not affect the hash either.
+/// Broker ids are looked up in a table of 1024 slots. Collisions must not affect the hash.
 #[test]
 fn brokers_that_share_a_slot_are_distinguished() {
     let brokers = [0, 1024, 2048, -1024, i32::MAX, i32::MIN, 1023];
@@ -269,7 +269,7 @@ mod draft {
         DraftTopicHash::of(&cluster(), TopicView::new(ID, "foo", &partitions)).as_i64()
     }
 
-    /// Computes the expected value by the formula, from the canonical hashes of its inputs.
+    /// Computes the expected hash by the formula of the KIP's draft, from the hashes of its inputs.
     #[test]
     fn the_draft_is_the_documented_sum() {
         let foo = 1_549_004_116_575_605_779_i64;

@@ -1,5 +1,5 @@
-//! `group` through its public API: hashes, refreshes, reported cases, deviations, export and
-//! import.
+//! Tests `group` through its public API: classic, consumer and streams groups, assignors, and topic
+//! hashes (KIP-1101).
 
 #![allow(
     clippy::cast_possible_truncation,

@@ -1,4 +1,4 @@
-//! Unsupported group types: their group ids stay reserved until the groups are deleted.
+//! Groups of unsupported types: their group ids stay reserved until the groups are deleted.
 
 use kafka_coordination::group::{
     GroupAnswer, GroupConfig, GroupCoordinator, GroupEffect, GroupEnv, GroupFilter,

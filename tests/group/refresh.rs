@@ -15,7 +15,7 @@ fn at(ms: i64) -> Monotonic {
     Monotonic::from_millis(ms)
 }
 
-/// A group at epoch 5 that refreshed at 0.
+/// Returns a group at epoch 5 that refreshed at time 0.
 fn refreshed() -> GroupMetadata {
     let mut group = GroupMetadata::new(4, MetadataHash::NONE);
     let update =
@@ -192,7 +192,8 @@ fn a_subscription_is_rolled_back_with_its_write() {
     assert!(it.cached_hash("payments").is_some());
 }
 
-/// Groups on {a, b}, {b, c}, {d}, {e}, {f}; b is updated, d deleted, e created.
+/// The groups subscribe to {a, b}, {b, c}, {d}, {e} and {f}. Topic b is updated, d is deleted and e
+/// is created.
 #[test]
 fn only_groups_on_changed_topics_are_refreshed() {
     let mut it = Coordinator::new();
@@ -260,7 +261,7 @@ fn missed_changes_refresh_all_groups() {
     assert_eq!(it.cached_hash("orders"), Some(it.topic_hash("orders")));
 }
 
-/// Shards that are one image behind are served from their own image, and do not corrupt the cache.
+/// A shard that still has the previous image gets that image's hash, which is not cached.
 #[test]
 fn an_older_image_is_not_cached() {
     let mut it = Coordinator::with_orders();

@@ -77,7 +77,7 @@ fn a_metadata_hash_combines_topic_hashes_in_name_order() {
     assert_eq!(hash([("bar", 456), ("foo", 123)]), 3_576_632_854_778_799_618);
 }
 
-/// The hash of topic t with partitions in these racks.
+/// Returns the hash of a topic "t" whose partitions have replicas in these racks.
 fn racks(partitions: &[&[&str]]) -> i64 {
     let id = TopicId::from_u128((1 << 64) + 2);
     let mut delta = ImageDelta::new(1);
@@ -144,7 +144,8 @@ fn topic_hashes_are_shared_and_dropped() {
     assert_eq!(it.subscriptions.computed_hashes(), 5);
 }
 
-/// KAFKA-17747: a broker's rack changes, and no topic does. Kafka keeps 6643931155295618906.
+/// KAFKA-17747: a broker's rack changes, and no topic does. Kafka keeps the stale topic hash,
+/// 6643931155295618906.
 #[test]
 fn a_rack_change_without_a_topic_change_refreshes_affected_groups() {
     let mut it = Coordinator::with_orders();

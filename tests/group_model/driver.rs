@@ -18,7 +18,7 @@ pub(crate) struct Driver {
     /// The subscribed topic names of each group.
     pub(crate) names: BTreeMap<&'static str, BTreeSet<&'static str>>,
     pub(crate) now: i64,
-    /// Whether the write of a subscription has failed so far.
+    /// Whether any write of a subscription has failed so far.
     pub(crate) has_failed: bool,
 }
 

@@ -88,7 +88,7 @@ fn rebuilt(image: &ClusterImage, reverses: bool) -> ClusterImage {
     again
 }
 
-/// Four brokers, each in a rack of its own, and no topics.
+/// An image with four brokers in four different racks, and no topics.
 struct FourRacks;
 
 impl MetadataImage for FourRacks {
@@ -154,7 +154,7 @@ impl RandomTopic {
     }
 }
 
-/// A million pairs that differ in one input.
+/// Checks a million pairs of topics that differ in one input of the hash.
 #[test]
 fn th_2_any_change_changes_the_topic_hash() {
     let source = Pcg32::seed_from_u64(crate::seed::seed());

@@ -2,17 +2,17 @@
 //!
 //! - TH-1: a topic hash depends on the topic's id and name, and for each partition on the multiset
 //!   of its replicas' racks; not on the order of replicas, or on the deltas that built the image.
-//! - TH-2: another id, name, partition count or replica rack gives another topic hash; only rack
-//!   names with control characters can collide.
+//! - TH-2: a different id, name, partition count or replica rack gives a different topic hash; only
+//!   rack names with control characters can collide.
 //! - TH-3: a metadata hash depends on the topic hashes in the order of names, not on the order in
-//!   which they are given; two swapped hashes give another one.
+//!   which they are given; swapping two topic hashes changes it.
 //! - TH-4: after any reported changes, each cached topic hash matches the image.
 //! - TH-5: unless a subscription was rolled back, hashes are cached only for topics that exist and
-//!   have a group.
+//!   have a subscribed group.
 //! - TH-6: the index from topics to groups is the inverse of the index from groups to topics.
-//! - TH-7: a heartbeat after a change either bumps the epoch by one, with another hash, or leaves
-//!   epoch and hash alone.
-//! - TH-8: after a heartbeat that refreshed, the metadata has not expired, up to the deadline.
+//! - TH-7: a heartbeat after a change either bumps the epoch by one and changes the hash, or
+//!   changes neither.
+//! - TH-8: after a heartbeat that refreshed, the metadata does not expire before the deadline.
 //! - TH-9: after a bump was rolled back the metadata is expired, until the hash is recomputed.
 //! - TH-10: the first refresh of a loaded group bumps the epoch only if the image has changed since
 //!   its record was written.

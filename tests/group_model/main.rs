@@ -1,5 +1,5 @@
-//! `group` against a reference implementation, over random clusters and groups: one test for each
-//! numbered invariant.
+//! Compares the topic hashes and subscriptions of `group` with a reference implementation, over
+//! random clusters and groups: one test for each numbered invariant.
 
 #![allow(
     clippy::unwrap_used,

@@ -6,8 +6,9 @@ use std::collections::{BTreeMap, BTreeSet};
 /// Returns the log without some of the records that the cleaner may drop. The bits of `dropped`,
 /// repeated cyclically, select them.
 ///
-/// Below the first open transaction it may drop records of aborted transactions, older records of a
-/// key, tombstones of which no older record is left, and markers of transactions without records.
+/// Before the first open transaction the cleaner may drop records of aborted transactions, older
+/// records of a key, tombstones whose key has no older record left, and markers of transactions
+/// without records.
 pub(crate) fn compacted(log: &[(i64, Entry)], dropped: u64) -> Vec<(i64, Entry)> {
     // Whether each transactional record was committed, by log offset.
     let mut outcome: BTreeMap<i64, bool> = BTreeMap::new();

@@ -159,7 +159,7 @@ fn offsets_stay_as_long_as_the_group_lives_and_a_week_longer() {
     assert_eq!(shard.commit("m", 2), ErrorCode::None);
     assert_eq!(shard.commit("m", 3), ErrorCode::StaleMemberEpoch);
     assert_eq!(shard.commit("", -1), ErrorCode::UnknownMemberId);
-    // More than a week, in which nothing new is committed.
+    // More than a week passes without a commit.
     keep_alive(&mut shard, WEEK_MS + 2 * RETENTION_CHECK_MS);
     assert!(shard.has_offset());
     shard.heartbeat(-1);

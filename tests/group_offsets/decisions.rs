@@ -104,7 +104,7 @@ fn a_plain_fetch_sees_each_committed_value_of_an_offset_that_keeps_changing() {
     let write = next(&mut offsets);
     offsets.appended(write, Ok(0));
     offsets.committed(1);
-    // Three writes for one partition, one after the other, replicated later.
+    // Three consecutive writes for one partition, which are replicated later.
     delete(&mut offsets);
     let write = next(&mut offsets);
     commit(&mut offsets, 2, &[offset(0, 6)], at(0));
@@ -256,7 +256,7 @@ fn an_unknown_group_accepts_only_commits_without_a_generation() {
     assert_eq!([code(9, 0, false), code(6, 0, true)], [ErrorCode::GroupIdNotFound; 2]);
 }
 
-/// Kafka counts from the commit timestamps as soon as a consumer group is empty.
+/// Kafka counts the retention of an empty consumer group's offsets from their commit timestamps.
 #[test]
 fn the_retention_of_an_empty_group_counts_from_when_it_became_empty() {
     let (committed, emptied, retention) = (at(0), at(1_000), 100);
@@ -288,7 +288,7 @@ fn the_retention_of_an_empty_group_counts_from_when_it_became_empty() {
         [due(ExpiryBase::Commit, 7, Some(at(7))), due(ExpiryBase::Commit, 200, Some(at(201)))],
         [true, false]
     );
-    // Times at the ends of their range do not overflow.
+    // The minimum and maximum timestamps do not overflow.
     assert!(!is_due(at(i64::MAX), None, ExpiryBase::Commit, at(i64::MIN), retention));
     assert!(is_due(at(i64::MIN), None, ExpiryBase::Commit, at(i64::MAX), retention));
 }

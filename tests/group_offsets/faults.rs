@@ -1,5 +1,5 @@
-//! Planted faults, modelled on bugs of other coordinators. The checks of the [host](crate::host)
-//! must detect each.
+//! Planted faults: bugs injected on purpose, modelled on bugs of other coordinators. The checks of
+//! the [host](crate::host) must detect each.
 
 use crate::host::{Fault, Host};
 use crate::operation::operations;

@@ -1,4 +1,5 @@
-//! A host with a log, groups and a clock, which checks the invariants after each step.
+//! A test host, which plays the broker: it runs `Offsets` with a log, groups and a clock, and
+//! checks the invariants after each step.
 
 use crate::compaction::compacted;
 use crate::model::{Entry, Model, PartitionKey};
@@ -28,8 +29,7 @@ pub(crate) enum Fault {
     None,
     /// Offset expiration treats live groups as if they had no subscriptions.
     ExpiresLiveGroups,
-    /// A pending transactional offset is ordered as if it had been committed when its transaction
-    /// ends.
+    /// A pending transactional offset is ordered by its transaction marker, not by its own record.
     OrdersByMarker,
     /// Offset expiration ignores open transactions.
     ExpiresOpenPartitions,
@@ -382,7 +382,7 @@ impl Host {
         let partitions: Vec<_> = each_partition()
             .map(|(topic, partition)| OffsetToFetch { topic, topic_id: TopicId::ZERO, partition })
             .collect();
-        // A copy whose log commits everything, so that stable fetches complete.
+        // Fetch from a clone whose writes are all committed, so that stable fetches complete.
         let mut machine = self.machine.clone();
         let first = self.requests + 1;
         let kinds = GROUPS.into_iter().flat_map(|group_id| [(group_id, false), (group_id, true)]);

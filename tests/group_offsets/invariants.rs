@@ -20,7 +20,7 @@ proptest! {
         prop_assert_eq!(Host::new(Fault::None).run(&operations), Ok(()));
     }
 
-    /// Metadata that is too long fails its own partition and no other.
+    /// Metadata that is too long causes an error only for its own partition.
     #[test]
     fn go_15_and_16_each_partition_has_a_result_of_its_own(
         metadata in vec(prop::sample::select(vec!["", "é", "😀😀", "😀😀é", "12345"]), 0..6),

@@ -1,9 +1,9 @@
 //! Committed offsets: [`Offsets`](kafka_coordination::group::offsets::Offsets) compared with a
 //! reference model, over random operations.
 //!
-//! The [`host`] has a log that fails writes and delays appends and commits, groups that are created
-//! and deleted, and a clock that can go backwards. [`invariants`] has the properties, [`faults`]
-//! shows that they can fail, and [`decisions`] has individual cases.
+//! The [`host`], which plays the broker, has a log that fails writes and delays appends and
+//! commits, groups that are created and deleted, and a clock that can go backwards. [`invariants`]
+//! has the properties, [`faults`] shows that they can fail, and [`decisions`] has individual cases.
 
 #![allow(
     clippy::unwrap_used,

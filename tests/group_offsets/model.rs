@@ -1,4 +1,4 @@
-//! The offsets in a log, replayed into a few maps.
+//! The reference model: the offsets that result from replaying a log.
 
 use kafka_coordination::Timestamp;
 use kafka_coordination::group::offsets::{InspectOffsets, InspectedOffset};
@@ -76,7 +76,7 @@ impl Model {
         }
     }
 
-    /// Fails if the state machine has other offsets, or in another order.
+    /// Fails if the state machine's offsets differ from the model's, in value or in record order.
     pub(crate) fn compare(&self, offsets: &InspectOffsets) -> Result<(), String> {
         let mut order = BTreeMap::new();
         let mut shown = |offset: &InspectedOffset, logged: Option<&LoggedOffset>| {

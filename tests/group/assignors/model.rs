@@ -1,4 +1,4 @@
-//! Kafka's assignors step by step, on plain lists and without shortcuts.
+//! A reference model of Kafka's assignors, on plain lists and without optimizations.
 
 use kafka_coordination::group::assignor::Subscriptions;
 use std::collections::BTreeSet;

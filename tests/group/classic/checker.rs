@@ -13,7 +13,8 @@ pub(crate) struct Checker {
     /// All assignments that leaders have sent for a generation of a group. A load may restore a
     /// generation id that has been reused since.
     sent: BTreeMap<(String, i32), Vec<Assigned>>,
-    /// The candidates for the effective assignment, by coordinator, group and generation.
+    /// The leader assignments that match all `SyncGroup` responses so far, by failover count, group
+    /// incarnation and generation.
     received: BTreeMap<(u64, u64, i32), Vec<Assigned>>,
     /// The latest allowed end of each group's initial rebalance delay, by group incarnation.
     initial: BTreeMap<u64, i64>,
@@ -30,8 +31,8 @@ impl Checker {
         self.sent.entry((group.into(), generation)).or_default().push(assigned);
     }
 
-    /// GC-12: all members of a generation receive parts of the same assignment. `incarnation`
-    /// distinguishes coordinators and groups.
+    /// GC-12: all members of a generation receive parts of the same assignment. `incarnation` is
+    /// the failover count and the group's incarnation.
     pub(crate) fn check_sync_response(
         &mut self,
         group: &str,
@@ -178,8 +179,8 @@ impl Checker {
         }
     }
 
-    /// GC-24: the initial rebalance delay of an empty group is bounded. `was_initial` is whether it
-    /// had begun before the call.
+    /// GC-24: the initial rebalance delay of an empty group is bounded. `was_in_initial_delay` is
+    /// whether the delay had begun before the call.
     pub(crate) fn check_initial_delay(&mut self, was_initial: bool, after: &Snapshot, call: &Call) {
         if !after.is_initial {
             self.initial.remove(&after.born);

@@ -88,7 +88,7 @@ proptest! {
     }
 }
 
-/// Tests the checker: each planted fault violates an invariant.
+/// Tests the checker: each planted fault, a bug injected on purpose, violates an invariant.
 #[test]
 fn planted_faults_are_detected() {
     let faults = [

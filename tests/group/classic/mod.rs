@@ -1,5 +1,5 @@
 //! Classic groups: their invariants under random client, log and clock behavior, and individual
-//! rules that no conformance vector covers.
+//! rules that no conformance vector (a test case in `tests/golden`) covers.
 
 #![allow(
     clippy::cast_possible_truncation,

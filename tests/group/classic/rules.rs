@@ -115,7 +115,7 @@ fn consumer<'a>(client_id: &'a str, protocols: &'a [GroupProtocol<'a>]) -> JoinG
     }
 }
 
-/// Version 0, the topic `t`, no user data.
+/// A `ConsumerProtocolSubscription` of version 0, with the topic `t` and no user data.
 static SUBSCRIPTION: Bytes =
     Bytes::from_static(&[0, 0, 0, 0, 0, 1, 0, 1, b't', 255, 255, 255, 255]);
 
@@ -234,7 +234,7 @@ fn stored_group<'a>(
     }
 }
 
-/// Kafka never writes such a record. Taken literally, it would fail the load or keep all members
+/// Kafka never writes such a record. Without repairs, it would fail the load or keep all members
 /// from joining the group.
 #[test]
 fn an_inconsistent_record_loads_as_a_usable_group() {
@@ -252,7 +252,7 @@ fn an_inconsistent_record_loads_as_a_usable_group() {
     let again = host.join(&JoinGroup { member_id: "d", ..consumer("c", &protocols) });
     let response = host.join_response(again).unwrap();
     assert_eq!((response.generation, response.leader.as_deref()), (4, Some("b")));
-    // Without a protocol no member could join the other group.
+    // Group "h" has no protocol, so no member could join it if it kept its members.
     assert_eq!(host.groups.describe("h").unwrap().state(), ClassicGroupState::Empty);
 }
 
@@ -317,7 +317,7 @@ fn a_member_is_validated_by_member_id_and_instance_id() {
 }
 
 /// Creates a stable group whose static members "i" and "j" support `range`. Member "i" rejoins with
-/// `sticky` as well, and that write is in flight. Also returns the id of its request.
+/// `sticky` as well, and that write is in flight. Also returns the request id of the rejoin.
 fn static_member_rejoins() -> (Host, u64) {
     let members = ["i", "j"].map(|id| stored_member(id, Some(id), 20_000));
     let value = Some(stored_group("i", &members));

@@ -93,7 +93,7 @@ pub(crate) struct Call {
     pub(crate) member: Option<String>,
     pub(crate) instance: Option<String>,
     pub(crate) request: Option<u64>,
-    /// The requests that were completed, and whether the call's own request was rejected.
+    /// The requests that got a response, and whether the request of this call was rejected.
     pub(crate) completed: BTreeSet<u64>,
     pub(crate) is_refused: bool,
     /// The successful `JoinGroup` responses, each with its group id.

@@ -103,7 +103,7 @@ pub(crate) fn check_log(log: &[Record]) {
     for (key, value) in log {
         let record = GroupRecord::decode(key, value.as_deref()).unwrap();
         let live = groups.entry(record.group_id().to_string()).or_default();
-        // This is the last record that the last member's departure writes.
+        // When the last member leaves, this record is written last.
         let is_assigned = matches!(record, Assigned { value: Some(_), .. });
         if value.is_none() {
             live.remove(key);
@@ -130,7 +130,7 @@ pub(crate) fn check_group_types(groups: &BTreeMap<String, Snapshot>, policy: Mig
     }
 }
 
-/// A migration keeps the members of the classic protocol, and no others.
+/// Checks that a migration keeps the members of the classic protocol, and no others.
 fn check_migration(before: &Snapshot, after: &Snapshot) {
     match (before, after) {
         (Snapshot::Classic(group), Snapshot::Consumer(_, members)) => {
@@ -167,7 +167,7 @@ pub(crate) fn check_transition(
         {
             assert_eq!(next, epoch, "GN-18: {before:?}\n{after:?}");
         }
-        // A classic group continues with generation 1 after the last one (GC-8).
+        // A classic group's generation wraps from `i32::MAX` to 1 (GC-8).
         let restarts = (epoch, next) == (i32::MAX, 1) && matches!(after, Snapshot::Classic(_));
         if members > 0 && left > 0 && !restarts {
             assert!(next >= epoch, "GN-6, GM-6: {before:?}\n{after:?}");

@@ -67,7 +67,8 @@ pub(crate) struct Client {
     pub(crate) consumed: Partitions,
     /// The received assignment, until the client starts to consume it.
     pub(crate) pending_assignment: Option<Partitions>,
-    /// What the other members of its consumer group owned when it sent its last `SyncGroup`.
+    /// The partitions that the other members of the consumer group owned when the client sent its
+    /// last `SyncGroup`.
     pub(crate) others_own: Partitions,
     /// Whether the next heartbeat sets all fields.
     pub(crate) sends_full_heartbeat: bool,
@@ -75,8 +76,8 @@ pub(crate) struct Client {
     pub(crate) phase: Phase,
     /// For the leader: the metadata image offset at which the group's assignment was computed.
     pub(crate) leader_image_offset: Option<i64>,
-    /// The image offset of the assignment in the last `SyncGroup`, if it withholds no partition. It
-    /// takes effect when the response arrives.
+    /// The image offset of the assignment in the last `SyncGroup`, if that assignment withholds no
+    /// partition. The offset takes effect when the response arrives.
     pub(crate) sync_image_offset: Option<i64>,
     /// The protocol of its last `JoinGroup` response, which its `SyncGroup` repeats.
     pub(crate) protocol: Option<String>,
@@ -84,12 +85,12 @@ pub(crate) struct Client {
     pub(crate) is_retired: bool,
     /// The subscribed topics in the last `JoinGroup` request.
     pub(crate) sent: Vec<String>,
-    /// The group has removed the client or rebalanced without it, which it may not know yet.
+    /// The group has removed the client or rebalanced without it. The client may not know that yet.
     pub(crate) is_zombie: bool,
 }
 
 impl Client {
-    /// The partitions that it consumes, or may start to consume at any moment.
+    /// Returns the partitions that the client consumes, or may start to consume at any moment.
     pub(crate) fn holds(&self) -> impl Iterator<Item = &TopicIdPartition> {
         self.consumed.iter().chain(self.pending_assignment.iter().flatten())
     }
@@ -114,7 +115,7 @@ impl Client {
         (self.is_running, self.waits_for) = (false, None);
     }
 
-    /// Starts to consume its pending assignment.
+    /// Starts to consume the pending assignment. Returns whether the consumed partitions changed.
     pub(crate) fn adopt_assignment(&mut self) -> bool {
         let Some(pending_assignment) = self.pending_assignment.take() else { return false };
         let is_new = pending_assignment != self.consumed;
@@ -145,8 +146,8 @@ impl Client {
         }
     }
 
-    /// `assigned_at` is the image offset of the group's last assignment; `None` if a partition was
-    /// withheld.
+    /// Handles a `JoinGroup` response. `assigned_at` is the image offset of the group's last
+    /// assignment; `None` if a partition was withheld.
     pub(crate) fn on_join_response(
         &mut self,
         response: JoinAnswer,
@@ -159,8 +160,8 @@ impl Client {
                 self.epoch = response.generation;
                 self.member_id = response.member_id.as_deref().unwrap_or_default().to_owned();
                 let is_leader = response.leader == response.member_id;
-                // Unlike the Java client, this one notices metadata changes from while it was down.
-                // The docs of `group` describe that limitation.
+                // Unlike the Java client, this client notices metadata changes that happened while
+                // it was down. The docs of `group` describe that limitation.
                 let now = image.offset();
                 let assigned =
                     if response.skip_assignment { assigned_at.unwrap_or(-1) } else { now };
@@ -198,18 +199,18 @@ impl Client {
             topic.is_some_and(|topic| topics.iter().any(|name| name == topic.name()))
         };
         if !received.iter().all(is_subscribed) {
-            // Its subscription has changed meanwhile. It ignores the assignment and rejoins.
+            // The subscription has changed since the join: ignore the assignment and rejoin.
             self.phase = Phase::NeedsJoin;
             return;
         }
         let revokes = !self.consumed.is_subset(&received);
         self.pending_assignment = Some(received);
         self.adopt_assignment();
-        // The partitions that it has revoked can go to another member now.
+        // After a revocation the client rejoins, so that the partitions can be reassigned.
         self.phase = if revokes { Phase::NeedsJoin } else { Phase::Synced };
     }
 
-    /// The protocol metadata of its `JoinGroup`.
+    /// Encodes the protocol metadata of the client's `JoinGroup` request.
     pub(crate) fn classic_subscription(&self, image: &ClusterImage) -> Bytes {
         let topics = self.topics(image);
         let topics: Vec<Text<'_>> = topics.iter().map(|topic| topic.as_str().into()).collect();

@@ -8,7 +8,7 @@ use kafka_coordination::group::MigrationPolicy;
 const STATIC: usize = 5;
 const OTHER: usize = 6;
 
-/// A stable group of clients with these protocols.
+/// Creates a stable group of a static and a dynamic client with these protocols.
 fn group(of_static: RebalanceProtocol, of_other: RebalanceProtocol) -> World {
     let mut world = World::new(Fault::None, MigrationPolicy::Bidirectional, &GROUPS[1..], 1);
     world.change(STATIC, of_static);
@@ -57,7 +57,8 @@ fn a_join_committed_during_a_failed_removal_keeps_the_member() {
     let mut world = group(RebalanceProtocol::Consumer, RebalanceProtocol::Cooperative);
     world.apply_op(Op::Subscribe(STATIC as u8, 1));
     world.step_client(STATIC);
-    // Its heartbeat starts the join timer of 9 seconds, which fires while its join is written.
+    // The classic member's heartbeat starts its join timer of 9 seconds, which fires while the
+    // write for its join is pending.
     world.step_client(OTHER);
     world.apply_op(Op::Pass(8_500));
     world.step_client(STATIC);

@@ -1,4 +1,4 @@
-//! The subscriptions and assignments that classic consumers put into their requests.
+//! The embedded consumer protocol: subscriptions and assignments in `JoinGroup` and `SyncGroup`.
 
 use crate::mixed::invariants::one_in;
 use kafka_coordination::group::protocol::{

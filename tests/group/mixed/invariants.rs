@@ -1,4 +1,5 @@
-//! The invariants under random operations. `checker`, `snapshot` and `world` name the violated one.
+//! Checks GN-n and GM-n under random operations. A panic in `checker`, `snapshot` or `world` names
+//! the violated invariant.
 
 use crate::mixed::world::{CLIENTS, Fault, GROUPS, Op, World};
 use kafka_coordination::group::MigrationPolicy;
@@ -132,8 +133,8 @@ proptest! {
 proptest! {
     #![proptest_config(one_in(4))]
 
-    /// GN-2, GM-2 after short scenarios of two clients: in longer ones a later change often hides
-    /// what an earlier one has left undone.
+    /// GN-2, GM-2 after short scenarios of two clients. In longer scenarios a later rebalance often
+    /// hides a missed one.
     #[test]
     fn a_small_group_converges(
         operations in proptest::collection::vec(operation(5..CLIENTS), 1..25),
@@ -163,7 +164,8 @@ proptest! {
     }
 }
 
-/// Cases that the protocols leave to clients. Random operations hit each once in hundreds of cases.
+/// Cases whose handling the protocols leave to clients. Random operations hit each of them once in
+/// hundreds of runs.
 #[test]
 fn invariants_hold_in_rare_cases() {
     use Op::{
@@ -183,7 +185,7 @@ fn invariants_hold_in_rare_cases() {
             Failover(7_146_809_324_806_154_662),
             Heartbeat(6),
         ],
-        // A static leader rejoins with version 8 of JoinGroup, and a topic grows.
+        // A static leader rejoins with version 8 of JoinGroup, and a topic gets a new partition.
         &[
             Subscribe(0, 26),
             RollingRestart(254, 252, 14_979_678_459_839_948_491),
@@ -216,7 +218,7 @@ fn invariants_hold_in_rare_cases() {
     run(&operations, Fault::None, MigrationPolicy::Upgrade, 1);
 }
 
-/// Tests the checker: each planted fault violates an invariant.
+/// Tests the checker: each planted fault, a bug injected on purpose, violates an invariant.
 #[test]
 fn planted_faults_are_detected() {
     let faults = [

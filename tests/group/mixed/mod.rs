@@ -18,12 +18,12 @@
 //! - GN-11: a heartbeat that changes nothing writes nothing.
 //! - GN-12: a member whose responses were lost is not fenced, if its epoch has advanced at most
 //!   once and no lost response revoked a partition that it still owns.
-//! - GN-13: a group is subscribed to exactly the topics that its members name or their regexes
-//!   match.
+//! - GN-13: a group is subscribed to exactly the topics that its members subscribe to, by name or
+//!   by regex.
 //! - GN-14: a group without members has no target assignment and no regexes.
-//! - GN-15: a member has no partition from a later epoch than its own.
+//! - GN-15: no partition of a member has an assignment epoch above the member epoch.
 //! - GN-16: an instance id belongs to one member.
-//! - GN-17: equal calls in equal order have equal effects.
+//! - GN-17: the same sequence of calls gives the same responses and records.
 //! - GN-18: no integer overflows. A consumer group at the maximum epoch stays there.
 //! - GN-19: a static member never gets `UNRELEASED_INSTANCE_ID` for its own instance id.
 //!
@@ -32,13 +32,13 @@
 //! - GM-1: no partition is consumed by two current members, not even during a migration.
 //! - GM-2: after any migrations, a stable group consumes each partition of its topics once, if a
 //!   classic leader notices new partitions.
-//! - GM-3: an id has one group, of one type.
+//! - GM-3: a group id belongs to one group, of one type.
 //! - GM-4: a migration keeps the members, except for the one that causes it.
 //! - GM-5: a migration changes no committed or pending transactional offset.
 //! - GM-6: the generation of a classic group continues as the epoch of the consumer group, and vice
 //!   versa. It never decreases, except that generation 1 follows the maximum.
-//! - GM-7: a consumer group has only classic members if the policy forbids the downgrade, or if
-//!   none has left since the last one changed.
+//! - GM-7: a consumer group has only classic members if the policy forbids the downgrade, or if no
+//!   member has left since the last one switched to the classic protocol.
 //! - GM-8: a classic group has no member of the consumer protocol.
 //! - GM-9: a load restores the group and its type.
 //! - GM-10: a rejected request or failed write leaves group, members and timers unchanged.

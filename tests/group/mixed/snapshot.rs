@@ -173,8 +173,8 @@ pub(crate) fn compare(
 }
 
 /// Returns `log` without the records that `choice` selects for compaction. A record is removable if
-/// a later one has the same key or, with `is_old`, if it is the only remaining record of its key
-/// and a tombstone. Kafka keeps tombstones for a day.
+/// a later one has the same key or, with `drops_tombstones`, if it is the only remaining record of
+/// its key and a tombstone. Kafka keeps tombstones for a day.
 pub(crate) fn compacted(log: &[Record], mut choice: u64, is_old: bool) -> Vec<&Record> {
     let mut next = || {
         choice =

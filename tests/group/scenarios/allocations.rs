@@ -10,7 +10,8 @@ use kafka_coordination::{ErrorCode, TopicId};
 
 const A: TopicId = TopicId::from_u128(1);
 
-/// Sends a heartbeat until it writes nothing, and then once more while allocations are counted.
+/// Sends a heartbeat twice so that it has nothing left to write. Asserts that a third send
+/// allocates nothing and returns `error`.
 #[track_caller]
 fn assert_no_allocations(
     host: &mut Host,

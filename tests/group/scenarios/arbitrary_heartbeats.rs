@@ -1,4 +1,4 @@
-//! Heartbeats that no client would send in this order, to a host whose assignors and log fail.
+//! Arbitrary sequences of heartbeats, to a coordinator whose assignors and writes may fail.
 
 use super::consumers::{SESSION_MS, host};
 use super::host::{GROUP, Host, joining};
@@ -67,7 +67,7 @@ fn now(host: &mut Host) -> Monotonic {
     now.unwrap()
 }
 
-/// Sends the heartbeat of a step, and checks what it has done to the members.
+/// Sends the heartbeat of a step, and checks how the members have changed.
 fn send(host: &mut Host, step: &Step) {
     let before = members(&mut host.groups);
     let sender = before.iter().find(|member| *member.member_id == *step.heartbeat.member_id);

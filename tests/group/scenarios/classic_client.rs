@@ -1,4 +1,4 @@
-//! A static member of the classic protocol that knows only what its responses contained.
+//! A client for a static member of the classic protocol. Its state comes only from its responses.
 
 use super::host::{GROUP, Host, Partitions, REQUEST, SESSION_MS, assignment, subscription};
 use bytes::Bytes;

@@ -45,7 +45,7 @@ pub(super) fn host() -> Host {
     ]))
 }
 
-/// Returns the member's epoch.
+/// Sends a heartbeat, and returns the member epoch of the response.
 fn send_heartbeat(
     host: &mut Host,
     heartbeat: &ConsumerHeartbeat<'_>,

@@ -1,4 +1,4 @@
-//! The cost of a request is the sum of its size and the state that it touches, not their product.
+//! A request's cost is the sum, not the product, of its size and the size of the state it touches.
 
 use super::host::{GROUP, Host, REQUEST, commit, joining};
 use super::requests::offset;
@@ -6,13 +6,14 @@ use kafka_coordination::group::{
     ConsumerHeartbeat, GroupConfig, GroupCoordinator, GroupFilter, LeaveGroup, LeavingMember,
 };
 
-/// Fails if four times the size allocates six times as many bytes in total, or more.
+/// Asserts that an input four times as large allocates less than six times as many bytes.
 fn assert_linear(bytes: impl Fn(usize) -> u64) {
     let (small, large) = (bytes(100), bytes(400));
     assert!(large < 6 * small, "{small} bytes, then {large}");
 }
 
-/// Removes all members of a group in one request. Each has topics of its own.
+/// Returns the bytes allocated to remove all members of a group in one request. No two members
+/// share a topic.
 fn bytes_to_remove(members: usize, max_bytes: usize) -> u64 {
     let mut host = Host::new(GroupConfig::default());
     let ids: Vec<_> = (0..members).map(|member| member.to_string()).collect();
@@ -114,7 +115,7 @@ fn deleting_a_topic_does_not_visit_the_offsets_of_others() {
 fn a_member_with_a_topic_of_its_own_does_not_copy_the_topics_of_others() {
     let bytes = |members: usize| {
         let mut host = Host::new(GroupConfig::default());
-        // The assignment interval keeps the assignor out of the joins.
+        // With the default assignment interval, the joins do not run the assignor.
         host.replay(GroupConfig::default());
         host.call(GroupCoordinator::loaded);
         let mut join = |id: usize| {

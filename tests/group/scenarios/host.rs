@@ -1,4 +1,5 @@
-//! A coordinator with a log that rejects oversized batches, as Kafka's does.
+//! A test host, which plays the broker: it runs a coordinator, and has a log that rejects oversized
+//! batches, as Kafka's does.
 
 use bytes::Bytes;
 use kafka_coordination::group::offsets::{
@@ -116,7 +117,7 @@ impl Host {
         self.now = goal;
     }
 
-    /// The topic "a" gets a third partition.
+    /// Adds a third partition to the topic "a".
     pub(super) fn add_partition(&mut self) {
         let mut delta = ImageDelta::new(2);
         delta.add_partition(TopicId::from_u128(1), 2, &[1]);
@@ -147,7 +148,7 @@ impl Host {
         self.call(|it, env| it.image_changed(&changes, env));
     }
 
-    /// A new coordinator replays the log, but the load is not finished.
+    /// Replays the log into a new coordinator, without finishing the load.
     pub(super) fn replay(&mut self, config: GroupConfig) {
         self.groups = GroupCoordinator::new(config);
         for (key, value) in &self.log {
@@ -229,7 +230,7 @@ impl Host {
         self.call(|it, env| it.join(REQUEST, &join, env));
     }
 
-    /// A static member syncs. If it leads, it assigns these partitions to itself.
+    /// Sends a static member's `SyncGroup`. As the leader, it assigns these partitions to itself.
     pub(super) fn sync(&mut self, instance_id: &str, partitions: Partitions<'_>) {
         let (member_id, generation) = self.classic_member(instance_id).unwrap();
         let member_id = &*member_id;

@@ -27,7 +27,8 @@ fn targets(host: &mut Host) -> usize {
     all.len()
 }
 
-/// 20 members, whose target assignments have 2002 partitions and need several batches.
+/// Creates a group of 20 members, whose target assignments have 2002 partitions in total and need
+/// several batches.
 fn wide_group() -> Host {
     let mut host = host();
     for member in 0..20 {

@@ -112,7 +112,7 @@ fn at_the_limit_of_bytes_groups_rebalance_commit_and_are_deleted() {
     assert_eq!(host.commit_to("0", None, &[offset("a", 0)]), OK);
     assert_eq!(host.commit_to("0", Some(7), &[offset("a", 0)]), OK);
     abort(&mut host, 7);
-    // This log does not count the offset of a marker.
+    // The test host's log does not count a transaction marker, so commit the marker explicitly.
     assert_eq!(
         host.call(|it, env| it.committed(i64::MAX, env)),
         [GroupAnswer::Offsets(OffsetsAnswer::EndTransaction(Ok(())))]

@@ -168,7 +168,7 @@ fn corrupt(host: &mut Host, from: &[u8], to: &[u8]) {
     assert!(count > 0);
 }
 
-/// Each invalid byte is loaded as U+FFFD, so these take 32,769 bytes and fit into no key.
+/// Each invalid byte is loaded as U+FFFD, so this string grows to 32,769 bytes: too long for a key.
 const NOT_UTF_8: [u8; 10_923] = [0xff; _];
 
 #[test]

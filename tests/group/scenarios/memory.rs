@@ -9,7 +9,7 @@ use kafka_coordination::group::{ConsumerHeartbeat, GroupConfig};
 /// The allocator's overhead per allocation, in bytes.
 const HEADER: u64 = 16;
 
-/// The estimate, and the heap that the coordinator frees when it is dropped.
+/// Returns the estimate, and the heap bytes that the coordinator frees when it is dropped.
 fn measure(fill: impl FnOnce(&mut Host)) -> (u64, u64) {
     let mut host = Host::new(GroupConfig::default());
     fill(&mut host);

@@ -1,5 +1,4 @@
-//! Requests that race with an upgrade or downgrade, and partitions that are being revoked during
-//! one.
+//! Requests that race with an upgrade or downgrade, and revocations in progress during a migration.
 
 use super::classic_client::{Client, form_stable_group};
 use super::host::{GROUP, Host, REQUEST, assignment, joining, subscription};

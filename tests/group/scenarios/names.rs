@@ -1,4 +1,4 @@
-//! Groups, members and clients are distinguished by their whole names, however long these are.
+//! Group ids, member ids, client ids and client hosts are compared in full, whatever their length.
 
 use super::host::{Host, REQUEST, commit, joining};
 use kafka_coordination::group::{ConsumerHeartbeat, GroupAnswer, GroupConfig};

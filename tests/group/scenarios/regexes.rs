@@ -30,7 +30,7 @@ fn stabilize(host: &mut Host, topics: &[&str], regex: &str) -> Vec<usize> {
     group.members.iter().map(|member| member.assignment.len()).collect()
 }
 
-/// "m" has changed from "a.*" to a regex that is not resolved yet.
+/// Creates a group whose member "m" has changed from "a.*" to a regex that is not resolved yet.
 fn group_after_the_change(topics: &[&str]) -> Host {
     let mut host = Host::new(GroupConfig::default());
     stabilize(&mut host, topics, "a.*");

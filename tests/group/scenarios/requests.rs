@@ -1,4 +1,4 @@
-//! Requests to any group, each reduced to the error code of its response.
+//! Helpers that send a request to any group, and return only the error code of the response.
 
 use super::host::{Host, REQUEST, SESSION_MS, joining};
 use bytes::Bytes;
@@ -49,7 +49,8 @@ impl Host {
         }))
     }
 
-    /// A classic client without a member id joins. Without an instance id it is given a member id.
+    /// Sends a `JoinGroup` without a member id. Without an instance id, the response is
+    /// `MEMBER_ID_REQUIRED`.
     pub(super) fn join_classic(
         &mut self,
         group_id: &str,
@@ -69,8 +70,8 @@ impl Host {
             protocols: &[GroupProtocol { name: "p", metadata }],
         };
         let code = code(&self.call(|it, env| it.join(REQUEST, &join, env)));
-        // `FENCED_INSTANCE_ID` responds to the static member's previous request. This one is
-        // pending.
+        // `FENCED_INSTANCE_ID` is the response to the static member's previous request. The new
+        // request is still pending.
         if code == ErrorCode::FencedInstanceId { ErrorCode::None } else { code }
     }
 

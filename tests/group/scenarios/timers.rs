@@ -1,4 +1,4 @@
-//! Each member gets its full timeouts and no more, even if writes fail or are delayed.
+//! A member's timeouts fire neither early nor late, even if writes fail or are delayed.
 
 use super::classic_client::call_without_appending;
 use super::host::{GROUP, Host, REQUEST, SESSION_MS, commit, joining};
@@ -171,7 +171,7 @@ fn a_sync_completed_during_a_rolled_back_downgrade_counts() {
     assert_classic_member_stays(&mut host);
 }
 
-/// Kafka stores the timeout as the client sends it.
+/// Kafka stores the rebalance timeout as the client sends it, even if it is 0.
 #[test]
 fn a_loaded_classic_member_without_a_rebalance_timeout_has_time_to_join() {
     const MARK: i32 = 0x1234_5678;
@@ -215,7 +215,7 @@ fn a_classic_member_whose_join_timed_out_expires_with_its_session() {
     host.consumer_heartbeat(&joining("m", &["a"]));
     host.replicates = false;
     host.join("i", &["a"], &[]);
-    // The join times out, and is committed after all.
+    // The `JoinGroup` request times out, but its write is committed later.
     host.advance(5_000);
     host.replicates = true;
     let end = host.log.len() as i64;

@@ -33,7 +33,7 @@ fn downgrade_and_upgrade(host: &mut Host) {
 
 #[test]
 fn a_partition_stays_with_its_owner_and_not_with_the_member_that_waits_for_it() {
-    // One id sorts before any that the coordinator generates, and one after.
+    // One instance id sorts before all generated member ids, and the other after them.
     for reader in ["!", "~"] {
         let mut host = group(reader, BOTH, ALL);
         host.consumer_heartbeat(&joining("m", BOTH));
@@ -139,7 +139,7 @@ fn the_last_entry_wins_if_an_assignment_has_a_topic_twice() {
     assert_eq!(owned(&mut host, "i"), 1);
 }
 
-/// GC-12, GC-13. The log has the leader's first assignment, so its second must not be handed out.
+/// GC-12, GC-13. The log has the leader's first assignment, so no member may receive the second.
 #[test]
 fn a_leader_that_syncs_again_after_a_failed_upgrade_has_to_rejoin() {
     let mut host = Host::new(GroupConfig::default());

@@ -1,5 +1,5 @@
-//! The coordinator's side of the topology description barrier: epochs, events and blocked
-//! deletions.
+//! The coordinator's side of the topology description barrier, which keeps a group from being
+//! deleted while the plugin may hold its description: epochs, events and blocked deletions.
 
 use super::config;
 use crate::streams_host::{GROUP, Host, idle, immediate, join, topology};

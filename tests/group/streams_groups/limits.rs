@@ -34,7 +34,7 @@ fn limits_reject_new_groups_and_members_but_not_leaves() {
     assert_rejected(&mut host, &elsewhere, GroupLimit::Groups { max: 1 }.into());
     host.stabilize(&mut threads);
 
-    // A load drops nothing.
+    // A load keeps all state, even beyond the limits.
     host.config = host.config.with_members_max(1).with_bytes_max(1);
     host.reload();
     host.heartbeat(&idle("b", -1)).unwrap();

@@ -32,7 +32,7 @@ fn a_static_member_may_repeat_its_join() {
         Err(StreamsGroupError::UnreleasedInstance)
     );
 
-    // The member that replaces it may also retry its join.
+    // The member that replaces "a" may also retry its join.
     host.heartbeat(&static_leave("a")).unwrap();
     for _ in 0..2 {
         assert_eq!(host.heartbeat(&static_join("b", &topology)), Ok(first.clone()));

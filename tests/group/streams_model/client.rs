@@ -13,7 +13,7 @@ pub(super) fn internal_topics(group_id: &str) -> [String; 2] {
     [format!("{group_id}-repartition"), format!("{group_id}-changelog")]
 }
 
-/// A word count: the subtopology "0" is stateless, and "1" is stateful.
+/// Returns a word count topology: the subtopology "0" is stateless, and "1" is stateful.
 pub(super) fn topology(group_id: &str) -> StreamsTopology {
     let [repartition, changelog] = internal_topics(group_id);
     let internal = |name| vec![InternalTopic { name, ..InternalTopic::default() }];
@@ -32,7 +32,7 @@ pub(super) fn topology(group_id: &str) -> StreamsTopology {
     StreamsTopology { epoch: 0, subtopologies: vec![split, count] }
 }
 
-/// The process that a member id belongs to, unless its static member has changed processes.
+/// Returns the process id in a member id. A static member that has changed processes has none.
 pub(super) fn process_of(member_id: &str) -> Option<&str> {
     member_id.split_once('@').map(|(_, process)| process)
 }
@@ -64,7 +64,7 @@ pub(super) struct Client {
 }
 
 impl Client {
-    /// Starts with a new member id.
+    /// Restarts the client with a new member id.
     pub(super) fn restart(&mut self, serial: u64, process: u8) {
         let process_id = format!("p{process}");
         let is_other = !self.process_id.is_empty() && self.process_id != process_id;
@@ -87,7 +87,7 @@ impl Client {
         (self.in_flight, self.reported, self.has_lost_response) = (None, None, true);
     }
 
-    /// Starts new tasks at once, and promotes standbys. Revoking takes a step of its own.
+    /// Starts new tasks at once, and promotes standbys. Tasks are revoked in a later step.
     pub(super) fn on_response(&mut self, response: StreamsHeartbeatResponse, sent: Tasks) {
         (self.epoch, self.reported) = (response.member_epoch, Some(sent));
         (self.endpoint_epoch, self.has_lost_response) = (response.endpoint_epoch, false);

@@ -1,4 +1,5 @@
-//! The invariants under random operations. `checker` and `world` name the violated one.
+//! Checks GS-n under random operations. A panic in `checker` or `world` names the violated
+//! invariant.
 
 use super::world::{CLIENTS, Fault, Op, World};
 use crate::mixed::one_in;
@@ -53,7 +54,7 @@ fn operations(length: Range<usize>) -> impl Strategy<Value = Vec<Op>> {
     )
 }
 
-/// A small batch size splits target assignments, so that part of one can fail or be lost.
+/// A small batch size splits a target assignment into writes, some of which can fail or be lost.
 fn batch_max_bytes() -> impl Strategy<Value = usize> {
     prop_oneof![Just(LARGE_BATCH), 150..400_usize]
 }
@@ -78,8 +79,8 @@ proptest! {
 proptest! {
     #![proptest_config(one_in(4))]
 
-    /// GS-4 after short scenarios of two clients: in longer ones a later change often hides what an
-    /// earlier one has left undone. Their group is often empty, deleted or converted.
+    /// GS-4 after short scenarios of two clients. In longer scenarios a later rebalance often hides
+    /// a missed one. The group of these clients is often empty, deleted or converted.
     #[test]
     fn a_small_group_converges(
         is_running in any::<bool>(),
@@ -120,7 +121,7 @@ proptest! {
     }
 }
 
-/// Tests the checker: each planted fault violates an invariant.
+/// Tests the checker: each planted fault, a bug injected on purpose, violates an invariant.
 #[test]
 fn planted_faults_are_detected() {
     let faults = [

@@ -16,11 +16,11 @@
 //! - GS-9: the topology of a group never changes while the group exists.
 //! - GS-10: a target assignment that is computed while topics are missing or misconfigured is
 //!   empty. Any other has each task as active once, min(replicas, processes - 1) standbys of each
-//!   stateful task, none of other tasks, and no task twice in a process.
+//!   stateful task, no standby of a stateless task, and no task twice in a process.
 //! - GS-11: only `write_description_epochs` changes the description epochs, and it changes nothing
 //!   else. With a plugin no group is removed unless its stored epoch is -1, and each change of the
 //!   topology epochs emits an event.
-//! - GS-12: a steady heartbeat writes nothing, and changes only the session timeout.
+//! - GS-12: a heartbeat of a stable group's member writes nothing, and only renews its session.
 //! - GS-13: an `Empty` group has no records of members, and its assignment epoch is its epoch.
 //! - GS-14: equal inputs give equal bytes. No input panics or overflows. No allocation is sized by
 //!   a partition count that a request merely claims.

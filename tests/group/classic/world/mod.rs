@@ -15,7 +15,7 @@ use kafka_coordination::metadata::ClusterImage;
 use kafka_coordination::{ErrorCode, Monotonic, SeededRandom, Timestamp};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// A planted fault that the checker must detect.
+/// A planted fault: a bug that is injected on purpose, and that the checker must detect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Fault {
     None,
@@ -40,7 +40,7 @@ pub(crate) enum Op {
     Repeat(u8),
     /// A client restarts without its member id.
     Restart(u8),
-    /// A client supports other protocols from its next join on.
+    /// A client changes its supported protocols, starting with its next `JoinGroup`.
     Change(u8, u8),
     Leave(u8),
     /// A request that no client should send.
@@ -49,7 +49,7 @@ pub(crate) enum Op {
     Pass(i16),
     /// Time passes, and the timers fire late.
     Late(u16),
-    /// The write in flight succeeds. With `Refused` it fails.
+    /// The write in flight succeeds.
     Written,
     Refused(u8),
     Replicated,
@@ -57,7 +57,7 @@ pub(crate) enum Op {
     Failover,
     Delete(u8),
     ExpireOffsets,
-    /// A period without faults.
+    /// All clients send requests for several rounds, without faults.
     Converge,
 }
 
@@ -72,7 +72,7 @@ struct Client {
     member_id: String,
     generation: i32,
     protocols: usize,
-    /// Set between `JoinGroup` and `SyncGroup`. For the leader it has all member ids.
+    /// Set between `JoinGroup` and `SyncGroup`: all member ids for the leader, empty otherwise.
     joined: Option<Vec<String>>,
     has_synced: bool,
     waits_for: Option<u64>,
@@ -100,7 +100,7 @@ pub(crate) struct World {
     log: Vec<(Vec<u8>, Option<Vec<u8>>)>,
     replicated: usize,
     in_flight: Option<GroupWrite>,
-    /// Since when a write has been pending.
+    /// The time since which writes have been pending.
     busy_since: Option<i64>,
     /// Groups whose last record may differ from their live state.
     uncertain: BTreeSet<String>,
@@ -347,7 +347,7 @@ impl World {
         let result = write_error.map_or(Ok(first), Err);
         if write_error.is_some() {
             self.busy_since = None;
-            // Operations that were buffered meanwhile fail with it.
+            // Operations that were buffered after the write fail too.
             self.uncertain.extend(GROUPS.map(str::to_owned));
         }
         let call = Call { renews_sessions: write_error.is_some(), ..Call::default() };
@@ -423,7 +423,7 @@ impl World {
         if !is_latest {
             return;
         }
-        // As Java's clients do.
+        // The client rejoins after an error, as the Java client does.
         (client.joined, client.has_synced) = (None, false);
         if matches!(
             error,

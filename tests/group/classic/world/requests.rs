@@ -154,8 +154,8 @@ impl World {
         let own = self.clients[client].clone();
         let or_unknown = |id: String| if id.is_empty() { "stranger".to_owned() } else { id };
         let own_id = or_unknown(own.member_id);
-        // The member id is enough to act as a dynamic member; a static one also needs its instance
-        // id.
+        // Use another client's member id only with an instance id. Without one, the coordinator
+        // could not tell the request from a valid one.
         let other =
             instance_of(client).map(|_| self.clients[(client + 2) % CLIENTS].member_id.clone());
         let other = or_unknown(other.unwrap_or_default());

@@ -54,7 +54,7 @@ impl World {
         }
     }
 
-    /// A migration does not change offsets, and restarts all timeouts.
+    /// Checks that a migration does not change offsets, and restarts all timeouts.
     pub(super) fn check_migrations(
         &mut self,
         before: &BTreeMap<String, Snapshot>,
@@ -94,7 +94,7 @@ impl World {
         }
     }
 
-    /// Every timer that was due has fired, including those that a rollback has restored.
+    /// Checks that every due timer has fired, including the timers that a rollback has restored.
     pub(super) fn check_nothing_is_overdue(&mut self) {
         for id in GROUPS {
             for at in deadlines(&mut self.coordinator, id) {

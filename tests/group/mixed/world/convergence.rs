@@ -94,7 +94,7 @@ impl World {
         let mut coordinator = self.coordinator.clone();
         coordinator.delete_offsets(RequestId(0), id, &[(topic, 0)], env);
         match coordinator.poll_effect() {
-            // The tombstone of the offset.
+            // The deletion was accepted: this write is the offset's tombstone.
             Some(GroupEffect::Append(_)) => false,
             Some(GroupEffect::Answer {
                 answer: GroupAnswer::Offsets(OffsetsAnswer::Delete(Ok(refused))),

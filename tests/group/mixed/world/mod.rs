@@ -19,7 +19,7 @@ use kafka_coordination::metadata::{ClusterImage, ImageDelta, MetadataImage};
 use kafka_coordination::{ErrorCode, Monotonic, SeededRandom, Timestamp, TopicId};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-/// A planted fault that the checker must detect.
+/// A planted fault: a bug that is injected on purpose, and that the checker must detect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Fault {
     None,
@@ -41,7 +41,7 @@ pub(crate) enum Op {
     Act(u8),
     /// Like `Act`, and then all pending writes are committed.
     Step(u8),
-    /// A client sends a heartbeat, whatever its next step should be.
+    /// A consumer protocol client sends a heartbeat without adopting its pending assignment first.
     Heartbeat(u8),
     /// The response that a client waits for is lost.
     Lose(u8),
@@ -61,7 +61,7 @@ pub(crate) enum Op {
     Pass(u16),
     /// The broker's wall clock jumps.
     SetClock(i16),
-    /// The write in flight succeeds. With `Refused` it fails.
+    /// The write in flight succeeds. `Refused` fails it, and `Replicated` commits the log.
     Written,
     Refused(u8),
     Replicated,
@@ -74,7 +74,7 @@ pub(crate) enum Op {
     Failover(u64),
     Delete(u8),
     ExpireOffsets,
-    /// A period without faults.
+    /// All clients send requests for several rounds, without faults.
     Converge,
 }
 
@@ -117,7 +117,7 @@ pub(crate) struct World {
     /// The groups as replayed from the log.
     logged: GroupCoordinator,
     in_flight: Option<GroupWrite>,
-    /// Since when a write has been pending.
+    /// The time since which writes have been pending.
     busy_since: Option<i64>,
     /// Whether the current call rolls back a failed write.
     is_rolling_back: bool,
@@ -131,7 +131,7 @@ pub(crate) struct World {
     assigned_at: BTreeMap<&'static str, Option<i64>>,
     sent_requests: BTreeMap<u64, usize>,
     requests: u64,
-    /// How many requests there had been when a group last changed its type.
+    /// The request count at the last upgrade or downgrade of a group.
     requests_at_migration: u64,
     client_starts: u32,
     /// All responses and appended records.
@@ -187,7 +187,7 @@ impl World {
         world
     }
 
-    /// Begins at this time, with empty consumer groups at this epoch.
+    /// Restarts the coordinator at time `now`, with empty consumer groups at `epoch`.
     pub(crate) fn begin_at(&mut self, now: i64, epoch: i32) {
         for group_id in GROUPS.map(Into::into) {
             let group = ConsumerGroupMetadataValue { epoch, metadata_hash: 0 };
@@ -331,8 +331,8 @@ impl World {
                 let leader = response.leader.as_ref().zip(groups.get(group_of(client_index)));
                 let names_former_id = leader.is_some_and(|(leader, group)| !group.has(leader));
                 client.on_join_response(response, assigned_at, &self.image);
-                // Before version 9 a static leader that rejoins does not learn that it leads, so no
-                // real client monitors the topics (KAFKA-13435). This one does.
+                // Before version 9 a static leader that rejoins does not learn that it is the
+                // leader, so no real client monitors the topics (KAFKA-13435). This client does.
                 if names_former_id
                     && JOIN_VERSIONS[client_index] < 9
                     && instance_of(client_index).is_some()
@@ -532,7 +532,8 @@ impl World {
         self.call(|it, env| it.image_changed(&changes, env));
     }
 
-    /// The log may have lost uncommitted writes, and may contain some that were never acknowledged.
+    /// Loads the log into a new coordinator. The log may have lost uncommitted writes, and may
+    /// contain writes that were never acknowledged.
     fn fail_over(&mut self, choice: u64) {
         self.close_coordinator();
         checker::check_log(&self.log);
@@ -563,7 +564,7 @@ impl World {
         let mut old = replayed(&self.config, compacted(&self.log, choice, true));
         compare(&groups(&mut old, &self.image), &logged, &BTreeSet::new(), "its old log");
         self.uncertain.clear();
-        // A second lost response is known to the former coordinator only.
+        // A consumer that has lost a response may lose another in this failover, and be fenced.
         for client in self.clients.iter_mut().filter(|client| client.sends_full_heartbeat) {
             client.is_zombie |= client.rebalance_protocol == RebalanceProtocol::Consumer;
         }

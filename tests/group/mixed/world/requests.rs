@@ -34,8 +34,8 @@ impl World {
         let joins = epoch == 0;
         let sends_full_heartbeat = joins || client.sends_full_heartbeat;
         let mut consumed: BTreeMap<TopicId, Vec<i32>> = BTreeMap::new();
-        // Partitions that it omits are released immediately, so it also reports those that it is
-        // about to consume.
+        // The coordinator releases omitted partitions immediately, so the client also reports the
+        // partitions that it is about to consume.
         for partition in client.holds().filter(|_| !joins) {
             consumed.entry(partition.topic_id).or_default().push(partition.partition);
         }
@@ -126,8 +126,8 @@ impl World {
         self.call(|it, env| it.sync(request, &sync, env));
     }
 
-    /// Transactions have a partition of their own, so that a pending transactional offset is always
-    /// the latest one.
+    /// Commits an offset. Transactions use a separate partition, so that a pending transactional
+    /// offset is always the latest offset of its partition.
     pub(super) fn commit(&mut self, client_index: usize, is_transactional: bool) {
         let client = self.clients[client_index].clone();
         let request = self.admin_request();

@@ -24,7 +24,7 @@ impl World {
         self.call(Call::Other, |it, env| it.image_changed(&changes, env));
     }
 
-    /// Does nothing if the topic exists.
+    /// Creates a topic, unless it exists.
     pub(super) fn create_topic(&mut self, name: &str, partitions: i32) {
         let id = TopicId::from_u128((self.image.offset() + 1_000).unsigned_abs().into());
         if self.partitions(name).is_none() {

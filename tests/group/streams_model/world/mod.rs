@@ -23,13 +23,13 @@ use kafka_coordination::{ErrorCode, Monotonic, RequestId, SeededRandom, Timestam
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// A planted fault that the checker must detect.
+/// A planted fault: a bug that is injected on purpose, and that the checker must detect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Fault {
     None,
     /// A member acknowledges a revocation and keeps running the tasks.
     KeepsRunning,
-    /// Each thread reports a process id of its own.
+    /// Each thread reports a different process id, even if threads share a process.
     IgnoresProcesses,
     /// As in Kafka, a response has the tasks only if its own request has changed them.
     SendsTasksOnce,
@@ -69,7 +69,7 @@ pub(super) enum Op {
     Pass(u16),
     /// The broker's wall clock jumps.
     SetClock(i16),
-    /// The write in flight succeeds. With `Refused` it fails.
+    /// The write in flight succeeds.
     Written,
     Refused(u8),
     Replicated,
@@ -79,7 +79,7 @@ pub(super) enum Op {
     Topic(u8),
     /// A group's `streams.num.standby.replicas` is set.
     Standbys(u8, u8),
-    /// The barrier writes a group's stored epoch: -2, -1 or 0.
+    /// The description barrier writes a group's stored description epoch: -2, -1 or 0.
     StoredEpoch(u8, u8),
     /// Another broker loads the log. The value selects where the log is truncated, and the records
     /// that compaction has removed.
@@ -88,7 +88,7 @@ pub(super) enum Op {
     /// A classic member joins, which converts an empty group.
     ClassicJoin(u8),
     ExpireOffsets,
-    /// A period without faults.
+    /// All clients send heartbeats, without faults, until the groups are stable.
     Converge,
 }
 
@@ -106,7 +106,7 @@ pub(super) const CLIENTS: [(&str, Option<&str>, u8); 7] = [
 const SESSION_MS: i32 = 12_000;
 const STANDBYS_MAX: usize = 2;
 
-/// The kinds of calls that have invariants of their own.
+/// The kind of a coordinator call, which selects the invariants to check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Call {
     Heartbeat,
@@ -151,7 +151,7 @@ pub(super) struct World {
     committed: (GroupCoordinator, Groups),
     in_flight: Option<GroupWrite>,
     clients: Vec<Client>,
-    /// The last request id or member id.
+    /// The last value used for a request id or member id.
     serial: u64,
     /// The requests without a response.
     open_requests: BTreeSet<u64>,

@@ -35,7 +35,8 @@ impl World {
         (self.live.clone(), self.in_flight.is_some(), gathered)
     }
 
-    /// GS-6. Returns the error if the request is rejected immediately.
+    /// Sends a heartbeat, and checks GS-6. Returns the error if the request is rejected
+    /// immediately.
     fn send(
         &mut self,
         request: RequestId,
@@ -89,7 +90,7 @@ impl World {
         (0..CLIENTS.len()).for_each(|client| self.step_client(client, losses >> client & 1 == 1));
     }
 
-    /// The client stops its tasks first, and does not wait for the response.
+    /// Leaves the group. The client stops its tasks first, and does not wait for the response.
     pub(super) fn leave(&mut self, index: usize, is_temporary: bool) {
         let client = &mut self.clients[index];
         client.rejoin();
