@@ -77,7 +77,7 @@ struct Model {
 impl Model {
     /// Applies the change. Returns `None` if it is invalid.
     fn change(&mut self, change: &Change, touched: &mut BTreeSet<u128>) -> Option<()> {
-        let legal = |replicas: &[i32]| {
+        let is_valid = |replicas: &[i32]| {
             let distinct: BTreeSet<_> = replicas.iter().collect();
             distinct.len() == replicas.len() && replicas.iter().all(|&broker| broker >= 0)
         };
@@ -96,7 +96,7 @@ impl Model {
             }
             Change::Add { id, gap, replicas } => {
                 let topic = self.topics.get_mut(id)?;
-                if *gap != 0 || !legal(replicas) {
+                if *gap != 0 || !is_valid(replicas) {
                     return None;
                 }
                 topic.partitions.push(replicas.clone());
@@ -105,7 +105,7 @@ impl Model {
             Change::Move { id, partition, replicas } => {
                 let partition = usize::try_from(*partition).ok()?;
                 let slot = self.topics.get_mut(id)?.partitions.get_mut(partition)?;
-                if !legal(replicas) {
+                if !is_valid(replicas) {
                     return None;
                 }
                 if slot != replicas {
@@ -143,7 +143,7 @@ fn run(
     let mut delta = ImageDelta::new(offset);
     let mut next = model.clone();
     let mut touched = BTreeSet::new();
-    let mut legal = offset >= model.offset;
+    let mut is_valid = offset >= model.offset;
     next.offset = offset;
     for change in changes {
         match change {
@@ -163,9 +163,9 @@ fn run(
             Change::Register { broker, rack } => delta.register_broker(*broker, *rack),
             Change::Unregister { broker } => delta.unregister_broker(*broker),
         };
-        legal = legal && next.change(change, &mut touched).is_some();
+        is_valid = is_valid && next.change(change, &mut touched).is_some();
     }
-    (delta, legal.then_some((next, touched)))
+    (delta, is_valid.then_some((next, touched)))
 }
 
 /// Asserts that the image and the model agree on every query.
@@ -217,8 +217,8 @@ fn assert_difference(
     let created = only_in(after, before);
     assert_eq!(listed(changes.created()), created);
     assert_eq!(listed(changes.deleted()), only_in(before, after));
-    let survivors = after.topics.iter().map(|(&id, topic)| (id, topic.name.to_owned()));
-    let expected = survivors.filter(|topic| touched.contains(&topic.0) && !created.contains(topic));
+    let remaining = after.topics.iter().map(|(&id, topic)| (id, topic.name.to_owned()));
+    let expected = remaining.filter(|topic| touched.contains(&topic.0) && !created.contains(topic));
     assert_eq!(listed(changes.changed()), expected.collect::<Vec<_>>());
     for (id, topic) in &after.topics {
         let differs =

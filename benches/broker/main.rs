@@ -23,7 +23,7 @@ fn main() {
     for records in [1, 100] {
         let (machines, layer) = (produce_on_machines(records), produce_on_layer(records));
         let name = format!("produce/a batch of {records}");
-        ratio::paired(&mut criterion, &name, observed(machines), observed(layer));
+        ratio::paired(&mut criterion, &name, black_boxed(machines), black_boxed(layer));
     }
     let machines = commit_on_machines(|write| {
         black_box(encode_records(BatchHeader::new(NOW), write.records()).unwrap());
@@ -31,12 +31,12 @@ fn main() {
     ratio::paired(
         &mut criterion,
         "commit/one offset",
-        observed(machines),
-        observed(commit_on_layer()),
+        black_boxed(machines),
+        black_boxed(commit_on_layer()),
     );
     criterion.final_summary();
 }
 
-fn observed(mut step: impl FnMut() -> i64) -> impl FnMut() {
+fn black_boxed(mut step: impl FnMut() -> i64) -> impl FnMut() {
     move || _ = black_box(step())
 }

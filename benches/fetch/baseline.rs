@@ -44,7 +44,7 @@ pub(crate) struct Baseline {
     ids: Vec<TopicId>,
     entries: Vec<Entry>,
     index: HashTable<u32>,
-    found: Vec<ReadResult>,
+    results: Vec<ReadResult>,
     head: u32,
 }
 
@@ -65,8 +65,8 @@ impl Baseline {
     pub(crate) fn new(partitions: usize) -> Self {
         let topics = partitions.div_ceil(PARTITIONS_PER_TOPIC);
         let ids = (0..topics).map(|topic| topic_id(topic * PARTITIONS_PER_TOPIC)).collect();
-        let (entries, index, found) = (Vec::new(), HashTable::new(), Vec::new());
-        let mut baseline = Self { ids, entries, index, found, head: 0 };
+        let (entries, index, results) = (Vec::new(), HashTable::new(), Vec::new());
+        let mut baseline = Self { ids, entries, index, results, head: 0 };
         baseline.fill(partitions);
         baseline
     }
@@ -74,7 +74,7 @@ impl Baseline {
     fn fill(&mut self, partitions: usize) {
         self.entries = Vec::with_capacity(partitions);
         self.index = HashTable::with_capacity(partitions);
-        self.found.reserve(partitions);
+        self.results.reserve(partitions);
         for slot in 0..partitions as u32 {
             let entry = Entry {
                 fetch_offset: 0,
@@ -115,7 +115,7 @@ impl Baseline {
     /// Visits every partition of the session, collects the read results, and selects the partitions
     /// for the response.
     pub(crate) fn run(&mut self, logs: &[Log]) {
-        self.found.clear();
+        self.results.clear();
         let mut slot = self.head;
         while let Some(entry) = self.entries.get(slot as usize) {
             let id = self.ids[entry.topic as usize];
@@ -124,7 +124,7 @@ impl Baseline {
             let Log { high_watermark, start_offset: log_start_offset, records } =
                 logs[slot as usize];
             let is_included = false;
-            self.found.push(ReadResult {
+            self.results.push(ReadResult {
                 slot,
                 records,
                 high_watermark,
@@ -138,12 +138,12 @@ impl Baseline {
 
     /// Like `run`, but looks up each read result by topic id and partition.
     pub(crate) fn run_by_key(&mut self, logs: &[Log]) {
-        self.found.clear();
+        self.results.clear();
         for (partition, log) in logs.iter().enumerate() {
             let Some(slot) = self.slot(partition) else { continue };
             let &Log { high_watermark, start_offset: log_start_offset, records } = log;
             let is_included = false;
-            self.found.push(ReadResult {
+            self.results.push(ReadResult {
                 slot,
                 records,
                 high_watermark,
@@ -158,7 +158,7 @@ impl Baseline {
     /// cached offsets.
     fn select_partitions(&mut self) {
         let (mut bytes, mut topic) = (0, u32::MAX);
-        for found in &mut self.found {
+        for found in &mut self.results {
             let entry = &self.entries[found.slot as usize];
             found.is_included = found.records > 0
                 || entry.high_watermark != found.high_watermark
@@ -176,12 +176,12 @@ impl Baseline {
             }
         }
         black_box(bytes);
-        for found in self.found.iter().filter(|found| found.is_included) {
+        for found in self.results.iter().filter(|found| found.is_included) {
             let entry = &mut self.entries[found.slot as usize];
             entry.high_watermark = found.high_watermark;
             entry.log_start_offset = found.log_start_offset;
         }
-        black_box(&self.found);
+        black_box(&self.results);
     }
 
     fn slot(&self, partition: usize) -> Option<u32> {
@@ -212,7 +212,7 @@ impl Changed {
 
     pub(crate) fn run(&mut self, slots: &[u32], logs: &[Log]) {
         let Self(baseline) = self;
-        baseline.found.clear();
+        baseline.results.clear();
         for &slot in slots {
             let entry = &baseline.entries[slot as usize];
             let id = baseline.ids[entry.topic as usize];
@@ -221,7 +221,7 @@ impl Changed {
             let Log { high_watermark, start_offset: log_start_offset, records } =
                 logs[slot as usize];
             let is_included = false;
-            baseline.found.push(ReadResult {
+            baseline.results.push(ReadResult {
                 slot,
                 records,
                 high_watermark,
@@ -254,13 +254,13 @@ impl Lru {
         let mut random = Pcg64Mcg::new(7);
         let last = count as u32 - 1;
         let mut by_id = HashTable::with_capacity(count);
-        let listed = |index: u32| LruNode {
+        let node = |index: u32| LruNode {
             id: random.next_u32() as i32 & i32::MAX,
             epoch: 1,
             previous: index.wrapping_sub(1),
             next: if index == last { u32::MAX } else { index + 1 },
         };
-        let sessions: Vec<LruNode> = (0..=last).map(listed).collect();
+        let sessions: Vec<LruNode> = (0..=last).map(node).collect();
         for (index, session) in sessions.iter().enumerate() {
             by_id.insert_unique(hash_of(session.id), (session.id, index as u32), |_| 0);
         }
@@ -282,7 +282,7 @@ impl Lru {
             return;
         }
         match self.sessions.get_mut(previous as usize) {
-            Some(listed) => listed.next = next,
+            Some(node) => node.next = next,
             None => self.head = next,
         }
         self.sessions[next as usize].previous = previous;
@@ -334,7 +334,7 @@ impl Sessions {
     }
 
     /// Replaces the least recently used session with a new one.
-    pub(crate) fn replace_stalest(&mut self) {
+    pub(crate) fn replace_lru(&mut self) {
         let Some(((_, id), index)) = self.by_use.pop_first() else { return };
         self.by_size.remove(&(false, PARTITIONS_PER_TOPIC as u32, id));
         if let Ok(found) = self.by_id.find_entry(hash_of(id), |&(other, _)| other == id) {

@@ -31,7 +31,7 @@ pub(crate) struct Log {
 
 pub(crate) fn bench(criterion: &mut Criterion) {
     for partitions in [10, 100, 1_000, 10_000] {
-        idle_by_changes(criterion, partitions);
+        idle_with_change_tracking(criterion, partitions);
         for percent in [1, 10, 100] {
             if partitions * percent >= 100 {
                 changed(criterion, partitions, percent);
@@ -56,7 +56,7 @@ pub(crate) fn bench(criterion: &mut Criterion) {
 }
 
 /// No partition has changed, and change tracking is on.
-fn idle_by_changes(criterion: &mut Criterion, partitions: usize) {
+fn idle_with_change_tracking(criterion: &mut Criterion, partitions: usize) {
     let mut host = Host::new(partitions, ChangeTracking::On);
     let mut baseline = Changed::new(partitions);
     let name = format!("cache/idle by changes/{partitions}");
@@ -177,9 +177,9 @@ fn created_with_eviction(criterion: &mut Criterion, sessions: usize) {
     let mut many = ManySessions::new(sessions);
     let mut baseline = Sessions::new(sessions);
     // The first eviction from a full cache sorts all of its sessions, once.
-    many.replace_stalest();
+    many.replace_lru();
     let name = format!("cache/created with eviction/{sessions}");
-    paired(criterion, &name, || baseline.replace_stalest(), || many.replace_stalest());
+    paired(criterion, &name, || baseline.replace_lru(), || many.replace_lru());
 }
 
 /// `begin` accepts an incremental fetch for one of many sessions.
@@ -349,7 +349,7 @@ struct ManySessions {
     now: i64,
     sessions: Vec<FetchMetadata>,
     /// The least recently used session.
-    stalest: usize,
+    lru_index: usize,
     requested: Vec<RequestTopic<'static>>,
     reads: Vec<PartitionRead>,
     name: TopicName,
@@ -361,13 +361,13 @@ impl ManySessions {
             .with_shards(1)
             .and_then(|it| it.with_slots(sessions as u32))
             .and_then(|it| it.with_eviction_ms(sessions as i64 - 2))
-            .expect("a legal configuration");
+            .expect("a valid configuration");
         let mut many = Self {
             cache: FetchCache::new(config),
             random: Pcg64Mcg::new(7),
             now: 0,
             sessions: Vec::new(),
-            stalest: 0,
+            lru_index: 0,
             requested: topics(PARTITIONS_PER_TOPIC),
             reads: Vec::new(),
             name: TopicName::from("a-topic-of-eighteen"),
@@ -393,10 +393,10 @@ impl ManySessions {
         FetchMetadata::new_incremental(response.session_id)
     }
 
-    fn replace_stalest(&mut self) {
+    fn replace_lru(&mut self) {
         let created = self.create();
-        self.sessions[self.stalest] = created;
-        self.stalest = (self.stalest + 1) % self.sessions.len();
+        self.sessions[self.lru_index] = created;
+        self.lru_index = (self.lru_index + 1) % self.sessions.len();
     }
 
     fn accept(&mut self, session: usize) {

@@ -62,8 +62,8 @@ struct PartitionParams {
 }
 
 fn requested_partitions(partitions: u32) -> Vec<PartitionParams> {
-    let entry = |number: u32| {
-        let topic = number / PARTITIONS_PER_TOPIC;
+    let entry = |index: u32| {
+        let topic = index / PARTITIONS_PER_TOPIC;
         PartitionParams {
             // Any odd factor spreads the ids.
             id: TopicId::from_u128(
@@ -72,7 +72,7 @@ fn requested_partitions(partitions: u32) -> Vec<PartitionParams> {
             topic,
             name: format!("topic-{topic}"),
             request: PartitionRequest {
-                partition: i32::try_from(number % PARTITIONS_PER_TOPIC).unwrap_or_default(),
+                partition: i32::try_from(index % PARTITIONS_PER_TOPIC).unwrap_or_default(),
                 params: FetchParams::new(0, 200),
             },
         }

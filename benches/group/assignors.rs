@@ -50,10 +50,10 @@ fn assign(criterion: &mut Criterion, name: &str, members: usize, subscriptions: 
     };
 
     let before = assign(&new[..members - 1]);
-    let numbers: Vec<i32> = (0..members)
+    let partition_indexes: Vec<i32> = (0..members)
         .flat_map(|index| before.of_member(index).iter().map(|&(_, partition)| partition))
         .collect();
-    let mut rest = &*numbers;
+    let mut rest = &*partition_indexes;
     let owned = (0..members).map(|index| {
         let topics = before.of_member(index).chunk_by(|(one, _), (next, _)| one == next);
         let owned = topics.map(|topic| {
@@ -84,20 +84,20 @@ fn distribute(
         count += topic.partitions.unwrap_or_default() as usize;
     }
     let mut is_owned = vec![false; count];
-    let (share, mut extra) = (count / members.len(), count % members.len());
+    let (min_quota, mut extra) = (count / members.len(), count % members.len());
     let (mut parts, mut ends) = (Vec::with_capacity(count), Vec::with_capacity(members.len()));
     let mut rest = Vec::new();
     for member in members {
         let start = parts.len();
-        let most = share + usize::from(extra > 0);
+        let most = min_quota + usize::from(extra > 0);
         for &(topic, partitions) in member.owned {
             for &partition in partitions {
                 is_owned[starts[topic as usize] + partition as usize] = true;
-                let has_room = parts.len() - start < most;
-                if has_room { &mut parts } else { &mut rest }.push((topic, partition));
+                let is_below_quota = parts.len() - start < most;
+                if is_below_quota { &mut parts } else { &mut rest }.push((topic, partition));
             }
         }
-        extra -= usize::from(parts.len() - start > share);
+        extra -= usize::from(parts.len() - start > min_quota);
         ends.push(parts.len());
     }
     for (topic, &start) in (0..).zip(&starts) {

@@ -43,7 +43,7 @@ fn changed_topics(criterion: &mut Criterion, topics: u32) {
         delta.add_partition(id(changed), 1, &replicas(1, BROKERS));
     }
     let mut next = image.clone();
-    let changes = next.apply(&delta).expect("a legal delta");
+    let changes = next.apply(&delta).expect("a valid delta");
     assert_eq!(changes.changed().len(), 10);
 
     let mut baseline = Baseline::new(topics);

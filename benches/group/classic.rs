@@ -77,9 +77,9 @@ impl Host {
                 GroupRecord::GroupMetadata { group_id: id.as_str().into(), value: Some(record) };
             key.clear();
             value.clear();
-            record.encode_key(&mut key).expect("short texts");
-            record.encode_value(&mut value).expect("short texts");
-            groups.replay(&key, Some(&value)).expect("its own bytes");
+            record.encode_key(&mut key).expect("short strings");
+            record.encode_value(&mut value).expect("short strings");
+            groups.replay(&key, Some(&value)).expect("a valid record");
         }
         Self::of(groups, ClusterImage::new())
     }
@@ -176,7 +176,7 @@ impl Host {
                 },
             );
         }
-        let leader_members = leader_members.expect("one of them leads");
+        let leader_members = leader_members.expect("one member is the leader");
         let assignments: Vec<_> = { leader_members.iter() }
             .map(|it| MemberAssignment { member_id: &it.member_id, assignment: &ASSIGNMENT })
             .collect();
@@ -214,16 +214,16 @@ pub(crate) fn bench(criterion: &mut Criterion) {
             *at = (*at + 611_953) % small;
             *at
         };
-        let (mut one, mut other) = (0, 0);
+        let (mut baseline_cursor, mut case_cursor) = (0, 0);
         paired(
             criterion,
             &heartbeat,
             || {
-                let (group, member) = &ids[step(&mut one)];
+                let (group, member) = &ids[step(&mut baseline_cursor)];
                 baseline.heartbeat(group, member);
             },
             || {
-                let (group, member) = &ids[step(&mut other)];
+                let (group, member) = &ids[step(&mut case_cursor)];
                 host.heartbeat(group, member);
             },
         );
@@ -233,17 +233,17 @@ pub(crate) fn bench(criterion: &mut Criterion) {
                 (group_id(group), members)
             })
             .collect();
-        let (mut one, mut other) = (large.iter().cycle(), large.iter().cycle());
+        let (mut baseline_cursor, mut case_cursor) = (large.iter().cycle(), large.iter().cycle());
         let protocols = PROTOCOLS.map(|name| (name, &METADATA));
         paired(
             criterion,
             &rebalance,
             || {
-                let (group, members) = one.next().expect("there are some");
+                let (group, members) = baseline_cursor.next().expect("the cycle is not empty");
                 baseline.rebalance(group, members, &protocols, &ASSIGNMENT);
             },
             || {
-                let (group, members) = other.next().expect("there are some");
+                let (group, members) = case_cursor.next().expect("the cycle is not empty");
                 host.rebalance(group, members);
             },
         );

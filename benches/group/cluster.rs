@@ -29,7 +29,7 @@ pub(crate) fn cluster(brokers: i32) -> ClusterImage {
         delta.register_broker(broker, Some(rack));
     }
     let mut image = ClusterImage::new();
-    image.apply(&delta).expect("a legal delta");
+    image.apply(&delta).expect("a valid delta");
     image
 }
 
@@ -42,5 +42,5 @@ pub(crate) fn add_topics(image: &mut ClusterImage, topics: u32, partitions: i32,
             delta.add_partition(id(topic), partition, &replicas(partition, brokers));
         }
     }
-    image.apply(&delta).expect("a legal delta");
+    image.apply(&delta).expect("a valid delta");
 }

@@ -16,7 +16,7 @@ use std::hint::black_box;
 use std::sync::Arc;
 
 use crate::classic::{Host, group_id, member_id};
-use crate::offsets::{Commits, MULTI_PARTITION_GROUPS, Topics, parts};
+use crate::offsets::{Commits, MULTI_PARTITION_GROUPS, Topics, offsets_to_commit};
 use crate::ratio::{is_measuring, paired};
 use crate::table::Table;
 
@@ -63,7 +63,7 @@ impl Baseline {
         let member = self.groups.get(group_id).get(member_id);
         let is_unchanged =
             member.epoch == epoch && (&*member.client_id, &*member.client_host) == client;
-        assert!(is_unchanged, "all heartbeats are alike");
+        assert!(is_unchanged, "the heartbeat changes nothing");
         member.deadline = self.now + 45_000;
         self.responses.push_back((1, member.epoch, 5_000));
         black_box(self.responses.pop_front());
@@ -113,7 +113,7 @@ fn commit(host: &mut Host, commit: &CommitOffsets<'_>) {
 }
 
 /// Returns the next group index, in a scattered order.
-pub(crate) fn step(at: &mut usize, groups: usize) -> usize {
+pub(crate) fn next_index(at: &mut usize, groups: usize) -> usize {
     *at = (*at + 611_953) % groups;
     *at
 }
@@ -161,23 +161,23 @@ pub(crate) fn bench(criterion: &mut Criterion) {
         let groups = ids.iter().cloned().zip(&epochs);
         let groups = groups.map(|((group, member), &epoch)| (group, vec![(member, epoch)]));
         let mut baseline = Baseline::new(groups, CLIENT);
-        let (mut one, mut other) = (0, 0);
+        let (mut baseline_cursor, mut case_cursor) = (0, 0);
         paired(
             criterion,
             &name,
             || {
-                let group = step(&mut one, count);
+                let group = next_index(&mut baseline_cursor, count);
                 baseline.heartbeat(&ids[group].0, &ids[group].1, epochs[group], black_box(CLIENT));
             },
             || {
-                let group = step(&mut other, count);
+                let group = next_index(&mut case_cursor, count);
                 _ = send_heartbeat(&mut host, &heartbeat(group, epochs[group]));
             },
         );
         let mut baseline = CommitBaseline::new(&epochs);
         for (size, name) in commits {
             let (offsets, used) =
-                (&*parts(size), if size == 1 { count } else { MULTI_PARTITION_GROUPS });
+                (&*offsets_to_commit(size), if size == 1 { count } else { MULTI_PARTITION_GROUPS });
             let request = |group: usize| {
                 let ((group_id, member_id), epoch) = (&ids[group], epochs[group]);
                 let caller = Caller { version: 9, member_id, instance_id: None, epoch };
@@ -188,8 +188,8 @@ pub(crate) fn bench(criterion: &mut Criterion) {
             paired(
                 criterion,
                 &name,
-                || baseline.commit(&request(step(&mut one, used))),
-                || commit(&mut host, &request(step(&mut other, used))),
+                || baseline.commit(&request(next_index(&mut baseline_cursor, used))),
+                || commit(&mut host, &request(next_index(&mut case_cursor, used))),
             );
         }
     }

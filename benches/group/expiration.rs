@@ -11,7 +11,7 @@ use std::collections::BTreeSet;
 use std::hint::black_box;
 
 use crate::classic::{Host, group_id};
-use crate::offsets::parts;
+use crate::offsets::offsets_to_commit;
 use crate::ratio::{is_measuring, paired};
 
 const OFFSETS_PER_GROUP: usize = 20;
@@ -27,7 +27,7 @@ pub(crate) fn bench(criterion: &mut Criterion) {
         }
         let groups = offsets / OFFSETS_PER_GROUP;
         let (mut due, mut host) = (BTreeSet::new(), Host::empty(ClusterImage::new()));
-        let group_offsets = parts(OFFSETS_PER_GROUP as i32);
+        let group_offsets = offsets_to_commit(OFFSETS_PER_GROUP as i32);
         for group in 0..groups {
             let caller = Caller { version: 9, member_id: "", instance_id: None, epoch: -1 };
             let (group_id, offsets) = (&*group_id(group), &*group_offsets);

@@ -41,8 +41,8 @@ pub(crate) fn bench(criterion: &mut Criterion) {
         let mut index = HashMap::with_hasher(FixedState::with_seed(1));
         index.extend((0..topics).map(|topic| (name(topic), topic)));
         let baseline = || {
-            let numbers = names.iter().filter_map(|name| index.get(black_box(name)));
-            black_box(numbers.sum::<u32>());
+            let indexes = names.iter().filter_map(|name| index.get(black_box(name)));
+            black_box(indexes.sum::<u32>());
         };
         let case = || subscriptions.subscribe(black_box("group"), &names);
         paired(criterion, &format!("group/subscribed again/{topics}"), baseline, case);

@@ -39,17 +39,17 @@ pub(crate) fn bench(criterion: &mut Criterion) {
 fn offsets(criterion: &mut Criterion, groups: usize) {
     let names: Vec<String> = (0..groups).map(|group| format!("group-{group:07}")).collect();
     let mut baseline = Baseline::default();
-    let mut crate_ = Log::new();
-    let parts = parts(100);
+    let mut log = Log::new();
+    let parts = offsets_to_commit(100);
     for name in &names {
         baseline.commit(name, &parts[..1]);
-        crate_.commit(name, &parts[..1]);
+        log.commit(name, &parts[..1]);
     }
     for count in [1, 10, 100] {
         let used = if count == 1 { groups } else { MULTI_PARTITION_GROUPS };
         // Consecutive groups are far apart, so that a lookup does not bring the next group into the
         // CPU cache.
-        let (mut one, mut other) = (0, 0);
+        let (mut baseline_cursor, mut case_cursor) = (0, 0);
         let next = |at: &mut usize| {
             *at = (*at + 7_919) % used;
             &names[*at]
@@ -57,10 +57,10 @@ fn offsets(criterion: &mut Criterion, groups: usize) {
         let parts = &parts[..count];
         for name in &names[..MULTI_PARTITION_GROUPS] {
             baseline.commit(name, parts);
-            crate_.commit(name, parts);
+            log.commit(name, parts);
         }
-        let baseline = || baseline.commit(next(&mut one), black_box(parts));
-        let case = || crate_.commit(next(&mut other), black_box(parts));
+        let baseline = || baseline.commit(next(&mut baseline_cursor), black_box(parts));
+        let case = || log.commit(next(&mut case_cursor), black_box(parts));
         paired(criterion, &format!("offsets/commit of {count}/{groups}"), baseline, case);
     }
 
@@ -76,13 +76,13 @@ fn offsets(criterion: &mut Criterion, groups: usize) {
     };
     let baseline = || _ = black_box(baseline.fetch(black_box(fetch.group_id), &requested));
     let case = || {
-        crate_.offsets.fetch(RequestId(1), black_box(&fetch), None, NOW, TIME);
-        black_box(crate_.offsets.poll_effect());
+        log.offsets.fetch(RequestId(1), black_box(&fetch), None, NOW, TIME);
+        black_box(log.offsets.poll_effect());
     };
     paired(criterion, &format!("offsets/fetch of 10/{groups}"), baseline, case);
 }
 
-pub(crate) fn parts(count: i32) -> Vec<OffsetToCommit<'static>> {
+pub(crate) fn offsets_to_commit(count: i32) -> Vec<OffsetToCommit<'static>> {
     let part = |partition| OffsetToCommit {
         topic: TOPIC,
         topic_id: TopicId::from_u128(9 << 64 | 7),
@@ -177,11 +177,11 @@ impl Commits {
             }
         }
         self.writes.push_back((1, records));
-        self.written();
+        self.complete_write();
     }
 
     /// Commits the first write and completes its request.
-    fn written(&mut self) {
+    fn complete_write(&mut self) {
         let (request, records) = self.writes.pop_front().expect("it was written");
         black_box(records);
         self.before.clear();

@@ -5,7 +5,7 @@
 use criterion::Criterion;
 use std::hint::black_box;
 
-use crate::consumer::{Baseline, step};
+use crate::consumer::{Baseline, next_index};
 use crate::ratio::paired;
 use crate::streams_host::{GROUP, Host, idle};
 
@@ -17,12 +17,12 @@ pub(crate) fn bench(criterion: &mut Criterion) {
         let epochs = threads.iter().map(|thread| (thread.id.clone(), thread.epoch));
         let client = (requests[0].client_id, requests[0].client_host);
         let mut baseline = Baseline::new([(GROUP.into(), epochs.collect())].into_iter(), client);
-        let (mut one, mut other) = (0, 0);
+        let (mut baseline_cursor, mut case_cursor) = (0, 0);
         paired(
             criterion,
             &format!("streams/heartbeat/{members}"),
             || {
-                let it = &requests[step(&mut one, members)];
+                let it = &requests[next_index(&mut baseline_cursor, members)];
                 baseline.heartbeat(
                     it.group_id,
                     it.member_id,
@@ -31,7 +31,7 @@ pub(crate) fn bench(criterion: &mut Criterion) {
                 );
             },
             || {
-                let response = black_box(host.heartbeat(&requests[step(&mut other, members)]));
+                let response = black_box(host.heartbeat(&requests[next_index(&mut case_cursor, members)]));
                 assert!(response.is_ok_and(|response| response.tasks.is_none()));
             },
         );

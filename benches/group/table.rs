@@ -25,7 +25,7 @@ impl<T> Table<T> {
 
     pub(crate) fn get(&mut self, name: &str) -> &mut T {
         let is_match = |&index: &u32| *self.entries[index as usize].0 == *name;
-        let index = self.index.find(HASHER.hash_one(name), is_match).expect("it was made");
+        let index = self.index.find(HASHER.hash_one(name), is_match).expect("the entry exists");
         &mut self.entries[*index as usize].1
     }
 }

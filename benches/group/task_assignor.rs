@@ -42,9 +42,9 @@ fn round_robin(group: &TaskGroupSpec<'_>) -> Vec<[Vec<TaskId>; 2]> {
     let tasks = (0..).zip(group.subtopologies).flat_map(|(subtopology, spec)| {
         (0..spec.tasks as i32).map(move |partition| TaskId { subtopology, partition })
     });
-    for (turn, task) in tasks.enumerate() {
-        targets[turn % group.members.len()][0].push(task);
-        targets[(turn + 2) % group.members.len()][1].push(task);
+    for (position, task) in tasks.enumerate() {
+        targets[position % group.members.len()][0].push(task);
+        targets[(position + 2) % group.members.len()][1].push(task);
     }
     targets
 }

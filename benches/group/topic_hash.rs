@@ -16,14 +16,14 @@ use crate::ratio::paired;
 pub(crate) fn bench(criterion: &mut Criterion) {
     for partitions in [1, 100, 10_000] {
         for brokers in [3, 300] {
-            alone(criterion, partitions, brokers);
+            topic_hash_only(criterion, partitions, brokers);
             after_a_change(criterion, partitions, brokers);
         }
     }
 }
 
 /// A topic stored in plain vectors, hashed with a cold and with a warm cache of racks.
-fn alone(criterion: &mut Criterion, partitions: i32, brokers: i32) {
+fn topic_hash_only(criterion: &mut Criterion, partitions: i32, brokers: i32) {
     let image = cluster(brokers);
     let lists: Vec<Vec<i32>> = (0..partitions).map(|it| replicas(it, brokers).to_vec()).collect();
     let name = name(0);
@@ -57,8 +57,8 @@ fn after_a_change(criterion: &mut Criterion, partitions: i32, brokers: i32) {
     subscriptions.subscribe("group", [&name]);
     let mut baseline = Baseline::new(partitions, brokers);
     let case = || {
-        let named = subscriptions.on_metadata_update([name.as_str()], &[], &image).len();
-        black_box((named, subscriptions.metadata_hash("group", &image)));
+        let refreshed = subscriptions.on_metadata_update([name.as_str()], &[], &image).len();
+        black_box((refreshed, subscriptions.metadata_hash("group", &image)));
     };
     let title = format!("topic/after a change/{brokers} brokers/{partitions}");
     paired(criterion, &title, || _ = black_box(baseline.serialise()), case);

@@ -19,21 +19,21 @@ pub(crate) fn add(voters: &[Arc<Voter>], voter: &Arc<Voter>) -> Vec<Arc<Voter>> 
     more
 }
 
-fn small(number: usize) -> u8 {
+fn to_u8(number: usize) -> u8 {
     u8::try_from(number).expect("a small number")
 }
 
 /// Encodes a `VotersRecord`. No length may exceed 126, so that each varint is one byte.
 pub(crate) fn encode(voters: &[Voter], out: &mut Vec<u8>) {
-    out.extend_from_slice(&[0, 0, small(voters.len() + 1)]);
+    out.extend_from_slice(&[0, 0, to_u8(voters.len() + 1)]);
     for voter in voters {
         out.extend_from_slice(&voter.id.to_be_bytes());
         out.extend_from_slice(&voter.directory);
-        out.push(small(voter.endpoints.len() + 1));
+        out.push(to_u8(voter.endpoints.len() + 1));
         for (name, host, port) in &voter.endpoints {
-            out.push(small(name.len() + 1));
+            out.push(to_u8(name.len() + 1));
             out.extend_from_slice(name.as_bytes());
-            out.push(small(host.len() + 1));
+            out.push(to_u8(host.len() + 1));
             out.extend_from_slice(host.as_bytes());
             out.extend_from_slice(&port.to_be_bytes());
             out.push(0);
@@ -57,12 +57,12 @@ pub(crate) fn decode(bytes: &[u8]) -> Vec<Voter> {
     for _ in 0..count {
         let id = i32::from_be_bytes(take(4).try_into().expect("4 bytes"));
         let directory = take(16).try_into().expect("16 bytes");
-        let of_voter = usize::from(take(1)[0]) - 1;
-        let mut endpoints = Vec::with_capacity(of_voter);
-        for _ in 0..of_voter {
+        let endpoint_count = usize::from(take(1)[0]) - 1;
+        let mut endpoints = Vec::with_capacity(endpoint_count);
+        for _ in 0..endpoint_count {
             let mut string = || {
                 let length = usize::from(take(1)[0]) - 1;
-                String::from_utf8(take(length).to_vec()).expect("text")
+                String::from_utf8(take(length).to_vec()).expect("valid UTF-8")
             };
             let (name, host) = (string(), string());
             let port = u16::from_be_bytes(take(2).try_into().expect("2 bytes"));

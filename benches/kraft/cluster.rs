@@ -101,14 +101,14 @@ fn voter(index: usize) -> VoterNode {
 }
 
 fn index_of(address: &Address) -> usize {
-    address.host.as_str()[1..].parse().expect("addresses are made here")
+    address.host.as_str()[1..].parse().expect("a host name of this cluster")
 }
 
 fn start(index: usize, now: Monotonic) -> Node {
     let local = voter(index);
     let quorum = QuorumConfig {
         local_id: Some(local.key.id),
-        local_directory_id: local.key.directory_id.expect("it has one"),
+        local_directory_id: local.key.directory_id.expect("a voter has a directory id"),
         local_endpoints: local.endpoints,
         supported_versions: local.supported_versions,
         election_timeout_ms: 1_000,
@@ -125,7 +125,7 @@ fn start(index: usize, now: Monotonic) -> Node {
     let mut control = ControlLog::new(VoterSet::empty());
     let voters = ControlRecord::Voters((0..NODES).map(voter).collect());
     let records = [ControlRecord::KRaftVersion(KRaftVersion::V1), voters];
-    control.load_snapshot(0, records).expect("it is sound");
+    control.load_snapshot(0, records).expect("a valid snapshot");
     let mut log = LogIndex::new();
     log.add_snapshot(OffsetAndEpoch::BOOTSTRAP);
     let mut random = ConstantRandom(u32::try_from(index * 300).expect("a small number"));
@@ -187,7 +187,7 @@ impl Cluster {
             events: 0,
         };
         while cluster.nodes.iter().any(|node| node.replica.log().high_watermark() == 0) {
-            cluster.after(10);
+            cluster.advance(10);
         }
         cluster
     }
@@ -195,7 +195,7 @@ impl Cluster {
     fn index_with_role(&self, kind: ReplicaRole) -> usize {
         let mut nodes = self.nodes.iter();
         let index = nodes.position(|node| node.replica.role() == kind);
-        index.expect("there is one")
+        index.expect("a replica has this role")
     }
 
     pub(crate) fn high_watermark(&self) -> i64 {
@@ -225,13 +225,13 @@ impl Cluster {
         let (index, now) = (self.leader(), self.now);
         let replica = &mut self.nodes[index].replica;
         let epoch = replica.epoch();
-        replica.prepare_append(epoch, vec![value.clone()], now).expect("it leads");
-        replica.schedule_append(now).expect("it leads");
+        replica.prepare_append(epoch, vec![value.clone()], now).expect("the replica is the leader");
+        replica.schedule_append(now).expect("the replica is the leader");
         self.events += 2;
         self.run();
     }
 
-    fn after(&mut self, ms: i64) {
+    fn advance(&mut self, ms: i64) {
         self.now = self.now.saturating_add(ms);
         self.run();
     }

@@ -35,8 +35,8 @@ pub(crate) fn bench(criterion: &mut Criterion) {
         let case = || {
             let (follower, end, is_new) = order.next();
             if is_new {
-                leader.appended(end, &set).expect("it grows");
-                leader.flushed(end).expect("it grows");
+                leader.appended(end, &set).expect("the end offset increases");
+                leader.flushed(end).expect("the end offset increases");
             }
             let moved = leader.fetched(black_box(keys[follower]), end, NOW);
             let _ = black_box(moved.expect("a follower"));

@@ -54,7 +54,7 @@ pub(crate) fn bench(criterion: &mut Criterion) {
 
         let (mut baseline_out, mut out) = (Vec::new(), Vec::new());
         baseline::encode(&plain_set, &mut baseline_out);
-        set.encode(&mut out).expect("short texts");
+        set.encode(&mut out).expect("short strings");
         assert_eq!(baseline_out, out);
         let baseline = || {
             baseline_out.clear();
@@ -63,7 +63,7 @@ pub(crate) fn bench(criterion: &mut Criterion) {
         };
         let case = || {
             out.clear();
-            black_box(&set).encode(&mut out).expect("short texts");
+            black_box(&set).encode(&mut out).expect("short strings");
             black_box(&out);
         };
         paired(criterion, &format!("voters/to bytes/{size}"), baseline, case);

@@ -17,7 +17,7 @@ const NOW: Timestamp = Timestamp::from_millis(1_000_000);
 /// Benchmarks four counts of producers.
 pub(crate) fn bench(criterion: &mut Criterion) {
     for producers in [1, 1_000, 100_000, 1_000_000] {
-        let mut visits = Visits::new(producers);
+        let mut order = RandomOrder::new(producers);
         let (mut slab, mut states) = (Slab::new(), ProducerStates::new(config()));
         let mut sequences = vec![0_i32; producers as usize];
         for sequence in 0..5 {
@@ -27,17 +27,17 @@ pub(crate) fn bench(criterion: &mut Criterion) {
             }
         }
         sequences.fill(5);
-        let (mut baseline_sequences, mut baseline_visits) = (sequences.clone(), visits.clone());
+        let (mut baseline_sequences, mut baseline_order) = (sequences.clone(), order.clone());
 
         let name = format!("append/in order/{producers}");
         let baseline = || {
-            let producer = baseline_visits.next();
+            let producer = baseline_order.next();
             let sequence = &mut baseline_sequences[producer as usize];
             assert!(!baseline_append(&mut slab, producer, *sequence));
             *sequence += 1;
         };
         let case = || {
-            let producer = visits.next();
+            let producer = order.next();
             let sequence = &mut sequences[producer as usize];
             assert!(!append(&mut states, producer, *sequence));
             *sequence += 1;
@@ -46,7 +46,7 @@ pub(crate) fn bench(criterion: &mut Criterion) {
 
         let name = format!("append/duplicate/{producers}");
         let baseline = || {
-            let producer = baseline_visits.next();
+            let producer = baseline_order.next();
             assert!(baseline_append(
                 &mut slab,
                 producer,
@@ -54,16 +54,16 @@ pub(crate) fn bench(criterion: &mut Criterion) {
             ));
         };
         let case = || {
-            let producer = visits.next();
+            let producer = order.next();
             assert!(append(&mut states, producer, sequences[producer as usize] - 3));
         };
         paired(criterion, &name, baseline, case);
     }
-    new(criterion);
+    new_producers(criterion);
 }
 
 /// Benchmarks first appends of new producers. Their ids are consecutive, as brokers assign them.
-fn new(criterion: &mut Criterion) {
+fn new_producers(criterion: &mut Criterion) {
     for producers in [1_000, 100_000, 1_000_000] {
         let (mut slab, mut states) = (Slab::new(), ProducerStates::new(config()));
         let (mut baseline_next, mut next) = (0, 0);
@@ -91,12 +91,12 @@ fn config() -> ProducerConfig {
 
 /// Producers in random order.
 #[derive(Clone)]
-struct Visits {
+struct RandomOrder {
     producers: i64,
     random: u64,
 }
 
-impl Visits {
+impl RandomOrder {
     const fn new(producers: i64) -> Self {
         Self { producers, random: 0x9e37_79b9_7f4a_7c15 }
     }

@@ -58,12 +58,12 @@ fn load(states: &mut ProducerStates, bytes: &[u8]) {
     states.load_snapshot(i64::MAX, snapshot.iter(), now).expect("as it was encoded");
 }
 
-fn entry(number: i64) -> SnapshotEntry {
+fn entry(index: i64) -> SnapshotEntry {
     SnapshotEntry {
-        producer_id: number,
+        producer_id: index,
         producer_epoch: 3,
-        last_sequence: number as i32,
-        last_offset: 1_000 + number,
+        last_sequence: index as i32,
+        last_offset: 1_000 + index,
         offset_delta: 9,
         timestamp: NOW,
         coordinator_epoch: -1,

@@ -16,9 +16,9 @@ use std::hint::black_box;
 const EPOCH: i32 = 5;
 
 /// Every group exists and has members.
-struct All;
+struct LiveGroups;
 
-impl Groups for All {
+impl Groups for LiveGroups {
     fn latest(&self, _: &str) -> Option<StreamsGroup> {
         let current = TopologyEpoch::new(EPOCH);
         Some(StreamsGroup { current, belief: Belief::NEW, life: Life::Live })
@@ -65,17 +65,17 @@ pub(crate) fn bench(criterion: &mut Criterion) {
         for id in &ids {
             windows.arm(id, EPOCH, 0);
             let now = Monotonic::from_millis(0);
-            assert!(manager.heartbeat(&heartbeat(id, Belief::NEW), &All, &mut random, now));
+            assert!(manager.heartbeat(&heartbeat(id, Belief::NEW), &LiveGroups, &mut random, now));
         }
         // Different seeds, so that neither side warms the CPU cache for the other.
-        let mut visits = Visits::new(groups, 0x9e37_79b9_7f4a_7c15);
-        let mut baseline_visits = Visits::new(groups, 0xd1b5_4a32_d192_ed03);
+        let mut order = RandomOrder::new(groups, 0x9e37_79b9_7f4a_7c15);
+        let mut baseline_order = RandomOrder::new(groups, 0xd1b5_4a32_d192_ed03);
 
-        let baseline = || assert!(windows.is_active(&ids[baseline_visits.next()], EPOCH, 1));
+        let baseline = || assert!(windows.is_active(&ids[baseline_order.next()], EPOCH, 1));
         let case = || {
-            let request = heartbeat(&ids[visits.next()], Belief::NEW);
+            let request = heartbeat(&ids[order.next()], Belief::NEW);
             let now = Monotonic::from_millis(1);
-            assert!(!black_box(manager.heartbeat(&request, &All, &mut random, now)));
+            assert!(!black_box(manager.heartbeat(&request, &LiveGroups, &mut random, now)));
         };
         paired(criterion, &format!("gate/in a window/{groups}"), baseline, case);
 
@@ -83,37 +83,37 @@ pub(crate) fn bench(criterion: &mut Criterion) {
         let (mut baseline_now, mut now) = (0, 0);
         let baseline = || {
             baseline_now += 4_000_000;
-            assert!(windows.arm(&ids[baseline_visits.next()], EPOCH, baseline_now));
+            assert!(windows.arm(&ids[baseline_order.next()], EPOCH, baseline_now));
         };
         let case = || {
             now += 4_000_000;
-            let request = heartbeat(&ids[visits.next()], Belief::NEW);
+            let request = heartbeat(&ids[order.next()], Belief::NEW);
             let now = Monotonic::from_millis(now);
-            assert!(manager.heartbeat(&request, &All, &mut random, now));
+            assert!(manager.heartbeat(&request, &LiveGroups, &mut random, now));
         };
         paired(criterion, &format!("gate/asks/{groups}"), baseline, case);
 
         let stored = Belief::from_record(EPOCH, -1).expect("an epoch");
         let baseline = || {
-            let id = &ids[baseline_visits.next()];
+            let id = &ids[baseline_order.next()];
             assert!(black_box(id.len()) == 21);
         };
         let case = || {
-            let request = heartbeat(&ids[visits.next()], stored);
+            let request = heartbeat(&ids[order.next()], stored);
             let now = Monotonic::from_millis(1);
-            assert!(!black_box(manager.heartbeat(&request, &All, &mut random, now)));
+            assert!(!black_box(manager.heartbeat(&request, &LiveGroups, &mut random, now)));
         };
         paired(criterion, &format!("gate/has what it needs/{groups}"), baseline, case);
     }
 }
 
 /// Groups in random order.
-struct Visits {
+struct RandomOrder {
     groups: u64,
     random: u64,
 }
 
-impl Visits {
+impl RandomOrder {
     const fn new(groups: u64, random: u64) -> Self {
         Self { groups, random }
     }

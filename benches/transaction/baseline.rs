@@ -54,7 +54,7 @@ impl Baseline {
         let found = self
             .index
             .find(self.hasher.hash_one(id), |&index| *self.entries[index as usize].id == *id);
-        *found.expect("it was made") as usize
+        *found.expect("the entry exists") as usize
     }
 
     fn find_or_insert(&mut self, id: &str) -> usize {
@@ -80,14 +80,14 @@ impl Baseline {
             }
             let values = Values { state: 1, started: now, updated: now, ..entry.values };
             self.write(1, index, values);
-            self.written();
+            self.complete_write();
         }
 
         let index = self.find(id);
         let values = self.entries[index].values;
         let epoch = (values.epoch + 1) & 0xfff;
         self.write(2, index, Values { epoch, state: 2, updated: now, ..values });
-        self.written();
+        self.complete_write();
         for (topic, partition) in &self.entries[index].partitions {
             self.markers.push((index, topic.clone(), *partition));
         }
@@ -99,13 +99,13 @@ impl Baseline {
             if entry.partitions.is_empty() {
                 let values = Values { state: 4, updated: now, ..entry.values };
                 self.write(0, index, values);
-                self.written();
+                self.complete_write();
             }
         }
     }
 
     /// Commits the last write and completes its request.
-    fn written(&mut self) {
+    fn complete_write(&mut self) {
         let (request, index, values) = self.writes.pop().expect("it was written");
         self.entries[index].values = values;
         if request != 0 {

@@ -124,18 +124,18 @@ impl Host {
 
 /// Returns the key and value of a `CompleteCommit` record for the first transaction of each id.
 pub(crate) fn records(ids: &[String]) -> Vec<(Vec<u8>, Vec<u8>)> {
-    let records = ids.iter().enumerate().map(|(number, id)| {
+    let records = ids.iter().enumerate().map(|(index, id)| {
         let key = [&[0, 0], &(id.len() as i16).to_be_bytes()[..], id.as_bytes()].concat();
         let value = [
             &[0, 1][..],
-            &(number as i64).to_be_bytes(),
+            &(index as i64).to_be_bytes(),
             &[0, 1],
             &60_000_i32.to_be_bytes(),
             &[4, 1],
             &NOW.to_be_bytes(),
             &NOW.to_be_bytes(),
             &[2, 0, 8],
-            &(number as i64).to_be_bytes(),
+            &(index as i64).to_be_bytes(),
             &[2, 2, 0, 2],
         ];
         (key, value.concat())
@@ -159,16 +159,16 @@ pub(crate) fn bench(criterion: &mut Criterion) {
 
         if is_chosen("transaction") || is_chosen("nothing due") {
             let (mut baseline, mut host) = (Baseline::new(&ids), Host::new(&ids));
-            let (mut one, mut other) = (0, 0);
+            let (mut baseline_cursor, mut case_cursor) = (0, 0);
             let topic = TopicName::from("orders");
             let mut producers: Vec<ProducerKey> =
                 (0..count as i64).map(|id| ProducerKey::new(id, 0)).collect();
             paired(
                 criterion,
                 &name("transaction"),
-                || baseline.cycle(&ids[step(&mut one)], &topic, NOW),
+                || baseline.cycle(&ids[step(&mut baseline_cursor)], &topic, NOW),
                 || {
-                    let at = step(&mut other);
+                    let at = step(&mut case_cursor);
                     producers[at] = host.cycle(&ids[at], producers[at], &topic);
                 },
             );
@@ -185,33 +185,33 @@ pub(crate) fn bench(criterion: &mut Criterion) {
             let records = records(&ids);
             let new = || TransactionCoordinator::new(TransactionConfig::default(), 1);
             let (mut baseline, mut coordinator) = (Baseline::default(), new());
-            let (mut one, mut other) = (0, 0);
+            let (mut baseline_cursor, mut case_cursor) = (0, 0);
             let read = |coordinator: &mut TransactionCoordinator, at: &mut usize| {
                 let (key, value) = &records[*at];
                 coordinator.replay(key, Some(value)).expect("a record");
                 *at += 1;
             };
             // Measures the steady state of a load, after most of a long log.
-            while other < count / 10 * 9 {
-                baseline.load(&records[other].0, &records[other].1);
-                read(&mut coordinator, &mut other);
-                one += 1;
+            while case_cursor < count / 10 * 9 {
+                baseline.load(&records[case_cursor].0, &records[case_cursor].1);
+                read(&mut coordinator, &mut case_cursor);
+                baseline_cursor += 1;
             }
             paired(
                 criterion,
                 &name("load"),
                 || {
-                    if one == count {
-                        (baseline, one) = (Baseline::default(), 0);
+                    if baseline_cursor == count {
+                        (baseline, baseline_cursor) = (Baseline::default(), 0);
                     }
-                    baseline.load(&records[one].0, &records[one].1);
-                    one += 1;
+                    baseline.load(&records[baseline_cursor].0, &records[baseline_cursor].1);
+                    baseline_cursor += 1;
                 },
                 || {
-                    if other == count {
-                        (coordinator, other) = (new(), 0);
+                    if case_cursor == count {
+                        (coordinator, case_cursor) = (new(), 0);
                     }
-                    read(&mut coordinator, &mut other);
+                    read(&mut coordinator, &mut case_cursor);
                 },
             );
         }

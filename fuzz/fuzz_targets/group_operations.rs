@@ -42,7 +42,7 @@ struct World {
     random: SeededRandom,
     now: i64,
     /// The member ids that requests choose from.
-    ids: Vec<String>,
+    member_ids: Vec<String>,
     waiting: BTreeSet<u64>,
     requests: u64,
     /// The write in flight.
@@ -64,7 +64,7 @@ impl World {
         while let Some(output) = self.groups.poll() {
             match output {
                 GroupOutput::Append(write) => {
-                    assert!(self.in_flight.replace(write).is_none(), "two writes are out");
+                    assert!(self.in_flight.replace(write).is_none(), "two writes are in flight");
                 }
                 GroupOutput::Respond { request, response } => {
                     assert!(
@@ -72,7 +72,7 @@ impl World {
                         "a second response, or one without a request"
                     );
                     if let GroupResponse::JoinGroup(response) = response {
-                        self.ids.extend(response.member_id.map(|id| id.to_string()));
+                        self.member_ids.extend(response.member_id.map(|id| id.to_string()));
                     }
                 }
                 GroupOutput::ResolveRegexes { group_id, .. } => self.pending_regexes.push(group_id),
@@ -111,7 +111,7 @@ impl World {
 }
 
 /// Sends a `StreamsGroupHeartbeat` that is usually valid.
-#[allow(clippy::cast_possible_truncation, reason = "any number will do")]
+#[allow(clippy::cast_possible_truncation, reason = "any value is a valid test input")]
 fn streams_heartbeat(
     world: &mut World,
     input: &mut Input<'_>,
@@ -128,19 +128,19 @@ fn streams_heartbeat(
     };
     let topology =
         StreamsTopology { epoch: input.choose(&[1, 1, 1, 0]), subtopologies: vec![subtopology] };
-    let known = world.groups.inspect().streams_groups().find_map(|(id, group)| {
+    let current = world.groups.inspect().streams_groups().find_map(|(id, group)| {
         let members = group.description.members;
         members.into_iter().find(|it| (id, &*it.member_id) == (sender.group_id, sender.member_id))
     });
-    let (known, any) = (known.map_or(0, |member| member.epoch), input.number() as i32);
+    let (current, any) = (current.map_or(0, |member| member.epoch), input.number() as i32);
     let member_epoch =
-        input.choose(&[0, 0, known, known, known, known.saturating_sub(1), -1, -2, any]);
+        input.choose(&[0, 0, current, current, current, current.saturating_sub(1), -1, -2, any]);
     let lists: [&[(&str, &[i32])]; 4] = [&[], &[("0", &[0])], &[("0", &[1, 0])], &[("0", &[any])]];
-    let has_report = member_epoch == 0 || input.choose(&[false, true]);
+    let reports_tasks = member_epoch == 0 || input.choose(&[false, true]);
     let mut list =
-        || has_report.then(|| if member_epoch == 0 { lists[0] } else { input.choose(&lists) });
+        || reports_tasks.then(|| if member_epoch == 0 { lists[0] } else { input.choose(&lists) });
     let (active_tasks, standby_tasks, warmup_tasks) =
-        (list(), list(), has_report.then_some(lists[0]));
+        (list(), list(), reports_tasks.then_some(lists[0]));
     let offsets = [TaskOffset {
         subtopology: "0",
         partition: input.choose(&[0, any]),
@@ -163,7 +163,7 @@ fn streams_heartbeat(
     world.send(time, |groups, request, env| groups.streams_heartbeat(request, &heartbeat, env));
 }
 
-#[allow(clippy::cast_possible_truncation, reason = "any number will do")]
+#[allow(clippy::cast_possible_truncation, reason = "any value is a valid test input")]
 fn run(mut input: Input<'_>) {
     let streams = StreamsConfig::default()
         .with_initial_rebalance_delay_ms(input.choose(&[0, 100]))
@@ -187,7 +187,7 @@ fn run(mut input: Input<'_>) {
         image,
         random: SeededRandom::new(1),
         now: 0,
-        ids: vec![String::new(), "one".into(), "two".into()],
+        member_ids: vec![String::new(), "one".into(), "two".into()],
         waiting: BTreeSet::new(),
         requests: 0,
         in_flight: None,
@@ -208,7 +208,7 @@ fn run(mut input: Input<'_>) {
         world.now = world.now.saturating_add(input.number());
         let time = if operation & 128 == 0 { world.now } else { input.number() };
         let group_id = input.choose(&["a", "b", ""]);
-        let member = world.ids[usize::from(input.byte()) % world.ids.len()].clone();
+        let member = world.member_ids[usize::from(input.byte()) % world.member_ids.len()].clone();
         let instance_id = input.choose(&[None, None, Some("i")]);
         match operation % 24 {
             0..=2 => {
@@ -231,7 +231,7 @@ fn run(mut input: Input<'_>) {
             }
             3 | 4 => {
                 let assignment = Bytes::from_static(input.choose(&METADATA));
-                let of_member = MemberAssignment { member_id: &member, assignment: &assignment };
+                let member_assignment = MemberAssignment { member_id: &member, assignment: &assignment };
                 let sync = SyncGroup {
                     group_id,
                     member_id: &member,
@@ -239,7 +239,7 @@ fn run(mut input: Input<'_>) {
                     generation: input.number() as i32,
                     protocol_type: input.choose(&[None, Some("consumer")]),
                     protocol: input.choose(&[None, Some("p")]),
-                    assignments: &[of_member],
+                    assignments: &[member_assignment],
                 };
                 world.send(time, |groups, request, env| groups.sync(request, &sync, env));
             }
@@ -254,8 +254,8 @@ fn run(mut input: Input<'_>) {
                 world.send(time, |groups, request, env| groups.leave(request, &leave, env));
             }
             7..=10 => {
-                let numbers = [input.number() as i32, input.number() as i32];
-                let owned = [(TopicId::from_u128(u128::from(input.byte() % 4)), &numbers[..])];
+                let partition_indexes = [input.number() as i32, input.number() as i32];
+                let owned = [(TopicId::from_u128(u128::from(input.byte() % 4)), &partition_indexes[..])];
                 let text = input.choose(&["x.*", ""]);
                 let expression = TopicExpression { text, compiles: input.byte() % 4 != 0 };
                 let heartbeat = ConsumerHeartbeat {
@@ -326,7 +326,7 @@ fn run(mut input: Input<'_>) {
     }
     let mut next = GroupCoordinator::new(config);
     for (key, value) in &world.log {
-        next.replay(key, value.as_deref()).expect("a record that can be read");
+        next.replay(key, value.as_deref()).expect("a decodable record");
     }
     world.in_flight = None;
     world.call(world.now, GroupCoordinator::close);

@@ -73,8 +73,8 @@ fuzz_target!(|bytes: &[u8]| {
             record.encode_key(&mut key).unwrap();
             // Metadata of version 4 may be too long for version 1.
             if let Ok(true) = record.encode_value(&mut value) {
-                let again = GroupRecord::decode(&key, Some(&value)).unwrap();
-                assert_eq!(format!("{again:?}"), format!("{record:?}"));
+                let decoded = GroupRecord::decode(&key, Some(&value)).unwrap();
+                assert_eq!(format!("{decoded:?}"), format!("{record:?}"));
             }
         }
     }

@@ -42,8 +42,8 @@ fn values(input: &[u8]) {
         {
             let mut value = Vec::new();
             record.encode_value(&mut value).unwrap();
-            let again = ControlMessage::decode(&key, &value).unwrap();
-            assert_eq!(again.to_record(), Ok(record));
+            let decoded = ControlMessage::decode(&key, &value).unwrap();
+            assert_eq!(decoded.to_record(), Ok(record));
         }
     }
     let record = VotersRecord::decode(&mut &*input).ok();

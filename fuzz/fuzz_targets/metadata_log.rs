@@ -36,8 +36,8 @@ fn record(value: &[u8]) {
     if let Ok((record, version)) = MetadataRecord::decode(value)
         && let Ok(encoded) = record.to_bytes(version)
     {
-        let (again, _) = MetadataRecord::decode(&encoded).unwrap();
-        assert_eq!(again.to_bytes(version), Ok(encoded.clone()));
+        let (decoded, _) = MetadataRecord::decode(&encoded).unwrap();
+        assert_eq!(decoded.to_bytes(version), Ok(encoded.clone()));
     }
 }
 

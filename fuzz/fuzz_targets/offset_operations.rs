@@ -36,19 +36,19 @@ fn replay(offsets: &mut Offsets, write: &GroupWrite) {
         }
     };
     for (key, value) in write.records() {
-        let record = GroupRecord::decode(key, value).expect("a record that can be read");
+        let record = GroupRecord::decode(key, value).expect("a decodable record");
         offsets.replay(&record, producer_id);
     }
 }
 
-#[allow(clippy::cast_possible_truncation, reason = "any number will do")]
+#[allow(clippy::cast_possible_truncation, reason = "any value is a valid test input")]
 fn run(mut input: Input<'_>) {
     let config = OffsetsConfig::default()
         .with_retention_ms(input.number())
         .with_metadata_max(2)
         .with_batch_max_bytes(usize::from(input.byte()) * 8);
     let mut offsets = Offsets::new(config.clone());
-    let mut copy = Offsets::new(config);
+    let mut replayed = Offsets::new(config);
     while input.byte() % 4 != 0 {
         let length = usize::from(input.byte()).min(input.0.len());
         let (value, rest) = input.0.split_at(length);
@@ -57,7 +57,7 @@ fn run(mut input: Input<'_>) {
         if let Ok(record) = GroupRecord::decode(&key, (length != 3).then_some(value)) {
             let producer_id = Some(input.number()).filter(|&id| id >= 0);
             offsets.replay(&record, producer_id);
-            copy.replay(&record, producer_id);
+            replayed.replay(&record, producer_id);
         }
     }
     offsets.loaded();
@@ -94,7 +94,7 @@ fn run(mut input: Input<'_>) {
         match operation % 10 {
             kind @ 0..=3 => {
                 waiting.insert(requests);
-                let part = |input: &mut Input<'_>| OffsetToCommit {
+                let partition_offset = |input: &mut Input<'_>| OffsetToCommit {
                     topic: ["x", "y", ""][usize::from(input.byte() % 3)],
                     topic_id: TopicId::from_u128(u128::from(input.byte() % 3)),
                     partition: input.number() as i32,
@@ -102,12 +102,12 @@ fn run(mut input: Input<'_>) {
                     leader_epoch: Some(input.number() as i32),
                     metadata: ["", "é", "long"][usize::from(input.byte() % 3)],
                 };
-                let parts: Vec<_> = (0..input.byte() % 5).map(|_| part(&mut input)).collect();
+                let partition_offsets: Vec<_> = (0..input.byte() % 5).map(|_| partition_offset(&mut input)).collect();
                 let (version, epoch) = (i16::from(input.byte() % 12), input.number() as i32);
                 let caller = Caller { version, member_id: "", instance_id: None, epoch };
                 let retention_ms = Some(input.number());
                 let commit =
-                    CommitOffsets { group_id: group, caller, retention_ms, offsets: &parts };
+                    CommitOffsets { group_id: group, caller, retention_ms, offsets: &partition_offsets };
                 if kind == 0 {
                     offsets.stage(request, producer, &commit, view, now, time);
                 } else {
@@ -130,8 +130,8 @@ fn run(mut input: Input<'_>) {
             }
             6 => {
                 waiting.insert(requests);
-                let parts = [("x", input.number() as i32), ("y", input.number() as i32)];
-                offsets.delete(request, group, &parts, view, now, time);
+                let partition_offsets = [("x", input.number() as i32), ("y", input.number() as i32)];
+                offsets.delete(request, group, &partition_offsets, view, now, time);
             }
             7 => {
                 let due: Vec<String> = offsets.due_groups(time).map(|id| id.to_string()).collect();
@@ -145,7 +145,7 @@ fn run(mut input: Input<'_>) {
                     if input.byte() % 3 == 0 {
                         offsets.appended(write.id(), Err(ErrorCode::NotEnoughReplicas));
                     } else {
-                        replay(&mut copy, &write);
+                        replay(&mut replayed, &write);
                         offsets.appended(write.id(), Ok(0));
                         offsets.committed(i64::MAX);
                     }
@@ -155,7 +155,7 @@ fn run(mut input: Input<'_>) {
         execute_effects(&mut offsets, &mut in_flight, &mut waiting);
     }
     while let Some(write) = in_flight.take() {
-        replay(&mut copy, &write);
+        replay(&mut replayed, &write);
         offsets.appended(write.id(), Ok(0));
         offsets.committed(i64::MAX);
         execute_effects(&mut offsets, &mut in_flight, &mut waiting);
@@ -166,7 +166,7 @@ fn run(mut input: Input<'_>) {
         let visible = offsets.into_iter().map(|it| (it.group_id, it.topic, it.partition, it.value));
         visible.collect::<Vec<_>>()
     };
-    assert_eq!(visible(&offsets), visible(&copy));
+    assert_eq!(visible(&offsets), visible(&replayed));
 }
 
 fn execute_effects(
@@ -177,7 +177,7 @@ fn execute_effects(
     while let Some(effect) = offsets.poll_effect() {
         match effect {
             OffsetsEffect::Append(write) => {
-                assert!(in_flight.replace(write).is_none(), "two writes are out");
+                assert!(in_flight.replace(write).is_none(), "two writes are in flight");
             }
             OffsetsEffect::Answer { request, .. } => {
                 assert!(waiting.remove(&request.0), "a second response, or one without a request");

@@ -19,7 +19,7 @@ impl Input<'_> {
     }
 }
 
-#[allow(clippy::cast_possible_truncation, reason = "any number will do")]
+#[allow(clippy::cast_possible_truncation, reason = "any value is a valid test input")]
 fn batch(input: &mut Input<'_>, end: i64) -> ProducerBatch {
     let kind = input.byte();
     let base_offset = if kind & 8 == 0 { end } else { input.number() };

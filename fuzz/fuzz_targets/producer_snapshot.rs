@@ -35,13 +35,13 @@ fn check(bytes: &[u8]) {
     let now = Timestamp::from_millis(i64::MIN);
     if states.load_snapshot(1 << 40, snapshot.iter(), now).is_ok() {
         assert_eq!(states.producer_count(), snapshot.len());
-        let mut own = Vec::new();
-        states.encode_snapshot(&mut own);
-        let mut again = ProducerStates::new(ProducerConfig::default());
-        let own = Snapshot::parse(&own).unwrap();
-        again.load_snapshot(1 << 40, own.iter(), now).unwrap();
-        assert!(states.producers().eq(again.producers()));
-        assert!(states.ongoing_transactions().eq(again.ongoing_transactions()));
+        let mut encoded = Vec::new();
+        states.encode_snapshot(&mut encoded);
+        let mut reloaded = ProducerStates::new(ProducerConfig::default());
+        let encoded = Snapshot::parse(&encoded).unwrap();
+        reloaded.load_snapshot(1 << 40, encoded.iter(), now).unwrap();
+        assert!(states.producers().eq(reloaded.producers()));
+        assert!(states.ongoing_transactions().eq(reloaded.ongoing_transactions()));
         let exported = states.export();
         let imported = ProducerStates::import(ProducerConfig::default(), &exported).unwrap();
         assert_eq!(imported.export(), exported);

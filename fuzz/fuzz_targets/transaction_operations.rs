@@ -23,7 +23,7 @@ impl Input<'_> {
     }
 }
 
-#[allow(clippy::cast_possible_truncation, reason = "any number will do")]
+#[allow(clippy::cast_possible_truncation, reason = "any value is a valid test input")]
 fn run(mut input: Input<'_>) {
     let config = TransactionConfig::default().with_expiration_ms(input.number()).with_ids_max(50);
     let mut coordinator = TransactionCoordinator::new(config, 1);
@@ -31,7 +31,7 @@ fn run(mut input: Input<'_>) {
     let (mut now, mut requests) = (0_i64, 0);
     let mut waiting = BTreeSet::new();
     let mut writes: Vec<WriteId> = Vec::new();
-    let mut marks: Vec<(MarkId, i32)> = Vec::new();
+    let mut markers: Vec<(MarkId, i32)> = Vec::new();
     while !input.0.is_empty() {
         let operation = input.byte();
         let transactional_id = ["a", "b", "", "c"][usize::from(input.byte() % 4)];
@@ -69,8 +69,8 @@ fn run(mut input: Input<'_>) {
             }
             4 | 5 => {
                 waiting.insert(requests);
-                let numbers = [input.number() as i32, input.number() as i32];
-                let partitions = &[TopicPartitions { topic: &topic, partitions: &numbers }];
+                let indexes = [input.number() as i32, input.number() as i32];
+                let partitions = &[TopicPartitions { topic: &topic, partitions: &indexes }];
                 let client_version = version;
                 let add = AddPartitions { transactional_id, producer, partitions, client_version };
                 coordinator.add_partitions(request, &add, env);
@@ -88,40 +88,40 @@ fn run(mut input: Input<'_>) {
                 let result = if code.is_none() { Ok(()) } else { Err(code) };
                 coordinator.appended(write, result, env);
             }
-            9 if !marks.is_empty() => {
-                let (mark, partition) = marks[usize::from(input.byte()) % marks.len()];
+            9 if !markers.is_empty() => {
+                let (mark, partition) = markers[usize::from(input.byte()) % markers.len()];
                 let code = ErrorCode::from_code(i16::from(input.byte())).unwrap_or(ErrorCode::None);
                 coordinator.marked(mark, [("t", partition, MarkOutcome::Answered(code))], env);
             }
             10 => coordinator.handle_timeout(env),
             _ => {}
         }
-        collect(&mut coordinator, &mut waiting, &mut writes, &mut marks);
+        execute_effects(&mut coordinator, &mut waiting, &mut writes, &mut markers);
     }
     coordinator.close();
-    collect(&mut coordinator, &mut waiting, &mut writes, &mut marks);
+    execute_effects(&mut coordinator, &mut waiting, &mut writes, &mut markers);
     assert!(waiting.is_empty(), "requests without a response: {waiting:?}");
 }
 
-fn collect(
+fn execute_effects(
     coordinator: &mut TransactionCoordinator,
     waiting: &mut BTreeSet<u64>,
     writes: &mut Vec<WriteId>,
-    marks: &mut Vec<(MarkId, i32)>,
+    markers: &mut Vec<(MarkId, i32)>,
 ) {
     while let Some(effect) = coordinator.poll_effect() {
         match effect {
             TransactionEffect::Append { write, .. } => {
                 coordinator.records(write, |key, value| {
-                    decode_transaction_key(key).expect("a key that can be read");
+                    decode_transaction_key(key).expect("a decodable key");
                     if let Some(value) = value {
-                        decode_transaction_value(value).expect("a value that can be read");
+                        decode_transaction_value(value).expect("a decodable value");
                     }
                 });
                 writes.push(write);
             }
             TransactionEffect::Mark { mark, partition, .. } => {
-                marks.push((mark, partition.partition));
+                markers.push((mark, partition.partition));
             }
             TransactionEffect::Answer { request, .. } => {
                 assert!(waiting.remove(&request.0), "a second response, or one without a request");

@@ -1,6 +1,6 @@
 //! Arbitrary bytes as requests, responses and log batches: decoding does not panic and takes
 //! bounded memory, a decoded message converts to the input of the fetch session cache or the
-//! KRaft replica, and an error response can be encoded for every `KRaft` request.
+//! `KRaft` replica, and an error response can be encoded for every ``KRaft`` request.
 #![no_main]
 
 use bytes::{Bytes, BytesMut};
@@ -22,9 +22,9 @@ use std::ops::RangeInclusive;
 enum Decoder {
     Request,
     Response,
-    /// A KRaft request.
+    /// A `KRaft` request.
     QuorumRequest,
-    /// A KRaft response.
+    /// A `KRaft` response.
     QuorumResponse,
     Batches,
     /// A streams group request.
@@ -44,7 +44,7 @@ fuzz_target!(|input: &[u8]| {
     let start = [key.to_be_bytes(), version.to_be_bytes()].concat();
     let listener = ListenerName::new("CONTROLLER");
     match decoder {
-        Decoder::Request => bounded([&start, rest].concat(), |bytes| {
+        Decoder::Request => check_memory_bound([&start, rest].concat(), |bytes| {
             if let Ok((_, RequestKind::Fetch(message))) = decode_request(bytes) {
                 with_request(&message, version, Sender::default(), |request| {
                     assert_eq!(request.topics.len(), message.topics.len());
@@ -52,9 +52,9 @@ fuzz_target!(|input: &[u8]| {
             }
         }),
         Decoder::Response => {
-            bounded(rest.to_vec(), |bytes| drop(decode_response(bytes, key, version)));
+            check_memory_bound(rest.to_vec(), |bytes| drop(decode_response(bytes, key, version)));
         }
-        Decoder::QuorumRequest => bounded([&start, rest].concat(), |bytes| {
+        Decoder::QuorumRequest => check_memory_bound([&start, rest].concat(), |bytes| {
             if let Ok(received) = Received::decode(bytes) {
                 drop(received.asked(&listener));
                 received.reply_to().encode_error(ErrorCode::InvalidRequest).unwrap();
@@ -63,22 +63,22 @@ fuzz_target!(|input: &[u8]| {
         Decoder::QuorumResponse => {
             let sent = [&start[..], &rest.first_chunk().copied().unwrap_or([0; 4])].concat();
             let sent = Preamble::read(&sent).unwrap();
-            bounded(rest.to_vec(), |bytes| drop(decode_answer(sent, bytes, &listener)));
+            check_memory_bound(rest.to_vec(), |bytes| drop(decode_answer(sent, bytes, &listener)));
         }
         Decoder::Streams => {
             let mut decoded = None;
-            bounded([&start, rest].concat(), |bytes| decoded = streams::decode_request(bytes).ok());
+            check_memory_bound([&start, rest].concat(), |bytes| decoded = streams::decode_request(bytes).ok());
             if let Some((header, request)) = decoded {
                 let mut bytes = BytesMut::new();
-                let (preamble, refused) = (
+                let (preamble, error_response) = (
                     Preamble::read(&[&start, rest].concat()).unwrap(),
                     request.error_response(ErrorCode::NotCoordinator),
                 );
-                streams::encode_response(preamble, &refused, &mut bytes).unwrap();
+                streams::encode_response(preamble, &error_response, &mut bytes).unwrap();
                 streams::encode_request(&header, &request, &mut bytes).unwrap();
             }
         }
-        Decoder::Batches => bounded(rest.to_vec(), |bytes| drop(log_batches(&bytes))),
+        Decoder::Batches => check_memory_bound(rest.to_vec(), |bytes| drop(log_batches(&bytes))),
     }
 });
 
@@ -87,21 +87,21 @@ fn table() -> Vec<(Decoder, i16, RangeInclusive<i16>)> {
     let requests = keys().filter_map(|key| Some((Decoder::Request, key, request_versions(key)?)));
     let responses =
         keys().filter_map(|key| Some((Decoder::Response, key, supported_response_versions(key)?)));
-    let requested =
+    let quorum_requests =
         served_versions().map(|(key, versions)| (Decoder::QuorumRequest, key, versions));
-    let results = served_versions().map(|(key, versions)| (Decoder::QuorumResponse, key, versions));
+    let quorum_responses = served_versions().map(|(key, versions)| (Decoder::QuorumResponse, key, versions));
     let batches = [(Decoder::Batches, 0, 0..=0)];
     let streams = StreamsApi::ALL.iter().map(|&api| (Decoder::Streams, api as i16, api.versions()));
     requests
         .chain(responses)
-        .chain(requested)
-        .chain(results)
+        .chain(quorum_requests)
+        .chain(quorum_responses)
         .chain(batches)
         .chain(streams)
         .collect()
 }
 
-fn bounded(bytes: Vec<u8>, decode: impl FnOnce(Bytes)) {
+fn check_memory_bound(bytes: Vec<u8>, decode: impl FnOnce(Bytes)) {
     let bound = bytes.len() * MAX_AMPLIFICATION + 16 * 1024;
     let bytes = Bytes::from(bytes);
     let memory = allocation_counter::measure(|| decode(bytes));

@@ -10,14 +10,14 @@ impl Input<'_> {
         byte
     }
 
-    pub(crate) fn wide(&mut self) -> i64 {
+    pub(crate) fn any_i64(&mut self) -> i64 {
         i64::from_be_bytes(std::array::from_fn(|_| self.byte()))
     }
 
     /// Returns a value that is usually small, sometimes just below `edge`, and sometimes arbitrary.
     pub(crate) fn small_or_near(&mut self, edge: i64) -> i64 {
         match self.byte() {
-            255 => self.wide(),
+            255 => self.any_i64(),
             254 => edge - i64::from(self.byte()),
             small => i64::from(small) - 2,
         }

@@ -22,7 +22,7 @@ use std::collections::HashMap;
 
 pub(crate) const OUTPUT: &str = "output";
 pub(crate) const OFFSETS: &str = "__consumer_offsets";
-pub(crate) const STATE: &str = "__transaction_state";
+pub(crate) const TRANSACTION_STATE: &str = "__transaction_state";
 const ID: &str = "transformer";
 
 #[derive(Clone, Debug)]
@@ -103,7 +103,7 @@ impl Cluster {
         let mut cluster = Self {
             output: Replica::new(OUTPUT),
             offsets: Replica::new(OFFSETS),
-            state: Replica::new(STATE),
+            state: Replica::new(TRANSACTION_STATE),
             network: Vec::new(),
             clock: ManualClock::new(NOW),
             version,
@@ -130,7 +130,7 @@ impl Cluster {
         if self.version.raises_epoch() { (12, 5) } else { (10, 3) }
     }
 
-    fn wait(&mut self, waiter: Waiter) -> RequestId {
+    fn add_waiter(&mut self, waiter: Waiter) -> RequestId {
         self.counter += 1;
         self.waiters.insert(RequestId(self.counter), waiter);
         RequestId(self.counter)
@@ -193,7 +193,7 @@ impl Cluster {
                 }
             }
             Message::Marker(it) if it.topic == OFFSETS => {
-                let request = self.wait(Waiter::Marker(it));
+                let request = self.add_waiter(Waiter::Marker(it));
                 self.with_groups(|shard, _, env| shard.write_marker(request, &it.marker, env));
             }
             Message::Marker(it) => {
@@ -219,7 +219,7 @@ impl Cluster {
             &Request::CommitOffset(producer, _) => {
                 self.offsets.log.offset_commit_admission(producer, offset_commit, NOW)
             }
-            _ => return self.coordinate(&request, client_version),
+            _ => return self.send_to_coordinator(&request, client_version),
         };
         match admission {
             Ok(Some(admission)) => self.network.push(Message::Admit(request, admission)),
@@ -228,8 +228,8 @@ impl Cluster {
         }
     }
 
-    fn coordinate(&mut self, request: &Request, client_version: TransactionVersion) {
-        let (key, transactional_id) = (self.wait(Waiter::Client), ID);
+    fn send_to_coordinator(&mut self, request: &Request, client_version: TransactionVersion) {
+        let (key, transactional_id) = (self.add_waiter(Waiter::Client), ID);
         match *request {
             Request::Init => {
                 let init = InitProducerId {
@@ -282,7 +282,7 @@ impl Cluster {
                 self.await_commit(appended.map(|it| it.offsets.end), Waiter::Client);
             }
             Request::CommitOffset(producer, offset) => {
-                let key = self.wait(Waiter::Client);
+                let key = self.add_waiter(Waiter::Client);
                 let caller = Caller { version, member_id: "", instance_id: None, epoch: -1 };
                 let offsets = &[OffsetToCommit {
                     topic: "input",
@@ -297,7 +297,7 @@ impl Cluster {
                     it.stage_offsets(key, producer, &commit, admitted, env);
                 });
             }
-            _ => panic!("{request:?} is no write"),
+            _ => panic!("{request:?} is not a write"),
         }
     }
 
@@ -365,7 +365,7 @@ impl Cluster {
             for batch in self.offsets.disk.read() {
                 self.groups.replay(&batch, &mut |_, _| None).unwrap();
             }
-        } else if topic == STATE {
+        } else if topic == TRANSACTION_STATE {
             self.transactions = TransactionShard::new(TransactionConfig::default(), epoch);
             for batch in self.state.disk.read() {
                 self.transactions.replay(&batch, &mut |_, _| None).unwrap();
@@ -378,9 +378,9 @@ impl Cluster {
     pub(crate) fn run_until_idle(&mut self) -> Option<Response> {
         let mut last = None;
         loop {
-            // `STATE` twice: a transaction without partitions writes its complete record as soon as
-            // its prepare record is committed.
-            for topic in [OUTPUT, OFFSETS, STATE, STATE] {
+            // `TRANSACTION_STATE` twice: a transaction without partitions writes its complete
+            // record as soon as its prepare record is committed.
+            for topic in [OUTPUT, OFFSETS, TRANSACTION_STATE, TRANSACTION_STATE] {
                 self.poll();
                 self.replica(topic).replicate();
             }

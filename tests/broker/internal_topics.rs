@@ -20,7 +20,7 @@ fn heartbeat(topics: &mut InternalTopics, missing: &[&str], now_ms: i64) -> (Vec
 }
 
 #[test]
-fn a_topic_is_attempted_once_in_two_heartbeat_intervals() {
+fn topic_creation_is_attempted_once_in_two_heartbeat_intervals() {
     let topics = &mut InternalTopics::default();
     assert_eq!(heartbeat(topics, &["a"], 0).0, ["a"]);
     assert_eq!(heartbeat(topics, &["a", "b"], 9_999), (vec!["b".into()], "Missing".into()));
@@ -42,7 +42,7 @@ fn errors_are_reported_until_the_next_attempt() {
 }
 
 #[test]
-fn a_group_that_misses_very_many_topics_does_not_block_another() {
+fn a_group_with_many_missing_topics_does_not_block_another_group() {
     let topics = &mut InternalTopics::default();
     let many: Vec<String> = (0..1_500).map(|number| number.to_string()).collect();
     let many: Vec<&str> = many.iter().map(String::as_str).collect();

@@ -27,7 +27,7 @@ const ATTRIBUTES: usize = 22;
 const RECORDS: usize = 61;
 
 #[test]
-fn invalid_batches_get_kafka_s_errors() {
+fn invalid_batches_get_the_same_error_codes_as_in_kafka() {
     let good = batch(PRODUCER, 0, false, 0);
     let at =
         |ms| encode_records(BatchHeader::new(NOW.saturating_add(ms)), [(&[][..], None)]).unwrap();
@@ -107,8 +107,8 @@ fn a_stored_batch_has_its_offset_epoch_timestamp_and_a_valid_checksum() {
 fn invalid_records_are_listed_up_to_a_limit() {
     let header = BatchHeader::new(NOW.saturating_add(3_600_001));
     let bytes = encode_records(header, (0..10_001).map(|_| (&[][..], None))).unwrap();
-    let refused = LogValidator::default().validate(&bytes, 12, NOW, &mut |_, _| None);
-    let Err(LogError::Records { code, errors, .. }) = refused else { panic!("{refused:?}") };
+    let rejected = LogValidator::default().validate(&bytes, 12, NOW, &mut |_, _| None);
+    let Err(LogError::Records { code, errors, .. }) = rejected else { panic!("{rejected:?}") };
     assert_eq!(code, ErrorCode::InvalidTimestamp);
     assert!(errors.iter().map(|error| error.index).eq(0..10_000));
 }
@@ -154,13 +154,13 @@ fn a_retry_is_stored_once() {
     let mut replica = Replica::new("orders");
     let bytes = batch(PRODUCER, 0, false, 5);
     replica.disk.fails_writes = true;
-    let refused = LogError::Storage { code: ErrorCode::KafkaStorageError };
-    assert_eq!(replica.append(&valid(&bytes, 12), None), Err(refused));
+    let rejected = LogError::Storage { code: ErrorCode::KafkaStorageError };
+    assert_eq!(replica.append(&valid(&bytes, 12), None), Err(rejected));
     replica.disk.fails_writes = false;
     assert!(!replica.append(&valid(&bytes, 12), None).unwrap().is_duplicate);
     replica.fail_over(1, 1);
-    let again = replica.append(&valid(&bytes, 12), None).unwrap();
-    assert_eq!((again.offsets, again.is_duplicate), (0..1, true));
+    let retry = replica.append(&valid(&bytes, 12), None).unwrap();
+    assert_eq!((retry.offsets, retry.is_duplicate), (0..1, true));
     assert_eq!(replica.consume(IsolationLevel::ReadUncommitted), Vec::<i64>::new());
     replica.replicate();
     assert_eq!(replica.consume(IsolationLevel::ReadUncommitted), [5]);

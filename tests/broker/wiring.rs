@@ -6,14 +6,14 @@
 //! | a duplicate is written | the log decides whether `store` is called: `log::a_retry_is_stored_once` |
 //! | a failed verification counts as a success | [`a_late_write_is_not_admitted`] |
 //! | the verification guard is used without a coordinator | the `compile_fail` example of `Admission` |
-//! | offsets or records are written unverified | [`a_write_without_admission_is_refused`] |
+//! | offsets or records are written unverified | [`a_write_without_admission_is_rejected`] |
 //! | pending transactional offsets are written or replayed as plain commits | the shard encodes and replays the batches itself: [`aborted_offsets_stay_aborted_after_a_load`] |
 //! | `TxnOffsetCommit` is served as a plain commit | the host never sees the request: `offsets_of_a_transaction_count_only_if_it_commits` in `tests/wire/dispatch` |
 //! | a fetch omits the aborted transactions, or reads open transactions | the log's `fetch` handles both: [`consumers_see_committed_transactions_only`] |
 //! | the last stable offset does not follow the high watermark | one call advances both: the same test |
 //! | a marker bypasses the group coordinator | [`only_the_group_shard_writes_its_markers`] |
 
-use crate::cluster::{Cluster, Message, OFFSETS, OUTPUT, Reply, Request, STATE};
+use crate::cluster::{Cluster, Message, OFFSETS, OUTPUT, Reply, Request, TRANSACTION_STATE};
 use crate::replica::{NOW, Replica, batch, valid};
 use kafka_coordination::broker::IsolationLevel::{ReadCommitted, ReadUncommitted};
 use kafka_coordination::broker::{Checkpoint, CheckpointError, PartitionLog};
@@ -21,7 +21,7 @@ use kafka_coordination::producer::ProducerConfig;
 use kafka_coordination::transaction::ProducerKey;
 use kafka_coordination::{ErrorCode, TransactionVersion};
 
-const POSITION: Request = Request::FetchOffset { require_stable: true };
+const FETCH_STABLE_OFFSET: Request = Request::FetchOffset { require_stable: true };
 
 /// Returns a cluster and an initialized producer, at transaction version 0, where the producer
 /// epoch is not bumped between transactions.
@@ -32,7 +32,7 @@ fn start() -> (Cluster, ProducerKey) {
 }
 
 /// Produces `value` and commits the offset `value + 1`, in a transaction that stays open.
-fn transform(cluster: &mut Cluster, producer: ProducerKey, value: i32) {
+fn produce_and_commit_offset(cluster: &mut Cluster, producer: ProducerKey, value: i32) {
     cluster.call(Request::AddPartitions(producer)).unwrap();
     cluster.call(Request::Produce(batch(producer, value, true, value.into()))).unwrap();
     cluster.call(Request::CommitOffset(producer, i64::from(value) + 1)).unwrap();
@@ -45,7 +45,7 @@ fn writes(producer: ProducerKey, sequence: i32) -> [Request; 2] {
 #[test]
 fn a_late_write_is_not_admitted() {
     let (mut cluster, producer) = start();
-    transform(&mut cluster, producer, 0);
+    produce_and_commit_offset(&mut cluster, producer, 0);
     cluster.call(Request::End(producer, false)).unwrap();
     for write in writes(producer, 1) {
         assert_eq!(cluster.call(write), Err(ErrorCode::InvalidTxnState));
@@ -72,48 +72,48 @@ fn an_admission_is_invalid_once_its_transaction_has_ended() {
 fn an_admission_is_for_one_partition_and_leader_epoch() {
     let bytes = batch(ProducerKey::new(1, 0), 0, true, 0);
     let batch = valid(&bytes, 12);
-    for (topic, leader_epoch, is_taken) in [("a", 0, true), ("b", 0, false), ("a", 1, false)] {
+    for (topic, leader_epoch, is_accepted) in [("a", 0, true), ("b", 0, false), ("a", 1, false)] {
         let (mut requested, mut other) = (Replica::new("a"), Replica::new(topic));
         other.log.set_leader_epoch(Some(leader_epoch));
         let admission = requested.log.admission(&batch, NOW).unwrap().unwrap();
         let _pending = other.log.admission(&batch, NOW).unwrap();
         let admitted = requested.log.admit(admission, ErrorCode::None).unwrap();
-        assert_eq!(other.append(&batch, Some(admitted)).is_ok(), is_taken);
+        assert_eq!(other.append(&batch, Some(admitted)).is_ok(), is_accepted);
     }
 }
 
 #[test]
-fn a_write_without_admission_is_refused() {
+fn a_write_without_admission_is_rejected() {
     let (mut cluster, producer) = start();
     for write in writes(producer, 0) {
         cluster.write(&write, None);
         assert_eq!(cluster.run_until_idle(), Some(Err(ErrorCode::InvalidTxnState)));
     }
-    assert_eq!(cluster.call(POSITION), Ok(Reply::Offset(0)));
+    assert_eq!(cluster.call(FETCH_STABLE_OFFSET), Ok(Reply::Offset(0)));
 }
 
 #[test]
 fn aborted_offsets_stay_aborted_after_a_load() {
     let (mut cluster, producer) = start();
-    transform(&mut cluster, producer, 0);
+    produce_and_commit_offset(&mut cluster, producer, 0);
     cluster.call(Request::End(producer, true)).unwrap();
-    transform(&mut cluster, producer, 1);
+    produce_and_commit_offset(&mut cluster, producer, 1);
     cluster.fail_over(OFFSETS, i64::MAX);
-    cluster.fail_over(STATE, i64::MAX);
-    assert_eq!(cluster.call(POSITION), Err(ErrorCode::UnstableOffsetCommit));
+    cluster.fail_over(TRANSACTION_STATE, i64::MAX);
+    assert_eq!(cluster.call(FETCH_STABLE_OFFSET), Err(ErrorCode::UnstableOffsetCommit));
     cluster.call(Request::End(producer, false)).unwrap();
     cluster.fail_over(OFFSETS, i64::MAX);
-    assert_eq!(cluster.call(POSITION), Ok(Reply::Offset(1)));
+    assert_eq!(cluster.call(FETCH_STABLE_OFFSET), Ok(Reply::Offset(1)));
 }
 
 #[test]
 fn consumers_see_committed_transactions_only() {
     let (mut cluster, producer) = start();
     for (value, commit) in [(0, true), (1, false), (2, true)] {
-        transform(&mut cluster, producer, value);
+        produce_and_commit_offset(&mut cluster, producer, value);
         cluster.call(Request::End(producer, commit)).unwrap();
     }
-    transform(&mut cluster, producer, 3);
+    produce_and_commit_offset(&mut cluster, producer, 3);
     assert_eq!(cluster.output.consume(ReadUncommitted), [0, 1, 2, 3]);
     assert_eq!(cluster.output.consume(ReadCommitted), [0, 2]);
 
@@ -147,19 +147,19 @@ fn consumers_see_committed_transactions_only() {
 #[test]
 fn only_the_group_shard_writes_its_markers() {
     let (mut cluster, producer) = start();
-    transform(&mut cluster, producer, 0);
+    produce_and_commit_offset(&mut cluster, producer, 0);
     cluster.deliver(Message::Request(Request::End(producer, true)));
     cluster.state.replicate();
     cluster.poll();
     let Some(Message::Marker(sent)) = cluster.network.last() else { panic!() };
-    let refused = cluster.offsets.log.append_marker(&sent.marker, NOW, |_| panic!("stored"));
-    assert_eq!(refused.unwrap_err().code(), ErrorCode::InvalidTopicException);
+    let rejected = cluster.offsets.log.append_marker(&sent.marker, NOW, |_| panic!("stored"));
+    assert_eq!(rejected.unwrap_err().code(), ErrorCode::InvalidTopicException);
     cluster.run_until_idle();
-    assert_eq!(cluster.call(POSITION), Ok(Reply::Offset(1)));
+    assert_eq!(cluster.call(FETCH_STABLE_OFFSET), Ok(Reply::Offset(1)));
 }
 
 #[test]
-fn a_follower_s_high_watermark_acknowledges_nothing() {
+fn a_high_watermark_advance_after_losing_leadership_acknowledges_no_write() {
     let (mut cluster, producer) = start();
     cluster.deliver(Message::Request(Request::AddPartitions(producer)));
     cluster.state.log.set_leader_epoch(None);
@@ -168,9 +168,9 @@ fn a_follower_s_high_watermark_acknowledges_nothing() {
 }
 
 #[test]
-fn a_transaction_completes_after_a_full_disk_has_refused_its_last_record() {
+fn a_transaction_completes_after_its_complete_record_failed_on_a_full_disk() {
     let (mut cluster, producer) = start();
-    transform(&mut cluster, producer, 0);
+    produce_and_commit_offset(&mut cluster, producer, 0);
     cluster.deliver(Message::Request(Request::End(producer, true)));
     cluster.state.disk.fails_writes = true;
     assert_eq!(cluster.run_until_idle(), Some(Ok(Reply::Done)));

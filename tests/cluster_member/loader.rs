@@ -97,7 +97,7 @@ fn log(steps: &[Step]) -> Vec<Vec<u8>> {
     values
 }
 
-fn content(image: &ClusterImage) -> Vec<Vec<u8>> {
+fn snapshot_records_of(image: &ClusterImage) -> Vec<Vec<u8>> {
     image.snapshot_records().map(Result::unwrap).collect()
 }
 
@@ -158,26 +158,26 @@ proptest! {
     #[test]
     fn cm_1_to_4_6_and_7_hold_however_the_log_arrives(
         steps in steps(),
-        cuts in prop::collection::vec((1..9_usize, 0..6), 82),
+        splits in prop::collection::vec((1..9_usize, 0..6), 82),
     ) {
         let values = log(&steps);
         let (mut loader, mut host) = (MetadataLoader::new(), Replicas::new());
         let (mut start, mut history) = (0, Vec::<(ClusterImage, Vec<Vec<u8>>)>::new());
-        for (length, how) in cuts {
+        for (length, delivery) in splits {
             let end = values.len().min(start + length);
             if end == start {
                 break;
             }
             let (visible, kept) = committed(&values[..end]);
-            let expected = content(&image_of(&kept));
-            if how == 0 && visible == end {
+            let expected = snapshot_records_of(&image_of(&kept));
+            if delivery == 0 && visible == end {
                 let faults = loader.load_snapshot(end as i64, 1, &snapshot(&expected));
                 prop_assert_eq!(faults, Ok(Vec::new()), "CM-4");
             } else {
                 loader.load_batches(&batch(start as i64, 1, &values[start..end])).unwrap();
             }
             start = end;
-            if how > 3 {
+            if delivery > 3 {
                 continue;
             }
             if let Some(update) = loader.publish() {
@@ -185,9 +185,9 @@ proptest! {
                 for it in &local.deleted {
                     prop_assert!(host.remove(&(it.topic_id, it.partition)).is_some(), "CM-7");
                 }
-                for (leads, list) in [(true, &local.leaders), (false, &local.followers)] {
+                for (is_leader, list) in [(true, &local.leaders), (false, &local.followers)] {
                     for it in list {
-                        let state = (leads, it.registration.leader_epoch(), it.registration.partition_epoch());
+                        let state = (is_leader, it.registration.leader_epoch(), it.registration.partition_epoch());
                         host.insert((it.topic_id, it.partition), state);
                     }
                 }
@@ -195,12 +195,12 @@ proptest! {
                 prop_assert!(is_later, "CM-3");
             }
             prop_assert_eq!(loader.image().offset(), visible as i64 - 1, "CM-2");
-            prop_assert_eq!(&content(loader.image()), &expected, "CM-1, CM-2, CM-4");
+            prop_assert_eq!(&snapshot_records_of(loader.image()), &expected, "CM-1, CM-2, CM-4");
             prop_assert_eq!(&host, &replicas(loader.image()), "CM-7");
             history.push((loader.image().clone(), expected));
         }
         for (image, expected) in &history {
-            prop_assert_eq!(&content(image), expected, "CM-3");
+            prop_assert_eq!(&snapshot_records_of(image), expected, "CM-3");
         }
     }
 
@@ -208,19 +208,19 @@ proptest! {
     fn cm_5_a_fault_changes_nothing_but_the_offset(steps in steps()) {
         let mut loader = MetadataLoader::new();
         for (offset, value) in (0..).zip(committed(&log(&steps)).1) {
-            let before = content(loader.image());
+            let before = snapshot_records_of(loader.image());
             let faults = loader.load_batches(&batch(offset, 1, &[value])).unwrap();
             let update = loader.publish().unwrap();
             prop_assert_eq!(update.offset(), offset);
             if let Some(fault) = faults.first() {
                 prop_assert_eq!((fault.offset, update.snapshot_id()), (offset, None));
-                prop_assert_eq!(content(update.image()), before);
+                prop_assert_eq!(snapshot_records_of(update.image()), before);
             }
         }
     }
 
     #[test]
-    fn cm_5_damaged_records_are_loaded_or_change_nothing_within_a_bound_of_memory(
+    fn cm_5_corrupt_records_are_loaded_or_change_nothing_and_take_bounded_memory(
         steps in steps(),
         (record, position, byte) in (any::<Index>(), any::<Index>(), any::<u8>()),
     ) {
@@ -303,7 +303,7 @@ fn updates_list_configs_brokers_and_acls_and_hide_secrets() {
 }
 
 #[test]
-fn coordinators_stay_when_an_internal_topic_grows() {
+fn coordinator_partition_count_is_fixed_when_an_internal_topic_grows() {
     let (topic_id, kind) = (topic_id(0), CoordinatorType::Group);
     let mut values = records(1, 3);
     values[1] = value(TopicRecord { name: kind.topic().into(), topic_id });

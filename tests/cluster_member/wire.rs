@@ -48,12 +48,12 @@ fn respond<T, R: Encodable + HeaderVersion>(call: &Call<T>, response: &R, versio
         .unwrap();
     response.encode(&mut bytes, version).unwrap();
     for at in 0..bytes.len() {
-        for damage in [&[0x7f, 0xff, 0xff, 0xff][..], &[0xff, 0xff, 0xff, 0xff, 0x07]] {
-            let damaged = Bytes::from([&bytes[..at], damage, &bytes[at + 1..]].concat());
+        for corruption in [&[0x7f, 0xff, 0xff, 0xff][..], &[0xff, 0xff, 0xff, 0xff, 0x07]] {
+            let corrupted = Bytes::from([&bytes[..at], corruption, &bytes[at + 1..]].concat());
             let cost =
-                allocation_counter::measure(|| assert!(call.decode(&damaged).is_err() || at > 3));
+                allocation_counter::measure(|| assert!(call.decode(&corrupted).is_err() || at > 3));
             assert!(
-                cost.bytes_max as usize <= MAX_AMPLIFICATION * damaged.len() + 16_384,
+                cost.bytes_max as usize <= MAX_AMPLIFICATION * corrupted.len() + 16_384,
                 "{cost:?}"
             );
         }
@@ -89,10 +89,10 @@ fn directory_assignments_are_grouped_and_failed_ones_are_returned() {
     let sizes =
         request.directories.iter().map(|it| (it.id.as_u128(), it.topics[0].partitions.len()));
     assert!(sizes.eq([(100, 1), (101, 2)]));
-    let refused = PartitionData::default().with_partition_index(1).with_error_code(6);
+    let failed = PartitionData::default().with_partition_index(1).with_error_code(6);
     let topic = TopicData::default()
         .with_topic_id(topic_id(1).into())
-        .with_partitions(vec![PartitionData::default(), refused]);
+        .with_partitions(vec![PartitionData::default(), failed]);
     let directory =
         DirectoryData::default().with_id(assignments[2].directory.into()).with_topics(vec![topic]);
     let response = AssignReplicasToDirsResponse::default().with_directories(vec![directory]);

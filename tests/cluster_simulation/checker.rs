@@ -72,7 +72,7 @@ struct CommittedLog {
 pub(crate) struct Checker {
     pub(crate) violation: Option<Violation>,
     /// The broker that has lost data, and has not registered since.
-    pub(crate) lost_data: Option<i32>,
+    pub(crate) broker_with_data_loss: Option<i32>,
     /// The partitions that each consumer uses now.
     pub(crate) owned: BTreeMap<String, Vec<TopicIdPartition>>,
     /// Which consumer was assigned a partition in each of its member epochs.
@@ -85,7 +85,7 @@ impl Checker {
     pub(crate) fn new(workload: Workload) -> Self {
         Self {
             violation: None,
-            lost_data: None,
+            broker_with_data_loss: None,
             owned: BTreeMap::new(),
             assignments: BTreeMap::new(),
             committed: BTreeMap::new(),
@@ -111,7 +111,7 @@ impl Checker {
 
     /// Returns the highest log start offset of any leader. No invariant covers the records below
     /// it.
-    pub(crate) fn deleted_offset(&self, id: TopicIdPartition) -> i64 {
+    pub(crate) fn max_log_start_offset(&self, id: TopicIdPartition) -> i64 {
         self.committed.get(&id).map_or(0, |log| log.start_offset)
     }
 
@@ -139,7 +139,7 @@ impl Checker {
         }
         let mut duplicate = None;
         for (batch, bytes) in
-            disk.from(offset).iter().take_while(|it| it.0.end_offset <= high_watermark)
+            disk.batches_from(offset).iter().take_while(|it| it.0.end_offset <= high_watermark)
         {
             assert_eq!(batch.base_offset, log.records.len() as i64, "a log has no gaps");
             log.records.resize(batch.end_offset as usize, *batch);
@@ -163,14 +163,14 @@ impl Checker {
         }
         for (&id, partition) in &controller.partitions {
             let log = self.committed.entry(id).or_default();
-            let lacking = partition.electable().find(|broker| {
+            let incomplete = partition.electable().find(|broker| {
                 let host = &mut brokers[*broker as usize];
                 let end_offset = host.replica(id).map_or(i64::MAX, |it| it.log().end_offset());
                 let disk = host.disk.logs.get_mut(&id);
                 let offset = disk.map_or(0, |disk| verify(log, disk)).min(end_offset);
-                offset < log.records.len() as i64 && Some(*broker) != self.lost_data
+                offset < log.records.len() as i64 && Some(*broker) != self.broker_with_data_loss
             });
-            if let Some(broker) = lacking {
+            if let Some(broker) = incomplete {
                 self.fail(Invariant::Pr14, format!("broker {broker} lacks records of {id:?}"));
             }
             if let Some(leader) = partition.leader.map(|leader| &brokers[leader as usize])
@@ -204,9 +204,9 @@ impl Checker {
         for follower in replica.followers() {
             let (broker, last) = (follower.id(), follower.log_end_offset() - 1);
             if partition.isr.contains(&broker)
-                && Some(broker) != self.lost_data
+                && Some(broker) != self.broker_with_data_loss
                 && Some(follower.broker_epoch()) == controller.broker_epoch(broker)
-                && last >= self.deleted_offset(id)
+                && last >= self.max_log_start_offset(id)
                 && !disk(broker)
                     .is_some_and(|it| it.batch_at(last) == disk(leader).unwrap().batch_at(last))
             {
@@ -229,7 +229,7 @@ impl Checker {
         for id in partitions {
             let first =
                 self.assignments.entry((*id, member.epoch)).or_insert_with(|| member.id.clone());
-            let mut rival = Some(first.clone()).filter(|first| *first != member.id);
+            let mut other_owner = Some(first.clone()).filter(|first| *first != member.id);
             if !self.owned.get(&member.id).is_none_or(|owned| owned.contains(id)) {
                 let mut others = self.owned.iter().filter(|(_, owned)| owned.contains(id));
                 // The other member was last assigned the partition in an earlier epoch, so this
@@ -239,10 +239,10 @@ impl Checker {
                     later.all(|(_, assignee)| assignee != other)
                 };
                 let other = others.find(|(other, _)| is_earlier(other) && is_member(other));
-                rival = rival.or_else(|| other.map(|(other, _)| other.clone()));
+                other_owner = other_owner.or_else(|| other.map(|(other, _)| other.clone()));
             }
-            if let Some(rival) = rival {
-                self.fail(Invariant::OneConsumer, format!("{id:?}: {member:?} and {rival}"));
+            if let Some(other_owner) = other_owner {
+                self.fail(Invariant::OneConsumer, format!("{id:?}: {member:?} and {other_owner}"));
             }
         }
     }
@@ -261,7 +261,7 @@ fn verify(log: &CommittedLog, disk: &mut Storage) -> i64 {
 }
 
 /// Returns the reason why PR-18 does not hold yet, if any.
-pub(crate) fn unconverged(
+pub(crate) fn convergence_failure(
     controller: &Controller,
     brokers: &[Broker],
     checker: &Checker,
@@ -274,11 +274,11 @@ pub(crate) fn unconverged(
         let Some(replicas) = replicas.collect::<Option<Vec<_>>>() else {
             return Some(format!("{id:?} is not open everywhere: {partition:?}"));
         };
-        let start_offset = checker.deleted_offset(id);
+        let start_offset = checker.max_log_start_offset(id);
         // A follower's log start offset may be higher, if it came from an earlier leader.
         let leader = replicas.iter().find(|it| it.0.is_leader());
         let leader_start_offset = leader.map_or(0, |it| it.0.log().start_offset());
-        let batches = |disk: &Storage| disk.from(start_offset).iter().map(|it| it.0).collect();
+        let batches = |disk: &Storage| disk.batches_from(start_offset).iter().map(|it| it.0).collect();
         let (first, first_batches): (_, Vec<_>) = (replicas[0].0, batches(replicas[0].1));
         let has_converged = partition.isr.len() == replicas.len()
             && replicas.iter().all(|(replica, disk)| {

@@ -3,7 +3,7 @@
 
 use crate::broker::Bug;
 use crate::checker::Invariant;
-use crate::coverage::Rare;
+use crate::coverage::RareState;
 use crate::network::{Call, Context, Event, Node, Reply, Request, Response, START};
 use crate::plan::{
     BROKER_SESSION_MS, EVENTS, INPUT, INPUT_PARTITIONS, MIN_ISR, OFFSETS, OUTPUT,
@@ -64,7 +64,7 @@ pub(crate) struct Controller {
 impl Controller {
     pub(crate) fn new(cx: &mut Context) -> Self {
         let mut controller = Self::default();
-        if !cx.has(Bug::HighWatermarkRisesUnderMinIsr) {
+        if !cx.has_bug(Bug::HighWatermarkRisesUnderMinIsr) {
             controller.write(
                 0,
                 ConfigRecord {
@@ -116,7 +116,7 @@ impl Controller {
         self.next_offset += self.batch.drain(..).len() as i64;
         cx.metadata_log.push(bytes);
         for id in 0..cx.plan.brokers {
-            let at = cx.after(1, 3 * cx.plan.latency_ms);
+            let at = cx.random_time(1, 3 * cx.plan.latency_ms);
             cx.schedule(at, Node::Broker(id), Event::Metadata);
         }
     }
@@ -131,7 +131,7 @@ impl Controller {
     pub(crate) fn elect(&mut self, id: TopicIdPartition, broker: i32, cx: &mut Context) {
         let partition = self.partitions[&id].clone();
         if partition.isr.contains(&broker) {
-            self.change(id, Partition { leader: Some(broker), ..partition }, None, cx);
+            self.change_partition(id, Partition { leader: Some(broker), ..partition }, None, cx);
         }
     }
 
@@ -141,7 +141,7 @@ impl Controller {
         if partition.reassignment.is_none() && !partition.replicas.contains(&broker) {
             partition.reassignment = Some((broker, cx.rng.pick(&partition.replicas)));
             partition.replicas.push(broker);
-            self.change(id, partition, None, cx);
+            self.change_partition(id, partition, None, cx);
         }
     }
 
@@ -151,7 +151,7 @@ impl Controller {
             self.write(0, RemoveTopicRecord { topic_id });
             self.partitions.retain(|id, _| id.topic_id != topic_id);
         }
-        self.events_topic = TopicId::from_u128(100 + u128::from(cx.unique()));
+        self.events_topic = TopicId::from_u128(100 + u128::from(cx.unique_id()));
         self.create_topic(EVENTS, self.events_topic, cx.plan.event_partitions, cx);
     }
 
@@ -204,7 +204,7 @@ impl Controller {
             _ => {}
         }
         let is_clean = previous.is_none_or(|it| Some(it.epoch) == registration.previous_epoch);
-        if cx.checker.lost_data.take_if(|lost| *lost == id).is_some() && is_clean {
+        if cx.checker.broker_with_data_loss.take_if(|lost| *lost == id).is_some() && is_clean {
             cx.checker.fail(Invariant::Cm14, format!("broker {id} claims a clean shutdown"));
         }
         let epoch = self.next_offset + self.batch.len() as i64;
@@ -226,7 +226,7 @@ impl Controller {
             last_alter_partition: 0,
         };
         self.brokers.insert(id, broker);
-        self.change_all((!is_clean).then_some(id), cx);
+        self.update_all_partitions((!is_clean).then_some(id), cx);
         Ok(Reply::Registered(epoch))
     }
 
@@ -261,15 +261,15 @@ impl Controller {
         let results = request.partitions.iter().map(|proposal| {
             let result = self.apply_isr_proposal(request.broker_id, proposal, cx);
             match result {
-                Err(ErrorCode::IneligibleReplica) => cx.coverage.reach(Rare::IneligibleReplica),
+                Err(ErrorCode::IneligibleReplica) => cx.coverage.reach(RareState::IneligibleReplica),
                 Err(ErrorCode::InvalidUpdateVersion) => {
-                    cx.coverage.reach(Rare::InvalidUpdateVersion);
+                    cx.coverage.reach(RareState::InvalidUpdateVersion);
                 }
                 Err(ErrorCode::FencedLeaderEpoch) => {
-                    cx.coverage.reach(Rare::ProposalOfDeposedLeader);
+                    cx.coverage.reach(RareState::ProposalOfDeposedLeader);
                 }
                 Err(ErrorCode::NewLeaderElected) => {
-                    cx.coverage.reach(Rare::ProposalMovedLeadership);
+                    cx.coverage.reach(RareState::ProposalMovedLeadership);
                 }
                 _ => {}
             }
@@ -307,8 +307,8 @@ impl Controller {
             return Err(ErrorCode::IneligibleReplica);
         }
         let has_grown = isr.len() > partition.isr.len();
-        cx.coverage.reach(if has_grown { Rare::IsrExpanded } else { Rare::IsrShrunk });
-        self.change(id, Partition { isr, ..partition }, None, cx);
+        cx.coverage.reach(if has_grown { RareState::IsrExpanded } else { RareState::IsrShrunk });
+        self.change_partition(id, Partition { isr, ..partition }, None, cx);
         let Partition { leader, leader_epoch, epoch, isr, .. } = self.partitions[&id].clone();
         let accepted = AcceptedIsr { leader_epoch, partition_epoch: epoch, isr };
         if leader == Some(sender) { Ok(accepted) } else { Err(ErrorCode::NewLeaderElected) }
@@ -328,21 +328,21 @@ impl Controller {
             ..Default::default()
         };
         self.write(1, record);
-        self.change_all(None, cx);
+        self.update_all_partitions(None, cx);
     }
 
     /// Removes the brokers that are not active from all ISRs, and elects missing leaders.
-    fn change_all(&mut self, unclean: Option<i32>, cx: &mut Context) {
+    fn update_all_partitions(&mut self, unclean: Option<i32>, cx: &mut Context) {
         for (id, mut target) in self.partitions.clone() {
             target.isr.retain(|broker| self.is_active(*broker));
-            self.change(id, target, unclean, cx);
+            self.change_partition(id, target, unclean, cx);
         }
     }
 
     /// Applies a change of the ISR, the replicas or the leader, updates the ELR and the epochs, and
     /// writes the `PartitionChangeRecord`. `unclean` is a broker that may have lost records in an
     /// unclean shutdown.
-    fn change(
+    fn change_partition(
         &mut self,
         id: TopicIdPartition,
         mut new: Partition,
@@ -352,17 +352,17 @@ impl Controller {
         let old = self.partitions[&id].clone();
         let completed = new.reassignment.take_if(|(adding, _)| new.isr.contains(adding));
         if let Some((_, removing)) = completed {
-            cx.coverage.reach(Rare::ReassignmentCompleted);
+            cx.coverage.reach(RareState::ReassignmentCompleted);
             new.isr.retain(|broker| *broker != removing);
             new.replicas.retain(|broker| *broker != removing);
         }
-        let stays = |broker: &i32| {
+        let belongs_in_elr = |broker: &i32| {
             new.isr.len() < MIN_ISR
                 && !new.isr.contains(broker)
                 && new.replicas.contains(broker)
                 && Some(*broker) != unclean
         };
-        new.elr = old.elr.iter().chain(&old.isr).copied().filter(stays).collect();
+        new.elr = old.elr.iter().chain(&old.isr).copied().filter(belongs_in_elr).collect();
         if !new.leader.is_some_and(|leader| new.isr.contains(&leader)) {
             self.elect_leader(&mut new, cx);
         }
@@ -399,15 +399,15 @@ impl Controller {
             replicas.iter().copied().find(|id| among.contains(id) && self.is_active(*id))
         };
         *leader = first_active(if isr.is_empty() { elr } else { isr });
-        cx.coverage.reach_if(leader.is_some() && isr.is_empty(), Rare::ElectionFromElr);
+        cx.coverage.reach_if(leader.is_some() && isr.is_empty(), RareState::ElectionFromElr);
         if leader.is_none() && cx.plan.workload == Workload::UncleanElections {
             *leader = first_active(replicas);
             if leader.is_some() {
-                cx.coverage.reach(Rare::UncleanElection);
+                cx.coverage.reach(RareState::UncleanElection);
                 elr.clear();
             }
         }
-        cx.coverage.reach_if(leader.is_none() && cx.now.as_millis() > 1_000, Rare::NoLeader);
+        cx.coverage.reach_if(leader.is_none() && cx.now.as_millis() > 1_000, RareState::NoLeader);
         if isr.is_empty() {
             isr.extend(*leader);
             elr.retain(|id| Some(*id) != *leader);

@@ -5,11 +5,11 @@ use std::fmt;
 macro_rules! rare_states {
     ($($state:ident,)*) => {
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-        pub(crate) enum Rare {
+        pub(crate) enum RareState {
             $($state,)*
         }
 
-        const ALL: &[Rare] = &[$(Rare::$state,)*];
+        const ALL: &[RareState] = &[$(RareState::$state,)*];
     };
 }
 
@@ -27,17 +27,17 @@ rare_states! {
     ControlledShutdownCompleted,
     CommittedRecordsLostInCrash,
     StrayLogDeleted,
-    TopicDeletedUnderWaitingWrite,
+    TopicDeletedDuringDelayedWrite,
     LeaderSkippedAnEpoch,
-    RegistrationBehindResponse,
+    MetadataOlderThanAlterPartitionResponse,
     RegistrationDuringNextProposal,
     Truncation,
     TruncationOfEmptyEpoch,
     TruncationFromCheckpoint,
-    RestartAtLeadersStart,
-    RestartInsideBatch,
+    FullTruncationToLeaderStartOffset,
+    FullTruncationInsideBatch,
     FetchedBatchAppended,
-    FetchedBatchRefused,
+    FollowerDiskFull,
     FetchOfEarlierIncarnation,
     FetchSessionError,
     FetchWithoutSession,
@@ -52,10 +52,10 @@ rare_states! {
     GroupLoadAboveHighWatermark,
     TransactionLoadAboveHighWatermark,
     MarkerRetried,
-    AdmissionRefused,
+    TransactionVerificationFailed,
     UnstableOffset,
     MemberFenced,
-    CommitOfFencedMemberRefused,
+    CommitOfFencedMemberRejected,
     PartitionMovedBetweenConsumers,
     AbortedRecordSkipped,
 }
@@ -70,11 +70,11 @@ impl Coverage {
     }
 
     /// Records that this run has reached `state`.
-    pub(crate) const fn reach(&mut self, state: Rare) {
+    pub(crate) const fn reach(&mut self, state: RareState) {
         self.0[state as usize] = 1;
     }
 
-    pub(crate) const fn reach_if(&mut self, condition: bool, state: Rare) {
+    pub(crate) const fn reach_if(&mut self, condition: bool, state: RareState) {
         if condition {
             self.reach(state);
         }
@@ -86,7 +86,7 @@ impl Coverage {
         }
     }
 
-    pub(crate) fn missing(&self) -> Vec<Rare> {
+    pub(crate) fn missing(&self) -> Vec<RareState> {
         ALL.iter().copied().filter(|state| self.0[*state as usize] == 0).collect()
     }
 }

@@ -29,7 +29,7 @@ mod clients;
 mod controller;
 mod coverage;
 mod network;
-mod operator;
+mod fault_injector;
 mod plan;
 #[path = "../support/seed.rs"]
 mod seed;

@@ -23,7 +23,7 @@ pub(crate) enum Node {
     Broker(i32),
     Client(usize),
     /// Injects the faults, and ignores all requests and responses.
-    Operator,
+    FaultInjector,
 }
 
 /// A request's sender and correlation id.
@@ -114,7 +114,7 @@ pub(crate) struct Context {
     /// The batches of the metadata log.
     pub(crate) metadata_log: Vec<Vec<u8>>,
     /// When each network partition between two nodes ends. The key has the smaller node first.
-    pub(crate) cuts: BTreeMap<(Node, Node), Monotonic>,
+    pub(crate) network_partitions: BTreeMap<(Node, Node), Monotonic>,
     /// For each sender and receiver, the time until which their messages are delayed.
     pub(crate) stalls: BTreeMap<(Node, Node), Monotonic>,
     events: BTreeMap<(Monotonic, u64), (Node, Box<Event>)>,
@@ -131,7 +131,7 @@ impl Context {
             rng,
             coverage: Coverage::new(),
             metadata_log: Vec::new(),
-            cuts: BTreeMap::new(),
+            network_partitions: BTreeMap::new(),
             stalls: BTreeMap::new(),
             events: BTreeMap::new(),
             counter: 0,
@@ -139,12 +139,12 @@ impl Context {
     }
 
     /// Returns an id that is unique within the run.
-    pub(crate) const fn unique(&mut self) -> u64 {
+    pub(crate) const fn unique_id(&mut self) -> u64 {
         self.counter += 1;
         self.counter
     }
 
-    pub(crate) fn has(&self, bug: Bug) -> bool {
+    pub(crate) fn has_bug(&self, bug: Bug) -> bool {
         self.bug == Some(bug)
     }
 
@@ -157,12 +157,12 @@ impl Context {
     }
 
     /// Returns a random time within these bounds from now.
-    pub(crate) fn after(&mut self, min_ms: i64, max_ms: i64) -> Monotonic {
+    pub(crate) fn random_time(&mut self, min_ms: i64, max_ms: i64) -> Monotonic {
         self.now.saturating_add(self.rng.between(min_ms, max_ms))
     }
 
     pub(crate) fn schedule(&mut self, at: Monotonic, to: Node, event: Event) {
-        let key = (at.max(self.now), self.unique());
+        let key = (at.max(self.now), self.unique_id());
         self.events.insert(key, (to, Box::new(event)));
     }
 
@@ -175,7 +175,7 @@ impl Context {
 
     /// Sends a request, and returns its correlation id. The request may arrive after its timeout.
     pub(crate) fn call(&mut self, from: Node, to: Node, request: Request) -> u64 {
-        let (id, deadline) = (self.unique(), self.now.saturating_add(REQUEST_TIMEOUT_MS));
+        let (id, deadline) = (self.unique_id(), self.now.saturating_add(REQUEST_TIMEOUT_MS));
         self.schedule(deadline, from, Event::Response(id, Err(ErrorCode::NetworkException)));
         self.send(from, to, Event::Request(Call { from, id, deadline }, request));
         id
@@ -186,15 +186,15 @@ impl Context {
     }
 
     fn send(&mut self, from: Node, to: Node, event: Event) {
-        let mut at = self.after(1, self.plan.latency_ms);
+        let mut at = self.random_time(1, self.plan.latency_ms);
         if self.has_faults() {
-            let cut = self.cuts.get(&(from.min(to), from.max(to)));
-            if cut.is_some_and(|end| self.now < *end) || self.rng.percent(self.plan.lost_percent) {
+            let partitioned_until = self.network_partitions.get(&(from.min(to), from.max(to)));
+            if partitioned_until.is_some_and(|end| self.now < *end) || self.rng.percent(self.plan.lost_percent) {
                 return;
             }
             if self.rng.percent(self.plan.delayed_percent) {
                 let max_ms = self.rng.pick(&[300, 650, 3_000]);
-                at = self.after(50, max_ms);
+                at = self.random_time(50, max_ms);
             }
             at = self.stalls.get(&(from, to)).map_or(at, |end| at.max(*end));
         }

@@ -5,7 +5,7 @@ use kafka_coordination::{
 };
 use std::num::NonZeroU32;
 
-pub(crate) const LAG_MS: i64 = 1_000;
+pub(crate) const REPLICA_LAG_MAX_MS: i64 = 1_000;
 pub(crate) const BROKER_SESSION_MS: i64 = 700;
 pub(crate) const REQUEST_TIMEOUT_MS: i64 = 700;
 pub(crate) const MIN_ISR: usize = 2;
@@ -16,7 +16,7 @@ pub(crate) const TRANSACTION_PARTITIONS: u32 = 2;
 pub(crate) const INPUT: TopicId = TopicId::from_u128(3);
 pub(crate) const INPUT_PARTITIONS: i32 = 2;
 /// The record count of each input partition.
-pub(crate) const INPUTS: i64 = 10;
+pub(crate) const INPUT_RECORDS: i64 = 10;
 pub(crate) const OUTPUT: TopicIdPartition = TopicIdPartition::new(TopicId::from_u128(4), 0);
 /// The topic that the `DeleteRecords` and `RecreateTopic` faults act on.
 pub(crate) const EVENTS: &str = "events";
@@ -29,8 +29,8 @@ impl Rng {
         self.0.below(NonZeroU32::new(bound as u32).unwrap()) as usize
     }
 
-    pub(crate) fn between(&mut self, least: i64, most: i64) -> i64 {
-        least + self.below((most - least + 1) as usize) as i64
+    pub(crate) fn between(&mut self, min: i64, max: i64) -> i64 {
+        min + self.below((max - min + 1) as usize) as i64
     }
 
     pub(crate) fn percent(&mut self, chance: usize) -> bool {
@@ -55,7 +55,7 @@ pub(crate) enum Fault {
     /// A broker's `AlterPartition` requests, or their responses, are lost.
     AlterPartitionOutage,
     /// A network partition between two brokers, or between a broker and the controller.
-    CutLink,
+    NetworkPartition,
     /// The messages in one direction of a link arrive late.
     StalledLink,
     /// The controller ends a broker's session early.
@@ -86,7 +86,7 @@ const FAULTS: [(Fault, usize); 19] = [
     (Fault::Pause, 2),
     (Fault::MetadataStall, 5),
     (Fault::AlterPartitionOutage, 2),
-    (Fault::CutLink, 4),
+    (Fault::NetworkPartition, 4),
     (Fault::StalledLink, 2),
     (Fault::Fence, 5),
     (Fault::Election, 6),

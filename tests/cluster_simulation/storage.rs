@@ -53,22 +53,22 @@ impl Storage {
     }
 
     /// Returns the batch that contains `offset`, and all later batches.
-    pub(crate) fn from(&self, offset: i64) -> &[(BatchId, Vec<u8>)] {
+    pub(crate) fn batches_from(&self, offset: i64) -> &[(BatchId, Vec<u8>)] {
         &self.batches[self.batches.partition_point(|it| it.0.end_offset <= offset)..]
     }
 
     pub(crate) fn batch_at(&self, offset: i64) -> Option<BatchId> {
-        self.from(offset).first().map(|it| it.0).filter(|it| it.base_offset <= offset)
+        self.batches_from(offset).first().map(|it| it.0).filter(|it| it.base_offset <= offset)
     }
 
     /// Reads whole batches up to `max_bytes`, followed by a partial batch, as Kafka does.
     pub(crate) fn read(&self, offsets: Range<i64>, max_bytes: usize) -> ReadRecords<Vec<u8>> {
         let (mut records, mut end_offset) = (Vec::new(), offsets.start);
-        let batches = self.from(offsets.start).iter();
+        let batches = self.batches_from(offsets.start).iter();
         for (id, bytes) in batches.take_while(|it| it.0.end_offset <= offsets.end) {
-            let room = max_bytes.saturating_sub(records.len());
-            if !records.is_empty() && bytes.len() > room {
-                records.extend_from_slice(&bytes[..room]);
+            let remaining_bytes = max_bytes.saturating_sub(records.len());
+            if !records.is_empty() && bytes.len() > remaining_bytes {
+                records.extend_from_slice(&bytes[..remaining_bytes]);
                 break;
             }
             records.extend_from_slice(bytes);
@@ -89,8 +89,8 @@ impl Storage {
 
     /// Drops a random number of batches at the end. The three checkpoint files stay unchanged.
     pub(crate) fn lose_tail(&mut self, rng: &mut Rng) {
-        let most = rng.pick(&[2, 5, usize::MAX]).min(self.batches.len());
-        let kept = self.batches.len() - rng.below(most + 1);
+        let max_lost = rng.pick(&[2, 5, usize::MAX]).min(self.batches.len());
+        let kept = self.batches.len() - rng.below(max_lost + 1);
         if let Some((first_lost, _)) = self.batches.get(kept) {
             self.remove_from(first_lost.base_offset);
         }
@@ -155,7 +155,7 @@ impl LogStorage for Storage {
         offset: i64,
         each: &mut dyn FnMut(&RecordBatch<'_>),
     ) -> Result<(), ErrorCode> {
-        for (_, bytes) in self.from(offset) {
+        for (_, bytes) in self.batches_from(offset) {
             each(&RecordBatch::read(bytes).unwrap());
         }
         Ok(())

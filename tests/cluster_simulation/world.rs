@@ -1,19 +1,19 @@
 //! One simulation run: the nodes, the faults, and the recovery after them.
 
 use crate::broker::{Broker, Bug, Disk};
-use crate::checker::{Invariant, Violation, unconverged};
+use crate::checker::{Invariant, Violation, convergence_failure};
 use crate::clients::Clients;
 use crate::controller::Controller;
 use crate::coverage::Coverage;
 use crate::network::{Context, Event, Node};
-use crate::operator::Operator;
-use crate::plan::{LAG_MS, Plan, Rng, Workload};
+use crate::fault_injector::FaultInjector;
+use crate::plan::{REPLICA_LAG_MAX_MS, Plan, Rng, Workload};
 use kafka_coordination::SeededRandom;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 /// The time after the faults within which the replicas must converge. A fault lasts up to 2.5 times
 /// `replica.lag.time.max.ms`, and a message is delayed by up to 3 times that.
-const CONVERGENCE_MS: i64 = 10 * LAG_MS;
+const CONVERGENCE_MS: i64 = 10 * REPLICA_LAG_MAX_MS;
 /// The time within which the clients must finish. They may still have all their transactions to do.
 const PROGRESS_MS: i64 = 90_000;
 
@@ -29,7 +29,7 @@ struct World {
     controller: Controller,
     brokers: Vec<Broker>,
     clients: Clients,
-    operator: Operator,
+    fault_injector: FaultInjector,
     events: u64,
 }
 
@@ -43,8 +43,8 @@ pub(crate) fn run(seed: u64, workload: Option<Workload>, bug: Option<Bug>) -> Ou
     let brokers =
         (0..cx.plan.brokers).map(|id| Broker::start(id, Disk::default(), &mut cx)).collect();
     let clients = Clients::start(&mut cx);
-    let operator = Operator::new(&mut cx);
-    let mut world = World { cx, controller, brokers, clients, operator, events: 0 };
+    let fault_injector = FaultInjector::new(&mut cx);
+    let mut world = World { cx, controller, brokers, clients, fault_injector, events: 0 };
     if catch_unwind(AssertUnwindSafe(|| world.run())).is_err() {
         let detail = format!("at {:?}", world.cx.now);
         world.cx.checker.violation = Some(Violation { invariant: Invariant::NoPanic, detail });
@@ -59,21 +59,21 @@ impl World {
         self.await_clients();
         // No writes here: they would hide a replica that catches up only with the next write.
         self.await_convergence();
-        self.clients.write_again(&mut self.cx);
+        self.clients.write_one_more_batch(&mut self.cx);
         self.await_clients();
         self.await_convergence();
         self.clients.check_end(&mut self.cx);
     }
 
     fn await_clients(&mut self) {
-        self.run_until(Invariant::Progress, PROGRESS_MS, |world| world.clients.unfinished());
+        self.run_until(Invariant::Progress, PROGRESS_MS, |world| world.clients.remaining_work());
     }
 
     fn await_convergence(&mut self) {
         self.run_until(Invariant::Pr18, CONVERGENCE_MS, |world| {
-            let busy = world.brokers.iter().position(|broker| !broker.is_idle());
-            let busy = busy.map(|id| format!("broker {id} is down, or has delayed operations"));
-            busy.or_else(|| unconverged(&world.controller, &world.brokers, &world.cx.checker))
+            let not_idle = world.brokers.iter().position(|broker| !broker.is_idle());
+            let not_idle = not_idle.map(|id| format!("broker {id} is down, or has delayed operations"));
+            not_idle.or_else(|| convergence_failure(&world.controller, &world.brokers, &world.cx.checker))
         });
     }
 
@@ -110,11 +110,11 @@ impl World {
                     self.clients.handle(index, event, &self.controller, cx);
                     continue;
                 }
-                (Node::Operator, Event::Timer) if cx.has_faults() => {
+                (Node::FaultInjector, Event::Timer) if cx.has_faults() => {
                     let Self { controller, brokers, clients, .. } = self;
-                    self.operator.handle_timeout(controller, brokers, clients, cx);
+                    self.fault_injector.handle_timeout(controller, brokers, clients, cx);
                 }
-                (Node::Operator, _) => continue,
+                (Node::FaultInjector, _) => continue,
             }
             self.controller.commit(&mut self.cx);
             self.cx.checker.check_replicas(&self.controller, &mut self.brokers);

@@ -70,9 +70,9 @@ fn an_idle_leader_has_no_deadline_and_a_lag_check_visits_only_partitions_with_wr
 #[test]
 fn a_session_revisits_a_partition_only_outside_the_isr_or_until_its_records_are_committed() {
     let mut host = Host::new(1);
-    host.register(1, (0, 0), &[1, 2]);
+    host.apply_registration(1, (0, 0), &[1, 2]);
     assert!(host.fetch(3, 0).revisit);
-    host.controller_responds(Err(ErrorCode::IneligibleReplica));
+    host.respond_to_proposal(Err(ErrorCode::IneligibleReplica));
     host.append(1, ACKS_ALL);
     assert!(host.fetch(2, 1).revisit, "the write still waits for follower 3");
 
@@ -85,7 +85,7 @@ fn a_session_revisits_a_partition_only_outside_the_isr_or_until_its_records_are_
 #[test]
 fn a_replicated_write_allocates_nothing_on_the_leader() {
     let mut host = Host::new(2);
-    host.register(1, (0, 0), &[1, 2, 3]);
+    host.apply_registration(1, (0, 0), &[1, 2, 3]);
     // This request's deadline stays the earliest, so the timers of the writes queue up after it.
     host.manager.delete_records(RequestId(9), host.key, 0, 1, host.now).unwrap();
     let mut write = || {

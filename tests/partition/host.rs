@@ -41,7 +41,7 @@ impl Host {
     }
 
     /// Applies a partition registration. `epochs` is the leader epoch and the partition epoch.
-    pub(crate) fn register(&mut self, leader: i32, epochs: (i32, i32), isr: &[i32]) {
+    pub(crate) fn apply_registration(&mut self, leader: i32, epochs: (i32, i32), isr: &[i32]) {
         let registration = registration(leader, epochs, isr);
         let _ = self.manager.apply_registration(self.key, &registration, self.now).unwrap();
     }
@@ -58,7 +58,7 @@ impl Host {
     }
 
     /// Runs one fetch of this broker from its leader, and executes the resulting log operation.
-    pub(crate) fn follow(
+    pub(crate) fn fetch_from_leader(
         &mut self,
         response: FetchedPartition,
         batches: &[FetchedBatch],
@@ -89,7 +89,7 @@ impl Host {
 
     /// Delivers the controller's response to the ISR proposal: the new partition epoch, or an
     /// error.
-    pub(crate) fn controller_responds(&mut self, result: Result<i32, ErrorCode>) {
+    pub(crate) fn respond_to_proposal(&mut self, result: Result<i32, ErrorCode>) {
         let request = self.proposal().unwrap();
         let proposal = &request.partitions[0];
         let result = result.map(|partition_epoch| AcceptedIsr {
@@ -104,7 +104,7 @@ impl Host {
     pub(crate) fn accept_proposal(&mut self) -> Option<AlterPartitionRequest> {
         self.poll();
         let request = self.proposal.clone()?;
-        self.controller_responds(Ok(self.partition().partition_epoch() + 1));
+        self.respond_to_proposal(Ok(self.partition().partition_epoch() + 1));
         Some(request)
     }
 

@@ -16,15 +16,15 @@ fn invalid_configs_logs_and_topic_names_are_rejected() {
     assert_eq!(error.to_string(), "replica_lag_time_max_ms is 1, but must be at least 2");
     assert!(LogState::recovered(5, 4, LeaderEpochs::new(), None).is_err());
     assert!(LogState::recovered(-1, 4, LeaderEpochs::new(), None).is_err());
-    let again = Host::new(1).manager.open(ID, "orders".into(), LogState::default(), 1);
-    assert_eq!(again, Err(OpenError::AlreadyOpen));
+    let reopened = Host::new(1).manager.open(ID, "orders".into(), LogState::default(), 1);
+    assert_eq!(reopened, Err(OpenError::AlreadyOpen));
     assert!(checkpoint::encode_offsets([("a 0 9\nb", 0, 0)]).is_err());
 }
 
 #[test]
 fn registrations_that_no_controller_writes_are_rejected() {
     let mut host = Host::new(1);
-    host.register(1, (5, 5), &[1, 2]);
+    host.apply_registration(1, (5, 5), &[1, 2]);
     let twice = Registration { replicas: &[1, 2, 1], ..registration(1, (6, 6), &[1]) };
     for (registration, error) in [
         (twice, RegistrationError::DuplicateReplica(1)),
@@ -38,7 +38,7 @@ fn registrations_that_no_controller_writes_are_rejected() {
 }
 
 #[test]
-fn a_coordinator_follows_the_transitions_and_is_confined_to_its_epoch() {
+fn registrations_report_role_changes_and_stale_leader_epochs_are_fenced() {
     let Host { mut manager, key, now, .. } = Host::new(1);
     let mut apply = |registration| manager.apply_registration(key, &registration, now).unwrap();
     assert_eq!(apply(registration(2, (0, 0), &[2])), Transition::Follower);
@@ -60,12 +60,12 @@ fn a_coordinator_follows_the_transitions_and_is_confined_to_its_epoch() {
 #[test]
 fn an_append_is_superseded_by_another_append_or_a_new_epoch() {
     let mut host = Host::new(1);
-    host.register(1, (0, 0), &[1]);
+    host.apply_registration(1, (0, 0), &[1]);
     let append = host.manager.begin_append(host.key, ACKS_ALL, None).unwrap();
     host.append(1, Acks::Leader);
     assert_eq!(host.manager.appended(append, 5, host.now), Err(LogWriteError::Superseded));
     let append = host.manager.begin_append(host.key, ACKS_ALL, None).unwrap();
-    host.register(1, (1, 1), &[1]);
+    host.apply_registration(1, (1, 1), &[1]);
     assert_eq!(host.manager.appended(append, 5, host.now), Err(LogWriteError::Superseded));
     assert_eq!((host.responses(), host.partition().log().end_offset()), (vec![], 1));
 }
@@ -74,8 +74,8 @@ fn an_append_is_superseded_by_another_append_or_a_new_epoch() {
 fn a_truncation_that_was_not_polled_before_an_election_is_never_issued() {
     let log = LogState::recovered(0, 9, LeaderEpochs::new(), Some(4)).unwrap();
     let mut host = Host::with(ReplicationConfig::default(), log, 1);
-    host.register(2, (0, 0), &[1, 2]);
-    host.register(1, (1, 1), &[1]);
+    host.apply_registration(2, (0, 0), &[1, 2]);
+    host.apply_registration(1, (1, 1), &[1]);
     let mut effects = std::iter::from_fn(|| host.manager.poll_effect());
     assert!(effects.all(|effect| matches!(effect, Effect::Changed { .. })));
 }
@@ -83,7 +83,7 @@ fn a_truncation_that_was_not_polled_before_an_election_is_never_issued() {
 #[test]
 fn a_follower_whose_log_fails_stops_until_the_next_epoch() {
     let mut host = Host::new(1);
-    host.register(2, (0, 0), &[2]);
+    host.apply_registration(2, (0, 0), &[2]);
     let (manager, now) = (&mut host.manager, host.now);
     let (fetch, _) = manager.begin_fetch(2, now).unwrap();
     let batches = [batch(0, 3, 0)];
@@ -92,19 +92,19 @@ fn a_follower_whose_log_fails_stops_until_the_next_epoch() {
     assert!(manager.begin_fetch(2, now).is_none(), "the append is still in progress");
     manager.log_update_failed(update.unwrap());
     assert!(host.partition().is_failed());
-    host.register(2, (1, 1), &[2]);
+    host.apply_registration(2, (1, 1), &[2]);
     assert!(host.manager.begin_fetch(2, now).is_some());
 }
 
 #[test]
-fn a_refused_truncation_fails_a_follower_only_if_it_has_records_without_epochs() {
+fn a_rejected_truncation_fails_a_follower_only_if_it_has_records_without_epochs() {
     for (start_offset, is_failed) in [(18, false), (17, true)] {
         let log = LogState::recovered(start_offset, 18, LeaderEpochs::new(), Some(18)).unwrap();
         let mut host = Host::with(ReplicationConfig::default(), log, 1);
-        host.register(2, (0, 0), &[2]);
+        host.apply_registration(2, (0, 0), &[2]);
         let mut out_of_range = response(-1, -1);
         out_of_range.error = ErrorCode::OffsetOutOfRange;
-        host.follow(out_of_range, &[]);
+        host.fetch_from_leader(out_of_range, &[]);
         let (manager, now) = (&mut host.manager, host.now);
         let request =
             std::iter::from_fn(|| manager.poll_effect()).find_map(|effect| match effect {
@@ -122,7 +122,7 @@ fn a_refused_truncation_fails_a_follower_only_if_it_has_records_without_epochs()
 #[test]
 fn a_late_or_malformed_alter_partition_response_leaves_the_proposal_pending() {
     let mut host = Host::new(1);
-    host.register(1, (0, 0), &[1]);
+    host.apply_registration(1, (0, 0), &[1]);
     host.fetch(2, 0);
     let first = host.proposal().unwrap().id;
     host.manager.handle_alter_partition_error(first, host.now);
@@ -137,16 +137,16 @@ fn a_late_or_malformed_alter_partition_response_leaves_the_proposal_pending() {
 }
 
 #[test]
-fn at_the_limit_writes_are_refused_and_deletions_do_not_wait() {
+fn at_max_delayed_operations_writes_are_rejected_and_delete_records_does_not_wait() {
     let mut config = ReplicationConfig::default();
     config.max_delayed_operations = 1;
     let mut host = Host::with(config, LogState::default(), 1);
-    host.register(1, (0, 0), &[1, 2]);
+    host.apply_registration(1, (0, 0), &[1, 2]);
     host.append(2, Acks::Leader);
     host.fetch(2, 2);
     host.append(1, ACKS_ALL);
-    let refused = host.manager.begin_append(host.key, ACKS_ALL, None).unwrap_err();
-    assert_eq!(refused, PartitionError::TooManyDelayedOperations);
+    let rejected = host.manager.begin_append(host.key, ACKS_ALL, None).unwrap_err();
+    assert_eq!(rejected, PartitionError::TooManyDelayedOperations);
 
     host.manager.delete_records(RequestId(2), host.key, 2, 60_000, host.now).unwrap();
     assert_eq!(host.responses(), [ErrorCode::RequestTimedOut]);
@@ -157,7 +157,7 @@ fn at_the_limit_writes_are_refused_and_deletions_do_not_wait() {
 fn closing_and_a_failed_directory_complete_the_delayed_writes() {
     let [mut closed, mut failed] = [Host::new(1), Host::new(1)];
     for host in [&mut closed, &mut failed] {
-        host.register(1, (0, 0), &[1, 2]);
+        host.apply_registration(1, (0, 0), &[1, 2]);
         host.append(1, ACKS_ALL);
     }
     closed.manager.close();
@@ -169,7 +169,7 @@ fn closing_and_a_failed_directory_complete_the_delayed_writes() {
 #[test]
 fn read_committed_stops_at_the_last_stable_offset() {
     let mut host = Host::new(1);
-    host.register(1, (0, 0), &[1]);
+    host.apply_registration(1, (0, 0), &[1]);
     host.append(9, Acks::Leader);
     for (last_stable_offset, end) in [(Some(4), 4), (Some(99), 9), (None, 9)] {
         let fetch = ConsumerFetch {
@@ -187,10 +187,10 @@ fn read_committed_stops_at_the_last_stable_offset() {
 #[test]
 fn a_follower_whose_next_records_are_in_tiered_storage_backs_off() {
     let mut host = Host::new(1);
-    host.register(2, (0, 0), &[2]);
+    host.apply_registration(2, (0, 0), &[2]);
     let mut moved = response(-1, -1);
     moved.error = ErrorCode::OffsetMovedToTieredStorage;
-    host.follow(moved, &[]);
+    host.fetch_from_leader(moved, &[]);
     assert!(host.manager.begin_fetch(2, host.now).is_none());
     host.advance(host.manager.config().replica_fetch_backoff_ms);
     assert!(host.manager.begin_fetch(2, host.now).is_some());

@@ -166,7 +166,7 @@ impl Follower {
 }
 
 #[test]
-fn a_truncation_rolls_back_the_producers() {
+fn a_truncation_rolls_back_the_producer_state() {
     let mut follower = Follower::new(9);
     follower.fetch(1, None, &[batch(0, false), batch(1, true)].concat());
     assert!(follower.broker.logs[0].producers().has_ongoing_transaction(7, 0));
@@ -184,7 +184,7 @@ fn a_truncation_rolls_back_the_producers() {
 }
 
 #[test]
-fn a_follower_asks_again_for_the_high_watermark_of_a_diverging_response() {
+fn a_follower_sends_a_full_fetch_after_a_diverging_response() {
     let mut follower = Follower::new(9);
     assert_eq!(follower.fetch(0, None, &[batch(0, false), batch(1, false)].concat()), Some(true));
     assert_eq!(follower.fetch(1, Some(1), &[]), Some(false));
@@ -194,7 +194,7 @@ fn a_follower_asks_again_for_the_high_watermark_of_a_diverging_response() {
 }
 
 #[test]
-fn a_follower_requests_the_high_watermark_again_when_its_leader_returns() {
+fn a_follower_sends_a_full_fetch_when_leadership_moves_away_and_back() {
     let mut follower = Follower::new(9);
     assert_eq!(follower.fetch(1, None, &batch(0, false)), Some(true));
     assert_eq!(follower.fetch(1, None, &[]), Some(false));
@@ -222,7 +222,7 @@ fn a_follower_that_diverges_below_the_leaders_start_keeps_no_record_there() {
 }
 
 #[test]
-fn a_follower_without_space_keeps_what_fits_and_backs_off() {
+fn a_follower_whose_disk_fills_up_keeps_the_appended_batches_and_backs_off() {
     let mut follower = Follower::new(1);
     follower.fetch(2, None, &[batch(0, false), batch(1, false)].concat());
     assert_eq!((follower.offsets(), follower.fetch(2, None, &[])), ((1, 1), None));
@@ -232,14 +232,14 @@ fn a_follower_without_space_keeps_what_fits_and_backs_off() {
 }
 
 #[test]
-fn a_follower_appends_nothing_of_damaged_records_and_all_before_a_partial_batch() {
+fn a_follower_rejects_corrupt_records_but_appends_the_batches_before_a_partial_batch() {
     let records = [batch(0, false), batch(1, false)].concat();
     let second = records.len() / 2;
     // Corrupts the magic byte, the checksum and a record of the second batch in turn.
     for index in [second + 16, second + 18, records.len() - 1] {
-        let (mut follower, mut damaged) = (Follower::new(9), records.clone());
-        damaged[index] ^= 1;
-        follower.fetch(2, None, &damaged);
+        let (mut follower, mut corrupt) = (Follower::new(9), records.clone());
+        corrupt[index] ^= 1;
+        follower.fetch(2, None, &corrupt);
         assert_eq!((follower.offsets(), follower.fetch(2, None, &[])), ((0, 0), None), "{index}");
     }
     for length in second..records.len() {
@@ -250,7 +250,7 @@ fn a_follower_appends_nothing_of_damaged_records_and_all_before_a_partial_batch(
 }
 
 #[test]
-fn one_update_of_the_isr_and_of_its_minimum_commits_nothing_in_between() {
+fn a_metadata_update_of_both_isr_and_min_isr_is_applied_atomically() {
     let mut broker = Broker::new("orders", 1, 1);
     produce(&mut broker, &plain_batch());
     broker.apply(&[min_isr(4, "", "2"), change(None, &[1])]);
@@ -272,7 +272,7 @@ fn a_lower_min_isr_of_the_topic_or_of_the_broker_commits_a_waiting_write() {
 }
 
 #[test]
-fn coordinators_follow_leader_epochs_and_not_the_isr() {
+fn coordinators_are_elected_and_resign_on_leader_changes_but_not_on_isr_changes() {
     use MetadataStep::{Elect, Resign, TopicsChanged};
     const GROUP: CoordinatorType = CoordinatorType::Group;
     let mut broker = Broker::new(GROUP.topic(), 1, 2);
@@ -314,7 +314,7 @@ fn the_transaction_coordinator_writes_nothing_under_min_isr() {
         ..
     }) = shard.poll(log, env, |_| Ok(()))
     else {
-        panic!("it is refused at once");
+        panic!("InitProducerId does not fail immediately");
     };
     assert_eq!((error.code(), log.end_offset()), (ErrorCode::CoordinatorNotAvailable, 0));
 }

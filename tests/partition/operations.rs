@@ -111,7 +111,7 @@ struct Model {
     reached: BTreeSet<&'static str>,
 }
 
-struct Before {
+struct PartitionSnapshot {
     log: LogState,
     epochs: (i32, i32),
     is_leader: bool,
@@ -126,15 +126,15 @@ impl World<'_> {
             None => self.manager.open(id, "t".into(), LogState::default(), 2).unwrap(),
         };
         let before: BTreeMap<_, _> =
-            self.manager.partitions().map(|it| (it.key(), Before::of(it))).collect();
+            self.manager.partitions().map(|it| (it.key(), PartitionSnapshot::of(it))).collect();
         self.model.resolved.clear();
         match self.input.below(32) {
-            0..2 => self.register(key),
+            0..2 => self.apply_registration(key),
             2..7 => self.write(key),
             7..15 => self.serve_fetch(key),
             15..18 => self.respond_to_alter(),
             18..22 => self.advance(),
-            22..28 => self.follow(key),
+            22..28 => self.fetch_from_leader(key),
             28 => self.delete(key),
             29 => {
                 let (id, is_fenced) = (self.input.pick(&[2, 3]), self.input.one_in(4));
@@ -158,7 +158,7 @@ impl World<'_> {
         }
     }
 
-    fn register(&mut self, key: PartitionKey) {
+    fn apply_registration(&mut self, key: PartitionKey) {
         let partition = self.manager.partition(key).unwrap();
         let bump = self.input.pick(&[0, 1, 1, 2]);
         let other = self.input.pick(&[Some(1), Some(1), Some(1), Some(2), Some(2), Some(3), None]);
@@ -171,7 +171,7 @@ impl World<'_> {
             isr: self.input.pick(&[replicas, replicas, &[1, 2], &[1]]),
         };
         // The controller changes no ISR without a new epoch.
-        let (isr, epochs): (Vec<_>, _) = (partition.isr().collect(), Before::of(partition).epochs);
+        let (isr, epochs): (Vec<_>, _) = (partition.isr().collect(), PartitionSnapshot::of(partition).epochs);
         if partition.is_leader()
             && (registration.leader_epoch, registration.partition_epoch) == epochs
         {
@@ -274,23 +274,23 @@ impl World<'_> {
 
     fn check_lag(&self, partition: &Partition) {
         let (log, followers) = (partition.log(), partition.followers());
-        let is_behind = |it: &RemoteReplica| it.log_end_offset() != log.end_offset();
-        let is_silent = |it: &RemoteReplica| {
+        let is_lagging = |it: &RemoteReplica| it.log_end_offset() != log.end_offset();
+        let has_stopped_fetching = |it: &RemoteReplica| {
             self.now.millis_since(self.model.last_fetch[&(partition.key(), it.id())]) > LAG_MS
         };
-        let lags = followers.iter().any(|it| it.is_in_isr() && is_behind(it) && is_silent(it));
+        let has_out_of_sync_member = followers.iter().any(|it| it.is_in_isr() && is_lagging(it) && has_stopped_fetching(it));
         // An earlier proposal of the partition may be queued behind a request without a response.
         let is_blocked = self.model.is_alter_in_flight;
-        assert!(!lags || is_blocked || partition.has_pending_isr_change(), "PR-9: no shrink");
+        assert!(!has_out_of_sync_member || is_blocked || partition.has_pending_isr_change(), "PR-9: no shrink");
         let may_wait =
-            |it: &RemoteReplica| is_behind(it) && (it.is_in_maximal_isr() || !is_silent(it));
+            |it: &RemoteReplica| is_lagging(it) && (it.is_in_maximal_isr() || !has_stopped_fetching(it));
         if partition.is_leader() && !partition.is_under_min_isr() && !followers.iter().any(may_wait)
         {
             assert_eq!(log.high_watermark(), log.end_offset(), "PR-9: not committed");
         }
     }
 
-    fn follow(&mut self, key: PartitionKey) {
+    fn fetch_from_leader(&mut self, key: PartitionKey) {
         let (log, now) = (self.log(key), self.now);
         if let Some(request) = self.model.list_offsets.pop() {
             let offset = log.end_offset().saturating_add(self.input.pick(&[-2, 0, 4, 4]));
@@ -366,7 +366,7 @@ impl World<'_> {
                         self.model.reached.insert("timeout");
                     }
                 }
-                Effect::AlterPartition(request) => self.sent(request),
+                Effect::AlterPartition(request) => self.check_alter_partition(request),
                 Effect::Fetch { leader_id } => {
                     let (fetch, _) = self.manager.begin_fetch(leader_id, self.now).unwrap();
                     assert!(self.model.fetches.insert(leader_id, fetch).is_none());
@@ -378,7 +378,7 @@ impl World<'_> {
         }
     }
 
-    fn sent(&mut self, request: AlterPartitionRequest) {
+    fn check_alter_partition(&mut self, request: AlterPartitionRequest) {
         assert!(request.partitions.is_sorted_by(|a, b| a.partition < b.partition), "PR-5");
         for proposal in &request.partitions {
             let proposed: BTreeSet<_> = proposal.isr.iter().map(|it| it.broker_id).collect();
@@ -411,7 +411,7 @@ impl World<'_> {
     }
 }
 
-impl Before {
+impl PartitionSnapshot {
     fn of(partition: &Partition) -> Self {
         Self {
             log: partition.log().clone(),

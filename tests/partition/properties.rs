@@ -25,7 +25,7 @@ proptest! {
     ) {
         let mut hosts = [Host::new(1), Host::new(1)];
         for host in &mut hosts {
-            host.register(1, (0, 0), &[1, 2, 3]);
+            host.apply_registration(1, (0, 0), &[1, 2, 3]);
         }
         let (mut offsets, mut is_idle) = ([0; 4], [false; 4]);
         for (operation, follower, ms) in steps {

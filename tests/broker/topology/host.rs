@@ -93,7 +93,7 @@ impl Host {
         }
         while let Some(call) = self.shard.poll_plugin_call() {
             if !matches!(call, PluginCall::Get(_)) {
-                assert_eq!(self.stored()[0], Some(UNCERTAIN), "{call:?} without its barrier");
+                assert_eq!(self.stored_epochs()[0], Some(UNCERTAIN), "{call:?} without its barrier");
             }
             self.calls.push_back(call);
         }
@@ -102,7 +102,7 @@ impl Host {
 
     /// Returns each stored topology epoch that a new leader may load: the one in the committed log,
     /// and the one after each later batch. `None` if the log has no such streams group.
-    pub(super) fn stored(&self) -> Vec<Option<i32>> {
+    pub(super) fn stored_epochs(&self) -> Vec<Option<i32>> {
         let (mut stored, mut epochs) = (None, vec![None]);
         for batch in self.replica.disk.read() {
             for record in batch.records().unwrap().map(Result::unwrap) {
@@ -123,12 +123,12 @@ impl Host {
 
     /// Asserts that no description is lost or leaked, whichever log prefix survives a failover.
     pub(super) fn check(&self) {
-        let held = self.plugin.epoch(GROUP).map(TopologyEpoch::get);
-        for stored in self.stored() {
+        let plugin_epoch = self.plugin.epoch(GROUP).map(TopologyEpoch::get);
+        for stored in self.stored_epochs() {
             match stored {
                 Some(UNCERTAIN) => {}
-                None | Some(NONE) => assert_eq!(held, None, "a description is leaked"),
-                Some(_) => assert_eq!(held, stored, "a description is lost"),
+                None | Some(NONE) => assert_eq!(plugin_epoch, None, "a description is leaked"),
+                Some(_) => assert_eq!(plugin_epoch, stored, "a description is lost"),
             }
         }
     }
@@ -165,7 +165,7 @@ impl Host {
     /// Reports the result of the next executed plugin call to the shard, if there is one.
     pub(super) fn report(&mut self) -> bool {
         let Some((call, ending)) = self.applied.pop_front() else { return false };
-        self.end(call, ending);
+        self.complete_call(call, ending);
         true
     }
 
@@ -177,11 +177,11 @@ impl Host {
                 PluginCall::Delete(call) => Some(PluginCall::Delete(call.clone())),
                 PluginCall::Get(_) => None,
             });
-            self.end(call, ending);
+            self.complete_call(call, ending);
         }
     }
 
-    fn end(&mut self, call: PluginCall, ending: Ending) {
+    fn complete_call(&mut self, call: PluginCall, ending: Ending) {
         match call {
             PluginCall::Set(call, _) => self.with_shard(|it, env| it.set_ended(&call, ending, env)),
             PluginCall::Delete(call) => {
@@ -212,7 +212,7 @@ impl Host {
     }
 
     /// Advances the clock, and handles the timeouts that expire.
-    pub(super) fn wait(&mut self, ms: i64) {
+    pub(super) fn advance_clock(&mut self, ms: i64) {
         self.now = self.now.saturating_add(ms);
         while self.shard.next_deadline().is_some_and(|deadline| deadline <= self.now) {
             self.with_shard(Shard::handle_timeout);

@@ -20,15 +20,15 @@ use host::{EPOCH, GROUP, Host, NONE, UNCERTAIN, description};
 const CLEANUP_MS: i64 = 600_001;
 
 /// Returns a group with one member, from which the description has been requested.
-fn joined() -> Host {
+fn group_with_member() -> Host {
     let mut host = Host::new();
     assert!(host.heartbeat_response(0, 1).is_description_required);
     host
 }
 
 /// Returns a group whose description is stored, and whose only member has left.
-fn abandoned() -> Host {
-    let mut host = joined();
+fn empty_group() -> Host {
+    let mut host = group_with_member();
     let push = host.push(description());
     assert_eq!(code(&mut host, push), ErrorCode::None);
     host.heartbeat_response(-1, 1);
@@ -49,7 +49,7 @@ fn code(host: &mut Host, request: RequestId) -> ErrorCode {
     }
 }
 
-fn described(host: &mut Host) -> (i8, Option<TopologyDescription>) {
+fn describe_topology(host: &mut Host) -> (i8, Option<TopologyDescription>) {
     let request = host.describe();
     match host.response(request) {
         GroupResponse::StreamsGroupDescribe(Ok(group)) => {
@@ -94,76 +94,76 @@ fn with_request(mut host: Host, begin: impl FnOnce(&mut Host) -> RequestId) -> H
 
 #[test]
 fn a_push_survives_a_crash_at_every_step() {
-    let start = || with_request(joined(), |host| host.push(description()));
+    let start = || with_request(group_with_member(), |host| host.push(description()));
     let steps = crash_at_every_step(start, |host| {
-        let is_stored = host.stored() == [Some(EPOCH)];
+        let is_stored = host.stored_epochs() == [Some(EPOCH)];
         assert_eq!(host.heartbeat_response(0, 1).is_description_required, !is_stored);
         if !is_stored {
-            assert_eq!(described(host), (DescriptionStatus::NotStored.code(), None));
+            assert_eq!(describe_topology(host), (DescriptionStatus::NotStored.code(), None));
             let push = host.push(description());
             assert_eq!(code(host, push), ErrorCode::None);
         }
-        assert_eq!(described(host), available());
+        assert_eq!(describe_topology(host), available());
     });
     assert_eq!(steps, 4, "barrier, call, report, final write");
 }
 
 #[test]
-fn an_interrupted_push_is_cleaned_up_if_its_member_never_returns() {
+fn an_interrupted_push_is_cleaned_up_if_its_member_never_rejoins() {
     crash_at_every_step(
-        || with_request(joined(), |host| host.push(description())),
+        || with_request(group_with_member(), |host| host.push(description())),
         |host| {
             for _ in 0..3 {
-                host.wait(CLEANUP_MS);
+                host.advance_clock(CLEANUP_MS);
                 host.run_until_idle();
             }
-            assert_eq!(host.stored(), [None]);
+            assert_eq!(host.stored_epochs(), [None]);
         },
     );
 }
 
 #[test]
 fn a_deletion_survives_a_crash_at_every_step() {
-    let start = || with_request(abandoned(), |host| host.delete(&[GROUP]));
+    let start = || with_request(empty_group(), |host| host.delete(&[GROUP]));
     let steps = crash_at_every_step(start, |host| {
-        let exists = host.stored() != [None];
+        let exists = host.stored_epochs() != [None];
         let deletion = host.delete(&[GROUP]);
         let expected = if exists { ErrorCode::None } else { ErrorCode::GroupIdNotFound };
-        assert_eq!((code(host, deletion), host.stored()), (expected, vec![None]));
+        assert_eq!((code(host, deletion), host.stored_epochs()), (expected, vec![None]));
     });
     assert_eq!(steps, 5, "barrier, call, report, final write, tombstones");
 }
 
 #[test]
-fn a_conversion_survives_a_crash_at_every_step() {
-    let start = || with_request(abandoned(), |host| host.classic_join(""));
+fn a_conversion_to_a_classic_group_survives_a_crash_at_every_step() {
+    let start = || with_request(empty_group(), |host| host.classic_join(""));
     let steps = crash_at_every_step(start, |host| {
         let join = host.classic_join("");
         host.run_until_idle();
-        host.wait(1);
-        assert_eq!((code(host, join), host.stored()), (ErrorCode::None, vec![None]));
+        host.advance_clock(1);
+        assert_eq!((code(host, join), host.stored_epochs()), (ErrorCode::None, vec![None]));
     });
     assert_eq!(steps, 5, "barrier, call, report, final write, tombstones");
 }
 
 #[test]
-fn a_member_that_returns_during_an_interrupted_deletion_pushes_again() {
+fn a_member_that_rejoins_during_an_interrupted_deletion_pushes_again() {
     crash_at_every_step(
-        || with_request(abandoned(), |host| host.delete(&[GROUP])),
+        || with_request(empty_group(), |host| host.delete(&[GROUP])),
         |host| {
             if host.heartbeat_response(0, 1).is_description_required {
                 host.push(description());
                 host.run_until_idle();
             }
-            assert_eq!(described(host), available());
+            assert_eq!(describe_topology(host), available());
         },
     );
 }
 
 #[test]
 #[should_panic(expected = "a description is leaked")]
-fn the_invariants_find_a_plugin_that_ignores_tokens() {
-    let mut host = with_request(joined(), |host| host.push(description()));
+fn the_invariants_detect_a_plugin_that_ignores_fencing_tokens() {
+    let mut host = with_request(group_with_member(), |host| host.push(description()));
     host.commit();
     host.crash(true);
     host.heartbeat_response(-1, 1);
@@ -174,10 +174,10 @@ fn the_invariants_find_a_plugin_that_ignores_tokens() {
 }
 
 #[test]
-fn the_description_is_requested_of_one_heartbeat_of_version_1_in_each_backoff_period() {
+fn only_one_v1_heartbeat_response_per_backoff_period_requests_the_description() {
     let mut host = Host::new();
     let mut is_requested = |version, ms| {
-        host.wait(ms);
+        host.advance_clock(ms);
         host.heartbeat_response(0, version).is_description_required
     };
     let requested =
@@ -186,8 +186,8 @@ fn the_description_is_requested_of_one_heartbeat_of_version_1_in_each_backoff_pe
 }
 
 #[test]
-fn a_description_is_normalized_and_one_with_an_unknown_node_type_is_refused() {
-    let mut host = joined();
+fn a_description_is_normalized_and_an_unknown_node_type_is_rejected() {
+    let mut host = group_with_member();
     let mut pushed = description();
     let node = &mut pushed.subtopologies[0].1[0];
     (node.stores, node.sink_topic) = (vec!["store".into()], Some("sink".into()));
@@ -196,7 +196,7 @@ fn a_description_is_normalized_and_one_with_an_unknown_node_type_is_refused() {
     unknown.subtopologies[0].1.push(TopologyNode { node_type: 4, ..TopologyNode::default() });
     let push = host.push(unknown);
     assert_eq!(
-        (code(&mut host, push), host.stored()),
+        (code(&mut host, push), host.stored_epochs()),
         (ErrorCode::InvalidRequest, vec![Some(NONE)])
     );
 
@@ -204,12 +204,12 @@ fn a_description_is_normalized_and_one_with_an_unknown_node_type_is_refused() {
     host.run_until_idle();
     let mut expected = description();
     expected.subtopologies[0].1[0].successors = vec!["b".into(), "a".into()];
-    assert_eq!(described(&mut host).1, Some(expected));
+    assert_eq!(describe_topology(&mut host).1, Some(expected));
 }
 
 #[test]
 fn a_description_that_the_plugin_has_lost_is_requested_again() {
-    let mut host = with_request(joined(), |host| host.push(description()));
+    let mut host = with_request(group_with_member(), |host| host.push(description()));
     host.run_until_idle();
     let request = host.describe();
     host.fail(Ending::Failed(None));
@@ -224,8 +224,8 @@ fn a_description_that_the_plugin_has_lost_is_requested_again() {
 }
 
 #[test]
-fn a_group_stays_if_the_plugin_fails_to_delete_its_description() {
-    let mut host = abandoned();
+fn a_group_is_not_deleted_if_the_plugin_fails_to_delete_its_description() {
+    let mut host = empty_group();
     let deletion = host.delete(&["gone", GROUP, "gone"]);
     host.commit();
     host.fail(Ending::Failed(Some("disk".into())));
@@ -238,15 +238,15 @@ fn a_group_stays_if_the_plugin_fails_to_delete_its_description() {
     let join = host.classic_join("");
     host.fail(Ending::Failed(None));
     assert_eq!(code(&mut host, join), ErrorCode::RebalanceInProgress);
-    let again = host.classic_join("");
+    let retry = host.classic_join("");
     assert!(host.calls.is_empty(), "classic clients retry without a backoff");
-    assert_eq!(code(&mut host, again), ErrorCode::RebalanceInProgress);
-    assert_eq!(host.stored(), [Some(UNCERTAIN)]);
+    assert_eq!(code(&mut host, retry), ErrorCode::RebalanceInProgress);
+    assert_eq!(host.stored_epochs(), [Some(UNCERTAIN)]);
 }
 
 #[test]
 fn a_barrier_that_is_not_written_fails_only_its_own_group() {
-    let mut host = abandoned();
+    let mut host = empty_group();
     host.replica.disk.fails_writes = true;
     let deletion = host.delete(&[GROUP, "gone"]);
     // As in Kafka, clients get this for the log's KAFKA_STORAGE_ERROR.
@@ -256,23 +256,23 @@ fn a_barrier_that_is_not_written_fails_only_its_own_group() {
         ("gone".into(), Err(DeleteGroupError::NoSuchGroup)),
     ];
     assert_eq!(host.response(deletion), GroupResponse::DeleteGroups(expected.into()));
-    assert_eq!(described(&mut host), available());
+    assert_eq!(describe_topology(&mut host), available());
 }
 
 #[test]
-fn a_request_that_is_refused_anyway_keeps_the_description() {
-    let mut host = abandoned();
+fn a_rejected_join_or_deletion_keeps_the_description() {
+    let mut host = empty_group();
     let join = host.classic_join("unknown");
     assert_eq!(code(&mut host, join), ErrorCode::UnknownMemberId);
     host.heartbeat_response(0, 1);
     let deletion = host.delete(&[GROUP]);
     assert_eq!(code(&mut host, deletion), ErrorCode::NonEmptyGroup);
-    assert_eq!(described(&mut host), available());
+    assert_eq!(describe_topology(&mut host), available());
 }
 
 #[test]
-fn a_push_is_retriable_while_the_log_is_loaded() {
-    let mut host = with_request(joined(), |host| host.push(description()));
+fn a_push_gets_a_retriable_error_while_the_coordinator_is_loading() {
+    let mut host = with_request(group_with_member(), |host| host.push(description()));
     host.crash(true);
     let push = host.push(description());
     assert_eq!(code(&mut host, push), ErrorCode::CoordinatorLoadInProgress);
@@ -282,7 +282,7 @@ fn a_push_is_retriable_while_the_log_is_loaded() {
 fn the_invariants_hold_under_random_overlaps_and_failures() {
     for seed in seeds(150) {
         println!("seed {seed}");
-        let (mut host, mut random) = (joined(), SeededRandom::new(seed));
+        let (mut host, mut random) = (group_with_member(), SeededRandom::new(seed));
         for _ in 0..80 {
             match random.below(NonZeroU32::new(27).unwrap()) {
                 0 | 1 => _ = host.heartbeat(0, 1),
@@ -297,7 +297,7 @@ fn the_invariants_hold_under_random_overlaps_and_failures() {
                 18 => host.fail(Ending::Failed(None)),
                 19 => host.fail(Ending::Refused(None)),
                 20 => host.apply_zombies(),
-                21 => host.wait(CLEANUP_MS),
+                21 => host.advance_clock(CLEANUP_MS),
                 22 => host.replica.disk.fails_writes = true,
                 23 | 24 => {
                     host.replica.disk.fails_writes = false;
@@ -315,10 +315,10 @@ fn the_invariants_hold_under_random_overlaps_and_failures() {
         host.replica.disk.fails_writes = false;
         for _ in 0..4 {
             host.run_until_idle();
-            host.wait(CLEANUP_MS);
+            host.advance_clock(CLEANUP_MS);
         }
         host.run_until_idle();
         host.apply_zombies();
-        assert_eq!((host.stored(), host.pending.len()), (vec![None], 0));
+        assert_eq!((host.stored_epochs(), host.pending.len()), (vec![None], 0));
     }
 }

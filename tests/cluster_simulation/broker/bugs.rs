@@ -5,7 +5,7 @@
 
 use super::{Broker, Sent};
 use crate::checker::Invariant::{self, *};
-use crate::coverage::Rare;
+use crate::coverage::RareState;
 use crate::network::{Context, FETCH_VERSION};
 use crate::plan::Workload::{self, ExactlyOnce, Producers};
 use crate::storage::Storage;
@@ -24,11 +24,11 @@ pub(crate) enum Bug {
     /// Before KIP-101.
     FollowerTruncatesToHighWatermark,
     /// Before KIP-497.
-    ProposedMemberIsNotWaitedFor,
+    HighWatermarkIgnoresProposedMember,
     /// Before KIP-497.
-    ShrinkCountsBeforeItIsConfirmed,
+    IsrShrinksBeforeControllerResponse,
     /// KAFKA-7128.
-    FollowerJoinsBelowEpochStart,
+    FollowerJoinsIsrBelowEpochStart,
     /// Before KIP-903.
     BrokerEpochsAreIgnored,
     AnyErrorWithdrawsProposal,
@@ -36,11 +36,11 @@ pub(crate) enum Bug {
     HighWatermarkRisesUnderMinIsr,
     /// Neither requests nor late responses are checked. Before KIP-320.
     LeaderEpochsAreNotChecked,
-    PositionsOutliveTimeAsFollower,
+    FollowerOffsetsKeptAfterReelection,
     /// KAFKA-15608.
     EpochIsAssignedWithFirstRecord,
     /// KAFKA-6361.
-    DivergenceIsJudgedByOffsets,
+    DivergenceCheckIgnoresEpochs,
     DivergingFetchIsRecorded,
     /// KAFKA-14704.
     FollowerTakesDivergingHighWatermark,
@@ -50,8 +50,8 @@ pub(crate) enum Bug {
     WriteIsAcknowledgedOneOffsetEarly,
     /// Kafka 4.4.0 has this bug and the next two.
     EqualRegistrationDropsProposal,
-    PositionsOutliveSkippedEpoch,
-    FollowerFailsInsideBatch,
+    FollowerOffsetsKeptAfterSkippedEpoch,
+    FollowerFailsIfLogStartIsInsideBatch,
     LoadedGroupsCountAsCommitted,
     LoadedTransactionsCountAsCommitted,
     ImageOfEarlierIncarnationIsApplied,
@@ -70,24 +70,24 @@ pub(crate) enum Bug {
 /// Each bug, a workload that exposes it, and the invariants that it may violate first.
 pub(crate) const BUGS: [(Bug, Workload, &[Invariant]); 28] = [
     (Bug::FollowerTruncatesToHighWatermark, Producers, &[Pr14]),
-    (Bug::ProposedMemberIsNotWaitedFor, Producers, &[Pr16]),
-    (Bug::ShrinkCountsBeforeItIsConfirmed, Producers, &[Pr16]),
-    (Bug::FollowerJoinsBelowEpochStart, Producers, &[Pr14]),
+    (Bug::HighWatermarkIgnoresProposedMember, Producers, &[Pr16]),
+    (Bug::IsrShrinksBeforeControllerResponse, Producers, &[Pr16]),
+    (Bug::FollowerJoinsIsrBelowEpochStart, Producers, &[Pr14]),
     (Bug::BrokerEpochsAreIgnored, Producers, &[Pr14]),
     (Bug::AnyErrorWithdrawsProposal, Producers, &[Pr16]),
     (Bug::HighWatermarkRisesUnderMinIsr, Producers, &[Pr14, Pr16]),
     (Bug::LeaderEpochsAreNotChecked, Producers, &[Pr14, Pr15, Pr17]),
-    (Bug::PositionsOutliveTimeAsFollower, Producers, &[Pr17]),
+    (Bug::FollowerOffsetsKeptAfterReelection, Producers, &[Pr17]),
     (Bug::EpochIsAssignedWithFirstRecord, Producers, &[Pr18]),
-    (Bug::DivergenceIsJudgedByOffsets, Producers, &[Pr14, Pr15, Pr17]),
+    (Bug::DivergenceCheckIgnoresEpochs, Producers, &[Pr14, Pr15, Pr17]),
     (Bug::DivergingFetchIsRecorded, Producers, &[Pr14, Pr17]),
     (Bug::FollowerTakesDivergingHighWatermark, Producers, &[Pr15]),
     (Bug::TruncationKeepsEmptyEpoch, Producers, &[Pr18]),
     (Bug::OlderRegistrationIsApplied, Producers, &[Pr16]),
     (Bug::WriteIsAcknowledgedOneOffsetEarly, Producers, &[Pr13]),
     (Bug::EqualRegistrationDropsProposal, Producers, &[Pr14, Pr16]),
-    (Bug::PositionsOutliveSkippedEpoch, Producers, &[Pr17]),
-    (Bug::FollowerFailsInsideBatch, Producers, &[Pr18]),
+    (Bug::FollowerOffsetsKeptAfterSkippedEpoch, Producers, &[Pr17]),
+    (Bug::FollowerFailsIfLogStartIsInsideBatch, Producers, &[Pr18]),
     (Bug::LoadedGroupsCountAsCommitted, ExactlyOnce, &[LoadIsCommitted]),
     (Bug::LoadedTransactionsCountAsCommitted, ExactlyOnce, &[LoadIsCommitted]),
     (Bug::ImageOfEarlierIncarnationIsApplied, Producers, &[Cm12]),
@@ -113,7 +113,7 @@ pub(super) struct State {
 
 pub(super) fn fetch_request<'a>(request: &'a FetchRequest, cx: &Context) -> Cow<'a, FetchRequest> {
     let mut request = Cow::Borrowed(request);
-    if cx.has(Bug::BrokerEpochsAreIgnored) {
+    if cx.has_bug(Bug::BrokerEpochsAreIgnored) {
         request.to_mut().replica_state.replica_epoch = -1;
     }
     request
@@ -124,7 +124,7 @@ pub(super) fn alter_partition_results(
     results: Result<IsrResults, ErrorCode>,
     cx: &Context,
 ) -> Result<IsrResults, ErrorCode> {
-    if !cx.has(Bug::AnyErrorWithdrawsProposal) {
+    if !cx.has_bug(Bug::AnyErrorWithdrawsProposal) {
         return results;
     }
     let withdrawn = ErrorCode::IneligibleReplica;
@@ -137,7 +137,7 @@ pub(super) fn alter_partition_results(
 impl Broker {
     pub(super) fn plant_stale_epoch(&mut self, cx: &Context) {
         if let Some(epoch) = self.lifecycle.registration().previous_epoch
-            && cx.has(Bug::ImageOfEarlierIncarnationIsApplied)
+            && cx.has_bug(Bug::ImageOfEarlierIncarnationIsApplied)
         {
             self.replication.set_broker_epoch(epoch);
         }
@@ -148,20 +148,20 @@ impl Broker {
         let id = change.id;
         let new = self.loader.image().partition(id.topic_id, id.partition).unwrap().clone();
         let old = self.replica(id).unwrap();
-        let (leads, led) = (new.leader() == Some(self.id), old.is_leader());
+        let (is_now_leader, was_leader) = (new.leader() == Some(self.id), old.is_leader());
         let skipped_epochs = new.leader_epoch() - old.leader_epoch() - 1;
         let is_older = new.partition_epoch() < old.partition_epoch();
         let is_equal =
             new.partition_epoch() == old.partition_epoch() && old.has_pending_isr_change();
         let high_watermark = old.log().high_watermark();
-        cx.coverage.reach_if(leads && led && skipped_epochs > 0, Rare::LeaderSkippedAnEpoch);
-        cx.coverage.reach_if(is_older, Rare::RegistrationBehindResponse);
-        cx.coverage.reach_if(is_equal, Rare::RegistrationDuringNextProposal);
+        cx.coverage.reach_if(is_now_leader && was_leader && skipped_epochs > 0, RareState::LeaderSkippedAnEpoch);
+        cx.coverage.reach_if(is_older, RareState::MetadataOlderThanAlterPartitionResponse);
+        cx.coverage.reach_if(is_equal, RareState::RegistrationDuringNextProposal);
 
         self.bugs.changes.insert(id, change.clone());
         self.replication.update(change, self.logs.get_mut(&id).unwrap(), cx.now).unwrap();
         match cx.bug {
-            Some(Bug::FollowerTruncatesToHighWatermark) if !leads && skipped_epochs >= 0 => {
+            Some(Bug::FollowerTruncatesToHighWatermark) if !is_now_leader && skipped_epochs >= 0 => {
                 self.reopen(id, |storage| storage.remove_from(high_watermark), cx);
             }
             Some(Bug::OlderRegistrationIsApplied) if is_older => self.reopen(id, |_| {}, cx),
@@ -174,13 +174,13 @@ impl Broker {
                     }
                 }
             }
-            Some(Bug::PositionsOutliveTimeAsFollower) if leads && !led => {
+            Some(Bug::FollowerOffsetsKeptAfterReelection) if is_now_leader && !was_leader => {
                 self.repeat_fetches(id, cx);
             }
-            Some(Bug::PositionsOutliveSkippedEpoch) if leads && led && skipped_epochs > 0 => {
+            Some(Bug::FollowerOffsetsKeptAfterSkippedEpoch) if is_now_leader && was_leader && skipped_epochs > 0 => {
                 self.repeat_fetches(id, cx);
             }
-            Some(Bug::PositionsOutliveSkippedEpoch) if !leads => {
+            Some(Bug::FollowerOffsetsKeptAfterSkippedEpoch) if !is_now_leader => {
                 self.bugs.fetches.retain(|key, _| key.0 != id);
             }
             _ => {}
@@ -205,12 +205,12 @@ impl Broker {
         for ((_, follower), (epoch, params)) in
             self.bugs.fetches.clone().into_iter().filter(|it| it.0.0 == id)
         {
-            self.record(id, (follower, epoch), params, cx);
+            self.record_follower_fetch(id, (follower, epoch), params, cx);
         }
     }
 
     /// Makes the leader record a follower's fetch position without checking any epoch.
-    fn record(
+    fn record_follower_fetch(
         &mut self,
         id: TopicIdPartition,
         (follower, broker_epoch): (i32, i64),
@@ -238,7 +238,7 @@ impl Broker {
         let (current, earlier) = log.epochs().entries().split_last().unwrap();
         match bug {
             Bug::LeaderEpochsAreNotChecked => params.leader_epoch = None,
-            Bug::DivergenceIsJudgedByOffsets => {
+            Bug::DivergenceCheckIgnoresEpochs => {
                 let end = |epoch| log.epochs().end_offset_for(epoch, log.end_offset());
                 params.last_fetched_epoch =
                     params.last_fetched_epoch.map(|epoch| end(epoch).map_or(epoch, |it| it.epoch));
@@ -249,7 +249,7 @@ impl Broker {
             {
                 return FetchResult::failed(ErrorCode::OffsetOutOfRange);
             }
-            Bug::FollowerJoinsBelowEpochStart
+            Bug::FollowerJoinsIsrBelowEpochStart
                 if (log.high_watermark()..current.start_offset).contains(&params.fetch_offset)
                     && params.leader_epoch == Some(current.epoch)
                     && log.validate_fetch(params.fetch_offset, params.last_fetched_epoch)
@@ -258,7 +258,7 @@ impl Broker {
             {
                 // The leader proposes the follower for the ISR at the epoch's start offset, and
                 // then records its real offset.
-                self.record(
+                self.record_follower_fetch(
                     id,
                     follower,
                     FetchParams { fetch_offset: current.start_offset, ..params },
@@ -270,7 +270,7 @@ impl Broker {
         let result = self.read_partition(id, origin, &params, cx);
         if result.diverging_epoch.is_some() && bug == Bug::DivergingFetchIsRecorded {
             let fetch_offset = params.fetch_offset.min(log.end_offset());
-            self.record(id, follower, FetchParams { fetch_offset, ..params }, cx);
+            self.record_follower_fetch(id, follower, FetchParams { fetch_offset, ..params }, cx);
         } else if !result.completes_fetch() {
             self.bugs.fetches.insert((id, follower.0), (follower.1, params));
         }
@@ -278,7 +278,7 @@ impl Broker {
     }
 
     pub(super) fn remember_positions(&mut self, leader_id: i32, cx: &Context) {
-        if cx.has(Bug::LeaderEpochsAreNotChecked) {
+        if cx.has_bug(Bug::LeaderEpochsAreNotChecked) {
             for it in self.replication.manager().partitions() {
                 let position = (it.leader_epoch(), it.log().end_offset());
                 self.bugs.positions.insert((leader_id, it.id()), position);
@@ -325,8 +325,8 @@ impl Broker {
             (Bug::TruncationKeepsEmptyEpoch, Some(offset)) if offset == log.end_offset() => {
                 data.error_code = ErrorCode::UnknownServerError.code();
             }
-            (Bug::FollowerFailsInsideBatch, Some(_)) => data.log_start_offset = 0,
-            (Bug::FollowerFailsInsideBatch, None)
+            (Bug::FollowerFailsIfLogStartIsInsideBatch, Some(_)) => data.log_start_offset = 0,
+            (Bug::FollowerFailsIfLogStartIsInsideBatch, None)
                 if overlaps && log.start_offset() < log.end_offset() =>
             {
                 data.error_code = ErrorCode::FencedLeaderEpoch.code();
@@ -352,8 +352,8 @@ impl Broker {
             let replica = self.replica(proposal.partition).filter(|it| it.is_leader())?;
             let isr: Vec<_> = proposal.isr.iter().map(|member| member.broker_id).collect();
             let result = match (cx.bug?, isr.len() > replica.isr().count()) {
-                (Bug::ProposedMemberIsNotWaitedFor, true) => Err(ErrorCode::IneligibleReplica),
-                (Bug::ShrinkCountsBeforeItIsConfirmed, false) => {
+                (Bug::HighWatermarkIgnoresProposedMember, true) => Err(ErrorCode::IneligibleReplica),
+                (Bug::IsrShrinksBeforeControllerResponse, false) => {
                     let (leader_epoch, partition_epoch) =
                         (proposal.leader_epoch, proposal.partition_epoch);
                     Ok(AcceptedIsr { leader_epoch, partition_epoch, isr })
@@ -369,7 +369,7 @@ impl Broker {
     }
 
     pub(super) fn acknowledge_early(&mut self, cx: &mut Context) {
-        if cx.has(Bug::WriteIsAcknowledgedOneOffsetEarly) {
+        if cx.has_bug(Bug::WriteIsAcknowledgedOneOffsetEarly) {
             let reached = self.delayed_writes.iter().find(|(_, write)| {
                 self.replica(write.id)
                     .is_some_and(|it| it.log().high_watermark() >= write.last_offset)

@@ -3,7 +3,7 @@
 
 use super::{Broker, Bug, Sent};
 use crate::checker::Invariant;
-use crate::coverage::Rare;
+use crate::coverage::RareState;
 use crate::network::{
     Call, Context, GroupRequest, Member, Node, OffsetCommit, Reply, Request, Response,
     TransactionRequest,
@@ -70,7 +70,7 @@ impl Coordinators {
     }
 
     fn track(&mut self, call: Call, member_id: &str, cx: &mut Context) -> RequestId {
-        let request = RequestId(cx.unique());
+        let request = RequestId(cx.unique_id());
         self.requests.insert(request, (call, member_id.into()));
         request
     }
@@ -117,7 +117,7 @@ impl Broker {
             let config = TransactionConfig::default().with_write_timeout_ms(500);
             Shard::Transaction(TransactionShard::new(config, leader_epoch).into())
         };
-        let load_at = (self.logs[&id].end_offset() > 0).then(|| cx.after(0, cx.plan.latency_ms));
+        let load_at = (self.logs[&id].end_offset() > 0).then(|| cx.random_time(0, cx.plan.latency_ms));
         let hosted =
             HostedShard { shard, leader_epoch, load_at, last_loaded: None, deadline: None };
         self.coordinators.shards.insert(id, hosted);
@@ -127,7 +127,7 @@ impl Broker {
     pub(super) fn resign(&mut self, kind: CoordinatorType, partition: u32, cx: &mut Context) {
         let id = partition_id(kind, partition);
         self.poll_shard(id, cx);
-        if !cx.has(Bug::CoordinatorDoesNotResign) {
+        if !cx.has_bug(Bug::CoordinatorDoesNotResign) {
             self.coordinators.shards.remove(&id);
         }
     }
@@ -188,13 +188,13 @@ impl Broker {
         }
         let is_uncommitted = cx.checker.committed_offset(id) < log.end_offset();
         if id == OFFSETS {
-            cx.coverage.reach_if(is_uncommitted, Rare::GroupLoadAboveHighWatermark);
-            if cx.has(Bug::LoadedGroupsCountAsCommitted) {
+            cx.coverage.reach_if(is_uncommitted, RareState::GroupLoadAboveHighWatermark);
+            if cx.has_bug(Bug::LoadedGroupsCountAsCommitted) {
                 let _ = self.with_groups(cx, |it, _, _, env| it.coordinator().loaded(env));
             }
         } else {
-            cx.coverage.reach_if(is_uncommitted, Rare::TransactionLoadAboveHighWatermark);
-            if cx.has(Bug::LoadedTransactionsCountAsCommitted) {
+            cx.coverage.reach_if(is_uncommitted, RareState::TransactionLoadAboveHighWatermark);
+            if cx.has_bug(Bug::LoadedTransactionsCountAsCommitted) {
                 let _ =
                     self.with_transactions(id, cx, |it, _, _, env| it.coordinator().loaded(env));
             }
@@ -240,7 +240,7 @@ impl Broker {
             now: cx.now,
             time: cx.time(),
             transaction_version: cx.plan.transaction_version,
-            producer_id: &mut Some(Ok(cx.unique() as i64)),
+            producer_id: &mut Some(Ok(cx.unique_id() as i64)),
         };
         let result = call(shard, log, self.disk.logs.get_mut(&id).unwrap(), env);
         *deadline = shard.coordinator().next_deadline();
@@ -314,7 +314,7 @@ impl Broker {
                     response,
                     Err(ErrorCode::UnknownMemberId | ErrorCode::IllegalGeneration)
                 );
-                cx.coverage.reach_if(is_fenced, Rare::CommitOfFencedMemberRefused);
+                cx.coverage.reach_if(is_fenced, RareState::CommitOfFencedMemberRejected);
                 response
             }
             other => panic!("{other:?}"),
@@ -367,10 +367,10 @@ impl Broker {
     /// responds, so the request times out.
     fn leader_of(&self, id: TopicIdPartition) -> Node {
         let partition = self.loader.image().partition(id.topic_id, id.partition);
-        partition.unwrap().leader().map_or(Node::Operator, Node::Broker)
+        partition.unwrap().leader().map_or(Node::FaultInjector, Node::Broker)
     }
 
-    pub(super) fn marked(
+    pub(super) fn handle_marker_response(
         &mut self,
         id: TopicIdPartition,
         epoch: i32,
@@ -382,7 +382,7 @@ impl Broker {
         if self.coordinators.shards.get(&id).is_none_or(|it| it.leader_epoch != epoch) {
             return;
         }
-        cx.coverage.reach_if(response.is_err(), Rare::MarkerRetried);
+        cx.coverage.reach_if(response.is_err(), RareState::MarkerRetried);
         let outcome = match response {
             Ok(_) => MarkOutcome::Answered(ErrorCode::None),
             Err(ErrorCode::NetworkException) => MarkOutcome::Lost,
@@ -452,7 +452,7 @@ impl Broker {
         Ok(())
     }
 
-    pub(super) fn admitted(
+    pub(super) fn handle_admission_response(
         &mut self,
         call: Call,
         write: &Write,
@@ -460,8 +460,8 @@ impl Broker {
         code: ErrorCode,
         cx: &mut Context,
     ) -> Result<(), ErrorCode> {
-        let is_refused = !code.is_retriable() && code != ErrorCode::ConcurrentTransactions;
-        cx.coverage.reach_if(is_refused && code != ErrorCode::None, Rare::AdmissionRefused);
+        let is_fatal = !code.is_retriable() && code != ErrorCode::ConcurrentTransactions;
+        cx.coverage.reach_if(is_fatal && code != ErrorCode::None, RareState::TransactionVerificationFailed);
         let admitted = self.log_of(write)?.admit(admission, code).map_err(|error| error.code())?;
         self.write(call, write, Some(admitted), cx)
     }
@@ -548,7 +548,7 @@ impl Broker {
                     group_id: GROUP,
                     member_id: None,
                     epoch: -1,
-                    require_stable: !cx.has(Bug::UnstableOffsetIsUsed),
+                    require_stable: !cx.has_bug(Bug::UnstableOffsetIsUsed),
                     partitions: Some(&[OffsetToFetch {
                         topic: "input",
                         topic_id: INPUT,

@@ -1,7 +1,7 @@
 //! Fetch requests: served from a fetch session cache with change tracking, and sent as a follower.
 
 use super::{Broker, Sent};
-use crate::coverage::Rare;
+use crate::coverage::RareState;
 use crate::network::{Call, Context, FETCH_VERSION, Node, Reply, Request};
 use kafka_coordination::broker::{
     FetchOrigin, FetchResult, FollowerUpdate, IsolationLevel, ListOffsetsQuery, PartitionChange,
@@ -43,8 +43,8 @@ impl Broker {
         });
         let follower = (replica_id(request, FETCH_VERSION), request.replica_state.replica_epoch);
         let registered = self.loader.image().broker(follower.0).map(BrokerRegistration::epoch);
-        cx.coverage.reach_if(registered > Some(follower.1), Rare::FetchOfEarlierIncarnation);
-        cx.coverage.reach_if(context.kind() == ContextKind::Error, Rare::FetchSessionError);
+        cx.coverage.reach_if(registered > Some(follower.1), RareState::FetchOfEarlierIncarnation);
+        cx.coverage.reach_if(context.kind() == ContextKind::Error, RareState::FetchSessionError);
         let deadline = cx.now.saturating_add(request.max_wait_ms.into());
         let follower = Some(follower).filter(|(id, _)| *id >= 0);
         self.read(DelayedFetch { deadline, call, context, origin, follower, is_woken: false }, cx);
@@ -65,7 +65,7 @@ impl Broker {
     }
 
     /// Retries one delayed fetch that was woken or has expired. Returns whether there was one.
-    pub(super) fn resume_a_fetch(&mut self, cx: &mut Context) -> bool {
+    pub(super) fn retry_delayed_fetch(&mut self, cx: &mut Context) -> bool {
         let index = self.delayed_fetches.iter().position(|it| it.is_woken || it.deadline <= cx.now);
         let Some(fetch) = index.map(|index| self.delayed_fetches.remove(index)) else {
             return false;
@@ -85,7 +85,7 @@ impl Broker {
         });
         let visited: Vec<_> = visited.collect();
         let has_skipped = visited.len() < fetch.context.partition_count();
-        cx.coverage.reach_if(has_skipped && fetch.follower.is_some(), Rare::IdlePartitionSkipped);
+        cx.coverage.reach_if(has_skipped && fetch.follower.is_some(), RareState::IdlePartitionSkipped);
         let (mut reads, mut results) = (Vec::new(), Vec::new());
         for (slot, id, is_resolved, params) in visited {
             let result = match fetch.follower {
@@ -107,7 +107,7 @@ impl Broker {
         }
         let wants_session = fetch.context.kind() == ContextKind::Full;
         let head = self.cache.finish(fetch.context, &mut reads, &mut cx.rng.0, cx.now);
-        cx.coverage.reach_if(wants_session && head.session_id == 0, Rare::FetchWithoutSession);
+        cx.coverage.reach_if(wants_session && head.session_id == 0, RareState::FetchWithoutSession);
         let mut response = ResponseBuilder::of(FETCH_VERSION, &head);
         for ((id, result), _) in results.into_iter().zip(reads).filter(|it| it.1.is_included()) {
             let data = partition_data(id.partition, &result);
@@ -128,7 +128,7 @@ impl Broker {
         };
         let pending = self.replication.read(log, origin, params, cx.now);
         log.read(pending, |offsets| {
-            cx.coverage.reach_if(log.leader_epoch().is_none(), Rare::ConsumerReadFromFollower);
+            cx.coverage.reach_if(log.leader_epoch().is_none(), RareState::ConsumerReadFromFollower);
             self.disk.logs[&id].read(offsets, params.max_bytes as usize)
         })
     }
@@ -191,15 +191,15 @@ impl Broker {
         let log = self.logs.get_mut(&update.id()).unwrap();
         let storage = self.disk.logs.get_mut(&update.id()).unwrap();
         cx.coverage.reach(match update.operation() {
-            _ if storage.is_full => Rare::FetchedBatchRefused,
-            LogOperation::Append { .. } => Rare::FetchedBatchAppended,
+            _ if storage.is_full => RareState::FollowerDiskFull,
+            LogOperation::Append { .. } => RareState::FetchedBatchAppended,
             LogOperation::Truncate { end_offset } if end_offset == log.end_offset() => {
-                Rare::TruncationOfEmptyEpoch
+                RareState::TruncationOfEmptyEpoch
             }
-            LogOperation::Truncate { .. } if storage.checkpoints.is_empty() => Rare::Truncation,
-            LogOperation::Truncate { .. } => Rare::TruncationFromCheckpoint,
-            LogOperation::TruncateFully { batches: 0, .. } => Rare::RestartAtLeadersStart,
-            LogOperation::TruncateFully { .. } => Rare::RestartInsideBatch,
+            LogOperation::Truncate { .. } if storage.checkpoints.is_empty() => RareState::Truncation,
+            LogOperation::Truncate { .. } => RareState::TruncationFromCheckpoint,
+            LogOperation::TruncateFully { batches: 0, .. } => RareState::FullTruncationToLeaderStartOffset,
+            LogOperation::TruncateFully { .. } => RareState::FullTruncationInsideBatch,
         });
         let updated = log.update(update, storage, cx.time());
         self.replication.log_updated(updated, log, cx.now).unwrap();

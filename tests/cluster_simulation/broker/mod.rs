@@ -8,9 +8,9 @@ mod fetch;
 pub(crate) use bugs::{BUGS, Bug};
 
 use crate::checker::Invariant;
-use crate::coverage::Rare;
+use crate::coverage::RareState;
 use crate::network::{Call, Context, Event, Node, Reply, Request, Response};
-use crate::plan::{LAG_MS, REQUEST_TIMEOUT_MS};
+use crate::plan::{REPLICA_LAG_MAX_MS, REQUEST_TIMEOUT_MS};
 use crate::storage::{Storage, checksum};
 use coordinators::{Coordinators, Write};
 use fetch::DelayedFetch;
@@ -105,7 +105,7 @@ impl Broker {
         lifecycle.heartbeat_interval_ms = 200;
 
         let mut config = ReplicationConfig::default();
-        config.replica_lag_time_max_ms = LAG_MS;
+        config.replica_lag_time_max_ms = REPLICA_LAG_MAX_MS;
         config.replica_fetch_backoff_ms = 80;
         config.replica_fetch_wait_max_ms = 250;
         config.replica_fetch_max_bytes = cx.plan.fetch_max_bytes;
@@ -165,9 +165,9 @@ impl Broker {
     }
 
     pub(crate) fn crash(&mut self, cx: &mut Context) {
-        cx.checker.lost_data = Some(self.id);
+        cx.checker.broker_with_data_loss = Some(self.id);
         self.disk.clean_shutdown = None;
-        if cx.has(Bug::CleanShutdownWithoutFlush) {
+        if cx.has_bug(Bug::CleanShutdownWithoutFlush) {
             self.stop(cx);
         }
         for (id, storage) in &mut self.disk.logs {
@@ -175,13 +175,13 @@ impl Broker {
             let before = storage.batch_at(last);
             storage.lose_tail(&mut cx.rng);
             cx.coverage
-                .reach_if(storage.batch_at(last) != before, Rare::CommittedRecordsLostInCrash);
+                .reach_if(storage.batch_at(last) != before, RareState::CommittedRecordsLostInCrash);
         }
         self.exit(cx);
     }
 
     fn exit(&mut self, cx: &mut Context) {
-        let at = cx.after(10, 1_500);
+        let at = cx.random_time(10, 1_500);
         self.restart_at = Some(at);
         cx.schedule(at, self.node(), Event::Timer);
     }
@@ -258,7 +258,7 @@ impl Broker {
         self.lifecycle.handle_update(&update, cx.now);
         self.last_update = Some(update);
         if count < unread {
-            let at = cx.after(1, 3 * cx.plan.latency_ms);
+            let at = cx.random_time(1, 3 * cx.plan.latency_ms);
             cx.schedule(at, self.node(), Event::Metadata);
         }
     }
@@ -284,7 +284,7 @@ impl Broker {
                 self.disk.clean_shutdown = None;
                 let before = self.disk.logs.len();
                 self.disk.logs.retain(|id, _| !self.replication.is_stray(update.image(), *id));
-                cx.coverage.reach_if(self.disk.logs.len() < before, Rare::StrayLogDeleted);
+                cx.coverage.reach_if(self.disk.logs.len() < before, RareState::StrayLogDeleted);
             }
             MetadataStep::Remove { id, reason, .. } => {
                 self.replication.remove(self.logs.get_mut(&id).unwrap(), reason);
@@ -372,12 +372,12 @@ impl Broker {
             }
             Sent::Admission(call, write, admission) => {
                 let code = response.err().unwrap_or(ErrorCode::None);
-                if let Err(error) = self.admitted(call, &write, admission, code, cx) {
+                if let Err(error) = self.handle_admission_response(call, &write, admission, code, cx) {
                     self.respond(call, Err(error), cx);
                 }
             }
             Sent::Marker { from, epoch, mark, partition } => {
-                self.marked(from, epoch, mark, &partition, &response, cx);
+                self.handle_marker_response(from, epoch, mark, &partition, &response, cx);
             }
         }
     }
@@ -421,11 +421,11 @@ impl Broker {
     ) -> Result<(), ErrorCode> {
         let log = self.logs.get_mut(&id).ok_or(ErrorCode::NotLeaderOrFollower)?;
         let storage = self.disk.logs.get_mut(&id).unwrap();
-        let request = RequestId(cx.unique());
+        let request = RequestId(cx.unique_id());
         let acks = Acks::of_request(request, acks, WRITE_TIMEOUT_MS).unwrap();
         let pending = self.replication.begin_append(log, acks).map_err(|error| {
             cx.coverage
-                .reach_if(error == PartitionError::NotEnoughReplicas, Rare::NotEnoughReplicas);
+                .reach_if(error == PartitionError::NotEnoughReplicas, RareState::NotEnoughReplicas);
             error.code()
         })?;
         let appended = append(log, storage).map_err(|error| error.code())?;
@@ -435,8 +435,8 @@ impl Broker {
         if appended.is_duplicate {
             let epochs = self.replication.partition(log).unwrap().log().epochs();
             let is_earlier = epochs.epoch_for_offset(last_offset) != log.leader_epoch();
-            cx.coverage.reach_if(is_earlier, Rare::DuplicateOnNewLeader);
-            cx.coverage.reach_if(last_offset >= log.high_watermark(), Rare::UncommittedDuplicate);
+            cx.coverage.reach_if(is_earlier, RareState::DuplicateOnNewLeader);
+            cx.coverage.reach_if(last_offset >= log.high_watermark(), RareState::UncommittedDuplicate);
         }
         if acks == Acks::Leader {
             self.respond(call, Ok(Reply::Done), cx);
@@ -455,14 +455,14 @@ impl Broker {
             ErrorCode::None => {
                 self.observe(cx);
                 let committed = cx.checker.committed_at(id, last_offset).map(|it| it.checksum);
-                if committed != Some(checksum) && last_offset >= cx.checker.deleted_offset(id) {
+                if committed != Some(checksum) && last_offset >= cx.checker.max_log_start_offset(id) {
                     cx.checker.fail(Invariant::Pr13, format!("offset {last_offset} of {id:?}"));
                 }
                 return self.respond(call, Ok(Reply::Done), cx);
             }
-            ErrorCode::RequestTimedOut => cx.coverage.reach(Rare::WriteTimedOut),
-            ErrorCode::NotLeaderOrFollower => cx.coverage.reach(Rare::WriteFailedByNewLeader),
-            _ => cx.coverage.reach(Rare::TopicDeletedUnderWaitingWrite),
+            ErrorCode::RequestTimedOut => cx.coverage.reach(RareState::WriteTimedOut),
+            ErrorCode::NotLeaderOrFollower => cx.coverage.reach(RareState::WriteFailedByNewLeader),
+            _ => cx.coverage.reach(RareState::TopicDeletedDuringDelayedWrite),
         }
         self.respond(call, Err(error), cx);
     }
@@ -485,7 +485,7 @@ impl Broker {
                 self.execute_lifecycle_effect(effect, cx);
             } else if let Some(effect) = self.replication.poll_effect() {
                 self.execute_replication_effect(effect, cx);
-            } else if !self.resume_a_fetch(cx) {
+            } else if !self.retry_delayed_fetch(cx) {
                 break;
             }
         }
@@ -516,7 +516,7 @@ impl Broker {
                 self.lifecycle.ready(cx.now);
             }
             LifecycleEffect::Entered(BrokerState::ShuttingDown) => {
-                cx.coverage.reach(Rare::ControlledShutdownCompleted);
+                cx.coverage.reach(RareState::ControlledShutdownCompleted);
                 self.stop(cx);
             }
             _ => {}
@@ -525,12 +525,12 @@ impl Broker {
 
     fn execute_replication_effect(&mut self, effect: ReplicationEffect, cx: &mut Context) {
         match effect {
-            ReplicationEffect::Changed(change) => self.changed(&change, cx),
+            ReplicationEffect::Changed(change) => self.handle_partition_change(&change, cx),
             ReplicationEffect::ProduceResponse { request, error, .. } => {
                 self.complete_write(request, error, cx);
             }
             ReplicationEffect::DeleteRecordsResponse { error, .. } => {
-                cx.coverage.reach_if(error == ErrorCode::None, Rare::DeleteRecordsCompleted);
+                cx.coverage.reach_if(error == ErrorCode::None, RareState::DeleteRecordsCompleted);
             }
             ReplicationEffect::AlterPartition(request) => {
                 self.resolve_proposals_early(&request, cx);
@@ -538,7 +538,7 @@ impl Broker {
                 let is_lost =
                     cx.now < self.alter_partition_lost_until && !self.loses_only_responses;
                 // The fault injector never responds, so a request that is sent to it is lost.
-                let to = if is_lost { Node::Operator } else { Node::Controller };
+                let to = if is_lost { Node::FaultInjector } else { Node::Controller };
                 self.send(to, Request::AlterPartition(message), sent, cx);
             }
             ReplicationEffect::Fetch { leader_id } => self.send_fetch(leader_id, cx),
@@ -551,7 +551,7 @@ impl Broker {
         }
     }
 
-    fn changed(&mut self, change: &PartitionChange, cx: &mut Context) {
+    fn handle_partition_change(&mut self, change: &PartitionChange, cx: &mut Context) {
         self.wake_fetches(change);
         let Some(partition) = self.replication.manager().find(change.id) else { return };
         let storage = self.disk.logs.get_mut(&change.id).unwrap();

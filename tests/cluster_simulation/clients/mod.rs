@@ -1,6 +1,6 @@
 //! The clients, and the checks that they run on their responses.
 
-mod auditor;
+mod verifier;
 mod processor;
 mod producer;
 
@@ -8,7 +8,7 @@ use crate::checker::Invariant;
 use crate::controller::Controller;
 use crate::network::{Context, Event, FETCH_VERSION, Node, Request, START};
 use crate::plan::{INPUT_PARTITIONS, Workload};
-use auditor::Auditor;
+use verifier::Verifier;
 use kafka_coordination::TopicIdPartition;
 use kafka_coordination::fetch::{FetchParams, FetcherSession, PartitionRequest};
 use kafka_coordination::producer::{BatchHeader, RecordBatch, encode_records};
@@ -23,7 +23,7 @@ use std::iter;
 
 /// The transaction outcomes that the processors have seen, by transaction serial number.
 #[derive(Default)]
-struct Ledger {
+struct TransactionHistory {
     commit_requested: BTreeSet<u64>,
     commit_acknowledged: BTreeSet<u64>,
     /// The highest acknowledged offset of each input partition.
@@ -34,8 +34,8 @@ struct Ledger {
 pub(crate) struct Clients {
     producers: Vec<Producer>,
     processors: Vec<Processor>,
-    auditor: Option<Auditor>,
-    ledger: Ledger,
+    verifier: Option<Verifier>,
+    history: TransactionHistory,
 }
 
 impl Clients {
@@ -44,20 +44,20 @@ impl Clients {
         let mut node = |cx: &mut Context| {
             let node = Node::Client(count);
             count += 1;
-            let at = cx.after(200, 600);
+            let at = cx.random_time(200, 600);
             cx.schedule(at, node, Event::Timer);
             Connection { node, leaders: BTreeMap::new() }
         };
-        let (mut producers, mut processors, mut auditor) = (Vec::new(), Vec::new(), None);
+        let (mut producers, mut processors, mut verifier) = (Vec::new(), Vec::new(), None);
         for partition in 0..cx.plan.event_partitions {
-            producers.extend([-1, 1].map(|acks| Producer::of_events(node(cx), partition, acks)));
+            producers.extend([-1, 1].map(|acks| Producer::for_events_topic(node(cx), partition, acks)));
         }
         if cx.plan.workload == Workload::ExactlyOnce {
-            producers.extend((0..INPUT_PARTITIONS).map(|it| Producer::of_input(node(cx), it)));
+            producers.extend((0..INPUT_PARTITIONS).map(|it| Producer::for_input_topic(node(cx), it)));
             processors.extend(["a", "b", "c"].map(|id| Processor::new(node(cx), id)));
-            auditor = Some(Auditor::new(node(cx).node));
+            verifier = Some(Verifier::new(node(cx).node));
         }
-        Self { producers, processors, auditor, ledger: Ledger::default() }
+        Self { producers, processors, verifier, history: TransactionHistory::default() }
     }
 
     pub(crate) fn handle(
@@ -70,9 +70,9 @@ impl Clients {
         if let Some(producer) = self.producers.get_mut(index) {
             producer.handle(event, controller, cx);
         } else if let Some(processor) = self.processors.get_mut(index - self.producers.len()) {
-            processor.handle(event, controller, &mut self.ledger, cx);
+            processor.handle(event, controller, &mut self.history, cx);
         } else {
-            self.auditor.as_mut().unwrap().handle(event, controller, &self.ledger, cx);
+            self.verifier.as_mut().unwrap().handle(event, controller, &self.history, cx);
         }
     }
 
@@ -86,30 +86,30 @@ impl Clients {
     pub(crate) fn pause_a_processor(&mut self, cx: &mut Context) {
         if !self.processors.is_empty() {
             let index = cx.rng.below(self.processors.len());
-            self.processors[index].paused_until = cx.after(1_200, 2_500);
+            self.processors[index].paused_until = cx.random_time(1_200, 2_500);
         }
     }
 
     /// Makes each producer of the events topic write one more batch. These producers stop writing
     /// when the faults end.
-    pub(crate) fn write_again(&mut self, cx: &mut Context) {
+    pub(crate) fn write_one_more_batch(&mut self, cx: &mut Context) {
         for producer in &mut self.producers {
-            producer.write_again(cx);
+            producer.write_one_more_batch(cx);
         }
     }
 
     /// Describes the work that is left, if any.
-    pub(crate) fn unfinished(&self) -> Option<String> {
+    pub(crate) fn remaining_work(&self) -> Option<String> {
         let producer = self.producers.iter().find(|it| !it.is_done()).map(|it| format!("{it:?}"));
         let processor = self.processors.iter().find(|it| !it.is_done()).map(|it| format!("{it:?}"));
-        let auditor = self.auditor.as_ref().and_then(Auditor::unfinished);
-        producer.or(processor).or(auditor)
+        let verifier = self.verifier.as_ref().and_then(Verifier::remaining_work);
+        producer.or(processor).or(verifier)
     }
 
     /// Checks, once all work is finished, that each acknowledged transaction is in the output.
     pub(crate) fn check_end(&self, cx: &mut Context) {
-        if let Some(auditor) = &self.auditor
-            && let Some(lost) = self.ledger.commit_acknowledged.difference(&auditor.seen).next()
+        if let Some(verifier) = &self.verifier
+            && let Some(lost) = self.history.commit_acknowledged.difference(&verifier.seen).next()
         {
             cx.checker.fail(Invariant::NoLoss, format!("transaction {lost} is not in the output"));
         }
@@ -135,7 +135,7 @@ impl Connection {
         let leader = self.leaders.get(&id).copied().or(current);
         self.leaders.extend(leader.map(|leader| (id, leader)));
         // Without a leader the request times out.
-        cx.call(self.node, leader.map_or(Node::Operator, Node::Broker), request)
+        cx.call(self.node, leader.map_or(Node::FaultInjector, Node::Broker), request)
     }
 }
 

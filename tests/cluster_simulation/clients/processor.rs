@@ -1,16 +1,16 @@
 //! A member of a consumer group that copies each record of its input partitions to the output, and
 //! commits its offset in the same transaction.
 
-use super::{Connection, Ledger, batch, batches, fetch_request};
+use super::{Connection, TransactionHistory, batch, batches, fetch_request};
 use crate::broker::Bug;
 use crate::checker::Invariant;
 use crate::controller::Controller;
-use crate::coverage::Rare;
+use crate::coverage::RareState;
 use crate::network::{
     Context, Event, GroupRequest, Member, OffsetCommit, Reply, Request, Response,
     TransactionRequest,
 };
-use crate::plan::{INPUTS, OFFSETS, OUTPUT, TRANSACTION_PARTITIONS, TRANSACTIONS};
+use crate::plan::{INPUT_RECORDS, OFFSETS, OUTPUT, TRANSACTION_PARTITIONS, TRANSACTIONS};
 use kafka_coordination::fetch::FetcherSession;
 use kafka_coordination::transaction::ProducerKey;
 use kafka_coordination::{ErrorCode, Monotonic, TopicIdPartition, TopicPartition, partition_of};
@@ -102,7 +102,7 @@ impl Processor {
         &mut self,
         event: Event,
         controller: &Controller,
-        ledger: &mut Ledger,
+        history: &mut TransactionHistory,
         cx: &mut Context,
     ) {
         if cx.now < self.paused_until {
@@ -113,11 +113,11 @@ impl Processor {
                 self.connection.leaders.clear();
             }
             if self.heartbeat.take_if(|it| *it == call).is_some() {
-                self.heartbeat_at = cx.after(HEARTBEAT_INTERVAL_MS / 2, HEARTBEAT_INTERVAL_MS);
+                self.heartbeat_at = cx.random_time(HEARTBEAT_INTERVAL_MS / 2, HEARTBEAT_INTERVAL_MS);
                 cx.schedule(self.heartbeat_at, self.connection.node, Event::Timer);
                 self.receive_heartbeat(response, cx);
             } else if self.call.take_if(|it| *it == call).is_some() {
-                self.receive(response, ledger, cx);
+                self.receive(response, history, cx);
             } else {
                 return;
             }
@@ -130,7 +130,7 @@ impl Processor {
             self.send_heartbeat(controller, cx);
         }
         if self.call.is_none() && self.step_at <= cx.now {
-            self.send(controller, ledger, cx);
+            self.send(controller, history, cx);
         }
     }
 
@@ -144,7 +144,7 @@ impl Processor {
 
     fn send_heartbeat(&mut self, controller: &Controller, cx: &mut Context) {
         if self.member.id.is_empty() {
-            self.member.id = format!("{}-{}", self.transactional_id, cx.unique());
+            self.member.id = format!("{}-{}", self.transactional_id, cx.unique_id());
         }
         let request =
             GroupRequest::Heartbeat { member: self.member.clone(), owned: self.owned.clone() };
@@ -158,7 +158,7 @@ impl Processor {
                 self.member.epoch = epoch;
                 let partitions = partitions.expect("the response to a full request");
                 let has_lost = self.assigned.iter().any(|id| !partitions.contains(id));
-                cx.coverage.reach_if(has_lost, Rare::PartitionMovedBetweenConsumers);
+                cx.coverage.reach_if(has_lost, RareState::PartitionMovedBetweenConsumers);
                 self.assigned = partitions;
                 for id in &self.assigned {
                     if !self.owned.contains(id) {
@@ -167,7 +167,7 @@ impl Processor {
                 }
             }
             Err(ErrorCode::UnknownMemberId | ErrorCode::FencedMemberEpoch) => {
-                cx.coverage.reach(Rare::MemberFenced);
+                cx.coverage.reach(RareState::MemberFenced);
                 self.restart(cx);
             }
             Err(error) if error.is_retriable() => {}
@@ -175,7 +175,7 @@ impl Processor {
         }
     }
 
-    fn send(&mut self, controller: &Controller, ledger: &mut Ledger, cx: &mut Context) {
+    fn send(&mut self, controller: &Controller, history: &mut TransactionHistory, cx: &mut Context) {
         let Self { transactional_id, producer, .. } = *self;
         let coordinator = partition_of(transactional_id, TRANSACTION_PARTITIONS) as i32;
         let to_coordinator = |request| {
@@ -188,11 +188,11 @@ impl Processor {
                 let open = self.owned.iter().copied().filter(|id| !self.finished.contains(id));
                 let open: Vec<_> = open.collect();
                 if !open.is_empty() {
-                    (self.input, self.serial) = (cx.rng.pick(&open), cx.unique());
-                    let acknowledged = ledger.offsets[self.input.partition as usize];
+                    (self.input, self.serial) = (cx.rng.pick(&open), cx.unique_id());
+                    let acknowledged = history.offsets[self.input.partition as usize];
                     let epoch = controller.partitions[&OFFSETS].leader_epoch;
                     self.step = Step::FetchOffset(acknowledged, epoch);
-                    self.send(controller, ledger, cx);
+                    self.send(controller, history, cx);
                 }
                 return;
             }
@@ -232,21 +232,21 @@ impl Processor {
                 (OFFSETS, Request::Group(GroupRequest::CommitOffset(commit)))
             }
             Step::End { commit } => {
-                ledger.commit_requested.extend(commit.then_some(self.serial));
+                history.commit_requested.extend(commit.then_some(self.serial));
                 to_coordinator(TransactionRequest::End { producer, commit })
             }
         };
         self.call = Some(self.connection.send(id, request, controller, cx));
     }
 
-    fn receive(&mut self, response: Response, ledger: &mut Ledger, cx: &mut Context) {
+    fn receive(&mut self, response: Response, history: &mut TransactionHistory, cx: &mut Context) {
         let raises_epoch = cx.plan.transaction_version.raises_epoch();
         if let Ok(Reply::Producer(producer)) = response {
             (self.producer, self.sequence) = (producer, 0);
         }
         self.step = match (self.step, response) {
             (_, Err(error)) => {
-                self.step_at = cx.after(10, 100);
+                self.step_at = cx.random_time(10, 100);
                 cx.schedule(self.step_at, self.connection.node, Event::Timer);
                 self.step_after(error, cx)
             }
@@ -258,8 +258,8 @@ impl Processor {
                     cx.checker.fail(Invariant::NoLoss, format!("offset {offset} for {self:?}"));
                 }
                 self.offset = offset;
-                self.finished.extend((offset == INPUTS).then_some(self.input));
-                if offset == INPUTS { Step::Idle } else { Step::FetchInput }
+                self.finished.extend((offset == INPUT_RECORDS).then_some(self.input));
+                if offset == INPUT_RECORDS { Step::Idle } else { Step::FetchInput }
             }
             (Step::FetchInput, Ok(Reply::Fetch(response))) => {
                 if batches(&response.responses[0].partitions[0]).next().is_none() {
@@ -278,8 +278,8 @@ impl Processor {
             }
             (Step::CommitOffset, _) => Step::End { commit: cx.rng.percent(80) },
             (Step::End { commit: true }, _) => {
-                ledger.commit_acknowledged.insert(self.serial);
-                let acknowledged = &mut ledger.offsets[self.input.partition as usize];
+                history.commit_acknowledged.insert(self.serial);
+                let acknowledged = &mut history.offsets[self.input.partition as usize];
                 *acknowledged = (self.offset + 1).max(*acknowledged);
                 Step::Idle
             }
@@ -288,7 +288,7 @@ impl Processor {
     }
 
     fn step_after(&self, error: ErrorCode, cx: &mut Context) -> Step {
-        cx.coverage.reach_if(error == ErrorCode::UnstableOffsetCommit, Rare::UnstableOffset);
+        cx.coverage.reach_if(error == ErrorCode::UnstableOffsetCommit, RareState::UnstableOffset);
         // At transaction version 0 nothing distinguishes a late request from one of the next
         // transaction.
         let may_arrive_late =

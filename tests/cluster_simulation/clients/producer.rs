@@ -5,7 +5,7 @@ use crate::broker::Bug;
 use crate::checker::Invariant;
 use crate::controller::Controller;
 use crate::network::{Context, Event, Request};
-use crate::plan::{INPUT, INPUTS};
+use crate::plan::{INPUT, INPUT_RECORDS};
 use kafka_coordination::transaction::ProducerKey;
 use kafka_coordination::{ErrorCode, TopicId, TopicIdPartition};
 
@@ -20,27 +20,27 @@ pub(super) struct Producer {
     batch: Option<(u64, usize)>,
     call: Option<u64>,
     /// How many batches the producer still has to write, even after the faults have ended.
-    required: i64,
+    remaining_batches: i64,
 }
 
 impl Producer {
-    pub(super) fn of_events(connection: Connection, partition: i32, acks: i16) -> Self {
+    pub(super) fn for_events_topic(connection: Connection, partition: i32, acks: i16) -> Self {
         let (id, key) = (TopicIdPartition::new(TopicId::ZERO, partition), ProducerKey::new(-1, -1));
-        Self { connection, id, acks, key, sequence: -1, batch: None, call: None, required: 0 }
+        Self { connection, id, acks, key, sequence: -1, batch: None, call: None, remaining_batches: 0 }
     }
 
-    pub(super) fn of_input(connection: Connection, partition: i32) -> Self {
+    pub(super) fn for_input_topic(connection: Connection, partition: i32) -> Self {
         let id = TopicIdPartition::new(INPUT, partition);
-        Self { id, required: INPUTS, ..Self::of_events(connection, partition, -1) }
+        Self { id, remaining_batches: INPUT_RECORDS, ..Self::for_events_topic(connection, partition, -1) }
     }
 
     pub(super) const fn is_done(&self) -> bool {
-        self.required == 0 && self.call.is_none()
+        self.remaining_batches == 0 && self.call.is_none()
     }
 
-    pub(super) fn write_again(&mut self, cx: &mut Context) {
+    pub(super) fn write_one_more_batch(&mut self, cx: &mut Context) {
         if self.id.topic_id != INPUT {
-            self.required = 1;
+            self.remaining_batches = 1;
             cx.schedule(cx.now, self.connection.node, Event::Timer);
         }
     }
@@ -54,50 +54,50 @@ impl Producer {
         match response {
             Ok(_) => {
                 self.sequence += self.batch.take().unwrap().1 as i32;
-                self.required -= self.required.min(1);
+                self.remaining_batches -= self.remaining_batches.min(1);
                 max_ms = if self.id.topic_id == INPUT { 600 } else { cx.plan.write_interval_ms };
             }
             Err(ErrorCode::OutOfOrderSequenceNumber) => {
                 // As in Kafka, a replica that never had some deleted batches lacks their sequences.
-                if cx.checker.deleted_offset(self.id) == 0 {
+                if cx.checker.max_log_start_offset(self.id) == 0 {
                     cx.checker.fail(Invariant::NoLoss, format!("out of order: {self:?}"));
                 }
                 // Another replica may have the batch, and a retry under a new producer id would not
                 // be recognized as a duplicate.
                 self.batch = None;
-                self.reset(cx);
+                self.new_producer_id(cx);
             }
             Err(error) => {
                 assert!(error.is_retriable(), "{error:?} for {self:?}");
                 self.connection.leaders.clear();
-                if cx.has(Bug::RetryHasNewProducerId) {
-                    self.reset(cx);
+                if cx.has_bug(Bug::RetryHasNewProducerId) {
+                    self.new_producer_id(cx);
                 }
             }
         }
-        let at = cx.after(1, max_ms);
+        let at = cx.random_time(1, max_ms);
         cx.schedule(at, self.connection.node, Event::Timer);
     }
 
-    fn reset(&mut self, cx: &mut Context) {
+    fn new_producer_id(&mut self, cx: &mut Context) {
         if self.acks == -1 {
-            (self.key, self.sequence) = (ProducerKey::new(cx.unique() as i64, 0), 0);
+            (self.key, self.sequence) = (ProducerKey::new(cx.unique_id() as i64, 0), 0);
         }
     }
 
     fn send(&mut self, controller: &Controller, cx: &mut Context) {
         let is_input = self.id.topic_id == INPUT;
-        if self.call.is_some() || self.required == 0 && (is_input || !cx.has_faults()) {
+        if self.call.is_some() || self.remaining_batches == 0 && (is_input || !cx.has_faults()) {
             return;
         }
         let topic_id = if is_input { INPUT } else { controller.events_topic };
         if self.id.topic_id != topic_id || self.key.id < 0 {
             self.id.topic_id = topic_id;
-            self.reset(cx);
+            self.new_producer_id(cx);
         }
-        let most = if is_input { 1 } else { 3 };
+        let max_records = if is_input { 1 } else { 3 };
         let (value, count) =
-            *self.batch.get_or_insert_with(|| (cx.unique(), 1 + cx.rng.below(most)));
+            *self.batch.get_or_insert_with(|| (cx.unique_id(), 1 + cx.rng.below(max_records)));
         let sequence = if self.acks == -1 { self.sequence } else { -1 };
         let records = batch(self.key, sequence, false, &value.to_be_bytes(), count);
         let request =

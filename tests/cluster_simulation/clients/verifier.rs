@@ -1,13 +1,13 @@
 //! A `read_committed` consumer that verifies the output topic. It has a fetch session on any
 //! replica.
 
-use super::{Ledger, batches, fetch_request};
+use super::{TransactionHistory, batches, fetch_request};
 use crate::broker::Bug;
 use crate::checker::Invariant;
 use crate::controller::Controller;
-use crate::coverage::Rare;
+use crate::coverage::RareState;
 use crate::network::{Context, Event, FETCH_VERSION, Node, Reply};
-use crate::plan::{INPUT_PARTITIONS, INPUTS, OUTPUT};
+use crate::plan::{INPUT_PARTITIONS, INPUT_RECORDS, OUTPUT};
 use crate::storage::first_value;
 use kafka_coordination::fetch::FetcherSession;
 use kafka_coordination::wire::fetch::{answered_topics, response_head};
@@ -15,7 +15,7 @@ use kafka_protocol::messages::fetch_response::PartitionData;
 use std::cmp::Ordering;
 use std::collections::BTreeSet;
 
-pub(super) struct Auditor {
+pub(super) struct Verifier {
     node: Node,
     /// The broker id and the fetch session. The consumer keeps that broker until a fetch fails.
     session: Option<(i32, FetcherSession)>,
@@ -27,16 +27,16 @@ pub(super) struct Auditor {
     pub(super) seen: BTreeSet<u64>,
 }
 
-impl Auditor {
+impl Verifier {
     pub(super) fn new(node: Node) -> Self {
         let (expected, seen) = Default::default();
         Self { node, session: None, call: None, offset: 0, expected, seen }
     }
 
-    pub(super) fn unfinished(&self) -> Option<String> {
+    pub(super) fn remaining_work(&self) -> Option<String> {
         let Self { offset, expected, .. } = self;
         let broker = self.session.as_ref().map(|it| it.0);
-        let is_done = expected.iter().all(|next| *next == INPUTS);
+        let is_done = expected.iter().all(|next| *next == INPUT_RECORDS);
         (!is_done)
             .then(|| format!("the output has {expected:?} below {offset} on broker {broker:?}"))
     }
@@ -45,7 +45,7 @@ impl Auditor {
         &mut self,
         event: Event,
         controller: &Controller,
-        ledger: &Ledger,
+        history: &TransactionHistory,
         cx: &mut Context,
     ) {
         if let Event::Response(call, response) = event {
@@ -60,7 +60,7 @@ impl Auditor {
                     session.handle_response(head, answered_topics(&response)).is_processable();
                 for data in response.responses.iter().flat_map(|topic| &topic.partitions) {
                     is_valid &= data.error_code == 0;
-                    self.consume(data, ledger, cx);
+                    self.consume(data, history, cx);
                 }
             }
             self.session.take_if(|_| !is_valid);
@@ -73,9 +73,9 @@ impl Auditor {
     }
 
     /// Skips aborted transactions as Kafka's consumer does.
-    fn consume(&mut self, data: &PartitionData, ledger: &Ledger, cx: &mut Context) {
+    fn consume(&mut self, data: &PartitionData, history: &TransactionHistory, cx: &mut Context) {
         let mut aborted = data.aborted_transactions.clone().unwrap_or_default();
-        aborted.retain(|_| !cx.has(Bug::AbortedTransactionsAreIgnored));
+        aborted.retain(|_| !cx.has_bug(Bug::AbortedTransactionsAreIgnored));
         for batch in batches(data) {
             let header = batch.header();
             assert_eq!(header.base_offset, self.offset);
@@ -85,20 +85,20 @@ impl Auditor {
             });
             match abort {
                 Some(index) if header.is_control => drop(aborted.remove(index)),
-                Some(_) => cx.coverage.reach(Rare::AbortedRecordSkipped),
+                Some(_) => cx.coverage.reach(RareState::AbortedRecordSkipped),
                 None if header.is_control => {}
-                None => self.check(first_value(&batch), ledger, cx),
+                None => self.check(first_value(&batch), history, cx),
             }
         }
     }
 
-    fn check(&mut self, value: &[u8], ledger: &Ledger, cx: &mut Context) {
+    fn check(&mut self, value: &[u8], history: &TransactionHistory, cx: &mut Context) {
         let field = |index: usize| i64::from_be_bytes(value[8 * index..][..8].try_into().unwrap());
         let (partition, offset, serial) = (field(0), field(1), field(2) as u64);
         let expected = &mut self.expected[partition as usize];
         let detail = format!("input {partition}@{offset} of transaction {serial}, not {expected}");
         match offset.cmp(expected) {
-            _ if !ledger.commit_requested.contains(&serial) => {
+            _ if !history.commit_requested.contains(&serial) => {
                 cx.checker.fail(Invariant::NoAbortedRecord, detail);
             }
             Ordering::Less => cx.checker.fail(Invariant::NoDuplicate, detail),

@@ -19,15 +19,15 @@ struct Injection {
     duration_ms: i64,
 }
 
-pub(crate) struct Operator {
+pub(crate) struct FaultInjector {
     next_fault_at: Monotonic,
     scheduled: BTreeMap<(Monotonic, u64), Injection>,
 }
 
-impl Operator {
+impl FaultInjector {
     pub(crate) fn new(cx: &mut Context) -> Self {
         let next_fault_at = Monotonic::from_millis(600);
-        cx.schedule(next_fault_at, Node::Operator, Event::Timer);
+        cx.schedule(next_fault_at, Node::FaultInjector, Event::Timer);
         Self { next_fault_at, scheduled: BTreeMap::new() }
     }
 
@@ -43,13 +43,13 @@ impl Operator {
             // Other faults would often disrupt a multi-step fault before its last step.
             let is_undisturbed = steps.len() > 1 && cx.rng.percent(50);
             let ends = steps.iter().map(|(delay_ms, step)| delay_ms + step.duration_ms);
-            let quiet_ms = ends.max().filter(|_| is_undisturbed).unwrap_or(0);
-            self.next_fault_at = cx.after(quiet_ms + 1, quiet_ms + cx.plan.fault_interval_ms);
-            cx.schedule(self.next_fault_at, Node::Operator, Event::Timer);
+            let fault_free_ms = ends.max().filter(|_| is_undisturbed).unwrap_or(0);
+            self.next_fault_at = cx.random_time(fault_free_ms + 1, fault_free_ms + cx.plan.fault_interval_ms);
+            cx.schedule(self.next_fault_at, Node::FaultInjector, Event::Timer);
             for (delay_ms, injection) in steps {
                 let at = cx.now.saturating_add(delay_ms);
-                self.scheduled.insert((at, cx.unique()), injection);
-                cx.schedule(at, Node::Operator, Event::Timer);
+                self.scheduled.insert((at, cx.unique_id()), injection);
+                cx.schedule(at, Node::FaultInjector, Event::Timer);
             }
         } else if let Some(due) = self.scheduled.first_entry().filter(|it| it.key().0 <= cx.now) {
             inject(due.remove(), controller, brokers, clients, cx);
@@ -62,8 +62,8 @@ fn random_injection(controller: &Controller, cx: &mut Context) -> Injection {
     let partition = cx.rng.pick(&ids);
     // Leaders and ISR members are picked more often.
     let Partition { isr, leader, .. } = &controller.partitions[&partition];
-    let victims: Vec<_> = (0..cx.plan.brokers).chain(isr.iter().copied()).chain(*leader).collect();
-    let (broker, peer) = (cx.rng.pick(&victims), cx.rng.pick(&victims));
+    let candidates: Vec<_> = (0..cx.plan.brokers).chain(isr.iter().copied()).chain(*leader).collect();
+    let (broker, peer) = (cx.rng.pick(&candidates), cx.rng.pick(&candidates));
     let peer = if peer == broker { Node::Controller } else { Node::Broker(peer) };
     let longest_ms = cx.rng.pick(&[300, 1_000, 2_500]);
     let duration_ms = cx.rng.between(50, longest_ms);
@@ -88,7 +88,7 @@ fn steps(picked: Injection, controller: &Controller, cx: &mut Context) -> Vec<(i
     };
     match picked.fault {
         Fault::LeadershipFlap => {
-            let (away, back) = (cx.rng.between(200, 400), cx.rng.between(50, 400));
+            let (first_election_ms, interim_ms) = (cx.rng.between(200, 400), cx.rng.between(50, 400));
             let ahead = followers.iter().copied().find(|id| *id != follower).unwrap_or(follower);
             let early = cx.rng.between(0, 150);
             let (fault, broker) = cx.rng.pick(&[
@@ -97,10 +97,10 @@ fn steps(picked: Injection, controller: &Controller, cx: &mut Context) -> Vec<(i
                 (Fault::StalledLink, ahead),
             ]);
             vec![
-                (0, step(Fault::CutLink, follower, away + back)),
-                (away - early, step(fault, broker, early + back + 100)),
-                (away, step(Fault::Election, follower, 0)),
-                (away + back, step(Fault::Election, leader, 0)),
+                (0, step(Fault::NetworkPartition, follower, first_election_ms + interim_ms)),
+                (first_election_ms - early, step(fault, broker, early + interim_ms + 100)),
+                (first_election_ms, step(Fault::Election, follower, 0)),
+                (first_election_ms + interim_ms, step(Fault::Election, leader, 0)),
             ]
         }
         Fault::CrashWhileProposed => {
@@ -109,12 +109,12 @@ fn steps(picked: Injection, controller: &Controller, cx: &mut Context) -> Vec<(i
                 (0, step(Fault::AlterPartitionOutage, leader, 2_500)),
                 (0, step(Fault::Fence, follower, 0)),
                 (crash, step(Fault::Crash, follower, 0)),
-                (crash, step(Fault::CutLink, follower, 2_500)),
+                (crash, step(Fault::NetworkPartition, follower, 2_500)),
             ]
         }
         Fault::IsolatedLeader => {
             let (deposed, end) = (cx.rng.between(100, 700), cx.rng.between(1_000, 1_800));
-            let cuts = followers.iter().map(|id| (0, step(Fault::CutLink, *id, end)));
+            let cuts = followers.iter().map(|id| (0, step(Fault::NetworkPartition, *id, end)));
             let mut steps: Vec<_> = cuts.collect();
             steps.extend([
                 (0, step(Fault::MetadataStall, leader, end)),
@@ -153,8 +153,8 @@ fn inject(
             broker.loses_only_responses = cx.rng.percent(30);
         }
         Fault::FullDisk => broker.disk_full_until = until,
-        Fault::CutLink => {
-            cx.cuts.insert((peer.min(Node::Broker(id)), peer.max(Node::Broker(id))), until);
+        Fault::NetworkPartition => {
+            cx.network_partitions.insert((peer.min(Node::Broker(id)), peer.max(Node::Broker(id))), until);
         }
         Fault::StalledLink => {
             cx.stalls.insert((Node::Broker(id), peer), until);
@@ -172,7 +172,7 @@ fn inject(
             let replica = brokers[leader as usize].replica(id);
             let committed = replica.map_or(0, |replica| replica.log().high_watermark());
             let offset = committed - cx.rng.between(0, committed.min(3));
-            cx.call(Node::Operator, Node::Broker(leader), Request::DeleteRecords { id, offset });
+            cx.call(Node::FaultInjector, Node::Broker(leader), Request::DeleteRecords { id, offset });
         }
         Fault::RecreateTopic => controller.recreate_events(cx),
         Fault::ProcessorCrash => clients.crash_a_processor(cx),
@@ -195,5 +195,5 @@ fn may_lose_data(id: i32, controller: &Controller, cx: &Context) -> bool {
         partition.electable().any(|other| other != id && Some(other) != removing)
     };
     cx.plan.workload == Workload::UncleanElections
-        || cx.checker.lost_data.is_none() && controller.partitions.values().all(has_other)
+        || cx.checker.broker_with_data_loss.is_none() && controller.partitions.values().all(has_other)
 }
