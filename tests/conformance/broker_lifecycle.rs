@@ -176,7 +176,7 @@ const fn state_name(state: BrokerState) -> &'static str {
     }
 }
 
-/// The body of a request whose client id is empty.
+/// Returns the encoded body of a request, without its header. The `client.id` must be empty.
 fn body<T>(call: Result<Call<T>, WireError>) -> Result<Vec<u8>, String> {
     Ok(call.map_err(|error| error.to_string())?.bytes()[11..].to_vec())
 }

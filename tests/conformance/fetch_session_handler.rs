@@ -1,4 +1,4 @@
-//! The fetcher's side of a session: Kafka's `FetchSessionHandler`.
+//! The client side of a fetch session: Kafka's `FetchSessionHandler`.
 
 use crate::fields::{Fields, each_step, integer, same};
 use crate::runner::{Outcome, Subject};

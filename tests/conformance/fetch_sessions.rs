@@ -1,4 +1,5 @@
-//! The broker's side of a session: Kafka's `FetchManager`, its cache and contexts.
+//! The broker side of a fetch session: Kafka's `FetchManager`, `FetchSessionCache` and
+//! `FetchContext`.
 
 use crate::fields::{Fields, each_step, integer, same};
 use crate::runner::{Outcome, Subject};
@@ -56,7 +57,7 @@ struct Replay<'a> {
     random: Pcg64Mcg,
     topic_ids: TopicIds<'a>,
     session_id_range: i32,
-    /// Label and id of each session so far.
+    /// The id of each session so far, by its label in the scenario.
     labels: BTreeMap<String, i32>,
     contexts: BTreeMap<String, FetchContext>,
     /// The expected cache: counts of sessions, partitions and evictions, and the live sessions.

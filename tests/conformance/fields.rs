@@ -93,7 +93,7 @@ pub(crate) fn integer<T: TryFrom<i64>>(value: &Value) -> Result<T, String> {
         .ok_or_else(|| format!("not an integer of its type: {value}"))
 }
 
-/// Fails, showing both, if `actual` is not `expected`.
+/// Fails if `actual` differs from `expected`. The error shows both values.
 pub(crate) fn same<T: PartialEq + Debug>(
     what: &str,
     expected: &T,

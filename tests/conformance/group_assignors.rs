@@ -16,7 +16,7 @@ pub(crate) const SUBJECT: Subject =
 /// The partitions of one topic, by the topic's index.
 type Part = (u32, Vec<i32>);
 
-/// The owned data of a member.
+/// The data that a `MemberSpec` borrows.
 struct Member<'a> {
     id: &'a str,
     instance_id: Option<&'a str>,

@@ -179,7 +179,7 @@ impl Replay {
     }
 }
 
-/// Applies a patch; `null` removes an entry.
+/// Applies the patch `changes` to `known`; `null` removes an entry.
 pub(crate) fn patch(
     known: &mut Map<String, Value>,
     changes: &Value,

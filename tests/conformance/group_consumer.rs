@@ -47,9 +47,9 @@ struct Replay {
     coordinator: GroupCoordinator,
     image: ClusterImage,
     log: Vec<Record>,
-    /// The write in flight. `compared` counts the records of the next batch that were already
-    /// compared.
+    /// The write in flight.
     held: Option<GroupWrite>,
+    /// The number of records in the next batch that were already compared.
     compared: usize,
     now: i64,
     requests: u64,
@@ -65,7 +65,7 @@ struct Replay {
 }
 
 /// The UUID bits that encode to `drawn-me` in base64. Member ids with this prefix sort like the
-/// generated ids in the scenarios.
+/// coordinator-generated member ids in the scenarios.
 const GENERATED_ID_PREFIX: u128 = 0x76b6_b09f_e99e << 80;
 
 /// The outputs of a step.

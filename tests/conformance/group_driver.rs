@@ -111,8 +111,8 @@ impl Driver {
         Ok(())
     }
 
-    /// Advances the clock through each deadline up to the target time. `order` may reorder equal
-    /// deadlines.
+    /// Advances the clock through each deadline up to the time `goal`. `order` may reorder timers
+    /// with equal deadlines.
     pub(crate) fn advance(&mut self, goal: i64, order: impl Fn(&mut GroupCoordinator)) {
         while let Some(due) = self.next_deadline().filter(|&due| due <= goal) {
             self.now = self.now.max(due);
@@ -194,7 +194,8 @@ impl Driver {
         }
     }
 
-    /// Runs a step that both sets of vectors share. For any other step, returns its request id.
+    /// Runs the step and returns `None` if `group_classic` and `group_moves` share its operation.
+    /// Otherwise returns the step's request id, and the caller runs the step.
     pub(crate) fn operate(
         &mut self,
         op: &str,

@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 
-/// Vectors of shards.
+/// Vectors of one coordinator shard under metadata changes.
 pub(crate) const SUBJECT: Subject =
     Subject { folder: "group_metadata", documentation: &[], replay };
 
@@ -42,6 +42,7 @@ fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
 
 struct Replay<'a> {
     shard: Shard,
+    /// The Kafka defects that the scenario is labelled with.
     windows: BTreeSet<&'a str>,
     /// Whether a refresh of a streams group computed an unchanged hash. Kafka does not record such
     /// a refresh, so the refresh deadlines of streams groups differ from then on.
@@ -54,7 +55,7 @@ struct Replay<'a> {
 }
 
 impl Replay<'_> {
-    /// Fails unless the scenario is labelled with this defect of Kafka's.
+    /// Fails unless the scenario is labelled with this Kafka defect.
     fn require_defect(&self, window: &str) -> Result<(), String> {
         let is_known = self.windows.contains(window);
         if is_known { Ok(()) } else { Err(format!("{window} in a scenario without it")) }
@@ -311,7 +312,7 @@ impl Replay<'_> {
         pins::same("records", &by_group(expected), &by_group(records))
     }
 
-    /// The metadata record of an update.
+    /// Returns the group metadata record of an update, in the JSON of the vectors.
     fn record(&self, id: &str, update: &GroupUpdate) -> Value {
         let (epoch, metadata_hash) = (update.epoch(), update.metadata_hash().as_i64());
         let group = &self.shard.groups[id];
@@ -385,7 +386,7 @@ fn list(value: &Value) -> Result<Vec<Value>, String> {
     value.as_array().cloned().ok_or_else(|| format!("not a list: {value}"))
 }
 
-/// Applies the step's patch to the expected state.
+/// Replaces the expected state with `value`, unless it is `null`, which means unchanged.
 fn replace(rendered: &mut Value, value: &Value) {
     if !value.is_null() {
         rendered.clone_from(value);

@@ -121,9 +121,9 @@ impl Replay {
         let goal: i64 = step.integer("now_ms")?;
         if op == "advance" {
             step.integer::<i64>("ms")?;
-            // The harness of these vectors fires timers with equal deadlines in name order. Kafka
-            // and the crate fire them in scheduling order, which the other vectors check. Pins use
-            // the crate's order.
+            // The program that recorded these vectors fires timers with equal deadlines in name
+            // order. Kafka and the crate fire them in scheduling order, which the other vectors
+            // check. After the scenario has diverged, the crate's order is used.
             self.driver.advance(goal, |groups| {
                 if !pins::has_diverged() {
                     groups.inspect().order_timers_by_name();
@@ -202,7 +202,7 @@ impl Replay {
                 });
             }
         }
-        // A host logs malformed records and continues.
+        // A broker logs malformed records and continues, so the errors are ignored.
         self.driver.load();
         self.is_ready = true;
         Ok(())
@@ -325,7 +325,7 @@ impl Replay {
         Ok(())
     }
 
-    /// The outputs of a step, the responses first.
+    /// Returns the expected and actual outputs of a step, the responses first.
     fn outputs(&mut self, expect: &Fields<'_>, kafka: &Shard) -> [Output; 5] {
         let sorted = |responses: &[Value]| {
             let mut responses: Vec<Value> = responses.iter().map(without_defaults).collect();
@@ -340,7 +340,7 @@ impl Replay {
                 pins::deviate("twice_after_failed_write");
             }
         }
-        // These are already applied to `kafka`.
+        // `Shard::after` has already applied these two patches to `kafka`.
         expect.find("timers");
         expect.find("groups");
         let (mut timers, groups) = self.state();

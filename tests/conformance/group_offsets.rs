@@ -1,5 +1,5 @@
-//! Committed offsets: the offset parts of Kafka's `GroupCoordinatorShard`, driven through
-//! [`Offsets`] by a host that has the groups of the vectors.
+//! Committed offsets: the offset parts of Kafka's `GroupCoordinatorShard`. The replay drives the
+//! state machine [`Offsets`] as its host (the embedding coordinator), which owns the groups.
 
 mod responses;
 mod state;
@@ -47,7 +47,8 @@ struct Group<'a> {
     is_ours: bool,
 }
 
-/// A simple group, as the state machine creates it.
+/// Returns the view of a simple group: the empty classic group that the state machine creates for
+/// offsets that are committed without group membership.
 fn simple() -> &'static Value {
     static SIMPLE: std::sync::LazyLock<Value> = std::sync::LazyLock::new(|| {
         json!({
@@ -62,7 +63,7 @@ struct Replay<'a> {
     config: OffsetsConfig,
     machine: Offsets,
     groups: BTreeMap<&'a str, Group<'a>>,
-    /// The views as of the high watermark.
+    /// The view of each group as of the high watermark.
     replicated: BTreeMap<&'a str, &'a Value>,
     log: BTreeMap<i64, Entry>,
     /// The write in flight, with the entries that it has appended.
@@ -75,10 +76,11 @@ struct Replay<'a> {
     requests: u64,
     /// The member id of each offset commit, by request id.
     members: BTreeMap<u64, &'a str>,
+    /// The member whose session the current step has renewed.
     renewed: Option<String>,
-    /// Committed offsets by group, topic and partition. Pending transactional offsets are prefixed
-    /// with their producer id.
+    /// The expected committed offsets, by group, topic and partition.
     committed: BTreeMap<String, &'a Value>,
+    /// The expected pending transactional offsets, by producer id, group, topic and partition.
     staged: BTreeMap<String, &'a Value>,
 }
 
@@ -217,7 +219,8 @@ impl<'a> Replay<'a> {
         fields.all_read()
     }
 
-    /// Detects created and deleted groups, and adds those that the state machine has created.
+    /// Compares the created and deleted groups, and records the groups that the state machine has
+    /// created.
     fn compare_groups(
         &mut self,
         op: &str,
@@ -521,7 +524,7 @@ fn view_of<'a>(groups: &BTreeMap<&str, Group<'a>>, group_id: &str) -> Option<&'a
     groups.get(group_id).filter(|group| group.is_ours).map(|group| group.view)
 }
 
-/// Returns the keys of the host's own records for a group.
+/// Returns the keys of a group's metadata records, or `None` if the host does not own the group.
 fn own_keys(group: Option<&Group<'_>>) -> Option<Vec<Vec<u8>>> {
     let group = group.filter(|group| group.is_ours)?;
     let id = group.id.as_bytes();

@@ -1,4 +1,4 @@
-//! Subscriptions and assignments of the consumer protocol.
+//! `ConsumerProtocolSubscription` and `ConsumerProtocolAssignment`, which classic groups embed.
 
 use crate::fields::{Fields, same};
 use crate::runner::Outcome;

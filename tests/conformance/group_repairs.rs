@@ -1,6 +1,6 @@
-//! Recognises the steps of `group_classic` and `group_moves` in which the crate fixes an unlabelled
-//! defect of Kafka's classic groups. A rule reads the vector and the state before the step, which
-//! still equals Kafka's.
+//! Recognises the steps of `group_classic` and `group_moves` in which the crate fixes a defect of
+//! Kafka's classic groups that the vectors do not label. Each check reads the vector and the
+//! crate's state before the step, which still equals Kafka's.
 
 use crate::group_driver::Driver;
 use crate::pins;
@@ -114,8 +114,8 @@ pub(crate) fn items(list: &Value) -> impl Iterator<Item = &Value> {
 /// One output of a step: its name, the expected value and the actual value.
 pub(crate) type Output = (&'static str, Value, Value);
 
-/// Compares the outputs of a step. If they differ and `repair` names a deviation that explains it,
-/// the scenario diverges, and the crate's outputs are pinned from this step on.
+/// Compares the outputs of a step. If they differ and `repair` returns a name that explains the
+/// difference, the scenario diverges, and the crate's outputs are pinned from this step on.
 pub(crate) fn compare_or_pin<'a>(
     outputs: &[Output],
     repair: impl FnOnce() -> Option<&'a str>,

@@ -232,7 +232,8 @@ impl Shard {
         overdue
     }
 
-    /// The metadata hash of a group, which must equal the one computed without the crate's cache.
+    /// Returns the metadata hash of a group. Fails if it differs from the hash computed without the
+    /// crate's cache.
     fn hash(&mut self, id: &str) -> Result<MetadataHash, String> {
         let hash = self.subscriptions.metadata_hash(id, &self.image);
         let group = &self.groups[id];

@@ -46,9 +46,9 @@ struct Replay {
     coordinator: GroupCoordinator,
     image: ClusterImage,
     log: Vec<Record>,
-    /// The write in flight. `compared` counts the records of the next batch that were already
-    /// compared.
+    /// The write in flight.
     held: Option<GroupWrite>,
+    /// The number of records in the next batch that were already compared.
     compared: usize,
     now: i64,
     request: RequestId,
@@ -113,8 +113,9 @@ impl Replay {
             })
     }
 
-    /// Runs such a join on a copy and pins its outputs. The rejected join changed nothing in Kafka,
-    /// so the comparison continues with the original coordinator.
+    /// Runs a static member's join that Kafka wrongly rejects on a copy of the coordinator, and
+    /// pins its outputs. The rejected join changed nothing in Kafka, so the comparison continues
+    /// with the original coordinator.
     fn pin_own_rejoin(mut self, step: &Value) -> Result<(), String> {
         pins::deviate("static_member_refused_for_itself");
         for (what, expected, actual) in self.step(step)? {

@@ -1,4 +1,4 @@
-//! Groups as the vectors of committed offsets describe them.
+//! Builds the `GroupView` of a group from its description in the `group_offsets` vectors.
 
 use kafka_coordination::Timestamp;
 use kafka_coordination::group::offsets::{
@@ -6,7 +6,7 @@ use kafka_coordination::group::offsets::{
 };
 use serde_json::Value;
 
-/// Calls `with` with the view of a group for one member.
+/// Calls `with` with the `GroupView` that a request of this member is validated against.
 pub(crate) fn with_view<R>(
     view: Option<&Value>,
     member_id: &str,

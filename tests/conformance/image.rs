@@ -54,7 +54,7 @@ impl MetadataImage for Image {
 }
 
 impl Image {
-    /// Registers a broker of a vector. Only its rack matters.
+    /// Registers a broker that a vector describes. Only its rack matters.
     pub(crate) fn register(&mut self, broker: &Fields<'_>) -> Result<(), String> {
         let rack = optional_string(broker.value("rack")?)?.map(str::to_owned);
         broker.boolean("fenced")?;

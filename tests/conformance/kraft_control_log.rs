@@ -50,7 +50,8 @@ struct Replay {
     gauges: Gauges,
 }
 
-/// Kafka's metrics. Loading a snapshot without voters does not update them.
+/// Kafka's metrics `ignored-static-voters` and `number-of-voters`. Loading a snapshot without
+/// voters does not update them.
 struct Gauges {
     ignores_static_voters: bool,
     voters: usize,
@@ -86,6 +87,7 @@ enum Record {
     Refused,
 }
 
+/// A batch in the log.
 #[derive(Clone)]
 struct Stored {
     base_offset: i64,
@@ -148,7 +150,8 @@ impl Replay {
     /// Runs a step. Returns whether the scenario continues.
     fn step(&mut self, step: &Fields<'_>) -> Result<bool, String> {
         let op = step.string("op")?;
-        // Kafka's result and error. `rewound` has the values if truncation lowers `next_offset`.
+        // Kafka's result and error. `rewound` has the values that apply if truncation lowers
+        // `next_offset`, as it does in the crate.
         let (kafka_result, kafka_error) = (step.value("result")?, step.value("error")?);
         let rewound = step.find("rewound").map(Fields::of).transpose()?;
         let (result, error) = match &rewound {
@@ -168,7 +171,7 @@ impl Replay {
         let expected = error.as_str().map_or_else(|| result.to_string(), str::to_owned);
         let actual = match &response {
             Ok(value) => value.to_string(),
-            // The kind of error depends on the reader.
+            // Any error matches, because its type depends on the log reader.
             Err(_) if op == "update_state" && error.is_string() => expected.clone(),
             Err(name) => name.clone(),
         };
@@ -246,7 +249,7 @@ impl Replay {
         })
     }
 
-    /// Executes the reads that the state machine requests, as a host does.
+    /// Executes the log and snapshot reads that the state machine requests.
     fn update_state(&mut self) -> Result<(), String> {
         loop {
             let (start, end) = (self.log.start_offset, self.log.end_offset);

@@ -42,7 +42,7 @@ fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
     Ok(Outcome::AsKafka)
 }
 
-/// The random values of a step, in order.
+/// The random values that Kafka generated in a step, in order.
 #[derive(Default)]
 struct Script(VecDeque<u32>);
 

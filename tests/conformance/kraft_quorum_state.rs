@@ -84,7 +84,8 @@ fn read(scenario: &Fields<'_>) -> Result<Outcome, String> {
             // Kafka's JSON reader truncates a number to 16 bits.
             same("is an unsupported version", &expected, &(unsupported && !quirk))?;
         }
-        // The crate may reject what Kafka's JSON reader accepts.
+        // On a file that is marked `quirk`, the crate may be stricter or more lenient than Kafka's
+        // JSON reader.
         (actual @ Err(_), None) | (actual @ Ok(_), Some(_)) if quirk => {
             pins::deviate("lenient JSON reader");
             pins::output("result", format_args!("{actual:?}"));
@@ -154,8 +155,8 @@ fn factory(scenario: &Fields<'_>) -> Result<Outcome, String> {
     Ok(Outcome::AsKafka)
 }
 
-/// Replays operations on the store. The host does the file I/O and the crate encodes the contents,
-/// so this replay keeps the files in a map.
+/// Replays operations on Kafka's `FileQuorumStateStore`. The crate only encodes the contents and
+/// leaves file I/O to the broker, so this replay keeps the files in a map.
 fn sequence(scenario: &Fields<'_>) -> Result<Outcome, String> {
     const FILE: &str = "quorum-state";
     const TEMPORARY: &str = "quorum-state.tmp";

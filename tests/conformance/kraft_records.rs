@@ -155,7 +155,7 @@ fn decode(scenario: &Fields<'_>) -> Result<Outcome, String> {
     let (reencoded, error) = (scenario.value("reencoded")?, scenario.value("error")?);
     let decoded = decode_value(message, version, rest);
     if decoded == Err(RecordError::NotUtf8 { field: "host" }) {
-        // The vectors allow rejecting such a host name.
+        // The vectors allow rejecting a host name that is not UTF-8.
         pins::deviate("host is not UTF-8");
         return Ok(Outcome::AsKafka);
     }
@@ -335,7 +335,7 @@ fn snapshot_encode(scenario: &Fields<'_>) -> Result<(), String> {
     same("bytes", &expected, &Some(bytes))
 }
 
-/// Encodes a batch of records without keys, as a host writes between a snapshot's header and
+/// Encodes a batch of records without keys, like the data batches between a snapshot's header and
 /// footer.
 fn data_batch(base_offset: i64, epoch: i32, now: i64, strings: &[&str]) -> Vec<u8> {
     let small = |number: usize| u8::try_from(number).expect("a small number");

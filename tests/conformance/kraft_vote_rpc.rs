@@ -1,4 +1,4 @@
-//! A whole replica fed with requests, responses and time: Kafka's `KafkaRaftClient`.
+//! A whole Raft replica, driven by requests, responses and time: Kafka's `KafkaRaftClient`.
 
 mod host;
 mod messages;
@@ -108,7 +108,7 @@ fn start(scenario: &Fields<'_>, random: &mut Script) -> Result<Host, String> {
     Host::start(replica, Storage { election, log, control }, batches, random, now)
 }
 
-/// The random values of a step, in order.
+/// The random values that Kafka generated in a step, in order, each as bound and value.
 pub(crate) struct Script(VecDeque<(u32, u32)>);
 
 impl Random for Script {
@@ -128,7 +128,7 @@ fn script<'a>(step: &Fields<'a>, fixed: Option<&Fields<'a>>) -> Result<Script, S
     Ok(Script(draws.collect::<Result<_, String>>()?))
 }
 
-/// A field of the expected output.
+/// Returns a field of the expected output, from `expect_fixed` if that has the field.
 fn expected<'a>(member: &str, step: &Fields<'a>, fixed: Option<&Fields<'a>>) -> Option<&'a Value> {
     let recorded = step.find(member);
     fixed.and_then(|fixed| fixed.find(member)).or(recorded).filter(|value| !value.is_null())
@@ -186,7 +186,8 @@ fn run_step(step: &Fields<'_>, host: &mut Host, last: &mut Last) -> Result<(), S
     Ok(())
 }
 
-/// The milliseconds until the replica's next deadline, after the first part of a step.
+/// Checks `deadline`, the milliseconds until the replica's next deadline after the step's timers
+/// have run, against the latest wake-up that the vector allows.
 fn check_deadline<'a>(
     step: &Fields<'a>,
     fixed: Option<&Fields<'a>>,
@@ -204,7 +205,7 @@ fn check_deadline<'a>(
     if is_right { Ok(()) } else { Err(format!("deadline in {actual} ms, at the latest {latest}")) }
 }
 
-/// The expected state, which steps repeat only when it changes.
+/// The last expected quorum state and log state. A step lists them only when they change.
 #[derive(Default)]
 struct Last {
     state: Option<Value>,

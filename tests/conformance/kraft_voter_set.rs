@@ -145,7 +145,8 @@ fn stateless_operation(op: &str, step: &Fields<'_>) -> Result<Answer, String> {
         "replica_key_equals" => json!(key(step.value("a")?)? == key(step.value("b")?)?),
         "directory_id_to_text" => {
             let bits = uuid(step.value("directory_id")?)?;
-            // All zeros is not a directory id here, but is formatted like any id.
+            // `DirectoryId` cannot hold the all-zero id, so format it as a topic id, which looks
+            // the same.
             let zero = || kafka_coordination::TopicId::from_u128(bits).to_string();
             json!(DirectoryId::from_u128(bits).map_or_else(zero, |id| id.to_string()))
         }

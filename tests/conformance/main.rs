@@ -1,11 +1,16 @@
-//! Replays the vectors that were taken from Kafka's own classes.
+//! Replays the test vectors: inputs and outputs that were recorded from Kafka's own classes.
 //!
-//! Each subject has a folder, with one scenario per line; the folder's `FORMAT.md` defines the
-//! fields. Vectors are read from `tests/golden` and, if it is set, from the folder that the
-//! environment variable `CONFORMANCE_VECTORS` names. Each folder is a test of its name, so
-//! `cargo test --test conformance fetch` replays those of fetch sessions.
+//! Each component under test has a folder, with one scenario per line; the folder's `FORMAT.md`
+//! defines the fields. Vectors are read from `tests/golden` and, if the environment variable
+//! `CONFORMANCE_VECTORS` is set, from the folder that it names. Each folder has a test of the same
+//! name, so `cargo test --test conformance fetch` replays the vectors of fetch sessions.
 //!
-//! Where the crate deviates from Kafka, its own output is pinned: see [`pins`].
+//! Where the crate differs from Kafka on purpose (a deviation), its output is compared with a
+//! stored copy of its own earlier output (a pin): see [`pins`].
+//!
+//! In the vectors, `known_window` and `known_windows` name the Kafka defects that a scenario
+//! triggers, and `expect_fixed` or `better` is the expected output once they are fixed. The host is
+//! the broker that embeds the crate, a role that the replay code plays here.
 //!
 //! To replay a new folder, write a module of the same name with a `SUBJECT` and add it to
 //! [`one_test_per_folder`].

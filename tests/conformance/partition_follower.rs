@@ -1,4 +1,5 @@
-//! The follower of a partition: the operations that its vectors add to the leader's.
+//! The follower of a partition: the operations that the follower's vectors have in addition to
+//! those in `partition_leader`.
 
 use crate::fields::{Fields, integer, same};
 use crate::partition_leader::{Replay, flag, optional, optional_list, pair, replay, string};

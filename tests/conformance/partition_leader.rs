@@ -1,4 +1,4 @@
-//! The leader of a partition. The same replayer serves the follower's vectors.
+//! The leader of a partition. The same code replays the follower's vectors.
 
 use crate::fields::{Fields, each_step_with_result, integer, same};
 use crate::partition_follower::InFlight;

@@ -1,10 +1,11 @@
-//! Pins what the crate does where it deviates from Kafka.
+//! Pins what the crate does where it deviates (differs on purpose) from Kafka. A pin is a stored
+//! copy of the crate's own output, which later runs must reproduce, as in a snapshot test.
 //!
-//! A replayer recognises a deviation by a rule, so that any vector can be replayed. A rule alone
-//! would still pass if the crate lost its fix, or gave a wrong result afterwards. So for the
-//! vectors in `tests/golden`, `pins/FOLDER.txt` records which scenarios each rule applies to, and
-//! the crate's own output wherever it is not compared with the vector: the first output as plain
-//! text, and a checksum of all outputs.
+//! The replay code recognises a deviation by a rule, a named condition on the vector, so that any
+//! vector can be replayed. A rule alone would still pass if the crate lost its fix, or gave a wrong
+//! result afterwards. So for the vectors in `tests/golden`, `pins/FOLDER.txt` records which
+//! scenarios each rule applies to, and the crate's own output wherever it is not compared with the
+//! vector: the first output as plain text, and a checksum of all outputs.
 //!
 //! A pin applies only to the exact contents of a vector file. Other files are checked by the rules
 //! alone.
@@ -80,8 +81,8 @@ pub(crate) fn same<T: PartialEq + Debug>(
     fields::same(what, expected, actual)
 }
 
-/// Returns the error of a step until the scenario diverges, and pins it from then on: Kafka's next
-/// step may be impossible here, such as the response to a request that the crate did not send.
+/// Returns the error of a step, or pins the error if the scenario has diverged. Kafka's next step
+/// may then be impossible, such as the response to a request that the crate did not send.
 pub(crate) fn step_error(error: String) -> Result<(), String> {
     if has_diverged() {
         output("step not possible", error);
@@ -96,7 +97,7 @@ impl Recording {
         CURRENT.take()
     }
 
-    /// Counts the scenario under `rule` if its replayer has named none.
+    /// Counts the scenario under `rule` if its replay has reported no rule.
     pub(crate) fn default_rule(&mut self, rule: &str) {
         if self.rules.is_empty() {
             self.rules.insert(rule.to_owned());

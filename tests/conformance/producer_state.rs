@@ -15,7 +15,7 @@ use serde_json::{Map, Value, json};
 use std::collections::BTreeMap;
 use std::num::NonZeroU64;
 
-/// Vectors of producer states and of the arithmetic of sequences.
+/// Vectors of producer states and of sequence number arithmetic.
 pub(crate) const SUBJECT: Subject =
     Subject { folder: "producer_state", documentation: &["upstream_quirks.jsonl"], replay };
 

@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 /// The outcome of a step: a result, or the name of an error.
 pub(crate) type Answer = Result<Value, &'static str>;
 
-/// Runs `replay` on each operation of a scenario and compares its result.
+/// Runs `replay` on each operation of a scenario and compares the result with the expected one.
 pub(crate) fn each_operation(
     scenario: &Fields<'_>,
     mut replay: impl FnMut(&str, &Fields<'_>) -> Result<Answer, String>,

@@ -9,7 +9,7 @@ use std::io::Write;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
 
-/// One folder of vectors and how to replay a scenario of it.
+/// A component under test: its folder of vectors, and the function that replays one scenario.
 pub(crate) struct Subject {
     /// The folder's name.
     pub(crate) folder: &'static str,
@@ -22,9 +22,9 @@ pub(crate) struct Subject {
 /// The outcome of a replay that found no unexpected difference.
 #[derive(Clone, Copy)]
 pub(crate) enum Outcome {
-    /// Everything was as in Kafka, apart from the rules that were reported to [`pins`].
+    /// All outputs equal Kafka's, apart from the deviations that were reported to [`pins`].
     AsKafka,
-    /// Everything was as expected, and the vector itself marks some of it as a deviation.
+    /// All outputs are as expected, and the vector itself marks some of them as deviations.
     Deviated,
     /// The scenario needs a Cargo feature that this build lacks.
     LeftOut,

@@ -21,7 +21,7 @@ fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
     }
 }
 
-/// The owned data of a member.
+/// The data that a `TaskMemberSpec` borrows.
 struct Member<'a> {
     id: &'a str,
     process_id: &'a str,

@@ -8,7 +8,7 @@ use kafka_coordination::metadata::MetadataImage;
 use serde_json::Value;
 use std::collections::BTreeMap;
 
-/// Vectors of images.
+/// Vectors of metadata images with their hashes.
 pub(crate) const SUBJECT: Subject = Subject { folder: "topic_hash", documentation: &[], replay };
 
 fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
@@ -57,7 +57,8 @@ fn image(scenario: &Fields<'_>) -> Result<Image, String> {
     Ok(image)
 }
 
-/// Compares a topic hash. Returns whether the crate deviates, which it may where Kafka fails.
+/// Compares a topic hash. Returns whether the crate deviates: it computes a hash for a topic on
+/// which Kafka fails.
 fn topic(image: &Image, hasher: &mut TopicHasher, expect: &Fields<'_>) -> Result<bool, String> {
     let name = expect.string("name")?;
     let topic = image.topic_by_name(name);
@@ -93,7 +94,7 @@ fn group(image: &Image, hasher: &mut TopicHasher, expect: &Fields<'_>) -> Result
     let before = cache(&expect.object("topic_hash_cache_before")?)?;
     let after = cache(&expect.object("topic_hash_cache_after")?)?;
 
-    // First with a topic hash cache that the host keeps.
+    // First with a topic hash cache that the caller keeps.
     let mut known = before.clone();
     let mut existing = Vec::new();
     for &name in &names {

@@ -7,7 +7,7 @@ use crate::value::columns;
 use kafka_coordination::group::{MetadataHash, TopicHash};
 use std::collections::BTreeMap;
 
-/// Vectors of layouts.
+/// Vectors of hash inputs with their hashes.
 pub(crate) const SUBJECT: Subject =
     Subject { folder: "topic_hash_layout", documentation: &[], replay };
 

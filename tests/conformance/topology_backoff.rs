@@ -1,4 +1,5 @@
-//! `topology_backoff`: the backoff windows of groups, one map per scenario.
+//! `topology_backoff`: the per-group backoff between requests for a topology description. Each
+//! scenario uses one `Backoff`.
 
 use crate::fields::{Fields, each_step, same};
 use crate::pins;
@@ -11,7 +12,7 @@ use serde_json::Value;
 pub(crate) const SUBJECT: Subject =
     Subject { folder: "topology_backoff", documentation: &[], replay };
 
-/// The vectors have no jitter.
+/// A source of randomness that panics if it is used, because the vectors have no jitter.
 pub(crate) struct NoJitter;
 
 impl Random for NoJitter {

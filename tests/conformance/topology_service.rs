@@ -1,11 +1,14 @@
 //! `topology_service`: end-to-end flows of a broker, with every write and plugin call in order.
 //!
-//! Scenarios without `known_windows` end as in Kafka, except that the crate keeps fewer backoff
-//! windows: none for a deleted group or an unloaded shard (Kafka keeps those forever), none started
-//! by a call of the old shard, and none for a group of a batch once its own description is deleted.
-//! In the other scenarios Kafka may lose or leak a description, or calls the plugin needlessly.
-//! There the crate diverges from the first difference on, and is checked for the two guarantees
-//! that Kafka breaks: nothing is lost, and nothing is leaked.
+//! `known_windows` lists the Kafka defects that a scenario triggers. Scenarios without any end as
+//! in Kafka, except that the crate keeps fewer backoff windows: none for a deleted group or an
+//! unloaded shard (Kafka keeps those forever), none started by a plugin call from before a reload,
+//! and none for a group of a batch once its own description is deleted. In the other scenarios
+//! Kafka may lose or leak a description, or calls the plugin needlessly. There the comparison stops
+//! at the first difference, and the crate is checked for the two guarantees that Kafka breaks: no
+//! description is lost, and none is leaked.
+//!
+//! A barrier is the write that marks the stored topology epoch as uncertain before a plugin call.
 //!
 //! | label | what the crate does differently |
 //! | --- | --- |
@@ -42,18 +45,18 @@ struct Replay {
     ids: BTreeSet<String>,
     /// Kafka's backoff windows, one per group.
     windows: BTreeMap<String, BackoffWindow>,
-    /// Groups whose window differs from Kafka's on purpose.
+    /// The groups whose backoff window differs from Kafka's on purpose.
     differing: BTreeSet<String>,
-    /// The crate's call id for each call of Kafka's.
+    /// The crate's plugin call id for each of Kafka's.
     calls: BTreeMap<CallNumber, CallNumber>,
-    /// Kafka's outstanding calls, each with its group.
+    /// Kafka's outstanding plugin calls, each with its group.
     open: BTreeMap<CallNumber, String>,
     /// The outstanding calls that were made before the shard was unloaded.
     outlived: BTreeSet<CallNumber>,
-    /// The group whose call the step completes.
+    /// The group whose plugin call the current step completes.
     completed_group: Option<String>,
-    /// Whether the vectors omit streams groups, which they do from a load of uncommitted records
-    /// until the next commit.
+    /// Whether the vectors currently omit streams groups. They do so after a load of uncommitted
+    /// records, until the next commit.
     leaves_out: bool,
 }
 
@@ -240,7 +243,7 @@ impl Replay {
         let differs = differed || !self.differing.is_empty();
         for responses in [&mut responses, &mut expected_responses] {
             for response in responses.values_mut() {
-                // Whether a description is requested from a member depends on the window.
+                // Whether a description is requested from a member depends on the backoff window.
                 if let Response::Heartbeat { is_requested, .. } = response
                     && differs
                 {
@@ -341,7 +344,7 @@ impl Replay {
     }
 }
 
-/// The events that are compared, and the responses.
+/// Reads a step's `trace`. Returns the appends and plugin calls, and the responses.
 #[allow(clippy::type_complexity, reason = "two lists")]
 fn trace(trace: &[Value]) -> Result<(Vec<Event>, BTreeMap<u32, Response>), String> {
     let (mut events, mut responses) = (Vec::new(), BTreeMap::new());

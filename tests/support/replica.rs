@@ -1,4 +1,5 @@
-//! A host that records a replica's effects, and executes the mandatory ones.
+//! A test host (the broker code around a Raft replica). It records the replica's effects, the
+//! actions that the replica requests, and executes those that the replica waits for.
 
 use crate::random::ZeroRandom;
 use kafka_coordination::Monotonic;

@@ -1,4 +1,5 @@
-//! Broker 1 on the `broker` layer, with one topic whose partitions have the replicas 1, 2 and 3.
+//! Broker 1, built on the crate's `broker` module, with one topic whose partitions have the
+//! replicas 1, 2 and 3.
 
 use crate::metadata_log;
 use kafka_coordination::broker::{
@@ -22,7 +23,7 @@ pub(crate) const NOW: Monotonic = Monotonic::from_millis(0);
 
 pub(crate) struct Broker {
     pub(crate) replication: Replication,
-    /// By partition index.
+    /// The logs, by partition index.
     pub(crate) logs: Vec<PartitionLog>,
     loader: MetadataLoader,
     cache: FetchCache,
@@ -80,7 +81,8 @@ impl Broker {
         broker
     }
 
-    /// Applies these records as one update. Returns the steps that concern no log.
+    /// Applies these metadata records as one update. Returns the steps that do not open, update or
+    /// remove a partition.
     pub(crate) fn apply(&mut self, values: &[Vec<u8>]) -> Vec<MetadataStep> {
         let batch = metadata_log::batch(self.loader.next_offset(), 1, values);
         assert_eq!(self.loader.load_batches(&batch), Ok(Vec::new()));

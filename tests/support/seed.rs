@@ -14,13 +14,14 @@ pub(crate) fn seed() -> u64 {
     }
 }
 
-/// `count` seeds that belong to this run: `0..count` for the seed 0.
+/// Returns `count` seeds derived from the seed of this run: `0..count` for the seed 0.
 pub(crate) fn seeds(count: u64) -> Range<u64> {
     let first = seed().wrapping_mul(1 << 24) % (1 << 63);
     first..first + count
 }
 
-/// The given number of cases, unless `PROPTEST_CASES` is set. Failures are printed, not persisted.
+/// Returns a proptest config with this number of cases, unless `PROPTEST_CASES` is set. Failures
+/// are printed, not persisted.
 pub(crate) fn cases(cases: u32) -> Config {
     let requested = std::env::var("PROPTEST_CASES").ok();
     let cases = requested.and_then(|it| it.parse().ok()).unwrap_or(cases);

@@ -36,7 +36,8 @@ fn leader_log(topic: &str) -> PartitionLog {
     log
 }
 
-/// The minimal produce path of a host: validates the checksum, the records and the producer state.
+/// The minimal produce path of a broker: validates the checksum, the records and the producer
+/// state.
 pub(crate) fn produce_on_machines(records: i32) -> impl FnMut() -> i64 {
     let batches = batches(records);
     let (mut states, mut next, mut end_offset) = (ProducerStates::default(), 0, 0);

@@ -51,7 +51,7 @@ pub(crate) fn idle(member_id: &str, member_epoch: i32) -> StreamsHeartbeat<'_> {
     }
 }
 
-/// The join of a member that is alone in its process.
+/// A joining heartbeat of a member that is alone in its process.
 pub(crate) fn join<'a>(member_id: &'a str, topology: &'a StreamsTopology) -> StreamsHeartbeat<'a> {
     StreamsHeartbeat {
         rebalance_timeout_ms: 300_000,
@@ -72,7 +72,7 @@ pub(crate) struct Host {
     /// The batches of the log.
     pub(crate) log: Vec<Vec<Record>>,
     pub(crate) now: i64,
-    /// Whether writes stay in flight until they are [released](Self::release).
+    /// Whether writes stay in flight until [`Self::release`] is called.
     pub(crate) defers_appends: bool,
     held: Option<GroupWrite>,
 }
@@ -141,7 +141,7 @@ impl Host {
         })
     }
 
-    /// Sends a heartbeat whose response may wait for the log.
+    /// Sends a heartbeat. Returns `None` if the response waits for a write in flight.
     pub(crate) fn send(&mut self, heartbeat: &StreamsHeartbeat<'_>) -> Option<Response> {
         match self.call(|groups, env| groups.streams_heartbeat(RequestId(1), heartbeat, env))? {
             GroupResponse::StreamsGroupHeartbeat(response) => Some(response),

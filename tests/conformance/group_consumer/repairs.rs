@@ -22,8 +22,9 @@ impl Replay {
             && sender().is_some_and(|member| member["instance_id"] == request["instance_id"])
     }
 
-    /// Runs such a join, pins its outputs and restores the coordinator. The rejected join changed
-    /// nothing in Kafka, so the comparison continues from the state before the request.
+    /// Runs a static member's join that Kafka wrongly rejects, pins its outputs (stores them for
+    /// comparison with later runs) and restores the coordinator. The rejected join changed nothing
+    /// in Kafka, so the comparison continues from the state before the request.
     pub(super) fn step_on_copy(
         &mut self,
         op: &str,

@@ -1,8 +1,9 @@
 //! Recognises the steps in which the crate fixes a Kafka defect.
 //!
-//! The vectors have only Kafka's outputs, so the crate's outputs are pinned from such a step on. A
-//! step may differ if it triggers a defect and its scenario has the defect's label, if one exists.
-//! Both conditions depend only on the vector.
+//! The vectors have only Kafka's outputs, so from such a step on the crate's outputs are pinned:
+//! compared with a stored copy of its earlier outputs. A step may differ if it triggers a defect
+//! and its scenario has the defect's label, if one exists. Both conditions depend only on the
+//! vector.
 
 use super::kafka::Shard;
 use crate::group_repairs::{is_static_rejoin, items, uncommitted};
@@ -18,7 +19,7 @@ pub(super) struct Step<'a> {
 }
 
 impl<'a> Step<'a> {
-    /// The defect for which the crate may differ from Kafka.
+    /// Returns the name of the Kafka defect that allows the crate to differ in this step.
     pub(super) fn defect(&self) -> Option<&'a str> {
         let mut labels = self.labels.iter().filter_map(Value::as_str);
         labels.find(|label| self.triggers(label)).or_else(|| self.unlabelled_defect())
@@ -76,8 +77,8 @@ impl<'a> Step<'a> {
         rules.into_iter().find_map(|(rule, applies)| applies.then_some(rule))
     }
 
-    /// Whether Kafka leaves a topic in the target assignment of a member that does not subscribe to
-    /// it.
+    /// Whether Kafka's target assignment keeps a topic for a member that does not subscribe to the
+    /// topic.
     fn keeps_unmatched_target(&self) -> bool {
         let is_stale = |member: &Value| {
             let Some(regex) = member["regex"].as_str() else { return false };
@@ -108,7 +109,7 @@ impl<'a> Step<'a> {
             || self.triggers_consumer_defect(label)
     }
 
-    /// Defects of migrations.
+    /// Whether the step triggers the protocol migration defect `label`.
     fn triggers_migration_defect(&self, label: &str) -> bool {
         let group = self.group();
         let upgrades = self.is("consumer_heartbeat")
@@ -158,7 +159,7 @@ impl<'a> Step<'a> {
         }
     }
 
-    /// Defects of classic groups.
+    /// Whether the step triggers the classic group defect `label`.
     fn triggers_classic_defect(&self, label: &str) -> bool {
         let joins = || self.steps.iter().filter(|step| step["op"] == "join");
         let mut groups = self.before.groups.values();
@@ -206,7 +207,7 @@ impl<'a> Step<'a> {
         }
     }
 
-    /// Defects of consumer groups and of offsets.
+    /// Whether the step triggers the consumer group or offset defect `label`.
     fn triggers_consumer_defect(&self, label: &str) -> bool {
         let step = self.step();
         let sender = &self.group()["members"][self.member_id()];

@@ -40,7 +40,7 @@ impl Shard {
         self.groups.get(id).unwrap_or(&Value::Null)
     }
 
-    /// Whether the crate must have this timer of Kafka's. The crate keeps no timers of the group's
+    /// Whether the crate must have this Kafka timer. The crate keeps no timers of the group's
     /// previous type, and only the session timer of a static member that has left temporarily.
     pub(super) fn is_needed(&self, timer: &str) -> bool {
         let (kind, group, member) = parts_of(timer);

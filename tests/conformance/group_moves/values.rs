@@ -80,9 +80,8 @@ fn assignment_value(bytes: &str) -> Value {
     json!([assignment.version.min(HIGHEST_VERSION), topics, assignment.user_data])
 }
 
-/// Removes the duplicates that Kafka has in a list of groups, or of the members of a consumer
-/// group, after a failed write of a deletion (`twice_after_failed_write`). Returns whether there
-/// were any.
+/// Removes the duplicate groups, or consumer group members, that Kafka lists after the write of a
+/// deletion has failed (`twice_after_failed_write`). Returns whether there were duplicates.
 pub(super) fn remove_duplicates(response: &mut Value) -> bool {
     let before = response.clone();
     if let Some(Value::Array(groups)) = response.get_mut("groups") {

@@ -66,7 +66,8 @@ impl Replay<'_> {
                 expected[name] = value.clone();
             }
         }
-        // The response to a request for all partitions has no topic ids: the host fills them in.
+        // The response to a request for all partitions has no topic ids: the broker adds them
+        // later.
         for topics in [&mut actual["topics"], &mut expected["topics"]] {
             for topic in topics.as_array_mut().into_iter().flatten() {
                 topic.as_object_mut().expect("an object").remove("id");

@@ -15,7 +15,7 @@ use kafka_coordination::group::{ClassicGroupError, GroupProtocol, GroupResponse,
 use kafka_coordination::{ErrorCode, TopicId, TopicName};
 use serde_json::{Map, Value, json};
 
-/// A list that may be null.
+/// Reads a nullable list, converting each element with `read`.
 fn list_of<'a, T>(
     value: Option<&'a Value>,
     read: impl Fn(&'a Value) -> Result<T, String>,

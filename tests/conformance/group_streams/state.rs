@@ -10,7 +10,8 @@ use serde_json::{Map, Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 
 impl Replay {
-    /// Each timer that a group or member can have, with its deadline and whether it has an effect.
+    /// Returns each timer that a group or member can have, with its deadline and whether firing it
+    /// changes anything.
     fn timers(&mut self) -> BTreeMap<String, (Option<i64>, bool)> {
         let mut timers = BTreeMap::new();
         let mut add = |name, at: Option<Monotonic>, counts| {

@@ -1,4 +1,5 @@
-//! A host that keeps the log in memory and executes every effect at once.
+//! A host (the broker code around a replica) that keeps the log in memory and immediately executes
+//! every effect, that is, every action that the replica requests.
 
 use super::{Script, messages};
 use kafka_coordination::Monotonic;

@@ -40,7 +40,7 @@ pub(crate) fn current(value: &serde_json::Value) -> Result<Option<TopologyEpoch>
     }
 }
 
-/// The stored and the failed topology epoch of a group's record.
+/// Reads the stored and the failed description topology epoch of a group's record.
 pub(crate) fn belief(fields: &Fields<'_>) -> Result<Belief, String> {
     let stored = fields.integer("stored_description_topology_epoch")?;
     let failed = fields.integer("failed_description_topology_epoch")?;

@@ -47,7 +47,8 @@ fn streams(shard: &Shard, group_id: &str) -> Option<StreamsGroup> {
     shard.get(group_id)?.streams()
 }
 
-/// Only the latest state, for synchronous queries of a manager.
+/// A `Groups` that reports one state as both latest and committed, for synchronous queries of a
+/// `TopologyManager`.
 struct Latest<'a>(&'a Shard);
 
 impl Groups for Latest<'_> {
@@ -80,8 +81,9 @@ fn manager(has_plugin: bool) -> TopologyManager {
 struct Answer {
     result: Value,
     error: Option<ErrorCode>,
-    /// The groups whose record it writes.
+    /// The groups whose record the operation writes.
     written: Vec<String>,
+    /// Whether the records may be written non-atomically, in several batches.
     may_split: bool,
 }
 
@@ -317,7 +319,7 @@ impl Replay {
         }))
     }
 
-    /// The host handles a heartbeat, and must preserve both topology epochs.
+    /// Replays a heartbeat, whose record must preserve the stored and the failed topology epoch.
     fn heartbeat(&mut self, step: &Fields<'_>, expect: &Fields<'_>) -> Result<(), String> {
         let group_id = step.string("group_id")?;
         let (member_id, member_epoch) = (step.string("member_id")?, step.integer("member_epoch")?);

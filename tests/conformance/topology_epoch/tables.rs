@@ -1,4 +1,4 @@
-//! Single decisions: whether a heartbeat requests a topology description (the gate), the backoff
+//! Single decisions: whether a heartbeat response requests a topology description, the backoff
 //! after a push, plugin call results, and describe statuses.
 
 use super::{belief, current, error, stored};
@@ -13,10 +13,10 @@ use kafka_coordination::topology::{
 };
 use kafka_coordination::{ErrorCode, Monotonic};
 
-/// The group of scenarios that name none.
+/// The group id for scenarios that specify none.
 const GROUP: &str = "g";
 
-/// A shard in which the group of a gate scenario always exists.
+/// A shard in which every group id resolves to this streams group.
 struct Present(StreamsGroup);
 
 impl Groups for Present {
@@ -113,7 +113,7 @@ pub(super) fn settle(scenario: &Fields<'_>) -> Result<Outcome, String> {
     Ok(Outcome::AsKafka)
 }
 
-/// Returns the result that a host reports for a plugin call with this behaviour.
+/// Returns the result that the broker reports for a plugin call with this behaviour.
 fn ending(behaviour: &str) -> Result<Ending, String> {
     let failed = |message: &str| Ending::Failed(Some(message.into()));
     Ok(match behaviour {

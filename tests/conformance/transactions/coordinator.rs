@@ -1,4 +1,5 @@
-//! Replays a scenario step by step on a router with its coordinators, their log and a clock.
+//! Replays a scenario step by step on `Coordinators`, which routes requests to the coordinator of
+//! each partition, with a log and a clock.
 
 use super::markers::{Leader, Sent, merge_markers};
 use super::repairs::{STALE_EPOCH, SUCCESSOR, UNWRITTEN_ID, is_unwritten};
@@ -21,8 +22,8 @@ use std::collections::{BTreeMap, BTreeSet};
 /// The producer id that is available in steps that allocate none.
 const SPARE_PRODUCER_ID: i64 = 77_777;
 
-/// The origin of a write or a marker: the partition of the log, the coordinator epoch, and the
-/// state machine's id for it.
+/// The origin of a write or a marker: the `__transaction_state` partition, the coordinator epoch,
+/// and in `name` the id that the coordinator gave the write or marker.
 #[derive(Clone, Copy)]
 pub(super) struct Owner<T> {
     pub(super) partition: u32,
@@ -37,7 +38,8 @@ pub(super) struct Replay {
     pub(super) version: TransactionVersion,
     pub(super) now: i64,
     pub(super) leaders: BTreeMap<TopicPartition, Leader>,
-    /// Writes and `WriteTxnMarkers` requests get sequential ids within a scenario.
+    /// The number of writes so far. Writes and `WriteTxnMarkers` requests (`sent`) get sequential
+    /// ids within a scenario.
     pub(super) written: u64,
     pub(super) writes: BTreeMap<u64, Owner<WriteId>>,
     pub(super) sent: u64,
@@ -46,6 +48,7 @@ pub(super) struct Replay {
     pub(super) waiting: Vec<Sent>,
     /// Whether appends complete synchronously.
     pub(super) writes_at_once: bool,
+    /// The producer id, or the allocation error, that the coordinator can take in the current step.
     pub(super) slot: Option<Result<i64, ErrorCode>>,
     /// The outputs of the current step.
     pub(super) responses: Vec<Value>,
@@ -301,7 +304,7 @@ impl Replay {
         }
     }
 
-    /// Returns the partition and coordinator epoch for a transactional id, or the router's error.
+    /// Returns the partition and coordinator epoch for a transactional id, or the routing error.
     pub(super) fn find(&mut self, id: &str) -> Result<(u32, i32), ErrorCode> {
         self.coordinators.find(id).map_err(|error| error.code())?;
         let partition = partition_of(id, self.partitions);
@@ -351,7 +354,7 @@ impl Replay {
         numbered.collect()
     }
 
-    /// Applies the step's patch. Returns Kafka's entries and the crate's.
+    /// Applies the step's patch. Returns Kafka's transaction metadata and the crate's.
     fn entries(&mut self, step: &Fields<'_>, differs: bool) -> (Value, Value) {
         if let Some(patch) = step.find("state").and_then(Value::as_object) {
             for (id, entry) in patch {

@@ -1,6 +1,6 @@
 //! The transaction coordinator: Kafka's `TransactionCoordinator` and the classes that it uses.
 //!
-//! - [`coordinator`]: replays a scenario step by step on a router and its coordinators.
+//! - [`coordinator`]: replays a scenario step by step on the coordinators of one broker.
 //! - [`requests`]: requests of clients and brokers.
 //! - [`markers`]: sends transaction markers to partition leaders.
 //! - [`repairs`]: where the crate differs from the vectors on purpose.

@@ -1,4 +1,4 @@
-//! The rules that recognise steps in which the crate fixes a Kafka defect that the vectors record.
+//! Recognises the steps in which the crate fixes a Kafka defect that the vectors record.
 
 use super::coordinator::Replay;
 use crate::fields::{Fields, integer};
@@ -13,13 +13,15 @@ pub(super) const UNWRITTEN_ID: &str = "a refused first write leaves no id";
 /// epoch.
 pub(super) const STALE_EPOCH: &str = "a stale election or resignation is ignored";
 
-/// The record format of transaction version 0 has no previous producer id, so at that version only
-/// the in-memory entry differs, once the record is written.
+/// An `InitProducerId` without an expected producer id rotates an exhausted producer id. The record
+/// format of transaction version 0 has no previous producer id, so at that version only the
+/// in-memory entry differs, once the record is written.
 pub(super) const SUCCESSOR: &str = "a successor does not record the previous producer id";
 
 const FINAL_EPOCH: i16 = i16::MAX - 1;
 
-/// Whether an entry of Kafka's belongs to a transactional id whose first write failed.
+/// Whether Kafka's transaction metadata `entry` belongs to a transactional id whose first write
+/// failed.
 pub(super) fn is_unwritten(entry: &Value) -> bool {
     entry["producer_epoch"] == -1 && entry["pending"].is_null()
 }

@@ -1,4 +1,4 @@
-//! Groups of a shard.
+//! The groups of a coordinator shard.
 
 use kafka_coordination::topology::{Belief, Groups, Life, StreamsGroup, TopologyEpoch};
 use std::collections::{BTreeMap, BTreeSet};
@@ -9,7 +9,9 @@ pub(crate) struct Group {
     pub(crate) kind: String,
     pub(crate) members: BTreeSet<String>,
     pub(crate) epoch: i32,
+    /// The epoch of the group's current topology.
     pub(crate) current: Option<TopologyEpoch>,
+    /// The stored and the failed description topology epoch.
     pub(crate) belief: Belief,
     pub(crate) has_offsets: bool,
 }

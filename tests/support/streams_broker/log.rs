@@ -1,4 +1,4 @@
-//! The log of a shard, and the groups in it.
+//! The log of a coordinator shard, and the latest and the committed state of its groups.
 
 use super::group::{Both, Group, Shard};
 use super::{Deferred, RequestNumber, Written};
@@ -59,7 +59,7 @@ impl Log {
         self.errors.pop_front().unwrap_or(ErrorCode::None)
     }
 
-    /// The records of streams groups in a batch.
+    /// Returns the streams group records that a batch with these changes contains.
     pub(crate) fn records(&self, changes: &Changes) -> BTreeMap<String, Written> {
         let records = changes.iter().filter_map(|(group_id, group)| {
             let was_streams = self.latest.streams(group_id).is_some();
@@ -97,7 +97,8 @@ impl Log {
         }
     }
 
-    /// Defers an event until all appended batches are committed. Returns it if they already are.
+    /// Defers an event until all appended batches are committed. Returns the event if they already
+    /// are.
     pub(crate) fn await_commit(&mut self, deferred: Deferred, now: Monotonic) -> Option<Deferred> {
         if self.pending.is_empty() {
             return Some(deferred);
@@ -146,7 +147,7 @@ impl Log {
         self.latest = self.committed.clone();
     }
 
-    /// Commits the whole log, as it is by the time a shard has loaded it.
+    /// Commits the whole log, because a shard finishes loading only after its log is committed.
     pub(crate) fn reload(&mut self) {
         while !self.pending.is_empty() {
             self.commit_one();

@@ -1,6 +1,6 @@
 //! A broker that coordinates one shard of streams groups. The test controls when the log commits
-//! and when plugin calls complete. The group coordinator is modelled only as far as the stored
-//! topology epoch needs.
+//! and when calls of the topology description plugin complete. The group coordinator is modelled
+//! only as far as the stored topology epoch needs.
 
 mod group;
 mod log;
@@ -81,7 +81,8 @@ pub(crate) enum Deferred {
         group_id: String,
         heartbeat_input: HeartbeatInput,
     },
-    /// Other parts of the coordinator delete their groups first.
+    /// A `DeleteGroups` request that waits for earlier writes before the plugin is called. In a
+    /// real coordinator, other components delete their groups at this point.
     DeleteGroups {
         request: RequestNumber,
         group_ids: Vec<String>,
@@ -101,7 +102,8 @@ pub(crate) enum Deferred {
     Join,
 }
 
-/// The group's topology after a heartbeat, and its stored topology epochs before the write.
+/// The epochs that decide whether a heartbeat response requests a topology description: the group's
+/// topology epoch after the heartbeat, and its stored and failed epochs before the write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Gate {
     pub(crate) current: Option<TopologyEpoch>,
@@ -228,7 +230,7 @@ impl Broker {
         self.run();
     }
 
-    /// Reports that the plugin found no description for this epoch, whether or not it has one.
+    /// Reports that a describe found no description for this epoch, even if the plugin has one.
     pub(crate) fn miss(&mut self, group_id: &str, epoch: TopologyEpoch) {
         self.manager.described(group_id, epoch, GetEnding::Missing, &self.log.groups());
         self.run();
@@ -269,7 +271,7 @@ impl Broker {
         self.ready.extend(done.into_iter().map(|deferred| (deferred, Ok(()))));
     }
 
-    /// Writes the first record of several in a batch of its own.
+    /// Writes the first record of a non-atomic write in a separate batch.
     fn write_part(&mut self, write: &BeliefWrite) {
         let group = self.log.latest.0.get(&*write.group_id);
         let mut group = group.cloned().expect("the group exists");

@@ -37,7 +37,9 @@ pub(crate) enum Call {
 
 #[derive(Clone, Debug)]
 pub(crate) struct ScriptedPlugin {
+    /// The topology epoch of each group's stored description.
     held: BTreeMap<String, i32>,
+    /// The highest fencing token that has been applied for each group.
     fences: BTreeMap<String, Token>,
     pending: BTreeMap<CallNumber, Call>,
     /// Calls of processes that died, which may still take effect.
@@ -48,7 +50,7 @@ pub(crate) struct ScriptedPlugin {
 }
 
 impl ScriptedPlugin {
-    /// A plugin whose content matches these groups.
+    /// Creates a plugin whose descriptions match the stored topology epochs of these groups.
     pub(crate) fn holding(groups: &BTreeMap<String, Group>) -> Self {
         let held = groups.iter().filter_map(|(id, group)| match group.belief.stored {
             StoredEpoch::Held(epoch) => Some((id.clone(), epoch.get())),
@@ -99,8 +101,8 @@ impl ScriptedPlugin {
         (number, behaviour, ended)
     }
 
-    /// Completes a call. It takes effect if it succeeds and no call with a higher fencing token
-    /// has.
+    /// Completes a call. It takes effect if it succeeds and no call with a higher fencing token has
+    /// taken effect.
     pub(super) fn end(&mut self, number: CallNumber, behaviour: Behaviour) -> Option<Call> {
         let call = self.pending.remove(&number)?;
         if behaviour == Behaviour::Success {
@@ -137,7 +139,8 @@ impl ScriptedPlugin {
         }
     }
 
-    /// Calls of a group that may still take effect: the epoch that each sets, or none for a delete.
+    /// Returns a group's calls that may still take effect: the epoch that each sets, or `None` for
+    /// a delete.
     pub(crate) fn outstanding(&self, group_id: &str) -> Vec<Option<i32>> {
         let fence = self.fences.get(group_id);
         let calls = self.pending.values().chain(&self.zombies).filter_map(|call| {

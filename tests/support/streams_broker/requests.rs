@@ -72,7 +72,7 @@ impl Broker {
             after.as_ref().or(known).map(|it| Gate { current: it.current, belief: stored_epochs });
         let heartbeat_input = HeartbeatInput { version, member_epoch, error, gate };
         if !error.is_none() {
-            // Refused before anything is written, so the response is immediate.
+            // The heartbeat is rejected before anything is written, so the response is immediate.
             self.respond(request, Response::Heartbeat { error, gate: None, is_requested: false });
             return;
         }
