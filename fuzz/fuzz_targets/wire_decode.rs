@@ -1,6 +1,6 @@
 //! Arbitrary bytes as requests, responses and log batches: decoding does not panic and takes
 //! bounded memory, a decoded message converts to the input of the fetch session cache or the
-//! `KRaft` replica, and an error response can be encoded for every ``KRaft`` request.
+//! `KRaft` replica, and an error response can be encoded for every `KRaft` request.
 #![no_main]
 
 use bytes::{Bytes, BytesMut};
