@@ -16,23 +16,23 @@ mod steady;
 
 use core::hint::black_box;
 use kafka_coordination::producer::{BatchHeader, encode_records};
-use steady::{NOW, commit_on_layer, commit_on_machines, produce_on_layer, produce_on_machines};
+use steady::{NOW, commit_on_broker_layer, commit_on_state_machines, produce_on_broker_layer, produce_on_state_machines};
 
 fn main() {
     let mut criterion = ratio::criterion();
     for records in [1, 100] {
-        let (machines, layer) = (produce_on_machines(records), produce_on_layer(records));
+        let (machines, layer) = (produce_on_state_machines(records), produce_on_broker_layer(records));
         let name = format!("produce/a batch of {records}");
         ratio::paired(&mut criterion, &name, black_boxed(machines), black_boxed(layer));
     }
-    let machines = commit_on_machines(|write| {
+    let machines = commit_on_state_machines(|write| {
         black_box(encode_records(BatchHeader::new(NOW), write.records()).unwrap());
     });
     ratio::paired(
         &mut criterion,
         "commit/one offset",
         black_boxed(machines),
-        black_boxed(commit_on_layer()),
+        black_boxed(commit_on_broker_layer()),
     );
     criterion.final_summary();
 }

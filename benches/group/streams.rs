@@ -7,13 +7,13 @@ use std::hint::black_box;
 
 use crate::consumer::{Baseline, next_index};
 use crate::ratio::paired;
-use crate::streams_host::{GROUP, Host, idle};
+use crate::streams_host::{GROUP, Host, minimal_heartbeat};
 
 pub(crate) fn bench(criterion: &mut Criterion) {
     for members in [10, 500] {
         let (mut host, threads) = Host::stable(members);
         let requests: Vec<_> =
-            threads.iter().map(|thread| idle(&thread.id, thread.epoch)).collect();
+            threads.iter().map(|thread| minimal_heartbeat(&thread.id, thread.epoch)).collect();
         let epochs = threads.iter().map(|thread| (thread.id.clone(), thread.epoch));
         let client = (requests[0].client_id, requests[0].client_host);
         let mut baseline = Baseline::new([(GROUP.into(), epochs.collect())].into_iter(), client);

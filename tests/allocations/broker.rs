@@ -1,7 +1,7 @@
 //! The `broker` layer adds no allocation to those of the state machines.
 
 use crate::allocations;
-use crate::steady::{commit_on_layer, commit_on_machines, produce_on_layer, produce_on_machines};
+use crate::steady::{commit_on_broker_layer, commit_on_state_machines, produce_on_broker_layer, produce_on_state_machines};
 
 /// Returns the allocation count of 100 steps after 10 warm-up steps, and the final log end offset.
 fn steady(mut step: impl FnMut() -> i64) -> (u64, i64) {
@@ -12,14 +12,14 @@ fn steady(mut step: impl FnMut() -> i64) -> (u64, i64) {
 
 #[test]
 fn a_steady_produce_allocates_nothing() {
-    assert_eq!(steady(produce_on_machines(3)), (0, 330));
-    assert_eq!(steady(produce_on_layer(3)), (0, 330));
+    assert_eq!(steady(produce_on_state_machines(3)), (0, 330));
+    assert_eq!(steady(produce_on_broker_layer(3)), (0, 330));
 }
 
 #[test]
 fn the_broker_layer_adds_no_allocation_to_a_steady_commit() {
     // The layer encodes each batch. The baseline host of the state machine encodes none.
-    let (machines, layer) = (steady(commit_on_machines(|_| {})), steady(commit_on_layer()));
+    let (machines, layer) = (steady(commit_on_state_machines(|_| {})), steady(commit_on_broker_layer()));
     assert_eq!(layer.1, machines.1);
     assert!(layer.0 <= machines.0, "{} allocations against {}", layer.0, machines.0);
 }

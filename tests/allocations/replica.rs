@@ -42,9 +42,9 @@ fn a_delayed_fetch_that_expires_costs_the_same_however_many_wait() {
             send_delayed_fetch(&mut host, 10 + id, 1_000 + id);
         }
         host.effects = Vec::with_capacity(100);
-        host.after(999);
+        host.advance(999);
         assert!(host.effects.is_empty(), "{:?}", host.effects);
-        let memory = measure(|| (0..EXPIRED).for_each(|_| host.after(1)));
+        let memory = measure(|| (0..EXPIRED).for_each(|_| host.advance(1)));
         assert_eq!(host.replies().len(), 50);
         assert!(memory.bytes_total < EXPIRED * BYTES_PER_RESPONSE, "{waiting} waiting: {memory:?}");
     }
@@ -58,7 +58,7 @@ fn adding_an_unreachable_voter_leaks_no_memory() {
             host.request_add_voter(id);
             let (correlation, ..) = host.only_sent();
             host.respond(correlation, Response::Failed(ErrorCode::BrokerNotAvailable));
-            host.after(100);
+            host.advance(100);
             assert!(
                 matches!(host.effects[..], [ReplicaEffect::Reply { .. }]),
                 "{:?}",

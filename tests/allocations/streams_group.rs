@@ -1,7 +1,7 @@
 //! Steady-state heartbeats of a streams group, and its memory.
 
 use crate::allocations;
-use crate::streams_host::{Host, Thread, idle, immediate, join, topology};
+use crate::streams_host::{Host, Thread, minimal_heartbeat, config_without_delays, join, topology};
 use kafka_coordination::group::GroupConfig;
 use kafka_coordination::group::streams::{StreamsHeartbeat, TaskOffset};
 use kafka_coordination::metadata::ClusterImage;
@@ -16,7 +16,7 @@ fn a_heartbeat_that_changes_nothing_allocates_nothing() {
                 // The third request asks for the endpoints, which are built only once.
                 let without_endpoints = StreamsHeartbeat { endpoint_epoch: -1, ..*report };
                 host.heartbeat(&without_endpoints).unwrap();
-                for request in [idle(&thread.id, thread.epoch), *report, without_endpoints] {
+                for request in [minimal_heartbeat(&thread.id, thread.epoch), *report, without_endpoints] {
                     host.now += 1;
                     let count = allocations(|| {
                         let response = host.heartbeat(&request).unwrap();
@@ -40,7 +40,7 @@ fn a_heartbeat_that_changes_nothing_does_no_work_that_grows_with_its_group() {
         let before = (host.groups.stats(), host.log.len());
         for thread in &threads {
             thread.report(|report| {
-                for request in [idle(&thread.id, thread.epoch), *report] {
+                for request in [minimal_heartbeat(&thread.id, thread.epoch), *report] {
                     let response = host.heartbeat(&request).unwrap();
                     assert_eq!((response.member_epoch, response.tasks), (thread.epoch, None));
                     assert_eq!(response.status, []);
@@ -70,7 +70,7 @@ fn assert_estimate(what: &str, host: Host) {
 #[test]
 fn streams_groups_take_no_more_than_the_estimate() {
     let config =
-        GroupConfig::default().with_streams_groups(immediate().with_standby_replicas(1, 2));
+        GroupConfig::default().with_streams_groups(config_without_delays().with_standby_replicas(1, 2));
     for (what, members, subtopologies, partitions) in
         [("members", 40, 4, 10), ("subtopologies", 3, 200, 2), ("tasks", 2, 1, 2_000)]
     {
@@ -96,7 +96,7 @@ fn streams_groups_take_no_more_than_the_estimate() {
     let topology = topology(1);
     let mut host = Host::new(config, &topology, 1);
     for group_id in (0..200).map(|group| group.to_string()) {
-        for request in [join("a", &topology), idle("a", 2)] {
+        for request in [join("a", &topology), minimal_heartbeat("a", 2)] {
             let user_endpoint = Some(("host", 80));
             host.heartbeat(&StreamsHeartbeat { group_id: &group_id, user_endpoint, ..request })
                 .unwrap();

@@ -1,6 +1,6 @@
 //! A broker's lifecycle, and its messages to the controller.
 
-use crate::fields::{Fields, each_step_with_result, same};
+use crate::fields::{Fields, each_step_with_optional_expect, same};
 use crate::metadata_image::{ids, without_defaults};
 use crate::runner::{Outcome, Subject};
 use crate::transaction_records::{bytes_of, hex};
@@ -67,7 +67,7 @@ fn scenario(scenario: &Fields<'_>) -> Result<(), String> {
     let mut lifecycle = BrokerLifecycle::start(config, start).map_err(|error| error.to_string())?;
     lifecycle.published(-1, 33);
     let (mut request, mut epoch) = (RequestId(u64::MAX), None);
-    each_step_with_result(scenario, |op, step, _| {
+    each_step_with_optional_expect(scenario, |op, step, _| {
         let now = Monotonic::from_millis(step.integer("now_ms")?);
         run(&mut lifecycle, op, step, request, now)?;
         lifecycle.handle_timeout(now);

@@ -111,14 +111,14 @@ pub(crate) fn each_step(
     scenario: &Fields<'_>,
     mut replay: impl FnMut(&str, &Fields<'_>, &Fields<'_>) -> Result<(), String>,
 ) -> Result<(), String> {
-    each_step_with_result(scenario, |op, step, expect| {
+    each_step_with_optional_expect(scenario, |op, step, expect| {
         step.value("expect")?;
         replay(op, step, expect)
     })
 }
 
 /// Like [`each_step`], but the field `expect` of a step is optional.
-pub(crate) fn each_step_with_result(
+pub(crate) fn each_step_with_optional_expect(
     scenario: &Fields<'_>,
     mut replay: impl FnMut(&str, &Fields<'_>, &Fields<'_>) -> Result<(), String>,
 ) -> Result<(), String> {

@@ -14,14 +14,14 @@ pub(crate) const SUBJECT: Subject =
     Subject { folder: "group_assignors", documentation: &[], replay };
 
 /// The partitions of one topic, by the topic's index.
-type Part = (u32, Vec<i32>);
+type TopicPartitions = (u32, Vec<i32>);
 
 /// The data that a `MemberSpec` borrows.
 struct Member<'a> {
     id: &'a str,
     instance_id: Option<&'a str>,
     topics: Vec<u32>,
-    owned: Vec<Part>,
+    owned: Vec<TopicPartitions>,
 }
 
 fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
@@ -40,7 +40,7 @@ fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
             id: member.string("id")?,
             instance_id: member.value("instance")?.as_str(),
             topics: topics.collect::<Result<_, _>>()?,
-            owned: parts(member.value("owned")?)?,
+            owned: topic_partitions(member.value("owned")?)?,
         })
     });
     let members: Vec<Member<'_>> = members.collect::<Result<_, String>>()?;
@@ -74,7 +74,7 @@ fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
     };
     let mut expected = BTreeMap::new();
     for (id, part) in expect.object("members")?.entries() {
-        expected.insert(id, parts(part)?);
+        expected.insert(id, topic_partitions(part)?);
     }
     let actual = members.iter().enumerate().map(|(index, member)| {
         let mut topics: BTreeMap<u32, Vec<i32>> = BTreeMap::new();
@@ -87,7 +87,7 @@ fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
     Ok(Outcome::AsKafka)
 }
 
-fn parts(value: &Value) -> Result<Vec<Part>, String> {
+fn topic_partitions(value: &Value) -> Result<Vec<TopicPartitions>, String> {
     let parts = value.as_array().ok_or_else(|| format!("not a list: {value}"))?;
     let parts = parts.iter().map(|part| {
         let partitions = part[1].as_array().ok_or_else(|| format!("not a part: {part}"))?;

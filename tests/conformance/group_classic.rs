@@ -4,7 +4,7 @@
 use crate::fields::{Fields, same};
 use crate::group_driver::{Driver, Nulls, response_value};
 use crate::group_records;
-use crate::group_repairs::{Output, clear_stale_assignments, compare_or_pin};
+use crate::group_deviations::{Output, clear_stale_assignments, compare_or_pin};
 use crate::runner::{Outcome, Subject};
 use kafka_coordination::group::{GroupConfig, GroupCoordinator};
 use kafka_coordination::{Monotonic, Timestamp};
@@ -44,13 +44,13 @@ impl Replay {
         group_records::check(scenario.value("steps")?, false)?;
         let steps = scenario.list("steps")?;
         for (number, step) in steps.iter().enumerate() {
-            let repair = replay.driver.repair_in(&steps[..=number], timeout_ms.into());
+            let deviation = replay.driver.deviation_in(&steps[..=number], timeout_ms.into());
             let step = Fields::of(step)?;
             let op = step.string("op")?;
             if step.find("expect_fixed").is_some() {
                 outcome = Outcome::Deviated;
             }
-            let result = replay.step(op, &step).and_then(|it| compare_or_pin(&it, || repair));
+            let result = replay.step(op, &step).and_then(|it| compare_or_pin(&it, || deviation));
             let result = result.and_then(|()| step.all_read());
             result.map_err(|error| format!("step {number} ({op}): {error}"))?;
         }

@@ -2,14 +2,14 @@
 
 mod config;
 mod one_member;
-mod repairs;
+mod deviations;
 mod state;
 mod values;
 
 use crate::fields::{Fields, integer};
 use crate::group_driver::Uuid;
 use crate::group_records;
-use crate::group_repairs::{Output, compare_or_pin};
+use crate::group_deviations::{Output, compare_or_pin};
 use crate::image::topic_id;
 use crate::pins::{self, same};
 use crate::runner::{Outcome, Subject};
@@ -77,15 +77,15 @@ struct StepOutputs {
 
 impl Replay {
     fn run(scenario: &Fields<'_>) -> Result<Outcome, String> {
-        let requested = AssignorCalls::default();
-        let config = config_of(&scenario.object("config")?, &requested)?;
+        let assignor_calls = AssignorCalls::default();
+        let config = config_of(&scenario.object("config")?, &assignor_calls)?;
         for field in ["note", "known_windows", "deviation_from_step"] {
             scenario.find(field);
         }
         let mut replay = Self {
             coordinator: GroupCoordinator::new(config.clone()),
             config,
-            assignor_calls: requested,
+            assignor_calls,
             image: ClusterImage::new(),
             log: Vec::new(),
             held: None,
@@ -102,21 +102,21 @@ impl Replay {
         let mut outcome = Outcome::AsKafka;
         group_records::check(scenario.value("steps")?, false)?;
         for (number, step) in scenario.list("steps")?.iter().enumerate() {
-            let repair = replay.repair_in(step);
+            let deviation = replay.deviation_in(step);
             let is_own_instance = replay.is_own_instance_id_unreleased(step);
             let step = Fields::of(step)?;
             let nothing = Value::Object(Map::new());
-            let kafkas = step.find("expect");
+            let from_kafka = step.find("expect");
             let fixed = step.find("expect_fixed");
             if fixed.is_some() {
                 outcome = Outcome::Deviated;
             }
-            let expect = Fields::of(fixed.or(kafkas).unwrap_or(&nothing))?;
+            let expect = Fields::of(fixed.or(from_kafka).unwrap_or(&nothing))?;
             let op = step.string("op")?;
             let result = if is_own_instance {
                 replay.step_on_copy(op, &step, &expect)
             } else {
-                replay.step(op, &step, &expect).and_then(|it| compare_or_pin(&it, || repair))
+                replay.step(op, &step, &expect).and_then(|it| compare_or_pin(&it, || deviation))
             };
             let result = result.and_then(|()| step.all_read()).and_then(|()| expect.all_read());
             result.map_err(|error| format!("step {number} ({op}): {error}"))?;
@@ -144,19 +144,19 @@ impl Replay {
         self.requests += 1;
         expect.find("internal_error");
         self.operate(op, step, expect)?;
-        let (records, seen) = self.new_outputs();
+        let (records, step_outputs) = self.new_outputs();
 
         let mut outputs = Vec::new();
-        let response = seen.responses.get(&self.requests);
+        let response = step_outputs.responses.get(&self.requests);
         if let Some(expected) = self.expected_codes.take() {
             same("errors", &expected, &codes_of(response.ok_or("no response")?))?;
         }
         if let Some(GroupAnswer::ConsumerHeartbeat(response)) = response {
             let mut expected = expect.value("response")?.clone();
-            let drawn =
+            let generated =
                 response.as_ref().ok().and_then(|response| response.new_member_id.as_deref());
-            if let Some((drawn, name)) = drawn.zip(expected["member_id"].as_str()) {
-                self.drawn.insert(drawn.to_owned(), name.to_owned());
+            if let Some((generated, name)) = generated.zip(expected["member_id"].as_str()) {
+                self.drawn.insert(generated.to_owned(), name.to_owned());
             }
             let response = response_value(step, response)?;
             if let Some(message) = expected.get_mut("error_message") {
@@ -169,12 +169,12 @@ impl Replay {
         let expected: Vec<Value> =
             expected.map(|record| json!([record["key"], record["value"]])).collect();
         outputs.push(("records", expected.into(), self.with_scenario_ids(&records.into())));
-        let requested =
+        let assignor_calls =
             std::mem::take(&mut *self.assignor_calls.lock().expect("the lock is not poisoned"));
         let assignor = expect.find("assignor").cloned().into_iter().collect();
-        outputs.push(("assignor", assignor, requested.into()));
+        outputs.push(("assignor", assignor, assignor_calls.into()));
         let resolve = expect.find("resolve").cloned().unwrap_or_else(|| json!([]));
-        outputs.push(("resolve", resolve, seen.resolve.into()));
+        outputs.push(("resolve", resolve, step_outputs.resolve.into()));
         outputs.push(self.described_groups(expect)?);
         outputs.push(self.timers(expect)?);
         Ok(outputs)
@@ -187,7 +187,7 @@ impl Replay {
         let records = records.map(|(key, value)| json!([hex(key), value.as_deref().map(hex)]));
         let records = records.collect();
         self.compared = gathered.len();
-        let mut seen = StepOutputs::default();
+        let mut step_outputs = StepOutputs::default();
         while let Some(effect) = self.coordinator.poll_effect() {
             match effect {
                 GroupEffect::Append(write) => {
@@ -195,17 +195,17 @@ impl Replay {
                     self.compared = 0;
                 }
                 GroupEffect::Answer { request, answer: response } => {
-                    seen.responses.insert(request.0, response);
+                    step_outputs.responses.insert(request.0, response);
                 }
                 GroupEffect::Resolve { request, group, expressions: regexes } => {
                     assert_eq!(request.0, self.requests);
-                    seen.resolve.push(json!({"group_id": group, "expressions": regexes}));
+                    step_outputs.resolve.push(json!({"group_id": group, "expressions": regexes}));
                 }
             }
         }
         let waiting = self.coordinator.inspect().waiting_answers();
-        seen.responses.extend(waiting.into_iter().map(|(request, response)| (request.0, response)));
-        (records, seen)
+        step_outputs.responses.extend(waiting.into_iter().map(|(request, response)| (request.0, response)));
+        (records, step_outputs)
     }
 
     fn operate(&mut self, op: &str, step: &Fields<'_>, expect: &Fields<'_>) -> Result<(), String> {
@@ -356,10 +356,10 @@ impl Replay {
         let regex = string("subscribed_topic_regex").map(|text| TopicExpression { text, compiles });
         let timeout = request.find("rebalance_timeout_ms").map(integer).transpose()?;
         let member_id = request.string("member_id")?;
-        let drawn = self.drawn.iter().find(|(_, name)| *name == member_id).map(|it| it.0.clone());
+        let generated = self.drawn.iter().find(|(_, name)| *name == member_id).map(|it| it.0.clone());
         let heartbeat = ConsumerHeartbeat {
             group_id: request.string("group_id")?,
-            member_id: drawn.as_deref().unwrap_or(member_id),
+            member_id: generated.as_deref().unwrap_or(member_id),
             member_epoch: request.integer("member_epoch")?,
             instance_id: string("instance_id"),
             rack_id: string("rack_id"),
@@ -429,8 +429,8 @@ impl Replay {
     /// Replaces the generated member ids with the scenario's, in strings and in records. Both ids
     /// have the same length.
     fn with_scenario_ids(&self, value: &Value) -> Value {
-        let string = self.drawn.iter().fold(value.to_string(), |string, (drawn, name)| {
-            string.replace(drawn, name).replace(&hex(drawn.as_bytes()), &hex(name.as_bytes()))
+        let string = self.drawn.iter().fold(value.to_string(), |string, (generated, name)| {
+            string.replace(generated, name).replace(&hex(generated.as_bytes()), &hex(name.as_bytes()))
         });
         serde_json::from_str(&string).expect("names do not matter")
     }
@@ -484,8 +484,8 @@ pub(crate) type Record = (Vec<u8>, Option<Vec<u8>>);
 
 /// Compacts the log for a `reload` step. `full` keeps all records, `compacted` keeps the last
 /// record of each key, and any other mode also drops tombstones.
-pub(crate) fn compact_log(log: &mut Vec<Record>, kept: &str) {
-    if kept != "full" {
+pub(crate) fn compact_log(log: &mut Vec<Record>, mode: &str) {
+    if mode != "full" {
         let mut last = BTreeMap::new();
         for (index, (key, _)) in log.iter().enumerate() {
             last.insert(key.clone(), index);
@@ -493,7 +493,7 @@ pub(crate) fn compact_log(log: &mut Vec<Record>, kept: &str) {
         let mut index = 0;
         log.retain(|(key, value)| {
             index += 1;
-            last[key] == index - 1 && (value.is_some() || kept == "compacted")
+            last[key] == index - 1 && (value.is_some() || mode == "compacted")
         });
     }
 }

@@ -10,7 +10,7 @@ use crate::group_consumer::{StubAssignor, group_value, partitions_of};
 use crate::group_driver::{Driver, Nulls, strings};
 use crate::group_protocol;
 use crate::group_records;
-use crate::group_repairs::{Output, clear_stale_assignments, compare_or_pin};
+use crate::group_deviations::{Output, clear_stale_assignments, compare_or_pin};
 use crate::image::topic_id;
 use crate::pins;
 use crate::runner::{Outcome, Subject};
@@ -94,14 +94,14 @@ impl Replay {
             let failed = |error| format!("step {number} ({}): {error}", step["op"]);
             let after = before.after(step);
             let steps = &steps[..=number];
-            let unlabelled = replay.driver.repair_in(steps, COMMIT_TIMEOUT_MS);
+            let unlabelled = replay.driver.deviation_in(steps, COMMIT_TIMEOUT_MS);
             let expect = replay.step(step).map_err(failed)?;
             let mut outputs = replay.outputs(&expect, &after);
             let step = Step { labels, steps, before: &before, after: &after };
             let [(_, expected, actual), ..] = &mut outputs;
             if !pins::has_diverged()
                 && expected != actual
-                && let Some((rule, error)) = step.repaired_error()
+                && let Some((rule, error)) = step.fixed_error()
             {
                 pins::deviate(rule);
                 expected[0]["error"] = error.into();
@@ -193,12 +193,12 @@ impl Replay {
 
     fn load(&mut self, step: &Fields<'_>) -> Result<(), String> {
         step.find("load_failed");
-        let kept = step.string("log")?;
-        if kept != "full" {
+        let mode = step.string("log")?;
+        if mode != "full" {
             let mut later = BTreeSet::new();
             for record in self.driver.log.iter_mut().rev() {
                 record.take_if(|(key, value)| {
-                    !later.insert(key.clone()) || value.is_none() && kept != "compacted"
+                    !later.insert(key.clone()) || value.is_none() && mode != "compacted"
                 });
             }
         }
@@ -344,9 +344,9 @@ impl Replay {
         expect.find("timers");
         expect.find("groups");
         let (mut timers, groups) = self.state();
-        let mut kafkas_timers = kafka.timers.clone();
+        let mut kafka_timers = kafka.timers.clone();
         if !pins::has_diverged() {
-            for timers in [&mut kafkas_timers, &mut timers] {
+            for timers in [&mut kafka_timers, &mut timers] {
                 timers.retain(|name, _| kafka.is_needed(name));
             }
         }
@@ -361,7 +361,7 @@ impl Replay {
                 without_defaults(&kafka.groups.clone().into()),
                 without_defaults(&groups.into()),
             ),
-            ("timers", kafkas_timers.into(), timers.into()),
+            ("timers", kafka_timers.into(), timers.into()),
         ]
     }
 

@@ -50,10 +50,10 @@ fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
     };
     same("read", expected, &actual)?;
     if let Ok(record) = record {
-        let mut again = Vec::new();
-        record.encode_key(&mut again).map_err(|error| error.to_string())?;
+        let mut reencoded = Vec::new();
+        record.encode_key(&mut reencoded).map_err(|error| error.to_string())?;
         // Trailing bytes are ignored.
-        same("the key that was read", &hex(&again), &hex(&key[..again.len()]))?;
+        same("the key that was read", &hex(&reencoded), &hex(&key[..reencoded.len()]))?;
     }
     Ok(Outcome::AsKafka)
 }

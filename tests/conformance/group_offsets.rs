@@ -49,7 +49,7 @@ struct Group<'a> {
 
 /// Returns the view of a simple group: the empty classic group that the state machine creates for
 /// offsets that are committed without group membership.
-fn simple() -> &'static Value {
+fn simple_group() -> &'static Value {
     static SIMPLE: std::sync::LazyLock<Value> = std::sync::LazyLock::new(|| {
         json!({
             "type": "classic", "state": "Empty", "protocol_type": null, "generation": 0,
@@ -165,7 +165,7 @@ impl<'a> Replay<'a> {
                     let group_id = group.as_str().unwrap_or_default();
                     let result = json!({"result": expected["results"][index]});
                     let request = self.new_request(op, group, result);
-                    let keys = own_keys(self.groups.get(group_id));
+                    let keys = metadata_record_keys(self.groups.get(group_id));
                     let keys: Option<Vec<&[u8]>> =
                         keys.as_ref().map(|keys| keys.iter().map(Vec::as_slice).collect());
                     let Self { machine, groups, .. } = self;
@@ -179,7 +179,7 @@ impl<'a> Replay<'a> {
                     }
                 }
             }
-            "sweep" => deleted = self.sweep(now, time),
+            "sweep" => deleted = self.expire_offsets(now, time),
             "topics_deleted" => {
                 let topics: Vec<(&str, TopicId)> = { fields.list("topics")?.iter() }
                     .map(|topic| Ok((name(topic), topic_id(&topic["id"])?)))
@@ -232,17 +232,17 @@ impl<'a> Replay<'a> {
         if !["group", "revert", "reload"].contains(&op) {
             for group in expected["groups_created"].as_array().into_iter().flatten() {
                 let group = group.as_str().unwrap_or_default();
-                self.groups.insert(group, Group { id: group, view: simple(), is_ours: false });
+                self.groups.insert(group, Group { id: group, view: simple_group(), is_ours: false });
             }
             let expected: BTreeSet<String> = strings(&expected["groups_deleted"]);
             same("groups that are gone", &expected, deleted)?;
         }
         // The state machine also knows the host's groups that have had offsets.
-        let kafkas = self.groups.iter().filter(|(_, group)| !group.is_ours).map(|(id, _)| *id);
-        let kafkas: BTreeSet<String> = kafkas.map(str::to_owned).collect();
+        let simple_groups = self.groups.iter().filter(|(_, group)| !group.is_ours).map(|(id, _)| *id);
+        let simple_groups: BTreeSet<String> = simple_groups.map(str::to_owned).collect();
         let unknown_groups =
             known.iter().filter(|id| !self.groups.contains_key(id.as_str())).count();
-        same("unknown groups", &(true, 0), &(kafkas.is_subset(&known), unknown_groups))?;
+        same("unknown groups", &(true, 0), &(simple_groups.is_subset(&known), unknown_groups))?;
         Ok(())
     }
 
@@ -344,7 +344,7 @@ impl<'a> Replay<'a> {
         let view = if fetch.require_stable {
             view_of(groups, group_id)
         } else {
-            replicated.get(group_id).copied().filter(|view| *view != simple())
+            replicated.get(group_id).copied().filter(|view| *view != simple_group())
         };
         with_view(view, member_id.unwrap_or_default(), None, |view| {
             machine.fetch(request, &fetch, view, now, time);
@@ -352,11 +352,11 @@ impl<'a> Replay<'a> {
         Ok(())
     }
 
-    fn sweep(&mut self, now: Monotonic, time: Timestamp) -> BTreeSet<String> {
+    fn expire_offsets(&mut self, now: Monotonic, time: Timestamp) -> BTreeSet<String> {
         let due: Vec<String> = self.machine.due_groups(time).map(|id| id.to_string()).collect();
         let mut deleted = BTreeSet::new();
         for group_id in due {
-            let keys = own_keys(self.groups.get(group_id.as_str()));
+            let keys = metadata_record_keys(self.groups.get(group_id.as_str()));
             let keys: Option<Vec<&[u8]>> =
                 keys.as_ref().map(|keys| keys.iter().map(Vec::as_slice).collect());
             let Self { machine, groups, .. } = self;
@@ -375,10 +375,10 @@ impl<'a> Replay<'a> {
         let (write, _) = self.out.take().ok_or("no write is out")?;
         self.machine.appended(write, Err(WRITE_ERROR));
         self.to_write.clear();
-        for requested in self.pending_requests.values_mut() {
-            requested.expected = json!("an error");
+        for pending in self.pending_requests.values_mut() {
+            pending.expected = json!("an error");
         }
-        self.take_groups(groups);
+        self.replace_groups(groups);
         Ok(())
     }
 
@@ -422,16 +422,16 @@ impl<'a> Replay<'a> {
             }
         }
         self.machine.loaded();
-        self.take_groups(input("groups"));
+        self.replace_groups(input("groups"));
         Ok(())
     }
 
-    fn take_groups(&mut self, groups: &'a Value) {
+    fn replace_groups(&mut self, groups: &'a Value) {
         let known = self.machine.inspect().groups;
         self.groups.clear();
         for (group_id, view) in groups.as_object().into_iter().flatten() {
             let is_known = known.iter().any(|known| **known == **group_id);
-            let is_ours = view != simple() || !is_known;
+            let is_ours = view != simple_group() || !is_known;
             self.groups.insert(group_id, Group { id: group_id, view, is_ours });
             self.report_if_empty(group_id);
         }
@@ -525,7 +525,7 @@ fn view_of<'a>(groups: &BTreeMap<&str, Group<'a>>, group_id: &str) -> Option<&'a
 }
 
 /// Returns the keys of a group's metadata records, or `None` if the host does not own the group.
-fn own_keys(group: Option<&Group<'_>>) -> Option<Vec<Vec<u8>>> {
+fn metadata_record_keys(group: Option<&Group<'_>>) -> Option<Vec<Vec<u8>>> {
     let group = group.filter(|group| group.is_ours)?;
     let id = group.id.as_bytes();
     let types: &[u8] = if group.view["type"] == "consumer" { &[6, 4, 3] } else { &[2] };

@@ -46,11 +46,11 @@ pub(crate) fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
     // Compare decoded values, not bytes: more than one length encodes null, and the input may have
     // trailing bytes.
     if !written.is_empty() && version <= HIGHEST_VERSION {
-        let again = match scenario.string("kind")? {
+        let round_trips = match scenario.string("kind")? {
             "subscription" => Subscription::decode(&written) == Subscription::decode(&bytes),
             _ => Assignment::decode(&written) == Assignment::decode(&bytes),
         };
-        same("read again", &true, &(again && written.len() <= bytes.len()))?;
+        same("read again", &true, &(round_trips && written.len() <= bytes.len()))?;
     }
     Ok(Outcome::AsKafka)
 }

@@ -1,18 +1,18 @@
 //! Streams groups: the streams part of Kafka's `GroupMetadataManager`, driven step by step.
 
 mod config;
-mod kernels;
+mod pure_functions;
 mod requests;
 mod state;
 mod values;
 
 use crate::fields::{Fields, same};
 use crate::group_consumer::{Record, compact_log, image_delta};
-use crate::group_repairs::{Output, compare_or_pin, items};
+use crate::group_deviations::{Output, compare_or_pin, items};
 use crate::pins;
 use crate::runner::{Outcome, Subject};
 use crate::transaction_records::{bytes_of, hex};
-use config::{Called, config_of, overrides_of};
+use config::{AssignorCalls, config_of, overrides_of};
 use kafka_coordination::group::streams::{DescriptionEpochs, StreamsSettings};
 use kafka_coordination::group::{
     GroupConfig, GroupCoordinator, GroupEnv, GroupFilter, GroupOutput, GroupResponse, GroupWrite,
@@ -24,14 +24,14 @@ use serde_json::{Map, Value, json};
 use std::collections::BTreeMap;
 use values::{group_value, text};
 
-pub(crate) use kernels::configure_topology;
+pub(crate) use pure_functions::configure_topology;
 
 /// Vectors of one shard of streams groups, and of the reconciliation of one member.
 pub(crate) const SUBJECT: Subject = Subject { folder: "group_streams", documentation: &[], replay };
 
 fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
     if scenario.find("member").is_some() {
-        return kernels::reconcile_one_member(scenario);
+        return pure_functions::reconcile_one_member(scenario);
     }
     Replay::new(scenario)?.run(scenario)
 }
@@ -42,7 +42,7 @@ struct Replay {
     config: GroupConfig,
     overrides: BTreeMap<String, StreamsSettings>,
     topologies: Value,
-    called: Called,
+    called: AssignorCalls,
     coordinator: GroupCoordinator,
     image: ClusterImage,
     log: Vec<Record>,
@@ -59,7 +59,7 @@ struct Replay {
 
 impl Replay {
     fn new(scenario: &Fields<'_>) -> Result<Self, String> {
-        let called = Called::default();
+        let called = AssignorCalls::default();
         let config = config_of(&scenario.object("config")?, &called)?;
         let mut replay = Self {
             coordinator: GroupCoordinator::new(config.clone()),
@@ -89,7 +89,7 @@ impl Replay {
                     .try_for_each(|it| text(it).map(pins::deviate))?;
             }
             let result = if self.is_own_instance_id_unreleased(step) {
-                self.clone().pin_own_rejoin(step)
+                self.clone().pin_static_rejoin(step)
             } else {
                 self.step(step).and_then(|outputs| compare_or_pin(&outputs, || None))
             };
@@ -116,7 +116,7 @@ impl Replay {
     /// Runs a static member's join that Kafka wrongly rejects on a copy of the coordinator, and
     /// pins its outputs. The rejected join changed nothing in Kafka, so the comparison continues
     /// with the original coordinator.
-    fn pin_own_rejoin(mut self, step: &Value) -> Result<(), String> {
+    fn pin_static_rejoin(mut self, step: &Value) -> Result<(), String> {
         pins::deviate("static_member_refused_for_itself");
         for (what, expected, actual) in self.step(step)? {
             same("refused as in Kafka", &false, &(what == "response" && expected == actual))?;
@@ -138,8 +138,8 @@ impl Replay {
     /// Runs a step. Returns its expected and actual outputs.
     fn step(&mut self, step: &Value) -> Result<Vec<Output>, String> {
         let step = Fields::of(step)?;
-        let kafkas = step.find("expect");
-        let expect = step.find("expect_fixed").or(kafkas);
+        let from_kafka = step.find("expect");
+        let expect = step.find("expect_fixed").or(from_kafka);
         let expect = expect.map_or_else(|| Ok(Fields::none()), Fields::of)?;
         (self.now, self.request.0) = (step.integer("now_ms")?, self.request.0 + 1);
         expect.find("internal_error");
@@ -233,8 +233,8 @@ impl Replay {
             "commit" => self.commit(),
             "rollback" => {
                 if let Some(write) = self.held.take() {
-                    let refusal = Err(ErrorCode::NotEnoughReplicas);
-                    self.with(|coordinator, env| coordinator.appended(write.id(), refusal, env));
+                    let error = Err(ErrorCode::NotEnoughReplicas);
+                    self.with(|coordinator, env| coordinator.appended(write.id(), error, env));
                 }
                 self.compared = 0;
                 // Kafka recomputes a large assignment immediately. Skip the crate's backoff, so
@@ -299,9 +299,9 @@ impl Replay {
         self.compared = 0;
     }
 
-    fn reload(&mut self, kept: &str) -> Result<(), String> {
+    fn reload(&mut self, mode: &str) -> Result<(), String> {
         self.commit();
-        compact_log(&mut self.log, kept);
+        compact_log(&mut self.log, mode);
         self.coordinator = GroupCoordinator::new(self.config.clone());
         for (key, value) in &self.log {
             self.coordinator.replay(key, value.as_deref()).map_err(|error| error.to_string())?;

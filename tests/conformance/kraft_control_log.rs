@@ -269,7 +269,7 @@ impl Replay {
                     let mut records = Vec::new();
                     for content in contents {
                         if let Content::Control(of_batch) = content {
-                            records.extend(known(of_batch)?);
+                            records.extend(control_records(of_batch)?);
                         }
                     }
                     self.gauges.on_records(&records, !self.machine.static_voters().is_empty());
@@ -284,7 +284,7 @@ impl Replay {
                             self.machine.on_data(batch.base_offset, batch.last_offset())
                         }
                         Content::Control(records) => {
-                            let records = known(records)?;
+                            let records = control_records(records)?;
                             self.gauges
                                 .on_records(&records, !self.machine.static_voters().is_empty());
                             self.machine.on_control_batch(batch.base_offset, &records)
@@ -338,7 +338,7 @@ impl Replay {
     }
 }
 
-fn known(records: &[Record]) -> Result<Vec<ControlRecord>, String> {
+fn control_records(records: &[Record]) -> Result<Vec<ControlRecord>, String> {
     let record = |record: &Record| match record {
         Record::Known(record) => Ok(record.clone()),
         Record::Refused => Err(String::from("not a record of the quorum")),

@@ -2,7 +2,7 @@
 
 use crate::fields::{Fields, integer, same};
 use crate::pins;
-use crate::quorum::{Answer, endpoints_value, key, key_value, node, voters, voters_value};
+use crate::quorum::{StepResult, endpoints_value, key, key_value, node, voters, voters_value};
 use crate::runner::{Outcome, Subject};
 use crate::value::optional_integer;
 use kafka_coordination::kraft::log::{ControlLog, ControlRecord, LogVoters};
@@ -140,9 +140,9 @@ impl Replay {
         }
         let Some(first) = alternatives.first() else { return Ok(()) };
         let actual = comparable(&actual);
-        let fits =
+        let matches =
             |expected: &Value| without_expired_observers(expected, expired, &actual) == actual;
-        if !alternatives.iter().map(comparable).any(|expected| fits(&expected)) {
+        if !alternatives.iter().map(comparable).any(|expected| matches(&expected)) {
             return same("answer", &comparable(first), &actual);
         }
         Ok(())
@@ -153,7 +153,7 @@ impl Replay {
         op: &str,
         step: &Fields<'_>,
         batches: &mut Vec<Value>,
-    ) -> Result<Answer, String> {
+    ) -> Result<StepResult, String> {
         let leader = &mut self.leader;
         Ok(match op {
             "append_start_of_epoch_control_records" => {
@@ -256,7 +256,7 @@ impl Replay {
         })
     }
 
-    fn upgrade(&mut self, step: &Fields<'_>, batches: &mut Vec<Value>) -> Result<Answer, String> {
+    fn upgrade(&mut self, step: &Fields<'_>, batches: &mut Vec<Value>) -> Result<StepResult, String> {
         let listener = ListenerName::new("CONTROLLER");
         let mut changes = VoterChanges::new(ChangeConfig::new("cluster", listener));
         let voters = voters(step.list("persisted_voters")?)?;

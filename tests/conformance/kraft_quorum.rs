@@ -99,7 +99,7 @@ impl Replica {
         };
         config.all_read()?;
         for entry in scenario.list("log_entries")? {
-            replica.log(&Fields::of(entry)?)?;
+            replica.apply_control_batch(&Fields::of(entry)?)?;
         }
         let stored = scenario.value("stored")?;
         if !stored.is_null() {
@@ -115,7 +115,7 @@ impl Replica {
     }
 
     /// Applies a control batch of the log.
-    fn log(&mut self, entry: &Fields<'_>) -> Result<(), String> {
+    fn apply_control_batch(&mut self, entry: &Fields<'_>) -> Result<(), String> {
         if let Some(level) = optional_integer(entry.value("kraft_version")?)? {
             self.version = KRaftVersion::from_level(level).map_err(|error| error.to_string())?;
         }
@@ -191,7 +191,7 @@ impl Replica {
                 return Ok(Ok(Value::Null));
             }
             "log_entry" => {
-                self.log(step)?;
+                self.apply_control_batch(step)?;
                 return Ok(Ok(Value::Null));
             }
             "fail_next_write" => {

@@ -167,12 +167,12 @@ fn decode(scenario: &Fields<'_>) -> Result<Outcome, String> {
     same("fields", fields, &value)?;
     same("unread bytes", unread, &json!(rest.len()))?;
     let read = bytes.len() - rest.len();
-    let again = value_bytes(message, version, &Fields::of(&value)?)?.ok_or("cannot be written")?;
+    let actual = value_bytes(message, version, &Fields::of(&value)?)?.ok_or("cannot be written")?;
     if let Some(reencoded) = reencoded.as_str() {
         let reencoded = bytes_of(reencoded)?;
         // Unknown tagged fields are dropped.
-        if reencoded.len() == again.len() || again.len() == read {
-            same("reencoded", &reencoded, &again)?;
+        if reencoded.len() == actual.len() || actual.len() == read {
+            same("reencoded", &reencoded, &actual)?;
         }
     }
     Ok(Outcome::AsKafka)
@@ -265,12 +265,12 @@ fn kraft_version(record: KRaftVersionRecord) -> Value {
 }
 
 fn snapshot_header(record: SnapshotHeaderRecord) -> Value {
-    let timestamp = large(record.last_contained_log_timestamp.as_millis());
+    let timestamp = integer_value(record.last_contained_log_timestamp.as_millis());
     json!({"version": record.version, "last_contained_log_timestamp": timestamp})
 }
 
 /// Converts an integer to the JSON of the vectors, which use a string beyond 2^53.
-fn large(number: i64) -> Value {
+fn integer_value(number: i64) -> Value {
     if number.unsigned_abs() > 1 << 53 { json!(number.to_string()) } else { json!(number) }
 }
 
@@ -295,10 +295,10 @@ fn batches<'a, E: ToString>(
 fn batch_value(batch: &MetadataBatch<'_>) -> Value {
     let records = batch.control_records.iter().flatten().map(message_value);
     json!({
-        "base_offset": large(batch.base_offset),
-        "last_offset": large(batch.last_offset),
+        "base_offset": integer_value(batch.base_offset),
+        "last_offset": integer_value(batch.last_offset),
         "epoch": batch.epoch,
-        "append_timestamp": large(batch.append_timestamp.as_millis()),
+        "append_timestamp": integer_value(batch.append_timestamp.as_millis()),
         "size_in_bytes": batch.bytes.len(),
         "control_records": records.collect::<Value>(),
     })

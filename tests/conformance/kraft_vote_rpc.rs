@@ -164,7 +164,7 @@ fn run_step(step: &Fields<'_>, host: &mut Host, last: &mut Last) -> Result<(), S
         for member in ["log", "fatal", "poll_timeout_ms", "latest_wake_ms", "result", "error"] {
             step.find(member);
         }
-        last.forget();
+        last.reset();
         let (outputs, replica) = (host.take_outputs(), &host.replica);
         let state = state_value(replica.inspect(), replica.latest_voters(), host.now());
         let log = (replica.log().end_offset(), replica.log().high_watermark());
@@ -213,7 +213,7 @@ struct Last {
 }
 
 impl Last {
-    fn forget(&mut self) {
+    fn reset(&mut self) {
         *self = Self::default();
     }
 

@@ -2,7 +2,7 @@
 //! `LogHistory`.
 
 use crate::fields::Fields;
-use crate::quorum::{Answer, each_operation, voters};
+use crate::quorum::{StepResult, each_operation, voters};
 use crate::runner::{Outcome, Subject};
 use kafka_coordination::kraft::log::{LogHistory, VoterHistory};
 use kafka_coordination::kraft::voters::VoterSet;
@@ -31,7 +31,7 @@ fn voter_sets(scenario: &Fields<'_>) -> Result<(), String> {
         Ok(Ok(match op {
             "add_at" => {
                 let voters = sets[step.integer::<usize>("value")?].clone();
-                return Ok(added(history.add_at(step.integer("offset")?, voters).is_ok()));
+                return Ok(add_result(history.add_at(step.integer("offset")?, voters).is_ok()));
             }
             "value_at_or_before" => {
                 let voters = history.value_at_or_before(step.integer("offset")?);
@@ -67,7 +67,7 @@ fn log_history(scenario: &Fields<'_>) -> Result<(), String> {
         Ok(Ok(match op {
             "add_at" => {
                 let value: i64 = step.integer("value")?;
-                return Ok(added(history.add_at(step.integer("offset")?, value).is_ok()));
+                return Ok(add_result(history.add_at(step.integer("offset")?, value).is_ok()));
             }
             "value_at_or_before" => json!(history.value_at_or_before(step.integer("offset")?)),
             "last_entry" => {
@@ -95,6 +95,6 @@ fn log_history(scenario: &Fields<'_>) -> Result<(), String> {
     Ok(())
 }
 
-fn added(is_added: bool) -> Answer {
+fn add_result(is_added: bool) -> StepResult {
     if is_added { Ok(Value::Null) } else { Err("ILLEGAL_ARGUMENT") }
 }

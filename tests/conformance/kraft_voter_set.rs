@@ -2,8 +2,8 @@
 
 use crate::fields::{Fields, same};
 use crate::quorum::{
-    Answer, each_operation, endpoint, endpoints, endpoints_value, key, key_value, node,
-    some_voters, uuid, uuid_string, voters, voters_value,
+    StepResult, each_operation, endpoint, endpoints, endpoints_value, key, key_value, node,
+    optional_voters, uuid, uuid_string, voters, voters_value,
 };
 use crate::runner::{Outcome, Subject};
 use kafka_coordination::kraft::format::DynamicVoters;
@@ -43,12 +43,12 @@ fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
 
 /// The result of a voter set change: the new set, `Ok(None)` if it is rejected, or the name of an
 /// exception. `None` if the operation is not a change.
-type Changed = Option<Result<Option<VoterSet>, &'static str>>;
+type ChangeResult = Option<Result<Option<VoterSet>, &'static str>>;
 
-fn change(op: &str, step: &Fields<'_>, current: &VoterSet) -> Result<Changed, String> {
+fn change(op: &str, step: &Fields<'_>, current: &VoterSet) -> Result<ChangeResult, String> {
     let voter = || node(step.value("voter")?)?.ok_or_else(|| String::from("no range of versions"));
     Ok(Some(match op {
-        "construct" => some_voters(step.list("voters")?)?.map(Some).ok_or(ILLEGAL_ARGUMENT),
+        "construct" => optional_voters(step.list("voters")?)?.map(Some).ok_or(ILLEGAL_ARGUMENT),
         "add_voter" => Ok(current.add_voter(voter()?).ok()),
         "remove_voter" => Ok(current.remove_voter(&key(step.value("key")?)?).ok()),
         "update_voter" => Ok(current.update_voter(voter()?).ok()),
@@ -81,7 +81,7 @@ fn change(op: &str, step: &Fields<'_>, current: &VoterSet) -> Result<Changed, St
     }))
 }
 
-fn query(op: &str, step: &Fields<'_>, current: &VoterSet) -> Result<Option<Answer>, String> {
+fn query(op: &str, step: &Fields<'_>, current: &VoterSet) -> Result<Option<StepResult>, String> {
     let listener = || step.string("listener").map(ListenerName::new);
     Ok(Some(Ok(match op {
         "is_voter" => json!(current.is_voter(&key(step.value("key")?)?)),
@@ -132,7 +132,7 @@ fn query(op: &str, step: &Fields<'_>, current: &VoterSet) -> Result<Option<Answe
     })))
 }
 
-fn stateless_operation(op: &str, step: &Fields<'_>) -> Result<Answer, String> {
+fn stateless_operation(op: &str, step: &Fields<'_>) -> Result<StepResult, String> {
     Ok(Ok(match op {
         "replica_key_of" => {
             let bits = uuid(step.value("directory_id")?)?;

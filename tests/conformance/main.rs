@@ -43,7 +43,7 @@ mod group_offset_records;
 mod group_offsets;
 mod group_protocol;
 mod group_records;
-mod group_repairs;
+mod group_deviations;
 mod group_shard;
 mod group_streams;
 mod group_views;

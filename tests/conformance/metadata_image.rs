@@ -1,6 +1,6 @@
 //! Images loaded from the metadata log, their snapshots, and the responses built from them.
 
-use crate::fields::{Fields, each_step_with_result, same};
+use crate::fields::{Fields, each_step_with_optional_expect, same};
 use crate::metadata_log::{batch, control_batch, snapshot};
 use crate::metadata_records::ToJson as _;
 use crate::runner::{Outcome, Subject};
@@ -30,7 +30,7 @@ fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
     let broker = scenario.integer("broker_id")?;
     let mut is_deviated = scenario.find("known_window").is_some();
     let (mut loader, mut expected, mut position) = (MetadataLoader::new(), Map::new(), (-1, -1));
-    each_step_with_result(scenario, |op, step, _| {
+    each_step_with_optional_expect(scenario, |op, step, _| {
         let faults = match op {
             "commit" => loader.load_batches(&batches(step)?),
             "snapshot" => {

@@ -1,6 +1,6 @@
 //! Leader epochs, the checkpoint files, and the messages of replication.
 
-use crate::fields::{Fields, each_step_with_result, same};
+use crate::fields::{Fields, each_step_with_optional_expect, same};
 use crate::partition_leader::{epochs_value, flag, string};
 use crate::runner::{Outcome, Subject};
 use kafka_coordination::LeaderEpochs;
@@ -24,7 +24,7 @@ fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
 
 fn cache(scenario: &Fields<'_>) -> Result<(), String> {
     let mut epochs = LeaderEpochs::new();
-    each_step_with_result(scenario, |op, step, _| {
+    each_step_with_optional_expect(scenario, |op, step, _| {
         let before = epochs_value(&epochs);
         let mut has_changed = None;
         match op {

@@ -93,7 +93,7 @@ impl Replay<'_> {
             if let Some(update) = update {
                 self.manager.log_updated(update).map_err(string)?;
             }
-            self.take_effects(None)?;
+            self.execute_effects(None)?;
             let Some(request) = self.in_flight.list_offsets.take() else { return Ok(requested) };
             let (name, value) = match request.target() {
                 ListOffsetsTarget::Latest => ("latest", latest),

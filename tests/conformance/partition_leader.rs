@@ -1,6 +1,6 @@
 //! The leader of a partition. The same code replays the follower's vectors.
 
-use crate::fields::{Fields, each_step_with_result, integer, same};
+use crate::fields::{Fields, each_step_with_optional_expect, integer, same};
 use crate::partition_follower::InFlight;
 use crate::pins;
 use crate::runner::{Outcome, Subject};
@@ -44,7 +44,7 @@ pub(crate) fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
     let repairs = optional_list(scenario, "repairs")?;
     repairs.iter().filter_map(Value::as_str).for_each(pins::deviate);
     let mut outcome = Outcome::AsKafka;
-    each_step_with_result(scenario, |op, step, expect| {
+    each_step_with_optional_expect(scenario, |op, step, expect| {
         let kafka = expect.entries().map(|(key, value)| (key.to_owned(), value.clone()));
         let mut expected = Value::Object(kafka.collect());
         if let Some(fixed) = step.find("expect_fixed") {
@@ -98,7 +98,7 @@ impl<'a> Replay<'a> {
             "append" | "duplicate" => self.write(op, step).map(|()| None)?,
             _ => self.event(op, step).map(|()| None)?,
         };
-        self.take_effects(None)?;
+        self.execute_effects(None)?;
         self.responses.sort_by_key(|response| response["request"].as_u64());
         let responses = std::mem::take(&mut self.responses);
         let patch = self.state_patch()?;
@@ -119,7 +119,7 @@ impl<'a> Replay<'a> {
                 let until = Monotonic::from_millis(step.integer("now_ms")?);
                 while let Some(deadline) = self.manager.next_deadline().filter(|it| *it <= until) {
                     self.manager.handle_timeout(deadline);
-                    self.take_effects(Some(deadline))?;
+                    self.execute_effects(Some(deadline))?;
                 }
                 self.now = until;
             }
@@ -315,7 +315,7 @@ impl<'a> Replay<'a> {
     }
 
     /// Executes all effects. `at` is the deadline that caused them, if any.
-    pub(crate) fn take_effects(&mut self, at: Option<Monotonic>) -> Result<(), String> {
+    pub(crate) fn execute_effects(&mut self, at: Option<Monotonic>) -> Result<(), String> {
         while let Some(effect) = self.manager.poll_effect() {
             match effect {
                 Effect::Changed { key, changes } => {
@@ -344,7 +344,7 @@ impl<'a> Replay<'a> {
                         })
                     });
                     self.alter =
-                        Some(timed(json!({"partitions": partitions.collect::<Value>()}), at));
+                        Some(with_deadline(json!({"partitions": partitions.collect::<Value>()}), at));
                 }
                 Effect::UpdateLog(update) => self.manager.log_updated(update).map_err(string)?,
                 Effect::ListOffsets(request) => self.in_flight.list_offsets = Some(request),
@@ -366,7 +366,7 @@ impl<'a> Replay<'a> {
         if let Some((name, offset)) = offset {
             response[name] = offset.into();
         }
-        self.responses.push(timed(response, at));
+        self.responses.push(with_deadline(response, at));
     }
 
     /// Returns the fields that this step has changed. Fails if a change was not reported by an
@@ -450,7 +450,7 @@ fn stored_log(value: &Value) -> Result<LogState, String> {
     LogState::recovered(start, end, epochs, optional(&log, "checkpoint")?).map_err(string)
 }
 
-fn timed(mut value: Value, at: Option<Monotonic>) -> Value {
+fn with_deadline(mut value: Value, at: Option<Monotonic>) -> Value {
     if let Some(at) = at {
         value["at_ms"] = at.as_millis().into();
     }

@@ -224,7 +224,7 @@ fn write(path: &Path, lines: impl Iterator<Item = String>) {
 }
 
 #[test]
-fn a_pin_detects_a_lost_repair_and_a_changed_output_in_its_own_file_only() {
+fn a_pin_detects_a_lost_fix_or_a_changed_output_only_for_the_pinned_vector_file() {
     let replay = |contents: &str, last_output: Option<i32>| {
         let mut file = FilePin::new(Path::new("cases.jsonl"), contents);
         if let Some(last_output) = last_output {

@@ -1,6 +1,6 @@
 //! The producer state of a partition log: Kafka's `ProducerStateManager`.
 
-use crate::fields::{Fields, each_step_with_result, integer, same};
+use crate::fields::{Fields, each_step_with_optional_expect, integer, same};
 use crate::producer_batches::{Batches, completed};
 use crate::runner::{Outcome, Subject};
 use crate::snapshot_file;
@@ -26,7 +26,7 @@ fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
         }
         "scenario" => {
             let mut replay = Replay::new(scenario)?;
-            each_step_with_result(scenario, |op, step, expect| replay.step(op, step, expect))?;
+            each_step_with_optional_expect(scenario, |op, step, expect| replay.step(op, step, expect))?;
             return Ok(replay.outcome);
         }
         "increment" => {

@@ -9,12 +9,12 @@ use kafka_coordination::kraft::voters::{
 use serde_json::{Value, json};
 
 /// The outcome of a step: a result, or the name of an error.
-pub(crate) type Answer = Result<Value, &'static str>;
+pub(crate) type StepResult = Result<Value, &'static str>;
 
 /// Runs `replay` on each operation of a scenario and compares the result with the expected one.
 pub(crate) fn each_operation(
     scenario: &Fields<'_>,
-    mut replay: impl FnMut(&str, &Fields<'_>) -> Result<Answer, String>,
+    mut replay: impl FnMut(&str, &Fields<'_>) -> Result<StepResult, String>,
 ) -> Result<(), String> {
     for (number, step) in scenario.list("ops")?.iter().enumerate() {
         let mut run = || {
@@ -29,7 +29,7 @@ pub(crate) fn each_operation(
 }
 
 /// Compares a step's result with the expected one, corrected where Kafka has a defect.
-fn compare(step: &Fields<'_>, response: &Answer) -> Result<(), String> {
+fn compare(step: &Fields<'_>, response: &StepResult) -> Result<(), String> {
     let (mut result, mut error) = (step.value("result")?, step.value("error")?);
     if pins::deviate_as_labelled(step) {
         let Some(fixed) = step.find("expect_fixed") else {
@@ -48,7 +48,7 @@ fn expected(result: &Value, error: &Value) -> String {
     error.as_str().map_or_else(|| result.to_string(), str::to_owned)
 }
 
-fn as_string(response: &Answer) -> String {
+fn as_string(response: &StepResult) -> String {
     response.as_ref().map_or_else(|error| (*error).to_owned(), Value::to_string)
 }
 
@@ -120,13 +120,13 @@ pub(crate) fn node(value: &Value) -> Result<Option<VoterNode>, String> {
 }
 
 /// A voter set, or `None` if a version range is invalid.
-pub(crate) fn some_voters(list: &[Value]) -> Result<Option<VoterSet>, String> {
+pub(crate) fn optional_voters(list: &[Value]) -> Result<Option<VoterSet>, String> {
     let voters: Option<Vec<_>> = list.iter().map(node).collect::<Result<_, _>>()?;
     Ok(voters.map(VoterSet::new))
 }
 
 pub(crate) fn voters(list: &[Value]) -> Result<VoterSet, String> {
-    some_voters(list)?.ok_or_else(|| String::from("no range of versions"))
+    optional_voters(list)?.ok_or_else(|| String::from("no range of versions"))
 }
 
 pub(crate) fn voters_value(voters: &VoterSet) -> Value {

@@ -24,9 +24,9 @@
 use crate::fields::{Fields, each_step, same};
 use crate::pins;
 use crate::runner::{Outcome, Subject};
-use crate::streams_broker::{Behaviour, Broker, CallNumber, Event, Gate, Group, Response};
+use crate::streams_broker::{Behaviour, Broker, CallId, Event, Gate, Group, Response};
 use crate::topology_backoff::{window, without_jitter};
-use crate::topology_epoch::{belief, current, error};
+use crate::topology_epoch::{description_epochs, optional_topology_epoch, error};
 use crate::value::optional_string;
 use kafka_coordination::topology::{
     BackoffWindow, Fencing, Life, Plugin, StoredEpoch, TopologyConfig, TopologyEpoch,
@@ -48,11 +48,11 @@ struct Replay {
     /// The groups whose backoff window differs from Kafka's on purpose.
     differing: BTreeSet<String>,
     /// The crate's plugin call id for each of Kafka's.
-    calls: BTreeMap<CallNumber, CallNumber>,
+    calls: BTreeMap<CallId, CallId>,
     /// Kafka's outstanding plugin calls, each with its group.
-    open: BTreeMap<CallNumber, String>,
+    open: BTreeMap<CallId, String>,
     /// The outstanding calls that were made before the shard was unloaded.
-    outlived: BTreeSet<CallNumber>,
+    outlived: BTreeSet<CallId>,
     /// The group whose plugin call the current step completes.
     completed_group: Option<String>,
     /// Whether the vectors currently omit streams groups. They do so after a load of uncommitted
@@ -95,7 +95,7 @@ fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
     each_step(scenario, |op, step, expect| {
         step.integer::<i64>("now_ms")?;
         let before = replay.states();
-        replay.act(op, step)?;
+        replay.operate(op, step)?;
         let broker = &replay.broker;
         let events = format!("{:?} {:?}", broker.events, broker.responses);
         let compared = replay.compare(&before, expect);
@@ -132,7 +132,7 @@ fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
 }
 
 impl Replay {
-    fn act(&mut self, op: &str, step: &Fields<'_>) -> Result<(), String> {
+    fn operate(&mut self, op: &str, step: &Fields<'_>) -> Result<(), String> {
         let broker = &mut self.broker;
         let request = || step.integer("request");
         self.completed_group = None;
@@ -151,7 +151,7 @@ impl Replay {
                 step.string("member_id")?,
                 step.integer("member_epoch")?,
                 step.integer("api_version")?,
-                current(step.value("topology_epoch")?)?,
+                optional_topology_epoch(step.value("topology_epoch")?)?,
             ),
             "classic_join" => {
                 broker.classic_join(
@@ -166,14 +166,14 @@ impl Replay {
                 broker.delete_groups(request()?, ids.collect());
             }
             "cleanup_cycle" => broker.cleanup(request()?),
-            "expiration_sweep" => broker.sweep(request()?),
+            "expiration_sweep" => broker.expire_groups(request()?),
             "complete_plugin_call" => {
                 let call = step.integer("call")?;
                 let ending = behaviour(step.string("outcome")?)?;
                 self.completed_group = self.open.remove(&call);
                 // After the flows have diverged, the crate may have no such call.
                 if let Some(&call) = self.calls.get(&call) {
-                    broker.end_call(call, ending);
+                    broker.complete_call(call, ending);
                 }
             }
             "fail_appends" => {
@@ -237,7 +237,7 @@ impl Replay {
         let mut responses = std::mem::take(&mut self.broker.responses);
         let (expected, mut expected_responses) = trace(expect.list("trace")?)?;
         self.pair_calls(&expected, &actual);
-        same("log and plugin", &without_numbers(&expected), &without_numbers(&actual))?;
+        same("log and plugin", &normalised_events(&expected), &normalised_events(&actual))?;
         let differed = !self.differing.is_empty();
         self.track_backoff_windows(expect)?;
         let differs = differed || !self.differing.is_empty();
@@ -308,9 +308,9 @@ impl Replay {
             {
                 self.open.insert(*call, group_id.clone());
             }
-            let pair = actual.iter().find(|it| without_number(it) == without_number(expected));
-            if let (Some(kafkas), Some(ours)) = (number(expected), pair.and_then(number)) {
-                self.calls.insert(kafkas, ours);
+            let pair = actual.iter().find(|it| without_call_id(it) == without_call_id(expected));
+            if let (Some(kafka_id), Some(crate_id)) = (call_id(expected), pair.and_then(call_id)) {
+                self.calls.insert(kafka_id, crate_id);
             }
         }
     }
@@ -326,12 +326,12 @@ impl Replay {
         loop {
             broker.commit();
             let Some(&call) = broker.plugin.pending().first() else { break };
-            broker.end_call(call, Behaviour::Success);
+            broker.complete_call(call, Behaviour::Success);
         }
         same("operations under way", &0, &broker.manager.operation_count())?;
         for (group_id, group) in &broker.log.latest.0 {
             if let StoredEpoch::Held(epoch) = group.belief.stored {
-                let held = broker.plugin.held(group_id);
+                let held = broker.plugin.description_epoch(group_id);
                 same(&format!("lost: {group_id}"), &Some(epoch.get()), &held)?;
             }
         }
@@ -412,8 +412,8 @@ fn response(event: &Fields<'_>) -> Result<Response, String> {
     }
     if event.find("topology_description_required").is_some() {
         let gate = Gate {
-            current: current(event.value("current_topology_epoch")?)?,
-            belief: belief(event)?,
+            current: optional_topology_epoch(event.value("current_topology_epoch")?)?,
+            belief: description_epochs(event)?,
         };
         let is_requested = event.boolean("topology_description_required")?;
         let gate = code.is_none().then_some(gate);
@@ -422,14 +422,14 @@ fn response(event: &Fields<'_>) -> Result<Response, String> {
     Ok(Response::Other { error: code })
 }
 
-fn number(event: &Event) -> Option<CallNumber> {
+fn call_id(event: &Event) -> Option<CallId> {
     match event {
         Event::Append { .. } => None,
         Event::Set { call, .. } | Event::Delete { call, .. } => Some(*call),
     }
 }
 
-fn without_number(event: &Event) -> Event {
+fn without_call_id(event: &Event) -> Event {
     let mut event = event.clone();
     if let Event::Set { call, .. } | Event::Delete { call, .. } = &mut event {
         *call = 0;
@@ -438,8 +438,8 @@ fn without_number(event: &Event) -> Event {
 }
 
 /// Clears the call ids, and sorts the deletes of one batch by group id.
-fn without_numbers(events: &[Event]) -> Vec<Event> {
-    let mut events: Vec<_> = events.iter().map(without_number).collect();
+fn normalised_events(events: &[Event]) -> Vec<Event> {
+    let mut events: Vec<_> = events.iter().map(without_call_id).collect();
     let is_delete = |event: &Event| matches!(event, Event::Delete { .. });
     for batch in events.chunk_by_mut(|one, other| is_delete(one) && is_delete(other)) {
         batch.sort_by_key(|event| match event {
@@ -471,9 +471,9 @@ fn initial_group(group: &Value) -> Result<Group, String> {
     let members = fields.list("members")?.iter().filter_map(Value::as_str);
     given.members = members.map(str::to_owned).collect();
     given.epoch = fields.integer("group_epoch")?;
-    given.current = current(fields.value("topology_epoch")?)?;
+    given.current = optional_topology_epoch(fields.value("topology_epoch")?)?;
     if given.is_streams() {
-        given.belief = belief(&fields)?;
+        given.belief = description_epochs(&fields)?;
     }
     given.has_offsets = fields.integer::<u32>("committed_offsets")?
         + fields.integer::<u32>("pending_transactional_offsets")?

@@ -167,7 +167,7 @@ fn updates_of_an_unreachable_voter_do_not_starve_an_addition() {
                     host.respond(correlation, supports);
                 }
             }
-            host.after(STEP_MS);
+            host.advance(STEP_MS);
             catch_up_all(&mut host);
         }
         assert!((1..=2).contains(&tries), "{tries} tries, the first one after {first_try} ms");
@@ -231,7 +231,7 @@ fn a_late_probe_response_is_not_applied_to_the_next_voter() {
     let mut host = Host::single_voter_leader();
     add(&mut host, 4);
     let (first, _) = probe_sent(&host).expect("it is probed");
-    host.after(2_000);
+    host.advance(2_000);
     assert!(matches!(&host.replies()[..], [Reply::VoterChange { result: Err(_), .. }]));
     add(&mut host, 5);
     let (second, _) = probe_sent(&host).expect("it is probed");

@@ -48,20 +48,20 @@ fn prepare(host: &mut Host, count: usize) -> Result<i64, ReplicaAppendError> {
 fn the_linger_time_starts_with_the_first_record() {
     let mut host = lingering();
     assert_eq!(host.replica.next_deadline(), None, "there is nothing to write");
-    host.after(1_000);
+    host.advance(1_000);
     prepare(&mut host, 1).expect("it leads");
     host.replica.schedule_append(host.now).expect("it leads");
     assert_eq!(host.replica.next_deadline(), Some(host.now), "the host is woken");
     host.tick();
     assert_eq!(host.replica.next_deadline(), Some(host.now.saturating_add(50)));
-    host.after(20);
+    host.advance(20);
     prepare(&mut host, 1).expect("it leads");
     host.replica.schedule_append(host.now).expect("it leads");
     host.tick();
     assert_eq!(host.replica.next_deadline(), Some(host.now.saturating_add(30)));
-    host.after(29);
+    host.advance(29);
     assert_eq!(written(&mut host), []);
-    host.after(1);
+    host.advance(1);
     assert_eq!(written(&mut host), [(13, 14, false)]);
     assert_eq!(host.replica.next_deadline(), None);
 }
@@ -101,7 +101,7 @@ fn a_batch_is_written_once_it_is_scheduled_and_is_full_or_has_lingered() {
             match step {
                 Prepare => _ = prepare(&mut host, 1).expect("there is room"),
                 Schedule => host.replica.schedule_append(host.now).expect("it leads"),
-                Wait(ms) => host.after(ms),
+                Wait(ms) => host.advance(ms),
             }
         }
         assert_eq!(written(&mut host), expected);
@@ -186,7 +186,7 @@ fn control_records_wait_for_earlier_prepared_records() {
     let upgraded =
         host.replica.upgrade_kraft_version(6, KRaftVersion::V1, UpgradeMode::Apply, host.now);
     assert_eq!(upgraded, Ok(true));
-    host.after(1_000);
+    host.advance(1_000);
     assert_eq!(written(&mut host), []);
     host.replica.schedule_append(host.now).expect("it leads");
     host.tick();

@@ -20,7 +20,7 @@ use kafka_coordination::{ErrorCode, Monotonic};
 /// A voter of three that has sent pre-vote requests to 2 and 3 in epoch 5.
 fn prospective() -> (Host, [Correlation; 2]) {
     let mut host = Host::unattached();
-    host.after(1_000);
+    host.advance(1_000);
     assert_eq!(host.role_and_epoch(), (Prospective, 5));
     let requested = vote_requests(&mut host, true);
     (host, requested)
@@ -135,7 +135,7 @@ fn a_change_of_voters_that_is_not_committed_counts_in_an_election() {
     disk.control.on_control_batch(10, &[four]).expect("it is the next one");
     disk.log.append(10, 4);
     let mut host = Host::start(config(), disk);
-    host.after(1_000);
+    host.advance(1_000);
     host.tick();
     let requested: Vec<_> = host.sent().into_iter().map(|(it, to, _)| (it, to.id)).collect();
     assert_eq!(requested.iter().map(|(_, id)| *id).collect::<Vec<_>>(), [2, 3, 4]);
@@ -183,9 +183,9 @@ fn a_vote_request_with_an_invalid_voter_key_is_retried_after_a_backoff() {
     let (mut host, [two, _]) = candidate();
     host.respond(two, Response::Vote(peer_response(ErrorCode::InvalidVoterKey, None, 6, false)));
     host.tick();
-    host.after(19);
+    host.advance(19);
     assert_eq!((host.sent(), host.role_and_epoch()), (Vec::new(), (Candidate, 6)));
-    host.after(1);
+    host.advance(1);
     let (_, to, request) = host.only_sent();
     assert!(to.id == 2 && matches!(request, Request::Vote(_)), "{request:?}");
 }
@@ -274,10 +274,10 @@ fn an_early_or_repeated_handle_timeout_is_harmless() {
 #[test]
 fn a_candidate_that_shuts_down_continues_and_does_not_spin() {
     let mut host = Host::unattached();
-    host.after(1_000);
+    host.advance(1_000);
     assert_eq!(host.role_and_epoch(), (Prospective, 5));
     host.replica.shut_down(60_000, host.now);
-    host.after(1_000);
+    host.advance(1_000);
     host.effects.clear();
     let mut wakes = 0;
     while host.now < Monotonic::from_millis(63_000) {

@@ -135,7 +135,7 @@ fn a_leader_moves_past_the_later_epoch_of_a_fetcher() {
     for (log_end, expected) in [((13, 6), 10), ((4, 4), 10), ((14, 6), 6), ((9, 7), 6)] {
         let mut host = Host::single_voter_leader();
         for ms in [0, 1_000, 999] {
-            host.after(ms);
+            host.advance(ms);
             let replies = fetch(&mut host, log_end, 9, 500, Unsupported);
             assert_eq!(reported(&replies), (ErrorCode::UnknownLeaderEpoch, false, None, None));
             assert_eq!(
@@ -144,7 +144,7 @@ fn a_leader_moves_past_the_later_epoch_of_a_fetcher() {
                 "an election may be under way"
             );
         }
-        host.after(1);
+        host.advance(1);
         fetch(&mut host, log_end, 9, 500, Unsupported);
         assert_eq!(host.role_and_epoch(), (ReplicaRole::Leader, expected), "{log_end:?}");
     }
@@ -159,9 +159,9 @@ fn a_fetch_is_still_delayed_after_10_000_fetches_with_the_maximum_wait() {
     // The limit of delayed fetches is reached, so an earlier fetch completes instead.
     let answered = fetch(&mut host, (13, 6), 6, 500, Unsupported);
     assert_eq!(reported(&answered), (ErrorCode::None, false, None, Some(13)));
-    host.after(499);
+    host.advance(499);
     assert_eq!(host.replies(), []);
-    host.after(1);
+    host.advance(1);
     assert_eq!(host.replies().len(), 1);
 }
 
@@ -349,7 +349,7 @@ fn delayed_fetches_complete_in_order_of_arrival() {
     assert_eq!((read.from, read.max_bytes), (13, 1_000));
     assert!(records.iter().all(|it| *it == Some(read)));
     host.effects.clear();
-    host.after(500);
+    host.advance(500);
     assert_eq!(host.replies(), [], "none gets a second response");
 }
 

@@ -204,7 +204,7 @@ fn voters_in_records_that_replace_truncated_ones_count() {
 #[test]
 fn records_from_a_former_leader_are_ignored() {
     let leave: [Transition; 3] = [
-        |host| host.after(2_000),
+        |host| host.advance(2_000),
         |host| _ = host.begin_quorum_epoch(3, 6),
         |host| assert!(host.grants(3, 6, (10, 4), false)),
     ];
@@ -385,7 +385,7 @@ fn a_leader_that_would_truncate_committed_records_stops_the_replica() {
     assert_eq!(host.replica.fatal(), Some(&expected));
     // After the fatal error the replica emits no more effects.
     host.effects.clear();
-    host.after(100_000);
+    host.advance(100_000);
     assert_eq!(host.effects, []);
     host.replica.shut_down(1_000, host.now);
     assert_eq!(host.replica.next_deadline(), None, "nothing is ever due");
@@ -413,7 +413,7 @@ fn no_election_starts_during_a_truncation() {
     );
     host.effects.clear();
 
-    host.after(2_000);
+    host.advance(2_000);
     assert_eq!(host.sent(), []);
     assert_eq!(host.replica.role(), Follower);
     host.replica.truncated(7, &mut ZeroRandom, host.now);
@@ -456,9 +456,9 @@ fn an_observer_that_is_a_voter_after_a_truncation_starts_an_election() {
     host.replica.truncated(10, &mut ZeroRandom, host.now);
     host.tick();
     assert!(!host.replica.is_observer());
-    host.after(999);
+    host.advance(999);
     assert_eq!(host.replica.role(), Unattached);
-    host.after(1);
+    host.advance(1);
     assert_eq!(host.replica.role(), Prospective);
 }
 
@@ -468,7 +468,7 @@ fn the_high_watermark_does_not_fall_with_a_new_leader() {
     host.fetch(2, empty_fetch_response(Some(9)));
     assert!(host.effects.contains(&ReplicaEffect::HighWatermark(9)));
     // It leads, resigns, and follows another leader, which knows a lower high watermark.
-    host.after(2_000);
+    host.advance(2_000);
     host.tick();
     let (correlation, ..) = host.sent().pop().expect("it asks for votes");
     host.respond(correlation, voted(true, 5));

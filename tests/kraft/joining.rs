@@ -38,7 +38,7 @@ pub(crate) fn requests_within(
     const STEP_MS: i64 = 500;
     let mut requested = Vec::new();
     for step in 1..=ms / STEP_MS {
-        host.after(STEP_MS);
+        host.advance(STEP_MS);
         for _ in 0..2 {
             let (leader_id, epoch) =
                 (host.leader_id().expect("it is known"), host.role_and_epoch().1);
@@ -210,13 +210,13 @@ fn an_update_waits_for_the_in_flight_fetch_and_resets_the_fetch_timeout() {
     for ms in [1_500, 1_500] {
         host.tick();
         let (fetch, ..) = host.only_sent();
-        host.after(ms);
+        host.advance(ms);
         host.respond(fetch, fetched(2, 5, empty_fetch_response(None)));
     }
     host.tick();
     let (fetch, ..) = host.only_sent();
-    host.after(1_000);
-    host.after(200);
+    host.advance(1_000);
+    host.advance(200);
     assert_eq!(host.sent(), [], "the period is over, and a fetch is on its way");
     host.respond(fetch, fetched(2, 5, empty_fetch_response(None)));
     host.tick();
@@ -224,7 +224,7 @@ fn an_update_waits_for_the_in_flight_fetch_and_resets_the_fetch_timeout() {
     let Request::UpdateVoter(requested) = request else { panic!("{request:?}") };
     assert_eq!((to.id, requested.leader_epoch, requested.voter), (2, 5, key(1)));
     assert_eq!(requested.endpoints, config.quorum.local_endpoints);
-    host.after(700);
+    host.advance(700);
     assert_eq!(host.sent(), []);
     host.respond(update, updated(ErrorCode::None, 2, 5));
     let EpochState::Follower(follower) = host.replica.inspect().state() else { panic!() };

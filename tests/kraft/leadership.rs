@@ -39,16 +39,16 @@ fn acknowledge(host: &mut Host) -> Vec<i32> {
 fn a_voter_that_does_not_fetch_gets_begin_quorum_epoch_every_half_fetch_timeout() {
     let mut host = acknowledged_leader();
     assert_eq!(host.replica.next_deadline(), Some(host.now.saturating_add(1_000)));
-    host.after(500);
+    host.advance(500);
     assert!(acknowledge(&mut host).is_empty());
-    host.after(500);
+    host.advance(500);
     assert_eq!(acknowledge(&mut host), [2, 3]);
-    host.after(500);
+    host.advance(500);
     host.serve(&fetch_request(2, (13, 6), 6));
     host.effects.clear();
-    host.after(500);
+    host.advance(500);
     assert_eq!(acknowledge(&mut host), [3]);
-    host.after(1_000);
+    host.advance(1_000);
     assert_eq!(acknowledge(&mut host), [2, 3]);
 }
 
@@ -70,10 +70,10 @@ fn an_expiring_delayed_fetch_does_not_count_for_check_quorum() {
     let mut waiting = fetch_request(2, (13, 6), 6);
     waiting.high_watermark = KnownHighWatermark::At(13);
     assert_eq!(host.serve(&waiting), []);
-    host.after(500);
+    host.advance(500);
     assert!(matches!(host.reply(), Reply::Fetch(_)));
     host.effects.clear();
-    host.after(500);
+    host.advance(500);
     assert_eq!(acknowledge(&mut host), [2, 3]);
 }
 
@@ -83,14 +83,14 @@ fn a_leader_that_no_majority_fetches_from_resigns() {
     let fetches = |by: &[i32]| {
         let mut host = acknowledged_leader();
         for _ in 0..5 {
-            host.after(500);
+            host.advance(500);
             for id in by {
                 host.serve(&fetch_request(*id, (13, 6), 6));
             }
         }
-        host.after(499);
+        host.advance(499);
         assert_eq!(host.role_and_epoch(), (Leader, 6));
-        host.after(1);
+        host.advance(1);
         host.role_and_epoch().0
     };
     assert_eq!(fetches(&[]), Resigned);
@@ -98,11 +98,11 @@ fn a_leader_that_no_majority_fetches_from_resigns() {
     assert_eq!(fetches(&[3]), Leader);
 
     let mut host = acknowledged_leader();
-    host.after(2_999);
+    host.advance(2_999);
     host.serve(&fetch_request(2, (13, 6), 6));
-    host.after(2_999);
+    host.advance(2_999);
     assert_eq!(host.role_and_epoch(), (Leader, 6));
-    host.after(1);
+    host.advance(1);
     assert_eq!(host.role_and_epoch(), (Resigned, 6));
 }
 
@@ -111,7 +111,7 @@ fn a_leader_that_no_majority_fetches_from_resigns() {
 fn a_diverging_fetch_does_not_count_for_check_quorum() {
     let mut host = acknowledged_leader();
     for _ in 0..6 {
-        host.after(500);
+        host.advance(500);
         let replies = host.serve(&fetch_request(2, (99, 6), 6));
         let [Reply::Fetch(response)] = &replies[..] else { panic!("{replies:?}") };
         let diverging = response.partition.as_ref().and_then(|it| it.body.diverging);
@@ -132,7 +132,7 @@ fn a_snapshot_fetch_counts_for_check_quorum() {
         let snapshot = OffsetAndEpoch::new(13, 6);
         assert!(host.replica.snapshot_made(snapshot));
         for _ in 0..6 {
-            host.after(500);
+            host.advance(500);
             let Some(id) = by else { continue };
             let request = FetchSnapshotRequest {
                 replica: key(id),

@@ -30,7 +30,7 @@ fn an_election_and_a_resignation_are_logged_and_counted() {
     assert_eq!((stats.elections, stats.leader_changes, stats.truncations), (1, 1, 0));
 
     // No majority fetches within the check-quorum timeout.
-    assert_eq!(info_events(|| host.after(3_000)), ["leader resigned epoch=6"]);
+    assert_eq!(info_events(|| host.advance(3_000)), ["leader resigned epoch=6"]);
     let stats = host.replica.stats();
     assert_eq!((stats.observers, stats.delayed_fetches, stats.leader_changes), (0, 0, 1));
 }

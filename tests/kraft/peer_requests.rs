@@ -57,7 +57,7 @@ fn bootstrap_servers_are_tried_in_turn_each_after_its_backoff() {
     host.respond(first, broken());
     let (second, to) = only_request(&mut host);
     assert_eq!(to, -3);
-    host.after(99);
+    host.advance(99);
     host.respond(second, broken());
     assert_idle_for(&mut host, 1);
     host.now = host.now.saturating_add(1);
@@ -152,7 +152,7 @@ fn an_observer_alternates_between_its_leader_and_a_bootstrap_server() {
         let (correlation, to, _) = host.only_sent();
         requested.push(to.id);
         correlations.push(correlation);
-        host.after(499);
+        host.advance(499);
         assert_eq!(host.sent(), [], "one is on its way");
         host.now = host.now.saturating_add(1);
     }
@@ -168,14 +168,14 @@ fn an_observer_that_finds_its_leader_again_fetches_from_it_regardless_of_its_tim
     let mut host = start_with(led_by(2), &[2, 3]);
     let (correlation, ..) = next_fetch(&mut host);
     host.respond(correlation, Response::Failed(ErrorCode::BrokerNotAvailable));
-    host.after(10_000);
+    host.advance(10_000);
     let (correlation, to, _) = host.only_sent();
     assert_eq!(to, node(2), "its connection has rested");
     host.respond(correlation, Response::Failed(ErrorCode::BrokerNotAvailable));
     let (correlation, to, ..) = next_fetch(&mut host);
     assert_eq!(to.id, -2);
     host.respond(correlation, not_leader(Some(2), 5));
-    host.after(20);
+    host.advance(20);
     assert_eq!(host.only_sent().1, node(2));
 }
 
@@ -245,7 +245,7 @@ fn a_replica_that_cannot_reach_its_leader_keeps_fetching_from_others() {
             let (correlation, to, request) = host.only_sent();
             assert!(to.id < 0 && matches!(request, Request::Fetch(_)), "{to:?}: {request:?}");
             host.respond(correlation, fetched(2, 6, empty_fetch_response(None)));
-            host.after(500);
+            host.advance(500);
         }
     }
 }

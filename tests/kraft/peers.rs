@@ -219,7 +219,7 @@ impl Host {
 
     /// Wins an election with the votes of `voters`, and writes the start of its epoch.
     pub(crate) fn elect(&mut self, voters: &[i32]) {
-        self.after(1_000);
+        self.advance(1_000);
         for role in [ReplicaRole::Prospective, ReplicaRole::Candidate] {
             assert_eq!(self.role_and_epoch().0, role);
             self.tick();

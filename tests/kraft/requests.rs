@@ -99,9 +99,9 @@ fn a_request_is_about_the_metadata_partition() {
 #[test]
 fn begin_quorum_epoch_does_not_reset_the_fetch_timeout() {
     let mut host = Host::follower();
-    host.after(1_999);
+    host.advance(1_999);
     host.begin_quorum_epoch(2, 5);
-    host.after(1);
+    host.advance(1);
     assert_eq!(host.role_and_epoch(), (Prospective, 5));
 }
 
@@ -152,7 +152,7 @@ fn a_replica_without_id_follows_leaders_like_others() {
     });
     assert_eq!((host.role_and_epoch(), host.leader_id()), ((Follower, 6), Some(2)));
     assert_eq!(host.end_quorum_epoch(2, 6, &[3, 4]).error, ErrorCode::None);
-    host.after(10_000);
+    host.advance(10_000);
     assert_eq!((host.role_and_epoch(), host.replica.fatal()), ((Follower, 6), None));
 }
 
@@ -321,7 +321,7 @@ fn a_response_that_names_another_leader_of_the_same_epoch_is_ignored() {
         let (correlation, to, _) = host.only_sent();
         assert!(to.id < 0, "{to:?}");
         host.respond(correlation, Response::Failed(ErrorCode::BrokerNotAvailable));
-        host.after(20);
+        host.advance(20);
         let (_, to, _) = host.only_sent();
         assert_eq!(to, node(2));
     }

@@ -80,13 +80,13 @@ fn end_quorum_epoch_is_sent_to_every_voter_until_it_responds() {
     let acknowledgement =
         || Response::EndQuorumEpoch(peer_response(ErrorCode::None, Some(1), 6, ()));
     host.respond(reported[0].0, acknowledgement());
-    host.after(299);
+    host.advance(299);
     assert_eq!(host.sent(), []);
-    host.after(1);
+    host.advance(1);
     let (again, to, _) = host.only_sent();
     assert_eq!(to.id, 3);
     host.respond(again, acknowledgement());
-    host.after(300);
+    host.advance(300);
     assert_eq!(host.sent(), []);
 }
 
@@ -135,10 +135,10 @@ fn a_leader_that_shuts_down_waits_for_a_new_leader() {
     assert_eq!(completed(&host), Some(true));
 
     let mut host = leaving();
-    host.after(4_999);
+    host.advance(4_999);
     // It stays in its epoch, and sends `EndQuorumEpoch`.
     assert_eq!((host.role_and_epoch(), completed(&host)), ((Resigned, 6), None));
-    host.after(1);
+    host.advance(1);
     assert_eq!(completed(&host), Some(false));
 }
 
@@ -167,16 +167,16 @@ fn a_voter_without_a_leader_shuts_down_on_finding_one_or_on_timeout() {
                 _ => Host::unattached(),
             };
             if state == Prospective {
-                host.after(1_000);
+                host.advance(1_000);
             }
             host.replica.shut_down(5_000, host.now);
             host.effects.clear();
-            host.after(4_999);
+            host.advance(4_999);
             assert_eq!((host.role_and_epoch(), completed(&host)), ((state, 5), None));
             host
         };
         let mut host = leaving();
-        host.after(1);
+        host.advance(1);
         assert_eq!(completed(&host), Some(false));
         assert_eq!(host.replica.next_deadline(), None);
 
@@ -209,10 +209,10 @@ fn a_removed_leader_resigns_and_becomes_an_observer() {
     host.effects.clear();
     host.tick();
     assert_eq!(sent_end_quorum_epochs(&host), [(2, vec![2, 3]), (3, vec![2, 3])]);
-    host.after(1_000);
+    host.advance(1_000);
     for _ in 0..5 {
         assert_eq!(host.role_and_epoch(), (Unattached, 7));
-        host.after(1_000);
+        host.advance(1_000);
     }
 }
 

@@ -233,7 +233,7 @@ fn a_chunk_is_requested_again_if_the_leader_does_not_know_the_epoch_yet() {
 #[test]
 fn a_chunk_that_arrives_after_the_fetch_timeout_is_ignored() {
     let (mut host, correlation) = downloading();
-    host.after(2_000);
+    host.advance(2_000);
     assert_eq!(host.role_and_epoch(), (Prospective, 5));
     host.effects.clear();
     host.respond(correlation, chunk_response(ErrorCode::None, Some(2), 5, SNAPSHOT));
@@ -331,7 +331,7 @@ fn chunks_that_were_not_requested_are_ignored() {
         assert_eq!(host.effects, []);
         assert_eq!(host.replica.fatal(), None);
         // The chunk is requested again after the backoff.
-        host.after(20);
+        host.advance(20);
         let (_, to, request) = host.only_sent();
         assert_eq!(to, node(2));
         let Request::FetchSnapshot(fetch) = request else { panic!("{request:?}") };
@@ -358,7 +358,7 @@ fn a_snapshot_that_is_not_ahead_of_the_log_is_not_loaded() {
         };
         host.respond(correlation, fetched(2, 5, body));
         assert_eq!(host.effects, []);
-        host.after(20);
+        host.advance(20);
         let (_, _, request) = host.only_sent();
         assert!(matches!(request, Request::Fetch(_)), "{request:?}");
     }
@@ -403,7 +403,7 @@ fn a_snapshot_that_the_log_has_overtaken_is_dropped() {
     host.respond(correlation, fetched(2, 5, body));
     assert!(host.effects.contains(&ReplicaEffect::DropSnapshot), "{:?}", host.effects);
     host.effects.clear();
-    host.after(20);
+    host.advance(20);
     let (_, _, request) = host.only_sent();
     assert!(matches!(request, Request::Fetch(fetch) if fetch.log_end.offset == 51));
 }

@@ -53,13 +53,13 @@ fn a_leader_that_restarts_ends_its_epoch_and_starts_an_election() {
         );
     }
 
-    host.after(1_000);
+    host.advance(1_000);
     assert_eq!(host.role_and_epoch(), (Unattached, 6));
     assert_eq!(host.replica.next_deadline(), Some(host.now), "it has waited already");
     host.tick();
     assert_eq!(host.role_and_epoch(), (Prospective, 6));
     // No peer responds: the replica stays in its epoch, and waits again.
-    host.after(1_000);
+    host.advance(1_000);
     assert_eq!((host.role_and_epoch(), host.leader_id()), ((Unattached, 6), None));
 }
 
@@ -68,12 +68,12 @@ fn a_leader_that_restarts_ends_its_epoch_and_starts_an_election() {
 fn an_observer_never_asks_for_votes() {
     let mut host = Host::start(config(), storage(&[2, 3], &[(9, 4)], unknown(5)));
     for _ in 0..10 {
-        host.after(1_000);
+        host.advance(1_000);
         assert_eq!(host.role_and_epoch(), (Unattached, 5));
     }
     let mut host = Host::start(config(), storage(&[2, 3], &[(9, 4)], led_by(2, 5)));
     for _ in 0..10 {
-        host.after(2_000);
+        host.advance(2_000);
         assert_eq!(host.role_and_epoch(), (Follower, 5));
         let requested = host.requests();
         assert!(matches!(requested[..], [(_, Request::Fetch(_))]), "{requested:?}");
@@ -131,9 +131,9 @@ fn a_leader_that_crashed_after_writing_its_removal_is_no_voter() {
     disk.control.on_control_batch(50, &[only]).expect("it is the next one");
     disk.log.append(50, 5);
     let mut host = Host::start(config(), disk);
-    host.after(1_000);
+    host.advance(1_000);
     assert_eq!(host.role_and_epoch(), (Unattached, 6));
-    host.after(100_000);
+    host.advance(100_000);
     assert_eq!(host.role_and_epoch(), (Unattached, 6));
     assert!(host.replica.is_observer());
     // Replica 2 lacks the `VotersRecord`, which is therefore not committed.

@@ -82,7 +82,7 @@ fn a_state_machine_is_first_notified_of_the_current_leader_but_not_of_a_resigned
     let mut host = start_with(led_by(1), &[1, 2, 3]);
     host.tick();
     assert_eq!(host.role_and_epoch(), (Resigned, 5));
-    host.after(1_000);
+    host.advance(1_000);
     assert_eq!((host.role_and_epoch(), host.leader_changes()), ((Unattached, 6), vec![(None, 6)]));
     host.begin_quorum_epoch(2, 6);
     assert_eq!(host.leader_changes(), [(Some(2), 6)]);
@@ -138,7 +138,7 @@ fn committed_records_are_delivered_without_a_leader_too() {
     assert_eq!(host.delivered(), [(4, 9)]);
 
     let mut host = busy();
-    host.after(2_000);
+    host.advance(2_000);
     host.effects.clear();
     host.tick();
     let two = host.sent()[0].0;
@@ -247,7 +247,7 @@ fn committed_records_are_delivered_by_new_and_resigned_leaders_too() {
     let mut host = slow_follower();
     host.fetch(2, empty_fetch_response(Some(4)));
     host.fetch(2, empty_fetch_response(Some(9)));
-    host.after(1_000);
+    host.advance(1_000);
     host.elect(&[2]);
     assert_eq!(
         (host.role_and_epoch(), host.replica.inspect().state().high_watermark()),

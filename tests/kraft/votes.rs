@@ -48,26 +48,26 @@ fn a_vote_of_a_later_epoch_is_made_durable_once() {
 fn pre_votes_delay_no_election() {
     let mut host = Host::unattached();
     for ms in [0, 600, 399] {
-        host.after(ms);
+        host.advance(ms);
         assert!(host.grants(2, 5, (10, 4), true));
     }
     assert_eq!(host.role_and_epoch(), (ReplicaRole::Unattached, 5));
-    host.after(1);
+    host.advance(1);
     assert_eq!(host.role_and_epoch(), (ReplicaRole::Prospective, 5));
 
     let mut host = Host::follower();
-    host.after(1_999);
+    host.advance(1_999);
     assert!(host.grants(3, 5, (10, 4), true));
-    host.after(1);
+    host.advance(1);
     assert_eq!(host.role_and_epoch(), (ReplicaRole::Prospective, 5));
 
     // A granted vote does reset the election timeout.
     let mut host = Host::unattached();
-    host.after(600);
+    host.advance(600);
     assert!(host.grants(2, 5, (10, 4), false));
-    host.after(999);
+    host.advance(999);
     assert_eq!(host.role_and_epoch(), (ReplicaRole::Unattached, 5));
-    host.after(1);
+    host.advance(1);
     assert_eq!(host.role_and_epoch(), (ReplicaRole::Prospective, 5));
 }
 
@@ -87,7 +87,7 @@ fn pre_votes_are_granted_after_the_leader_has_resigned() {
     assert!(host.grants(3, 5, (10, 4), true));
     assert!(!host.grants(3, 5, (9, 4), true));
     // As the second of four successors, it waits an eighth of the maximum election backoff.
-    host.after(124);
+    host.advance(124);
     assert_eq!(host.role_and_epoch(), (ReplicaRole::Follower, 5));
 
     host.begin_quorum_epoch(3, 6);
@@ -102,9 +102,9 @@ fn an_observer_grants_pre_votes_after_its_fetch_timeout() {
     let election = ElectionState::with_elected_leader(5, 2, None, []).expect("an id");
     let mut host = Host::start(config(), storage(&[2, 3], &[(9, 4)], election));
     host.fetch(2, empty_fetch_response(None));
-    host.after(1_999);
+    host.advance(1_999);
     assert!(!host.grants(3, 5, (10, 4), true));
-    host.after(1);
+    host.advance(1);
     assert!(host.grants(3, 5, (10, 4), true));
     assert!(!host.grants(3, 5, (9, 4), true));
     assert!(!host.grants(3, 5, (10, 4), false), "this epoch has its leader");

@@ -159,7 +159,7 @@ impl Host {
     }
 
     /// Advances the clock, and runs the timers that are due.
-    pub(crate) fn after(&mut self, ms: i64) {
+    pub(crate) fn advance(&mut self, ms: i64) {
         self.now = self.now.saturating_add(ms);
         self.tick();
     }

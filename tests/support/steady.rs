@@ -38,7 +38,7 @@ fn leader_log(topic: &str) -> PartitionLog {
 
 /// The minimal produce path of a broker: validates the checksum, the records and the producer
 /// state.
-pub(crate) fn produce_on_machines(records: i32) -> impl FnMut() -> i64 {
+pub(crate) fn produce_on_state_machines(records: i32) -> impl FnMut() -> i64 {
     let batches = batches(records);
     let (mut states, mut next, mut end_offset) = (ProducerStates::default(), 0, 0);
     move || {
@@ -60,7 +60,7 @@ pub(crate) fn produce_on_machines(records: i32) -> impl FnMut() -> i64 {
     }
 }
 
-pub(crate) fn produce_on_layer(records: i32) -> impl FnMut() -> i64 {
+pub(crate) fn produce_on_broker_layer(records: i32) -> impl FnMut() -> i64 {
     let (batches, validator) = (batches(records), LogValidator::default());
     let (mut log, mut next) = (leader_log("orders"), 0);
     move || {
@@ -109,7 +109,7 @@ fn assert_committed(output: Option<&GroupOutput>) {
 
 /// Commits offsets directly on the coordinator. `store` receives each write before it is encoded as
 /// a batch.
-pub(crate) fn commit_on_machines(mut store: impl FnMut(&GroupWrite)) -> impl FnMut() -> i64 {
+pub(crate) fn commit_on_state_machines(mut store: impl FnMut(&GroupWrite)) -> impl FnMut() -> i64 {
     let (image, mut groups) = (ClusterImage::new(), GroupCoordinator::new(GroupConfig::default()));
     with_commit(&image, 0, |_, env| groups.loaded(env));
     let mut end_offset = 0;
@@ -128,7 +128,7 @@ pub(crate) fn commit_on_machines(mut store: impl FnMut(&GroupWrite)) -> impl FnM
     }
 }
 
-pub(crate) fn commit_on_layer() -> impl FnMut() -> i64 {
+pub(crate) fn commit_on_broker_layer() -> impl FnMut() -> i64 {
     let (image, mut log) = (ClusterImage::new(), leader_log(GroupShard::TOPIC));
     let mut shard = GroupShard::new(GroupConfig::default(), 0);
     with_commit(&image, 0, |_, env| assert!(shard.poll(&mut log, env, |_| Ok(())).is_none()));

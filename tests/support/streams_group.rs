@@ -19,7 +19,7 @@ pub(crate) type Record = (Vec<u8>, Option<Vec<u8>>);
 pub(crate) type Response = Result<StreamsHeartbeatResponse, StreamsGroupError>;
 
 /// A config without initial rebalance delay or assignment interval.
-pub(crate) fn immediate() -> StreamsConfig {
+pub(crate) fn config_without_delays() -> StreamsConfig {
     StreamsConfig::default()
         .with_initial_rebalance_delay_ms(0)
         .with_assignment_interval_ms(0, (0, 0))
@@ -40,7 +40,7 @@ pub(crate) fn topology(subtopologies: usize) -> StreamsTopology {
 }
 
 /// A heartbeat without any optional field.
-pub(crate) fn idle(member_id: &str, member_epoch: i32) -> StreamsHeartbeat<'_> {
+pub(crate) fn minimal_heartbeat(member_id: &str, member_epoch: i32) -> StreamsHeartbeat<'_> {
     StreamsHeartbeat {
         group_id: GROUP,
         member_id,
@@ -60,7 +60,7 @@ pub(crate) fn join<'a>(member_id: &'a str, topology: &'a StreamsTopology) -> Str
         standby_tasks: Some(&[]),
         warmup_tasks: Some(&[]),
         process_id: Some(member_id),
-        ..idle(member_id, 0)
+        ..minimal_heartbeat(member_id, 0)
     }
 }
 
@@ -72,7 +72,7 @@ pub(crate) struct Host {
     /// The batches of the log.
     pub(crate) log: Vec<Vec<Record>>,
     pub(crate) now: i64,
-    /// Whether writes stay in flight until [`Self::release`] is called.
+    /// Whether writes stay in flight until [`Self::complete_write`] is called.
     pub(crate) defers_appends: bool,
     held: Option<GroupWrite>,
 }
@@ -131,7 +131,7 @@ impl Host {
     }
 
     /// Completes the write in flight with `result`.
-    pub(crate) fn release(&mut self, result: Result<(), ErrorCode>) -> Option<GroupResponse> {
+    pub(crate) fn complete_write(&mut self, result: Result<(), ErrorCode>) -> Option<GroupResponse> {
         self.defers_appends = false;
         let refused = result.err().and_then(|code| Some((self.held.take()?.id(), code)));
         self.call(|groups, env| {
@@ -197,13 +197,13 @@ impl Host {
 
     /// Lets all threads send heartbeats until the group is stable.
     pub(crate) fn stabilize(&mut self, threads: &mut [Thread]) {
-        let is_settled = (0..10).any(|_| {
+        let is_stable = (0..10).any(|_| {
             for thread in &mut *threads {
                 thread.heartbeat(self);
             }
             self.groups.describe_streams_group(GROUP).is_ok_and(|it| it.state.name() == "Stable")
         });
-        assert!(is_settled, "the group does not become stable");
+        assert!(is_stable, "the group does not become stable");
     }
 }
 
@@ -237,7 +237,7 @@ impl Thread {
             active_tasks: Some(&active),
             standby_tasks: Some(&standby),
             warmup_tasks: Some(&warmup),
-            ..idle(&self.id, self.epoch)
+            ..minimal_heartbeat(&self.id, self.epoch)
         })
     }
 

@@ -71,7 +71,7 @@ fn a_second_operation_is_refused_until_the_first_completes() {
     assert_eq!(error(&broker.responses[&5]), ErrorCode::RebalanceInProgress);
     broker.cleanup(6);
     assert_eq!(broker.plugin.pending(), [0], "the set alone");
-    broker.end_call(0, Behaviour::Success);
+    broker.complete_call(0, Behaviour::Success);
     assert_eq!((error(&broker.responses[&0]), stored(&broker)), (ErrorCode::None, 3));
 }
 
@@ -82,7 +82,7 @@ fn a_conversion_commits_that_nothing_is_stored_before_it_converts() {
     broker.log.commits_at_once = false;
     broker.classic_join(0, "g", "");
     broker.commit();
-    broker.end_call(0, Behaviour::Success);
+    broker.complete_call(0, Behaviour::Success);
     assert_eq!(stored(&broker), -1, "but that is not committed yet");
     assert!(!broker.responses.contains_key(&0));
     broker.commit();
@@ -96,7 +96,7 @@ fn a_group_whose_delete_could_not_be_recorded_stays() {
     let mut broker = broker_of(&[("g", group(3, &[]))]);
     broker.delete_groups(0, vec![String::from("g")]);
     broker.log.errors.push_back(ErrorCode::NotEnoughReplicas);
-    broker.end_call(0, Behaviour::Success);
+    broker.complete_call(0, Behaviour::Success);
     assert_eq!(
         (error(&broker.responses[&0]), stored(&broker)),
         (ErrorCode::GroupDeletionFailed, -2)
@@ -144,7 +144,7 @@ fn a_window_is_removed_with_its_group_and_with_its_shard() {
     };
     assert!(requests_description(&mut broker));
     assert!(!requests_description(&mut broker), "inside of the window");
-    broker.sweep(2);
+    broker.expire_groups(2);
     assert_eq!(broker.manager.push_window("g"), None);
     assert!(requests_description(&mut broker), "of a new group");
     broker.unload();
@@ -157,17 +157,17 @@ fn a_window_is_removed_with_its_group_and_with_its_shard() {
 fn a_deleted_group_of_a_batch_need_not_wait_for_the_others() {
     let mut broker = broker_of(&[("g", group(3, &[])), ("slow", group(3, &[]))]);
     broker.cleanup(0);
-    broker.end_call(0, Behaviour::Success);
+    broker.complete_call(0, Behaviour::Success);
     broker.heartbeat(1, "g", "m", 0, 1, None);
     broker.push(2, "g", "m", 3);
     assert_eq!(broker.plugin.pending(), [1, 2], "the other delete, and the set");
     broker.events.clear();
-    broker.end_call(1, Behaviour::Success);
+    broker.complete_call(1, Behaviour::Success);
     let records = BTreeMap::from([(String::from("slow"), Some((0, -1, -1)))]);
     assert_eq!(broker.events, [Event::Append { error: ErrorCode::None, records }]);
     assert_eq!(stored(&broker), -2, "the push has the last word");
-    broker.end_call(2, Behaviour::Success);
-    assert_eq!((stored(&broker), broker.plugin.held("g")), (3, Some(3)));
+    broker.complete_call(2, Behaviour::Success);
+    assert_eq!((stored(&broker), broker.plugin.description_epoch("g")), (3, Some(3)));
 }
 
 /// In Kafka, completing the batch of deletes clears the push's backoff window.
@@ -175,13 +175,13 @@ fn a_deleted_group_of_a_batch_need_not_wait_for_the_others() {
 fn a_completed_batch_keeps_the_backoff_window_of_a_later_push() {
     let mut broker = broker_of(&[("g", group(3, &[])), ("slow", group(3, &[]))]);
     broker.cleanup(0);
-    broker.end_call(0, Behaviour::Success);
+    broker.complete_call(0, Behaviour::Success);
     broker.heartbeat(1, "g", "m", 0, 1, None);
     broker.push(2, "g", "m", 3);
-    broker.end_call(2, Behaviour::TransientFailure);
+    broker.complete_call(2, Behaviour::TransientFailure);
     let window = broker.manager.push_window("g").copied();
     assert!(window.is_some(), "the plugin failed: it is left in peace for a while");
-    broker.end_call(1, Behaviour::Success);
+    broker.complete_call(1, Behaviour::Success);
     assert_eq!(broker.manager.push_window("g").copied(), window);
     assert_eq!((stored(&broker), broker.manager.operation_count()), (-2, 0));
 }

@@ -133,10 +133,10 @@ pub(crate) fn act(broker: &mut Broker, step_index: u32, step: &Step) {
             broker.delete_groups(step_index, ids);
         }
         Step::Cleanup => broker.cleanup(step_index),
-        Step::ExpireGroups => broker.sweep(step_index),
+        Step::ExpireGroups => broker.expire_groups(step_index),
         Step::EndCall(at, ending) => {
             if let Some(&call) = broker.plugin.pending().get(*at) {
-                broker.end_call(call, *ending);
+                broker.complete_call(call, *ending);
             }
         }
         Step::LandZombie(at) => broker.plugin.apply_zombie_call(*at),
@@ -151,7 +151,7 @@ pub(crate) fn act(broker: &mut Broker, step_index: u32, step: &Step) {
         Step::Advance(ms) => broker.advance(*ms),
         Step::Tick => broker.tick(),
         Step::Miss(at, epoch) => {
-            broker.miss(GROUPS[*at], TopologyEpoch::new(*epoch).unwrap());
+            broker.report_missing_description(GROUPS[*at], TopologyEpoch::new(*epoch).unwrap());
         }
         Step::Unload if broker.is_loaded() => broker.unload(),
         Step::Load if !broker.is_loaded() => broker.load(),
@@ -181,6 +181,6 @@ pub(crate) fn complete_all(broker: &mut Broker) {
     loop {
         broker.commit();
         let Some(&call) = broker.plugin.pending().first() else { return };
-        broker.end_call(call, Behaviour::Success);
+        broker.complete_call(call, Behaviour::Success);
     }
 }

@@ -127,7 +127,7 @@ proptest! {
     fn tb_2_the_plugin_holds_the_stored_epoch(steps in steps()) {
         each_group(&steps, |broker, group_id, stored| {
             if let Some(StoredEpoch::Held(epoch)) = stored {
-                assert_eq!(broker.plugin.held(group_id), Some(epoch.get()));
+                assert_eq!(broker.plugin.description_epoch(group_id), Some(epoch.get()));
                 assert!(!broker.plugin.outstanding(group_id).contains(&None));
             }
         });
@@ -137,7 +137,7 @@ proptest! {
     fn tb_3_without_a_stored_epoch_the_plugin_holds_nothing(steps in steps()) {
         each_group(&steps, |broker, group_id, stored| {
             if stored == Some(StoredEpoch::None) {
-                assert_eq!(broker.plugin.held(group_id), None);
+                assert_eq!(broker.plugin.description_epoch(group_id), None);
                 assert!(broker.plugin.outstanding(group_id).iter().all(Option::is_none));
             }
         });
@@ -147,7 +147,7 @@ proptest! {
     fn tb_4_the_plugin_holds_nothing_for_a_removed_group(steps in steps()) {
         each_group(&steps, |broker, group_id, stored| {
             if stored.is_none() {
-                assert_eq!(broker.plugin.held(group_id), None);
+                assert_eq!(broker.plugin.description_epoch(group_id), None);
                 assert_eq!(broker.plugin.outstanding(group_id), []);
             }
         });
@@ -170,7 +170,7 @@ proptest! {
                         Some(StoredEpoch::Uncertain) => true,
                         // A write that timed out, and was durable.
                         Some(StoredEpoch::Held(epoch)) => {
-                            seen.after.plugin.held(group_id) == Some(epoch.get())
+                            seen.after.plugin.description_epoch(group_id) == Some(epoch.get())
                         }
                         after => after == *before || !seen.after.is_loaded(),
                     };
@@ -187,7 +187,7 @@ proptest! {
                 let Event::Append { error: ErrorCode::None, records } = event else { continue };
                 for (group_id, record) in records {
                     if let Some((_, held @ 0.., _)) = record {
-                        assert_eq!(seen.after.plugin.held(group_id), Some(*held));
+                        assert_eq!(seen.after.plugin.description_epoch(group_id), Some(*held));
                     }
                 }
             }
@@ -343,11 +343,11 @@ proptest! {
         }
         complete_all(&mut broker);
         broker.cleanup(1_002);
-        broker.sweep(1_003);
+        broker.expire_groups(1_003);
         complete_all(&mut broker);
         for group_id in GROUPS {
             prop_assert_eq!(stored(&broker, group_id), [None, None]);
-            prop_assert_eq!(broker.plugin.held(group_id), None);
+            prop_assert_eq!(broker.plugin.description_epoch(group_id), None);
         }
         prop_assert_eq!(broker.manager.operation_count(), 0);
     }

@@ -61,12 +61,12 @@ fn kafka_20748_a_push_recovers_from_a_crash_at_every_step() {
             // The plugin call has succeeded. The crash loses the final record, unless it comes one
             // step later.
             broker.log.commits_at_once = steps >= 3;
-            broker.end_call(0, Behaviour::Success);
+            broker.complete_call(0, Behaviour::Success);
         }
         broker.restart(false);
         broker.log.commits_at_once = true;
         assert_eq!(stored(&broker, "g"), expected_stored, "{steps} steps");
-        assert_eq!(broker.plugin.held("g"), held, "{steps} steps");
+        assert_eq!(broker.plugin.description_epoch("g"), held, "{steps} steps");
         assert_eq!(describes(&broker), described, "{steps} steps");
         assert_eq!(requests_description(&mut broker, "n"), is_requested, "{steps} steps");
         for member in ["m", "n"] {
@@ -77,7 +77,7 @@ fn kafka_20748_a_push_recovers_from_a_crash_at_every_step() {
         broker.cleanup(2);
         let deletes = broker.events.iter().filter(|it| matches!(it, Event::Delete { .. })).count();
         assert_eq!(deletes == 1, is_deletable, "{steps} steps");
-        assert_eq!((stored(&broker, "g"), broker.plugin.held("g")), (-1, None), "{steps} steps");
+        assert_eq!((stored(&broker, "g"), broker.plugin.description_epoch("g")), (-1, None), "{steps} steps");
     }
 }
 
@@ -298,8 +298,8 @@ fn kafka_20748_delete_groups_keeps_what_the_plugin_did_not_delete() {
     assert_eq!(records.keys().collect::<Vec<_>>(), ["a", "b"]);
     assert_eq!(["a", "b", "c", "d"].map(|id| stored(&broker, id)), [-2, -2, 3, -1]);
 
-    broker.end_call(0, Behaviour::Success);
-    broker.end_call(1, Behaviour::TransientFailure);
+    broker.complete_call(0, Behaviour::Success);
+    broker.complete_call(1, Behaviour::TransientFailure);
     let results = BTreeMap::from([
         (String::from("a"), ErrorCode::None),
         (String::from("b"), ErrorCode::GroupDeletionFailed),
@@ -340,8 +340,8 @@ fn kafka_20748_a_push_during_a_delete_is_rejected_and_requested_again() {
     let error = ErrorCode::StreamsTopologyDescriptionUpdateFailed;
     assert!(matches!(broker.responses[&1], Response::Push { error: it, .. } if it == error));
     assert_eq!(broker.plugin.pending(), [0], "the delete alone");
-    broker.end_call(0, Behaviour::Success);
-    assert_eq!((stored(&broker, "g"), broker.plugin.held("g")), (-1, None));
+    broker.complete_call(0, Behaviour::Success);
+    assert_eq!((stored(&broker, "g"), broker.plugin.description_epoch("g")), (-1, None));
 
     assert!(
         requests_description(&mut broker, "n"),
@@ -349,5 +349,5 @@ fn kafka_20748_a_push_during_a_delete_is_rejected_and_requested_again() {
     );
     broker.push(2, "g", "n", 3);
     complete_all(&mut broker);
-    assert_eq!((stored(&broker, "g"), broker.plugin.held("g")), (3, Some(3)));
+    assert_eq!((stored(&broker, "g"), broker.plugin.description_epoch("g")), (3, Some(3)));
 }

@@ -15,12 +15,12 @@ fn a_group_need_not_wait_for_the_commit_that_nothing_is_stored() {
         broker.commit();
         request(&mut broker);
         assert_eq!(broker.log.latest.0["g"].kind, "streams", "the plugin has not responded");
-        broker.end_call(0, Behaviour::Success);
+        broker.complete_call(0, Behaviour::Success);
         request(&mut broker);
         assert!(!broker.responses.contains_key(&0), "the cleanup waits for its commit");
         broker.log.latest.0.get("g").map(|group| group.kind.clone())
     };
-    assert_eq!(in_the_end(|broker| broker.sweep(1)), None);
+    assert_eq!(in_the_end(|broker| broker.expire_groups(1)), None);
     assert_eq!(in_the_end(|broker| broker.classic_join(1, "g", "")).as_deref(), Some("classic"));
 }
 
@@ -31,7 +31,7 @@ fn a_classic_join_continues_at_once_if_the_group_got_a_member_during_the_plugin_
     broker.classic_join(0, "g", "");
     broker.heartbeat(1, "g", "m", 0, 1, None);
     broker.log.commits_at_once = false;
-    broker.end_call(0, Behaviour::Success);
+    broker.complete_call(0, Behaviour::Success);
     assert_eq!(error(&broker.responses[&0]), ErrorCode::InconsistentGroupProtocol);
     broker.commit();
     assert_eq!((stored(&broker), broker.manager.operation_count()), (-1, 0));

@@ -34,8 +34,8 @@ impl Assignor for StubAssignor {
             return Err(AssignorError::Failed { reason: "it always does".into() });
         }
         let homogeneous = group.subscriptions == Subscriptions::Same;
-        let requested = json!({"assignor": self.name, "homogeneous": homogeneous});
-        self.assignor_calls.lock().expect("the lock is not poisoned").push(requested);
+        let call = json!({"assignor": self.name, "homogeneous": homogeneous});
+        self.assignor_calls.lock().expect("the lock is not poisoned").push(call);
         let mut parts = vec![Vec::new(); group.members.len()];
         let mut assigned = 0;
         for (index, topic) in (0..).zip(group.topics) {
@@ -61,7 +61,7 @@ impl Assignor for StubAssignor {
 
 pub(super) fn config_of(
     configs: &Fields<'_>,
-    requested: &AssignorCalls,
+    assignor_calls: &AssignorCalls,
 ) -> Result<GroupConfig, String> {
     let config_value = |name: &str| configs.find(&format!("group.consumer.{name}")).map(integer);
     let bounded = |name: &str, value: i32, min: i32, max: i32| -> Result<_, String> {
@@ -76,7 +76,7 @@ pub(super) fn config_of(
     configs.all_read()?;
     let stub = |name| {
         let stub: Arc<dyn Assignor + Send + Sync> =
-            Arc::new(StubAssignor { name, assignor_calls: requested.clone() });
+            Arc::new(StubAssignor { name, assignor_calls: assignor_calls.clone() });
         stub
     };
     Ok(GroupConfig::default()

@@ -2,7 +2,7 @@
 
 use super::{Replay, group_value};
 use crate::fields::{Fields, integer};
-use crate::group_repairs::Output;
+use crate::group_deviations::Output;
 use serde_json::{Map, Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -38,22 +38,22 @@ impl Replay {
                 }
             }
         }
-        let mut idle = BTreeSet::new();
+        let mut ignored = BTreeSet::new();
         let mut members = BTreeSet::new();
         for (group, description) in &self.groups {
             for (member, value) in description["members"].as_object().into_iter().flatten() {
                 members.insert(format!("session/{group}/{member}"));
                 members.insert(format!("rebalance/{group}/{member}"));
                 if value["member_epoch"] == -2 {
-                    idle.insert(format!("rebalance/{group}/{member}"));
+                    ignored.insert(format!("rebalance/{group}/{member}"));
                 }
             }
         }
-        let counts = |name: &String| members.contains(name) && !idle.contains(name);
+        let is_compared = |name: &String| members.contains(name) && !ignored.contains(name);
         let mut expected = self.deadlines.clone();
-        expected.retain(|name, _| counts(name));
+        expected.retain(|name, _| is_compared(name));
         let mut actual = self.actual_deadlines();
-        actual.retain(|name, _| !idle.contains(name));
+        actual.retain(|name, _| !ignored.contains(name));
         Ok(("timers", json!(expected), json!(actual)))
     }
 

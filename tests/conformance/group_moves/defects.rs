@@ -6,7 +6,7 @@
 //! vector.
 
 use super::kafka::Shard;
-use crate::group_repairs::{is_static_rejoin, items, uncommitted};
+use crate::group_deviations::{is_static_rejoin, items, uncommitted};
 use serde_json::Value;
 
 /// A step as Kafka has executed it.
@@ -27,7 +27,7 @@ impl<'a> Step<'a> {
 
     /// If a fix changes only the error code of the step's single response, returns the name of the
     /// fix and the new error.
-    pub(super) fn repaired_error(&self) -> Option<(&'static str, &'static str)> {
+    pub(super) fn fixed_error(&self) -> Option<(&'static str, &'static str)> {
         let (step, group) = (self.step(), self.group());
         let earlier = || self.steps.iter().map(|it| &it["expect"]["groups"][self.group_id()]);
         let was_in_consumer_group = earlier().any(|it| it["members"][self.member_id()].is_object());

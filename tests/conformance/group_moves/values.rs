@@ -18,7 +18,7 @@ pub(super) fn mixed_response(request: RequestId, response: GroupAnswer) -> Value
         return response_value(request, response);
     };
     let partitions = |owned: &[OwnedPartition]| {
-        by_topic(owned.iter().map(|owned| owned.partition), |id| Some(digits(id)))
+        by_topic(owned.iter().map(|owned| owned.partition), |id| Some(topic_id_hex(id)))
     };
     json!({
         "request": format!("r{}", request.0), "error": "NONE", "member_epoch": response.member_epoch,
@@ -27,7 +27,7 @@ pub(super) fn mixed_response(request: RequestId, response: GroupAnswer) -> Value
     })
 }
 
-pub(super) fn digits(id: TopicId) -> String {
+pub(super) fn topic_id_hex(id: TopicId) -> String {
     format!("{:032x}", id.as_u128())
 }
 
@@ -157,7 +157,7 @@ pub(super) fn consumer_member_value(member: &InspectedConsumerMember) -> Value {
     let owned = |owned: &[OwnedPartition]| {
         let mut topics: BTreeMap<String, BTreeMap<String, i32>> = BTreeMap::new();
         for OwnedPartition { partition, epoch } in owned {
-            let topic = topics.entry(digits(partition.topic_id)).or_default();
+            let topic = topics.entry(topic_id_hex(partition.topic_id)).or_default();
             topic.insert(partition.partition.to_string(), *epoch);
         }
         json!(topics)
@@ -175,7 +175,7 @@ pub(super) fn consumer_member_value(member: &InspectedConsumerMember) -> Value {
         "instance_id": member.instance_id, "rack_id": member.rack_id, "topics": topics,
         "regex": member.expression, "assigned": owned(&assignment.assigned),
         "pending": owned(&assignment.pending),
-        "target": by_topic(target.map(|it: TopicIdPartition| it), |id| Some(digits(id))),
+        "target": by_topic(target.map(|it: TopicIdPartition| it), |id| Some(topic_id_hex(id))),
         "classic": member.classic.as_ref().map(|(session_ms, protocols)| {
             json!({"session_timeout_ms": session_ms, "protocols": protocols})
         }),

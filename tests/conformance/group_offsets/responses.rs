@@ -14,7 +14,7 @@ impl Replay<'_> {
         request: RequestId,
         response: OffsetsAnswer,
     ) -> Result<(), String> {
-        let requested =
+        let pending =
             self.pending_requests.remove(&request.0).ok_or("a response without a request")?;
         let error = match &response {
             OffsetsAnswer::Commit(Err(error))
@@ -24,22 +24,22 @@ impl Replay<'_> {
             OffsetsAnswer::EndTransaction(Err(code)) => Some(*code),
             _ => None,
         };
-        if requested.expected == "an error" {
+        if pending.expected == "an error" {
             return same("whether the request has failed", &true, &error.is_some());
         }
         let mut actual = match response {
             OffsetsAnswer::DeleteGroup(result) => {
                 let code = result.err().as_ref().map_or(ErrorCode::None, OffsetsError::code);
-                let expected = &requested.expected["result"];
-                return same("result", expected, &json!([requested.topics, code.code()]));
+                let expected = &pending.expected["result"];
+                return same("result", expected, &json!([pending.topics, code.code()]));
             }
             _ if error.is_some() => json!({"error": error.map(ErrorCode::name)}),
             OffsetsAnswer::Commit(Ok(refused)) | OffsetsAnswer::Delete(Ok(refused)) => {
-                json!({"topics": codes(requested.topics, &refused)})
+                json!({"topics": codes(pending.topics, &refused)})
             }
             OffsetsAnswer::Fetch(Ok(FetchedOffsets::Asked(offsets))) => {
                 let mut offsets = offsets.iter();
-                let topics = with_partitions(requested.topics, |partition| {
+                let topics = with_partitions(pending.topics, |partition| {
                     offsets.next().map_or(Value::Null, |offset| fetched(partition, offset))
                 });
                 json!({"topics": topics})
@@ -57,12 +57,12 @@ impl Replay<'_> {
             }
             _ => json!({}),
         };
-        if requested.op == "end_txn" {
+        if pending.op == "end_txn" {
             return Ok(());
         }
         let mut expected = json!({});
         for name in ["error", "topics"] {
-            if let Some(value) = requested.expected.get(name) {
+            if let Some(value) = pending.expected.get(name) {
                 expected[name] = value.clone();
             }
         }

@@ -1,9 +1,9 @@
 //! The requests of a scenario, and their responses.
 
 use super::Replay;
-use super::values::{borrowed, compact, task_list, tasks_value, text, topics_value, topology_of};
+use super::values::{borrowed, without_empty_fields, task_list, tasks_value, text, topics_value, topology_of};
 use crate::fields::{Fields, integer};
-use crate::group_repairs::{Output, items};
+use crate::group_deviations::{Output, items};
 use bytes::Bytes;
 use kafka_coordination::group::offsets::{
     Caller, CommitOffsets, FetchOffsets, OffsetToCommit, OffsetsAnswer, Producer,
@@ -214,7 +214,7 @@ fn endpoint_value(entry: &EndpointPartitions) -> Value {
     let topics = |topics: &[(TopicName, Vec<i32>)]| -> Map<_, _> {
         topics.iter().map(|(topic, partitions)| (topic.to_string(), json!(partitions))).collect()
     };
-    compact(json!({
+    without_empty_fields(json!({
         "endpoint": [entry.endpoint.host, entry.endpoint.port],
         "active": topics(&entry.active),
         "standby": topics(&entry.standby),

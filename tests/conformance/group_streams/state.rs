@@ -2,7 +2,7 @@
 
 use super::Replay;
 use crate::fields::{Fields, same};
-use crate::group_repairs::Output;
+use crate::group_deviations::Output;
 use kafka_coordination::Monotonic;
 use kafka_coordination::group::GroupCoordinator;
 use kafka_coordination::group::streams::InspectedStreamsGroup;
@@ -14,8 +14,8 @@ impl Replay {
     /// changes anything.
     fn timers(&mut self) -> BTreeMap<String, (Option<i64>, bool)> {
         let mut timers = BTreeMap::new();
-        let mut add = |name, at: Option<Monotonic>, counts| {
-            timers.insert(name, (at.map(Monotonic::as_millis), counts));
+        let mut add = |name, at: Option<Monotonic>, is_compared| {
+            timers.insert(name, (at.map(Monotonic::as_millis), is_compared));
         };
         for (id, group) in self.coordinator.inspect().streams_groups() {
             add(format!("delay/{id}"), group.delay, true);
@@ -45,7 +45,7 @@ impl Replay {
             known.retain(|_, value| !value.is_null());
         }
         let mut timers = self.timers();
-        timers.retain(|_, (_, counts)| *counts);
+        timers.retain(|_, (_, is_compared)| *is_compared);
         let mut expected = self.deadlines.clone();
         expected.retain(|name, _| timers.contains_key(name));
         let actual = timers.into_iter().filter_map(|(name, (at, _))| Some((name, json!(at?))));

@@ -1,7 +1,7 @@
 //! Tasks and topologies, from and to the JSON of the vectors.
 
 use crate::fields::{Fields, integer};
-use crate::group_repairs::items;
+use crate::group_deviations::items;
 use kafka_coordination::group::streams::{StreamsGroupDescription, Task, TaskRole, Tasks};
 use kafka_coordination::group_record::{
     CopartitionGroup, InternalTopic, StreamsTopology, Subtopology,
@@ -12,7 +12,7 @@ pub(super) const ROLES: [(TaskRole, &str); 3] =
     [(TaskRole::Active, "active"), (TaskRole::Standby, "standby"), (TaskRole::Warmup, "warmup")];
 
 /// Removes an object's nulls, empty lists and empty objects, which the vectors omit.
-pub(super) fn compact(mut object: Value) -> Value {
+pub(super) fn without_empty_fields(mut object: Value) -> Value {
     let fields = object.as_object_mut().expect("an object");
     fields.retain(|_, value| !value.is_null() && *value != json!([]) && *value != json!({}));
     object
@@ -97,7 +97,7 @@ fn topic_of(value: &Value) -> Result<InternalTopic, String> {
 
 pub(crate) fn topics_value(topics: &[InternalTopic]) -> Value {
     let values = topics.iter().map(|topic| {
-        compact(json!({
+        without_empty_fields(json!({
             "name": topic.name,
             "partitions": Some(topic.partitions).filter(|&it| it != 0),
             "replication_factor": Some(topic.replication_factor).filter(|&it| it != 0),
@@ -113,12 +113,12 @@ pub(super) fn tasks_value(tasks: &Tasks) -> Value {
             .map(|(id, tasks)| (id.to_owned(), tasks.iter().map(|task| task.partition).collect()));
         (name.to_owned(), Value::Object(lists.collect()))
     });
-    compact(Value::Object(roles.collect()))
+    without_empty_fields(Value::Object(roles.collect()))
 }
 
 pub(super) fn group_value(group: &StreamsGroupDescription) -> Value {
     let subtopologies = group.topology.subtopologies.iter().map(|subtopology| {
-        compact(json!({
+        without_empty_fields(json!({
             "id": subtopology.id,
             "sources": subtopology.source_topics,
             "sinks": subtopology.repartition_sink_topics,
@@ -145,7 +145,7 @@ pub(super) fn group_value(group: &StreamsGroupDescription) -> Value {
             "assignment": tasks_value(&member.assignment),
             "target": tasks_value(&member.target),
         });
-        (member.member_id.to_string(), compact(value))
+        (member.member_id.to_string(), without_empty_fields(value))
     });
     json!({
         "group_state": group.state.name(),

@@ -1,7 +1,7 @@
 //! `topology_epoch`: individual decisions that depend on the stored topology epoch.
 
 mod shard;
-mod tables;
+mod decisions;
 
 use crate::fields::Fields;
 use crate::runner::{Outcome, Subject};
@@ -16,13 +16,13 @@ fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
     if scenario.find("steps").is_some() {
         shard::replay(scenario)
     } else if scenario.find("api_version").is_some() {
-        tables::gate(scenario)
+        decisions::description_request(scenario)
     } else if scenario.find("write_error").is_some() {
-        tables::settle(scenario)
+        decisions::backoff_after_push(scenario)
     } else if scenario.find("group_error").is_some() {
-        tables::describe(scenario)
+        decisions::describe(scenario)
     } else {
-        tables::plugin_outcome(scenario)
+        decisions::plugin_outcome(scenario)
     }
 }
 
@@ -32,7 +32,7 @@ pub(crate) fn error(name: &str) -> Result<ErrorCode, String> {
 }
 
 /// Reads a topology epoch, or `None` for -1 or `null`.
-pub(crate) fn current(value: &serde_json::Value) -> Result<Option<TopologyEpoch>, String> {
+pub(crate) fn optional_topology_epoch(value: &serde_json::Value) -> Result<Option<TopologyEpoch>, String> {
     let number = crate::value::optional_integer(value)?.unwrap_or(-1);
     match TopologyEpoch::new(number) {
         None if number != -1 => Err(format!("not an epoch: {number}")),
@@ -41,14 +41,14 @@ pub(crate) fn current(value: &serde_json::Value) -> Result<Option<TopologyEpoch>
 }
 
 /// Reads the stored and the failed description topology epoch of a group's record.
-pub(crate) fn belief(fields: &Fields<'_>) -> Result<Belief, String> {
+pub(crate) fn description_epochs(fields: &Fields<'_>) -> Result<Belief, String> {
     let stored = fields.integer("stored_description_topology_epoch")?;
     let failed = fields.integer("failed_description_topology_epoch")?;
     Belief::from_record(stored, failed).map_err(|error| error.to_string())
 }
 
 /// Reads a stored topology epoch, or `None` for `null`.
-fn stored(value: &serde_json::Value) -> Result<Option<StoredEpoch>, String> {
+fn optional_stored_epoch(value: &serde_json::Value) -> Result<Option<StoredEpoch>, String> {
     let number = crate::value::optional_integer(value)?;
     number.map(StoredEpoch::from_record).transpose().map_err(|error| error.to_string())
 }

@@ -1,7 +1,7 @@
 //! Operations of one coordinator shard. The rest of the group coordinator's state (members,
 //! offsets, other records) is taken from the vectors.
 
-use super::{current, error};
+use super::{optional_topology_epoch, error};
 use crate::fields::{Fields, each_step, same};
 use crate::pins;
 use crate::runner::Outcome;
@@ -323,7 +323,7 @@ impl Replay {
     fn heartbeat(&mut self, step: &Fields<'_>, expect: &Fields<'_>) -> Result<(), String> {
         let group_id = step.string("group_id")?;
         let (member_id, member_epoch) = (step.string("member_id")?, step.integer("member_epoch")?);
-        let topology = current(step.value("topology_epoch")?)?;
+        let topology = optional_topology_epoch(step.value("topology_epoch")?)?;
         let known = streams(&self.latest, group_id);
         let stored_epochs = known.map_or(Belief::NEW, |group| group.belief);
         expect.value("atomic")?;
@@ -366,10 +366,10 @@ impl Replay {
         }
         let result = expect.object("result")?;
         result.value("member_epoch")?;
-        same("stored epochs for the gate", &super::belief(&result)?, &stored_epochs)?;
+        same("stored epochs for the gate", &super::description_epochs(&result)?, &stored_epochs)?;
         same(
             "epoch for the gate",
-            &current(result.value("current_topology_epoch")?)?,
+            &optional_topology_epoch(result.value("current_topology_epoch")?)?,
             &group.current,
         )?;
         result.all_read()
@@ -394,7 +394,7 @@ impl Replay {
                     .into_iter()
                     .collect(),
                 current: None,
-                value: no_value(),
+                value: default_group_value(),
                 has_offsets: false,
             };
             self.latest.insert(group_id.to_owned(), group);
@@ -437,8 +437,8 @@ fn initial_group(fields: &Fields<'_>) -> Result<Group, String> {
     }
     Ok(Group {
         members: strings(fields.list("members")?)?.into_iter().map(str::to_owned).collect(),
-        current: current(fields.value("topology_epoch")?)?,
-        value: if is_streams { group_value(fields, "group_epoch")? } else { no_value() },
+        current: optional_topology_epoch(fields.value("topology_epoch")?)?,
+        value: if is_streams { group_value(fields, "group_epoch")? } else { default_group_value() },
         has_offsets: fields.integer::<u32>("committed_offsets")?
             + fields.integer::<u32>("pending_transactional_offsets")?
             > 0,
@@ -468,7 +468,7 @@ fn group_value(fields: &Fields<'_>, epoch: &str) -> Result<StreamsGroupMetadataV
     })
 }
 
-fn no_value() -> StreamsGroupMetadataValue {
+fn default_group_value() -> StreamsGroupMetadataValue {
     StreamsGroupMetadataValue {
         epoch: 0,
         metadata_hash: 0,

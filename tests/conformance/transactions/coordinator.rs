@@ -2,7 +2,7 @@
 //! each partition, with a log and a clock.
 
 use super::markers::{Leader, Sent, merge_markers};
-use super::repairs::{STALE_EPOCH, SUCCESSOR, UNWRITTEN_ID, is_unwritten};
+use super::deviations::{STALE_EPOCH, SUCCESSOR, UNWRITTEN_ID, is_unwritten};
 use super::requests::response_value;
 use crate::fields::{Fields, integer};
 use crate::pins;
@@ -117,7 +117,7 @@ impl Replay {
         self.now = step.integer("now_ms")?;
         let given = step.find("producer_ids").and_then(Value::as_array);
         let given = given.and_then(|ids| ids.first());
-        let (repair, kept) = (self.repair(step)?, self.kept_producer_id(step)?);
+        let (deviation, kept) = (self.deviation_in(step)?, self.kept_producer_id(step)?);
         let spare = kept.unwrap_or(SPARE_PRODUCER_ID);
         self.slot = Some(match given {
             None => Ok(spare),
@@ -132,7 +132,7 @@ impl Replay {
         let unused = (!is_taken).then_some(spare);
         let left = self.slot.map(|id| id.unwrap_or(-1));
 
-        let writes = self.number_writes();
+        let writes = self.assign_write_ids();
         let responses = std::mem::take(&mut self.responses);
         for name in ["window", "upstream_throws", "writes_at_once", "only_better"] {
             step.find(name);
@@ -161,7 +161,7 @@ impl Replay {
             ("entries", expected_entries, entries),
         ];
         let [(_, expected, actual), others @ ..] = &outputs;
-        if repair == Some(UNWRITTEN_ID)
+        if deviation == Some(UNWRITTEN_ID)
             && expected != actual
             && others.iter().all(|(_, expected, actual)| expected == actual)
         {
@@ -170,12 +170,12 @@ impl Replay {
             pins::output("answers", actual);
             return Ok(());
         }
-        if let Some(repair) = repair
+        if let Some(deviation) = deviation
             && !pins::has_diverged()
             && (outputs.iter().any(|(_, expected, actual)| expected != actual)
-                || (repair == SUCCESSOR && step.find("writes").is_some()))
+                || (deviation == SUCCESSOR && step.find("writes").is_some()))
         {
-            pins::diverge(repair);
+            pins::diverge(deviation);
         }
         outputs.iter().try_for_each(|(what, expected, actual)| pins::same(what, expected, actual))
     }
@@ -198,7 +198,7 @@ impl Replay {
             "markers_answered" => self.on_markers_response(step),
             "markers_disconnected" => {
                 for sent in self.sends.remove(&step.integer("send")?).unwrap_or_default() {
-                    self.marked(&sent, |_| Ok(MarkOutcome::Lost))?;
+                    self.complete_marker(&sent, |_| Ok(MarkOutcome::Lost))?;
                 }
                 Ok(())
             }
@@ -341,7 +341,7 @@ impl Replay {
         Ok(())
     }
 
-    fn number_writes(&mut self) -> Vec<Value> {
+    fn assign_write_ids(&mut self) -> Vec<Value> {
         let mut appended = std::mem::take(&mut self.appended);
         appended.sort_by_key(|(_, write)| write["records"][0][0].as_str().map(str::to_owned));
         let numbered = appended.into_iter().map(|(owner, mut write)| {

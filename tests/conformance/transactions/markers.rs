@@ -42,7 +42,7 @@ impl Replay {
         Ok(())
     }
 
-    pub(super) fn marked(
+    pub(super) fn complete_marker(
         &mut self,
         sent: &Sent,
         outcome: impl Fn(&TopicPartition) -> Result<MarkOutcome, String>,
@@ -59,7 +59,7 @@ impl Replay {
         let errors = step.value("errors")?;
         for sent in self.sends.remove(&step.integer("send")?).unwrap_or_default() {
             let of_producer = &errors[sent.marker.producer.id.to_string()];
-            self.marked(&sent, |partition| {
+            self.complete_marker(&sent, |partition| {
                 let error = of_producer[partition.to_string()].as_str();
                 let error = error.ok_or_else(|| format!("no response for {partition}"))?;
                 Ok(MarkOutcome::Answered(error_code(error)?))
@@ -84,7 +84,7 @@ impl Replay {
                 }
             }
             let deleted = Sent { partitions: deleted, ..sent };
-            self.marked(&deleted, |_| Ok(MarkOutcome::Deleted)).expect("there is an outcome");
+            self.complete_marker(&deleted, |_| Ok(MarkOutcome::Deleted)).expect("there is an outcome");
         }
         self.waiting = still_waiting;
 

@@ -3,13 +3,13 @@
 //! - [`coordinator`]: replays a scenario step by step on the coordinators of one broker.
 //! - [`requests`]: requests of clients and brokers.
 //! - [`markers`]: sends transaction markers to partition leaders.
-//! - [`repairs`]: where the crate differs from the vectors on purpose.
+//! - [`deviations`]: where the crate differs from the vectors on purpose.
 //! - [`listing`]: `DescribeTransactions` and `ListTransactions`.
 
 mod coordinator;
 mod listing;
 mod markers;
-mod repairs;
+mod deviations;
 mod requests;
 
 use crate::fields::{Fields, integer, same};

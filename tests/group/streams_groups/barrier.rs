@@ -2,7 +2,7 @@
 //! deleted while the plugin may hold its description: epochs, events and blocked deletions.
 
 use super::config;
-use crate::streams_host::{GROUP, Host, idle, immediate, join, topology};
+use crate::streams_host::{GROUP, Host, minimal_heartbeat, config_without_delays, join, topology};
 use bytes::Bytes;
 use kafka_coordination::group::streams::{DescriptionEpochs, DescriptionEvent, StreamsHeartbeat};
 use kafka_coordination::group::{GroupCoordinator, GroupProtocol, GroupResponse, JoinGroup};
@@ -11,7 +11,7 @@ use kafka_coordination::{ErrorCode, RequestId};
 const UNCERTAIN: DescriptionEpochs = DescriptionEpochs { stored: -2, failed: -1 };
 
 fn host() -> Host {
-    Host::new(config(immediate().with_description_plugin(true)), &topology(1), 4)
+    Host::new(config(config_without_delays().with_description_plugin(true)), &topology(1), 4)
 }
 
 fn changed() -> DescriptionEvent {
@@ -57,8 +57,8 @@ fn each_change_of_the_topology_epochs_is_an_event() {
     host.heartbeat(&join("a", &topology)).unwrap();
     assert_eq!(host.description_events(), [changed()]);
     host.heartbeat(&join("b", &topology)).unwrap();
-    host.heartbeat(&idle("b", -1)).unwrap();
-    host.heartbeat(&idle("a", 99)).unwrap_err();
+    host.heartbeat(&minimal_heartbeat("b", -1)).unwrap();
+    host.heartbeat(&minimal_heartbeat("a", 99)).unwrap_err();
     assert_eq!(host.description_events(), []);
     host.reload();
     assert_eq!(host.description_events(), [changed()]);
@@ -80,7 +80,7 @@ fn a_rollback_is_an_event_too() {
     assert!(host.groups.has_streams_member(GROUP, "a"));
     assert_eq!(host.groups.committed_topology_epochs(GROUP), None);
     assert_eq!(host.description_events(), [changed()]);
-    host.release(Err(ErrorCode::NotEnoughReplicas));
+    host.complete_write(Err(ErrorCode::NotEnoughReplicas));
     assert!(!host.groups.has_streams_member(GROUP, "a"));
     assert_eq!(
         (host.description_events(), host.groups.topology_epochs(GROUP)),
@@ -113,7 +113,7 @@ fn a_write_of_description_epochs_has_one_result_and_changes_nothing_else() {
     assert_eq!((stored(&start), start.describe()), ([-2, -1], before.clone()));
 
     let mut host = start.clone();
-    host.release(Ok(()));
+    host.complete_write(Ok(()));
     assert_eq!((host.description_events(), stored(&host)), (vec![written(Ok(()))], [-2, -2]));
     let mut after = host.describe();
     after.topology_epochs = before.topology_epochs;
@@ -121,7 +121,7 @@ fn a_write_of_description_epochs_has_one_result_and_changes_nothing_else() {
 
     let unavailable = written(Err(ErrorCode::CoordinatorNotAvailable));
     let mut host = start.clone();
-    host.release(Err(ErrorCode::NotEnoughReplicas));
+    host.complete_write(Err(ErrorCode::NotEnoughReplicas));
     assert_eq!(
         (host.description_events(), stored(&host)),
         (vec![changed(), unavailable.clone()], [-1, -1])
@@ -129,7 +129,7 @@ fn a_write_of_description_epochs_has_one_result_and_changes_nothing_else() {
 
     let mut host = start.clone();
     host.advance(5_000);
-    host.release(Ok(()));
+    host.complete_write(Ok(()));
     assert_eq!((host.description_events(), stored(&host)), (vec![unavailable], [-2, -2]));
 
     start.call(GroupCoordinator::close);
@@ -144,7 +144,7 @@ fn a_write_without_groups_waits_for_earlier_writes() {
     host.send(&join("a", &topology(1)));
     host.write_epochs(&[]);
     assert_eq!(host.description_events(), [changed()]);
-    host.release(Ok(()));
+    host.complete_write(Ok(()));
     assert_eq!(host.description_events(), [written(Ok(()))]);
 }
 
@@ -171,7 +171,7 @@ fn no_group_is_removed_while_the_plugin_may_hold_its_description() {
         host.commit("a", 2);
         host.write_epochs(&[(GROUP, DescriptionEpochs { stored, failed: -1 })]);
         assert_eq!(host.delete().unwrap_err().code(), ErrorCode::NonEmptyGroup);
-        host.heartbeat(&idle("a", -1)).unwrap();
+        host.heartbeat(&minimal_heartbeat("a", -1)).unwrap();
         assert_eq!(host.delete().unwrap_err().code(), ErrorCode::GroupDeletionFailed);
         assert_eq!(host.classic_join(), ErrorCode::RebalanceInProgress);
         assert!(host.groups.has_offsets(GROUP));

@@ -2,7 +2,7 @@
 
 use super::{config, host};
 use crate::events::events;
-use crate::streams_host::{GROUP, Host, Thread, idle, immediate, join, topology};
+use crate::streams_host::{GROUP, Host, Thread, minimal_heartbeat, config_without_delays, join, topology};
 use kafka_coordination::group::assignor::AssignorError;
 use kafka_coordination::group::streams::assignor::{
     StickyTaskAssignor, TaskAssignment, TaskAssignor, TaskGroupSpec, TaskId,
@@ -26,7 +26,7 @@ fn streams_groups_are_disabled_by_default_and_survive_being_disabled() {
     let mut thread = Thread::join(&mut host, &join("a", &topology(1)));
     let (on, batches) = (std::mem::take(&mut host.config), host.log.len());
     host.reload();
-    let error = host.heartbeat(&idle("a", thread.epoch)).unwrap_err();
+    let error = host.heartbeat(&minimal_heartbeat("a", thread.epoch)).unwrap_err();
     assert_eq!(error.code(), ErrorCode::UnsupportedVersion);
     assert_eq!(host.groups.describe_streams_group(GROUP), Err(StreamsGroupError::Disabled));
     host.advance(86_400_000);
@@ -42,7 +42,7 @@ fn streams_groups_are_disabled_by_default_and_survive_being_disabled() {
 #[cfg_attr(debug_assertions, should_panic = "come from poll")]
 fn poll_effect_cannot_return_the_response() {
     host().call(|groups, env| {
-        groups.streams_heartbeat(RequestId(1), &idle("a", 1), env);
+        groups.streams_heartbeat(RequestId(1), &minimal_heartbeat("a", 1), env);
         assert_eq!(groups.poll_effect(), None);
     });
 }
@@ -101,7 +101,7 @@ impl TaskAssignor for Faulty {
 
 #[test]
 fn a_hosts_assignor_gets_all_inputs_and_cannot_assign_what_does_not_exist() {
-    let streams = immediate()
+    let streams = config_without_delays()
         .with_assignors(vec![Arc::new(Faulty)])
         .with_standby_replicas(2, 2)
         .with_rack_aware_tags(vec!["zone".into(), "row".into()]);
@@ -133,7 +133,7 @@ fn stats_count_streams_groups() {
     let bytes = host.groups.stats().bytes;
     assert_eq!(counts(&host), (1, 1, 4, 4));
     for thread in &threads {
-        host.heartbeat(&idle(&thread.id, -1)).unwrap();
+        host.heartbeat(&minimal_heartbeat(&thread.id, -1)).unwrap();
     }
     assert_eq!(counts(&host), (0, 1, 0, 8));
     host.delete().unwrap();
@@ -146,8 +146,8 @@ fn rebalances_and_fenced_members_are_logged_with_their_reasons() {
     let (mut host, topology) = (host(), topology(1));
     let logged = events(|| {
         host.heartbeat(&join("a", &topology)).unwrap();
-        host.heartbeat(&idle("a", 9)).unwrap_err();
-        host.heartbeat(&StreamsHeartbeat { shutdown_application: true, ..idle("a", 2) }).unwrap();
+        host.heartbeat(&minimal_heartbeat("a", 9)).unwrap_err();
+        host.heartbeat(&StreamsHeartbeat { shutdown_application: true, ..minimal_heartbeat("a", 2) }).unwrap();
         host.advance(45_000);
     });
     let mut logged = logged.iter().filter(|event| event.contains(GROUP));
@@ -165,13 +165,13 @@ fn rebalances_and_fenced_members_are_logged_with_their_reasons() {
 #[test]
 fn offsets_are_retained_from_when_the_group_became_empty() {
     let day = 86_400_000;
-    let streams = immediate().with_session_timeout_ms(i32::MAX, (1, i32::MAX));
+    let streams = config_without_delays().with_session_timeout_ms(i32::MAX, (1, i32::MAX));
     let config = GroupConfig::default().with_retention_check_interval_ms(day);
     let mut host = Host::new(config.with_streams_groups(streams), &topology(1), 4);
     let thread = Thread::join(&mut host, &join("a", &topology(1)));
     host.commit("a", thread.epoch);
     host.advance(10 * day);
-    host.heartbeat(&idle("a", -1)).unwrap();
+    host.heartbeat(&minimal_heartbeat("a", -1)).unwrap();
     host.advance(6 * day);
     assert!(host.groups.has_offsets(GROUP));
     host.advance(day);

@@ -1,7 +1,7 @@
 //! Resource limits of streams groups, and splitting a large group's records into batches.
 
 use super::{config, host};
-use crate::streams_host::{Host, Thread, idle, immediate, join, topology};
+use crate::streams_host::{Host, Thread, minimal_heartbeat, config_without_delays, join, topology};
 use kafka_coordination::ErrorCode;
 use kafka_coordination::group::GroupLimit;
 use kafka_coordination::group::streams::{
@@ -27,7 +27,7 @@ fn assert_rejected(host: &mut Host, request: &StreamsHeartbeat<'_>, error: Strea
 fn limits_reject_new_groups_and_members_but_not_leaves() {
     let topology = topology(1);
     let mut host =
-        Host::new(config(immediate()).with_groups_max(1).with_members_max(2), &topology, 4);
+        Host::new(config(config_without_delays()).with_groups_max(1).with_members_max(2), &topology, 4);
     let mut threads = ["a", "b"].map(|id| Thread::join(&mut host, &join(id, &topology)));
     assert_rejected(&mut host, &join("c", &topology), GroupLimit::Members { max: 2 }.into());
     let elsewhere = StreamsHeartbeat { group_id: "other", ..join("c", &topology) };
@@ -37,7 +37,7 @@ fn limits_reject_new_groups_and_members_but_not_leaves() {
     // A load keeps all state, even beyond the limits.
     host.config = host.config.with_members_max(1).with_bytes_max(1);
     host.reload();
-    host.heartbeat(&idle("b", -1)).unwrap();
+    host.heartbeat(&minimal_heartbeat("b", -1)).unwrap();
     host.stabilize(&mut threads[..1]);
     assert_eq!(threads[0].tasks.active.len(), 4);
 }
@@ -45,19 +45,19 @@ fn limits_reject_new_groups_and_members_but_not_leaves() {
 #[test]
 fn joins_get_a_retriable_error_while_replication_lags() {
     let topology = topology(1);
-    let mut host = Host::new(config(immediate()).with_pending_bytes_max(1), &topology, 4);
+    let mut host = Host::new(config(config_without_delays()).with_pending_bytes_max(1), &topology, 4);
     host.defers_appends = true;
     assert_eq!(host.send(&join("a", &topology)), None);
     let error = host.heartbeat(&join("b", &topology)).unwrap_err();
     assert_eq!(error.code(), ErrorCode::CoordinatorNotAvailable);
-    host.release(Ok(()));
+    host.complete_write(Ok(()));
     host.heartbeat(&join("b", &topology)).unwrap();
 }
 
 #[test]
 fn neither_a_topology_nor_its_tasks_exceed_the_memory_limit() {
     let max = 200_000;
-    let limited = || config(immediate()).with_bytes_max(max);
+    let limited = || config(config_without_delays()).with_bytes_max(max);
     let mut host = Host::new(limited(), &topology(1), 4);
     assert_rejected(&mut host, &join("a", &topology(500)), GroupLimit::Bytes { max }.into());
     let mut host = Host::new(limited(), &topology(1), 5_000);
@@ -68,7 +68,7 @@ fn neither_a_topology_nor_its_tasks_exceed_the_memory_limit() {
 fn a_group_whose_topics_outgrow_the_memory_limit_keeps_its_tasks() {
     let mut topology = topology(1);
     topology.subtopologies[0].state_changelog_topics.clear();
-    let mut host = Host::new(config(immediate()).with_bytes_max(200_000), &topology, 4);
+    let mut host = Host::new(config(config_without_delays()).with_bytes_max(200_000), &topology, 4);
     let mut thread = Thread::join(&mut host, &join("a", &topology));
     let source = kafka_coordination::TopicId::from_u128(1);
     host.change_image(|delta| (4..5_000).for_each(|it| _ = delta.add_partition(source, it, &[1])));
@@ -78,13 +78,13 @@ fn a_group_whose_topics_outgrow_the_memory_limit_keeps_its_tasks() {
 
 #[test]
 fn task_offsets_beyond_the_memory_limit_are_dropped() {
-    let mut host = Host::new(config(immediate()).with_bytes_max(200_000), &topology(1), 4);
+    let mut host = Host::new(config(config_without_delays()).with_bytes_max(200_000), &topology(1), 4);
     host.heartbeat(&join("a", &topology(1))).unwrap();
     let offsets =
         (0..10_000).map(|partition| TaskOffset { subtopology: "0", partition, offset: 1 });
     let offsets: Vec<_> = offsets.collect();
     for sent in [&offsets[..10], &offsets] {
-        host.heartbeat(&StreamsHeartbeat { task_offsets: Some(sent), ..idle("a", 2) }).unwrap();
+        host.heartbeat(&StreamsHeartbeat { task_offsets: Some(sent), ..minimal_heartbeat("a", 2) }).unwrap();
         assert_eq!(host.describe().members[0].task_offsets.len(), 10);
     }
 }
@@ -173,7 +173,7 @@ fn long_ids_are_truncated_in_status_and_error_messages() {
     let (mut host, mut topology, long) = (host(), topology(1), "x".repeat(32_767));
     host.heartbeat(&join(&long, &topology)).unwrap();
     let response =
-        host.heartbeat(&StreamsHeartbeat { shutdown_application: true, ..idle(&long, 2) });
+        host.heartbeat(&StreamsHeartbeat { shutdown_application: true, ..minimal_heartbeat(&long, 2) });
     assert!(response.unwrap().status[0].detail.len() < 1_000);
     topology.subtopologies.push(Subtopology { id: long, ..Default::default() });
     let error = configure(&topology, |_| Some(1)).unwrap_err();
@@ -183,13 +183,13 @@ fn long_ids_are_truncated_in_status_and_error_messages() {
 #[test]
 fn a_target_that_exceeds_a_batch_is_split_and_any_part_of_it_loads() {
     let topology = topology(2);
-    let config = config(immediate().with_standby_replicas(1, 2)).with_batch_max_bytes(900);
+    let config = config(config_without_delays().with_standby_replicas(1, 2)).with_batch_max_bytes(900);
     let mut host = Host::new(config, &topology, 24);
     let ids: Vec<_> = (0..8).map(|member| format!("member-{member}")).collect();
     let mut threads: Vec<_> =
         ids.iter().map(|id| Thread::join(&mut host, &join(id, &topology))).collect();
     host.stabilize(&mut threads);
-    host.heartbeat(&idle(&threads.remove(0).id, -1)).unwrap();
+    host.heartbeat(&minimal_heartbeat(&threads.remove(0).id, -1)).unwrap();
     let start = host.log.len();
     threads[0].report(|request| host.heartbeat(request)).unwrap();
     assert!(host.log.len() >= start + 2);
@@ -212,7 +212,7 @@ fn a_join_whose_write_is_too_large_leaves_no_group() {
     let mut host = host();
     host.defers_appends = true;
     host.send(&join("a", &topology(1)));
-    let response = host.release(Err(ErrorCode::MessageTooLarge));
+    let response = host.complete_write(Err(ErrorCode::MessageTooLarge));
     let error = Err(StreamsGroupError::TooLarge);
     assert_eq!(
         response,

@@ -1,7 +1,7 @@
 //! Retried, lost and rejected requests, and logs with missing records.
 
 use super::{config, host};
-use crate::streams_host::{GROUP, Host, Thread, idle, immediate, join, topology};
+use crate::streams_host::{GROUP, Host, Thread, minimal_heartbeat, config_without_delays, join, topology};
 use kafka_coordination::group::GroupCoordinator;
 use kafka_coordination::group::assignor::AssignorError;
 use kafka_coordination::group::streams::assignor::{TaskAssignment, TaskAssignor, TaskGroupSpec};
@@ -18,7 +18,7 @@ fn static_join<'a>(member_id: &'a str, topology: &'a StreamsTopology) -> Streams
 }
 
 fn static_leave(member_id: &str) -> StreamsHeartbeat<'_> {
-    StreamsHeartbeat { instance_id: Some("i"), ..idle(member_id, -2) }
+    StreamsHeartbeat { instance_id: Some("i"), ..minimal_heartbeat(member_id, -2) }
 }
 
 #[test]
@@ -42,7 +42,7 @@ fn a_static_member_may_repeat_its_join() {
 #[test]
 fn every_response_of_a_rebalance_may_be_lost_twice() {
     let topology = topology(2);
-    let mut host = Host::new(config(immediate().with_standby_replicas(1, 2)), &topology, 3);
+    let mut host = Host::new(config(config_without_delays().with_standby_replicas(1, 2)), &topology, 3);
     let mut threads = Vec::new();
     for id in ["a", "b", "c"] {
         host.heartbeat(&join(id, &topology)).unwrap();
@@ -86,7 +86,7 @@ fn a_member_that_takes_over_an_absent_static_member_leaves_no_task_behind() {
 fn a_shutdown_ends_when_the_only_static_member_has_restarted() {
     let (mut host, topology) = (host(), topology(1));
     host.heartbeat(&static_join("a", &topology)).unwrap();
-    let fails = StreamsHeartbeat { shutdown_application: true, ..idle("a", 2) };
+    let fails = StreamsHeartbeat { shutdown_application: true, ..minimal_heartbeat("a", 2) };
     assert_eq!(host.heartbeat(&fails).unwrap().status[0].code, StatusCode::ShutdownApplication);
     host.heartbeat(&static_leave("a")).unwrap();
     assert_eq!(host.heartbeat(&static_join("b", &topology)).unwrap().status, []);
@@ -107,11 +107,11 @@ impl TaskAssignor for Failing {
 #[test]
 fn a_rejected_heartbeat_leaves_neither_task_offsets_nor_a_shutdown() {
     let assignors = vec![Arc::new(assignor::StickyTaskAssignor) as _, Arc::new(Failing) as _];
-    let mut host = Host::new(config(immediate().with_assignors(assignors)), &topology(1), 4);
+    let mut host = Host::new(config(config_without_delays().with_assignors(assignors)), &topology(1), 4);
     host.heartbeat(&join("a", &topology(1))).unwrap();
     let [known, refused] =
         [1, 2].map(|offset| [TaskOffset { subtopology: "0", partition: 0, offset }]);
-    host.heartbeat(&StreamsHeartbeat { task_offsets: Some(&known), ..idle("a", 2) }).unwrap();
+    host.heartbeat(&StreamsHeartbeat { task_offsets: Some(&known), ..minimal_heartbeat("a", 2) }).unwrap();
     let mut settings = StreamsSettings::default();
     settings.assignor = Some("failing".into());
     host.groups.configure_streams(GROUP, settings);
@@ -121,11 +121,11 @@ fn a_rejected_heartbeat_leaves_neither_task_offsets_nor_a_shutdown() {
         rack_id: Some("new"),
         task_offsets: Some(&refused),
         shutdown_application: true,
-        ..idle("a", 2)
+        ..minimal_heartbeat("a", 2)
     };
     assert_eq!(host.heartbeat(&request), Err(StreamsGroupError::Failed));
     assert_eq!((&before, before.members[0].task_offsets[0].1), (&host.describe(), 1));
-    assert_eq!(host.heartbeat(&idle("a", 2)).unwrap().status, []);
+    assert_eq!(host.heartbeat(&minimal_heartbeat("a", 2)).unwrap().status, []);
 }
 
 #[test]
@@ -141,14 +141,14 @@ fn a_new_rack_of_a_broker_rebalances_the_group() {
 fn a_group_whose_deletion_is_rolled_back_still_follows_its_topics() {
     let (mut host, topology) = (host(), topology(1));
     host.heartbeat(&join("a", &topology)).unwrap();
-    host.heartbeat(&idle("a", 2)).unwrap();
+    host.heartbeat(&minimal_heartbeat("a", 2)).unwrap();
     host.defers_appends = true;
-    host.send(&idle("a", -1));
+    host.send(&minimal_heartbeat("a", -1));
     host.call(|groups, env| groups.delete_groups(RequestId(2), &[GROUP], env));
-    host.release(Err(ErrorCode::NotEnoughReplicas));
-    assert_eq!(host.heartbeat(&idle("a", 2)).unwrap().status, []);
+    host.complete_write(Err(ErrorCode::NotEnoughReplicas));
+    assert_eq!(host.heartbeat(&minimal_heartbeat("a", 2)).unwrap().status, []);
     host.change_image(|delta| _ = delta.delete_topic(TopicId::from_u128(1)));
-    let status = host.heartbeat(&idle("a", 2)).unwrap().status;
+    let status = host.heartbeat(&minimal_heartbeat("a", 2)).unwrap().status;
     assert_eq!(status[0].code, StatusCode::MissingSourceTopics);
     assert_eq!(status[0].detail, "Source topics in-0 are missing.");
 }
@@ -158,11 +158,11 @@ fn a_shutdown_outlasts_a_rollback_through_an_empty_group() {
     let (mut host, topology) = (host(), topology(1));
     host.heartbeat(&join("a", &topology)).unwrap();
     host.defers_appends = true;
-    host.send(&idle("a", -1));
+    host.send(&minimal_heartbeat("a", -1));
     host.send(&StreamsHeartbeat { shutdown_application: true, ..join("b", &topology) });
-    host.release(Err(ErrorCode::NotEnoughReplicas));
+    host.complete_write(Err(ErrorCode::NotEnoughReplicas));
     assert_eq!(
-        host.heartbeat(&idle("a", 2)).unwrap().status[0].code,
+        host.heartbeat(&minimal_heartbeat("a", 2)).unwrap().status[0].code,
         StatusCode::ShutdownApplication
     );
 }
@@ -171,16 +171,16 @@ fn a_shutdown_outlasts_a_rollback_through_an_empty_group() {
 fn a_deletion_cancels_the_initial_delay_even_if_it_is_rolled_back() {
     let topology = topology(1);
     let mut host =
-        Host::new(config(immediate().with_initial_rebalance_delay_ms(3_000)), &topology, 4);
+        Host::new(config(config_without_delays().with_initial_rebalance_delay_ms(3_000)), &topology, 4);
     let delay = |host: &mut Host| host.groups.inspect().streams_groups().next().unwrap().1.delay;
     host.heartbeat(&join("a", &topology)).unwrap();
     host.defers_appends = true;
-    host.send(&idle("a", -1));
+    host.send(&minimal_heartbeat("a", -1));
     assert!(delay(&mut host).is_some());
     host.call(|groups, env| groups.delete_groups(RequestId(2), &[GROUP], env));
-    host.release(Err(ErrorCode::NotEnoughReplicas));
+    host.complete_write(Err(ErrorCode::NotEnoughReplicas));
     assert_eq!(delay(&mut host), None);
-    assert_eq!(host.heartbeat(&idle("a", 1)).unwrap().tasks.unwrap().active.len(), 4);
+    assert_eq!(host.heartbeat(&minimal_heartbeat("a", 1)).unwrap().tasks.unwrap().active.len(), 4);
 }
 
 #[test]
@@ -194,7 +194,7 @@ fn a_group_that_has_lost_its_topology_gets_it_from_the_next_join() {
     host.reload();
     let group = host.describe();
     assert_eq!((group.state, group.topology.epoch), (StreamsGroupState::NotReady, -1));
-    assert_eq!(host.heartbeat(&idle("a", thread.epoch)), Err(StreamsGroupError::Failed));
+    assert_eq!(host.heartbeat(&minimal_heartbeat("a", thread.epoch)), Err(StreamsGroupError::Failed));
     thread = Thread::join(&mut host, &join("a", &topology(1)));
     assert_eq!((thread.tasks.active.len(), host.describe().state), (4, StreamsGroupState::Stable));
 }

@@ -5,7 +5,7 @@ mod config;
 mod limits;
 mod members;
 
-use crate::streams_host::{GROUP, Host, immediate, topology};
+use crate::streams_host::{GROUP, Host, config_without_delays, topology};
 use kafka_coordination::RequestId;
 use kafka_coordination::group::offsets::{Caller, CommitOffsets, OffsetToCommit, OffsetsAnswer};
 use kafka_coordination::group::streams::{StreamsConfig, StreamsGroupDescription};
@@ -17,7 +17,7 @@ fn config(streams: StreamsConfig) -> GroupConfig {
 
 /// A coordinator for a topology of one subtopology with four tasks.
 fn host() -> Host {
-    Host::new(config(immediate()), &topology(1), 4)
+    Host::new(config(config_without_delays()), &topology(1), 4)
 }
 
 impl Host {

@@ -1,7 +1,7 @@
 //! The log of a coordinator shard, and the latest and the committed state of its groups.
 
 use super::group::{Both, Group, Shard};
-use super::{Deferred, RequestNumber, Written};
+use super::{Deferred, RequestNumber, WrittenEpochs};
 use kafka_coordination::{ErrorCode, Monotonic};
 use std::collections::{BTreeMap, VecDeque};
 
@@ -60,7 +60,7 @@ impl Log {
     }
 
     /// Returns the streams group records that a batch with these changes contains.
-    pub(crate) fn records(&self, changes: &Changes) -> BTreeMap<String, Written> {
+    pub(crate) fn records(&self, changes: &Changes) -> BTreeMap<String, WrittenEpochs> {
         let records = changes.iter().filter_map(|(group_id, group)| {
             let was_streams = self.latest.streams(group_id).is_some();
             match group {
@@ -131,7 +131,7 @@ impl Log {
     }
 
     /// Takes the deferred events that have timed out.
-    pub(crate) fn overdue(&mut self, now: Monotonic) -> Vec<Deferred> {
+    pub(crate) fn take_timed_out(&mut self, now: Monotonic) -> Vec<Deferred> {
         let is_overdue = |it: &mut Waiting| now.millis_since(it.since) > TIMEOUT_MS;
         self.waiting.extract_if(.., is_overdue).map(|it| it.deferred).collect()
     }

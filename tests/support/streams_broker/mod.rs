@@ -8,7 +8,7 @@ mod plugin;
 mod requests;
 
 pub(crate) use group::Group;
-pub(crate) use plugin::{Behaviour, CallNumber};
+pub(crate) use plugin::{Behaviour, CallId};
 
 use group::Shard;
 use kafka_coordination::topology::{
@@ -49,7 +49,7 @@ pub(crate) enum Response {
 
 /// The group epoch and the stored and failed topology epochs of a written record. `None` for a
 /// tombstone.
-pub(crate) type Written = Option<(i32, i32, i32)>;
+pub(crate) type WrittenEpochs = Option<(i32, i32, i32)>;
 
 /// An append to the log, or a plugin call.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -57,16 +57,16 @@ pub(crate) enum Event {
     /// A batch was handed to the log, with these records of streams groups.
     Append {
         error: ErrorCode,
-        records: BTreeMap<String, Written>,
+        records: BTreeMap<String, WrittenEpochs>,
     },
     Set {
-        call: CallNumber,
+        call: CallId,
         group_id: String,
         epoch: i32,
         behaviour: Behaviour,
     },
     Delete {
-        call: CallNumber,
+        call: CallId,
         group_id: String,
         behaviour: Behaviour,
     },
@@ -158,7 +158,7 @@ impl Broker {
             leader_epoch: 0,
             is_loaded: false,
             unloaded_error: ErrorCode::NotCoordinator,
-            plugin: ScriptedPlugin::holding(&groups),
+            plugin: ScriptedPlugin::for_groups(&groups),
             log: Log::new(Shard(groups)),
             now: Monotonic::from_millis(0),
             requests: BTreeMap::new(),
@@ -218,7 +218,7 @@ impl Broker {
     /// Advances the clock. Writes that exceed the commit timeout fail, but stay in the log.
     pub(crate) fn advance(&mut self, ms: i64) {
         self.now = self.now.saturating_add(ms);
-        for deferred in self.log.overdue(self.now) {
+        for deferred in self.log.take_timed_out(self.now) {
             self.ready.push_back((deferred, Err(ErrorCode::RequestTimedOut)));
         }
         self.run();
@@ -231,14 +231,14 @@ impl Broker {
     }
 
     /// Reports that a describe found no description for this epoch, even if the plugin has one.
-    pub(crate) fn miss(&mut self, group_id: &str, epoch: TopologyEpoch) {
+    pub(crate) fn report_missing_description(&mut self, group_id: &str, epoch: TopologyEpoch) {
         self.manager.described(group_id, epoch, GetEnding::Missing, &self.log.groups());
         self.run();
     }
 
     /// Completes a pending plugin call. Does nothing if no call with this id is pending.
-    pub(crate) fn end_call(&mut self, call: CallNumber, behaviour: Behaviour) {
-        if let Some(call) = self.plugin.end(call, behaviour) {
+    pub(crate) fn complete_call(&mut self, call: CallId, behaviour: Behaviour) {
+        if let Some(call) = self.plugin.complete(call, behaviour) {
             self.report(call, behaviour);
         }
         self.run();
@@ -272,7 +272,7 @@ impl Broker {
     }
 
     /// Writes the first record of a non-atomic write in a separate batch.
-    fn write_part(&mut self, write: &BeliefWrite) {
+    fn write_first_record(&mut self, write: &BeliefWrite) {
         let group = self.log.latest.0.get(&*write.group_id);
         let mut group = group.cloned().expect("the group exists");
         group.belief = write.belief;
@@ -312,7 +312,7 @@ impl Broker {
             (Deferred::DeleteGroups { request, group_ids }, Ok(())) => {
                 let groups = self.log.groups();
                 for group_id in &group_ids {
-                    self.note_overlap(group_id);
+                    self.record_overlap(group_id);
                 }
                 let ids = group_ids.iter().map(String::as_str);
                 let operation = self.manager.delete_groups(ids, &groups, self.now);
@@ -347,7 +347,7 @@ impl Broker {
         }
     }
 
-    fn note_overlap(&mut self, group_id: &str) {
+    fn record_overlap(&mut self, group_id: &str) {
         self.has_overlapped |= self.manager.is_busy(group_id);
     }
 
@@ -368,7 +368,7 @@ impl Broker {
         match effect {
             TopologyEffect::Write { operation, mut beliefs, atomicity } => {
                 if self.log.splits && atomicity == Atomicity::Split && beliefs.len() > 1 {
-                    self.write_part(&beliefs.remove(0));
+                    self.write_first_record(&beliefs.remove(0));
                 }
                 let changes = beliefs.into_iter().map(|it| {
                     let group = self.log.latest.0.get(&*it.group_id);
@@ -444,13 +444,13 @@ impl Broker {
 
     fn report(&mut self, call: plugin::Call, behaviour: Behaviour) {
         let groups = self.log.groups();
-        let ending = behaviour.ending();
+        let result = behaviour.result();
         match call {
             plugin::Call::Set(call) => {
-                self.manager.set_ended(&call, ending, &groups, &mut ZeroRandom, self.now);
+                self.manager.set_ended(&call, result, &groups, &mut ZeroRandom, self.now);
             }
             plugin::Call::Delete(call) => {
-                self.manager.delete_ended(&call, ending, &groups, &mut ZeroRandom, self.now);
+                self.manager.delete_ended(&call, result, &groups, &mut ZeroRandom, self.now);
             }
         }
     }

@@ -16,7 +16,7 @@ pub(crate) enum Behaviour {
 }
 
 impl Behaviour {
-    pub(crate) fn ending(self) -> Ending {
+    pub(crate) fn result(self) -> Ending {
         match self {
             Self::Success => Ending::Done,
             Self::PermanentFailure => Ending::Refused(Some("too large".into())),
@@ -27,7 +27,7 @@ impl Behaviour {
 }
 
 /// The id of a plugin call, counted from 0.
-pub(crate) type CallNumber = u32;
+pub(crate) type CallId = u32;
 
 #[derive(Clone, Debug)]
 pub(crate) enum Call {
@@ -41,17 +41,17 @@ pub(crate) struct ScriptedPlugin {
     held: BTreeMap<String, i32>,
     /// The highest fencing token that has been applied for each group.
     fences: BTreeMap<String, Token>,
-    pending: BTreeMap<CallNumber, Call>,
+    pending: BTreeMap<CallId, Call>,
     /// Calls of processes that died, which may still take effect.
     zombies: Vec<Call>,
-    next: CallNumber,
+    next: CallId,
     pub(crate) on_set: Behaviour,
     pub(crate) on_delete: Behaviour,
 }
 
 impl ScriptedPlugin {
     /// Creates a plugin whose descriptions match the stored topology epochs of these groups.
-    pub(crate) fn holding(groups: &BTreeMap<String, Group>) -> Self {
+    pub(crate) fn for_groups(groups: &BTreeMap<String, Group>) -> Self {
         let held = groups.iter().filter_map(|(id, group)| match group.belief.stored {
             StoredEpoch::Held(epoch) => Some((id.clone(), epoch.get())),
             _ => None,
@@ -68,7 +68,7 @@ impl ScriptedPlugin {
     }
 
     /// Returns the topology epoch of the description that is stored for a group.
-    pub(crate) fn held(&self, group_id: &str) -> Option<i32> {
+    pub(crate) fn description_epoch(&self, group_id: &str) -> Option<i32> {
         self.held.get(group_id).copied()
     }
 
@@ -78,32 +78,32 @@ impl ScriptedPlugin {
     }
 
     /// Returns the ids of the pending calls.
-    pub(crate) fn pending(&self) -> Vec<CallNumber> {
+    pub(crate) fn pending(&self) -> Vec<CallId> {
         self.pending.keys().copied().collect()
     }
 
-    pub(super) fn set(&mut self, call: SetCall) -> (CallNumber, Behaviour, Option<Call>) {
+    pub(super) fn set(&mut self, call: SetCall) -> (CallId, Behaviour, Option<Call>) {
         self.call(Call::Set(call), self.on_set)
     }
 
-    pub(super) fn delete(&mut self, call: DeleteCall) -> (CallNumber, Behaviour, Option<Call>) {
+    pub(super) fn delete(&mut self, call: DeleteCall) -> (CallId, Behaviour, Option<Call>) {
         self.call(Call::Delete(call), self.on_delete)
     }
 
-    fn call(&mut self, call: Call, behaviour: Behaviour) -> (CallNumber, Behaviour, Option<Call>) {
+    fn call(&mut self, call: Call, behaviour: Behaviour) -> (CallId, Behaviour, Option<Call>) {
         let number = self.next;
         self.next += 1;
         self.pending.insert(number, call);
         let ended = match behaviour {
             Behaviour::Pending => None,
-            ended => self.end(number, ended),
+            ended => self.complete(number, ended),
         };
         (number, behaviour, ended)
     }
 
     /// Completes a call. It takes effect if it succeeds and no call with a higher fencing token has
     /// taken effect.
-    pub(super) fn end(&mut self, number: CallNumber, behaviour: Behaviour) -> Option<Call> {
+    pub(super) fn complete(&mut self, number: CallId, behaviour: Behaviour) -> Option<Call> {
         let call = self.pending.remove(&number)?;
         if behaviour == Behaviour::Success {
             self.apply_call(&call);

@@ -23,7 +23,7 @@ impl Broker {
             topology_epoch,
             description: Description::WellFormed,
         };
-        self.note_overlap(group_id);
+        self.record_overlap(group_id);
         let operation = self.manager.push(&push, &self.log.groups(), &mut ZeroRandom, self.now);
         self.requests.insert(operation, request);
         self.run();
@@ -107,7 +107,7 @@ impl Broker {
 
     /// Asks the plugin to delete the group's description before a classic join converts the group.
     pub(super) fn convert(&mut self, request: RequestNumber, group_id: &str) {
-        self.note_overlap(group_id);
+        self.record_overlap(group_id);
         match self.manager.classic_join(group_id, &self.log.groups(), self.now) {
             ClassicJoin::Pending(operation) => drop(self.requests.insert(operation, request)),
             // `Admitted` means that the group got a member or was cleaned up meanwhile. The client
@@ -198,7 +198,7 @@ impl Broker {
     }
 
     /// Expires the groups of any type that have neither members nor offsets.
-    pub(crate) fn sweep(&mut self, request: RequestNumber) {
+    pub(crate) fn expire_groups(&mut self, request: RequestNumber) {
         let expired = self.log.latest.0.iter().filter(|(group_id, group)| {
             group.members.is_empty()
                 && !group.has_offsets

@@ -2,7 +2,7 @@
 
 use super::Replay;
 use crate::fields::{Fields, same};
-use crate::group_repairs::items;
+use crate::group_deviations::items;
 use crate::pins;
 use serde_json::Value;
 
@@ -45,7 +45,7 @@ impl Replay {
 
     /// Returns the name of the deviation that may make a step diverge. Call it before running the
     /// step.
-    pub(super) fn repair_in(&self, step: &Value) -> Option<&'static str> {
+    pub(super) fn deviation_in(&self, step: &Value) -> Option<&'static str> {
         let group = self.groups.get(step["group_id"].as_str()?)?;
         let members = group["members"].as_object()?;
         let keeps_unmatched_target = |member: &Value| {

@@ -16,7 +16,7 @@ use std::collections::BTreeSet;
 impl Driver {
     /// Returns the name of the deviation that may affect the last of `steps`. Call it before
     /// running that step.
-    pub(crate) fn repair_in(&mut self, steps: &[Value], timeout_ms: i64) -> Option<&'static str> {
+    pub(crate) fn deviation_in(&mut self, steps: &[Value], timeout_ms: i64) -> Option<&'static str> {
         let step = steps.last()?;
         if rolls_back_received_id(steps, self.now, timeout_ms) {
             return Some("received_member_id_rolled_back");
@@ -114,17 +114,17 @@ pub(crate) fn items(list: &Value) -> impl Iterator<Item = &Value> {
 /// One output of a step: its name, the expected value and the actual value.
 pub(crate) type Output = (&'static str, Value, Value);
 
-/// Compares the outputs of a step. If they differ and `repair` returns a name that explains the
+/// Compares the outputs of a step. If they differ and `deviation` returns a name that explains the
 /// difference, the scenario diverges, and the crate's outputs are pinned from this step on.
 pub(crate) fn compare_or_pin<'a>(
     outputs: &[Output],
-    repair: impl FnOnce() -> Option<&'a str>,
+    deviation: impl FnOnce() -> Option<&'a str>,
 ) -> Result<(), String> {
     if !pins::has_diverged()
         && outputs.iter().any(|(_, expected, actual)| expected != actual)
-        && let Some(repair) = repair()
+        && let Some(deviation) = deviation()
     {
-        pins::diverge(repair);
+        pins::diverge(deviation);
     }
     for (what, expected, actual) in outputs {
         if pins::has_diverged() {

@@ -1,6 +1,6 @@
 //! Task reconciliation of one member, and topology configuration, without a coordinator.
 
-use super::values::{ROLES, borrowed, compact, task_list, tasks_of, topics_value, topology_of};
+use super::values::{ROLES, borrowed, without_empty_fields, task_list, tasks_of, topics_value, topology_of};
 use crate::fields::{Fields, integer, same};
 use crate::runner::Outcome;
 use kafka_coordination::group::MemberState;
@@ -85,9 +85,9 @@ pub(crate) fn configure_topology(scenario: &Fields<'_>) -> Result<Outcome, Strin
         }
     };
     scenario.find("known_windows");
-    let (kafkas, fixed) = (scenario.value("expect")?, scenario.find("expect_fixed"));
-    let mut expected = fixed.unwrap_or(kafkas).clone();
+    let (from_kafka, fixed) = (scenario.value("expect")?, scenario.find("expect_fixed"));
+    let mut expected = fixed.unwrap_or(from_kafka).clone();
     expected["detail"].take();
-    same("configuration", &compact(expected), &compact(actual))?;
+    same("configuration", &without_empty_fields(expected), &without_empty_fields(actual))?;
     Ok(if fixed.is_some() { Outcome::Deviated } else { Outcome::AsKafka })
 }

@@ -1,7 +1,7 @@
 //! Single decisions: whether a heartbeat response requests a topology description, the backoff
 //! after a push, plugin call results, and describe statuses.
 
-use super::{belief, current, error, stored};
+use super::{description_epochs, optional_topology_epoch, error, optional_stored_epoch};
 use crate::fields::{Fields, integer, same};
 use crate::runner::Outcome;
 use crate::topology_backoff::{NoJitter, window, without_jitter};
@@ -48,15 +48,15 @@ fn manager(has_plugin: bool) -> TopologyManager {
 
 /// Checks whether a heartbeat requests a description, first with the pure functions and then with a
 /// manager.
-pub(super) fn gate(scenario: &Fields<'_>) -> Result<Outcome, String> {
+pub(super) fn description_request(scenario: &Fields<'_>) -> Result<Outcome, String> {
     let now = Monotonic::from_millis(scenario.integer("now_ms")?);
     let statuses = match scenario.value("status")?.as_array() {
         Some(list) => list.iter().map(|status| integer(&status["code"])).collect(),
         None => Ok(Vec::new()),
     }?;
     let group = StreamsGroup {
-        current: current(scenario.value("current_topology_epoch")?)?,
-        belief: belief(scenario)?,
+        current: optional_topology_epoch(scenario.value("current_topology_epoch")?)?,
+        belief: description_epochs(scenario)?,
         life: Life::Live,
     };
     let heartbeat = Heartbeat {
@@ -93,9 +93,9 @@ pub(super) fn gate(scenario: &Fields<'_>) -> Result<Outcome, String> {
     Ok(Outcome::AsKafka)
 }
 
-pub(super) fn settle(scenario: &Fields<'_>) -> Result<Outcome, String> {
+pub(super) fn backoff_after_push(scenario: &Fields<'_>) -> Result<Outcome, String> {
     let now = Monotonic::from_millis(scenario.integer("now_ms")?);
-    let pushed = current(scenario.value("pushed_epoch")?)?.ok_or("a push without epoch")?;
+    let pushed = optional_topology_epoch(scenario.value("pushed_epoch")?)?.ok_or("a push without epoch")?;
     let written = match optional_string(scenario.value("write_error")?)? {
         None => Ok(()),
         Some(name) => Err(error(name)?),
@@ -114,7 +114,7 @@ pub(super) fn settle(scenario: &Fields<'_>) -> Result<Outcome, String> {
 }
 
 /// Returns the result that the broker reports for a plugin call with this behaviour.
-fn ending(behaviour: &str) -> Result<Ending, String> {
+fn plugin_result(behaviour: &str) -> Result<Ending, String> {
     let failed = |message: &str| Ending::Failed(Some(message.into()));
     Ok(match behaviour {
         "success" => Ending::Done,
@@ -135,7 +135,7 @@ pub(super) fn plugin_outcome(scenario: &Fields<'_>) -> Result<Outcome, String> {
     // Without a plugin, set is never called and delete succeeds trivially.
     let (set, delete) = match behaviour {
         None => (Ending::NotCalled, Ending::Done),
-        Some(behaviour) => (ending(behaviour)?, ending(behaviour)?),
+        Some(behaviour) => (plugin_result(behaviour)?, plugin_result(behaviour)?),
     };
     let expect = scenario.object("expect")?;
 
@@ -167,8 +167,8 @@ pub(super) fn describe(scenario: &Fields<'_>) -> Result<Outcome, String> {
     let described = Described {
         is_requested: true,
         error: error(scenario.string("group_error")?)?,
-        current: current(scenario.value("topology_epoch")?)?,
-        stored: stored(scenario.value("stored_description_topology_epoch")?)?,
+        current: optional_topology_epoch(scenario.value("topology_epoch")?)?,
+        stored: optional_stored_epoch(scenario.value("stored_description_topology_epoch")?)?,
     };
     let has_plugin = scenario.boolean("plugin_present")?;
     let behaviour = optional_string(scenario.value("plugin_behaviour")?)?;
