@@ -265,7 +265,8 @@ impl Batches {
         };
         let minimum = if min_one_batch { first + 1 } else { first };
         let last = within.max(minimum).min(readable);
-        // A reader keeps a piece alive after the log has dropped it, so a small part is copied.
+        // A reader keeps a piece alive after the log has dropped it, so a part that is less than
+        // half of its piece is copied.
         let own = |(piece, part): (&Piece, Bytes)| {
             if part.len() < piece.bytes.len() / 2 { Bytes::copy_from_slice(&part) } else { part }
         };
@@ -282,7 +283,7 @@ impl Batches {
         self.pieces(entry.at, self.at(index + 1)).next().map(|(_, batch)| batch)
     }
 
-    /// The index of the first batch that ends after an offset.
+    /// The index of the batch that contains `offset`, or of the next batch if `offset` is in a gap.
     pub(super) fn first_from(&self, offset: i64) -> usize {
         self.index.partition_point(|batch| batch.end <= offset)
     }
@@ -334,7 +335,7 @@ impl Batches {
         self.index.get(index).map_or(self.end, |batch| batch.end)
     }
 
-    /// The bytes between two positions, each part with its piece.
+    /// The bytes between two byte positions, as one part per piece, each paired with that piece.
     fn pieces(&self, from: usize, until: usize) -> impl Iterator<Item = (&Piece, Bytes)> {
         let first = self.pieces.partition_point(|piece| piece.at + piece.bytes.len() <= from);
         let pieces = self.pieces.range(first..).take_while(move |it| it.at.max(from) < until);

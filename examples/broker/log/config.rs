@@ -46,7 +46,7 @@ pub(crate) struct LogContext {
 }
 
 impl Default for LogConfig {
-    /// Everything is kept.
+    /// No retention limits and no compaction.
     fn default() -> Self {
         Self {
             retention_bytes: None,

@@ -1,9 +1,9 @@
 //! The files of a log: segments, transaction indexes and producer snapshots, with Kafka's file
 //! names and formats.
 //!
-//! Neither segment names nor the file `start` have a checksum. Empty marker files detect damage
+//! Neither segment names nor the file `start` have a checksum. Empty marker files detect corruption
 //! instead: `OFFSET.exists` for each segment, and `OFFSET.start` for the value in `start`. Logs
-//! written by earlier versions lack the markers.
+//! written by earlier versions lack the marker files.
 
 use super::replacement::{self, CLEANED};
 use crate::storage::disk::{self, BLOCK, NEW, damaged, with_path};
@@ -19,7 +19,7 @@ use std::sync::Arc;
 pub(super) const LOG: &str = "log";
 pub(super) const INDEX: &str = "txnindex";
 const EXISTS: &str = "exists";
-/// Also the name of the file with the log start offset, once a client has deleted records.
+/// An extension too, and the name of the file that has the log start offset after `DeleteRecords`.
 const START: &str = "start";
 
 /// The directory of one log.
@@ -113,7 +113,8 @@ impl Files {
         Ok(())
     }
 
-    /// Creates the `.exists` marker. Errors are ignored: it is optional, and startup retries.
+    /// Creates the `.exists` marker. Errors are ignored: the marker is optional, and startup
+    /// retries.
     fn mark_existing(&self, segment: i64) {
         let _ = disk::touch(&self.path(segment, EXISTS));
     }
@@ -199,7 +200,7 @@ impl Files {
         disk::names(&self.directory)
     }
 
-    /// The path of a file of this name.
+    /// The path of the file `name` in the log's directory.
     pub(super) fn named(&self, name: &str) -> PathBuf {
         self.directory.join(name)
     }

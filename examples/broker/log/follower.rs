@@ -1,5 +1,5 @@
-//! The `LogStorage` through which the crate appends to a follower's log, truncates it, and rebuilds
-//! its producer state.
+//! The `LogStorage` through which `kafka_coordination` appends to a follower's log, truncates it,
+//! and rebuilds its producer state.
 
 use super::files::{INDEX, LOG};
 use super::recovery::quarantine;

@@ -43,7 +43,7 @@ pub(super) struct LocalLog {
 }
 
 impl LocalLog {
-    /// An empty log without files, at this offset.
+    /// Creates an empty log without files that starts at `start_offset`.
     pub(super) fn new(context: &LogContext, start_offset: i64) -> Self {
         Self {
             batches: Batches::new(start_offset, &context.space.records),
@@ -69,7 +69,8 @@ impl LocalLog {
         self.batches.start()
     }
 
-    /// The offset after the last batch. A truncation into a gap leaves it below the log end offset.
+    /// The offset after the last batch. It is below the log end offset after a truncation into a
+    /// gap that compaction has left.
     pub(super) fn end(&self) -> i64 {
         self.batches.end()
     }

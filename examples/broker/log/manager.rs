@@ -91,7 +91,8 @@ impl LogManager {
         }
     }
 
-    /// Reads a partition's log, if it has one. `high_watermarks` is the stored checkpoint.
+    /// Reads and validates a partition's log files, if any. `high_watermarks` is the stored
+    /// checkpoint.
     pub(crate) fn verify(
         &self,
         id: TopicIdPartition,
@@ -131,7 +132,7 @@ impl LogManager {
         }
     }
 
-    /// The store, if it has a checkpoint of the high watermarks.
+    /// The store, if this broker checkpoints high watermarks, which it does only in a cluster.
     fn checkpoint_store(&self) -> Option<&Store> {
         self.store.as_deref().filter(|_| self.clients.is_replicated)
     }

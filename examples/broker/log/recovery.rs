@@ -250,8 +250,8 @@ impl Verified {
         let replayed = log.state.recover(&mut storage, start, high_watermark.min(end), now);
         let recovered = Recovered { truncated_bytes, ..storage.recovered() };
         replayed.map_err(|error| log.damaged_at(start, error))?;
-        // Stray snapshots are deleted only now: after a crash during a roll, one may be the only
-        // trace of a producer whose records were deleted.
+        // Stray snapshots are deleted only now: after a crash during a roll, a stray snapshot may
+        // hold the only state of a producer whose records were deleted.
         log.local.save_producers(&log.state);
         log.update_usage();
         Ok((log, recovered))
@@ -307,7 +307,7 @@ impl Verified {
 }
 
 impl Log {
-    /// The error for a batch whose checksum is right, and whose records cannot be read.
+    /// The error for a batch whose CRC is valid, but whose records cannot be read.
     pub(crate) fn damaged_at(&self, offset: i64, reason: impl Display) -> io::Error {
         let segment = self.local.files.as_ref().zip(self.local.segments.of(offset));
         let path = segment.map(|(files, segment)| files.path(segment, LOG)).unwrap_or_default();

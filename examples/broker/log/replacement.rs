@@ -48,7 +48,7 @@ fn cleaned(files: &Files, segment: i64, extension: &str) -> PathBuf {
 /// The base offset of the compacted segment, and the base offsets of the other replaced segments.
 type Replacement = (i64, Vec<i64>);
 
-/// The replacements in the list, if there is one.
+/// Reads the replacements from the file `cleaned`, if it exists.
 fn read_list(files: &Files) -> io::Result<Option<Vec<Replacement>>> {
     let path = files.named(CLEANED);
     let Some(content) = disk::read(&path)? else { return Ok(None) };

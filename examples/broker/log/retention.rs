@@ -89,7 +89,8 @@ impl Log {
         let local = &mut self.local;
         local.delete_old_segments()?;
         if start == local.end() && local.segments.last_bytes() > 0 && !local.is_closed {
-            // An empty segment keeps the end offset when the last records are deleted.
+            // Roll an empty segment, whose name preserves the log end offset once all records are
+            // deleted.
             local.roll(&self.state, Priority::Cleanup, now)?;
             local.delete_old_segments()?;
         }

@@ -19,7 +19,8 @@ impl Log {
     /// Begins the search for the first record with this timestamp or a later one.
     pub(crate) fn find_timestamp(&self, timestamp: i64) -> TimestampSearch {
         let batches = &self.local.batches;
-        // The first batch's matching records may all be below the log start offset.
+        // Take two batches: the matching records of the first may all be below the log start
+        // offset.
         let indexes = batches.find_timestamp(timestamp).take(2);
         TimestampSearch {
             batches: indexes.filter_map(|index| batches.get(index)).collect(),

@@ -41,7 +41,7 @@ impl Segments {
         &self.modified
     }
 
-    /// Begins a segment.
+    /// Adds an empty active segment.
     pub(super) fn begin(&mut self, base: i64, now: Timestamp) {
         self.bases.push(base);
         self.modified.push(now);

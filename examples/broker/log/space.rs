@@ -18,7 +18,7 @@ const MARKER_BYTES: usize = 78;
 /// The disk space that deleting records needs before it frees any: the file `start` and a snapshot.
 const DELETION_BYTES: usize = 2 * BLOCK;
 
-/// A coordinator's full log is compacted once its dirty ratio reaches one over this value.
+/// A coordinator's full log is compacted once its dirty ratio reaches the reciprocal of this value.
 const MIN_DIRTY_RATIO_INVERSE: usize = 8;
 
 static FULL: RateLimitedWarning = RateLimitedWarning::new();
@@ -63,7 +63,7 @@ impl Default for LogResources {
     }
 }
 
-/// A log's memory use in addition to its batches, and its claim on the disk reserve.
+/// A log's memory use in addition to its batches, and its claim on (share of) the disk reserve.
 #[derive(Debug)]
 pub(super) struct Usage {
     aborted: Allocation,
@@ -87,7 +87,8 @@ pub(super) struct Backlog {
     pub(super) bytes: usize,
     /// Whether any append had `Priority::Cleanup`, such as a tombstone or a marker.
     has_cleanup: bool,
-    /// The size of the largest batch that was stored or refused, up to a quarter of the limit.
+    /// The size of the largest batch that was stored or rejected, capped at a quarter of the memory
+    /// budget for records.
     batch_bytes: usize,
 }
 
@@ -102,7 +103,7 @@ impl Log {
     /// Recomputes the log's memory use and its claim on the disk reserve.
     pub(super) fn update_usage(&mut self) {
         let (local, producers) = (&mut self.local, self.state.producers());
-        // The index's capacity may be twice its length.
+        // The transaction index's capacity may be twice its length.
         let aborted = 2 * self.state.transaction_index(0..i64::MAX).len();
         local.usage.aborted.set(aborted * size_of::<AbortedTransaction>());
         local.usage.producers.set(producers.stats().bytes);
@@ -156,7 +157,7 @@ impl Log {
 }
 
 impl LocalLog {
-    /// The size at which a segment is rolled. Compaction holds a copy of one in memory.
+    /// The size at which a segment is rolled. Compaction holds a copy of one segment in memory.
     pub(super) fn segment_bytes(&self) -> usize {
         let bytes = usize::try_from(self.config.segment_bytes).unwrap_or(usize::MAX);
         self.config.compaction.map_or(bytes, |_| bytes.min(self.space.compaction_bytes))

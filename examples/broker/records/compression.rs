@@ -13,12 +13,12 @@ use std::cell::RefCell;
 use std::error::Error;
 use std::io::{self, BufRead, Read, Write};
 
-/// The maximum decompressed size of a batch's records, which bounds the work.
+/// The maximum decompressed size of a batch's records, which bounds the CPU time per batch.
 const MAX_TOTAL: u64 = 1 << 31;
 /// How many bytes a decoder produces at a time, where the format leaves a choice.
 const CHUNK: usize = 32 << 10;
 
-/// The header of snappy-java's stream format: a magic, a version, and the oldest compatible one.
+/// The header of snappy-java's stream format: magic bytes, version, and minimum compatible version.
 const XERIAL: &[u8; 16] = b"\x82SNAPPY\0\0\0\0\x01\0\0\0\x01";
 const XERIAL_MAGIC: &[u8] = XERIAL.split_at(8).0;
 
@@ -31,7 +31,7 @@ const LZ4_CONTENT_CHECKSUM: u8 = 1 << 2;
 
 /// The magic number of skippable zstd frames. Its lowest four bits may have any value.
 const ZSTD_SKIPPABLE: u32 = 0x184d_2a50;
-/// Bits of the descriptor of a zstd frame. Any of the first three implies a content size.
+/// Bits of the descriptor of a zstd frame. Any of the top three bits implies a content size field.
 const ZSTD_CONTENT_SIZE: u8 = 0b1110_0000;
 const ZSTD_SINGLE_SEGMENT: u8 = 1 << 5;
 const ZSTD_RESERVED: u8 = 1 << 3;
@@ -96,8 +96,8 @@ pub(crate) fn too_large(what: &str, limit: usize) -> io::Error {
     io::Error::new(io::ErrorKind::OutOfMemory, message)
 }
 
-/// Decompresses with a window, or a snappy block, of at most `limit` bytes. An LZ4 block has at
-/// most 4 MiB.
+/// Creates a decoder whose zstd window or snappy block is at most `limit` bytes. An LZ4 block has
+/// at most 4 MiB.
 pub(crate) fn decompress(input: &[u8], compression: Compression, limit: usize) -> Decoder<'_> {
     Chunks::new(match compression {
         Compression::Gzip => Box::new(gzip(input)),
@@ -328,7 +328,7 @@ impl Write for Sink<'_> {
     }
 }
 
-/// The bits of a batch's attributes that stand for a compression.
+/// The id of a compression type in a batch's attributes.
 pub(crate) const fn bits(compression: Compression) -> i16 {
     match compression {
         Compression::Gzip => 1,

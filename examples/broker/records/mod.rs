@@ -66,7 +66,7 @@ pub(crate) struct Stream<'a> {
     source: Decoder<'a>,
     left: i32,
     limit: usize,
-    /// The current record, as an uncompressed batch of its own, which the crate can read.
+    /// The current record, wrapped in an uncompressed batch so that `RecordBatch` can parse it.
     current: Vec<u8>,
 }
 
@@ -78,7 +78,8 @@ impl<'a> Records<'a> {
         }
         let (head, compressed) = batch.bytes().split_at(batch_fields::RECORDS);
         let mut current = head.to_vec();
-        // The validator reads a batch as if a producer had not set the flag for the append time.
+        // Take the timestamp type from `header`, not from the bytes: the validator ignores a
+        // `LogAppendTime` flag that a producer has set.
         let is_append_time = header.timestamp_type == TimestampType::LogAppendTime;
         let flag = if is_append_time { batch_fields::APPEND_TIME } else { 0 };
         batch_fields::set_attributes(

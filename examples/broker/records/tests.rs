@@ -119,7 +119,7 @@ fn batches_that_kafkas_consumers_cannot_read_are_rejected() {
         ("a legacy frame", Lz4, [&b"\x02\x21\x4c\x18"[..], &length, &block].concat()),
         ("a wrong content checksum", Zstd, flip_last(zstd.clone())),
         ("a wrong content size", Zstd, sized),
-        ("other bytes behind", Zstd, [&zstd, &b"12345678"[..]].concat()),
+        ("trailing bytes", Zstd, [&zstd, &b"12345678"[..]].concat()),
         ("a wrong trailer", Gzip, flip_last(gzip.clone())),
         ("half a second member", Gzip, [&gzip, &gzip[..12]].concat()),
         ("version 0", Snappy, old_snappy),
@@ -156,7 +156,7 @@ fn batches_that_kafka_accepts_are_stored_unchanged() {
         ("two streams", Snappy, halves(Snappy)),
         ("a raw block", Snappy, snap::raw::Encoder::new().compress_vec(&records).unwrap()),
         ("two members", Gzip, halves(Gzip)),
-        ("zeros behind", Gzip, [whole(Gzip), vec![0; 4]].concat()),
+        ("trailing zeros", Gzip, [whole(Gzip), vec![0; 4]].concat()),
         ("a wrong content checksum", Lz4, flip_last(lz4(FrameInfo::new().content_checksum(true)))),
         ("block checksums", Lz4, lz4(FrameInfo::new().block_checksums(true))),
         ("a content size", Lz4, lz4(FrameInfo::new().content_size(Some(records.len() as u64)))),
@@ -195,7 +195,7 @@ fn zeros(window_log: u8, count: i32, size: usize) -> Vec<u8> {
         frame.extend(&(size << 3 | kind).to_le_bytes()[..3]);
         frame.extend(content);
     };
-    // Raw blocks and runs, and an empty last block.
+    // Raw blocks and RLE blocks, and an empty last block.
     for offset_delta in 0..count {
         let head = record_head(offset_delta.into(), size);
         block(0, head.len(), &head);

@@ -1,4 +1,4 @@
-//! Varints: seven bits a byte, the lowest first.
+//! Varints: seven bits per byte, least significant first.
 
 use bytes::BufMut;
 use std::io::{self, Read};
@@ -15,7 +15,7 @@ pub(crate) fn put_unsigned(bytes: &mut impl BufMut, mut value: u64) {
     }
 }
 
-/// Writes a zigzag varint, as records have them.
+/// Writes a zigzag varint, as used in records.
 pub(crate) fn put_signed(bytes: &mut impl BufMut, value: i64) {
     put_unsigned(bytes, (value << 1 ^ value >> 63).cast_unsigned());
 }

@@ -1,4 +1,4 @@
-//! Requests and responses of `kafka-protocol` over TCP.
+//! A minimal Kafka client, which sends the requests of `kafka-protocol` over TCP.
 
 use crate::net::frame;
 use bytes::{BufMut, Bytes, BytesMut};
@@ -19,13 +19,13 @@ use std::net::SocketAddr;
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
 
-/// Why a scenario cannot go on.
+/// An error that aborts a scenario.
 pub(crate) type Failure = Box<dyn Error + Send + Sync>;
 
 /// The largest response that the broker may send.
 const MAX_RESPONSE: usize = 64 << 20;
 
-/// A topic as a client knows it.
+/// A topic's id and name.
 #[derive(Clone, Debug)]
 pub(crate) struct TestTopic {
     pub(crate) id: TopicId,
@@ -73,7 +73,7 @@ impl Client {
         Ok(response)
     }
 
-    /// Sends bytes as a frame.
+    /// Sends bytes with a length prefix.
     pub(crate) async fn send(&mut self, request: &[u8]) -> Result<(), Failure> {
         let mut frame = BytesMut::with_capacity(request.len() + 4);
         frame.put_i32(i32::try_from(request.len())?);
@@ -81,7 +81,7 @@ impl Client {
         Ok(self.stream.write_all(&frame).await?)
     }
 
-    /// Sends bytes without a frame.
+    /// Sends bytes without a length prefix.
     #[cfg(test)]
     pub(crate) async fn send_raw(&mut self, bytes: &[u8]) -> Result<(), Failure> {
         Ok(self.stream.write_all(bytes).await?)
@@ -196,8 +196,8 @@ pub(crate) fn batch_of(
             delete_horizon: false,
             timestamp_type: TimestampType::Creation,
             offset,
-            // The encoder only puts records into one batch if their sequences rise with their
-            // offsets.
+            // The encoder puts records into one batch only if their sequence numbers increase with
+            // their offsets.
             sequence: writer.sequence + i32::try_from(offset).unwrap_or(0),
             timestamp: *timestamp,
             key: None,

@@ -1,4 +1,4 @@
-//! A client that fetches, and keeps its session.
+//! A client that sends `Fetch` requests and maintains a fetch session.
 
 use super::client::{Client, Failure, TestTopic};
 use kafka_coordination::fetch::{FetchMetadata, FetchParams, PartitionRequest};
@@ -140,12 +140,12 @@ fn flatten_response(response: &FetchResponse) -> Fetched {
 }
 
 impl Fetched {
-    /// The partitions in the response, in its order.
+    /// The partition indexes in the response, in order.
     pub(crate) fn indexes(&self) -> Vec<i32> {
         self.partitions.iter().map(|partition| partition.index).collect()
     }
 
-    /// The partitions in the response that came with records.
+    /// The indexes of the partitions for which the response has records.
     pub(crate) fn with_records(&self) -> Vec<i32> {
         let filled = self.partitions.iter().filter(|partition| partition.size > 0);
         filled.map(|partition| partition.index).collect()

@@ -11,7 +11,7 @@ pub(crate) async fn check(checks: &mut Checks, test_broker: &TestBroker) -> Resu
     let first_response = first.client.call(9, &first.request()).await?;
     let ok = first_response.error_code == 79 && first_response.member_id.starts_with("self-test-");
     checks.that(ok, "a member receives its id first: 79");
-    // Join with this id, or the group would wait for the pending member.
+    // Join with this member id, or the rebalance would wait for the pending member.
     first.id = first_response.member_id;
     let joined = first.join().await?;
     let ok = joined.generation_id == 1 && joined.leader == first.id && joined.members.len() == 1;

@@ -33,7 +33,7 @@ pub(crate) struct TestBroker {
     pub(crate) broker: Arc<Broker>,
 }
 
-/// Counts and prints what was checked.
+/// Counts and prints the results of checks.
 #[derive(Debug, Default)]
 pub(crate) struct Checks {
     passed: usize,
@@ -65,7 +65,7 @@ impl Checks {
         }
     }
 
-    /// Counts a scenario that could not go on as a failure.
+    /// Counts a scenario that ended with an error as a failed check.
     pub(crate) fn record_outcome(&mut self, scenario: &str, outcome: Result<(), Failure>) {
         if let Err(failure) = outcome {
             self.that(false, format_args!("{scenario} goes on: {failure}"));

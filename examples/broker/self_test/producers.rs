@@ -24,7 +24,7 @@ pub(crate) async fn check(checks: &mut Checks, test_broker: &TestBroker) -> Resu
     dropped_responses(checks).await
 }
 
-/// Builds the producer's batch with index `number`, of three records.
+/// Builds the producer's batch with the given index. Each batch has three records.
 pub(crate) fn nth_batch(id: i64, epoch: i16, number: i32) -> Result<Bytes, Failure> {
     let writer = BatchProducer { id, epoch, sequence: number * RECORDS, transactional: false };
     batch_of(writer, &[1, 2, 3], 10)
@@ -84,7 +84,7 @@ async fn epochs(
     Ok(())
 }
 
-/// After sequence 2147483647 comes 0, also in the middle of a batch.
+/// The sequence number wraps from `i32::MAX` to 0.
 async fn sequence_wraparound(
     checks: &mut Checks,
     client: &mut Client,
@@ -100,7 +100,7 @@ async fn sequence_wraparound(
     Ok(())
 }
 
-/// A broker that drops every response of a produce request.
+/// Checks retries against a broker that drops every `Produce` response.
 async fn dropped_responses(checks: &mut Checks) -> Result<(), Failure> {
     let args = Args { drop_responses: Probability::parse("1")?, seed: 1, ..Args::default() };
     let (test_broker, server) = TestBroker::start(args).await?;

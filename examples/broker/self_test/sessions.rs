@@ -7,7 +7,7 @@ use kafka_coordination::fetch::FetchMetadata;
 use std::time::{Duration, Instant};
 use tokio::time::{sleep, timeout};
 
-/// The maximum wait of an idle fetch, and a wait that no woken fetch reaches.
+/// The `max_wait_ms` of a fetch that should expire, and of a fetch that should complete early.
 const SHORT: Duration = Duration::from_millis(200);
 const LONG: Duration = Duration::from_secs(20);
 
@@ -26,7 +26,7 @@ pub(crate) async fn check(
     metadata(checks, test_broker, &topic, version).await
 }
 
-/// A session from its first fetch on.
+/// Opens a fetch session, adds and removes partitions, and sends invalid incremental fetches.
 async fn lifecycle(
     checks: &mut Checks,
     test_broker: &TestBroker,
@@ -101,7 +101,7 @@ async fn lifecycle(
     Ok(fetcher)
 }
 
-/// Long polls of an idle session.
+/// Checks delayed fetches (long polls) in an idle session.
 async fn waits(
     checks: &mut Checks,
     mut fetcher: Fetcher,
@@ -164,7 +164,7 @@ async fn waits(
     Ok(())
 }
 
-/// Session ids and epochs that a client may send at any time.
+/// Checks the response to each combination of session id and epoch.
 async fn metadata(
     checks: &mut Checks,
     test_broker: &TestBroker,

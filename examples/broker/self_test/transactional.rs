@@ -44,7 +44,8 @@ impl Transactional {
             .with_transaction_timeout_ms(timeout_ms)
             .with_producer_id((-1).into())
             .with_producer_epoch(-1);
-        // An open transaction is aborted first.
+        // If a transaction is ongoing, the first attempt aborts it and gets
+        // `CONCURRENT_TRANSACTIONS`.
         for _ in 0..2 {
             let response = client.call(4, &request).await?;
             match response.error_code {
@@ -66,7 +67,7 @@ impl Transactional {
         Err("no end of concurrent transactions".into())
     }
 
-    /// Continues as a client that knows `transaction.version` 2.
+    /// Switches the producer to `transaction.version` 2.
     #[cfg(test)]
     pub(crate) fn with_transaction_v2(self) -> Self {
         Self { is_transaction_v2: true, ..self }

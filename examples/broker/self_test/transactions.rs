@@ -127,7 +127,7 @@ async fn latest_offset(
     Ok(found.next().ok_or("no partition")?.offset)
 }
 
-/// A fetch that waits in a session is woken by the end of a transaction.
+/// A commit completes a delayed `read_committed` fetch in a session.
 async fn commit_wakes_fetch(
     checks: &mut Checks,
     test_broker: &TestBroker,

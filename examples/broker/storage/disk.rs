@@ -1,5 +1,5 @@
-//! The file operations of the broker. Every change goes through [`change`], where tests inject
-//! failures and crashes.
+//! The file operations of the broker. Every mutating operation goes through [`change`], where tests
+//! inject failures and crashes.
 //!
 //! No file stays open, so the number of logs is not bounded by the file descriptor limit.
 
@@ -17,7 +17,7 @@ pub(crate) const BLOCK: usize = 4 << 10;
 /// The extension of a file that is being written to replace another one.
 pub(crate) const NEW: &str = "new";
 
-/// The code of an I/O error on Unix, for which there is no `ErrorKind`.
+/// The Unix errno for an I/O error, which has no `ErrorKind`.
 const EIO: i32 = 5;
 
 /// The first error that indicated a failed disk. A process has one data directory.
@@ -163,7 +163,7 @@ pub(crate) mod injection {
     use std::path::{Path, PathBuf};
 
     thread_local! {
-        /// How many changes still succeed, and how many fail after them.
+        /// How many file operations still succeed, and how many fail after them.
         static PLAN: Cell<(usize, usize)> = const { Cell::new((0, 0)) };
         /// A directory, and how many blocks its files may take.
         static CAPACITY: RefCell<Option<(PathBuf, u64)>> = const { RefCell::new(None) };
@@ -224,7 +224,7 @@ pub(crate) mod injection {
         CAPACITY.set(None);
     }
 
-    /// Whether the next change fails.
+    /// Whether the next file operation fails.
     pub(crate) fn is_failing() -> bool {
         matches!(PLAN.get(), (0, 1..))
     }

@@ -32,7 +32,7 @@ pub(crate) fn check_mode(root: &Path, is_member: bool) -> io::Result<()> {
     Err(damaged(root, reason))
 }
 
-/// The identity of a broker's data directory, which it registers with the controller.
+/// The identity of a broker's data directory, which the broker registers with the controller.
 #[derive(Clone, Debug)]
 pub(crate) struct Identity {
     root: PathBuf,
@@ -106,7 +106,7 @@ impl Identity {
     }
 }
 
-/// Makes the entries of a directory durable, where the system can.
+/// Fsyncs a directory. Does nothing except on Unix.
 fn sync(directory: &Path) -> io::Result<()> {
     if cfg!(unix) {
         File::open(directory)?.sync_all().map_err(with_path(directory))

@@ -1,4 +1,4 @@
-//! An append-only file of records: one JSON value a line, after the checksum of its bytes.
+//! An append-only file of records. Each line has a checksum, followed by one JSON value.
 //!
 //! A crash can leave a partial last line, which is dropped. Any other line that does not match its
 //! checksum is corruption. An editor's changes to surrounding whitespace, line endings and byte
@@ -20,14 +20,15 @@ const CHECKSUM_DIGITS: usize = 8;
 #[derive(Debug)]
 pub(crate) struct Journal {
     path: PathBuf,
-    /// The length without a torn line.
+    /// The file length in bytes, excluding a torn last line.
     len: u64,
     len_when_rewritten: u64,
     lacks_newline: bool,
 }
 
 impl Journal {
-    /// Reads a journal and its records, without changing the file. A missing one is empty.
+    /// Reads a journal and its records, without changing the file. A missing file is an empty
+    /// journal.
     pub(crate) fn open(path: PathBuf) -> io::Result<(Self, Vec<Value>)> {
         let file = disk::read(&path)?.unwrap_or_default();
         // A file system may leave zeros instead of a torn write.

@@ -28,9 +28,9 @@ pub(crate) struct Metadata {
     /// Whether the journal was empty.
     is_new: bool,
     topics: BTreeMap<TopicId, StoredTopic>,
-    /// The configs of the groups that have any.
+    /// The config overrides of each group that has any.
     groups: BTreeMap<String, ConfigOverrides>,
-    /// Deleted topics whose logs may still be there. No other logs are ever deleted.
+    /// The deleted topics whose logs may still be on disk. No other logs are ever deleted.
     deleted: BTreeSet<TopicId>,
     /// The first producer id that is not allocated.
     producer_ids: i64,
@@ -66,7 +66,7 @@ impl Metadata {
         Ok(metadata)
     }
 
-    /// Finishes the deletions that a crash has interrupted, and shortens the journal.
+    /// Finishes the deletions that a crash has interrupted, and compacts the journal.
     pub(crate) fn recover(&mut self, store: &Store) -> io::Result<()> {
         self.deleted.retain(|id| store.delete_logs(*id).is_err());
         // Only a new cluster needs the rewrite, to store its id. An existing cluster starts even on
@@ -91,7 +91,7 @@ impl Metadata {
         Ok(())
     }
 
-    /// Records the deletion of a topic. Its logs are to be deleted next.
+    /// Records the deletion of a topic. Call [`Self::finish_deletion`] next, to delete its logs.
     pub(crate) fn delete_topic(&mut self, id: TopicId, reserve: &Reserve) -> io::Result<()> {
         reserve
             .write(Priority::Cleanup, DISK_BLOCK, || self.journal.append(&deleted_record(id)))?;
@@ -113,7 +113,7 @@ impl Metadata {
         &self.groups
     }
 
-    /// Stores all configs of a group, which may be none.
+    /// Replaces all config overrides of a group. `configs` may be empty.
     pub(crate) fn put_group_configs(
         &mut self,
         group_id: &str,

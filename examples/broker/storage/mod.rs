@@ -70,7 +70,7 @@ impl Store {
         self.directory.partition(id.topic_id, id.partition)
     }
 
-    /// Deletes a partition's log. It is renamed first, so that a crash leaves no part of it.
+    /// Deletes a partition's log. The directory is renamed first, so a crash leaves no partial log.
     pub(crate) fn delete_log(&self, id: TopicIdPartition) -> io::Result<()> {
         let directory = self.log_directory(id);
         let deleted = disk::with_suffix(&directory, DELETED);
@@ -131,7 +131,7 @@ impl Store {
         self.directory.delete_topic(id)
     }
 
-    /// The transactions that version 0.1.0 kept in a journal of their own, if it is still there.
+    /// Reads the legacy journal in which version 0.1.0 stored transactions, if it still exists.
     pub(crate) fn old_transactions(&self) -> io::Result<Option<Vec<Value>>> {
         self.directory.old_journal(OLD_TRANSACTIONS)
     }

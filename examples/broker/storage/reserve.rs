@@ -3,8 +3,8 @@
 //! Deleting data needs disk space before it frees any: for a tombstone, a line in the journal, or
 //! the copy that compaction makes. Ending a transaction needs space too. The file `reserve`, filled
 //! with zeros, holds that space. Each log claims the space that it may need, and records are
-//! accepted only while the file covers all claims. On a full disk the file is truncated to make
-//! room for those writes.
+//! accepted only while the file covers all claims. On a full disk the file is truncated to free
+//! space for those writes.
 
 use super::disk::{self, BLOCK, with_path};
 use crate::memory::budget::{Allocation, Budget};
@@ -30,7 +30,7 @@ pub(crate) enum Priority {
     Cleanup,
 }
 
-/// The reserve. By default there is none, as for a broker without files.
+/// The disk reserve. The default has no file, for a broker without `--data-dir`.
 #[derive(Debug, Default)]
 pub(crate) struct Reserve {
     path: Option<PathBuf>,
@@ -40,7 +40,7 @@ pub(crate) struct Reserve {
 }
 
 impl Reserve {
-    /// The reserve in this file, which is created with the first records.
+    /// Opens the reserve file at `path`. The file is created when the first records are appended.
     pub(super) fn open(path: PathBuf) -> io::Result<Self> {
         let metadata = disk::if_found(fs::metadata(&path)).map_err(with_path(&path))?;
         let len = metadata.and_then(|it| it.len().try_into().ok()).unwrap_or(0);

@@ -1,4 +1,4 @@
-//! The journal, after a crash and after damage.
+//! Tests of the journal after a crash or corruption, and of the detection of a failed disk.
 
 use super::Journal;
 use super::disk;
@@ -46,7 +46,7 @@ fn a_truncated_journal_keeps_its_complete_records() {
     for len in 0..=whole.len() {
         fs::write(&file.0, &whole[..len]).unwrap();
         let (mut journal, records) = file.open().unwrap();
-        // A line without its newline is whole.
+        // A line that lacks only its newline is complete.
         let kept = ends.iter().filter(|end| **end > 0 && **end <= len as u64 + 1).count();
         assert_eq!(records, (0..kept).map(record).collect::<Vec<_>>(), "{len} bytes");
         journal.append(&record(9)).unwrap();
@@ -73,7 +73,7 @@ fn no_flipped_bit_loses_a_line() {
         bytes[bit / 8] ^= 1 << (bit % 8);
         fs::write(&file.0, &bytes).unwrap();
         match file.open() {
-            // The case of a hexadecimal digit, or a leading zero that became a space.
+            // The flip changed the case of a hexadecimal digit, or a leading zero into a space.
             Ok((_, records)) => assert_eq!(records, [record(0), record(1)], "bit {bit}"),
             Err(error) => assert!(error.to_string().contains(file.0.to_str().unwrap())),
         }

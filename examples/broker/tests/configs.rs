@@ -101,7 +101,7 @@ async fn created_with(checks: &mut Checks, client: &mut Client) -> Result<(), Fa
     checks.equal(
         found,
         Some(("5000", DYNAMIC_TOPIC_CONFIG)),
-        "the response to a creation has the configs",
+        "the CreateTopics response has the configs",
     );
     for version in 1..=4 {
         for (kind, resource, name, expected) in [
@@ -190,12 +190,12 @@ async fn changed(checks: &mut Checks, client: &mut Client) -> Result<(), Failure
             checks.equal(
                 found,
                 Some((value.to_owned(), DYNAMIC_TOPIC_CONFIG)),
-                format_args!("{name} is so"),
+                format_args!("{name} has the expected value"),
             );
         }
         alter(client, version, topic, &[("cleanup.policy", DELETE, None)], false).await?;
         let found = described(client, 4, TOPIC, "changed", "cleanup.policy").await?;
-        checks.equal(found, Some(("delete".to_owned(), DEFAULT)), "and the default returns");
+        checks.equal(found, Some(("delete".to_owned(), DEFAULT)), "DELETE restores the default");
     }
     for version in 0..=2 {
         alter(client, 1, topic, &[("segment.ms", SET, Some("7"))], false).await?;
@@ -209,7 +209,7 @@ async fn changed(checks: &mut Checks, client: &mut Client) -> Result<(), Failure
             Some(("8000".to_owned(), DYNAMIC_TOPIC_CONFIG)),
             Some(("604800000".to_owned(), DEFAULT)),
         );
-        checks.equal(found, expected, "also those that it does not name");
+        checks.equal(found, expected, "configs that the request omits are reset");
     }
     Ok(())
 }
@@ -218,23 +218,23 @@ async fn refused(checks: &mut Checks, client: &mut Client) -> Result<(), Failure
     create_with(client, "steady", &[]).await?;
     let fine = ("retention.ms", SET, Some("1"));
     for (what, resource, changes, expected) in [
-        ("a topic that does not exist", (TOPIC, "no-such"), vec![fine], UNKNOWN_TOPIC),
-        ("a value", (TOPIC, "steady"), vec![fine, ("segment.ms", SET, Some("0"))], INVALID_CONFIG),
-        ("no value", (TOPIC, "steady"), vec![("retention.ms", SET, None)], INVALID_REQUEST),
+        ("an unknown topic", (TOPIC, "no-such"), vec![fine], UNKNOWN_TOPIC),
+        ("an out-of-range value", (TOPIC, "steady"), vec![fine, ("segment.ms", SET, Some("0"))], INVALID_CONFIG),
+        ("a null value", (TOPIC, "steady"), vec![("retention.ms", SET, None)], INVALID_REQUEST),
         ("a config named twice", (TOPIC, "steady"), vec![fine, fine], INVALID_REQUEST),
-        ("a list that is none", (TOPIC, "steady"), vec![("retention.ms", APPEND, Some("1"))], 40),
-        ("the broker", (BROKER, "1"), vec![fine], INVALID_REQUEST),
+        ("APPEND to a non-list config", (TOPIC, "steady"), vec![("retention.ms", APPEND, Some("1"))], 40),
+        ("a broker resource", (BROKER, "1"), vec![fine], INVALID_REQUEST),
     ] {
         let error = alter(client, 1, resource, &changes, false).await?;
-        checks.equal(error, expected, format_args!("a change of {what} is refused"));
+        checks.equal(error, expected, format_args!("a request with {what} is rejected"));
     }
     let error = alter(client, 1, (TOPIC, "steady"), &[fine], true).await?;
-    checks.equal(error, 0, "a change can be tried");
+    checks.equal(error, 0, "a validate-only request succeeds");
     let found = described(client, 4, TOPIC, "steady", "retention.ms").await?;
     checks.equal(
         found,
         Some(("-1".to_owned(), STATIC_BROKER_CONFIG)),
-        "and nothing of this has changed any",
+        "rejected and validate-only requests change no config",
     );
     Ok(())
 }
@@ -244,22 +244,22 @@ async fn enforced(checks: &mut Checks, client: &mut Client) -> Result<(), Failur
     let topic = create_with(client, "obeyed", &[("max.message.bytes", "200")]).await?;
     let large = batch(&[1], 200)?;
     let (error, _) = client.produce(&topic, 0, large.clone()).await?;
-    checks.equal(error, TOO_LARGE, "a batch over max.message.bytes is refused");
+    checks.equal(error, TOO_LARGE, "a batch over max.message.bytes is rejected");
     let larger = [("max.message.bytes", SET, Some("300"))];
     alter(client, 1, (TOPIC, "obeyed"), &larger, false).await?;
     let reply = client.produce(&topic, 0, large).await?;
-    checks.equal(reply, (0, 0), "until that is raised");
+    checks.equal(reply, (0, 0), "it is accepted once the limit is raised");
 
     let recent = [("message.timestamp.before.max.ms", SET, Some("60000"))];
     alter(client, 1, (TOPIC, "obeyed"), &recent, false).await?;
     let (error, _) = client.produce(&topic, 0, batch(&[1], 1)?).await?;
-    checks.equal(error, INVALID_TIMESTAMP, "a record that is too old is refused");
+    checks.equal(error, INVALID_TIMESTAMP, "a record that is too old is rejected");
     let append_time = [("message.timestamp.type", SET, Some("LogAppendTime"))];
     alter(client, 1, (TOPIC, "obeyed"), &append_time, false).await?;
     let response = client.call(12, &produce(&topic, 0, batch(&[1], 1)?)).await?;
     let mut partitions = response.responses.iter().flat_map(|topic| &topic.partition_responses);
     let reply = partitions.next().map(|it| (it.error_code, it.log_append_time_ms > 1));
-    checks.equal(reply, Some((0, true)), "unless it gets the time of its arrival");
+    checks.equal(reply, Some((0, true)), "it is accepted with LogAppendTime");
     Ok(())
 }
 
@@ -281,9 +281,9 @@ async fn stored(checks: &mut Checks) -> Result<(), Failure> {
     let (test_broker, server) = TestBroker::start(args(&image)).await?;
     let mut client = Client::connect(test_broker.address).await?;
     let found = described(&mut client, 4, TOPIC, "stored", "segment.ms").await?;
-    checks.equal(found, Some(("7".to_owned(), DYNAMIC_TOPIC_CONFIG)), "configs outlive the broker");
+    checks.equal(found, Some(("7".to_owned(), DYNAMIC_TOPIC_CONFIG)), "configs survive a restart");
     let (error, _) = client.produce(&topic, 0, batch(&[1], 200)?).await?;
-    checks.equal(error, TOO_LARGE, "and are enforced by the next one");
+    checks.equal(error, TOO_LARGE, "configs are enforced after a restart");
     server.abort();
     Ok(())
 }

@@ -24,7 +24,7 @@ fn stored(directory: &Directory) -> Args {
     Args { data_dir: Some(directory.path().to_owned()), ..Args::default() }
 }
 
-/// For each of the groups, its error code and its only offset.
+/// Fetches the error code and the only committed offset of each group in `IDS`.
 async fn offsets(client: &mut Client) -> Vec<(i16, Option<i64>)> {
     let group = OffsetFetchRequestGroup::default().with_topics(None);
     let groups = IDS.map(|id| group.clone().with_group_id(StrBytes::from_static_str(id).into()));
@@ -98,7 +98,7 @@ async fn a_coordinator_that_resigns_fails_its_requests_and_the_next_one_loads() 
     let not_coordinator = ErrorCode::NotCoordinator.code();
     assert_eq!(joined.unwrap().unwrap().error_code, not_coordinator);
 
-    // The marker of that partition is retried until it has a coordinator again.
+    // The marker for partition 1 of the offsets topic is retried until it has a coordinator again.
     assert_eq!(producer.end(true).await.unwrap(), 0);
     assert_eq!(offsets(&mut client).await, [(0, Some(7)), (not_coordinator, None), (0, Some(7))]);
     broker.coordinators.elect(CoordinatorType::Group, 1, 0);
@@ -126,7 +126,7 @@ async fn the_partitions_of_one_produce_request_are_added_in_one_write() {
     let records =
         || topics.partition(TRANSACTION_STATE_TOPIC, 0).unwrap().with_log(|log| log.end_offset());
     let before = records();
-    // An older client has to add its partitions itself.
+    // Before `Produce` version 12, the client has to send `AddPartitionsToTxn` itself.
     for (version, error, written) in
         [(11, ErrorCode::TransactionAbortable, 0), (12, ErrorCode::None, 1)]
     {

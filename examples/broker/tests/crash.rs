@@ -1,4 +1,4 @@
-//! Temporary data directories, and snapshots of them that simulate a crash.
+//! Temporary data directories, and copies of them that simulate a crash.
 
 use super::client::Failure;
 use std::fs;

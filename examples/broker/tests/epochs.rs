@@ -1,4 +1,5 @@
-//! Transactions with an epoch bump each (KIP-890), `DescribeTransactions` and `ListTransactions`.
+//! `transaction.version` 2 (KIP-890), where each transaction bumps the producer epoch. Also
+//! `DescribeTransactions` and `ListTransactions`.
 
 use super::client::{Client, Failure, TestTopic};
 use super::transactional::Transactional;
@@ -28,28 +29,28 @@ pub(super) async fn check(checks: &mut Checks, test_broker: &TestBroker) -> Resu
     described(checks, &mut client, &topic, &producer).await?;
     let first = (producer.id, producer.epoch);
     checks.equal(producer.end(true).await?, 0, "it is committed");
-    checks.equal((producer.id, producer.epoch), (id, 1), "and the next one has a new epoch");
+    checks.equal((producer.id, producer.epoch), (id, 1), "the commit bumps the epoch");
     (producer.id, producer.epoch) = first;
     checks.equal(
         producer.end(true).await?,
         0,
-        "its end may be repeated, should the response be lost",
+        "a retried EndTxn succeeds",
     );
     checks.equal((producer.id, producer.epoch), (id, 1), "and gets the same response");
     (producer.id, producer.epoch, producer.sequence) = (first.0, first.1, 2);
     let late = producer.produce(&topic, 0).await?;
-    checks.equal(late.0, INVALID_EPOCH, "a late batch begins no transaction that would never end");
+    checks.equal(late.0, INVALID_EPOCH, "a late batch cannot open a hanging transaction");
 
     (producer.epoch, producer.sequence) = (1, 0);
-    checks.equal(producer.end(false).await?, 0, "an abort without a transaction is none");
-    checks.equal(producer.epoch, 2, "but for a new epoch");
+    checks.equal(producer.end(false).await?, 0, "an abort without a transaction succeeds");
+    checks.equal(producer.epoch, 2, "and bumps the epoch");
     producer.write(&topic, 0).await?;
     checks.equal(producer.end(false).await?, 0, "the next transaction is aborted");
     let found = visible(&committed(test_broker, &topic).await?);
     checks.equal(
         found,
         Some((6, true, Some(vec![(id, 3)]))),
-        "which readers get as an aborted transaction",
+        "Fetch lists the aborted transaction",
     );
     offsets(checks, &mut client, &producer).await?;
     listed(checks, &mut client).await
@@ -83,13 +84,13 @@ async fn described(
         checks.equal(
             errors,
             vec![0, ABORTABLE],
-            format_args!("AddPartitionsToTxn {version} reports which partitions it has"),
+            format_args!("AddPartitionsToTxn {version} verifies each partition"),
         );
     }
     Ok(())
 }
 
-/// State, epoch and partitions of the transaction.
+/// Returns the transaction's state, producer epoch and partitions.
 async fn describe(client: &mut Client) -> Result<(String, i16, Vec<(String, Vec<i32>)>), Failure> {
     let request = DescribeTransactionsRequest::default()
         .with_transactional_ids(vec![StrBytes::from_static_str(NAME).into()]);
@@ -112,11 +113,11 @@ async fn offsets(
         .with_group_id(StrBytes::from_static_str("group").into());
     for version in 0..=4 {
         let response = client.call(version, &request).await?;
-        checks.equal(response.error_code, 0, format_args!("AddOffsetsToTxn {version} is taken"));
+        checks.equal(response.error_code, 0, format_args!("AddOffsetsToTxn {version} succeeds"));
     }
     let (_, _, partitions) = describe(client).await?;
     let expected = vec![("__consumer_offsets".to_owned(), vec![0])];
-    checks.equal(partitions, expected, "offsets are in the transaction with their partition");
+    checks.equal(partitions, expected, "the transaction has the offsets partition");
     Ok(())
 }
 
@@ -132,9 +133,9 @@ async fn listed(checks: &mut Checks, client: &mut Client) -> Result<(), Failure>
             .map(|it| it.transactional_id.to_string())
             .filter(|id| id == NAME)
             .collect();
-        checks.equal(ids.len(), 1, format_args!("ListTransactions {version} names open ones"));
+        checks.equal(ids.len(), 1, format_args!("ListTransactions {version} filters by state"));
         let unknown: Vec<_> = response.unknown_state_filters.iter().map(|it| &**it).collect();
-        checks.equal(unknown, vec!["Paused"], "and states that it does not know");
+        checks.equal(unknown, vec!["Paused"], "unknown state filters are reported");
     }
     for (pattern, error, count) in
         [("epo.*", 0, 1), ("epo", 0, 0), ("(", 128, 0), ("e)|(b", 128, 0)]
@@ -143,7 +144,7 @@ async fn listed(checks: &mut Checks, client: &mut Client) -> Result<(), Failure>
         let wanted = all.clone().with_transactional_id_pattern(Some(pattern.clone()));
         let response = client.call(2, &wanted).await?;
         let found = (response.error_code, response.transaction_states.len());
-        checks.equal(found, (error, count), format_args!("it matches whole ids with {pattern}"));
+        checks.equal(found, (error, count), format_args!("the pattern {pattern} must match whole ids"));
     }
     Ok(())
 }

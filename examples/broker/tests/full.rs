@@ -45,8 +45,8 @@ async fn records(
         (refused, _) = client.produce(&topic, 0, batch(&[1], 1_000)?).await?;
         stored += i64::from(refused == 0);
     }
-    checks.equal(refused, 56, "records for which there is no memory are refused: 56");
-    checks.that(stored > 50, format_args!("after {stored} of a thousand bytes each"));
+    checks.equal(refused, 56, "records over the memory limit get KAFKA_STORAGE_ERROR");
+    checks.that(stored > 50, format_args!("{stored} batches of 1,000 bytes were stored first"));
     checks.equal(producer.end(true).await?, 0, "a transaction that is open can end");
 
     let mut fetcher = Fetcher::connect(test_broker.address, BY_ID).await?;
@@ -54,12 +54,12 @@ async fn records(
     for offset in 1..=stored {
         found += i64::from(fetcher.fetch(&[(&topic, 0, offset)]).await?.with_records() == [0]);
     }
-    checks.equal(found, stored, "what was acknowledged stays");
+    checks.equal(found, stored, "acknowledged records can still be fetched");
 
     super::topics::delete(client, &topic).await?;
     let next = client.create("next", 1).await?;
     let response = client.produce(&next, 0, batch(&[1], 1_000)?).await?;
-    checks.equal(response, (0, 0), "a topic that is deleted makes room");
+    checks.equal(response, (0, 0), "deleting a topic frees memory");
     Ok(())
 }
 
@@ -77,7 +77,7 @@ async fn sessions(
         checks.equal(response.errors(), vec![(0, 0)], "a fetch is served, with a session or not");
     }
     let sessions = (before, test_broker.broker.state_stats().sessions);
-    checks.equal(sessions, (1, u64::from(SESSIONS / 2)), "one program has half of the sessions");
+    checks.equal(sessions, (1, u64::from(SESSIONS / 2)), "one client program gets at most half the sessions");
     Ok(())
 }
 

@@ -28,7 +28,7 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 use tokio::time::timeout;
 
-/// How long the broker may take for a request, none of which has a wait time.
+/// The response timeout. No sample request has a wait time.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The values written over a request: maximal counts and lengths, as integers and as varints.
@@ -51,17 +51,17 @@ pub(super) async fn check(checks: &mut Checks, test_broker: &TestBroker) -> Resu
         let (sent, responses) = (sender.sent - sent, sender.responses - responses);
         checks.that(
             true,
-            format_args!("{api} outlives {sent} mutated requests; {responses} get a response"),
+            format_args!("{api} survives {sent} mutated requests; {responses} get a response"),
         );
     }
     frames(checks, test_broker).await?;
     let mut client = Client::connect(test_broker.address).await?;
     let response = client.call(0, &ApiVersionsRequest::default()).await?;
-    checks.equal(response.error_code, 0, "the broker goes on serving");
+    checks.equal(response.error_code, 0, "the broker still serves requests");
     Ok(())
 }
 
-/// Invalid frames.
+/// Sends invalid length prefixes, and incomplete frames.
 async fn frames(checks: &mut Checks, test_broker: &TestBroker) -> Result<(), Failure> {
     let over = i32::try_from(frame::MAX_REQUEST)? + 1;
     for (what, length) in [
@@ -83,7 +83,7 @@ async fn frames(checks: &mut Checks, test_broker: &TestBroker) -> Result<(), Fai
     }
     let mut client = Client::connect(test_broker.address).await?;
     client.call(0, &ApiVersionsRequest::default()).await?;
-    checks.that(true, "a hundred clients that announce the largest request are no burden");
+    checks.that(true, "100 stalled maximum-size frames do not block other clients");
     Ok(())
 }
 

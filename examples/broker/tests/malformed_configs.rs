@@ -1,4 +1,4 @@
-//! Requests about configs, records and log directories, to be mutated.
+//! Sample requests about configs, records and log directories, which `malformed` mutates.
 
 use super::client::encode;
 use super::malformed::{Sample, name};

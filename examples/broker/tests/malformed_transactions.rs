@@ -1,4 +1,4 @@
-//! Requests about transactions, to be mutated.
+//! Sample requests about transactions, which `malformed` mutates.
 
 use super::client::encode;
 use super::malformed::{Sample, name};

@@ -10,7 +10,7 @@ use kafka_protocol::messages::write_txn_markers_request::{
 };
 use kafka_protocol::messages::{DescribeProducersRequest, WriteTxnMarkersRequest};
 
-/// Id, epoch, last sequence, coordinator epoch and start of the open transaction of a producer.
+/// A producer's id, epoch, last sequence, coordinator epoch and current transaction start offset.
 type Described = (i64, i32, i32, i32, i64);
 
 pub(super) async fn check(checks: &mut Checks, test_broker: &TestBroker) -> Result<(), Failure> {
@@ -24,18 +24,18 @@ pub(super) async fn check(checks: &mut Checks, test_broker: &TestBroker) -> Resu
 
     let unknown = id + 1_000_000;
     for (what, id, epoch, coordinator_epoch, expected) in [
-        ("one of an unknown producer is taken", unknown, 0, 0, 0),
-        ("one of an older epoch is fenced", id, -1, 0, 47),
-        ("one of a newer coordinator ends the transaction", id, 0, 7, 0),
-        ("one of an older coordinator is fenced", id, 0, 6, 52),
-        ("the same once more ends nothing", id, 0, 7, 0),
+        ("a marker of an unknown producer is accepted", unknown, 0, 0, 0),
+        ("a marker with an older producer epoch is fenced", id, -1, 0, 47),
+        ("a newer coordinator's marker ends the transaction", id, 0, 7, 0),
+        ("an older coordinator's marker is fenced", id, 0, 6, 52),
+        ("a repeated marker is accepted", id, 0, 7, 0),
     ] {
         let marker = marker(&topic, id, epoch, coordinator_epoch);
         checks.equal(write(&mut client, marker).await?, vec![expected], what);
     }
     let aborted = Some(vec![(id, 0)]);
     let found = visible(&committed(test_broker, &topic).await?);
-    checks.equal(found, Some((5, true, aborted)), "readers see the one end");
+    checks.equal(found, Some((5, true, aborted)), "Fetch lists exactly one aborted transaction");
     let found = describe(&mut client, &topic).await?;
     let expected = vec![(id, 0, 1, 7, -1), (unknown, 0, -1, 0, -1)];
     checks.equal(found, expected, "and the producer has no transaction any more");
@@ -44,7 +44,7 @@ pub(super) async fn check(checks: &mut Checks, test_broker: &TestBroker) -> Resu
     for topic in &mut twice.topics {
         topic.partition_indexes = vec![0, 0, 9];
     }
-    checks.equal(write(&mut client, twice).await?, vec![0, 3], "a partition is written to once");
+    checks.equal(write(&mut client, twice).await?, vec![0, 3], "a duplicate partition gets one result");
     Ok(())
 }
 

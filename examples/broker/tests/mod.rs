@@ -1,4 +1,4 @@
-//! Whole brokers, tested over TCP with the client of the [self-test](crate::self_test).
+//! End-to-end tests of brokers over TCP, with the client of the [self-test](crate::self_test).
 
 mod configs;
 mod coordinators;
@@ -59,7 +59,7 @@ async fn scenarios() -> Result<bool, Failure> {
     let outcome = versions::check(&mut checks, &test_broker).await;
     checks.record_outcome("version negotiation", outcome);
     let outcome = epochs::check(&mut checks, &test_broker).await;
-    checks.record_outcome("transactions with an epoch each", outcome);
+    checks.record_outcome("transaction version 2", outcome);
     let outcome = markers::check(&mut checks, &test_broker).await;
     checks.record_outcome("markers of other coordinators", outcome);
     let outcome = topics::check(&mut checks, &test_broker).await;

@@ -12,7 +12,7 @@ use kafka_protocol::protocol::StrBytes;
 use std::time::{Duration, Instant};
 use tokio::time::sleep;
 
-/// How long the broker may take to notice something.
+/// How long `until` waits for a condition.
 const TIMEOUT: Duration = Duration::from_secs(10);
 /// Repetitions of a step that may leak about a megabyte. The total exceeds the memory limit.
 const ROUNDS: usize = 24;
@@ -44,7 +44,7 @@ async fn produce_and_disconnect(
     }
     let all = before + 2 * u64::try_from(ROUNDS)?;
     let stored = until(|| test_broker.broker.stats.records_appended.value() == all).await;
-    checks.that(stored, "what producers send before they leave is stored");
+    checks.that(stored, "batches sent just before a disconnect are stored");
     Ok(())
 }
 
@@ -60,7 +60,7 @@ async fn repeated_names(checks: &mut Checks, client: &mut Client) -> Result<(), 
         checks.equal(
             response.topics.len(),
             1,
-            format_args!("Metadata {version} describes a topic once, though it is requested often"),
+            format_args!("Metadata {version} describes a repeated topic once"),
         );
     }
     Ok(())
@@ -74,16 +74,16 @@ async fn long_names(checks: &mut Checks, test_broker: &TestBroker) -> Result<(),
         let name = StrBytes::from_string("n".repeat(len));
         let topic = super::client::TestTopic { id: TopicId::ZERO, name };
         let reply = fetcher.fetch(&[(&topic, 0, 0)]).await?;
-        checks.equal(reply.error, error, format_args!("a fetch of a name of {len} bytes"));
+        checks.equal(reply.error, error, format_args!("a fetch with a topic name of {len} bytes"));
         fetcher.metadata = fetcher.metadata.next_close_existing();
     }
     let reply = fetcher.fetch(&[]).await?;
     let left = test_broker.broker.state_stats().sessions - before;
-    checks.equal((reply.error, left), (0, 0), "and no session keeps one");
+    checks.equal((reply.error, left), (0, 0), "no fetch session is left");
     Ok(())
 }
 
-/// A small stored batch must not pin the buffer of its large request.
+/// A small stored batch must not keep the buffer of its large request alive.
 async fn large_requests(checks: &mut Checks, client: &mut Client) -> Result<(), Failure> {
     let topic = client.create("large-requests", 2).await?;
     let nonsense = vec![0; MEGABYTE];
@@ -100,11 +100,11 @@ async fn large_requests(checks: &mut Checks, client: &mut Client) -> Result<(), 
         let responses = response.responses.iter().flat_map(|topic| &topic.partition_responses);
         last = responses.map(|partition| partition.error_code).collect();
     }
-    checks.equal(last, vec![2, 0], "records are stored without what else their request brings");
+    checks.equal(last, vec![2, 0], "only the valid batch of a large request is stored");
     Ok(())
 }
 
-/// Fetches that are already waiting must not pin the memory of deleted topics.
+/// Delayed fetches must not keep the memory of deleted topics alive.
 async fn deleted_topics(
     checks: &mut Checks,
     test_broker: &TestBroker,
@@ -123,7 +123,7 @@ async fn deleted_topics(
             fetcher.max_wait_ms = i32::MAX;
             fetcher.fetch(&[(&empty, 0, 0)]).await
         }));
-        // Once before the wait begins and once after.
+        // The fetch reads the partition once before it starts waiting, and once after.
         all_wait &= until(|| test_broker.broker.stats.partitions_read.value() >= before + 2).await;
         let delete = DeleteTopicsRequest::default().with_topic_names(vec![full.name.into()]);
         client.call(5, &delete).await?;
@@ -134,7 +134,7 @@ async fn deleted_topics(
         responses += usize::from(fetch.await??.with_records() == [0]);
     }
     checks.that(all_wait, "fetches wait while topics are deleted");
-    checks.equal(responses, ROUNDS, "records wake all fetches that wait for them");
+    checks.equal(responses, ROUNDS, "an append completes all delayed fetches");
     Ok(())
 }
 

@@ -77,9 +77,9 @@ async fn whole(
         checks.equal(reply, (0, offset), "a batch from before the crash is not stored twice");
     }
     let reply = client.produce(topic, 0, nth_batch(id, 0, BATCHES + 1)?).await?;
-    checks.equal(reply.0, 45, "a gap is still one");
+    checks.equal(reply.0, 45, "a sequence gap is still rejected");
     let reply = client.produce(topic, 0, nth_batch(id, 0, BATCHES)?).await?;
-    checks.equal(reply, (0, i64::from(BATCHES) * RECORDS), "the next batch is taken");
+    checks.equal(reply, (0, i64::from(BATCHES) * RECORDS), "the next batch is accepted");
     checks.that(new_producer(&mut client).await? > id, "producer ids are not assigned twice");
     server.abort();
     Ok(())
@@ -100,18 +100,18 @@ async fn torn(
         let (test_broker, server) = start(&image).await?;
         let mut client = Client::connect(test_broker.address).await?;
         let found = test_broker.broker.stats.recovery.truncated_bytes.value();
-        checks.that(found > 0, format_args!("a batch that lacks {cut} bytes is cut off"));
+        checks.that(found > 0, format_args!("a batch that lacks {cut} bytes is truncated"));
         let end = i64::from(BATCHES) * RECORDS;
         for (number, expected) in [(BATCHES - 2, end - 6), (BATCHES - 1, end - 3), (BATCHES, end)] {
             let reply = client.produce(topic, 0, nth_batch(id, 0, number)?).await?;
-            checks.equal(reply, (0, expected), "it is stored when it is sent again");
+            checks.equal(reply, (0, expected), "retries get the original offsets");
         }
         server.abort();
     }
     Ok(())
 }
 
-/// Corrupt snapshots.
+/// Restarts with corrupt producer snapshots.
 async fn damaged(
     checks: &mut Checks,
     directory: &Directory,
@@ -127,7 +127,7 @@ async fn damaged(
     let recovery = &test_broker.broker.stats.recovery;
     checks.equal(recovery.snapshots_loaded.value(), 0, "no damaged snapshot is loaded");
     let replayed = recovery.batches_replayed.value();
-    checks.equal(replayed, BATCHES.unsigned_abs().into(), "the log is read instead");
+    checks.equal(replayed, BATCHES.unsigned_abs().into(), "the whole log is replayed instead");
     let reply = client.produce(topic, 0, nth_batch(id, 0, BATCHES - 5)?).await?;
     checks.equal(reply, (0, i64::from(BATCHES - 5) * RECORDS), "and nothing is lost");
     server.abort();
@@ -154,14 +154,14 @@ async fn transactions(
     let (test_broker, server) = start(&open).await?;
     let found = visible(&committed(&test_broker, &topic).await?);
     let before = Some((3, true, Some(vec![(id, 0)])));
-    checks.equal(found, before, "what was aborted stays so, what is open stays open");
+    checks.equal(found, before, "the aborted and the ongoing transaction are restored");
     producer.reconnect(test_broker.address).await?;
     producer.sequence -= 2;
     let reply = producer.produce(&topic, 0).await?;
-    checks.equal(reply, (0, 3), "its producer goes on");
-    checks.equal(producer.end(true).await?, 0, "and commits");
+    checks.equal(reply, (0, 3), "the producer's retry is deduplicated");
+    checks.equal(producer.end(true).await?, 0, "the producer commits");
     let after = Some((6, true, Some(vec![(id, 0)])));
-    checks.equal(visible(&committed(&test_broker, &topic).await?), after.clone(), "for all to see");
+    checks.equal(visible(&committed(&test_broker, &topic).await?), after.clone(), "read_committed consumers see the commit");
     server.abort();
 
     // The state is `PrepareCommit`: neither the marker nor `CompleteCommit` was written.
@@ -176,7 +176,7 @@ async fn transactions(
     for image in [image, decided] {
         let (test_broker, server) = start(&image).await?;
         let found = visible(&committed(&test_broker, &topic).await?);
-        checks.equal(found, after.clone(), "a commit that was decided happens");
+        checks.equal(found, after.clone(), "a prepared commit is completed after a restart");
         server.abort();
     }
     Ok(())

@@ -72,11 +72,11 @@ async fn compacted(
     test_broker: &TestBroker,
     client: &mut Client,
 ) -> Result<(), Failure> {
-    // Each record is more than a millisecond later than the one before, and begins a segment.
+    // The timestamps are more than `segment.ms` apart, so each record rolls a new segment.
     let overrides = [("cleanup.policy", "compact"), ("segment.ms", "1")];
     let topic = create_with(client, "compacted", &overrides).await?;
     let (error, _) = client.produce(&topic, 0, batch(&[1], 1)?).await?;
-    checks.equal(error, 87, "a compacted topic refuses a record without a key");
+    checks.equal(error, 87, "a compacted topic rejects a record without a key");
     for (number, key) in (0..).zip([b"a", b"b", b"a", b"b", b"a"]) {
         client.produce(&topic, 0, keyed(key, 10 * number)?).await?;
     }
@@ -85,10 +85,10 @@ async fn compacted(
     checks.equal(
         keys(client, &topic).await?,
         expected.to_vec(),
-        "of each key the last value stays, beside those in the last segment",
+        "compaction keeps each key's latest value, and the active segment",
     );
     let (error, _) = delete(client, 2, &topic, 1).await?;
-    checks.equal(error, POLICY_VIOLATION, "no client deletes records there");
+    checks.equal(error, POLICY_VIOLATION, "DeleteRecords is rejected on a compacted topic");
     Ok(())
 }
 
@@ -102,9 +102,9 @@ async fn expired(
     scheduler::enforce_retention(&test_broker.broker.topics());
     let mut fetcher = Fetcher::connect(test_broker.address, BY_ID).await?;
     let reply = fetcher.fetch(&[(&topic, 0, 0)]).await?;
-    checks.equal(reply.errors(), vec![(0, OUT_OF_RANGE)], "records go when they reach their age");
+    checks.equal(reply.errors(), vec![(0, OUT_OF_RANGE)], "records are deleted after retention.ms");
     let reply = client.produce(&topic, 0, keyed(b"old", 1)?).await?;
-    checks.equal(reply, (0, 1), "and the next one has the next offset");
+    checks.equal(reply, (0, 1), "the log end offset is preserved");
     Ok(())
 }
 
@@ -144,13 +144,13 @@ async fn deleted(checks: &mut Checks, client: &mut Client) -> Result<(), Failure
         checks.equal(
             found,
             (vec![(0, error)], is_there),
-            format_args!("a reader of {offset} sees it"),
+            format_args!("a fetch at offset {offset} respects the log start offset"),
         );
     }
-    checks.equal(delete(client, 2, &topic, 6).await?, (OUT_OF_RANGE, -1), "not beyond the end");
+    checks.equal(delete(client, 2, &topic, 6).await?, (OUT_OF_RANGE, -1), "an offset past the end fails");
     checks.equal(delete(client, 2, &topic, -1).await?, (0, 5), "-1 deletes all");
     let unknown = TestTopic { name: StrBytes::from_static_str("no-such"), ..topic };
-    checks.equal(delete(client, 2, &unknown, 0).await?.0, UNKNOWN_TOPIC, "of a topic that exists");
+    checks.equal(delete(client, 2, &unknown, 0).await?.0, UNKNOWN_TOPIC, "an unknown topic fails");
     Ok(())
 }
 
@@ -211,6 +211,6 @@ async fn pages(checks: &mut Checks, client: &mut Client) -> Result<(), Failure> 
         vec![topic("paged-1", 0, &[2]), topic("paged-2", 0, &[0])],
         vec![topic("paged-2", 0, &[1])],
     ];
-    checks.equal(pages, expected, "DescribeTopicPartitions goes on where its last page ended");
+    checks.equal(pages, expected, "DescribeTopicPartitions resumes at its cursor");
     Ok(())
 }

@@ -1,4 +1,5 @@
-//! Whole brokers whose memory is full, whose disk fails, or whose files were changed.
+//! End-to-end tests of brokers whose memory or disk is full, whose disk fails, or whose files were
+//! changed.
 
 use super::TestBroker;
 use super::client::{Client, TestTopic, batch, encode};
@@ -74,7 +75,7 @@ async fn delete(client: &mut Client, id: &str) -> bool {
 #[test]
 fn a_write_is_durable_if_and_only_if_it_is_acknowledged() {
     for (successes, failures) in (0..30).flat_map(|it| [(it, 1), (it, 1_000)]) {
-        // The brokers end with their runtime.
+        // Dropping the runtime stops its brokers.
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         runtime.block_on(write_while_failing(successes, failures));
     }
@@ -99,7 +100,7 @@ async fn write_while_failing(successes: usize, failures: usize) {
 
     let image = directory.crash("acknowledged-image").unwrap();
     let (test_broker, mut client) = start(stored(&image)).await;
-    let what = format!("{failures} failures after {successes} changes");
+    let what = format!("{failures} failures after {successes} file operations");
     assert_eq!(offsets(&mut client, "g").await, [if is_committed { 99 } else { 10 }], "{what}");
     assert_eq!(offsets(&mut client, "keep").await.is_empty(), is_deleted, "{what}");
     // A restart may repeat a marker, so log offsets cannot be compared.
@@ -117,7 +118,7 @@ async fn write_while_failing(successes: usize, failures: usize) {
     }
 }
 
-/// Leaves no disk space but the reserve. Returns the topic whose records were refused.
+/// Leaves no disk space but the reserve. Returns the topic whose records were rejected.
 async fn fill_disk(client: &mut Client, directory: &Directory) -> TestTopic {
     let topic = client.create("filler", 1).await.unwrap();
     assert_eq!(client.produce(&topic, 0, batch(&[1], 16 * BLOCK).unwrap()).await.unwrap().0, 0);
@@ -223,7 +224,7 @@ async fn a_broker_that_groups_have_filled_keeps_serving_and_recovers() {
     }
     assert_eq!(producer.end(true).await.unwrap(), 0);
     assert_eq!(client.produce(&topic, 0, batch(&[1], 1).unwrap()).await.unwrap().0, 0);
-    // More than the log holds, which is compacted as it fills.
+    // These commits exceed the offsets log's memory limit, so the log is compacted as it fills.
     for offset in 0..200 {
         assert!(commit(&mut client, "0", &topic, 10, offset).await, "commit {offset}");
     }
@@ -244,7 +245,7 @@ async fn unread_responses_do_not_block_other_clients() {
     let mut idle = Vec::new();
     for _ in 0..4 {
         let mut client = Client::connect(test_broker.address).await.unwrap();
-        // More than the buffers of the sockets take.
+        // The responses exceed the socket buffers.
         for _ in 0..10 {
             client.send(&request).await.unwrap();
         }
@@ -304,7 +305,8 @@ async fn compressed_batches_of_groups_are_loaded() {
     assert_eq!(offsets(&mut start(stored(&image)).await.1, "g").await, [10]);
 }
 
-/// Each record lists all partitions so far. In total that is twice the transaction log's limit.
+/// Each `__transaction_state` record lists all partitions added so far. The records total twice
+/// that log's memory limit.
 #[tokio::test]
 async fn a_wide_transaction_is_built_one_partition_at_a_time_and_ends() {
     let (test_broker, mut client) = start(small()).await;
@@ -316,5 +318,5 @@ async fn a_wide_transaction_is_built_one_partition_at_a_time_and_ends() {
     assert_eq!(producer.end(true).await.unwrap(), 0);
     let topics = test_broker.broker.topics();
     assert!((0..1_500).all(|index| topics.partition("t", index).unwrap().log().end() == 1));
-    assert_eq!(producer.add(&topic, 0).await.unwrap(), 0, "the next one begins");
+    assert_eq!(producer.add(&topic, 0).await.unwrap(), 0, "the next transaction begins");
 }

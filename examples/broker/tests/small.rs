@@ -44,7 +44,7 @@ async fn retention(
         client.produce(&topic, 0, batch(&[1], 1_000)?).await?;
     }
     let reply = fetcher.fetch(&[]).await?;
-    checks.equal(reply.errors(), vec![(0, 1)], "an offset whose records went gets 1");
+    checks.equal(reply.errors(), vec![(0, 1)], "a deleted offset gets OFFSET_OUT_OF_RANGE");
     let reply = fetcher.fetch(&[(&topic, 0, 3)]).await?;
     checks.equal(reply.with_records(), vec![0], "the records within the retention stay");
     let close = fetcher.metadata.next_close_existing();
@@ -71,11 +71,11 @@ async fn eviction(
     });
     checks.that(taken?.session_id > 0, "a follower's session evicts a consumer's");
     let left = left.map_err(|_| "the consumer's fetch waits for ever")??;
-    checks.that(left.partitions.is_empty(), "which completes at once, though it waits");
-    checks.equal(consumer.fetch(&[]).await?.error, 70, "and is gone");
+    checks.that(left.partitions.is_empty(), "the consumer's delayed fetch completes at once");
+    checks.equal(consumer.fetch(&[]).await?.error, 70, "the evicted session is not found");
     consumer.max_wait_ms = 0;
     let reply = consumer.fetch_as(FetchMetadata::INITIAL, &wanted, &[]).await?;
     let ok = reply.error == 0 && reply.session_id == 0 && reply.indexes() == [0];
-    checks.that(ok, "a consumer for which there is no room is served without a session");
+    checks.that(ok, "a consumer is served without a session while the cache is full");
     Ok(())
 }

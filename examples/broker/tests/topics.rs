@@ -1,4 +1,4 @@
-//! Topics that are created and deleted while a session holds them.
+//! Topic administration, and topics that are created or deleted while they are in a fetch session.
 
 use super::client::{Client, Failure, TestTopic, batch};
 use super::fetcher::Fetcher;
@@ -33,7 +33,7 @@ async fn administration(checks: &mut Checks, client: &mut Client) -> Result<(), 
     ] {
         checks.that(
             client.create(name, partitions).await.is_err(),
-            format_args!("{what} is refused"),
+            format_args!("{what} is rejected"),
         );
     }
     let wanted = MetadataRequestTopic::default().with_name(None).with_topic_id(topic.id.into());
@@ -48,7 +48,7 @@ async fn administration(checks: &mut Checks, client: &mut Client) -> Result<(), 
     let response =
         client.call(13, &MetadataRequest::default().with_topics(Some(vec![nameless]))).await?;
     let found = response.topics.first().and_then(|found| found.name.as_deref());
-    checks.equal(found, Some(&topic.name), "beside an empty name too");
+    checks.equal(found, Some(&topic.name), "also if the request has an empty name");
     delete(client, &topic).await?;
     let response = client.call(13, &by_id).await?;
     checks.equal(
@@ -142,7 +142,7 @@ async fn recreated_by_id(
     });
     deleted?;
     let ok = started.elapsed() < Duration::from_secs(5) && response?.errors() == [(0, 3)];
-    checks.that(ok, "a deleted topic wakes a session that waits");
+    checks.that(ok, "deleting a topic completes a delayed fetch");
     fetcher.max_wait_ms = 0;
     for round in ["reported", "reported again"] {
         checks.equal(
@@ -156,12 +156,12 @@ async fn recreated_by_id(
     checks.equal(
         fetcher.fetch(&[]).await?.errors(),
         vec![(0, 103)],
-        "its successor is not taken for it: 103",
+        "a re-created topic gets INCONSISTENT_TOPIC_ID",
     );
     let response = fetcher.fetch_and_forget(&[(&new, 0, 0)], &[(&old, 0)]).await?;
     let ids: Vec<_> = response.partitions.iter().map(|partition| partition.topic_id).collect();
     checks
-        .that(ids == [new.id] && response.with_records() == [0], "and is served under its own id");
+        .that(ids == [new.id] && response.with_records() == [0], "and is served under its new id");
     Ok(())
 }
 
@@ -177,11 +177,11 @@ async fn recreated_by_name(
     checks.equal(
         fetcher.fetch(&[]).await?.errors(),
         vec![(0, 3)],
-        "a topic deleted under a session by name gets 3",
+        "a deleted topic in a session that uses names gets 3",
     );
     let topic = client.create("again-by-name", 1).await?;
     client.produce(&topic, 0, batch(&[1], 1)?).await?;
-    checks.equal(fetcher.fetch(&[]).await?.with_records(), vec![0], "and its successor is served");
+    checks.equal(fetcher.fetch(&[]).await?.with_records(), vec![0], "the re-created topic is served");
     Ok(())
 }
 
@@ -207,7 +207,7 @@ async fn grown(
     checks.equal(
         fetcher.fetch(&[]).await?.errors(),
         vec![(1, 0)],
-        "and is served once it is there",
+        "the new partition is served",
     );
     Ok(())
 }

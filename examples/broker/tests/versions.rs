@@ -23,7 +23,7 @@ pub(super) async fn check(checks: &mut Checks, test_broker: &TestBroker) -> Resu
         let levels: Vec<_> = features.map(|it| (&*it.name, it.max_version_level)).collect();
         let expected = [("group.version", 1), ("streams.version", 1), ("transaction.version", 2)];
         let expected = if version < 3 { &[][..] } else { &expected };
-        checks.equal(&levels[..], expected, "and the levels of features where it can");
+        checks.equal(&levels[..], expected, "the finalized features are listed from version 3 on");
     }
     let bad = request.clone().with_client_software_name(StrBytes::from_static_str("-"));
     let response = client.call(3, &bad).await?;
@@ -52,12 +52,12 @@ pub(super) async fn check(checks: &mut Checks, test_broker: &TestBroker) -> Resu
     others(checks, &mut client).await
 }
 
-/// Version 0 to 2 have no fields.
+/// Returns `request`, or an empty request for versions 0 to 2, which have no fields.
 fn request_of(version: i16, request: &ApiVersionsRequest) -> ApiVersionsRequest {
     if version < 3 { ApiVersionsRequest::default() } else { request.clone() }
 }
 
-/// The small APIs, in each version.
+/// Checks `Metadata`, `DescribeCluster` and `InitProducerId` in each version.
 async fn others(checks: &mut Checks, client: &mut Client) -> Result<(), Failure> {
     for version in 0..=13 {
         let all = MetadataRequest::default().with_topics(Some(Vec::new()));
@@ -84,6 +84,6 @@ async fn others(checks: &mut Checks, client: &mut Client) -> Result<(), Failure>
         ids.push((response.error_code, *response.producer_id));
     }
     let fresh: Vec<_> = (0_i16..6).map(|_| 0).zip(0_i64..).collect();
-    checks.equal(ids, fresh, "InitProducerId 0 to 5 gives each producer an id of its own");
+    checks.equal(ids, fresh, "InitProducerId 0 to 5 gives each producer a distinct id");
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! Filters each batch. Kafka: `Cleaner`.
+//! Removes the obsolete records from each batch. Kafka: `Cleaner`.
 
 use super::offset_map::OffsetMap;
 use super::rewrite::{delete_horizon, emptied, with_records};
@@ -54,8 +54,8 @@ impl Cleaner {
         may_discard: bool,
     ) -> io::Result<Option<Cow<'b, [u8]>>> {
         let header = batch.header();
-        // Set when the batch was first seen with a tombstone, or with the marker of an empty
-        // transaction.
+        // The delete horizon is set by the first pass that finds a tombstone, or the marker of an
+        // empty transaction, in the batch.
         let horizon = delete_horizon(batch.bytes());
         let is_expired =
             self.delete_retention_ms.is_none() || horizon.is_some_and(|it| it <= self.now);

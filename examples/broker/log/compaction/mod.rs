@@ -78,7 +78,7 @@ pub(crate) fn compact(log: &Mutex<Log>, now: Timestamp) -> io::Result<bool> {
 pub(crate) fn reclaim(log: &Mutex<Log>, now: Timestamp) -> io::Result<()> {
     let rolled = lock(log).begin_reclaim(now);
     let reclaimed = rolled.and_then(|()| run(log, now, Cause::Shortage));
-    // After an error the next scheduled check tries again.
+    // Keep the backlog non-empty after an error, so that the next scheduled check retries.
     reclaimed.map(drop).inspect_err(|_| lock(log).local.backlog.bytes += 1)
 }
 
@@ -137,8 +137,8 @@ impl Pass {
                 continue;
             }
             if let Some(files) = &self.files {
-                // A snapshot may list a transaction as ongoing, and this pass may remove its
-                // marker.
+                // A snapshot may list a transaction as ongoing, and this pass may remove that
+                // transaction's marker.
                 files.delete_snapshots_before(group.end)?;
                 let all = batches.read(group.base(), group.end, usize::MAX, true);
                 replacement::replace(files, &group.segments, &all.pieces, &aborted)?;
@@ -148,7 +148,7 @@ impl Pass {
         Ok(None)
     }
 
-    /// Swaps in the already rewritten group `begun`, then rewrites and swaps in all remaining
+    /// Swaps in `first_group`, which is already rewritten, then rewrites and swaps in all remaining
     /// groups. Returns the new first dirty offset.
     fn finish(mut self, log: &Mutex<Log>, begun: io::Result<Option<Rewritten>>) -> io::Result<i64> {
         let mut next = begun.transpose().or_else(|| self.rewrite_next().transpose());
@@ -199,7 +199,7 @@ impl Log {
         local.clear_backlog();
         if !local.is_closed && local.batches.size() > 0 {
             local.roll(&self.state, Priority::Cleanup, now)?;
-            // Tombstones may be left from earlier passes.
+            // Keep the log dirty even without new records: earlier passes may have left tombstones.
             local.cleaned_until = local.cleaned_until.min(local.end() - 1);
         }
         Ok(())

@@ -52,7 +52,7 @@ impl Plan {
     }
 }
 
-/// The batches in a piece.
+/// Parses the batches in a piece (a buffer of consecutive batches).
 pub(super) fn batches(piece: &Bytes) -> impl Iterator<Item = RecordBatch<'_>> {
     let mut rest = &piece[..];
     std::iter::from_fn(move || {
@@ -63,7 +63,7 @@ pub(super) fn batches(piece: &Bytes) -> impl Iterator<Item = RecordBatch<'_>> {
 }
 
 impl Log {
-    /// Begins a compaction, if the log is dirty enough.
+    /// Plans a compaction pass and marks it as running, if the log is dirty enough.
     pub(super) fn plan(&mut self, now: Timestamp, cause: Cause) -> Option<Plan> {
         let local = &mut self.local;
         let is_idle = !local.is_closed && local.compacting_until.is_none();

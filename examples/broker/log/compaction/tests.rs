@@ -110,7 +110,8 @@ fn the_log_survives_a_crash_before_any_file_operation() {
     }
 }
 
-/// The producer's sequence number is only in a snapshot that is not at a segment's base offset.
+/// The producer's sequence number survives only in a snapshot that is not at a segment's base
+/// offset, which recovery must not delete as stray before loading it.
 #[test]
 fn a_crash_in_a_roll_keeps_a_producer_whose_records_were_deleted() {
     for changes in 0..20 {
@@ -164,7 +165,7 @@ fn the_log_survives_the_failure_of_any_file_operation() {
     }
 }
 
-/// A log in files, with segments of one batch each.
+/// Creates a log on disk, with one batch per segment.
 fn world(log_config: impl FnOnce(&mut LogConfig, &mut Compaction)) -> World {
     let mut config = config(false);
     config.config.segment_bytes = 1;
@@ -224,12 +225,12 @@ fn compaction_needs_the_dirty_ratio_or_the_max_lag() {
     for key in 0..5 {
         write(&mut world, NON_IDEMPOTENT, &[(key, Some(0))]);
     }
-    assert!(is_compacted(&world), "all is new");
+    assert!(is_compacted(&world), "the whole log is dirty");
     write(&mut world, NON_IDEMPOTENT, &[(0, Some(1))]);
     write(&mut world, NON_IDEMPOTENT, &[(0, Some(2))]);
-    assert!(!is_compacted(&world), "two of six batches are new");
+    assert!(!is_compacted(&world), "two of six batches are dirty");
     world.now += 101;
-    assert!(is_compacted(&world), "and have waited for too long");
+    assert!(is_compacted(&world), "max.compaction.lag.ms is exceeded");
 }
 
 #[test]
@@ -239,11 +240,11 @@ fn compaction_respects_the_min_lag_and_the_last_stable_offset() {
     for producer in [NON_IDEMPOTENT, NON_IDEMPOTENT, 0, NON_IDEMPOTENT, NON_IDEMPOTENT] {
         write(&mut world, producer, &[(0, Some(0))]);
     }
-    assert!(!is_compacted(&world), "the records are young");
+    assert!(!is_compacted(&world), "the records are within min.compaction.lag.ms");
     world.now += 100;
     assert!(is_compacted(&world));
     world.send(Sent::Marker(0, true));
-    assert_eq!(offsets(&world), [1, 2, 3, 4], "what is behind the open transaction stays");
+    assert_eq!(offsets(&world), [1, 2, 3, 4], "records from the open transaction on are kept");
 }
 
 /// Writes two batches, compacts the log, and lets tombstones expire.
@@ -266,7 +267,7 @@ fn recovery_does_not_reopen_a_transaction_whose_marker_was_compacted() {
     assert_eq!(files.len(), 1);
     world.now += 2 * 86_400_000;
     lock(&world.log).expire_producers(world.time());
-    // The last five batches of this producer reach back to the snapshot.
+    // Recovery replays this producer's last five batches, so it would load that snapshot.
     for key in [3, 5, 7, 9] {
         write_and_compact(&mut world, 2, key);
     }
@@ -295,7 +296,7 @@ fn aborted_records_stay_hidden_after_a_crash_in_segment_deletion() {
     }
 }
 
-/// Otherwise the tombstones would be removed while the values that they delete remain.
+/// In a single pass the tombstones would be removed while the values that they delete remain.
 #[test]
 fn a_batch_with_more_keys_than_there_is_memory_for_takes_several_passes() {
     let mut config = config(false);

@@ -140,7 +140,7 @@ fn reads_match_the_model() {
     }
 }
 
-/// A reader of a million small batches gets pieces that a few system calls send.
+/// A read of many small batches returns few pieces, so sending them takes few system calls.
 #[test]
 fn small_batches_are_concatenated_into_large_pieces() {
     let mut batches = Batches::new(0, &Arc::new(Budget::new(usize::MAX)));

@@ -63,7 +63,7 @@ pub(super) struct Observed {
     last_stable_offset: i64,
     aborted: Vec<AbortedTransaction>,
     ongoing: Vec<OngoingTransaction>,
-    /// Id, coordinator epoch, open transaction and newest batch.
+    /// Each producer's id, coordinator epoch, first offset of its open transaction, and last batch.
     producers: Vec<(i64, i32, Option<i64>, Option<CachedBatch>)>,
 }
 
@@ -82,7 +82,7 @@ pub(super) fn observed(log: &Log) -> Observed {
     }
 }
 
-/// A producer's last batches are recovered, except those that only a snapshot covers.
+/// Checks that each producer's last batches are recovered, except those below the loaded snapshot.
 fn assert_windows(opened: &Log, kept: &Log) {
     for (id, entry) in kept.state.producers().producers() {
         let all: Vec<_> = entry.window().iter().collect();
@@ -101,7 +101,7 @@ pub(super) fn writers(seed: u64) -> RandomProducers {
 }
 
 /// The oldest snapshot that recovery may load. It depends on the fifth-last batch of the slowest
-/// producer, so no fixed share of the log bounds it for every seed.
+/// producer, so no fixed fraction of the log bounds it for every seed.
 fn oldest_snapshot_needed(log: &Log) -> Option<i64> {
     let snapshots = &log.local.snapshots;
     let windows = log.state.producers().producers().flat_map(|(_, entry)| entry.window().iter());

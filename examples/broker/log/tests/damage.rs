@@ -1,4 +1,5 @@
-//! Recovery removes only a torn write. Other damage is reported with its file, and loses no record.
+//! Recovery removes only a torn write. Any other corruption loses no record, and is reported with
+//! the file's name.
 
 use super::crash::{NOW, config, observed, writers};
 use crate::log::{Log, LogContext, Recovered, index};
@@ -63,7 +64,8 @@ impl Fixture {
     }
 }
 
-/// The bits to flip: all bits of each batch's bytes before the CRC, and one of each other byte.
+/// The bits to flip: all bits of each batch's bytes before the CRC, and one bit of every other
+/// byte.
 fn bits(segment: &[u8]) -> Vec<(usize, usize)> {
     let (mut bits, mut batch) = (Vec::new(), 0);
     while batch < segment.len() {

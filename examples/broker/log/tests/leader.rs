@@ -1,4 +1,4 @@
-//! A log that is its own leader and only replica, as its partition would drive it.
+//! Test helpers that drive a log as a partition does whose leader is its only replica.
 
 use crate::log::{Log, LogContext, Recovered};
 use crate::records::Codec;

@@ -145,7 +145,7 @@ fn recovery_drops_all_state_beyond_a_lost_tail() {
     }
 }
 
-/// Checks that only a broker which has registered as unclean opens the log.
+/// Checks that the log opens only after an unclean shutdown, and returns the opened log.
 fn open_unclean(directory: &Directory) -> Log {
     let before = directory.contents();
     Log::open(&replicated(), directory.path(), NOW).unwrap_err();
@@ -154,7 +154,7 @@ fn open_unclean(directory: &Directory) -> Log {
     Log::open(&context, directory.path(), NOW).unwrap().0
 }
 
-/// A power failure can keep the length of a file, and lose any of its pages.
+/// After a power failure a file may have its full length, with any of its pages zeroed.
 #[test]
 fn an_unclean_replica_ends_at_the_first_batch_with_lost_bytes() {
     let directory = Directory::new("zeroed").unwrap();
@@ -171,7 +171,7 @@ fn an_unclean_replica_ends_at_the_first_batch_with_lost_bytes() {
         let path = image.files("log").unwrap().swap_remove(segments.len() - 1);
         let (mut content, start) =
             (fs::read(&path).unwrap(), segments.last().unwrap().len() - size);
-        // The base offset, or the checksum.
+        // Zero the base offset or the CRC.
         content[start..][if steps % 2 == 0 { 0..8 } else { 17..21 }].fill(0);
         fs::write(&path, content).unwrap();
         assert_same(&open_unclean(&image), &expected, &format!("{steps} steps"));
@@ -260,7 +260,7 @@ fn compaction_stops_at_the_high_watermark_and_keeps_the_epochs() {
     let log = Mutex::new(log);
     assert!(compact(&log, NOW).unwrap());
     let log = log.into_inner().unwrap();
-    // The last committed value, and the four that a truncation may still remove.
+    // What remains is the last committed record, and the four above the high watermark.
     assert_eq!(log.local.batches.len(), 5);
     assert_eq!(open(&directory).leader_epochs().entries().len(), 10);
 }

@@ -33,12 +33,12 @@ pub(super) async fn check(checks: &mut Checks, test_broker: &TestBroker) -> Resu
     checks.equal(classic.join().await?.error_code, 23, "a classic member cannot join: 23");
     checks.equal(other.leave().await?, 0, "a member leaves");
     reconcile([&mut one], |counts| counts == [9]).await?;
-    checks.equal(one.count(), 9, "and the other takes over");
-    checks.equal(one.leave().await?, 0, "until it leaves too");
+    checks.equal(one.count(), 9, "the remaining member gets all partitions");
+    checks.equal(one.leave().await?, 0, "the last member leaves");
     checks.equal(
         one.heartbeat().await?,
         25,
-        "and the group is gone, so that it would have to join again",
+        "a heartbeat after leaving gets UNKNOWN_MEMBER_ID",
     );
     regexes(checks, test_broker, &mut client).await
 }
@@ -78,7 +78,7 @@ async fn refused(checks: &mut Checks, test_broker: &TestBroker) -> Result<(), Fa
         unknown_member.version = version;
         unknown_member.epoch = 1;
         let code = unknown_member.heartbeat().await?;
-        checks.equal(code, 69, format_args!("ConsumerGroupHeartbeat {version} of no group: 69"));
+        checks.equal(code, 69, format_args!("ConsumerGroupHeartbeat {version}, unknown group: 69"));
         unknown_member.id = StrBytes::default();
         unknown_member.epoch = 0;
         let code = unknown_member.join(&["any"]).await?;
@@ -114,7 +114,7 @@ async fn changes(
     checks.equal(
         (now.epochs, now.comparisons),
         (before.epochs, before.comparisons),
-        "a topic without subscribers is not even compared",
+        "a topic without subscribers triggers no metadata comparison",
     );
     test_broker.broker.source.local().unwrap().touch_topic(topic.id).map_err(ErrorCode::name)?;
     heartbeat(&mut members).await?;
@@ -122,7 +122,7 @@ async fn changes(
     checks.equal(
         (now.epochs, now.comparisons),
         (before.epochs, before.comparisons),
-        "nor is a new partition epoch, which changes no replicas",
+        "a partition epoch bump with the same replicas triggers no comparison",
     );
 
     let wanted = CreatePartitionsTopic::default()
@@ -133,16 +133,16 @@ async fn changes(
     client.call(3, &request).await?;
     let [one, other] = members;
     reconcile([&mut *one, &mut *other], |counts| counts == [3, 3]).await?;
-    checks.equal((one.count(), other.count()), (3, 3), "added partitions come with heartbeats");
-    checks.equal(counts().epochs, before.epochs + 1, "and with one epoch");
+    checks.equal((one.count(), other.count()), (3, 3), "new partitions are assigned");
+    checks.equal(counts().epochs, before.epochs + 1, "the group epoch is bumped once");
 
     client.create("later", 3).await?;
     reconcile([&mut *one, &mut *other], |[one, other]| one.max(other) == 5 && one + other == 9)
         .await?;
     let shares = (one.count().max(other.count()), one.count() + other.count());
-    checks.equal(shares, (5, 9), "a topic that was subscribed to before it was there is shared");
-    checks.equal(counts().epochs, before.epochs + 2, "with one epoch more");
-    checks.equal(one.epoch, other.epoch, "both members are at it");
+    checks.equal(shares, (5, 9), "a subscribed topic is assigned once it is created");
+    checks.equal(counts().epochs, before.epochs + 2, "the group epoch is bumped once more");
+    checks.equal(one.epoch, other.epoch, "both members have the same epoch");
     Ok(())
 }
 
@@ -165,7 +165,7 @@ async fn described(checks: &mut Checks, client: &mut Client) -> Result<(), Failu
     let response = client.call(5, &consumers).await?;
     let names: Vec<_> = response.groups.iter().map(|group| group.group_id.as_str()).collect();
     let has = |name| names.contains(&name);
-    checks.that(has("next") && !has("classic"), "ListGroups distinguishes it from classic ones");
+    checks.that(has("next") && !has("classic"), "ListGroups filters by group type");
     Ok(())
 }
 
@@ -177,7 +177,7 @@ async fn offsets(
     let epoch = member.epoch;
     for (epoch, codes, what) in [
         (epoch, (0, 0), "a member commits offsets and reads them"),
-        (epoch - 1, (0, 113), "it commits those of its partitions in an earlier epoch too: 0, 113"),
+        (epoch - 1, (0, 113), "with a stale epoch it can commit its partitions, but not fetch: 0, 113"),
         (-1, (25, 25), "an unknown member does neither: 25"),
     ] {
         checks.equal(member.commit_and_read(topic, epoch).await?, codes, what);
@@ -193,8 +193,8 @@ async fn regexes(
     client.create("regex-one", 2).await?;
     client.create("regex-two", 2).await?;
     let mut member = Consumer::connect(test_broker.address, "matching", "one").await?;
-    checks.equal(member.join_matching("regex-(").await?, 128, "a bad regular expression: 128");
-    checks.equal(member.join_matching("regex-.*").await?, 0, "a good one is matched");
+    checks.equal(member.join_matching("regex-(").await?, 128, "an invalid regex is rejected: 128");
+    checks.equal(member.join_matching("regex-.*").await?, 0, "a valid regex is accepted");
     reconcile([&mut member], |counts| counts == [4]).await?;
     checks.equal(member.count(), 4, "and its topics are assigned");
     member.leave().await?;

@@ -1,4 +1,4 @@
-//! Offsets are committed, read again, and are deleted with their topic.
+//! Offsets are committed, fetched, and deleted with their topic.
 
 use crate::self_test::client::{Client, Failure, TestTopic};
 use crate::self_test::member::Member;
@@ -29,7 +29,7 @@ pub(super) async fn check(checks: &mut Checks, test_broker: &TestBroker) -> Resu
             format_args!("OffsetCommit {version} without members: stored, too long, no partition"),
         );
         let read = read(&mut client, 9, Some(&topic)).await?;
-        checks.equal(read, vec![(0, offset, 0), (1, -1, 0)], "and read again");
+        checks.equal(read, vec![(0, offset, 0), (1, -1, 0)], "OffsetFetch returns the committed offset");
     }
     for version in 1..=9 {
         let some = read(&mut client, version, Some(&topic)).await?;
@@ -51,7 +51,7 @@ pub(super) async fn check(checks: &mut Checks, test_broker: &TestBroker) -> Resu
 
     let delete = DeleteTopicsRequest::default().with_topic_names(vec![topic.name.clone().into()]);
     client.call(5, &delete).await?;
-    checks.equal(read(&mut client, 9, None).await?, vec![], "they go with their topic");
+    checks.equal(read(&mut client, 9, None).await?, vec![], "offsets are deleted with their topic");
     Ok(())
 }
 
@@ -68,9 +68,9 @@ async fn members(
     let first = |codes: Vec<i16>| codes.first().copied();
     for (what, request, code) in [
         ("an unknown member cannot commit", request, 25),
-        ("nor a member without its generation", mine.clone(), 22),
+        ("a member cannot commit without its generation", mine.clone(), 22),
         (
-            "nor one before it has its assignment",
+            "a member cannot commit before SyncGroup",
             mine.clone().with_generation_id_or_member_epoch(1),
             27,
         ),
@@ -85,7 +85,7 @@ async fn members(
     checks.equal(first(codes), Some(0), "a member commits");
     member.leave().await?;
     let codes = commit(&mut member.client, 9, &request).await?;
-    checks.equal(first(codes), Some(25), "but not after it has left");
+    checks.equal(first(codes), Some(25), "a member that has left cannot commit");
     Ok(())
 }
 

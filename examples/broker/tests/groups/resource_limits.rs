@@ -1,5 +1,5 @@
-//! Pending `JoinGroup` requests must not pin their buffers. The memory limit of
-//! `assert_passes_in_bounded_memory` detects it if they do.
+//! Pending `JoinGroup` requests must not keep their buffers alive. If they do, the test exceeds the
+//! memory limit of `assert_passes_in_bounded_memory`.
 
 use crate::args::Args;
 use crate::self_test::client::Failure;
@@ -32,7 +32,7 @@ pub(super) async fn check(checks: &mut Checks) -> Result<(), Failure> {
     for member in &mut joining {
         responses += usize::from(member.client.receive().await?.is_some());
     }
-    checks.equal(responses, MEMBERS, "members that bring much and wait get their responses");
+    checks.equal(responses, MEMBERS, "every large pending JoinGroup gets a response");
     server.abort();
     Ok(())
 }

@@ -24,7 +24,7 @@ use tokio::task::JoinHandle;
 const TXN_GROUP: &str = "paying";
 const MINUTE_MS: i32 = 60_000;
 const UNSTABLE: i16 = ErrorCode::UnstableOffsetCommit.code();
-/// No offset is committed.
+/// The offset and error code of a partition without a committed offset.
 const NO_OFFSET: (i64, i16) = (-1, 0);
 
 pub(super) async fn check(checks: &mut Checks) -> Result<(), Failure> {
@@ -47,36 +47,36 @@ pub(super) async fn check(checks: &mut Checks) -> Result<(), Failure> {
     checks.equal(
         read(&mut client, TXN_GROUP, &topic, false).await?,
         NO_OFFSET,
-        "no reader sees it yet",
+        "OffsetFetch does not return the pending offset",
     );
     let (_, error) = read(&mut client, TXN_GROUP, &topic, true).await?;
-    checks.equal(error, UNSTABLE, "except with require_stable: 88");
+    checks.equal(error, UNSTABLE, "require_stable gets UNSTABLE_OFFSET_COMMIT");
 
     let open = directory.crash("groups-open")?;
     server.abort();
     let (test_broker, server) = start(&open).await?;
     let mut client = Client::connect(test_broker.address).await?;
     classic.client = Client::connect(test_broker.address).await?;
-    checks.equal(classic.heartbeat().await?, 0, "a classic member goes on after a crash");
+    checks.equal(classic.heartbeat().await?, 0, "a classic member survives a crash");
     let epoch = next.epoch;
     next.reconnect(test_broker.address).await?;
-    checks.equal(next.heartbeat().await?, 0, "and so does a KIP-848 member");
-    checks.equal((next.epoch, next.count()), (epoch, 2), "with what it had");
+    checks.equal(next.heartbeat().await?, 0, "a KIP-848 member survives a crash");
+    checks.equal((next.epoch, next.count()), (epoch, 2), "it keeps its epoch and assignment");
     checks.equal(read(&mut client, "stored-next", &topic, false).await?, (7, 0), "and its offsets");
 
     producer.reconnect(test_broker.address).await?;
     checks.equal(producer.end(true).await?, 0, "the transaction is committed");
     let committed = read(&mut client, TXN_GROUP, &topic, true).await?;
-    checks.equal(committed, (7, 0), "and its offset with it");
+    checks.equal(committed, (7, 0), "the pending offset is committed");
     let mut producer = producer.with_transaction_v2();
     producer.commit_offset(TXN_GROUP, &topic, 9).await?;
-    checks.equal(producer.end(false).await?, 0, "the next one is aborted");
+    checks.equal(producer.end(false).await?, 0, "the next transaction is aborted");
     let ended = open.crash("groups-ended")?;
     server.abort();
     let (test_broker, server) = start(&ended).await?;
     let mut client = Client::connect(test_broker.address).await?;
     let committed = read(&mut client, TXN_GROUP, &topic, true).await?;
-    checks.equal(committed, (7, 0), "and leaves the offset as it was");
+    checks.equal(committed, (7, 0), "the abort leaves the committed offset unchanged");
     deleted(checks, &mut client, &topic).await?;
     server.abort();
     Ok(())
@@ -87,7 +87,7 @@ async fn start(directory: &Directory) -> Result<(TestBroker, JoinHandle<()>), Fa
     TestBroker::start(Args { data_dir, rebalance_delay_ms: 0, ..Args::default() }).await
 }
 
-/// Offsets and groups are deleted on request, but not those in use.
+/// `OffsetDelete` deletes an offset, and `DeleteGroups` rejects groups that have members.
 async fn deleted(
     checks: &mut Checks,
     client: &mut Client,
@@ -117,7 +117,7 @@ async fn deleted(
     Ok(())
 }
 
-/// The offset that a group has committed for partition 0, and the error.
+/// Fetches a group's committed offset for partition 0, and the error code.
 async fn read(
     client: &mut Client,
     group: &'static str,

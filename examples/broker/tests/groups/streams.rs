@@ -24,14 +24,14 @@ pub(super) async fn check(checks: &mut Checks, test_broker: &TestBroker) -> Resu
     let response = call(client, heartbeat("words", 0, 1)).await?;
     checks.that(
         has(&response, b"Internal topics are missing"),
-        "a streams group misses its changelog",
+        "the heartbeat reports the missing changelog topic",
     );
     until(client, || heartbeat("words", 0, 1), |it| !has(it, b"Internal topics")).await?;
     let topics = test_broker.broker.topics();
     let changelog = topics.by_name("words-changelog").ok_or("there is no changelog")?;
     let policy = changelog.config.overrides().get("cleanup.policy").map(String::as_str);
     let created = (changelog.partition_count(), policy);
-    checks.equal(created, (3, Some("compact")), "which the broker creates, with its configs");
+    checks.equal(created, (3, Some("compact")), "the broker creates the changelog with its configs");
     let reason = b"; Creation failed: replicated-changelog (";
     let failed = until(client, || heartbeat("replicated", 0, 3), |it| has(it, reason)).await;
     checks.that(failed.is_ok(), "an application learns why its changelog is not created");
@@ -55,7 +55,7 @@ pub(super) async fn check(checks: &mut Checks, test_broker: &TestBroker) -> Resu
     Ok(())
 }
 
-/// A member joins with epoch 0, and leaves with -1.
+/// Builds a `StreamsGroupHeartbeat` request. Member epoch 0 joins, and -1 leaves.
 fn heartbeat(group_id: &str, member_epoch: i32, replication_factor: i16) -> StreamsRequest {
     let changelog = InternalTopic {
         name: format!("{group_id}-changelog"),

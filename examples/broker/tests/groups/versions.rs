@@ -1,4 +1,4 @@
-//! Each API in each version, with unknown member ids.
+//! `FindCoordinator` and the classic group APIs in each version, with unknown member ids.
 
 use super::samples;
 use crate::self_test::client::{Client, Failure};
@@ -28,7 +28,7 @@ pub(super) async fn check(checks: &mut Checks, test_broker: &TestBroker) -> Resu
             .with_session_timeout_ms(10_000)
             .with_group_id(kafka_protocol::messages::GroupId::default());
         let code = client.call(version, &nameless).await?.error_code;
-        checks.equal(code, 24, format_args!("JoinGroup {version} of a group without a name"));
+        checks.equal(code, 24, format_args!("JoinGroup {version} with an empty group id"));
     }
     for version in 0..=5 {
         let protocol = (version >= 5).then(name);

@@ -12,7 +12,7 @@ use crate::args::Args;
 use kafka_protocol::messages::ConsumerGroupHeartbeatRequest;
 use kafka_protocol::protocol::StrBytes;
 
-/// A broker that runs until the test ends, and a connection to it.
+/// Starts a broker that runs until the test ends, and connects to it.
 async fn start_with(args: Args) -> (TestBroker, Client) {
     let (test_broker, _server) = TestBroker::start(args).await.unwrap();
     let client = Client::connect(test_broker.address).await.unwrap();

@@ -87,7 +87,7 @@ async fn produce_lists_each_invalid_record() {
     let keyed = create_with(&mut client, "keyed", &[("cleanup.policy", "compact")]).await.unwrap();
     let records = [(&b"a"[..], None), (b"", None), (b"c", None)].into_iter();
     let mut records = encode_records(BatchHeader::new(Timestamp::from_millis(1)), records).unwrap();
-    // The key length of the second record, from 0 to -1.
+    // Change the key length of the second record from 0 to -1 (null).
     records[batch_fields::RECORDS + 8 + 4] = 1;
     batch_fields::set_length_and_crc(&mut records);
     let response = send_one(&mut client, &keyed, records.into()).await;

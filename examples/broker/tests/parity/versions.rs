@@ -1,4 +1,4 @@
-//! What old clients depend on.
+//! Version-specific behaviour that old clients depend on.
 
 use super::{start, string};
 use crate::self_test::client::{batch, encode, produce};

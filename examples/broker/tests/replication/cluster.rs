@@ -1,4 +1,4 @@
-//! Brokers that replicate over TCP, and whose controller is the test: it writes their metadata.
+//! Brokers that replicate over TCP. The test acts as their controller and writes their metadata.
 
 use crate::args::Args;
 use crate::broker::Broker;
@@ -27,7 +27,7 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 pub(super) struct Cluster {
     /// The broker with id `i` is at index `i`.
     pub(super) nodes: Vec<Node>,
-    /// The address of the controllers, at which no connection is accepted.
+    /// Reserves the controller address. No connection is accepted on it.
     controllers: TcpListener,
 }
 
@@ -36,7 +36,7 @@ pub(super) struct Node {
     pub(super) address: SocketAddr,
     pub(super) directory: Directory,
     loader: MetadataLoader,
-    /// While it is `None`, the broker fetches nothing.
+    /// The task of the replica fetchers. While it is `None`, the broker replicates nothing.
     fetchers: Option<JoinHandle<()>>,
 }
 
@@ -56,7 +56,7 @@ fn directory_name() -> String {
 }
 
 impl Cluster {
-    /// One broker for each list of further arguments. None of them fetches yet.
+    /// Starts one broker for each list of extra arguments. No broker runs replica fetchers yet.
     pub(super) async fn start(arguments: &[&[&str]]) -> Self {
         let controllers = TcpListener::bind(("127.0.0.1", 0)).await.unwrap();
         let mut cluster = Self { nodes: Vec::new(), controllers };

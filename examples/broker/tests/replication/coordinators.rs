@@ -87,7 +87,7 @@ async fn a_transaction_spans_two_brokers_and_a_failover_of_its_coordinators() {
         }
         let addresses = [0, 1].map(|id| cluster.nodes[id].address);
 
-        // Broker 0 has the coordinator on broker 1 add its two partitions.
+        // Broker 0 asks the transaction coordinator on broker 1 to add the two partitions it leads.
         let producer = Transactional::init(addresses[1], "t", 10 * MINUTE_MS).await.unwrap();
         let mut producer = producer.with_transaction_v2();
         producer.reconnect(addresses[0]).await.unwrap();
@@ -135,7 +135,7 @@ async fn a_write_that_waits_for_its_coordinator_holds_no_decoder() {
     let producer = Transactional::init(cluster.nodes[1].address, "t", MINUTE_MS).await.unwrap();
     let mut producer = producer.with_transaction_v2();
 
-    // The coordinator gets a follower that does not fetch yet.
+    // The coordinator's partition gets an in-sync follower that does not fetch yet.
     cluster.commit(&change(&STATE, None, &[1, 0], &[1, 0]));
     let other = async {
         let topics = broker.topics();

@@ -32,7 +32,7 @@ fn record() -> Bytes {
     batch(&[1], 10).unwrap()
 }
 
-/// The batch with this sequence of one idempotent producer.
+/// Builds a one-record batch of a fixed idempotent producer, with this sequence number.
 fn nth_batch(sequence: i32) -> Bytes {
     batch_of(BatchProducer { id: 9, epoch: 0, sequence, transactional: false }, &[1], 10).unwrap()
 }
@@ -277,7 +277,7 @@ async fn a_session_resolves_the_id_of_a_topic_that_is_created_again() {
     let new = orders(8);
     let mut records = topic_records(&new, BOTH, &[]);
     records.insert(0, RemoveTopicRecord { topic_id: old.id }.into());
-    // The leader's metadata lags behind that of its follower and of a consumer.
+    // The leader's metadata lags behind the follower's and the consumer's.
     cluster.nodes[1].apply(&records);
     let mut consumer = Fetcher::connect(cluster.nodes[0].address, 18).await.unwrap();
     let unknown = consumer.fetch(&[(&new, 0, 0)]).await.unwrap();

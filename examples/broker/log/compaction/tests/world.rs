@@ -52,7 +52,7 @@ pub(super) enum Step {
     /// Compaction with concurrent steps: before the first new segment is written, and after.
     CompactConcurrently(Vec<Self>, Vec<Self>),
     DeleteOld,
-    /// Deletes the records in the first given percent of the log.
+    /// Deletes the given percentage of the log's offsets, from its start.
     DeleteRecords(i64),
     Wait(i64),
     Restart,
@@ -79,7 +79,7 @@ pub(super) enum Sent {
     Marker(i64, bool),
 }
 
-/// A log, and what it has acknowledged.
+/// A log under test, and the model of the records that it has acknowledged.
 pub(super) struct World {
     pub(super) directory: Option<Directory>,
     config: LogContext,
@@ -231,7 +231,7 @@ impl World {
             opened = open();
         }
         self.log = Mutex::new(opened.unwrap().0);
-        assert!(lock(&self.log).start() <= self.retention_start, "a refused deletion has happened");
+        assert!(lock(&self.log).start() <= self.retention_start, "a failed deletion took effect");
         assert_eq!(directory.files("damaged").unwrap(), [] as [std::path::PathBuf; 0]);
     }
 
@@ -382,7 +382,7 @@ impl World {
     }
 }
 
-/// The committed records, as a consumer finds them: offset, key and value.
+/// The offset, key and value of each record that a `read_committed` consumer reads.
 pub(super) fn read(log: &Log) -> Vec<(i64, u8, Value)> {
     let found = log.state.fetch(log.start(), IsolationLevel::ReadCommitted, |offsets| {
         let slice = log.read(offsets, usize::MAX, true);
