@@ -31,7 +31,7 @@ pub(crate) fn error(response: &Response) -> ErrorCode {
     }
 }
 
-/// Kafka calls the plugin again, and serves no description meanwhile.
+/// Kafka calls the plugin a second time, and serves no description during that call.
 #[test]
 fn a_push_of_the_stored_epoch_succeeds_without_the_plugin() {
     let mut broker = broker_of(&[("g", group(3, &["m"]))]);
@@ -107,7 +107,7 @@ fn a_group_whose_delete_could_not_be_recorded_stays() {
     assert_eq!(broker.log.latest.0, BTreeMap::new());
 }
 
-/// In Kafka the response is "not stored" forever.
+/// In Kafka, `StreamsGroupDescribe` reports the description as not stored forever.
 #[test]
 fn a_plugin_that_lost_a_description_gets_it_again() {
     let mut broker = broker_of(&[("g", group(3, &["m"]))]);
@@ -152,7 +152,7 @@ fn a_window_is_removed_with_its_group_and_with_its_shard() {
     assert!(requests_description(&mut broker), "of a shard that was away");
 }
 
-/// In Kafka, completing the batch of deletes clears the uncertain epoch on which the push relies.
+/// In Kafka, completing the batch of deletes clears the uncertain epoch that is the push's barrier.
 #[test]
 fn a_deleted_group_of_a_batch_need_not_wait_for_the_others() {
     let mut broker = broker_of(&[("g", group(3, &[])), ("slow", group(3, &[]))]);
@@ -207,7 +207,7 @@ fn a_conversion_whose_delete_could_not_be_recorded_is_not_tried_again_at_once() 
     assert!(matches!(manager.classic_join("g", &group, at(24_000)), ClassicJoin::Pending(_)));
 }
 
-/// When the get's result arrives, either another epoch is stored or a pending push supersedes it.
+/// When the plugin's get call returns, either another epoch is stored, or a push is in progress.
 #[test]
 fn a_stale_get_that_found_no_description_changes_nothing() {
     let mut manager = manager(Fencing::Tokens, None);
@@ -225,7 +225,8 @@ fn a_stale_get_that_found_no_description_changes_nothing() {
     assert_eq!(group.0.unwrap().belief.stored, StoredEpoch::Held(current));
 }
 
-/// A heartbeat that was handled before the description was stored may still request it afterwards.
+/// A heartbeat that was handled before the description was stored may still request the description
+/// afterwards, which starts a backoff window.
 #[test]
 fn a_push_of_the_stored_epoch_clears_the_backoff_window() {
     let mut manager = manager(Fencing::Tokens, None);

@@ -12,7 +12,7 @@ pub(crate) const GROUPS: [&str; 3] = ["a", "b", "c"];
 /// The first `StreamsGroupHeartbeat` version whose response can request a description.
 const VERSION: i16 = 1;
 
-/// An index into [`GROUPS`], and whether the member is the second of two.
+/// An index into [`GROUPS`], and whether the member is `n` instead of `m`.
 type GroupAndMember = (usize, bool);
 
 #[derive(Clone, Debug)]
@@ -26,16 +26,21 @@ pub(crate) enum Step {
     Cleanup,
     ExpireGroups,
     EndCall(usize, Behaviour),
+    /// A call that the manager no longer waits for takes effect at the plugin.
     LandZombie(usize),
     FailAppend(ErrorCode),
     CommitsAtOnce(bool),
     Commit,
     Advance(i64),
+    /// Handles the timeouts that are due.
     Tick,
+    /// A get call for this group and topology epoch finds no description.
     Miss(usize, i32),
     Unload,
     Load,
+    /// Crashes and restarts the broker. If `true`, the uncommitted records survive.
     Restart(bool),
+    /// Sets how the plugin handles the next set calls and delete calls.
     Plugin(Behaviour, Behaviour),
 }
 
@@ -95,7 +100,7 @@ pub(crate) fn steps() -> impl Strategy<Value = Vec<Step>> {
     prop::collection::vec(step(), 0..60)
 }
 
-/// A broker with a plugin that fences, and no groups.
+/// A broker without groups, whose plugin checks fencing tokens.
 pub(crate) fn broker() -> Broker {
     let plugin = Plugin::Present(Fencing::Tokens);
     let config = TopologyConfig::default().with_plugin(plugin).with_call_timeout_ms(50_000);

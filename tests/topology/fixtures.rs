@@ -1,4 +1,4 @@
-//! Fixtures to drive a manager step by step, with one group or with several identical groups.
+//! Fixtures to drive a `TopologyManager` step by step, with one group or with identical groups.
 
 use kafka_coordination::topology::{
     Belief, DeleteCall, Description, Fencing, Groups, Heartbeat, Life, OperationId, Plugin,
@@ -65,7 +65,7 @@ impl Groups for SingleGroup {
     }
 }
 
-/// Groups of any id, all of them in this state.
+/// A group for every group id, each in this state.
 #[derive(Clone, Copy)]
 pub(crate) struct UniformGroups(pub(crate) StreamsGroup);
 

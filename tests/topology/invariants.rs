@@ -1,10 +1,11 @@
 //! The numbered invariants of `TopologyManager`, checked over random operations.
 //!
 //! They hold in both the latest and the committed state, provided that only the manager calls the
-//! plugin, and that calls are fenced or do not outlive their lifetime:
+//! plugin, and that plugin calls are fenced or do not outlive their lifetime. A "set" and a
+//! "delete" are plugin calls; the docs of the `topology` module define the other terms.
 //!
-//! - TB-1: a call that may take effect is covered: the stored epoch is uncertain, or equals the
-//!   result of the call.
+//! - TB-1: while a call may still take effect, the stored epoch is uncertain, or equals the result
+//!   of the call (the call is "covered").
 //! - TB-2: if the group records a stored epoch, the plugin holds that epoch, and no delete may take
 //!   effect.
 //! - TB-3: if the group records no stored epoch, the plugin holds nothing, and no set may take
@@ -16,7 +17,7 @@
 //!   was durable after all.
 //! - TB-7: a group records only epochs that the plugin has accepted.
 //! - TB-8: a stored epoch changes only to uncertain; the failed epoch never decreases.
-//! - TB-9: in one backoff window, the description is requested from one member.
+//! - TB-9: the description is requested from at most one member per backoff window.
 //! - TB-10: the backoff windows of an epoch grow until they are cleared, and apply only to that
 //!   epoch.
 //! - TB-11: a failed delete clears no backoff window.
@@ -393,7 +394,8 @@ proptest! {
         prop_assert_eq!(&original.responses, &imported.responses);
     }
 
-    /// Also with hosts that ignore the protocol, and from arbitrary imported states.
+    /// Also holds with a host that violates the manager's API contract, and from arbitrary imported
+    /// states.
     #[test]
     fn tb_17_each_operation_gets_one_response(bytes in prop::collection::vec(any::<u8>(), 0..600)) {
         run_input(&bytes);

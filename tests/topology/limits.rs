@@ -1,4 +1,4 @@
-//! Plugins that never return or cannot fence, and clocks that go back or reach their maximum.
+//! Plugins that never return or cannot fence, and clocks that go backwards or reach their maximum.
 
 use crate::fixtures::{
     PUSH, SingleGroup, UniformGroups, ZeroRandom, at, drain, heartbeat, manager,
@@ -146,7 +146,7 @@ fn the_maximum_of_the_clock_is_not_a_permanent_deadline() {
     assert_eq!((manager.next_deadline(), manager.operation_count()), (None, 0));
 }
 
-/// This happens if the clock went back, or if the state was exported with another config.
+/// This happens if the clock went backwards, or if the state was exported with another config.
 #[test]
 fn the_first_call_to_time_out_need_not_be_the_first_that_was_made() {
     let mut manager = manager(Fencing::Tokens, Some(1_000));

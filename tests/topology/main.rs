@@ -1,5 +1,5 @@
-//! `topology` through its public API: invariants over random operations, reported cases,
-//! deviations, limits, export and import.
+//! `topology` through its public API: invariants over random operations, Kafka bug reports,
+//! deviations (intended differences from Kafka), limits, export and import.
 
 #![allow(
     clippy::unwrap_used,

@@ -1,4 +1,4 @@
-//! What an operator sees of a manager: stats and config errors.
+//! The stats of a `TopologyManager`, and the validation of its config.
 
 use crate::fixtures::{PUSH, SingleGroup, ZeroRandom, at, drain, heartbeat, manager};
 use kafka_coordination::topology::{

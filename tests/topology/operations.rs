@@ -1,7 +1,8 @@
-//! Operations on a manager, decoded from arbitrary bytes, by a host that ignores the protocol: it
-//! polls at any time, reports any result, changes groups without notice, and imports arbitrary
-//! states. Even so nothing panics, no deadline stays in the past, no call is awaited that was never
-//! made, and each operation gets one response.
+//! Operations on a `TopologyManager`, decoded from arbitrary bytes. The host (the broker that
+//! embeds the manager) violates the API contract: it polls at any time, reports any result, changes
+//! groups without calling `observe`, and imports arbitrary states. Even so nothing panics, no
+//! deadline stays in the past, the manager waits for no plugin call that was never made, and each
+//! operation gets one response.
 
 use kafka_coordination::topology::{
     Belief, ClassicJoin, Cleanup, DeleteCall, Description, Ending, Fencing, GetEnding, Groups,
@@ -15,7 +16,7 @@ use std::num::NonZeroU32;
 const IDS: [&str; 3] = ["a", "b", "c"];
 const END: Monotonic = Monotonic::from_millis(i64::MAX);
 
-/// Decodes values from the input bytes; 0 when they are exhausted.
+/// Decodes values from the input bytes. Once they are exhausted, every byte reads as 0.
 struct Input<'a>(&'a [u8]);
 
 impl Input<'_> {
@@ -106,7 +107,7 @@ struct Host<'a> {
     waiting: BTreeSet<OperationId>,
 }
 
-/// Runs the operations that the bytes encode, and then completes all of them.
+/// Runs the operations that the bytes encode, and then completes those still in progress.
 pub(crate) fn run_input(bytes: &[u8]) {
     let mut input = Input(bytes);
     let plugin = match input.below(8) {
@@ -431,8 +432,7 @@ fn change(state: &mut TopologyState, input: &mut Input<'_>) {
     }
 }
 
-/// Returns a counter value that the import rejects, or that is so far below the limit that no run
-/// reaches the limit.
+/// Returns a counter value that the import rejects, or that is too small for any run to overflow.
 #[allow(clippy::cast_sign_loss, reason = "negative numbers become high ones")]
 fn count(input: &mut Input<'_>) -> u64 {
     let number = input.number();

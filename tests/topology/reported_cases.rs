@@ -26,7 +26,7 @@ fn stored(broker: &Broker, group_id: &str) -> i32 {
     broker.log.latest.streams(group_id).unwrap().belief.stored.to_record()
 }
 
-/// Whether the description is requested from a new member.
+/// Joins a new member, and returns whether the response requests the description.
 fn requests_description(broker: &mut Broker, member_id: &str) -> bool {
     broker.heartbeat(99, "g", member_id, 0, 1, None);
     broker.commit();
@@ -81,7 +81,8 @@ fn kafka_20748_a_push_recovers_from_a_crash_at_every_step() {
     }
 }
 
-/// When a heartbeat response requests a push. Also covers KAFKA-20621 and KAFKA-20817.
+/// The conditions under which a heartbeat response requests a push. Also covers KAFKA-20621 and
+/// KAFKA-20817.
 #[test]
 fn kafka_20623_a_heartbeat_requests_the_description_if_all_conditions_hold() {
     let now = Monotonic::from_millis(0);
@@ -241,7 +242,7 @@ fn kafka_20748_a_failed_conversion_leaves_the_window_of_pushes_alone() {
     assert_eq!(broker.manager.conversion_window("g"), Some(&conversions));
 }
 
-/// What is served when a group is described.
+/// The description status in a `StreamsGroupDescribe` response.
 #[test]
 fn kafka_20624_only_the_description_of_the_current_topology_is_served() {
     let described = |current: Option<i32>, stored: i32| Described {
@@ -276,7 +277,7 @@ fn kafka_20624_only_the_description_of_the_current_topology_is_served() {
     }
 }
 
-/// Groups are deleted while the plugin is broken.
+/// `DeleteGroups` while some plugin calls fail.
 #[test]
 fn kafka_20748_delete_groups_keeps_what_the_plugin_did_not_delete() {
     let mut broker = broker_of(&[

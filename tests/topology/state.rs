@@ -1,4 +1,4 @@
-//! Export and import of states.
+//! Export and import of a manager's state.
 
 use crate::driver::broker_of;
 use crate::streams_broker::{Behaviour, Group};
@@ -130,8 +130,7 @@ fn a_stored_state_stays_readable() {
     crate::stored::assert_serde_format(&state, include_str!("exported.json"));
 }
 
-/// An `Operation` has no public constructor, so only the JSON shows how each of its steps is
-/// stored.
+/// An `Operation` has no public constructor, so the test starts from JSON that has every step.
 #[cfg(feature = "serde")]
 #[test]
 fn each_step_of_an_operation_stays_readable() {

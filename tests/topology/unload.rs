@@ -148,7 +148,7 @@ fn a_call_that_times_out_before_it_is_polled_is_not_made() {
     assert!(!manager.has_effects());
 }
 
-/// A shard that was unloaded and loaded again.
+/// The shard is unloaded and reloaded between the delete and the push.
 #[test]
 fn a_late_result_of_a_delete_does_not_affect_the_push_that_has_locked_the_group() {
     for ending in [Ending::Done, Ending::Failed(None)] {

@@ -5,7 +5,7 @@ use crate::driver::broker_of;
 use crate::streams_broker::{Behaviour, Broker};
 use kafka_coordination::ErrorCode;
 
-/// The record of the delete is in the log, and no plugin call is pending.
+/// It is enough that the result of the plugin's delete is appended, and no plugin call is pending.
 #[test]
 fn a_group_need_not_wait_for_the_commit_that_nothing_is_stored() {
     let in_the_end = |request: fn(&mut Broker)| {

@@ -46,7 +46,7 @@ pub(crate) struct View {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct Call {
     pub(crate) token: Token,
-    /// The epoch that is set; `None` for a delete.
+    /// The topology epoch of a set call; `None` for a delete call.
     pub(crate) sets: Option<TopologyEpoch>,
 }
 
@@ -58,7 +58,7 @@ pub(crate) enum CallResult {
     Failed,
 }
 
-/// An effect that a coordinator asks the host to execute.
+/// An action that a coordinator asks its broker to execute.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Effect {
     Write {
@@ -102,12 +102,12 @@ pub(crate) trait Coordinator: Clone + Debug {
     fn may_expire(&self, view: View) -> bool;
     /// How many operations are in progress.
     fn operations(&self) -> usize;
-    /// Reports that a get has found no description, whether or not the plugin holds one.
+    /// Reports that a get call has found no description, whether or not the plugin holds one.
     fn miss(&mut self, _: View) {}
     /// Ends the waiting period for the calls of earlier coordinators.
     fn wait(&mut self) {}
     /// Hashes all state that determines future behavior. Operation ids and tokens are hashed as
-    /// their ranks among the coordinator's own and the given `operations` and `tokens`.
+    /// their ranks in the union of the coordinator's ids and tokens with `operations` and `tokens`.
     fn hash_state(
         &self,
         operations: Vec<u64>,
@@ -116,7 +116,8 @@ pub(crate) trait Coordinator: Clone + Debug {
     ) -> Ranks;
 }
 
-/// Maps operation ids and tokens to their ranks: they grow forever, and only their order matters.
+/// Maps operation ids and tokens to their ranks, because they grow without bound and only their
+/// order matters.
 pub(crate) struct Ranks {
     operations: Vec<u64>,
     tokens: Vec<Token>,

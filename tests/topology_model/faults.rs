@@ -1,4 +1,5 @@
-//! Host and plugin faults planted around the manager. The model checker must find each.
+//! Bugs injected into the broker and the plugin around the manager. The model checker must find
+//! each.
 
 use crate::coordinator::Coordinator;
 use crate::ours::{OneGroup, Unfenced};

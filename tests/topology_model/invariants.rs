@@ -4,16 +4,16 @@ use crate::coordinator::{CallResult, Coordinator, Group};
 use crate::world::{Action, World};
 use kafka_coordination::topology::{Life, StoredEpoch};
 
-/// An invariant, and whether a state satisfies it.
+/// The name of an invariant, and the function that checks it in a state.
 pub(crate) type Invariant<C> = (&'static str, fn(&World<C>) -> bool);
 
-/// The invariants that Kafka promises too: once all operations have ended, the plugin holds the
-/// group's stored epoch, and holds no description that the group has no record of.
+/// The invariants that Kafka also promises: once all operations have ended, the plugin holds the
+/// description of the group's stored epoch, and no description that the group has no record of.
 pub(crate) fn safety<C: Coordinator>() -> [Invariant<C>; 2] {
     [("nothing is lost", nothing_is_lost), ("nothing is leaked", nothing_is_leaked)]
 }
 
-/// The invariants of every state of the manager, for both the latest and the committed group state.
+/// The invariants that hold in every state, for both the latest and the committed group state.
 pub(crate) fn always<C: Coordinator>() -> [Invariant<C>; 6] {
     [
         ("TB-1: calls under way are covered", calls_are_covered),
@@ -88,8 +88,8 @@ fn no_operation_is_stuck<C: Coordinator>(world: &World<C>) -> bool {
     !world.is_idle() || world.coordinator.operations() == 0
 }
 
-/// From any idle state, the push of a member that stays is stored, and an empty group is cleaned up
-/// and expires; then the plugin holds nothing.
+/// Whether the system recovers from an idle state: a member's push is stored, and an empty group is
+/// cleaned up and expires, after which the plugin holds nothing.
 fn recovers_when_idle<C: Coordinator>(world: &World<C>) -> bool {
     if !world.is_idle() || !world.zombies.is_empty() {
         return true;

@@ -1,5 +1,5 @@
-//! Kafka's rules: its decision tables, applied step by step, with no mutual exclusion between
-//! operations.
+//! A model of Kafka's coordinator: its decision tables, applied step by step, with no mutual
+//! exclusion between operations.
 
 use crate::coordinator::{Call, CallResult, Coordinator, Effect, Group, Ranks, View};
 use kafka_coordination::topology::{
@@ -95,8 +95,8 @@ impl Coordinator for Kafka {
     }
 
     fn reload_shard(&mut self, leader_epoch: i32, view: View) {
-        // In Kafka, operations in progress continue, and their writes may be accepted again. The
-        // model drops them.
+        // In Kafka, operations in progress continue, and their writes may succeed after the reload.
+        // The model drops these operations.
         *self = Self::new(leader_epoch, view);
     }
 

@@ -3,12 +3,14 @@
 //! with crashes, rejected calls, lost responses, failed writes, and calls of an old coordinator
 //! that take effect ("land") late.
 //!
-//! - [`world`]: a log, a plugin, and a coordinator between them; the coordinator is the crate's own
-//!   manager ([`ours`]), or Kafka's rules made of the crate's decision tables ([`kafka`]).
-//! - [`proof`]: with the manager nothing is lost or leaked, and the invariants hold in every state.
-//! - [`windows`]: with Kafka's rules the same search finds the known race windows, which shows that
-//!   the proof could fail.
-//! - [`faults`]: the search also finds faults that are planted around the manager.
+//! - [`world`]: a log, a plugin, and a coordinator between them. The coordinator is this crate's
+//!   `TopologyManager` ([`manager`]), or Kafka's rules built from the crate's decision tables
+//!   ([`kafka`]).
+//! - [`proof`]: with the manager no description is lost or leaked, and the invariants hold in every
+//!   state.
+//! - [`races`]: with Kafka's rules the same search finds the known races, which shows that the
+//!   search can detect a violation.
+//! - [`faults`]: the search also finds bugs that are injected around the manager.
 
 #![allow(
     clippy::expect_used,

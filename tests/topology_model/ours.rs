@@ -75,10 +75,10 @@ pub(crate) type Unfenced = Manager<false, false>;
 pub(crate) struct Manager<const HAS_OTHER: bool, const FENCES: bool> {
     inner: TopologyManager,
     now: Monotonic,
-    /// The manager's operations and calls, keyed by the ids and tokens that the world uses.
+    /// The manager's operations and calls, keyed by the ids and tokens that the model uses.
     operations: BTreeMap<u64, OperationId>,
     calls: BTreeMap<Token, PluginCall>,
-    /// Delete calls for the second group, keyed by the scheduled step that ends each.
+    /// Delete calls for the second group, keyed by the id of the scheduled step that ends each.
     others: BTreeMap<u64, DeleteCall>,
     turns: u64,
     /// The effects of classic joins that were admitted immediately.

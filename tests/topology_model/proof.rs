@@ -81,7 +81,7 @@ fn two_coordinators_after_the_first() {
     });
 }
 
-/// A batch of deletes waits for its slowest group; meanwhile the other group is unlocked.
+/// A batch of deletes waits for its slowest group, but a group whose delete has ended is unlocked.
 #[test]
 fn deletions_that_wait_for_another_group() {
     for deletion in [Budget { cleanups: 1, ..RECREATION }, Budget { deletes: 1, ..RECREATION }] {
@@ -90,8 +90,8 @@ fn deletions_that_wait_for_another_group() {
     }
 }
 
-/// A plugin that does not fence is safe from late calls if every coordinator waits until their
-/// lifetime has expired.
+/// A plugin that does not fence is safe from late calls if every new coordinator waits for the
+/// maximum lifetime of a call.
 #[test]
 fn calls_of_an_old_coordinator_that_are_not_fenced() {
     for deletions in [

@@ -1,4 +1,4 @@
-//! The world as a model for `stateright`.
+//! The `stateright` model of a [`World`], and the search over its states.
 
 use crate::coordinator::Coordinator;
 use crate::invariants::Invariant;

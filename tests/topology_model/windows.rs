@@ -1,4 +1,4 @@
-//! The race windows of Kafka's rules: concurrent operations lose or leak what the plugin holds.
+//! The races of Kafka's rules: concurrent operations lose or leak the plugin's description.
 
 use crate::coordinator::{CallResult, Group};
 use crate::invariants::safety;
@@ -54,7 +54,7 @@ fn take(world: &mut World<Kafka>, steps: &[Action]) {
     }
 }
 
-/// A world in which operation 0 is the push of a live group, and its set is in progress.
+/// Returns a state in which operation 0 is the push of a live group, and its set is in progress.
 fn pushing() -> World<Kafka> {
     let budget = Budget {
         pushes: 3,

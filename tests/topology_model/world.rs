@@ -15,7 +15,7 @@ pub(crate) struct Budget {
     pub(crate) joins: u8,
     pub(crate) leaves: u8,
     pub(crate) advances: u8,
-    /// Gets that find no description, although the plugin may hold one.
+    /// Get calls that find no description, although the plugin may hold one.
     pub(crate) misses: u8,
     /// Calls that are reported failed.
     pub(crate) failed_calls: u8,
@@ -29,7 +29,7 @@ pub(crate) struct Budget {
 }
 
 impl Budget {
-    /// Nothing happens.
+    /// The budget that allows no action.
     pub(crate) const NONE: Self = Self {
         pushes: 0,
         cleanups: 0,
@@ -46,7 +46,7 @@ impl Budget {
     };
 }
 
-/// A fault that is planted around the coordinator.
+/// A bug that is injected into the coordinator's broker (the host) or into the plugin.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Fault {
     /// The host removes groups without calling `may_remove`.
@@ -59,13 +59,14 @@ pub(crate) enum Fault {
     CallsLiveLonger,
 }
 
-/// A step.
+/// A transition of the model.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Action {
     Join,
     Leave,
     /// The members move to the next topology epoch.
     Advance,
+    /// A get call finds no description.
     Miss,
     Push,
     Cleanup,
@@ -86,7 +87,9 @@ pub(crate) enum Action {
     Report(usize, CallResult),
     /// A call is reported as failed, but may still take effect.
     Lose(usize),
+    /// A call in `World::zombies` takes effect.
     ZombieLands(usize),
+    /// A call in `World::zombies` is dropped without effect.
     ZombieDies(usize),
     /// The process crashes, and this many uncommitted batches survive.
     Crash(usize),
@@ -116,7 +119,9 @@ pub(crate) struct World<C> {
     pub(crate) committed: Group,
     pub(crate) pending: VecDeque<Batch>,
     fails_next_append: bool,
+    /// The topology epoch of the description that the plugin holds.
     pub(crate) held: Option<TopologyEpoch>,
+    /// The highest token that the plugin has accepted.
     fence: Option<Token>,
     /// Calls whose result is not reported yet.
     pub(crate) in_flight: Vec<InFlightCall>,
@@ -159,7 +164,7 @@ impl<C: Coordinator> World<C> {
         in_flight.chain(self.zombies.iter().copied()).filter(|call| self.is_accepted(*call))
     }
 
-    /// Whether nothing is in progress.
+    /// Whether no write, call or scheduled step is in progress.
     pub(crate) fn is_idle(&self) -> bool {
         self.pending.is_empty()
             && self.in_flight.is_empty()

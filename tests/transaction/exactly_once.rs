@@ -1,4 +1,4 @@
-//! Whatever fails, a `read_committed` consumer sees each transaction whole or not at all.
+//! Whatever fails, a `read_committed` consumer sees all records of a transaction or none.
 
 use crate::seed::seeds;
 use crate::world::{Fault, World};

@@ -57,6 +57,7 @@ pub(crate) enum Event {
         result: Result<(), ErrorCode>,
         is_written: bool,
     },
+    /// The result of writing a marker is reported.
     Marked {
         id: Id,
         partition: i32,
@@ -64,6 +65,7 @@ pub(crate) enum Event {
     },
     /// A write or marker result for a coordinator that has resigned.
     Late,
+    /// A deadline is handled.
     Time,
     /// A failover: another broker becomes the coordinator.
     Failover,
@@ -116,7 +118,8 @@ struct Run {
     epoch: i32,
     log: Vec<Record>,
     tasks: Vec<Task>,
-    /// For each transactional id: a producer that it never had, then all that responses returned.
+    /// For each transactional id: a producer id and epoch that it never had, then each that a
+    /// response returned.
     producers: BTreeMap<Id, Vec<ProducerKey>>,
     /// The transactional id of each request.
     requests: Vec<Id>,
@@ -128,7 +131,7 @@ struct Run {
 }
 
 impl History {
-    /// The run of this seed. Nothing in it depends on `hash_seed`.
+    /// Records the run of this seed. Nothing in the run depends on `hash_seed`.
     pub(crate) fn new(seed: u64, hash_seed: u64) -> Self {
         let version = TransactionVersion::new(u8::try_from(seed % 3).unwrap());
         let mut run = Run {
@@ -262,7 +265,8 @@ impl Run {
         }
     }
 
-    /// A client sends a request, mostly with the current producer of its id.
+    /// Sends a client's request, mostly with the latest producer id and epoch of its transactional
+    /// id.
     fn send_request(&mut self) {
         let id = IDS[self.below(IDS.len())];
         let known = self.producers[id].len();

@@ -1,4 +1,5 @@
-//! One coordinator over a log that appends at once, and replicates at once unless it is stalled.
+//! A broker (the host) with one transaction coordinator, whose log appends at once, and replicates
+//! at once unless it is stalled.
 
 use kafka_coordination::transaction::{
     AddPartitions, EndTransaction, EntryChange, InitProducerId, MarkId, MarkOutcome,
@@ -165,7 +166,7 @@ impl Host {
         self.call(|coordinator, env| coordinator.init_producer_id(RequestId(0), &init, env))
     }
 
-    /// Starts a new producer.
+    /// Sends the first `InitProducerId` of a new producer, and returns its id and epoch.
     pub(crate) fn start(&mut self, id: &str) -> ProducerKey {
         self.init(id, None).unwrap().unwrap().unwrap()
     }

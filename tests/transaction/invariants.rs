@@ -68,7 +68,7 @@ impl History {
     }
 }
 
-/// The producer that a response gives to a client.
+/// Returns the producer id and epoch in a response.
 const fn producer_of(response: &TransactionAnswer) -> Option<ProducerKey> {
     match *response {
         TransactionAnswer::InitProducerId(Ok(producer))
@@ -118,7 +118,7 @@ fn the_runs_cover_every_scenario() {
     assert!(seen.values().all(|&times| times >= 10), "{seen:?}");
 }
 
-/// TX-1. A record whose write failed may be in the log all the same, and is then ahead of the
+/// TX-1. A record whose write failed may still be in the log, which is then ahead of the
 /// coordinator.
 #[test]
 fn the_log_matches_the_entries_in_memory() {
@@ -153,7 +153,7 @@ fn the_log_matches_the_entries_in_memory() {
                 let mut values = known.entry.values;
                 values.last_producer_epoch = entry.values.last_producer_epoch;
                 if history.version == TransactionVersion::V0 {
-                    // The old format lacks these.
+                    // Version 0 of the record lacks these fields.
                     values.previous_producer_id = entry.values.previous_producer_id;
                     values.next_producer_id = entry.values.next_producer_id;
                     values.client_version = entry.values.client_version;
@@ -173,7 +173,7 @@ fn the_log_matches_the_entries_in_memory() {
     });
 }
 
-/// The ids with a write in flight after each step.
+/// Returns each step, and the transactional ids with a write in flight after it.
 fn in_flight(history: &History) -> impl Iterator<Item = (&Step, Vec<Id>)> {
     let mut ids = Vec::new();
     history.steps.iter().map(move |step| {
@@ -374,8 +374,8 @@ fn an_acknowledged_commit_is_never_aborted() {
                             TransactionState::PrepareCommit | TransactionState::CompleteCommit,
                         ) => {}
                         Some(TransactionState::PrepareAbort) => {
-                            // An empty abort, of a client that does not know whether a transaction
-                            // is open.
+                            // An abort without partitions, from a client that does not know whether
+                            // a transaction is open.
                             assert!(later.ids[id].entry.partitions.is_empty());
                             break;
                         }
@@ -401,7 +401,8 @@ fn markers_of_two_transactions_have_different_epochs() {
     });
 }
 
-/// TX-11. A client whose transactional id has expired starts over, whatever producer it sends.
+/// TX-11. A client whose transactional id has expired starts over, whatever producer id and epoch
+/// it sends.
 #[test]
 fn a_fenced_producer_stays_fenced() {
     check_all_runs(|history| {
@@ -536,7 +537,7 @@ fn open_transactions_time_out_and_do_not_expire() {
                 let values = &entry.values;
                 let limit = values.started.as_millis() + i64::from(values.timeout_ms);
                 let is_late = values.state == TransactionState::Ongoing && limit < step.time;
-                // After an abort that could not be written the next one has to wait, as in Kafka.
+                // After an abort whose write failed, the retry is delayed, as in Kafka.
                 let waits = history.has_failed_abort(step, id);
                 assert!(!is_late || pending.is_some() || waits, "{id}: {entry:?}");
             }
@@ -561,7 +562,8 @@ impl History {
     }
 }
 
-/// TX-18. A successor records its own producer id, so that the former owner cannot retry.
+/// TX-18. The record of a new producer has that producer's id as the previous producer id, so that
+/// the fenced producer cannot retry.
 #[test]
 fn a_record_has_the_previous_producer_id() {
     check_all_runs(|history| {
@@ -624,7 +626,7 @@ fn entries() -> impl Strategy<Value = TransactionEntry> {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(200))]
 
-    /// TX-19. The format of version 0 lacks three fields.
+    /// TX-19. Version 0 of the record lacks three fields.
     #[test]
     fn records_are_read_as_they_were_written(entry in entries(), split in any::<u64>()) {
         for version in [TransactionVersion::V0, TransactionVersion::V1] {

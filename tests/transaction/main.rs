@@ -1,7 +1,7 @@
 //! The transaction coordinator.
 //!
 //! - [`invariants`]: the checks after each step of a coordinator, one test per invariant.
-//! - [`fencing`], [`replication`], [`limits`]: single scenarios, on the [`host`].
+//! - [`fencing`], [`replication`], [`limits`]: single scenarios, on the test broker in [`host`].
 //! - `serde_format`: the `serde` format of entries.
 //! - [`exactly_once`]: producers, coordinator and partitions together, with failures everywhere.
 

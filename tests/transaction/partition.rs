@@ -1,4 +1,4 @@
-//! A partition that transactions write to: the crate's own `ProducerStates` over a log in memory.
+//! A data partition that transactions write to: `ProducerStates` over a log in memory.
 
 use kafka_coordination::producer::{
     Content, EndMarker, EpochBump, Guard, MarkerKind, Origin, ProducerBatch, ProducerConfig,
@@ -27,7 +27,7 @@ pub(crate) struct Partition {
     log: Vec<Entry>,
     /// Without a leader nothing can be written.
     pub(crate) has_leader: bool,
-    /// A planted fault: late markers of completed transactions are accepted too.
+    /// An injected bug: late markers of completed transactions are accepted too.
     pub(crate) accepts_any_marker: bool,
 }
 
@@ -107,8 +107,8 @@ impl Partition {
         }
     }
 
-    /// Each record as a `read_committed` consumer sees it: its transaction, and whether that is
-    /// committed, aborted or open.
+    /// Returns each record's transaction, and whether that transaction is committed (`Some(true)`),
+    /// aborted or open (`None`), as a `read_committed` consumer determines it.
     pub(crate) fn read(&self) -> Vec<(usize, Option<bool>)> {
         let mut open: BTreeMap<i64, Vec<usize>> = BTreeMap::new();
         let mut read = Vec::new();

@@ -1,4 +1,5 @@
-//! No response or marker depends on an uncommitted record, and elections may arrive in any order.
+//! No response or marker depends on an uncommitted record, and leader changes of
+//! `__transaction_state` may arrive in any order.
 
 use crate::host::{DONE, Host};
 use kafka_coordination::transaction::{ProducerKey, TransactionState};

@@ -1,4 +1,4 @@
-//! The `serde` format of `TransactionEntry`, for hosts that store entries in their own database.
+//! The `serde` format of `TransactionEntry`, for brokers that store entries in a database.
 
 use crate::stored::assert_serde_format;
 use kafka_coordination::transaction::{TransactionEntry, TransactionState};

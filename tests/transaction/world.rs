@@ -16,7 +16,7 @@ use kafka_coordination::{
 use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroU32;
 
-/// A planted bug that the checks have to detect.
+/// An injected bug that the checks have to detect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Fault {
     None,
@@ -24,7 +24,7 @@ pub(crate) enum Fault {
     LeaderlessIsDeleted,
     /// Partitions accept a late marker, which then ends the producer's next transaction.
     LateMarkers,
-    /// The host loses the result of a transaction's last record.
+    /// The host never reports the write result of a `CompleteCommit` or `CompleteAbort` record.
     LostCompletion,
 }
 
@@ -42,7 +42,7 @@ struct Client {
     producer: Option<ProducerKey>,
     /// The index of the transaction that the client considers open.
     transaction: Option<usize>,
-    /// The partitions that it has added, below transaction version 2.
+    /// The partitions that the client has added, below transaction version 2.
     added: BTreeSet<usize>,
     sequences: BTreeMap<(ProducerKey, usize), i32>,
     /// Whether to commit or abort, while the client retries `EndTxn` until it succeeds.
@@ -343,7 +343,7 @@ impl World {
         }
     }
 
-    /// The client has a fatal error, and restarts.
+    /// Restarts a client after a fatal error.
     fn restart(&mut self, client: usize) {
         let client = &mut self.clients[client];
         (client.producer, client.transaction, client.ending) = (None, None, None);
@@ -395,8 +395,8 @@ impl World {
         }
     }
 
-    /// TX-4 to TX-6: a new client gets a producer id and epoch that no other client had, which
-    /// fence all earlier clients.
+    /// Checks TX-4 to TX-6: a new client gets a producer id and epoch that no other client had,
+    /// which fence all earlier clients.
     fn initialised(&mut self, client_index: usize, producer: ProducerKey) {
         assert!(producer.epoch < i16::MAX, "{producer:?} can never end a transaction");
         let id = self.clients[client_index].id;
@@ -428,7 +428,7 @@ impl World {
                     return;
                 };
                 // A retry or the network may duplicate the marker. Only from transaction version 2
-                // on can a late marker be told from the next transaction's marker.
+                // on can a late marker be distinguished from the next transaction's marker.
                 if self.version.raises_epoch() && self.one_in(8) {
                     self.tasks.push(Task::Mark { epoch, mark, marker, partition });
                 }
@@ -487,8 +487,8 @@ impl World {
         assert!(self.client_request.is_empty(), "every request has a response");
     }
 
-    /// A `read_committed` consumer sees each transaction whole or not at all, matching the outcome
-    /// that its client received.
+    /// Checks that a `read_committed` consumer sees all records of a transaction or none, matching
+    /// the outcome that its client received.
     pub(crate) fn check(&self) {
         let mut seen: BTreeMap<usize, BTreeMap<Option<bool>, usize>> = BTreeMap::new();
         for (transaction, outcome) in self.partitions.iter().flat_map(Partition::read) {

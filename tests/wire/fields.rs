@@ -60,8 +60,8 @@ fn a_marker_has_the_version_of_its_transaction() {
     };
     assert_eq!(version_of(2, &[2, 0, 0]), 2);
     assert_eq!(version_of(1, &[0, 0]), 0);
-    // No client can send the field at version 1: the tag under which it is stored is ignored in
-    // input.
+    // No client can send the field at version 1: the tag under which this crate stores the field is
+    // ignored in a received request.
     assert_eq!(version_of(1, &[1, 0xf1, 0xff, 0xff, 0xff, 7, 1, 2, 0]), 0);
 }
 

@@ -1,4 +1,4 @@
-//! Requests of every API and version with every field and array in use.
+//! Requests of every API and version, with every field set and every array non-empty.
 
 use crate::{quorum, raft, replication, topics};
 use bytes::{Bytes, BytesMut};
@@ -63,7 +63,7 @@ pub(crate) fn apis() -> impl Iterator<Item = (ApiKey, i16)> {
     })
 }
 
-/// Header and body of a request whose every field is set, as far as the version has it.
+/// Returns the header and body of a request in which every field of this version is set.
 pub(crate) fn request(key: ApiKey, version: i16) -> (RequestHeader, RequestKind) {
     let mut header = RequestHeader::default()
         .with_request_api_key(key as i16)
@@ -76,7 +76,7 @@ pub(crate) fn request(key: ApiKey, version: i16) -> (RequestHeader, RequestKind)
     (header, body(key, version))
 }
 
-/// The bytes of a request.
+/// Encodes a request.
 pub(crate) fn encode(header: &RequestHeader, body: &RequestKind) -> Bytes {
     let mut bytes = BytesMut::new();
     encode_request(header, body, &mut bytes).unwrap_or_else(|error| panic!("{header:?}: {error}"));

@@ -1,5 +1,5 @@
-//! From fetch messages to the inputs of the cache, and from a fetcher's request builder to
-//! messages.
+//! Conversion of `Fetch` requests to the inputs of the fetch session cache, and a fetcher's
+//! `RequestBuilder`.
 
 use crate::filled;
 use kafka_coordination::TopicId;

@@ -1,4 +1,4 @@
-//! From fetch results to messages.
+//! Conversion of fetch results to `Fetch` responses.
 
 use crate::filled;
 use bytes::{Bytes, BytesMut};

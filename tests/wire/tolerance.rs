@@ -41,7 +41,7 @@ fn a_latin_1_string_has_a_replacement_for_each_bad_byte() {
     }
 }
 
-/// Producing costs no more for a client with such an id than for any other.
+/// An invalid client id does not make the broker copy the records of a `Produce` request.
 #[test]
 fn records_are_shared_with_a_request_whose_client_id_is_not_utf_8() {
     let (header, body) = filled::request(ApiKey::Produce, 9);

@@ -1,4 +1,5 @@
-//! Requests about the configs, the partitions and the files of topics, with every field in use.
+//! Requests about the configs, partitions, records and log directories of topics, with every field
+//! set.
 
 use crate::filled::{str_bytes, topic};
 use kafka_protocol::messages::delete_records_request::{

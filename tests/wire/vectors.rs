@@ -18,7 +18,7 @@ fn bytes_of(hex: &str) -> Vec<u8> {
     (0..hex.len()).step_by(2).map(|at| u8::from_str_radix(&hex[at..at + 2], 16).unwrap()).collect()
 }
 
-/// The message encodes to these bytes, and they decode to it.
+/// Checks that the request encodes to these bytes, and that the bytes decode to the request.
 fn request(versions: RangeInclusive<i16>, hex: &str, length: usize, make: fn(i16) -> FetchRequest) {
     for version in versions {
         let expected = bytes_of(hex);
@@ -41,7 +41,7 @@ fn request(versions: RangeInclusive<i16>, hex: &str, length: usize, make: fn(i16
     }
 }
 
-/// The message encodes to these bytes, and they decode to it.
+/// Checks that the response encodes to these bytes, and that the bytes decode to the response.
 fn response(
     versions: RangeInclusive<i16>,
     hex: &str,

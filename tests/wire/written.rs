@@ -5,7 +5,7 @@ use bytes::{Bytes, BytesMut};
 use kafka_coordination::wire::{Preamble, decode_request, encode_response};
 use kafka_protocol::messages::{RequestKind, ResponseKind};
 
-/// API key, version and bytes of all messages of a kind.
+/// Returns the API key, version and bytes of all messages of a kind.
 pub(super) fn messages(file: &str, kind: &str) -> impl Iterator<Item = (i16, i16, Bytes)> {
     file.lines().filter_map(move |line| {
         let words: Vec<_> = line.split(' ').collect();
@@ -16,7 +16,7 @@ pub(super) fn messages(file: &str, kind: &str) -> impl Iterator<Item = (i16, i16
     })
 }
 
-/// The request of this version.
+/// Decodes the request of this API and version.
 pub(super) fn request(file: &str, key: i16, version: i16) -> RequestKind {
     let found = messages(file, "request").find(|it| (it.0, it.1) == (key, version)).unwrap();
     decode_request(found.2).unwrap().1

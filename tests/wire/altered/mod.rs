@@ -1,6 +1,6 @@
-//! Messages that Apache Kafka 4.4.0 has written, with a few bytes altered. Whatever Kafka accepts
-//! is accepted, decodes to the same values, and is encoded as Kafka encodes it. See `README.md`
-//! beside this file.
+//! Messages that Apache Kafka 4.4.0 has encoded, with a few bytes altered. Whatever Kafka accepts
+//! is accepted, decodes to the same values, and is encoded as Kafka encodes it. See `README.md` in
+//! this directory.
 
 use bytes::{Bytes, BytesMut};
 use core::ops::RangeInclusive;

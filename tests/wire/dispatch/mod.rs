@@ -51,7 +51,7 @@ fn offsets(host: &mut Host, group: &str) -> Vec<i64> {
 
 #[test]
 fn offsets_of_a_transaction_count_only_if_it_commits() {
-    // Old clients add the group's partition themselves, and new ones leave that to the broker.
+    // Old clients send `AddOffsetsToTxn`; for new clients the broker adds the partition.
     for (version, commits) in [(3, false), (3, true), (5, false), (5, true)] {
         let mut host = Host::new();
         let producer = start_producer(&mut host, "t");

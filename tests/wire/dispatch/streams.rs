@@ -19,7 +19,7 @@ fn serve(host: &mut Host, version: i16, request: StreamsRequest) -> StreamsRespo
     host.complete(version, exchange)
 }
 
-/// Serves Kafka's joining heartbeat (`index` 0) or its later one (1), with `change` applied.
+/// Serves Kafka's joining heartbeat (`index` 0) or its next heartbeat (1), with `change` applied.
 fn heartbeat(
     host: &mut Host,
     index: usize,

@@ -59,7 +59,7 @@ fn billing() -> GroupRecord<'static> {
     GroupRecord::GroupMetadata { group_id: "billing".into(), value: Some(value) }
 }
 
-/// An offset of orders-0.
+/// The record of a committed offset for `orders-0`.
 fn offset(group_id: &'static str) -> GroupRecord<'static> {
     GroupRecord::OffsetCommit {
         key: OffsetCommitKey { group_id: group_id.into(), topic: "orders".into(), partition: 0 },

@@ -1,4 +1,4 @@
-//! The messages of groups, from and to bytes that Apache Kafka 4.4.0 has written.
+//! Group requests and responses, compared with the bytes that Apache Kafka 4.4.0 encodes.
 //!
 //! `kafka.txt` has three lines for each API at each version: a request, the response of the
 //! coordinator whose state [`Host::new`] sets up, and the response of a broker that does not

@@ -178,8 +178,8 @@ fn garbled(key: i16, version: i16, request: &RequestKind) -> RequestKind {
 fn no_commit_makes_a_group_that_cannot_be_listed() {
     // Each byte of the group id decodes to the three bytes of U+FFFD.
     let group_id = GroupId(StrBytes::from_string("~".repeat(20_000)));
-    // Only users-1 is left, whose metadata is too long, so no record is written whose encoding
-    // would reject the group id.
+    // Only `users-1` is left, and its metadata is too long. So no record is encoded, and the record
+    // encoder cannot be what rejects the group id.
     let mut commit = commit_request(9).with_group_id(group_id.clone());
     commit.topics.drain(..2);
     let mut txn_commit = txn_request(5).with_group_id(group_id);

@@ -137,7 +137,7 @@ fn a_refused_heartbeat_has_a_message_and_nothing_else() {
     assert_eq!(response.error_code, ErrorCode::UnknownMemberId.code());
     assert_eq!(response.error_message.as_deref(), Some("the member is not in the group"));
     assert_eq!((response.member_id, response.assignment), (None, None));
-    // The coordinator's own error has no useful message.
+    // `UNKNOWN_SERVER_ERROR` has no message.
     let response = consumer_heartbeat_response("m-1", Err(ConsumerGroupError::Failed));
     assert_eq!((response.error_code, response.error_message), (-1, None));
 }

@@ -1,8 +1,8 @@
 //! The bytes of each message by version, headers included, as the message classes of kafka-clients
 //! 4.4.0 encode them.
 //!
-//! Correlation id 7, client id `raft-client-1`, cluster `cluster`. Replica 1 has the directory id
-//! A, replica 2 has B.
+//! The correlation id is 7, the client id `raft-client-1`, and the cluster id `cluster`. Replicas 1
+//! and 2 have the directory ids of `super::A` and `super::B`.
 
 /// The bytes of a message, by version.
 pub(super) type Versions = &'static [(i16, &'static str)];

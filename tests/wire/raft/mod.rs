@@ -1,4 +1,4 @@
-//! The messages between replicas of the quorum, against the bytes that Kafka writes.
+//! The messages between replicas of the quorum, compared with the bytes that Kafka encodes.
 
 mod api_versions;
 mod kafka;
@@ -18,9 +18,9 @@ use kafka_coordination::wire::Preamble;
 use kafka_protocol::messages::{ApiKey, RequestHeader, RequestKind};
 use kafka_protocol::protocol::Decodable;
 
-/// Replica 1 with its directory.
+/// Replica 1 with its directory id.
 const A: ReplicaKey = ReplicaKey::from_wire(1, 0x7000_0000_0000_0000_0000_0000_0000_0001);
-/// Replica 2 with its directory.
+/// Replica 2 with its directory id.
 const B: ReplicaKey = ReplicaKey::from_wire(2, 0x0123_4567_89ab_cdef_fedc_ba98_7654_3210);
 
 const CORRELATION_ID: i32 = 7;
@@ -46,7 +46,7 @@ fn preamble(api_key: i16, version: i16) -> Preamble {
     Preamble::read(&start).unwrap()
 }
 
-/// A response for the partition: epoch 5 and, where the version has it, the leader's endpoint.
+/// A response for the metadata partition in epoch 5, with the leader's endpoint if `has_endpoints`.
 fn response_with<T>(
     error: ErrorCode,
     leader_id: Option<i32>,

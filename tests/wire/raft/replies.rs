@@ -1,4 +1,4 @@
-//! Replies of every version: byte for byte what Kafka writes.
+//! Encoding of responses at every version, compared with Kafka's bytes.
 
 use super::kafka::{self, Versions};
 use super::{bytes, preamble, response_with};

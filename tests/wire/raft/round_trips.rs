@@ -22,8 +22,8 @@ use proptest::prelude::*;
 const SENDER: RequestSender<'_> =
     RequestSender { cluster_id: "cluster", client_id: "raft-client-1" };
 
-/// A peer that supports each API from its first version (13 for `Fetch`) to `version` versions
-/// later.
+/// A peer that supports each API from its first version (13 for `Fetch`) to that version plus
+/// `version`.
 fn peer(version: i16) -> PeerVersions {
     let apis = served_versions().map(|(key, versions)| {
         let first = if key == 1 { 13 } else { *versions.start() };

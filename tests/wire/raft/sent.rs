@@ -1,4 +1,4 @@
-//! Requests of every version: byte for byte what Kafka writes.
+//! Encoding of requests at every version, compared with Kafka's bytes.
 
 use super::kafka::{self, Versions};
 use super::{A, B, CORRELATION_ID, bytes, endpoints, preamble};

@@ -1,4 +1,4 @@
-//! The messages of streams groups, from and to bytes that Apache Kafka 4.4.0 has written.
+//! Streams group requests and responses, compared with the bytes that Apache Kafka 4.4.0 encodes.
 //!
 //! Each line of `kafka.txt` has a kind, the API key, the version and bytes. A `request` is followed
 //! by `altered`: for each byte of its body and each of [`ALTERATIONS`], the CRC-32C of the body as
@@ -48,7 +48,7 @@ pub(crate) fn encoded(api: StreamsApi, version: i16, response: &StreamsResponse)
     out.freeze()
 }
 
-/// Decodes, and checks the bound on memory.
+/// Decodes a request, and checks that the peak memory stays within the documented bound.
 fn decode(bytes: &[u8]) -> Result<(RequestHeader, StreamsRequest), WireError> {
     let (request, mut result) = (Bytes::copy_from_slice(bytes), None);
     let memory = allocation_counter::measure(|| result = Some(decode_request(request)));
@@ -229,7 +229,7 @@ fn counts_take_no_more_memory_than_their_bytes_allow() {
     let claimed = [&frame[..HEADER], b"\xff\xff\xff\xff\x07\x01\x01\0"].concat();
     assert!(matches!(decode(&claimed), Err(WireError::CountTooLarge { field: "group_ids", .. })));
 
-    // The elements that are smallest on the wire, one more than a power of two.
+    // The elements that are smallest on the wire, with a count just above a power of two.
     let mut describe = DescribeRequest::default();
     describe.group_ids = vec![String::new(); 16_385];
     let bytes = encode(&decode(frame).unwrap().0, &StreamsRequest::Describe(describe));

@@ -1,4 +1,4 @@
-//! The messages of transactions, from and to bytes that Apache Kafka 4.4.0 has written.
+//! Transaction requests and responses, compared with the bytes that Apache Kafka 4.4.0 encodes.
 //!
 //! `kafka.txt` has a request and a response of each API at each version: the kind, API key,
 //! version, and the bytes from the header on. `Transactions.java` writes the file; run it as
