@@ -140,10 +140,10 @@ fn layering_violations(path: &Path, text: &str) -> Vec<usize> {
     lines.map(|(number, _)| number).collect()
 }
 
-/// How many columns of code a page of the rendered docs shows.
+/// The number of columns of code that a page of the rendered docs shows.
 const CODE_WIDTH: usize = 96;
 
-/// What an example may hide: the `main` that a reader puts around it.
+/// The prefixes of the lines that a doc example may hide: the `main` function around it.
 const HIDDEN: [&str; 7] = [
     "# Ok::<(), ",
     "# fn main() -> Result<(), Box<dyn std::error::Error>> {",

@@ -18,7 +18,8 @@ fn a_steady_produce_allocates_nothing() {
 
 #[test]
 fn the_broker_layer_adds_no_allocation_to_a_steady_commit() {
-    // The layer encodes each batch. The baseline host of the state machine encodes none.
+    // The `broker` layer encodes each batch. The baseline, which calls the state machine directly,
+    // encodes none.
     let (machines, layer) = (steady(commit_on_state_machines(|_| {})), steady(commit_on_broker_layer()));
     assert_eq!(layer.1, machines.1);
     assert!(layer.0 <= machines.0, "{} allocations against {}", layer.0, machines.0);

@@ -16,7 +16,7 @@ fn a_heartbeat_that_changes_nothing_allocates_nothing() {
     delta.create_topic(orders, "orders").add_partition(orders, 0, &[1]);
     image.apply(&delta).unwrap();
     let mut groups = GroupCoordinator::new(GroupConfig::default());
-    // Returns the member's epoch.
+    // Calls the coordinator, and commits its writes. Returns the member epoch in the response.
     let mut call = |now, call: &dyn Fn(&mut GroupCoordinator, &mut GroupEnv<'_>)| {
         let env = &mut GroupEnv {
             now: Monotonic::from_millis(now),

@@ -79,7 +79,8 @@ fn a_hasher_allocates_nothing_once_its_buffers_are_sized() {
     assert_eq!(allocations(round), 0);
 }
 
-/// The memory of a group with ten topics, which it shares with nine other groups.
+/// Measures the memory per subscribed topic. Each group subscribes to ten topics, and each topic
+/// has ten groups.
 #[test]
 fn a_subscription_takes_no_more_than_40_bytes() {
     for groups in [1_000_u32, 10_000] {
@@ -94,7 +95,7 @@ fn a_subscription_takes_no_more_than_40_bytes() {
             core::mem::forget(subscriptions);
         });
         let bytes = memory.bytes_current / i64::from(groups) / 10;
-        assert!(bytes <= 40, "{bytes} bytes a subscription of {groups} groups");
+        assert!(bytes <= 40, "{bytes} bytes per subscription with {groups} groups");
     }
 }
 

@@ -23,7 +23,7 @@ fn voters(count: i32) -> VoterSet {
     (0..count).map(voter).collect()
 }
 
-/// A leader that has written and committed records, and its voters.
+/// Returns a leader that has committed a record, and its voter set of `count` voters.
 fn leader(count: i32) -> (Leader, VoterSet) {
     let voters = voters(count);
     let election = Election {
@@ -67,8 +67,8 @@ fn a_commit_allocates_nothing() {
     }
 }
 
-/// More observers than a leader tracks fetch in turn. No observer evicts another, which would then
-/// have to be re-inserted.
+/// More observers fetch, one after another, than the leader tracks. No observer evicts another,
+/// which would then have to be re-inserted.
 #[test]
 fn repeated_fetches_of_observers_allocate_nothing() {
     let (mut leader, _) = leader(3);

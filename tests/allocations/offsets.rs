@@ -77,7 +77,7 @@ fn failed_writes_leak_no_memory() {
     assert_eq!(memory.bytes_current, 0);
 }
 
-/// 20 partitions of one topic in each group, without metadata.
+/// Each group commits the offsets of 20 partitions of one topic, without metadata.
 #[test]
 fn an_offset_takes_at_most_48_bytes() {
     let parts: Vec<_> = (0..20)

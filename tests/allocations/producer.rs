@@ -137,7 +137,7 @@ fn an_expiry_that_removes_no_producer_allocates_nothing() {
 
 #[test]
 fn a_producer_takes_no_more_than_200_bytes() {
-    // At the last count the hash table has just doubled, which is its worst case.
+    // With 114,689 producers the hash table has just doubled, which is its worst case.
     for producers in [10_000, 100_000, 114_689] {
         let memory = allocation_counter::measure(|| {
             let states = with_producers(producers);
@@ -165,8 +165,8 @@ fn a_producer_takes_no_more_than_200_bytes() {
     }
 }
 
-/// At the limit, with all other producers in transactions, each new producer evicts the previous
-/// one. The eviction order is not rebuilt each time.
+/// At the producer limit, with all other producers in transactions, each new producer evicts the
+/// previous one. The eviction order is not rebuilt each time.
 #[test]
 fn a_new_producer_at_the_limit_does_not_scan_the_others() {
     let max = 10_000;

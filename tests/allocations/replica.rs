@@ -1,4 +1,5 @@
-//! A quorum leader under many requests: the cost of a request does not depend on the others.
+//! A quorum leader under many requests: the cost of a request does not depend on the number of
+//! other requests.
 
 use crate::host::{Host, header, key};
 use crate::random::ZeroRandom;

@@ -78,9 +78,9 @@ fn heartbeats_allocate_only_the_first_backoff_window_of_a_group() {
         })
     };
     let stored = Belief::from_record(EPOCH, -1).unwrap();
-    assert_eq!(send_heartbeat(stored, 0), 0, "of groups that have what they need");
+    assert_eq!(send_heartbeat(stored, 0), 0, "the descriptions are stored");
     assert!(send_heartbeat(Belief::NEW, 0) > 0);
-    assert_eq!(send_heartbeat(Belief::NEW, 1), 0, "in their windows");
+    assert_eq!(send_heartbeat(Belief::NEW, 1), 0, "within the backoff windows");
     assert_eq!(send_heartbeat(Belief::NEW, 100_000), 0, "requested again");
 }
 
@@ -99,7 +99,7 @@ fn groups_with_a_stored_description_take_no_memory() {
 
 #[test]
 fn a_backoff_window_takes_no_more_than_100_bytes() {
-    // At the last count the hash table has just doubled, which is its worst case.
+    // With 114,689 groups the hash table has just doubled, which is its worst case.
     for groups in [10_000, 100_000, 114_689] {
         let ids = ids(groups);
         let memory = allocation_counter::measure(|| {

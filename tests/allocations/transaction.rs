@@ -89,7 +89,8 @@ fn start_with(
     call(coordinator, |it, env| it.init_producer_id(RequestId(0), &init, env)).unwrap()
 }
 
-/// Transactions of several ids, a second apart, so that their timers fire and are rescheduled.
+/// Runs transactions of several transactional ids, a second apart, so that their timeout timers
+/// fire and are rescheduled.
 #[test]
 fn a_transaction_allocates_nothing() {
     let mut coordinator = TransactionCoordinator::new(TransactionConfig::default(), 1);

@@ -13,10 +13,10 @@ use kafka_coordination::{ErrorCode, Monotonic, Random, TopicId, TopicName};
 
 const MODES: [ChangeTracking; 2] = [ChangeTracking::Off, ChangeTracking::On];
 
-/// The number of measured rounds, and of warm-up rounds before them.
+/// The number of rounds that are measured after the warm-up.
 const MEASURED_ROUNDS: i32 = 20;
 
-/// Session ids in ascending order.
+/// Generates session ids in ascending order.
 #[derive(Default)]
 struct Ascending(u32);
 
@@ -52,7 +52,7 @@ fn topic(number: usize, partitions: &[PartitionRequest]) -> RequestTopic<'_> {
     RequestTopic { id: TopicId::from_u128(number as u128 + 1), name: "", partitions }
 }
 
-/// A cache and its host, which reuses its buffers across fetches.
+/// A cache and the broker code that calls it, which reuses its buffers across fetches.
 struct Host {
     cache: FetchCache,
     random: Ascending,
@@ -293,7 +293,7 @@ fn an_idle_fetch_visits_nothing_however_big_its_session_is() {
         let mut host = Host::tracking(ChangeTracking::On);
         let id = host.open(partitions);
         host.serve_idle(&request(id, 1, &[]));
-        assert_eq!(host.reads.len(), partitions, "all of it once");
+        assert_eq!(host.reads.len(), partitions, "the first incremental fetch visits all");
         host.serve_idle(&request(id, 2, &[]));
         assert_eq!(host.reads.len(), 0, "{partitions}");
     }
@@ -567,5 +567,5 @@ fn errors_for_unknown_partitions_are_in_proportion_to_the_requests() {
         served += usize::from(fetcher.handle_response(head, topics).is_processable());
     }
     assert!(reported <= 2 * requested, "{reported} for {requested}");
-    assert!(served >= ROUNDS / 2, "it continues: {served}");
+    assert!(served >= ROUNDS / 2, "the fetcher makes progress: {served}");
 }

@@ -1,5 +1,5 @@
 //! Per-partition decisions: whether a response includes a partition, and whether the next fetch
-//! visits it.
+//! visits (reads) it.
 
 use crate::host::{Broker, FOO, ReadResult, at, failed, fetch};
 use kafka_coordination::ErrorCode;

@@ -1,4 +1,5 @@
-//! Delayed fetches that are dropped, late or superseded, or whose session is removed.
+//! Delayed fetches that are dropped, late or superseded, or whose session is removed. A removed
+//! session that the cache keeps to finish a delayed fetch is called detached.
 
 use crate::host::{
     BAR, BY_NAME, Broker, FOO, MODES, ZAR, at, broker, drain_marks, fetch, mark, not_found,
@@ -31,7 +32,7 @@ fn a_dropped_context_keeps_the_changes_of_its_request_and_reports_nothing() {
         assert_eq!(broker.order(id), ["foo-0", "bar-0"]);
         assert_eq!(broker.reported(id, "foo-0"), (10, 0));
         assert_eq!(broker.reported(id, "bar-0"), (-1, -1));
-        // Nothing is lost: the next response reports both.
+        // Nothing is lost: the next response includes both partitions.
         let response = broker.serve(&fetch(id, 4), |_| at(20));
         assert_eq!(response, response_with(id, &["foo-0", "bar-0"]), "{tracking:?}");
     }
@@ -53,7 +54,7 @@ fn a_long_delay_does_not_change_the_response() {
     let context = broker.begin(&fetch(id, 1));
     broker.at(1_000_000);
     assert_eq!(broker.respond(context, |_| at(20)), response_with(id, &["foo-0"]));
-    assert_eq!(broker.session(id).last_used, Monotonic::from_millis(0), "as of its acceptance");
+    assert_eq!(broker.session(id).last_used, Monotonic::from_millis(0), "the time of the request");
 }
 
 /// Removes the session with the given id.
@@ -71,7 +72,7 @@ fn removals() -> Vec<(&'static str, Removal)> {
         ("replaced", |broker, id| {
             drop(broker.serve(&fetch(id, 0).with_partition(ZAR, 0), |_| at(10)));
         }),
-        ("closed by another mode", |broker, id| {
+        ("closed without topic ids", |broker, id| {
             drop(broker.serve(&fetch(id, -1).version(BY_NAME), |_| at(10)));
         }),
     ]
@@ -226,14 +227,14 @@ fn a_reused_session_id_is_not_confused_with_the_old_session() {
         let _ = broker.serve(&fetch(id, -1), |_| at(10));
         let again = broker.open(&fetch(0, 0).with_partition(BAR, 7).with_partition(BAR, 8));
         assert_eq!((again, id), (42, 42));
-        // Both wait for the same epoch, in the same slot, under the same id.
+        // Both delayed fetches have the same session id and epoch, and the same cache slot.
         let new = broker.begin(&fetch(id, 1));
         let new_reads = broker.read(&new, |_| at(20));
         assert_eq!(broker.visited(&old), ["foo-0"]);
         assert_eq!(broker.visited(&new), ["bar-7", "bar-8"]);
         let before = broker.session(id);
         assert_eq!(broker.finish(old, old_reads), response_with(id, &["foo-0"]));
-        assert_eq!(broker.session(id), before, "it is not the old one's");
+        assert_eq!(broker.session(id), before, "the old fetch leaves the new session unchanged");
         assert_eq!(broker.finish(new, new_reads), response_with(id, &["bar-7", "bar-8"]));
     }
 }
@@ -306,7 +307,7 @@ fn a_context_is_stale_after_an_export_and_import() {
         let config = one_shard(10, 1000).with_change_tracking(tracking);
         let mut broker = Broker::new(config.clone());
         let id = broker.open(&fetch(0, 0).with_first_partitions(FOO, 3));
-        // Slots in the new cache will not be those of the old.
+        // Forgetting partition 0 makes the partitions' slots differ after the import.
         let _ = broker.serve(&fetch(id, 1).forgets(FOO, 0), |_| at(10));
         broker.cache.mark_all();
         let context = broker.begin(&fetch(id, 2));

@@ -1,4 +1,5 @@
-//! A minimal broker, so that a test reads like a transcript of requests and responses.
+//! A minimal broker around a `FetchCache`, so that a test reads as a sequence of requests and
+//! responses.
 
 use core::num::NonZeroU32;
 use kafka_coordination::fetch::{
@@ -132,7 +133,7 @@ impl Request {
 
 /// The result of reading one partition.
 #[derive(Clone, Copy, Debug)]
-#[allow(clippy::struct_excessive_bools, reason = "a response has as many")]
+#[allow(clippy::struct_excessive_bools, reason = "one per optional field of a response")]
 pub(crate) struct ReadResult {
     high_watermark: i64,
     log_start_offset: i64,
@@ -145,7 +146,7 @@ pub(crate) struct ReadResult {
     revisit: bool,
 }
 
-/// A read without records, of a log from 0 to this high watermark.
+/// Returns a read result with this high watermark, log start offset 0 and no records.
 pub(crate) const fn at(high_watermark: i64) -> ReadResult {
     ReadResult {
         high_watermark,
@@ -160,7 +161,7 @@ pub(crate) const fn at(high_watermark: i64) -> ReadResult {
     }
 }
 
-/// A partition that could not be read.
+/// Returns the read result of a partition that could not be read.
 pub(crate) const fn failed(error: ErrorCode) -> ReadResult {
     at(-1).log_start(-1).error(error)
 }
@@ -279,7 +280,7 @@ impl Random for ScriptedRandom {
     }
 }
 
-/// A cache and the state of its host: a clock, topic names, and a random number generator.
+/// A cache and the broker state that it needs: a clock, topic names, and a random number generator.
 pub(crate) struct Broker {
     pub(crate) cache: FetchCache,
     pub(crate) names: BTreeMap<u128, &'static str>,
@@ -288,7 +289,7 @@ pub(crate) struct Broker {
 }
 
 impl Broker {
-    /// A broker that knows foo, bar and zar.
+    /// Creates a broker whose metadata has the topics foo, bar and zar.
     pub(crate) fn new(config: CacheConfig) -> Self {
         let mut broker = Self {
             cache: FetchCache::new(config),
@@ -302,7 +303,7 @@ impl Broker {
         broker
     }
 
-    /// One shard, whose sessions get the ids 1, 2, 3, …
+    /// Creates a broker with one cache shard, whose sessions get the ids 1, 2, 3, …
     pub(crate) fn of_one_shard(slots: u32, eviction_ms: i64) -> Self {
         Self::new(one_shard(slots, eviction_ms))
     }
@@ -322,7 +323,7 @@ impl Broker {
         request.begin(&mut self.cache, &names, self.now)
     }
 
-    /// The partitions that a context visits.
+    /// Returns the partitions that a context visits, that is, those that the broker has to read.
     pub(crate) fn visited(&mut self, context: &FetchContext) -> Vec<String> {
         self.cache.visit(context).map(|it| label(it.topic, it.partition)).collect()
     }
@@ -369,7 +370,7 @@ impl Broker {
         }
     }
 
-    /// Reads, and builds the response.
+    /// Reads the visited partitions, and builds the response.
     pub(crate) fn respond(
         &mut self,
         context: FetchContext,
@@ -400,7 +401,7 @@ impl Broker {
     /// Opens a session with the request's partitions, all at high watermark 10. Returns its id.
     pub(crate) fn open(&mut self, request: &Request) -> i32 {
         let response = self.serve(request, |_| at(10));
-        assert_ne!(response.session_id, 0, "there is room");
+        assert_ne!(response.session_id, 0, "the cache has a free slot");
         response.session_id
     }
 
@@ -412,10 +413,10 @@ impl Broker {
     pub(crate) fn session(&self, id: i32) -> SessionState {
         let state: CacheState = self.cache.export();
         let found = state.sessions.into_iter().find(|it| it.id == id);
-        found.expect("the session lives")
+        found.expect("the session is cached")
     }
 
-    /// The session's partitions in its order.
+    /// Returns the partitions of a session, in the session's order.
     pub(crate) fn order(&self, id: i32) -> Vec<String> {
         let partitions = self.session(id).partitions;
         partitions.iter().map(state_label).collect()

@@ -1,5 +1,6 @@
 //! Limits that Kafka does not have: partitions per session, partitions and bytes of all sessions,
-//! partitions that each response repeats, and sessions per principal.
+//! partitions that every response repeats (such as those with a persistent error), and sessions per
+//! principal.
 
 use crate::host::{
     BAR, Broker, FOO, MODES, ReadResult, ZAR, at, failed, fetch, not_found, one_shard,
@@ -94,7 +95,7 @@ fn partitions_are_limited_over_all_sessions_and_shards() {
     assert_eq!(broker.serve(&fetch(first, 2), |_| at(10)), not_found());
     assert_eq!(broker.live(), [second]);
     let growth = broker.serve(&fetch(second, 1).with_first_partitions(ZAR, 3), |_| at(10));
-    assert_eq!(growth.partitions.len(), 3, "there is room again");
+    assert_eq!(growth.partitions.len(), 3, "the removal freed capacity");
     assert_eq!(broker.live(), [second]);
     assert_eq!(broker.cache.stats().partitions, 5);
 }
@@ -151,7 +152,7 @@ fn memory_is_limited_over_all_sessions() {
         broker.open(&fetch(0, 0).with_first_partitions(FOO, partitions));
         broker.cache.stats().bytes
     };
-    assert!((50_000..80_000).contains(&(taken(1100) - taken(100))), "some 60 a partition");
+    assert!((50_000..80_000).contains(&(taken(1100) - taken(100))), "about 60 bytes each");
     let config = one_shard(10, 1000).with_cached_bytes_max(taken(100) + taken(200));
     let mut broker = Broker::new(config.clone());
     let first = broker.open(&fetch(0, 0).with_first_partitions(FOO, 100));
@@ -159,7 +160,7 @@ fn memory_is_limited_over_all_sessions() {
     let third = broker.serve(&fetch(0, 0).with_partition(BAR, 0), |_| at(10));
     assert_eq!(third, response_with(0, &["bar-0"]));
     let imported = FetchCache::import(config, &broker.cache.export());
-    assert_eq!(imported.expect("a state that came out goes in").stats().sessions, 2);
+    assert_eq!(imported.expect("an exported state is valid").stats().sessions, 2);
     // A request that grows a session over the limit gets its response, and ends the session.
     let growth = broker.serve(&fetch(first, 1).with_first_partitions(BAR, 100), |_| at(10));
     assert_eq!(growth.partitions.len(), 100);

@@ -1,4 +1,5 @@
-//! Fetch sessions, by subject.
+//! Fetch sessions (KIP-227), by subject. The host is the broker code that calls the session cache,
+//! and a fetch visits the partitions that the host has to read.
 //!
 //! | module | subject |
 //! | --- | --- |

@@ -1,5 +1,6 @@
-//! Changes that the host marks: which partitions a fetch visits for them, and which sessions they
-//! affect.
+//! Change tracking. The broker marks the partitions that change, and a fetch visits (reads) only
+//! those. These tests check which partitions are visited, and which sessions a mark affects. A
+//! quiet partition is one that a fetch skipped as unchanged.
 
 use crate::host::{
     BAR, Broker, FOO, Request, ZAR, at, broker, drain_marks, failed, fetch, mark, response_with,
@@ -61,7 +62,7 @@ fn an_unreported_partition_stays_due_for_a_visit() {
     let responses: [(&str, EndFetch); 3] = [
         ("throttled", |broker, context| drop(broker.throttle(context, 5))),
         ("dropped", |_, context| drop(context)),
-        ("overtaken", |broker, context| {
+        ("superseded", |broker, context| {
             let reads = broker.read(&context, |_| at(11));
             let (id, epoch) = (context.session_id(), broker.session(context.session_id()).epoch);
             drop(broker.begin(&fetch(id, epoch)));
@@ -134,7 +135,7 @@ fn a_change_of_profile_visits_all_partitions() {
     assert!(broker.visited(&context).is_empty());
     let _ = broker.respond(context, |_| at(10));
     let context = broker.begin(&fetch(id, epoch + 2));
-    assert_eq!(broker.visited(&context).len(), 2, "back is a change too");
+    assert_eq!(broker.visited(&context).len(), 2, "the first profile is a change again");
 }
 
 #[test]
@@ -312,7 +313,7 @@ fn a_partition_that_is_still_due_for_a_visit_has_no_quiet_time() {
     let mut broker = broker(10, ChangeTracking::On);
     let id = broker.open(&fetch(0, 0).follower().with_first_partitions(FOO, 2));
     drain_marks(broker.at(50), id);
-    // From here on partition 0 has records that its fetcher has not confirmed.
+    // From here on partition 0 has records that the follower has not fetched past.
     mark(&mut broker, FOO, 0, Change::Appended);
     let _ = broker.at(60).serve(&fetch(id, 3).follower(), |_| at(10).records(1));
     broker.cache.mark_all();

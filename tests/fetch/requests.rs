@@ -1,4 +1,4 @@
-//! How a host passes in a request, and gets the topics of the response.
+//! How a broker passes a request to the cache, and gets the topics of the response.
 
 use crate::host::{PARAMS, ScriptedRandom, at};
 use core::cell::Cell;

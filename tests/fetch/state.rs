@@ -24,7 +24,7 @@ fn valid_state() -> (CacheConfig, CacheState) {
     (config, broker.cache.export())
 }
 
-/// Applies `break_it` to the valid state, and returns the error of the import.
+/// Applies `corrupt` to the valid state and its config, and returns the error of the import.
 fn import_error(break_it: impl FnOnce(CacheConfig, &mut CacheState) -> CacheConfig) -> StateError {
     let (config, mut state) = valid_state();
     assert!(FetchCache::import(config.clone(), &state).is_ok());
@@ -262,6 +262,6 @@ fn a_stored_state_stays_readable() {
 
     let broken = include_str!("exported.json").replacen("\"epoch\": 1", "\"epoch\": 0", 1);
     let broken: CacheState = serde_json::from_str(&broken).unwrap();
-    let error = FetchCache::import(config, &broken).expect_err("no session expects it");
+    let error = FetchCache::import(config, &broken).expect_err("epoch 0 is invalid");
     assert_eq!(error, StateError::Epoch { session_id: 1, epoch: 0 });
 }

@@ -1,5 +1,5 @@
-//! Each deviation from Kafka in the source has a row in `docs/deviations.md`, and each row names
-//! items and tests that exist.
+//! Each deliberate difference from Kafka has a `Deviation:` comment in the source and a row in
+//! `docs/deviations.md`, and each row names items and tests that exist.
 
 use super::{files, numbered, source};
 use std::collections::BTreeSet;
@@ -90,7 +90,7 @@ fn marked() -> Vec<(String, String, String)> {
     found
 }
 
-/// A row of the page, with the module of its heading.
+/// A table row of `docs/deviations.md`, with the module that its heading names.
 struct Row<'a> {
     module: &'a str,
     kafka: &'a str,
@@ -145,7 +145,8 @@ fn test_functions() -> BTreeSet<String> {
     found
 }
 
-/// Whether a folder of vectors has a pinned rule, or a scenario with a label, of this name.
+/// Whether the conformance test vectors in `folder` have a scenario with this label, or their pins
+/// (recorded hashes of results) have a rule with this name.
 fn has_vectors(folder: &str, label: &str) -> bool {
     let contains = |path: &Path, string: String| {
         fs::read_to_string(path).is_ok_and(|contents| contents.contains(&string))

@@ -8,7 +8,7 @@ pub(crate) type Transition<'a> = (&'a str, &'a str, &'a str);
 const BOX: (f64, f64) = (92.0, 30.0);
 /// The distance between the centres of adjacent states.
 const STEP: f64 = 148.0;
-/// The distance between two lanes, and between a lane and a state.
+/// The distance between two lanes (the horizontal parts of arrows), and between a lane and a state.
 const LANE: f64 = 21.0;
 const CHAR_WIDTH: f64 = 5.9;
 
@@ -142,7 +142,8 @@ fn lay_out<'a>(transitions: &[(usize, usize, &'a str)]) -> Vec<Arrow<'a>> {
     arrows
 }
 
-/// The middle of the widest stretch of a lane that no other transition crosses.
+/// Returns the x coordinate of an arrow's label: the middle of the widest part of its lane that no
+/// other arrow crosses.
 fn free_position(arrow: &Arrow<'_>, arrows: &[Arrow<'_>]) -> f64 {
     let (left, right) = arrow.ends();
     let outer = arrows.iter().filter(|other| other.lane > arrow.lane);

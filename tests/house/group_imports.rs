@@ -52,7 +52,7 @@ fn group_submodules_have_no_import_cycle() {
     for (part, names) in &imports {
         // Importing a re-export of `group` would hide which submodule the name comes from.
         let hidden = names.iter().find(|name| !imports.contains_key(*name));
-        assert_eq!(hidden, None, "group::{part} must import this from its part");
+        assert_eq!(hidden, None, "group::{part} must import this from its submodule");
         assert!(
             !transitive_imports(&imports, part).contains(part.as_str()),
             "group::{part} imports itself"

@@ -1,7 +1,8 @@
-//! The pictures in the docs are drawn from the tables against which the code is tested.
+//! The state diagrams in the docs are generated from the transition tables against which the code
+//! is tested.
 //!
-//! Each is a file in `docs/pictures`, which a module includes into its docs.
-//! `DRAW=1 cargo test --test house pictures` redraws them.
+//! Each diagram is a file in `docs/pictures`, which a module includes into its docs. `DRAW=1 cargo
+//! test --test house pictures` regenerates them.
 
 use super::diagram::{Transition, draw};
 use kafka_coordination::topology::{
@@ -12,14 +13,14 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
 
-/// Compares a picture in the docs with the drawing of a table.
+/// Asserts that the file `name` in `docs/pictures` equals the generated `picture`.
 fn assert_picture_is_current(name: &str, picture: &str) {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/pictures").join(name);
     if std::env::var_os("DRAW").is_some() {
         fs::write(&path, picture).unwrap();
     }
     let is_current = fs::read_to_string(path).is_ok_and(|drawn| drawn == picture);
-    assert!(is_current, "{name} is another picture now: DRAW=1 cargo test --test house pictures");
+    assert!(is_current, "{name} is out of date: DRAW=1 cargo test --test house pictures");
 }
 
 /// Returns the contents of the only file under `directory` that contains `line`.
@@ -56,7 +57,7 @@ fn stored_epochs() {
             transitions.extend(next.map(|next| (name(stored), name(next), why)));
         };
         add(push, why);
-        // No call is made before the barrier is written.
+        // The plugin is not called before the `Uncertain` record is written.
         if stored == StoredEpoch::Uncertain {
             add(Some(after_set(belief, epoch)), "description stored");
             add(after_delete(belief), "description deleted");

@@ -1,4 +1,4 @@
-//! `CONTRIBUTING.md` has code walks: the files that a request passes through, in reading order.
+//! `CONTRIBUTING.md` has call paths: the files that a request passes through, in reading order.
 //! These tests check that the files and functions exist, and that they call each other.
 
 use super::{has_word, library_lines};
@@ -7,7 +7,7 @@ use std::path::Path;
 
 const JOINING_HEARTBEAT: &str = "A consumer that joins";
 
-/// The title of each walk, and its maximum number of files.
+/// The title of each call path, and its maximum number of files.
 const WALKS: [(&str, usize); 6] = [
     ("A vote received", 5),
     ("`AddRaftVoter`", 10),
@@ -17,16 +17,16 @@ const WALKS: [(&str, usize); 6] = [
     (JOINING_HEARTBEAT, 12),
 ];
 
-/// A file on a walk.
+/// A file on a call path.
 struct Stop<'a> {
     file: &'a str,
-    /// The functions of the file that the request passes through, each with whether the host calls
-    /// it.
+    /// The functions of the file that the request passes through, each with whether it is an entry
+    /// point, which the broker calls.
     functions: Vec<(&'a str, bool)>,
 }
 
-/// Parses the walks on a page. Each is a heading and a numbered list of files, with each file's
-/// functions after a colon. Functions that the host calls are bold.
+/// Parses the call paths on a page. Each is a heading and a numbered list of files, with each
+/// file's functions after a colon. Entry points are bold.
 fn walks(page: &str) -> Vec<(&str, Vec<Stop<'_>>)> {
     let mut walks: Vec<(&str, Vec<Stop<'_>>)> = Vec::new();
     for line in page.lines() {
@@ -77,7 +77,7 @@ fn calls(functions: &[String], name: &str) -> bool {
     lines.any(|line| has_word(line, name) && calls.iter().any(|call| line.contains(call)))
 }
 
-/// Returns the errors of a walk: a missing file or function, a function that no other function
+/// Returns the errors of a call path: a missing file or function, a function that no other function
 /// calls, or a file that is not reached from the earlier files.
 fn walk_errors(stops: &[Stop<'_>], read: impl Fn(&str) -> Option<String>) -> Vec<String> {
     let mut found = Vec::new();

@@ -27,7 +27,7 @@ fn the_first_sequence_of_an_unknown_producer_is_checked_as_configured() {
     let strict = ProducerConfig::default().with_first_sequence(FirstSequence::ZeroInNewLog);
     let mut log = Log::new(strict.clone());
     assert_eq!(log.client(&data(1, 0, 17, 21, 0)), OUT_OF_ORDER);
-    assert_eq!(log.replicated(&data(2, 0, 17, 21, 0)), ACCEPTED, "of a leader anything is taken");
+    assert_eq!(log.replicated(&data(2, 0, 17, 21, 0)), ACCEPTED, "replication is not checked");
 
     let mut log = Log::new(strict.clone());
     assert_eq!(log.client(&data(1, 0, 0, 16, 0)), ACCEPTED);
@@ -42,7 +42,7 @@ fn the_first_sequence_of_an_unknown_producer_is_checked_as_configured() {
     assert_eq!(log.client(&data(1, 0, 17, 21, 5)), ACCEPTED, "another producer wrote");
 
     let mut log = Log::new(ProducerConfig::default());
-    assert_eq!(log.client(&data(1, 0, 17, 21, 0)), ACCEPTED, "as Kafka, unless asked for");
+    assert_eq!(log.client(&data(1, 0, 17, 21, 0)), ACCEPTED, "the default is as in Kafka");
 
     let mut log = Log::new(ProducerConfig::default().with_first_sequence(FirstSequence::Zero));
     assert!(log.states.truncate_fully(40).is_empty());
@@ -111,7 +111,7 @@ fn staged(log: &Log, append: &Append) -> Vec<(i64, ProducerEntry)> {
     log.states.staged(append).collect()
 }
 
-/// The staged entries, which a host stores with the batches, equal the state after the commit.
+/// A broker may store the staged entries together with the batches, before the commit.
 #[test]
 fn staged_entries_equal_the_state_after_the_commit() {
     let mut log = Log::unverified();
@@ -135,7 +135,7 @@ fn staged_entries_equal_the_state_after_the_commit() {
         for (id, entry) in stored {
             assert_eq!(log.states.producer(id), Some(&entry));
         }
-        assert_eq!(staged(&log, &late), [], "out of date");
+        assert_eq!(staged(&log, &late), [], "superseded");
     }
 }
 

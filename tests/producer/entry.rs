@@ -1,4 +1,4 @@
-//! A single `ProducerEntry`, for hosts with their own storage: its validation and its encoding.
+//! A single `ProducerEntry`, for brokers with their own storage: its validation and its encoding.
 
 use crate::log::{data, marker, transactional};
 use kafka_coordination::Timestamp;
@@ -70,7 +70,7 @@ fn full() -> ProducerEntry {
     ProducerEntry::new(7, 3, timestamp, Some(5_000_000_010), batches.into_iter().collect())
 }
 
-/// These bytes must not change: every later release has to read what a release wrote.
+/// These bytes must not change: a release has to read what earlier releases wrote.
 #[test]
 fn the_bytes_of_an_entry_stay_readable() {
     const FULL: &str = "010e06c8a1abfef96294c8afa0250a1280c8afa025ecffffff0fc701120000f40300e00d00ab02fe\

@@ -45,13 +45,13 @@ fn a_producer_with_an_open_transaction_is_never_evicted() {
     assert_eq!(log.ids(), [1, 3]);
     let refused = AppendOutcome::Refused(ErrorCode::NotEnoughReplicas);
     assert_eq!(log.client(&data(4, 0, 0, 0, 3)), refused);
-    assert_eq!(log.replicated(&data(4, 0, 0, 0, 3)), ACCEPTED, "a follower takes what is written");
+    assert_eq!(log.replicated(&data(4, 0, 0, 0, 3)), ACCEPTED, "replication ignores the limit");
     assert_eq!(log.ids(), [1, 3, 4]);
     let end = marker(1, 0, MarkerKind::Commit, 0, 4);
     assert_eq!(log.marker(TransactionVersion::V0, &end), ACCEPTED);
     log.confirm();
     assert_eq!(log.client(&data(5, 0, 0, 0, 5)), ACCEPTED);
-    assert_eq!(log.ids(), [3, 5], "now 1 and 4 make room");
+    assert_eq!(log.ids(), [3, 5], "1 and 4 are evicted");
 }
 
 #[test]
@@ -70,7 +70,7 @@ fn an_append_of_several_batches_respects_the_producer_limit() {
     assert_eq!(log.states.push(&mut append, &end), Ok(ProducerVerdict::New));
     assert_eq!(log.states.push(&mut append, &data(3, 0, 0, 0, 5)), Ok(ProducerVerdict::New));
     log.states.commit(append, Timestamp::from_millis(0)).unwrap();
-    assert_eq!(log.ids(), [1, 3], "of two known ones only 1 has a transaction open");
+    assert_eq!(log.ids(), [1, 3], "2 is evicted, and 1 has an open transaction");
 }
 
 #[test]
@@ -129,11 +129,11 @@ fn removed_producers_are_reported_whatever_removed_them() {
     }
     assert!(forgotten(&mut log).is_empty());
     assert_eq!(log.client(&timed(data(3, 0, 0, 0, 3), 3)), ACCEPTED);
-    assert_eq!(forgotten(&mut log), [0], "the limit");
+    assert_eq!(forgotten(&mut log), [0], "evicted at the limit");
     assert_eq!(log.expire(1_001), 1);
     assert_eq!(log.expire(1_002), 1);
     assert_eq!(log.client(&timed(data(1, 0, 5, 5, 4), 5_000)), ACCEPTED);
-    assert_eq!(forgotten(&mut log), [2], "age; 1 has written since");
+    assert_eq!(forgotten(&mut log), [2], "expired; 1 has written since");
 
     let known = SnapshotEntry::new(3, log.states.producer(3).unwrap());
     let overdue = SnapshotEntry { producer_id: 8, ..known };
@@ -146,5 +146,5 @@ fn removed_producers_are_reported_whatever_removed_them() {
 
     let mut log = Log::new(expiring_after(0));
     assert_eq!(log.client(&data(1, 0, 0, 0, 0)), ACCEPTED);
-    assert_eq!((log.expire(0), forgotten(&mut log)), (1, vec![]), "only if asked for");
+    assert_eq!((log.expire(0), forgotten(&mut log)), (1, vec![]), "not reported by default");
 }

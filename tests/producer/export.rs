@@ -97,7 +97,7 @@ fn append_times_are_exported_and_imported() {
     assert_eq!(imported.expire(Timestamp::from_millis(86_405_000)), 1);
 }
 
-/// A host stores only the staged state of each producer of an append.
+/// A broker may store only the staged entry of each producer of an append, and no snapshots.
 #[test]
 fn a_state_is_rebuilt_from_stored_producer_entries() {
     let mut log = Log::unverified();

@@ -1,5 +1,5 @@
-//! A minimal partition log: batches are written at their own offsets, and their verdict is
-//! returned.
+//! A minimal partition log around a `ProducerStates`. It appends each batch at the offsets that the
+//! batch has, and returns the result of its validation.
 
 use kafka_coordination::producer::{
     BatchWindow, CompletedTransaction, Content, EndMarker, EpochBump, Guard, MarkerKind, Origin,
@@ -8,7 +8,7 @@ use kafka_coordination::producer::{
 };
 use kafka_coordination::{ErrorCode, Timestamp};
 
-/// The outcome of a batch.
+/// The result of appending a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum AppendOutcome {
     Accepted,
@@ -37,7 +37,7 @@ impl Log {
         Self::new(ProducerConfig::default().with_verification(Verify::Off))
     }
 
-    /// Like `unverified`, with a limit on the number of producers.
+    /// Like `without_verification`, with a limit on the number of producers.
     pub(crate) fn bounded(producers: u32) -> Self {
         let config = ProducerConfig::default().with_verification(Verify::Off);
         Self::new(config.with_producers_max(producers).unwrap())
@@ -107,7 +107,8 @@ impl Log {
         started.unwrap().unwrap()
     }
 
-    /// Confirms the completed transactions. Returns each with its last stable offset.
+    /// Confirms the completed transactions, as Kafka's `completeTxn` does. Returns each with its
+    /// last stable offset.
     pub(crate) fn confirm(&mut self) -> Vec<(CompletedTransaction, i64)> {
         let mut ended = Vec::new();
         while let Some(completed) = self.states.next_completed() {
@@ -133,7 +134,7 @@ impl Log {
     }
 }
 
-/// A batch of a producer and epoch with the sequences `first..=last` at that offset.
+/// Returns a data batch with the sequences `first..=last` and the base offset `offset`.
 pub(crate) fn data(producer: i64, epoch: i16, first: i32, last: i32, offset: i64) -> ProducerBatch {
     ProducerBatch {
         producer_id: producer,

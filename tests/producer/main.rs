@@ -1,7 +1,7 @@
-//! The public API of `producer`, by subject. The results of Kafka's own classes are in the vectors
-//! of `conformance`; these tests cover the rest.
+//! The public API of `producer`, by subject. The test vectors of the `conformance` target compare
+//! it with Kafka's own classes; these tests cover the rest.
 //!
-//! `model` compares a state with a plain model, over random operations.
+//! `model` compares `ProducerStates` with a reference model, over random operations.
 
 #![allow(
     clippy::unwrap_used,

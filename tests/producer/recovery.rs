@@ -182,7 +182,8 @@ fn inconsistent_snapshots_are_not_loaded() {
     assert_eq!(load(&[before_start]), error);
 }
 
-/// A snapshot sizes the table exactly, so its last page of 4,096 producers can have any capacity.
+/// Loading a snapshot sizes the producer table exactly, so the table's last page of up to 4,096
+/// producers can have any capacity.
 #[test]
 fn new_producers_are_accepted_after_a_snapshot_of_any_size() {
     let entry = |producer_id| SnapshotEntry {

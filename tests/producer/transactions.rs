@@ -55,7 +55,7 @@ fn a_later_epoch_does_not_join_an_open_transaction() {
     assert_eq!(
         log.replicated(&transactional(data(1, 2, 0, 0, 3))),
         ACCEPTED,
-        "what is written is written"
+        "replicated batches are not validated"
     );
 }
 

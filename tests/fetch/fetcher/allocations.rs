@@ -67,7 +67,7 @@ fn all() -> impl Iterator<Item = (&'static str, i32)> {
         .flat_map(|topic| (0..PARTITIONS).map(move |partition| (topic, partition)))
 }
 
-/// A session after a full request for all partitions.
+/// Returns a session after a full request for all partitions, and those partitions.
 fn opened() -> (FetcherSession, Vec<(&'static str, i32)>) {
     let mut session = FetcherSession::new(1);
     let every: Vec<_> = all().collect();
@@ -97,7 +97,7 @@ fn a_round_that_alters_every_partition_allocates_nothing() {
             let requested_partitions =
                 all().map(|(topic, partition)| (topic, request(partition, offset)));
             let read = round(&mut session, requested_partitions, &every);
-            assert_eq!(read, 63, "as many are sent");
+            assert_eq!(read, 63, "all 30 partitions are sent too");
         }
     };
     // The first rounds size the buffers.
@@ -124,7 +124,7 @@ fn adding_and_removing_partitions_allocates_only_topic_names() {
     rounds(0..12);
     let topic_names = u64::try_from(ROUNDS - 12).unwrap_or_default();
     let count = allocations(|| rounds(12..ROUNDS));
-    assert!(count <= topic_names, "{count}: no more than the name of the topic that comes");
+    assert!(count <= topic_names, "{count}: at most the name of the added topic per round");
 }
 
 #[test]

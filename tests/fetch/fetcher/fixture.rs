@@ -1,4 +1,4 @@
-//! Shorthands for a fetcher's partitions, plans and responses.
+//! Test helpers for a fetcher's partitions, plans (Kafka's `FetchRequestData`) and responses.
 
 use kafka_coordination::fetch::{
     AnsweredTopic, FetchMetadata, FetchParams, FetchPlan, FetcherSession, ForgottenPartition,

@@ -1,4 +1,4 @@
-//! The fetcher's side of a session.
+//! The fetcher's side of a session: `FetcherSession`, which is Kafka's `FetchSessionHandler`.
 
 mod allocations;
 mod fixture;

@@ -1,4 +1,4 @@
-//! The fetcher's side against a plain model, over random lists of operations.
+//! Compares `FetcherSession` with a reference model, over random sequences of operations.
 
 use crate::fetcher::fixture::{Key, NO_ID, X, Y, at, keys};
 use crate::fetcher::model::{Model, Plan};
@@ -93,7 +93,7 @@ fn operations() -> impl Strategy<Value = Operation> {
     ]
 }
 
-/// The crate's session and the model, side by side.
+/// The `FetcherSession` under test, and the reference model.
 struct Pair {
     session: FetcherSession,
     model: Model,

@@ -1,4 +1,5 @@
-//! How a plan is laid out in a request, with cases from public bug reports.
+//! How a `FetchPlan` (Kafka's `FetchRequestData`) is laid out in a request, with cases from public
+//! bug reports.
 
 use crate::fetcher::fixture::{Key, NO_ID, X, Y, at, handle, key, plan};
 use kafka_coordination::TopicId;
@@ -95,7 +96,8 @@ fn forgetting_a_partition_without_id_is_never_sent_by_id() {
     assert_eq!(forgotten(plan, plan.version(18)), [element(NO_ID, "foo", &[0])]);
 }
 
-/// KAFKA-9338, from the fetcher's side: an epoch that appears, changes or vanishes is sent.
+/// KAFKA-9338, from the fetcher's side: a leader epoch or last fetched epoch is sent when it is
+/// set, changed or cleared.
 #[test]
 fn every_parameter_of_a_partition_is_sent_when_it_changes() {
     let changes: [fn(&mut FetchParams); 7] = [

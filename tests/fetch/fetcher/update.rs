@@ -52,8 +52,8 @@ proptest! {
                 !removed.contains(&(TopicIdPartition::new(it.id, it.partition), it.topic))
             });
             wanted.extend(changed.iter().map(|it| ((it.topic, it.partition), *it)));
-            // One update names a partition under one id. As in a builder, a superseded id would
-            // stay known until the ids are collected again.
+            // An update must list a partition under only one topic id. As in a request builder, a
+            // superseded id would stay known until the ids are collected again.
             changed.retain(|it| wanted[&(it.topic, it.partition)].id == it.id);
 
             let mut builder = full.wish();

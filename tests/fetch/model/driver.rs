@@ -1,4 +1,4 @@
-//! Turns plans into concrete operations and runs them on a cache, step by step.
+//! Resolves random operations against the current state of a cache, and runs them step by step.
 
 use crate::model::operation::{
     EpochPlan, KeyPlan, Operation, ReadsPlan, RequestPlan, SessionPlan, TimedOperation, VersionPlan,
@@ -43,7 +43,7 @@ impl CacheSnapshot {
     }
 }
 
-/// A request that was accepted or refused.
+/// A request and the result of its `FetchCache::begin`, which accepted or rejected it.
 #[derive(Clone, Debug)]
 pub(crate) struct Begun {
     /// The unique id of the context.
@@ -56,7 +56,7 @@ pub(crate) struct Begun {
     pub(crate) visited: Vec<Visited>,
 }
 
-/// A context that was finished.
+/// The inputs and the results of a `FetchCache::finish`.
 #[derive(Clone, Debug)]
 pub(crate) struct Finished {
     pub(crate) context: usize,

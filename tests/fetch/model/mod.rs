@@ -1,11 +1,11 @@
 //! The models that the properties compare a cache with.
 //!
-//! - [`reference`]: a plain model of a cache. [`differential`] runs the same operations on it and
-//!   compares.
+//! - [`reference`]: a reference model of a cache. [`differential`] runs the same operations on the
+//!   model and on a cache, and compares the results.
 //! - [`tracking`]: a cache with change tracking and a cache that visits all partitions, on one
 //!   simulated broker.
 //!
-//! [`driver`] makes random [operations](operation) concrete and runs them.
+//! [`driver`] resolves random [operations](operation) against the cache's state, and runs them.
 
 pub(crate) mod differential;
 pub(crate) mod driver;

@@ -1,5 +1,5 @@
-//! Random operations of fetchers and hosts, as plans that the driver resolves against the current
-//! state.
+//! Random operations of fetchers and the broker. A `*Plan` describes a value relative to the
+//! cache's state, such as "the expected epoch", and the driver resolves it.
 
 use crate::model::reading::Reading;
 use crate::model::reference::{Limits, Setup};
@@ -63,7 +63,7 @@ pub(crate) struct RequestPlan {
     pub(crate) names: NameMap,
 }
 
-/// How the reads of a visit are reported.
+/// The read results that the broker passes to `finish`, and their order.
 #[derive(Clone, Debug)]
 pub(crate) struct ReadsPlan {
     /// The read results, assigned to the partitions round-robin.
@@ -88,7 +88,7 @@ pub(crate) enum Operation {
     Drop(u8),
     /// A request that is finished at once.
     Fetch(RequestPlan, ReadsPlan),
-    /// Sets a live session's epoch this far from its wrap-around.
+    /// Sets a live session's epoch to `i32::MAX` minus the second field, shortly before it wraps.
     NearWrap(u8, i32),
     Mark(KeyPlan, Change),
     MarkAll,

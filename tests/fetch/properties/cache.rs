@@ -13,7 +13,7 @@ use kafka_coordination::{ErrorCode, Monotonic};
 use proptest::prelude::*;
 use std::collections::BTreeSet;
 
-/// How long a session must be idle to be stale, in the setups of these tests.
+/// The idle time after which a session is stale, in the configs of these tests.
 const EVICTION_MS: i64 = 100;
 
 fn is_stale(session: &SessionState, now: Monotonic) -> bool {

@@ -1,6 +1,7 @@
-//! The invariants of fetch sessions, over random operations. A test has the number of its
-//! invariant. They check what the cache returns and exports, except for FS-1 and FS-2: the cache's
-//! eviction orders are private, so these check the model's orders against the cache's sessions.
+//! The invariants of fetch sessions, over random operations. A test's name starts with the id of
+//! its invariant. The tests check what the cache returns and exports, except for FS-1 and FS-2: the
+//! cache's eviction orders are private, so these two check the model's orders against the cache's
+//! sessions.
 //!
 //! - **FS-1** A shard has at most as many sessions as slots. While it maintains the eviction
 //!   orders, each session is in the order by last use and in the priority orders that apply to it.

@@ -58,7 +58,8 @@ fn fs_14_response_size_matches_the_encoded_response_and_changes_nothing() {
             let response = &finished.answer;
             let (error, session_id) = (response.error.code(), response.session_id);
             let encoded = encode(finished.version, error, session_id, &carried);
-            // A partition that is passed in twice is sized twice before the first is committed.
+            // A duplicate read may count twice in the size, because sizing does not record the
+            // first as reported.
             if has_no_duplicates(finished) {
                 prop_assert_eq!(finished.sizes, [4 + encoded.len() as u64; 2]);
             }
@@ -69,8 +70,8 @@ fn fs_14_response_size_matches_the_encoded_response_and_changes_nothing() {
 }
 
 /// Imports the state into a new cache, reads the partitions of a response again, and checks which
-/// of them the next response includes. `again` maps the first read result to the second, and to
-/// whether the second must be included.
+/// of them the next response includes. `second_read` maps the first read result to the second, and
+/// to whether the second must be included.
 fn read_again(
     driver: &mut Driver,
     step: &Step,

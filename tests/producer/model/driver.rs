@@ -25,7 +25,7 @@ pub(crate) struct Driver {
     pub(crate) index: Vec<(CompletedTransaction, i64)>,
 }
 
-/// One push, with the results of both sides.
+/// One batch that was pushed to an append, with the results of the state and of the model.
 #[derive(Debug)]
 pub(crate) struct Push {
     pub(crate) batch: ProducerBatch,
@@ -209,7 +209,7 @@ impl Driver {
     }
 }
 
-/// Returns the producer's current epoch plus `above`. Producer 2 starts near the maximum epoch.
+/// Returns the producer's current epoch plus `delta`. Producer 2 starts near the maximum epoch.
 fn epoch_of(oracle: &Oracle, producer: i64, above: i16) -> i16 {
     let first = if producer == 2 { i16::MAX - 1 } else { 0 };
     oracle.known(producer).map_or(first, |it| it.epoch).saturating_add(above).max(0)

@@ -1,5 +1,5 @@
-//! The invariants that hold after each step, whatever producers, coordinators and hosts do: one
-//! test per invariant. They check what the state returns and exports, not what the model does.
+//! The invariants that hold after each step, whatever producers, coordinators and the broker do:
+//! one test per invariant. They check what the state returns and exports, not what the model does.
 
 use super::driver::{Driver, EXPIRATION_MS, Push, Step, StepOutcome, config, run};
 use super::operation::{AppendOutcome, operations, verify};

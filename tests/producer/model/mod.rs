@@ -1,10 +1,12 @@
-//! `producer` against a plain model that remembers every batch ever written.
+//! Compares `producer` with a reference model that keeps every batch ever written.
 //!
 //! - [`equality`]: random operations on a state and on the model, compared step by step.
 //! - [`invariants`]: the checks after each step, one test per invariant.
 //! - [`recovery`]: followers, snapshots and replays reproduce the leader's state.
 //!
-//! The invariants. The name of each test starts with the id of the invariant that it checks:
+//! The invariants follow. The name of each test starts with the id of the invariant that it checks.
+//! A batch window is a producer's cached batch metadata, and a transaction is confirmed by
+//! `confirm_completed`, Kafka's `completeTxn`.
 //!
 //! - PS-1: a batch window has at most five batches, all of the producer's epoch. Their offsets
 //!   increase if the log's offsets do.

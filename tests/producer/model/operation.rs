@@ -68,7 +68,7 @@ pub(crate) struct DataChoice {
 pub(crate) enum SequenceChoice {
     Next,
     Zero,
-    /// A duplicate of the batch that is this far back.
+    /// A retry of a previous batch, where 0 is the producer's newest.
     Duplicate(usize),
     /// At this distance from the next sequence.
     Off(i64),

@@ -35,7 +35,7 @@ pub(crate) struct ProducerState {
     pub(crate) batches: Vec<(i64, i64, CachedBatch)>,
 }
 
-/// A transaction, from its first offset.
+/// A transaction: its first offset, its producer id and, once it has ended, its marker's offset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Transaction {
     pub(crate) first: i64,
@@ -182,7 +182,7 @@ impl Oracle {
         found
     }
 
-    /// Returns the completed transaction at position `number` and its last stable offset in the
+    /// Returns the completed transaction at `position` and its last stable offset in the
     /// transaction index, which ignores everything written after its marker.
     pub(crate) fn indexed(&self, number: usize) -> (Transaction, i64) {
         let it = self.ended()[number];
@@ -365,7 +365,7 @@ impl Oracle {
     }
 }
 
-/// First and last sequence of a batch of data.
+/// Returns the first and last sequence of a data batch.
 fn span(batch: &ProducerBatch, base_sequence: i32) -> (i64, i64) {
     let first = i64::from(base_sequence);
     if first < 0 {

@@ -33,7 +33,7 @@ fn read(bytes: &[u8]) -> Result<ProducerBatch, Error> {
     result.unwrap()
 }
 
-/// Returns the batch with `other` written at position `at`, and a corrected checksum.
+/// Returns the batch with `replacement` written at position `at`, and a corrected checksum.
 fn altered(hex: &str, at: usize, other: &[u8]) -> Vec<u8> {
     let mut bytes = bytes(hex);
     bytes[at..at + other.len()].copy_from_slice(other);

@@ -51,7 +51,7 @@ impl Entry {
         self.is_resolved.then_some(self.key.name.as_str())
     }
 
-    /// Whether a response includes the reading. Records it as reported if `commits`.
+    /// Whether a response includes the read result. If `commits`, caches its offsets as reported.
     pub(crate) fn includes(&mut self, reading: &Reading, commits: bool) -> bool {
         let mut includes = reading.records > 0;
         if self.high_watermark != reading.high_watermark {
@@ -110,7 +110,7 @@ pub(crate) fn put_all(entries: &mut Vec<Entry>, request: &Request) -> usize {
 pub(crate) struct Session {
     pub(crate) id: i32,
     pub(crate) fetcher: FetcherKind,
-    /// The kind of the last request's sender.
+    /// Whether a consumer or a follower sent the last request.
     pub(crate) asked_by: FetcherKind,
     pub(crate) principal: u64,
     pub(crate) profile: Profile,

@@ -20,7 +20,7 @@ pub(crate) struct Orders {
     pub(crate) evictable_by_privileged: BTreeSet<EvictionKey>,
 }
 
-/// An independent slice of the cache.
+/// A shard of the cache: Kafka's `FetchSessionCacheShard`.
 #[derive(Debug)]
 pub(crate) struct Shard {
     pub(crate) max_entries: usize,

@@ -31,7 +31,7 @@ struct Side {
     cache: FetchCache,
     random: Pcg64Mcg,
     progress: FollowerProgress,
-    /// How many partitions it visited.
+    /// The number of partitions that this cache has visited.
     visits: usize,
 }
 
@@ -99,7 +99,7 @@ fn equal<T: PartialEq + Debug>(what: &str, full: &T, tracked: &T) -> Difference 
     if full == tracked {
         return Ok(());
     }
-    Err(format!("{what}\n  of all visits: {full:?}\n  of changes:    {tracked:?}"))
+    Err(format!("{what}\n  full:    {full:?}\n  tracked: {tracked:?}"))
 }
 
 impl CachePair {
@@ -284,7 +284,8 @@ impl CachePair {
         (full, tracked)
     }
 
-    /// Records the quiet time of a partition before the tracked cache drops it.
+    /// Copies a partition's quiet time (the time of the last fetch that skipped it as unchanged)
+    /// into the follower's progress, before the tracked cache discards that time.
     fn record_quiet_time(&mut self, session_id: i32, key: &Key) {
         let Some(&broker) = self.owners.get(&session_id) else { return };
         let log = self.world.logs.get(&(key.name.clone(), key.partition));
@@ -349,7 +350,7 @@ impl CachePair {
             });
             candidates.map(|outcome| outcome.visited.key.clone()).collect()
         };
-        equal("candidates", &candidates(&passes.0), &candidates(&passes.1))
+        equal("ISR candidates", &candidates(&passes.0), &candidates(&passes.1))
     }
 
     fn is_due(waiting: &DelayedFetch, passes: &(Pass, Pass), waits: bool) -> Result<bool, String> {
@@ -357,7 +358,7 @@ impl CachePair {
             pass.is_due(context.partition_count(), waiting.min_bytes, waits)
         };
         let (full, tracked) = (due(&passes.0, &waiting.full), due(&passes.1, &waiting.tracked));
-        equal("due", &full, &tracked)?;
+        equal("completion", &full, &tracked)?;
         Ok(full)
     }
 
@@ -382,8 +383,8 @@ impl CachePair {
         }
         let full = self.full.respond(full, full_reads, end, now);
         let tracked = self.tracked.respond(tracked, tracked_reads, end, now);
-        equal("answer", &full.0, &tracked.0)?;
-        equal("carried", &full.1, &tracked.1)?;
+        equal("response", &full.0, &tracked.0)?;
+        equal("included partitions", &full.1, &tracked.1)?;
         let response = full.0;
         let fetcher = &mut self.fetchers[waiting.fetcher];
         if kind == ContextKind::Full && response.session_id != 0 && end == End::Respond {
@@ -438,7 +439,8 @@ impl CachePair {
         reads.collect()
     }
 
-    /// Applies an event: first the marks, then the event, then the delayed fetches are checked.
+    /// Applies an event: marks the partitions, changes the broker's state, and then tries to
+    /// complete the affected delayed fetches.
     fn apply_event(&mut self, event: Event) -> Difference {
         let mut notified = BTreeSet::new();
         let mut expected = BTreeSet::new();
@@ -468,7 +470,7 @@ impl CachePair {
             notified.extend(0..self.waiting.len());
         }
         if self.disabled.is_none() {
-            equal("woken", &expected, &notified)?;
+            equal("notified fetches", &expected, &notified)?;
         }
         for at in expected.into_iter().rev() {
             let waiting = self.waiting.remove(at);
@@ -508,8 +510,8 @@ impl CachePair {
         waiting.filter(|(_, it)| is_affected(it)).map(|(at, _)| at).collect()
     }
 
-    /// Marks a partition in the tracked cache. Returns the indexes of the delayed fetches that this
-    /// wakes.
+    /// Marks a partition in the tracked cache. Returns the indexes of the delayed fetches that the
+    /// broker has to try to complete.
     fn mark(&mut self, key: &Key, change: Change) -> Result<Vec<usize>, String> {
         let mut marked = Vec::new();
         let Side { cache, progress, .. } = &mut self.tracked;
@@ -593,7 +595,7 @@ impl CachePair {
         progress
     }
 
-    /// Removes from the tracked session the state that only the omitted rule keeps.
+    /// Clears the marks in the tracked session that only the disabled rule retains.
     fn clear_marks_of_disabled_rule(&mut self, session_id: i32, answered: &[(Key, PartitionRead)]) {
         let rule = self.disabled;
         let is_kept_by_it = |session: &SessionState, it: &CachedPartition| {

@@ -14,7 +14,7 @@ use proptest::test_runner::TestRunner;
 /// The number of random runs within which a disabled rule must be detected.
 const LISTS: usize = 400;
 
-/// The first difference without the rule, if there is one.
+/// Returns the first difference between the two caches with the rule disabled, if there is one.
 fn difference_without(rule: Rule, lists: usize) -> Option<String> {
     let mut runner = TestRunner::deterministic();
     (0..lists).find_map(|_| {
@@ -63,10 +63,10 @@ fn disabling_no_rule_causes_no_difference() {
     assert_eq!(difference_without(Rule::Nothing, 100), None);
 }
 
-/// R4 retains a partition whose reported offsets differ from those that were read. A response
-/// reports every difference, so afterwards the offsets differ only for an error, which R2 retains
-/// already. No run can detect that R4 is disabled, so this test checks the rule directly, for hosts
-/// that apply it to their own responses.
+/// `Retention::Untold` retains a partition whose reported offsets differ from those that were read.
+/// A response reports every difference, so afterwards the offsets differ only for an error, which
+/// `Rule::ErrorResponse` retains already. No run can detect that this rule is disabled, so this
+/// test checks it directly, for brokers that apply it to their own responses.
 #[test]
 fn disabling_rule_r4_is_detected() {
     let slot = any_slot();

@@ -40,7 +40,7 @@ pub(crate) struct PartitionPlan {
 pub(crate) enum End {
     Respond,
     Throttle,
-    /// Its connection is lost.
+    /// The fetch's connection is lost, so no response is built.
     Drop,
 }
 
@@ -48,7 +48,7 @@ pub(crate) enum End {
 #[derive(Clone, Debug)]
 pub(crate) struct FetchPlan {
     pub(crate) fetcher: usize,
-    /// Another fetcher sends it.
+    /// The index of the fetcher that sends the request, if it is not the session's owner.
     pub(crate) sender: Option<usize>,
     pub(crate) restarts: bool,
     pub(crate) by_id: bool,
@@ -85,7 +85,7 @@ pub(crate) struct Fetcher {
     pub(crate) metadata: FetchMetadata,
     pub(crate) by_id: bool,
     pub(crate) offsets: Vec<(Key, i64)>,
-    /// The next fetch offsets, after the records that it has received.
+    /// The next fetch offsets, after the records that the fetcher has received.
     pub(crate) next: Vec<(Key, i64)>,
 }
 

@@ -11,9 +11,10 @@ pub(crate) const FOLLOWERS: [i32; 2] = [1, 2];
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Throttled {
     NoFollower,
-    /// Followers that are not in sync, as in Kafka. They are visited anyway.
+    /// Followers that are not in the ISR, as in Kafka. Their partitions are visited in every fetch
+    /// anyway.
     OutOfSync,
-    /// All followers: a stricter host.
+    /// All followers, as in a broker that is stricter than Kafka.
     Followers,
 }
 

@@ -1,5 +1,5 @@
-//! Invariant 25: a cache with change tracking gives the same responses as one that visits all
-//! partitions.
+//! Invariant FS-25: a cache with change tracking gives the same responses as one that visits
+//! (reads) all partitions in each fetch.
 
 mod cache_pair;
 #[cfg(test)]

@@ -1,6 +1,6 @@
 //! A follower's progress, as its leader tracks it for the ISR.
 
-/// One follower of one partition.
+/// The progress of one follower on one partition: a part of Kafka's `ReplicaState`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Progress {
     /// The last fetch time.

@@ -31,13 +31,13 @@ pub(crate) struct Outcome {
     pub(crate) visited: Visited,
     pub(crate) reading: Reading,
     pub(crate) revisit: Revisit,
-    /// How many records it returns.
+    /// The number of records that the read returns.
     pub(crate) records: i64,
     /// The log end offset if a follower read the partition, for recording its progress.
     pub(crate) leader_log_end: Option<i64>,
 }
 
-/// All partitions of a visit.
+/// One read of all visited partitions: Kafka's `readFromLog`.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Pass {
     /// In the order of the response.

@@ -1,6 +1,7 @@
-//! The rules by which a partition is visited.
+//! The rules by which a fetch with change tracking visits (reads) a partition.
 
-/// An event that marks a partition (E), or a reason that retains the mark after a response (R).
+/// An event that marks a partition as changed or, from `RecordsReturned` on, a reason to retain the
+/// mark after a response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Rule {
     /// Records are appended.
@@ -41,7 +42,8 @@ pub(crate) enum Rule {
     R5,
     /// The follower is not in sync.
     R6,
-    /// No rule is disabled, but the cache is exported and re-imported as for a rule of the cache.
+    /// No rule is disabled, but the cache is still exported and re-imported, as it is to disable a
+    /// rule that the cache implements.
     Nothing,
 }
 

@@ -17,7 +17,7 @@ pub(crate) const PARTITIONS: i32 = 2;
 /// Everything that reads depend on.
 #[derive(Clone, Debug)]
 pub(crate) struct World {
-    /// The topics that the metadata knows.
+    /// The topics in the metadata.
     pub(crate) topics: BTreeMap<String, TopicId>,
     /// The replicas that this broker holds.
     pub(crate) logs: BTreeMap<(String, i32), Log>,
@@ -28,27 +28,30 @@ pub(crate) struct World {
     next_id: u128,
 }
 
-/// Something that happens to the broker.
+/// A change of the broker's state. Events on a partition start with its topic index and partition
+/// index.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Event {
     Append(usize, i32, u8),
-    /// To the log end offset minus this distance; the last stable offset follows or stays.
+    /// Moves the high watermark to this distance below the log end offset. The flag tells whether
+    /// the last stable offset follows.
     HighWatermark(usize, i32, u8, bool),
-    /// To the high watermark minus this distance.
+    /// Moves the last stable offset to this distance below the high watermark.
     LastStable(usize, i32, u8),
-    /// To the high watermark minus this distance; the remote tier holds some offsets beyond it.
+    /// Moves the log start offset to this distance below the high watermark. The last field is the
+    /// number of offsets after it that are in the remote tier.
     LogStart(usize, i32, u8, u8),
     Truncate(usize, i32, u8),
     Leader(usize, i32, LeaderEvent),
     Create(usize, bool),
     Delete(usize),
-    /// Deleted and created in one change of the metadata.
+    /// Deletes and creates a topic in one metadata update.
     Recreate(usize, bool),
-    /// Whether a principal may read a topic.
+    /// Sets whether a principal may read a topic.
     Access(u8, usize, bool),
-    /// Whether followers may fetch at all.
+    /// Sets whether followers are authorized to fetch.
     FollowerAccess(bool),
-    /// Whether a follower is in sync.
+    /// Sets whether a follower is in the ISR.
     InSync(usize, i32, usize, bool),
     BrokerEpoch(usize),
     CloserReplica(usize, i32, Option<u8>),

@@ -47,7 +47,7 @@ impl Broker {
         self.cache.export().sessions.into_iter().find(|session| session.id == id)
     }
 
-    /// Responds to a request, and returns how it was classified.
+    /// Handles a request. Returns the kind of its fetch context, and the response.
     pub(crate) fn respond(
         &mut self,
         broker_state: &BrokerState,

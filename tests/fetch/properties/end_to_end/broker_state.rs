@@ -1,4 +1,4 @@
-//! The actual state of partitions, on which both sides should converge.
+//! The actual state of the broker's partitions, on which the fetcher's view should converge.
 
 use crate::model::reading::Reading;
 use kafka_coordination::{ErrorCode, TopicId, TopicName};

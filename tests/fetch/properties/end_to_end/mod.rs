@@ -38,7 +38,7 @@ enum Operation {
     /// The fetcher adds a partition, changes its offset, or removes it.
     SetPartition(usize, i32, i64),
     Drop(usize, i32),
-    /// The fetcher learns a topic's id, or forgets it.
+    /// The fetcher's metadata gains or loses the id of a topic.
     Learn(usize),
     Unlearn(usize),
     Change(Change),
