@@ -1,4 +1,5 @@
-//! Adding a voter.
+//! `AddRaftVoter`: the leader probes the new voter with `ApiVersions`, then appends a
+//! `VotersRecord`.
 
 use crate::quorum::{
     Quorum, REQUEST_TIMEOUT_MS, SUPPORTED, add_voter, endpoints, key, listener, on_disk,

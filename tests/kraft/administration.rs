@@ -63,7 +63,7 @@ fn unreachable() -> Endpoints {
     Endpoints::new([Endpoint::new(LISTENER, "192.0.2.1", 9_000)])
 }
 
-/// The correlation id and destination node id of the first `ApiVersions` probe since the last poll.
+/// The correlation id and destination of the first `ApiVersions` probe in `host.effects`.
 fn probe_sent(host: &Host) -> Option<(Correlation, i32)> {
     host.effects.iter().find_map(|effect| match effect {
         ReplicaEffect::Send { correlation, to, request: Request::ApiVersions } => {
@@ -73,7 +73,7 @@ fn probe_sent(host: &Host) -> Option<(Correlation, i32)> {
     })
 }
 
-/// The result of the voter change `requested`, if it completed since the last poll.
+/// The result of the voter change `requested`, if its response is in `host.effects`.
 fn change_response(host: &Host, requested: RequestId) -> Option<&Result<(), ChangeError>> {
     host.effects.iter().find_map(|effect| match effect {
         ReplicaEffect::Reply { request, reply: Reply::VoterChange { result, .. } }

@@ -13,7 +13,7 @@ fn records(count: usize, bytes: usize) -> Vec<Bytes> {
     vec![Bytes::from(vec![7; bytes]); count]
 }
 
-/// The base offset, last offset and control flag of each batch appended since the last poll.
+/// Drains `host.effects`. Returns the base offset, last offset and control flag of each append.
 fn written(host: &mut Host) -> Vec<(i64, i64, bool)> {
     let effects = std::mem::take(&mut host.effects);
     let written = effects.into_iter().filter_map(|effect| match effect {
@@ -193,7 +193,7 @@ fn control_records_wait_for_earlier_prepared_records() {
     assert_eq!(written(&mut host), [(11, 11, false), (12, 13, true)]);
 }
 
-/// Kafka reports a commit that a crash can roll back.
+/// Kafka reports these records as committed, although a crash can lose them.
 #[test]
 fn unflushed_records_of_the_only_voter_are_not_committed() {
     let mut host = lingering();

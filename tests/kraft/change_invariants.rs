@@ -225,7 +225,7 @@ fn a_change_ends_by_its_deadline() {
 
 #[test]
 fn the_runs_change_voters() {
-    // Without this the invariants could hold because nothing ever happens.
+    // The invariants would hold trivially if no random run changed the voter set.
     let mut runner = TestRunner::deterministic();
     let mut changes = 0;
     let steps = prop::collection::vec(step(), 80);

@@ -49,7 +49,8 @@ fn records_that_replace_truncated_ones_are_read() {
     assert_eq!((log.voters(), log.voters_offset()), (&voters([1, 2, 3, 4]), Some(4)));
 }
 
-// KRaftControlRecordStateMachine trims at the snapshot's end, and loses the voters just before it.
+// Kafka's `KRaftControlRecordStateMachine` trims its history at the snapshot's end offset, and
+// loses the voter set just before that offset.
 #[test]
 fn trimming_at_a_snapshot_keeps_the_voter_set_for_its_header() {
     let mut log = ControlLog::new(VoterSet::empty());

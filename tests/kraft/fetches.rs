@@ -129,7 +129,7 @@ fn a_fetch_completes_at_once_if_there_is_something_new() {
 }
 
 /// A replica cannot return to an earlier epoch. After rejecting its fetches for one fetch timeout,
-/// the leader moves past the replica's epoch, unless it cannot serve the replica's log.
+/// the leader bumps its epoch above the replica's, unless the replica's log diverges from its own.
 #[test]
 fn a_leader_moves_past_the_later_epoch_of_a_fetcher() {
     for (log_end, expected) in [((13, 6), 10), ((4, 4), 10), ((14, 6), 6), ((9, 7), 6)] {

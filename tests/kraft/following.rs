@@ -42,8 +42,8 @@ pub(super) fn diverging(offset: i64, epoch: i32) -> FetchedRecords<Vec<LogBatch>
     FetchedRecords { diverging, ..empty_fetch_response(None) }
 }
 
-/// Ticks, and returns the correlation id, destination, log end and high watermark of the fetch that
-/// is sent.
+/// Runs the due timers. Returns the correlation id, destination, log end and high watermark of the
+/// fetch that is sent.
 pub(super) fn next_fetch(host: &mut Host) -> (Correlation, Node, (i64, i32), KnownHighWatermark) {
     host.effects.clear();
     host.tick();
@@ -221,7 +221,7 @@ fn records_from_a_former_leader_are_ignored() {
     }
 }
 
-/// The next request, and the remaining fetch timeout, for each response.
+/// For each kind of response, checks the remaining fetch timeout and the next request.
 #[test]
 fn each_response_makes_progress_or_backs_off_the_connection() {
     const LEFT: i64 = 1_000;

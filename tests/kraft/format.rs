@@ -305,7 +305,7 @@ fn a_standalone_controller_is_its_only_voter() {
     assert_eq!(plan.kraft_version, KRaftVersion::V1);
     assert_ne!(plan.directories[1].id, meta.id);
 
-    // At its first start it reads itself as the voter at offset -1, before every record of the log.
+    // At its first start, the node finds itself in the voter set at offset -1, before the log.
     let mut log = ControlLog::new(kafka_coordination::kraft::voters::VoterSet::empty());
     let header = plan.checkpoint(Timestamp::from_millis(1));
     log.load_snapshot(0, header.to_records().unwrap()).unwrap();
@@ -354,7 +354,7 @@ fn static_voters_mean_kraft_version_0_and_no_voters_in_the_checkpoint() {
     }
 }
 
-// KAFKA-19489: two sets of voters could form.
+// KAFKA-19489: with both, two separate quorums could form.
 #[test]
 fn static_voters_and_initial_voters_exclude_each_other() {
     let node = with_static_voters(ProcessRoles::Controller);

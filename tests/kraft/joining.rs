@@ -1,5 +1,5 @@
-//! Auto-join and `UpdateRaftVoter`: when a follower sends requests other than fetches. The period
-//! is two fetch timeouts, 4000 ms.
+//! When a follower sends `AddRaftVoter` and `RemoveRaftVoter` (auto-join), and `UpdateRaftVoter`.
+//! It does so at most once per period of two fetch timeouts, 4000 ms.
 
 use crate::host::{
     Host, config, empty_fetch_response, endpoints, key, static_storage, storage, voter,
@@ -278,7 +278,8 @@ fn a_change_after_the_period_is_sent_after_the_next() {
     assert!(matches!(requested[..], [(PERIOD_MS, Request::UpdateVoter(_))]), "{requested:?}");
 }
 
-/// After an expected response, `AddRaftVoter` is retried one period after that response.
+/// After success, `REQUEST_TIMED_OUT` or `DUPLICATE_VOTER`, the period restarts with the response.
+/// After other errors, it counts from the request.
 #[test]
 fn a_replica_waits_for_the_result_of_its_request_to_join() {
     for (error, wait_ms) in [

@@ -16,7 +16,7 @@ fn check_quorum_is_skipped_only_if_the_leader_is_the_only_voter() {
     quorum.advance(1_000);
     quorum.remove_key(key(1));
     assert_eq!(quorum.voter_ids(), [2]);
-    // Kafka checks only the voter count, so this leader would stay without any fetch.
+    // Kafka checks only the voter count, so its leader would keep leading without any fetch.
     assert_eq!(quorum.leader.check_quorum_remaining_ms(quorum.now), 2_000);
     quorum.fetch(key(2), 3);
     assert_eq!(quorum.leader.check_quorum_remaining_ms(quorum.now), 3_000);

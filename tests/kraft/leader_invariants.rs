@@ -22,7 +22,7 @@ const START: i64 = 10;
 enum Step {
     /// Appends `records` records, and optionally changes the voter set.
     Append { records: i64, voters: Option<Vec<ReplicaKey>> },
-    /// Flushes all except the last `but` records.
+    /// Flushes all except the last `unflushed` records.
     Flush { but: i64 },
     /// A replica fetches from `before_end` records before the log end offset.
     Fetch { replica: ReplicaKey, before_end: i64 },

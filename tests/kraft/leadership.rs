@@ -52,8 +52,8 @@ fn a_voter_that_does_not_fetch_gets_begin_quorum_epoch_every_half_fetch_timeout(
     assert_eq!(acknowledge(&mut host), [2, 3]);
 }
 
-/// Kafka omits the next `BeginQuorumEpoch` from its poll timeout, as long as no voter has
-/// responded.
+/// Until a voter has responded, Kafka's poll timeout ignores when the next `BeginQuorumEpoch` is
+/// due.
 #[test]
 fn a_leader_has_a_deadline_for_requests_that_it_must_repeat() {
     let mut host = Host::unattached();

@@ -158,6 +158,6 @@ fn the_log_is_not_truncated_below_a_snapshot() {
     assert!(log.truncate_to(4).is_err());
     log.truncate_to(5).expect("the snapshot ends there");
     assert_eq!(log.end(), end(5, 1));
-    // A snapshot that is ahead of the log has yet to replace it.
+    // A snapshot that is ahead of the log does not count until it has replaced the log.
     assert_eq!(with_snapshot(log, end(20, 4)).committed_offset(), 0);
 }

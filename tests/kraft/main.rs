@@ -1,4 +1,5 @@
-//! The metadata quorum, by subject.
+//! Tests of the KRaft metadata quorum. A replica does no I/O: it returns effects (send, append,
+//! flush), which its host, here the test, executes.
 //!
 //! | Subject | Modules |
 //! |---|---|

@@ -1,5 +1,5 @@
-//! Which peer gets a request when, and which responses are accepted. The request timeout is 30 s,
-//! and the retry backoff is 100 ms.
+//! When a replica sends a request to which peer, and which responses it accepts. In `observer`, the
+//! request timeout is 30 s and the retry backoff is 100 ms.
 
 use crate::following::next_fetch;
 use crate::host::{Host, config, empty_fetch_response, header, node, static_storage, storage};
@@ -30,7 +30,7 @@ fn broken() -> Response {
     Response::Failed(ErrorCode::BrokerNotAvailable)
 }
 
-/// Ticks, and returns the correlation id and destination of the only request that is sent.
+/// Runs the due timers. Returns the correlation id and destination of the only request sent.
 fn only_request(host: &mut Host) -> (Correlation, i32) {
     host.tick();
     let (correlation, to, _) = host.only_sent();

@@ -71,7 +71,7 @@ impl Host {
         self.replica.leader_id()
     }
 
-    /// The election states that were persisted since the last poll.
+    /// The persisted election states in `self.effects`.
     pub(crate) fn persisted(&self) -> Vec<&ElectionState> {
         let persisted = self.effects.iter().filter_map(|effect| match effect {
             ReplicaEffect::Persist(persist) => Some(&persist.election),
@@ -80,7 +80,7 @@ impl Host {
         persisted.collect()
     }
 
-    /// The leader changes that the state machine was notified of since the last poll.
+    /// The leader change notifications in `self.effects`, as leader id and epoch.
     pub(crate) fn leader_changes(&self) -> Vec<(Option<i32>, i32)> {
         let reported = self.effects.iter().filter_map(|effect| match effect {
             ReplicaEffect::LeaderChanged { leader_id, epoch } => Some((*leader_id, *epoch)),
@@ -89,7 +89,7 @@ impl Host {
         reported.collect()
     }
 
-    /// The offset ranges that were delivered to the state machine since the last poll.
+    /// The offset ranges that `self.effects` delivers to the state machine.
     pub(crate) fn delivered(&self) -> Vec<(i64, i64)> {
         let delivered = self.effects.iter().filter_map(|effect| match effect {
             ReplicaEffect::Deliver { from, to } => Some((*from, *to)),
@@ -98,7 +98,7 @@ impl Host {
         delivered.collect()
     }
 
-    /// The requests that were sent since the last poll, with their destinations.
+    /// The requests in `self.effects`, with their destinations.
     pub(crate) fn requests(&self) -> Vec<(i32, &Request)> {
         let sent = self.effects.iter().filter_map(|effect| match effect {
             ReplicaEffect::Send { to, request, .. } => Some((to.id, request)),
@@ -107,7 +107,7 @@ impl Host {
         sent.collect()
     }
 
-    /// The only response since the last poll.
+    /// The only response in `self.effects`.
     pub(crate) fn reply(&self) -> &Reply {
         let replies = self.effects.iter().filter_map(|effect| match effect {
             ReplicaEffect::Reply { reply, .. } => Some(reply),
@@ -217,7 +217,7 @@ impl Host {
         replies.collect()
     }
 
-    /// Wins an election with the votes of `voters`, and writes the start of its epoch.
+    /// Wins an election with the votes of `voters`, and appends the first batch of the new epoch.
     pub(crate) fn elect(&mut self, voters: &[i32]) {
         self.advance(1_000);
         for role in [ReplicaRole::Prospective, ReplicaRole::Candidate] {
@@ -253,8 +253,7 @@ impl Host {
     }
 }
 
-/// Replica 1 with ten records of epoch 4, which starts with this election state in a quorum of
-/// these voters.
+/// Starts replica 1 with ten records of epoch 4, this election state and these voters.
 pub(crate) fn start_with(election: ElectionState, voters: &[i32]) -> Host {
     Host::start(config(), storage(voters, &[(9, 4)], election))
 }

@@ -1,4 +1,5 @@
-//! A leader with its log, which executes the effects of voter changes.
+//! A test fixture: a leader and its log. It executes the probes, appends and responses that
+//! `VoterChanges` requests.
 
 use kafka_coordination::RequestId;
 use kafka_coordination::kraft::log::{ControlLog, ControlRecord, LogVoters};
@@ -113,7 +114,7 @@ impl Quorum {
         Self::elected(voter(LEADER), log)
     }
 
-    /// A leader that is elected with this log, and has written the start of its epoch.
+    /// A leader that is elected with this log, and has appended the first batch of its epoch.
     pub(crate) fn elected(local: VoterNode, log: ControlLog) -> Self {
         let now = Monotonic::from_millis(1_000_000);
         let election = Election {
@@ -148,14 +149,14 @@ impl Quorum {
         quorum
     }
 
-    /// Like [`new`](Self::new), and all voters have caught up, so the epoch is committed.
+    /// Like [`new`](Self::new), but all voters have caught up, so the epoch is committed.
     pub(crate) fn caught_up(ids: impl IntoIterator<Item = i32>) -> Self {
         let mut quorum = Self::new(ids);
         quorum.catch_up_all();
         quorum
     }
 
-    /// Like [`of_static`](Self::of_static), and all voters have caught up.
+    /// Like [`with_static_voters`](Self::with_static_voters), but all voters have caught up.
     pub(crate) fn static_caught_up(ids: impl IntoIterator<Item = i32>) -> Self {
         let mut quorum = Self::of_static(ids);
         quorum.catch_up_all();
@@ -219,6 +220,7 @@ impl Quorum {
         self.probed_late(probe.id, outcome)
     }
 
+    /// Completes the probe `id`, which may belong to a change that has ended.
     pub(crate) fn probed_late(&mut self, id: ProbeId, outcome: ProbeOutcome) -> Connection {
         let log = LogVoters::from(&self.log);
         let connection = self.changes.probed(id, outcome, &mut self.leader, log, self.now);
@@ -305,7 +307,7 @@ impl Quorum {
         self.execute_effects();
     }
 
-    /// The error code of a request's response; `None` while it waits.
+    /// The error code of a request's response; `None` if there is no response yet.
     pub(crate) fn code(&self, request: RequestId) -> Option<ErrorCode> {
         let response = self.responses.get(&request.0)?;
         Some(response.result.as_ref().err().map_or(ErrorCode::None, ChangeError::code))

@@ -96,7 +96,7 @@ fn every_prefix_of_a_value_is_refused() {
     assert_eq!(message.encode(2, &mut value), Err(EncodeError::Version { version: 2 }));
 }
 
-// Kafka allocates for a count before it checks that the elements can follow.
+// Kafka allocates an array for the declared length before it checks the remaining bytes.
 #[test]
 fn a_huge_count_takes_no_memory() {
     // Counts of 2147483646: voters, endpoints of the first voter, and voters of a leader change.
@@ -256,7 +256,7 @@ fn a_batch_that_cannot_be_written_leaves_nothing() {
     assert_eq!(past_the_end, Err(EncodeError::Offsets { base_offset: i64::MAX, count: 2 }));
     assert!(encode_control_batch(0, 1, now, &[], &mut out).is_err());
     assert_eq!(out, [7]);
-    // A record that is refused leaves the batch as it was.
+    // A rejected record leaves the batch unchanged.
     let mut batch = ControlBatch::new(i64::MAX, 1, now, &mut out);
     batch.push(&two[0]).unwrap();
     assert!(batch.push(&two[1]).is_err());

@@ -12,7 +12,7 @@ use kafka_coordination::kraft::message::{
 };
 use kafka_coordination::kraft::{ElectionState, ReplicaEffect, Reply, ResignError};
 
-/// The leader of three, which resigns and fails the delayed fetches.
+/// The leader of three voters, after it has resigned in epoch 6.
 fn resigned() -> Host {
     let mut host = Host::unattached();
     host.elect(&[2]);

@@ -17,7 +17,7 @@ use kafka_coordination::kraft::{Correlation, ElectionState, ReadSnapshot, Replic
 
 const SNAPSHOT: OffsetAndEpoch = OffsetAndEpoch::new(50, 5);
 
-/// The leader of three in epoch 6, which has a snapshot of 100 bytes at 13.
+/// The leader of three voters in epoch 6, and its snapshot of 100 bytes that ends at offset 13.
 fn leader() -> (Host, OffsetAndEpoch) {
     let mut host = Host::leader();
     host.serve(&fetch_request(2, (13, 6), 6));
@@ -253,7 +253,7 @@ fn an_existing_snapshot_is_not_fetched() {
     assert!(matches!(request, Request::Fetch(_)) && to == 2, "{request:?}");
 }
 
-/// The snapshot at the log start offset is committed, and stands for the records before it.
+/// The snapshot at the log start offset already covers the committed records before it.
 #[test]
 fn a_snapshot_below_the_log_start_offset_is_not_fetched() {
     for older in
@@ -339,7 +339,7 @@ fn chunks_that_were_not_requested_are_ignored() {
     }
 }
 
-/// Kafka loads it, and terminates because it cannot replace the log.
+/// Kafka loads such a snapshot, and terminates because the snapshot cannot replace the log.
 #[test]
 fn a_snapshot_that_is_not_ahead_of_the_log_is_not_loaded() {
     for snapshot in
@@ -388,8 +388,8 @@ fn a_longer_snapshot_of_an_earlier_epoch_replaces_uncommitted_records() {
     assert_eq!(host.replica.log(), &LogIndex::after_snapshot(snapshot));
 }
 
-/// While the leader did not respond, records were fetched from a bootstrap server. The records that
-/// were acknowledged since then are kept.
+/// While the leader does not respond, the follower fetches records beyond the snapshot from a
+/// bootstrap server. It may have acknowledged these records, so it keeps them.
 #[test]
 fn a_snapshot_that_the_log_has_overtaken_is_dropped() {
     let (mut host, correlation) = downloading();

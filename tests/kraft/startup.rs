@@ -108,7 +108,7 @@ fn a_replica_without_bootstrap_servers_or_voters_does_not_start() {
     assert_eq!(host.only_sent().1, node(2));
 }
 
-/// KAFKA-17642: Kafka's process does not start then.
+/// KAFKA-17642: Kafka fails to start in this case.
 #[test]
 fn a_replica_that_voted_for_itself_and_was_removed_follows_the_leader() {
     for (voters, endpoints_known) in [(&[2, 3][..], true), (&[3, 4], false), (&[1, 2, 3], true)] {

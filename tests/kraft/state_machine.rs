@@ -1,4 +1,5 @@
-//! Delivery to the state machine, and `Replica::waits_for`.
+//! Delivery of committed records to the state machine (Kafka's `RaftClient.Listener`), and
+//! `Replica::waits_for`.
 
 use crate::host::{Host, config, empty_fetch_response, static_storage, storage};
 use crate::peers::{fetch_request, led_by, start_with, voted};
@@ -173,8 +174,8 @@ fn a_state_machine_starts_with_the_snapshot_and_continues_with_records() {
     assert_eq!((loaded(&host), host.delivered()), (vec![snapshot], vec![(5, end)]));
 }
 
-/// testFollowerReadsKRaftBootstrapRecords, KAFKA-20164: the bootstrap checkpoint comes first, and
-/// its id identifies it.
+/// testFollowerReadsKRaftBootstrapRecords, KAFKA-20164: the state machine recognises the bootstrap
+/// checkpoint by its snapshot id.
 #[test]
 fn the_bootstrap_checkpoint_is_loaded_before_any_record() {
     let mut host = Host::follower();
@@ -301,7 +302,7 @@ fn a_replica_reports_the_log_change_that_it_waits_for() {
     host.replica.truncated(7, &mut ZeroRandom, host.now);
     assert_eq!(waits_for(&host.replica), []);
 
-    // A leader that has written the start of its epoch, and whose disk is slow.
+    // A leader that has appended the first batch of its epoch, but not yet flushed it.
     let disk = storage(&[1], &[(9, 4)], ElectionState::with_unknown_leader(5, []));
     let mut replica = Host::start(config(), disk).replica;
     replica.handle_timeout(&mut ZeroRandom, host.now);

@@ -1,4 +1,4 @@
-//! A voter whose endpoints change.
+//! `UpdateRaftVoter`: a voter reports new endpoints or supported versions.
 
 use crate::quorum::{
     LEADER, Quorum, REQUEST_TIMEOUT_MS, SUPPORTED, add_voter, key, listener, on_disk, update_voter,
@@ -174,7 +174,7 @@ fn an_update_whose_voter_does_not_respond_blocks_one_addition() {
     let add = quorum.add_key(key(4));
     assert_eq!(quorum.code(add), Some(ErrorCode::RequestTimedOut));
     quorum.advance(1_000);
-    // A request that is refused for another reason preempts nothing.
+    // A request that is rejected for another reason preempts nothing.
     let duplicate = quorum.add_key(key(3));
     assert_eq!(quorum.code(duplicate), Some(ErrorCode::DuplicateVoter));
     assert_eq!(quorum.code(update), None);
@@ -182,7 +182,7 @@ fn an_update_whose_voter_does_not_respond_blocks_one_addition() {
     let add = quorum.add_key(key(4));
     assert_eq!(quorum.response_to(update).result, Err(ChangeError::ChangePending));
     assert_eq!(quorum.response_to(update).leader.clone().unwrap().id, LEADER);
-    // The voter retries, and waits for its turn.
+    // The voter retries its update, which is rejected while the addition is in progress.
     let update = quorum.update(&update_voter(key(2)));
     assert_eq!(quorum.code(update), Some(ErrorCode::RequestTimedOut));
     let _ = quorum.probed(SUPPORTED);

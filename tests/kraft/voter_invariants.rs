@@ -262,7 +262,7 @@ impl Log {
         self.end()
     }
 
-    /// Feeds `machine` the snapshot and batches that it asks for, up to offset `end`.
+    /// Feeds `control_log` the snapshot and batches that it asks for, up to offset `end`.
     fn read(&self, machine: &mut ControlLog, end: i64) {
         let latest = self.snapshots.last_key_value();
         let latest = latest.map(|(&end, _)| OffsetAndEpoch::new(end, i32::from(end > 0)));

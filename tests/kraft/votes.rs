@@ -12,7 +12,7 @@ fn end_quorum_epoch(host: &mut Host, leader_id: i32, epoch: i32) {
     host.end_quorum_epoch(leader_id, epoch, &[3, 1, 4, 5]);
 }
 
-/// An election costs each voter one fsync, and every message waits for it.
+/// An election costs each voter one fsync, which precedes every outgoing message.
 #[test]
 fn a_vote_of_a_later_epoch_is_made_durable_once() {
     let mut leader = Host::leader();

@@ -9,8 +9,8 @@ use kafka_coordination::kraft::voter_changes::{
 use kafka_coordination::kraft::voters::SupportedVersions;
 
 impl Replica {
-    /// Like [`change`](Self::change), but passes the crate's checks a state that `fault` has
-    /// falsified.
+    /// Like [`change`](Self::change), but omits the rule `fault` by passing a falsified state to
+    /// the crate's checks.
     pub(crate) fn change_without(&mut self, fault: Fault, change: Change, committed: &Log) -> bool {
         let (mut offset, voters) = self.voters();
         let Some(leading) = &mut self.leading else { return false };
@@ -19,7 +19,7 @@ impl Replica {
         let mut high_watermark = leading.leader.high_watermark();
         match fault {
             Fault::ChangesBeforeItsFirstCommit => {
-                // The highest high watermark that it can have known as a follower.
+                // The highest high watermark that the leader can have learned as a follower.
                 let common = self.log.iter().zip(committed);
                 let common = common.take_while(|(one, other)| one == other).count();
                 let known = i64::try_from(common).unwrap();

@@ -30,8 +30,8 @@ use stateright::{Checker, HasDiscoveries, Model};
 use std::collections::BTreeSet;
 use std::io::Write;
 
-/// Visits every state within the bounds. Fewer than `recorded` states means that the model has lost
-/// transitions.
+/// Visits every state within the bounds. Fewer than `min_states` states means that the model has
+/// lost transitions.
 fn explore(bounds: Bounds, recorded: usize) {
     let checker = bounds.checker().threads(2).spawn_bfs().join();
     let states = checker.unique_state_count();

@@ -5,14 +5,14 @@ use crate::universe::{REPLICAS, voter_set};
 use stateright::{Model, Property};
 use std::hash::{Hash, Hasher};
 
-/// The bounds of the model, and the fault that is planted in it.
+/// The bounds of the model, and the safety rule that its leaders omit, if any.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Bounds {
-    /// Replicas: at most five.
+    /// The number of replicas, at most five.
     pub(crate) replicas: usize,
     /// The number of initial voters.
     pub(crate) voters: usize,
-    /// The last epoch that an election may start, from 1 on.
+    /// The highest epoch that an election may start. The first is epoch 1.
     pub(crate) epochs: u8,
     /// The number of changes that leaders accept.
     pub(crate) requests: u8,
@@ -44,12 +44,12 @@ pub(crate) struct Quorum {
 
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Action {
-    /// A candidate is elected by these voters. The previous leader, here or in an older epoch, has
-    /// crashed or resigns, and forgets all but its log.
+    /// The voters in the bit mask `granting` elect a candidate. A leader among them has crashed or
+    /// resigns, and loses its leader state but not its log.
     Elect { candidate: usize, granting: u8 },
     /// A replica fetches all records that it lacks, and the leader learns its new end offset.
     Fetch { replica: usize, leader: usize },
-    /// A leader accepts a change, and a new voter has caught up with it.
+    /// A leader accepts a voter change. A voter to be added first catches up with the leader.
     Change { leader: usize, change: Change },
     /// A leader appends its queued `VotersRecord`.
     Write { leader: usize },
@@ -104,7 +104,8 @@ impl Model for Bounds {
             }
             let (_, voters) = replica.voters();
             for other in (0..self.replicas).filter(|&other| other != leader) {
-                // Others follow as well, but their progress does not count.
+                // Replicas that are voters in neither log fetch too, but their progress does not
+                // count.
                 if (voters | state.replicas[other].voters().1) >> other & 1 == 1 {
                     actions.push(Action::Fetch { replica: other, leader });
                 }
@@ -140,7 +141,7 @@ impl Model for Bounds {
             Action::Change { leader, change } => {
                 let (Change::Add(id) | Change::Remove(id)) = change;
                 if let Change::Add(_) = change {
-                    // It has caught up, if it is not in a later epoch.
+                    // The new voter catches up, unless it is in a later epoch.
                     fetch(&mut state.replicas, id, leader);
                 }
                 if !self.change(&mut state, leader, change) {

@@ -11,7 +11,7 @@ use kafka_coordination::kraft::voter_changes::{
 };
 use kafka_coordination::kraft::voters::{KRaftVersion, SupportedVersions, VoterSet};
 
-/// Time stands still, except for timeouts.
+/// The clock stays at `NOW`. Only a timeout is handled at `LATER`.
 const NOW: Monotonic = Monotonic::from_millis(0);
 const LATER: Monotonic = Monotonic::from_millis(1 << 40);
 

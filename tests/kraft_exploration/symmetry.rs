@@ -12,8 +12,8 @@ type Bytes = Vec<u8>;
 static ORDERS: LazyLock<Vec<Vec<Vec<usize>>>> =
     LazyLock::new(|| (0..=REPLICAS).map(orders).collect());
 
-/// The smallest encoding of a state under all permutations of the initial voters and of the initial
-/// observers that sort the replicas by their own state.
+/// The smallest encoding of a state over all permutations that sort the replicas by `signature`.
+/// The initial voters and the initial observers are permuted separately.
 pub(crate) fn canonical_encoding(state: &Quorum) -> Bytes {
     let voters = state.committed[0].voters.unwrap().count_ones() as usize;
     let replicas = state.replicas.iter().enumerate();
@@ -35,7 +35,7 @@ pub(crate) fn canonical_encoding(state: &Quorum) -> Bytes {
     least.unwrap()
 }
 
-/// The permutations that sort these keys.
+/// The permutations that sort these signatures.
 fn sorted(signatures: &[Bytes]) -> impl Iterator<Item = &'static Vec<usize>> {
     let orders = ORDERS[signatures.len()].iter();
     orders.filter(|order| order.is_sorted_by(|&one, &next| signatures[one] <= signatures[next]))

@@ -1,4 +1,4 @@
-//! How a planted fault distorts a replica's inputs and effects.
+//! How a planted fault, a deliberate bug in one node, rewrites that replica's inputs and effects.
 
 use crate::fault::Fault;
 use crate::in_flight::InFlightRequests;
@@ -12,7 +12,7 @@ use kafka_coordination::kraft::voter_changes::majority_end_offset;
 use kafka_coordination::kraft::voters::{VoterNode, VoterSet};
 use kafka_coordination::kraft::{Correlation, ReplicaEffect, ReplicaRole};
 
-/// Rewrites a request to how a faulty replica interprets it.
+/// Rewrites a request so that a correct replica handles it as a faulty one would.
 pub(crate) fn request(fault: Fault, node: &Node, request: &mut Request) {
     let replica = node.replica.as_ref().expect("it is up");
     let log_end = replica.log().end();
@@ -130,7 +130,7 @@ pub(crate) fn hide_records(node: &mut Node, response: &mut Response) {
     }
 }
 
-/// Rewrites an effect to how a faulty node executes it.
+/// Rewrites an effect to the effect that a faulty replica would emit.
 pub(crate) fn effect(
     fault: Fault,
     node: &mut Node,

@@ -6,7 +6,7 @@
 pub(crate) enum StartCase {
     /// The log's last epoch is later than the epoch of the election state.
     LogEpochAhead,
-    /// It was the leader.
+    /// The replica was the leader.
     Led,
     /// It followed a leader whose endpoints are known.
     Followed,
@@ -51,7 +51,7 @@ pub(crate) enum MessageCase {
     BrokerNotAvailable,
     /// `INVALID_VOTER_KEY`
     InvalidVoterKey,
-    /// `INVALID_REQUEST`: Kafka terminates, the crate backs off.
+    /// `INVALID_REQUEST`: Kafka terminates, but this crate backs off.
     InvalidRequest,
     /// A success, which the API's own handler processes.
     Success,

@@ -20,9 +20,8 @@ use rand_pcg::Pcg64Mcg;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
 
-/// Milliseconds in which a leader has to be elected after the faults: thirty of the longest
-/// election timeouts. Of two candidates, the one that does not learn the other's epochs may lose
-/// many rounds.
+/// Milliseconds in which a leader has to be elected after the faults: thirty times the longest
+/// election timeout. A candidate that does not learn its rival's epochs may lose many rounds.
 const ELECTION: i64 = 60_000;
 
 /// The extra milliseconds for a cluster that an operator has repaired, or that has a long log to
@@ -56,6 +55,7 @@ pub(crate) struct Cluster {
     pub(crate) wiped: Option<usize>,
     pub(crate) safety: Safety,
     pub(crate) fault: Option<Fault>,
+    /// The index of the node that has the planted `fault`.
     pub(crate) faulty: usize,
     pub(crate) next_request: u64,
     pub(crate) next_value: u64,
@@ -66,6 +66,7 @@ pub(crate) struct Cluster {
     /// The end offset of the first batch that was appended after the faults and is known to be
     /// committed.
     goal: Option<i64>,
+    /// Whether a leader has been seen since the faults ended.
     has_led_since: bool,
     pub(crate) report: Report,
     trace: Option<Vec<String>>,

@@ -1,4 +1,4 @@
-//! Directed scenarios for cases that seeds reach rarely or never.
+//! Scripted scenarios for cases that random runs reach rarely or never.
 
 use crate::cluster::Cluster;
 use crate::coverage::Coverage;

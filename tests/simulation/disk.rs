@@ -186,7 +186,7 @@ impl Disk {
         let latest = self.snapshots.last_key_value();
         let mut from = 0;
         if let Some((id, snapshot)) = latest.filter(|(id, _)| id.offset >= self.start_offset) {
-            // Where the log and the snapshot overlap, the log is read.
+            // The log is read from the snapshot's end offset on.
             from = id.offset;
             control.load_snapshot(from, snapshot.control.iter().cloned()).expect("it is valid");
         }

@@ -1,8 +1,8 @@
 //! Bugs that are planted in one node, to verify that the simulation detects them.
 //!
-//! The crate has no hooks for them. A fault in a rule of the crate is planted between replica and
-//! host: a message, an effect or an input is rewritten to what a replica without that rule would
-//! have sent, requested or accepted.
+//! The crate has no hooks for them. A bug in the crate's logic is emulated between the replica and
+//! its host, the code that does its I/O: a message, an effect or an input is rewritten to what a
+//! buggy replica would have sent, requested or accepted.
 
 /// What a faulty node does wrong.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -62,8 +62,8 @@ pub(crate) enum Fault {
 }
 
 impl Fault {
-    /// Whether the fault makes the replica's log index differ from the disk. It has to be found by
-    /// its consequences.
+    /// Whether the fault makes the replica's log index differ from the disk. `check_log_view` is
+    /// then skipped, so that the other invariants have to detect the fault.
     pub(crate) const fn affects_log_view(self) -> bool {
         matches!(
             self,

@@ -1,4 +1,5 @@
-//! The host of a replica: it checks the replica and executes its effects.
+//! The host of a replica: it executes the replica's effects (sends, appends, flushes), and checks
+//! its invariants.
 
 use crate::bug;
 use crate::cluster::Cluster;
@@ -100,7 +101,7 @@ impl Cluster {
             _ => false,
         };
         if asks && deadline.is_some() && !may_send_update {
-            // An input without effect makes it check all its timers.
+            // An input that changes nothing makes the replica check all its timers.
             match replica.role() {
                 ReplicaRole::Leader => replica.schedule_append(clock).expect("it leads"),
                 _ => replica.flushed(0, &mut node.random, clock),

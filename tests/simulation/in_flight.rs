@@ -81,7 +81,7 @@ impl InFlightRequests {
         self.0.values().map(|in_flight| (in_flight.correlation, &in_flight.request))
     }
 
-    /// Forgets all requests, as the replica does when its role changes.
+    /// Removes all requests, as the replica does when its role changes.
     pub(crate) fn forget(&mut self) {
         self.0.clear();
     }

@@ -1,9 +1,9 @@
 //! Whole clusters of replicas on a virtual clock, network and disk, under faults of all kinds.
 //!
-//! One seed is one run: equal seeds give equal runs. After every event the invariants of [`safety`]
-//! and [`replica_invariants`] are checked. After the faults the cluster has to make progress within
-//! a bound, in the cases of [`stuck`] with the help of an [`operator`]. All seeds together have to
-//! cover everything in [`coverage`].
+//! Each seed determines one run. After every event the invariants of [`safety`] and
+//! [`replica_invariants`] are checked. After the faults end, the cluster has to make progress
+//! within a time limit; in the states that [`stuck`] lists, an [`operator`] repairs it first. All
+//! seeds together have to cover everything in [`coverage`].
 //!
 //! - `SIMULATION_SEEDS=100000` runs this many seeds instead of the default.
 //! - `SIMULATION_FIRST_SEED=5000` starts at that seed. The default is derived from
@@ -61,8 +61,8 @@ const SEEDS: u64 = if cfg!(debug_assertions) { 40 } else { 2_000 };
 /// The number of seeds that reach full coverage; fewer may not.
 const SEEDS_TO_COVER: u64 = 2_000;
 
-/// At most this many of 1,000 clusters need an operator. About 40 do, and the bound is five
-/// standard deviations of a run of [`SEEDS_TO_COVER`] above that.
+/// At most this many of 1,000 clusters may need an operator. About 40 do; the bound is five
+/// standard deviations above that, for a sample of [`SEEDS_TO_COVER`] seeds.
 const STUCK_PER_THOUSAND: u64 = 63;
 
 /// Percentiles and their bounds, for the milliseconds until a cluster that is not stuck has a
@@ -182,8 +182,8 @@ fn equal_seeds_give_equal_runs() {
     }
 }
 
-/// A planted fault must be found, or the simulation would not find a similar one in the crate. A
-/// debug build, which is slow, begins at a seed that is known to find it.
+/// Asserts that some seed detects the planted `fault`; otherwise the simulation would miss a
+/// similar bug in the crate. A debug build is slow, so it starts at `known_seed`, which detects it.
 fn finds(fault: Fault, known: u64) {
     let first = if cfg!(debug_assertions) { known } else { 0 };
     let mut seeds = (first..SEEDS_TO_FIND).chain(0..first);

@@ -183,7 +183,7 @@ pub(crate) fn inject_error(response: &mut Response, rng: &mut Rng) {
     }
 }
 
-/// An encoded batch.
+/// Returns the batch in encoded form, as a fetch response carries it.
 fn encoded(batch: &LogBatch) -> LogBatch {
     let bytes = match &batch.content {
         BatchContent::Records(values) => Bytes::from(values.concat()),
@@ -206,7 +206,7 @@ fn code(result: &Result<(), ChangeError>) -> ErrorCode {
     result.as_ref().map_or_else(ChangeError::code, |()| ErrorCode::None)
 }
 
-/// Converts a reply to a response, reading its records or snapshot bytes now.
+/// Converts a replica's `Reply` to a `Response`, by reading the records or snapshot bytes it names.
 pub(crate) fn response(
     node: &Node,
     request: &Request,
@@ -225,7 +225,7 @@ pub(crate) fn response(
         Reply::BeginQuorumEpoch(response) => Response::BeginQuorumEpoch(response),
         Reply::EndQuorumEpoch(response) => Response::EndQuorumEpoch(response),
         Reply::Fetch(response) => Response::Fetch(with_body(response, |body| {
-            // A response holds at most one to four batches.
+            // A response holds a random maximum of one to four batches.
             let capacity = 1 + rng.below(4);
             let records = body.records.map_or_else(Vec::new, |read| {
                 let log = node.disk.log.iter().filter(|batch| batch.last_offset >= read.from);

@@ -19,7 +19,7 @@ impl Cluster {
         let incarnation = self.nodes[from].incarnation;
         let release = self.nodes[from].release.min(self.nodes[to].release);
         let Some(request) = downgraded(request, release) else {
-            // The connection reports the versions of the other side.
+            // The request fails locally: the peer supports no version that can express it.
             let failed = Response::Failed(ErrorCode::UnsupportedVersion);
             return self.respond(to, from, incarnation, correlation, &failed);
         };

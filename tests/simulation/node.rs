@@ -43,7 +43,7 @@ pub(crate) struct Machine {
 #[derive(Clone, Debug)]
 pub(crate) struct Observed {
     pub(crate) state: State,
-    /// Counts transitions.
+    /// The number of transitions so far.
     pub(crate) generation: u64,
     pub(crate) voted: Option<ReplicaKey>,
     pub(crate) endpoints: usize,
@@ -63,7 +63,7 @@ pub(crate) enum Release {
     WithoutDirectories,
     /// Versions without pre-votes (KIP-996) and without high watermarks in fetches (KIP-1166).
     WithoutPreVotes,
-    /// The latest versions, with Kafka's behaviour, which older versions have too.
+    /// The latest versions, with Kafka's behaviour. The two older releases also behave like Kafka.
     Kafka,
     /// The latest versions, with the crate's behaviour.
     New,
@@ -92,7 +92,7 @@ pub(crate) struct Node {
     pub(crate) prepared: Vec<(i64, i64)>,
     /// The number of snapshot bytes received so far.
     pub(crate) received: usize,
-    /// Its next deadline.
+    /// The simulation time at which `handle_timeout` is called next.
     pub(crate) wake_at: Option<i64>,
     /// The state after the transitions of this incarnation, and the count of transitions.
     pub(crate) state: State,
@@ -105,7 +105,7 @@ pub(crate) struct Node {
     pub(crate) unread_below: i64,
 }
 
-/// The directory id of a node's nth disk.
+/// The directory id of a node's `disk`th disk, counted from 0.
 pub(crate) fn directory(index: usize, lost: u32) -> DirectoryId {
     let bits = 0xd000_0000_0000_0000_0000_0000_0000_0001_u128;
     DirectoryId::from_u128(bits + index as u128 + (u128::from(lost) << 32)).expect("not zero")

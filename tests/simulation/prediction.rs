@@ -82,7 +82,7 @@ impl<'a> Known<'a> {
     }
 
     fn common(&self, error: ErrorCode, leader: Option<i32>, epoch: i32, sent: usize) -> Prediction {
-        // A replica does not learn from others that it leads.
+        // A replica ignores a response that names the replica itself as the leader.
         let leader = leader.filter(|leader| *leader != self.local_id);
         let of_voters = leader.map_or(0, |leader| self.of_voters(leader));
         let endpoints = if sent == 0 { of_voters } else { sent };

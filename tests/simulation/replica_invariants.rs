@@ -1,7 +1,7 @@
 //! The invariants of a single replica, and of its transitions.
 //!
-//! - The election state in memory is durable. Epochs, leaders, votes and high watermarks do not go
-//!   back.
+//! - The election state in memory is durable. Epochs and high watermarks never decrease, and the
+//!   leader and the vote of an epoch never change.
 //! - Each state is complete: a follower has its leader's endpoints, and a leader's high watermark
 //!   is above its epoch start offset.
 //! - Only a voter starts an election.

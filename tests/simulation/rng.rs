@@ -23,6 +23,7 @@ impl Rng {
         usize::try_from(self.number(bound)).expect("a small number")
     }
 
+    /// Returns `true` with a probability of `per_thousand` in 1,000.
     pub(crate) fn happens(&mut self, of_a_thousand: u32) -> bool {
         self.number(1_000) < of_a_thousand
     }

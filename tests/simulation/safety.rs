@@ -27,7 +27,7 @@ pub(crate) struct Safety {
     /// The last election state that each replica has made durable.
     elections: BTreeMap<ReplicaKey, ElectionState>,
     high_watermarks: BTreeMap<ReplicaKey, (u64, i64)>,
-    /// For each batch ever appended, by its last offset and epoch: a digest of the log up to it.
+    /// For each batch ever appended, by its end offset and epoch: a digest of the log up to it.
     prefixes: BTreeMap<(i64, i32), u64>,
     pub(crate) committed: Vec<LogBatch>,
     /// For each committed batch, the epoch of its commit.

@@ -1,19 +1,19 @@
 //! The ways in which a fully connected cluster can be stuck.
 //!
-//! A leader that wrote its own removal and crashed before enough replicas had the record is not a
-//! voter according to its own log, so it starts no election. It votes like every replica, but not
-//! for a shorter log than its own, and all other logs are shorter. If the others need its vote, no
-//! leader is elected.
+//! 1. A leader appended its own removal, and crashed before enough replicas had the record. It is
+//!    not a voter according to its own log, so it starts no election. It grants no vote to a
+//!    shorter log, and all other logs are shorter. If the others need its vote, no leader is
+//!    elected.
 //!
-//! Or a leader is permanently gone after it has added a Kafka replica as a voter, and that replica
-//! has not fetched the `VotersRecord`. The replica stays an observer: it starts no election, and
-//! grants no pre-vote because it has fetched from that leader (KIP-996). The crate's observer
-//! grants pre-votes after a fetch timeout.
+//! 2. A leader is permanently gone after it has added a Kafka replica as a voter, and that replica
+//!    has not fetched the `VotersRecord`. The replica stays an observer: it starts no election, and
+//!    grants no pre-vote because it has fetched from that leader (KIP-996). The crate's observer
+//!    grants pre-votes after a fetch timeout.
 //!
-//! Or a Kafka replica is the leader while other replicas are in later epochs: a removed voter that
-//! does not know of its removal starts elections, and raises the epoch of the replicas that get its
-//! requests. If none of them is among the leader's voters, the leader never learns these epochs,
-//! and rejects their fetches. The crate's leader moves to a later epoch in this case.
+//! 3. A Kafka replica is the leader while other replicas are in later epochs: a removed voter that
+//!    does not know of its removal starts elections, and raises the epoch of the replicas that get
+//!    its requests. If none of them is among the leader's voters, the leader never learns these
+//!    epochs, and rejects their fetches. The crate's leader moves to a later epoch in this case.
 
 use crate::node::Node;
 use kafka_coordination::kraft::log::OffsetAndEpoch;
@@ -105,7 +105,7 @@ fn without_leader(replicas: &[(&Node, &Replica)]) -> Option<Stuck> {
     }
     let removed =
         all.iter().filter(|it| it.is_kept_out_by_its_removal(&all)).max_by_key(|it| it.end)?;
-    // Observers may have fetched more from it, which does not count.
+    // Observers may have longer logs, which does not matter: they start no election.
     let is_longest = !all.iter().any(|it| it.is_voter() && it.end >= removed.end);
     is_longest.then_some(Stuck::Removed(removed.index))
 }

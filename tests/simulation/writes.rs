@@ -31,8 +31,8 @@ impl Cluster {
         Ok(())
     }
 
-    /// A replica's log index is ahead of its disk while effects are pending, so it is checked after
-    /// the last one.
+    /// Checks the replica's view of its log against the disk, unless an append is still pending:
+    /// the log index is ahead of the disk until then.
     fn check_voter_history(&self, index: usize) -> Result<(), String> {
         let has_own = self.fault_of(index).is_some_and(Fault::affects_log_view);
         let node = &self.nodes[index];

@@ -232,8 +232,8 @@ impl Host<'_> {
         self.observed = now;
     }
 
-    /// Advances time, and checks that every pending request gets its response. If the clock has
-    /// gone back, it is first restored, because deadlines do not move back with it.
+    /// Advances time, and checks that every pending request gets its response. A clock that has
+    /// gone back is first reset to its maximum, because deadlines do not move back with it.
     pub(super) fn run_until_idle(&mut self) {
         self.now = self.now.max(self.latest);
         for _ in 0..4 {

@@ -1,7 +1,7 @@
-//! Arbitrary inputs to one replica, decoded from bytes: peers with arbitrary responses, a slow
-//! host, a clock that goes backwards, crashes. The invariants of a single replica are checked:
-//! nothing panics, the state in each message is durable, no vote or commit is rolled back, the log
-//! matches its index, every request gets one response, and an idle replica has a deadline.
+//! Arbitrary inputs to one replica, decoded from bytes: arbitrary responses from peers, slow I/O, a
+//! clock that goes backwards, crashes. The invariants of a single replica are checked: nothing
+//! panics, the state in each message is durable, no vote or commit is rolled back, the log matches
+//! its index, every request gets one response, and an idle replica has a deadline.
 
 mod checks;
 mod disk;
@@ -52,21 +52,24 @@ struct Observed {
 /// A request of the replica, with its send time and the replica's state generation at that time.
 type Sent = (Correlation, Request, Monotonic, u64);
 
+/// The code around the replica: it supplies inputs, executes effects and checks invariants.
 struct Host<'a> {
     input: Input<'a>,
     config: ReplicaConfig,
     replica: Replica,
     now: Monotonic,
-    /// The latest time before the clock went back.
+    /// The maximum of `now` before the clock went back.
     latest: Monotonic,
     disk: Disk,
     outcomes: VecDeque<Outcome>,
     sent: Vec<Sent>,
     /// Sent requests whose responses the replica no longer expects.
     late: Vec<Sent>,
+    /// The received requests that have no response yet.
     waiting: BTreeSet<RequestId>,
     next_request: u64,
     observed: Observed,
+    /// The next offset that the state machine needs.
     applied: Option<i64>,
     reported: i64,
     announced: i32,
