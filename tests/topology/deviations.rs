@@ -70,7 +70,7 @@ fn a_second_operation_is_refused_until_the_first_completes() {
     broker.classic_join(5, "g", "");
     assert_eq!(error(&broker.responses[&5]), ErrorCode::RebalanceInProgress);
     broker.cleanup(6);
-    assert_eq!(broker.plugin.pending(), [0], "the set alone");
+    assert_eq!(broker.plugin.pending(), [0], "only the set is pending");
     broker.complete_call(0, Behaviour::Success);
     assert_eq!((error(&broker.responses[&0]), stored(&broker)), (ErrorCode::None, 3));
 }
@@ -109,7 +109,7 @@ fn a_group_whose_delete_could_not_be_recorded_stays() {
 
 /// In Kafka, `StreamsGroupDescribe` reports the description as not stored forever.
 #[test]
-fn a_plugin_that_lost_a_description_gets_it_again() {
+fn a_description_that_the_plugin_lost_is_requested_again() {
     let mut broker = broker_of(&[("g", group(3, &["m"]))]);
     let epoch = TopologyEpoch::new(3).unwrap();
     let response = |broker: &mut Broker, ending| {
@@ -133,7 +133,7 @@ fn a_plugin_that_lost_a_description_gets_it_again() {
 /// Kafka keeps the backoff window until the group id is reused, and requests no description from
 /// the new group while the window lasts.
 #[test]
-fn a_window_is_removed_with_its_group_and_with_its_shard() {
+fn a_backoff_window_is_removed_with_its_group_and_with_its_shard() {
     let mut broker = broker_of(&[("g", group(-1, &[]))]);
     let requests_description = |broker: &mut Broker| {
         broker.heartbeat(0, "g", "m", 0, 1, TopologyEpoch::new(3));
@@ -146,15 +146,15 @@ fn a_window_is_removed_with_its_group_and_with_its_shard() {
     assert!(!requests_description(&mut broker), "inside of the window");
     broker.expire_groups(2);
     assert_eq!(broker.manager.push_window("g"), None);
-    assert!(requests_description(&mut broker), "of a new group");
+    assert!(requests_description(&mut broker), "after the group is recreated");
     broker.unload();
     broker.load();
-    assert!(requests_description(&mut broker), "of a shard that was away");
+    assert!(requests_description(&mut broker), "after the shard is reloaded");
 }
 
 /// In Kafka, completing the batch of deletes clears the uncertain epoch that is the push's barrier.
 #[test]
-fn a_deleted_group_of_a_batch_need_not_wait_for_the_others() {
+fn a_group_accepts_a_push_while_other_deletes_of_its_batch_are_pending() {
     let mut broker = broker_of(&[("g", group(3, &[])), ("slow", group(3, &[]))]);
     broker.cleanup(0);
     broker.complete_call(0, Behaviour::Success);
@@ -165,7 +165,7 @@ fn a_deleted_group_of_a_batch_need_not_wait_for_the_others() {
     broker.complete_call(1, Behaviour::Success);
     let records = BTreeMap::from([(String::from("slow"), Some((0, -1, -1)))]);
     assert_eq!(broker.events, [Event::Append { error: ErrorCode::None, records }]);
-    assert_eq!(stored(&broker), -2, "the push has the last word");
+    assert_eq!(stored(&broker), -2, "the barrier of the push stays");
     broker.complete_call(2, Behaviour::Success);
     assert_eq!((stored(&broker), broker.plugin.description_epoch("g")), (3, Some(3)));
 }
@@ -180,7 +180,7 @@ fn a_completed_batch_keeps_the_backoff_window_of_a_later_push() {
     broker.push(2, "g", "m", 3);
     broker.complete_call(2, Behaviour::TransientFailure);
     let window = broker.manager.push_window("g").copied();
-    assert!(window.is_some(), "the plugin failed: it is left in peace for a while");
+    assert!(window.is_some(), "the plugin failed: pushes back off");
     broker.complete_call(1, Behaviour::Success);
     assert_eq!(broker.manager.push_window("g").copied(), window);
     assert_eq!((stored(&broker), broker.manager.operation_count()), (-2, 0));
@@ -201,7 +201,7 @@ fn a_conversion_whose_delete_could_not_be_recorded_is_not_tried_again_at_once() 
     };
     manager.written(operation, Err(ErrorCode::NotEnoughReplicas), &group, &mut ZeroRandom, at(0));
     assert!(matches!(manager.poll_effect(), Some(TopologyEffect::Join { .. })));
-    assert!(!manager.may_remove("g", group.0.as_ref()), "the host responds with 27");
+    assert!(!manager.may_remove("g", group.0.as_ref()), "the join gets REBALANCE_IN_PROGRESS");
     assert_eq!(manager.classic_join("g", &group, at(23_999)), ClassicJoin::Refused);
     assert!(!manager.has_effects());
     assert!(matches!(manager.classic_join("g", &group, at(24_000)), ClassicJoin::Pending(_)));

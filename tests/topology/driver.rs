@@ -18,7 +18,7 @@ type GroupAndMember = (usize, bool);
 #[derive(Clone, Debug)]
 pub(crate) enum Step {
     Join(GroupAndMember, i32),
-    Stay(GroupAndMember),
+    Heartbeat(GroupAndMember),
     Leave(GroupAndMember),
     Push(GroupAndMember, i32),
     ClassicJoin(usize),
@@ -27,7 +27,7 @@ pub(crate) enum Step {
     ExpireGroups,
     EndCall(usize, Behaviour),
     /// A call that the manager no longer waits for takes effect at the plugin.
-    LandZombie(usize),
+    ApplyZombieCall(usize),
     FailAppend(ErrorCode),
     CommitsAtOnce(bool),
     Commit,
@@ -35,13 +35,13 @@ pub(crate) enum Step {
     /// Handles the timeouts that are due.
     Tick,
     /// A get call for this group and topology epoch finds no description.
-    Miss(usize, i32),
+    GetFindsNothing(usize, i32),
     Unload,
     Load,
     /// Crashes and restarts the broker. If `true`, the uncommitted records survive.
     Restart(bool),
     /// Sets how the plugin handles the next set calls and delete calls.
-    Plugin(Behaviour, Behaviour),
+    SetPluginBehaviour(Behaviour, Behaviour),
 }
 
 fn behaviour() -> impl Strategy<Value = Behaviour> {
@@ -74,7 +74,7 @@ fn step() -> impl Strategy<Value = Step> {
     let at = || (0..GROUPS.len(), any::<bool>());
     prop_oneof![
         6 => (at(), 5..7).prop_map(|(at, epoch)| Step::Join(at, epoch)),
-        2 => at().prop_map(Step::Stay),
+        2 => at().prop_map(Step::Heartbeat),
         5 => at().prop_map(Step::Leave),
         8 => (at(), 4..7).prop_map(|(at, epoch)| Step::Push(at, epoch)),
         3 => (0..GROUPS.len()).prop_map(Step::ClassicJoin),
@@ -82,17 +82,17 @@ fn step() -> impl Strategy<Value = Step> {
         4 => Just(Step::Cleanup),
         3 => Just(Step::ExpireGroups),
         8 => (0..4_usize, ending()).prop_map(|(at, ending)| Step::EndCall(at, ending)),
-        2 => (0..2_usize).prop_map(Step::LandZombie),
+        2 => (0..2_usize).prop_map(Step::ApplyZombieCall),
         1 => log_error().prop_map(Step::FailAppend),
         1 => any::<bool>().prop_map(Step::CommitsAtOnce),
         6 => Just(Step::Commit),
         3 => (0..70_000_i64).prop_map(Step::Advance),
         3 => Just(Step::Tick),
-        1 => (0..GROUPS.len(), 4..7).prop_map(|(at, epoch)| Step::Miss(at, epoch)),
+        1 => (0..GROUPS.len(), 4..7).prop_map(|(at, epoch)| Step::GetFindsNothing(at, epoch)),
         1 => Just(Step::Unload),
         3 => Just(Step::Load),
         1 => any::<bool>().prop_map(Step::Restart),
-        2 => (behaviour(), behaviour()).prop_map(|(set, delete)| Step::Plugin(set, delete)),
+        2 => (behaviour(), behaviour()).prop_map(|(set, delete)| Step::SetPluginBehaviour(set, delete)),
     ]
 }
 
@@ -116,14 +116,14 @@ pub(crate) fn broker_of(groups: &[(&str, Group)]) -> Broker {
 }
 
 /// Executes a step. Its requests use `step_index` as their id.
-pub(crate) fn act(broker: &mut Broker, step_index: u32, step: &Step) {
+pub(crate) fn execute_step(broker: &mut Broker, step_index: u32, step: &Step) {
     let member = |is_second: bool| if is_second { "n" } else { "m" };
     match step {
         Step::Join((at, second), epoch) => {
             let topology = TopologyEpoch::new(*epoch);
             broker.heartbeat(step_index, GROUPS[*at], member(*second), 0, VERSION, topology);
         }
-        Step::Stay((at, second)) => {
+        Step::Heartbeat((at, second)) => {
             broker.heartbeat(step_index, GROUPS[*at], member(*second), 7, VERSION, None);
         }
         Step::Leave((at, second)) => {
@@ -144,7 +144,7 @@ pub(crate) fn act(broker: &mut Broker, step_index: u32, step: &Step) {
                 broker.complete_call(call, *ending);
             }
         }
-        Step::LandZombie(at) => broker.plugin.apply_zombie_call(*at),
+        Step::ApplyZombieCall(at) => broker.plugin.apply_zombie_call(*at),
         Step::FailAppend(error) => broker.log.errors.push_back(*error),
         Step::CommitsAtOnce(at_once) => {
             broker.log.commits_at_once = *at_once;
@@ -155,19 +155,19 @@ pub(crate) fn act(broker: &mut Broker, step_index: u32, step: &Step) {
         Step::Commit => broker.commit(),
         Step::Advance(ms) => broker.advance(*ms),
         Step::Tick => broker.tick(),
-        Step::Miss(at, epoch) => {
+        Step::GetFindsNothing(at, epoch) => {
             broker.report_missing_description(GROUPS[*at], TopologyEpoch::new(*epoch).unwrap());
         }
         Step::Unload if broker.is_loaded() => broker.unload(),
         Step::Load if !broker.is_loaded() => broker.load(),
         Step::Unload | Step::Load => {}
-        Step::Restart(keeps) => {
+        Step::Restart(keeps_uncommitted) => {
             if !broker.is_loaded() {
                 broker.load();
             }
-            broker.restart(*keeps);
+            broker.restart(*keeps_uncommitted);
         }
-        Step::Plugin(set, delete) => {
+        Step::SetPluginBehaviour(set, delete) => {
             broker.plugin.on_set = *set;
             broker.plugin.on_delete = *delete;
         }

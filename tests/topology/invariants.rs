@@ -34,7 +34,7 @@
 //! a few operations on one group.
 
 use crate::deviations::group;
-use crate::driver::{GROUPS, Step, act, broker, broker_of, complete_all, steps};
+use crate::driver::{GROUPS, Step, execute_step, broker, broker_of, complete_all, steps};
 use crate::operations::run_input;
 use crate::seed::cases;
 use crate::streams_broker::{Behaviour, Broker, Event, Response};
@@ -48,7 +48,7 @@ use std::collections::BTreeMap;
 use std::num::NonZeroU32;
 
 /// A broker's state before and after a step.
-struct Snapshot<'a> {
+struct Transition<'a> {
     step_index: u32,
     step: &'a Step,
     before: &'a Broker,
@@ -58,15 +58,15 @@ struct Snapshot<'a> {
 }
 
 /// Runs the steps, and checks each.
-fn run_checked(steps: &[Step], mut check: impl FnMut(&Snapshot<'_>)) -> Broker {
+fn run_checked(steps: &[Step], mut check: impl FnMut(&Transition<'_>)) -> Broker {
     let mut after = broker();
     for (step_index, step) in (0..).zip(steps) {
         let before = after.clone();
-        act(&mut after, step_index, step);
+        execute_step(&mut after, step_index, step);
         let events = std::mem::take(&mut after.events);
         let responses = std::mem::take(&mut after.responses);
         let (before, events, responses) = (&before, &*events, &responses);
-        check(&Snapshot { step_index, step, before, after: &after, events, responses });
+        check(&Transition { step_index, step, before, after: &after, events, responses });
     }
     after
 }
@@ -79,11 +79,11 @@ fn stored(broker: &Broker, group_id: &str) -> [Option<StoredEpoch>; 2] {
 }
 
 /// Checks each group after each step.
-fn each_group(steps: &[Step], check: impl Fn(&Broker, &str, Option<StoredEpoch>)) {
-    run_checked(steps, |seen| {
+fn check_each_group(steps: &[Step], check: impl Fn(&Broker, &str, Option<StoredEpoch>)) {
+    run_checked(steps, |transition| {
         for group_id in GROUPS {
-            for stored in stored(seen.after, group_id) {
-                check(seen.after, group_id, stored);
+            for stored in stored(transition.after, group_id) {
+                check(transition.after, group_id, stored);
             }
         }
     });
@@ -111,7 +111,7 @@ proptest! {
 
     #[test]
     fn tb_1_calls_that_may_take_effect_are_covered(steps in steps()) {
-        each_group(&steps, |broker, group_id, stored| {
+        check_each_group(&steps, |broker, group_id, stored| {
             for sets in broker.plugin.outstanding(group_id) {
                 let is_covered = match stored {
                     Some(StoredEpoch::Uncertain) => true,
@@ -126,7 +126,7 @@ proptest! {
 
     #[test]
     fn tb_2_the_plugin_holds_the_stored_epoch(steps in steps()) {
-        each_group(&steps, |broker, group_id, stored| {
+        check_each_group(&steps, |broker, group_id, stored| {
             if let Some(StoredEpoch::Held(epoch)) = stored {
                 assert_eq!(broker.plugin.description_epoch(group_id), Some(epoch.get()));
                 assert!(!broker.plugin.outstanding(group_id).contains(&None));
@@ -136,7 +136,7 @@ proptest! {
 
     #[test]
     fn tb_3_without_a_stored_epoch_the_plugin_holds_nothing(steps in steps()) {
-        each_group(&steps, |broker, group_id, stored| {
+        check_each_group(&steps, |broker, group_id, stored| {
             if stored == Some(StoredEpoch::None) {
                 assert_eq!(broker.plugin.description_epoch(group_id), None);
                 assert!(broker.plugin.outstanding(group_id).iter().all(Option::is_none));
@@ -146,7 +146,7 @@ proptest! {
 
     #[test]
     fn tb_4_the_plugin_holds_nothing_for_a_removed_group(steps in steps()) {
-        each_group(&steps, |broker, group_id, stored| {
+        check_each_group(&steps, |broker, group_id, stored| {
             if stored.is_none() {
                 assert_eq!(broker.plugin.description_epoch(group_id), None);
                 assert_eq!(broker.plugin.outstanding(group_id), []);
@@ -156,24 +156,24 @@ proptest! {
 
     #[test]
     fn tb_6_a_group_reported_as_failed_is_uncertain_or_unchanged(steps in steps()) {
-        let mut begun = BTreeMap::new();
-        run_checked(&steps, |seen| {
-            if let Step::Push((at, _), _) = seen.step {
-                begun.insert(seen.step_index, (GROUPS[*at], stored(seen.before, GROUPS[*at])[0]));
+        let mut pushes = BTreeMap::new();
+        run_checked(&steps, |transition| {
+            if let Step::Push((at, _), _) = transition.step {
+                pushes.insert(transition.step_index, (GROUPS[*at], stored(transition.before, GROUPS[*at])[0]));
             }
-            for (request, response) in seen.responses {
+            for (request, response) in transition.responses {
                 if let (Response::Push { error, .. }, Some((group_id, before))) =
-                    (response, begun.get(request))
+                    (response, pushes.get(request))
                     && !error.is_none()
                 {
-                    let after = stored(seen.after, group_id)[0];
+                    let after = stored(transition.after, group_id)[0];
                     let is_sound = match after {
                         Some(StoredEpoch::Uncertain) => true,
                         // A write that timed out, and was durable.
                         Some(StoredEpoch::Held(epoch)) => {
-                            seen.after.plugin.description_epoch(group_id) == Some(epoch.get())
+                            transition.after.plugin.description_epoch(group_id) == Some(epoch.get())
                         }
-                        after => after == *before || !seen.after.is_loaded(),
+                        after => after == *before || !transition.after.is_loaded(),
                     };
                     assert!(is_sound, "{before:?} became {after:?} by {error}");
                 }
@@ -183,12 +183,12 @@ proptest! {
 
     #[test]
     fn tb_7_only_epochs_that_the_plugin_accepted_are_recorded(steps in steps()) {
-        run_checked(&steps, |seen| {
-            for event in seen.events {
+        run_checked(&steps, |transition| {
+            for event in transition.events {
                 let Event::Append { error: ErrorCode::None, records } = event else { continue };
                 for (group_id, record) in records {
                     if let Some((_, held @ 0.., _)) = record {
-                        assert_eq!(seen.after.plugin.description_epoch(group_id), Some(*held));
+                        assert_eq!(transition.after.plugin.description_epoch(group_id), Some(*held));
                     }
                 }
             }
@@ -197,17 +197,17 @@ proptest! {
 
     #[test]
     fn tb_8_a_stored_epoch_becomes_uncertain_first_and_failed_epochs_only_rise(steps in steps()) {
-        run_checked(&steps, |seen| {
-            if matches!(seen.step, Step::Restart(_) | Step::Load) {
+        run_checked(&steps, |transition| {
+            if matches!(transition.step, Step::Restart(_) | Step::Load) {
                 return;
             }
-            let known = |id: &String| seen.before.log.latest.streams(id).map(|it| it.belief);
+            let latest_belief = |id: &String| transition.before.log.latest.streams(id).map(|it| it.belief);
             let mut last: BTreeMap<_, _> = BTreeMap::new();
-            for event in seen.events {
+            for event in transition.events {
                 let Event::Append { error: ErrorCode::None, records } = event else { continue };
                 for (group_id, record) in records {
                     let before = last.remove(group_id).unwrap_or_else(|| {
-                        known(group_id).map(Belief::to_record)
+                        latest_belief(group_id).map(Belief::to_record)
                     });
                     if let (Some((stored, failed)), Some((_, new_stored, new_failed))) = (before, record) {
                         assert!(*new_failed >= failed);
@@ -222,24 +222,24 @@ proptest! {
     #[test]
     fn tb_9_the_description_is_requested_of_one_member_in_a_window(steps in steps()) {
         let mut windows = BTreeMap::new();
-        run_checked(&steps, |seen| {
+        run_checked(&steps, |transition| {
             for group_id in GROUPS {
-                let was_requested = seen.responses.values().any(|response| {
+                let was_requested = transition.responses.values().any(|response| {
                     matches!(response, Response::Heartbeat { is_requested: true, .. })
                 });
-                let window = seen.after.manager.push_window(group_id).copied();
+                let window = transition.after.manager.push_window(group_id).copied();
                 let before: Option<BackoffWindow> =
                     windows.insert(group_id, window).flatten();
                 let touches = |step: &Step| match step {
-                    Step::Join((at, _), _) | Step::Stay((at, _)) | Step::Leave((at, _)) => {
+                    Step::Join((at, _), _) | Step::Heartbeat((at, _)) | Step::Leave((at, _)) => {
                         GROUPS[*at] == group_id
                     }
                     _ => false,
                 };
-                if was_requested && touches(seen.step) && seen.responses.len() == 1 {
+                if was_requested && touches(transition.step) && transition.responses.len() == 1 {
                     let window = window.expect("a request for the description opens a window");
-                    assert!(!before.is_some_and(|it| it.is_active(window.epoch, seen.before.now)));
-                    assert!(window.is_active(window.epoch, seen.after.now));
+                    assert!(!before.is_some_and(|it| it.is_active(window.epoch, transition.before.now)));
+                    assert!(window.is_active(window.epoch, transition.after.now));
                 }
             }
         });
@@ -280,17 +280,17 @@ proptest! {
 
     #[test]
     fn tb_11_a_failed_delete_removes_no_window(steps in steps()) {
-        run_checked(&steps, |seen| {
-            if let Step::EndCall(_, ending) = seen.step
+        run_checked(&steps, |transition| {
+            if let Step::EndCall(_, ending) = transition.step
                 && ending != &Behaviour::Success
-                && seen.before.plugin.pending().len() == seen.after.plugin.pending().len() + 1
-                && seen.events.is_empty()
+                && transition.before.plugin.pending().len() == transition.after.plugin.pending().len() + 1
+                && transition.events.is_empty()
             {
                 for group_id in GROUPS {
-                    let [before, after] = [seen.before, seen.after]
+                    let [before, after] = [transition.before, transition.after]
                         .map(|it| it.manager.push_window(group_id).is_some());
                     // Another group of the batch may have been deleted; then its record is written.
-                    assert!(after || !before || !seen.after.is_loaded(), "{group_id}");
+                    assert!(after || !before || !transition.after.is_loaded(), "{group_id}");
                 }
             }
         });
@@ -298,16 +298,16 @@ proptest! {
 
     #[test]
     fn tb_12_no_live_group_is_marked_to_be_deleted_from_the_plugin(steps in steps()) {
-        run_checked(&steps, |seen| {
-            let (Step::ClassicJoin(_) | Step::DeleteGroups(_) | Step::Cleanup | Step::Tick) = seen.step
+        run_checked(&steps, |transition| {
+            let (Step::ClassicJoin(_) | Step::DeleteGroups(_) | Step::Cleanup | Step::Tick) = transition.step
             else {
                 return;
             };
             for group_id in GROUPS {
                 let is_deleted = |it: &Event| matches!(it, Event::Delete { group_id: of, .. } if of == group_id);
-                let begins = seen.after.manager.is_busy(group_id) || seen.events.iter().any(is_deleted);
-                if begins && !seen.before.manager.is_busy(group_id) {
-                    let group = seen.before.log.latest.streams(group_id);
+                let begins = transition.after.manager.is_busy(group_id) || transition.events.iter().any(is_deleted);
+                if begins && !transition.before.manager.is_busy(group_id) {
+                    let group = transition.before.log.latest.streams(group_id);
                     assert!(group.is_some_and(|it| it.wants_cleanup()), "{group:?} is deleted");
                 }
             }
@@ -315,7 +315,7 @@ proptest! {
     }
 
     #[test]
-    fn tb_12_barriers_follow_their_table(stored in -2..4_i32, is_live in any::<bool>()) {
+    fn tb_12_the_barrier_of_a_delete_needs_an_empty_group_with_a_stored_epoch(stored in -2..4_i32, is_live in any::<bool>()) {
         let belief = Belief::from_record(stored, -1).unwrap();
         let life = if is_live { Life::Live } else { Life::Empty };
         let group = StreamsGroup { current: TopologyEpoch::new(1), belief, life };
@@ -355,24 +355,24 @@ proptest! {
 
     #[test]
     fn tb_14_a_group_has_one_operation_at_a_time(steps in steps()) {
-        run_checked(&steps, |seen| {
-            let state = seen.after.manager.export().expect("effects are carried out");
+        run_checked(&steps, |transition| {
+            let state = transition.after.manager.export().expect("all effects are polled");
             // The import fails if a group has two operations.
-            TopologyManager::import(seen.after.manager.config().clone(), &state).unwrap();
+            TopologyManager::import(transition.after.manager.config().clone(), &state).unwrap();
         });
     }
 
     #[test]
     fn tb_15_no_state_is_kept_for_removed_groups(steps in steps()) {
-        run_checked(&steps, |seen| {
+        run_checked(&steps, |transition| {
             for group_id in GROUPS {
-                if seen.after.log.latest.streams(group_id).is_none() || !seen.after.is_loaded() {
-                    assert_eq!(seen.after.manager.push_window(group_id), None);
-                    assert_eq!(seen.after.manager.conversion_window(group_id), None);
-                    assert!(!seen.after.manager.is_busy(group_id));
+                if transition.after.log.latest.streams(group_id).is_none() || !transition.after.is_loaded() {
+                    assert_eq!(transition.after.manager.push_window(group_id), None);
+                    assert_eq!(transition.after.manager.conversion_window(group_id), None);
+                    assert!(!transition.after.manager.is_busy(group_id));
                 }
             }
-            assert!(seen.after.manager.uncleaned_count() <= GROUPS.len());
+            assert!(transition.after.manager.uncleaned_count() <= GROUPS.len());
         });
     }
 
@@ -382,12 +382,12 @@ proptest! {
         let mut imported = broker();
         for (step_index, step) in (0..).zip(&steps) {
             if step_index as usize == at {
-                let state = imported.manager.export().expect("effects are carried out");
+                let state = imported.manager.export().expect("all effects are polled");
                 let config = imported.manager.config().clone();
                 imported.manager = TopologyManager::import(config, &state).unwrap();
             }
-            act(&mut original, step_index, step);
-            act(&mut imported, step_index, step);
+            execute_step(&mut original, step_index, step);
+            execute_step(&mut imported, step_index, step);
             prop_assert_eq!(original.manager.export(), imported.manager.export());
         }
         prop_assert_eq!(&original.events, &imported.events);
@@ -407,6 +407,6 @@ struct NoRandom;
 
 impl Random for NoRandom {
     fn below(&mut self, _: NonZeroU32) -> u32 {
-        panic!("without jitter nothing is drawn")
+        panic!("without jitter no random number is generated")
     }
 }

@@ -20,8 +20,8 @@ fn a_call_that_never_returns_times_out_and_its_late_effect_is_fenced() {
     manager.handle_timeout(&group, &mut ZeroRandom, at(10_499));
     assert!(drain(&mut manager, &mut group, at(10_499)).pushes.is_empty());
     manager.handle_timeout(&group, &mut ZeroRandom, at(10_500));
-    let (answered, result) = drain(&mut manager, &mut group, at(10_500)).pushes.remove(0);
-    assert_eq!((answered, result.unwrap_err().code().code()), (push, 135));
+    let (timed_out, result) = drain(&mut manager, &mut group, at(10_500)).pushes.remove(0);
+    assert_eq!((timed_out, result.unwrap_err().code().code()), (push, 135));
     assert!(!manager.is_busy("g"));
     assert!(manager.push_window("g").is_some(), "asked for again later");
 
@@ -34,7 +34,7 @@ fn a_call_that_never_returns_times_out_and_its_late_effect_is_fenced() {
     assert!(plugin.delete(&delete));
     manager.delete_ended(&delete, Ending::Done, &group, &mut ZeroRandom, at(11_001));
     drain(&mut manager, &mut group, at(11_001));
-    assert!(!plugin.set(&late, "late"), "the plugin knows a later call");
+    assert!(!plugin.set(&late, "late"), "the plugin has seen a higher token");
     assert_eq!(plugin.epoch("g"), None);
     manager.set_ended(&late, Ending::Done, &group, &mut ZeroRandom, at(11_002));
     assert!(!manager.has_effects(), "no operation waits for it");
@@ -56,7 +56,7 @@ fn without_fencing_no_call_is_made_until_old_calls_have_expired() {
     manager.push(&PUSH, &group, &mut ZeroRandom, at(4_999));
     let drained = drain(&mut manager, &mut group, at(4_999));
     assert_eq!(drained.pushes[0].1, Err(PushError::Busy));
-    assert_eq!(manager.push_window("g"), None, "it would outlive the wait");
+    assert_eq!(manager.push_window("g"), None, "a backoff would outlast the wait");
     group.0.as_mut().unwrap().life = Life::Empty;
     manager.observe("g", group.0.as_ref());
     assert_eq!(manager.start_cleanup(&group, at(4_999)), Cleanup::Idle);
@@ -79,7 +79,7 @@ fn without_fencing_no_call_is_made_until_old_calls_have_expired() {
 }
 
 #[test]
-fn no_config_times_out_a_call_at_once() {
+fn a_timeout_of_zero_does_not_time_out_a_call_at_once() {
     for fencing in [Fencing::Tokens, Fencing::Lifetime { lifetime_ms: 0 }] {
         let mut manager = manager(fencing, Some(0));
         let mut group = SingleGroup::new(-1, Life::Live);
@@ -103,7 +103,7 @@ fn cleanup_cycles_run_on_schedule_and_one_at_a_time() {
     manager.handle_timeout(&group, &mut ZeroRandom, at(600_000));
     let call = drain(&mut manager, &mut group, at(600_000)).deletes.remove(0);
     manager.handle_timeout(&group, &mut ZeroRandom, at(1_200_000));
-    assert!(!manager.has_effects(), "the cycle before is not through");
+    assert!(!manager.has_effects(), "the previous cycle is still running");
     assert_eq!(manager.start_cleanup(&group, at(1_200_000)), Cleanup::Skipped);
     manager.delete_ended(&call, Ending::NotCalled, &group, &mut ZeroRandom, at(1_200_001));
     assert!(matches!(
@@ -131,7 +131,7 @@ fn a_cleanup_whose_call_never_returns_does_not_block_later_cleanups() {
 }
 
 #[test]
-fn the_maximum_of_the_clock_is_not_a_permanent_deadline() {
+fn no_deadline_stays_due_when_the_clock_reaches_its_maximum() {
     let mut manager = manager(Fencing::Tokens, None);
     let mut group = SingleGroup::new(3, Life::Empty);
     manager.observe("g", group.0.as_ref());
@@ -176,7 +176,7 @@ fn the_first_call_to_time_out_need_not_be_the_first_that_was_made() {
 #[test]
 fn the_result_of_a_call_of_another_shard_changes_nothing() {
     let uncertain = UniformGroups(SingleGroup::new(-2, Life::Empty).0.unwrap());
-    let called = |group_id, is_push| {
+    let start_call = |group_id, is_push| {
         let mut manager = manager(Fencing::Tokens, None);
         if is_push {
             let request = PushRequest { group_id, ..PUSH };
@@ -191,11 +191,11 @@ fn the_result_of_a_call_of_another_shard_changes_nothing() {
         let call = manager.poll_effect();
         (manager, call)
     };
-    for (mine, is_push) in [("a", true), ("a", false)] {
+    for (tested, is_push) in [("a", true), ("a", false)] {
         for (other, is_pushed) in [("a", !is_push), ("b", true), ("b", false)] {
-            let (mut manager, _) = called(mine, is_push);
+            let (mut manager, _) = start_call(tested, is_push);
             let before = manager.export();
-            match called(other, is_pushed).1 {
+            match start_call(other, is_pushed).1 {
                 Some(TopologyEffect::Set { call, .. }) => {
                     manager.set_ended(&call, Ending::Done, &uncertain, &mut ZeroRandom, at(0));
                 }
@@ -204,7 +204,7 @@ fn the_result_of_a_call_of_another_shard_changes_nothing() {
                 }
                 effect => panic!("{effect:?}"),
             }
-            assert!(before.is_some() && manager.export() == before, "{mine} {is_push} {other}");
+            assert!(before.is_some() && manager.export() == before, "{tested} {is_push} {other}");
         }
     }
 }
@@ -243,7 +243,7 @@ fn no_state_is_kept_for_groups_that_do_not_exist() {
 }
 
 #[test]
-fn a_clock_that_goes_back_makes_windows_longer_and_does_no_harm() {
+fn a_clock_that_goes_backwards_only_extends_backoff_windows() {
     let mut manager = manager(Fencing::Tokens, Some(1_000));
     let mut group = SingleGroup::new(-1, Life::Live);
     assert!(manager.heartbeat(&heartbeat(), &group, &mut ZeroRandom, at(100_000)));

@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroU32;
 
 const IDS: [&str; 3] = ["a", "b", "c"];
-const END: Monotonic = Monotonic::from_millis(i64::MAX);
+const MAX_TIME: Monotonic = Monotonic::from_millis(i64::MAX);
 
 /// Decodes values from the input bytes. Once they are exhausted, every byte reads as 0.
 struct Input<'a>(&'a [u8]);
@@ -340,7 +340,7 @@ impl Host<'_> {
     /// Exports and imports the manager, possibly with a mutated state.
     fn export_and_import(&mut self) {
         let Some(mut state) = self.manager.export() else { return };
-        change(&mut state, &mut self.input);
+        mutate_state(&mut state, &mut self.input);
         let config = self.manager.config().clone();
         if let Ok(manager) = TopologyManager::import(config, &state) {
             self.manager = manager;
@@ -354,18 +354,18 @@ impl Host<'_> {
     fn check(&self) {
         if let Some(state) = self.manager.export() {
             let is_kept = |id: &OperationId| state.operations.iter().any(|it| it.0 == *id);
-            assert!(self.waiting.iter().all(is_kept), "{:?} is forgotten", self.waiting);
+            assert!(self.waiting.iter().all(is_kept), "{:?} is missing from the state", self.waiting);
             let is_issued = state.calls.iter().all(|call| self.issued.contains(&call.token));
             assert!(is_issued, "a call is awaited that is never made: {:?}", state.calls);
             let config = self.manager.config().clone();
-            let imported = TopologyManager::import(config, &state).expect("it is its own");
+            let imported = TopologyManager::import(config, &state).expect("an exported state is valid");
             assert_eq!(imported.export(), Some(state));
         }
     }
 
     /// Completes all operations in progress.
     fn complete_all(&mut self) {
-        self.now = END;
+        self.now = MAX_TIME;
         for _ in 0..100 {
             while self.manager.has_effects() {
                 self.poll();
@@ -384,17 +384,17 @@ impl Host<'_> {
                 return;
             }
         }
-        panic!("it never ends");
+        panic!("operations never complete");
     }
 }
 
 /// Mutates one field of the state, or none.
-fn change(state: &mut TopologyState, input: &mut Input<'_>) {
+fn mutate_state(state: &mut TopologyState, input: &mut Input<'_>) {
     let kind = input.below(16);
     let at = input.below(4);
     match kind {
-        0 => state.next_operation = count(input),
-        1 => state.next_token = Token::new(input.int32(), count(input)),
+        0 => state.next_operation = arbitrary_counter(input),
+        1 => state.next_token = Token::new(input.int32(), arbitrary_counter(input)),
         2 => state.counters.sets = u64::MAX - u64::from(input.byte()),
         3 => state.counters.cleanup_eligible = u64::MAX,
         4 => state.cycle = None,
@@ -411,7 +411,7 @@ fn change(state: &mut TopologyState, input: &mut Input<'_>) {
         }
         7 => {
             if let Some(call) = state.calls.get_mut(at) {
-                call.token = Token::new(input.int32(), count(input));
+                call.token = Token::new(input.int32(), arbitrary_counter(input));
             }
         }
         8 => {
@@ -434,7 +434,7 @@ fn change(state: &mut TopologyState, input: &mut Input<'_>) {
 
 /// Returns a counter value that the import rejects, or that is too small for any run to overflow.
 #[allow(clippy::cast_sign_loss, reason = "negative numbers become high ones")]
-fn count(input: &mut Input<'_>) -> u64 {
+fn arbitrary_counter(input: &mut Input<'_>) -> u64 {
     let number = input.number();
     if number < 0 { number as u64 } else { number.min(1 << 62) as u64 }
 }

@@ -33,7 +33,7 @@ fn requests_description(broker: &mut Broker, member_id: &str) -> bool {
     matches!(broker.responses.remove(&99), Some(Response::Heartbeat { is_requested: true, .. }))
 }
 
-fn describes(broker: &Broker) -> Describe {
+fn describe_group(broker: &Broker) -> Describe {
     let group = broker.log.committed.streams("g").unwrap();
     broker.manager.describe(&Described {
         is_requested: true,
@@ -67,7 +67,7 @@ fn kafka_20748_a_push_recovers_from_a_crash_at_every_step() {
         broker.log.commits_at_once = true;
         assert_eq!(stored(&broker, "g"), expected_stored, "{steps} steps");
         assert_eq!(broker.plugin.description_epoch("g"), held, "{steps} steps");
-        assert_eq!(describes(&broker), described, "{steps} steps");
+        assert_eq!(describe_group(&broker), described, "{steps} steps");
         assert_eq!(requests_description(&mut broker, "n"), is_requested, "{steps} steps");
         for member in ["m", "n"] {
             broker.heartbeat(1, "g", member, -1, 1, None);
@@ -102,13 +102,13 @@ fn kafka_20623_a_heartbeat_requests_the_description_if_all_conditions_hold() {
         manager.loaded(0, now).unwrap();
         manager
     };
-    let gate = |manager: &mut TopologyManager, heartbeat: &Heartbeat<'_>| {
+    let is_requested_by = |manager: &mut TopologyManager, heartbeat: &Heartbeat<'_>| {
         manager.heartbeat(heartbeat, &groups, &mut MidpointRandom, now)
     };
     let present = Plugin::Present(Fencing::Tokens);
 
     let mut absent = manager(Plugin::Absent);
-    assert!(!gate(&mut absent, &base));
+    assert!(!is_requested_by(&mut absent, &base));
     assert_eq!(absent.push_window("g"), None);
     for refused in [
         Heartbeat { version: 0, ..base },
@@ -121,7 +121,7 @@ fn kafka_20623_a_heartbeat_requests_the_description_if_all_conditions_hold() {
         Heartbeat { statuses: &[1, 0], ..base },
     ] {
         let mut manager = manager(present);
-        assert!(!gate(&mut manager, &refused), "{refused:?}");
+        assert!(!is_requested_by(&mut manager, &refused), "{refused:?}");
         assert_eq!(manager.push_window("g"), None, "{refused:?}");
     }
     for requested in [
@@ -134,13 +134,13 @@ fn kafka_20623_a_heartbeat_requests_the_description_if_all_conditions_hold() {
         Heartbeat { current: Some(epoch(4)), belief: belief(3, -1), ..base },
     ] {
         let mut manager = manager(present);
-        assert!(gate(&mut manager, &requested), "{requested:?}");
+        assert!(is_requested_by(&mut manager, &requested), "{requested:?}");
         assert_eq!(manager.push_window("g").unwrap().epoch, requested.current.unwrap().get());
-        assert!(!gate(&mut manager, &requested), "the second member in the same instant");
+        assert!(!is_requested_by(&mut manager, &requested), "the second member in the same instant");
     }
     let mut manager = manager(present);
-    assert!(gate(&mut manager, &Heartbeat { current: Some(epoch(2)), ..base }));
-    assert!(gate(&mut manager, &base), "the window is for another epoch");
+    assert!(is_requested_by(&mut manager, &Heartbeat { current: Some(epoch(2)), ..base }));
+    assert!(is_requested_by(&mut manager, &base), "the window is for another epoch");
 }
 
 /// Returns the midpoint of the range, which makes the jitter factor 1.
@@ -154,7 +154,7 @@ impl Random for MidpointRandom {
 
 /// The exponential backoff arithmetic.
 #[test]
-fn kafka_20623_windows_double_up_to_an_hour() {
+fn kafka_20623_the_backoff_doubles_up_to_an_hour() {
     let at = Monotonic::from_millis;
     let mut backoff = Backoff::new(BackoffConfig::default(), 0);
     let assert_ends_at = |window: Option<&BackoffWindow>, ends: i64| {
@@ -192,7 +192,7 @@ fn kafka_20623_windows_double_up_to_an_hour() {
 #[test]
 fn kafka_20623_only_the_plugins_result_changes_a_backoff_window() {
     for (member, pushed, error) in
-        [("stranger", 3, ErrorCode::UnknownMemberId), ("m", 4, ErrorCode::InvalidRequest)]
+        [("unknown", 3, ErrorCode::UnknownMemberId), ("m", 4, ErrorCode::InvalidRequest)]
     {
         let mut broker = broker_of(&[("g", group(-1, &["m"]))]);
         broker.push(0, "g", member, pushed);
@@ -205,7 +205,7 @@ fn kafka_20623_only_the_plugins_result_changes_a_backoff_window() {
     assert_eq!(broker.responses[&0], Response::Push { error, message: None });
     assert_eq!(broker.manager.push_window("g"), None);
 
-    for (behaviour, keeps) in [
+    for (behaviour, keeps_window) in [
         (Behaviour::TransientFailure, true),
         (Behaviour::PermanentFailure, false),
         (Behaviour::Success, false),
@@ -214,13 +214,13 @@ fn kafka_20623_only_the_plugins_result_changes_a_backoff_window() {
         assert!(requests_description(&mut broker, "n"));
         broker.plugin.on_set = behaviour;
         broker.push(0, "g", "m", 3);
-        assert_eq!(broker.manager.push_window("g").is_some(), keeps, "{behaviour:?}");
+        assert_eq!(broker.manager.push_window("g").is_some(), keeps_window, "{behaviour:?}");
     }
 }
 
 /// Pushes and conversions have separate backoff windows.
 #[test]
-fn kafka_20748_a_failed_conversion_leaves_the_window_of_pushes_alone() {
+fn kafka_20748_a_failed_conversion_does_not_change_the_push_backoff() {
     let mut broker = broker_of(&[("g", group(3, &["m"]))]);
     broker.heartbeat(0, "g", "m", -1, 1, None);
     broker.plugin.on_delete = Behaviour::TransientFailure;
@@ -237,7 +237,7 @@ fn kafka_20748_a_failed_conversion_leaves_the_window_of_pushes_alone() {
     broker.events.clear();
     broker.classic_join(3, "g", "");
     assert_eq!(broker.responses[&3], Response::Other { error });
-    assert_eq!(broker.events, [], "the plugin is left in peace");
+    assert_eq!(broker.events, [], "the plugin is not called");
     assert_eq!(broker.manager.push_window("g"), Some(&pushes));
     assert_eq!(broker.manager.conversion_window("g"), Some(&conversions));
 }
@@ -328,7 +328,7 @@ fn kafka_20748_without_a_barrier_the_plugin_is_not_called() {
     broker.delete_groups(1, vec![String::from("d")]);
     let records = BTreeMap::from([(String::from("d"), None)]);
     let tombstone = Event::Append { error: ErrorCode::None, records };
-    assert_eq!(broker.events, [tombstone], "no barrier without need");
+    assert_eq!(broker.events, [tombstone], "no barrier if nothing is stored");
 }
 
 /// The race that KAFKA-20748 documents: a set takes effect after a delete, and reports a failure.
@@ -340,7 +340,7 @@ fn kafka_20748_a_push_during_a_delete_is_rejected_and_requested_again() {
     broker.push(1, "g", "m", 3);
     let error = ErrorCode::StreamsTopologyDescriptionUpdateFailed;
     assert!(matches!(broker.responses[&1], Response::Push { error: it, .. } if it == error));
-    assert_eq!(broker.plugin.pending(), [0], "the delete alone");
+    assert_eq!(broker.plugin.pending(), [0], "only the delete is pending");
     broker.complete_call(0, Behaviour::Success);
     assert_eq!((stored(&broker, "g"), broker.plugin.description_epoch("g")), (-1, None));
 

@@ -49,7 +49,7 @@ fn a_state_is_not_exported_while_effects_wait() {
 }
 
 #[test]
-fn each_broken_invariant_is_named() {
+fn each_invalid_state_fails_the_import_with_its_error() {
     type Error = TopologyStateError;
     let window = BackoffWindow { epoch: 3, attempts: -1, ends: Monotonic::from_millis(0) };
     let order = |list| Error::Order { list };
@@ -114,7 +114,7 @@ fn the_highest_importable_counters_can_still_grow() {
     broker.manager.loaded(i32::MAX, Monotonic::from_millis(0)).unwrap();
     broker.plugin.on_delete = Behaviour::Success;
     broker.delete_groups(0, ["a", "d"].map(str::to_owned).into());
-    assert_eq!(broker.log.latest.streams("d"), None, "deleted with the next numbers");
+    assert_eq!(broker.log.latest.streams("d"), None, "deleted with the next id and token");
     broker.cleanup(1);
     let counters = broker.manager.counters();
     assert_eq!((counters.deletes, counters.cleanup_cycles), (u64::MAX, u64::MAX));
@@ -125,7 +125,7 @@ fn the_highest_importable_counters_can_still_grow() {
 
 #[cfg(feature = "serde")]
 #[test]
-fn a_stored_state_stays_readable() {
+fn the_serde_format_of_a_state_is_stable() {
     let (_, state) = state();
     crate::stored::assert_serde_format(&state, include_str!("exported.json"));
 }
@@ -133,7 +133,7 @@ fn a_stored_state_stays_readable() {
 /// An `Operation` has no public constructor, so the test starts from JSON that has every step.
 #[cfg(feature = "serde")]
 #[test]
-fn each_step_of_an_operation_stays_readable() {
+fn the_serde_format_of_each_operation_step_is_stable() {
     let string = include_str!("operations.json");
     let operations: Vec<Operation> = serde_json::from_str(string).unwrap();
     crate::stored::assert_serde_format(&operations, string);

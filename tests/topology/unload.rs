@@ -14,10 +14,10 @@ fn unloading_a_shard_fails_every_waiting_request() {
     let waits_for_the_log = manager.push(&PUSH, &group, &mut ZeroRandom, at(0));
     manager.unloaded();
     let drained = drain(&mut manager, &mut group, at(0));
-    let lost = || Err(PushError::Write(ErrorCode::NotCoordinator));
-    assert_eq!(drained.pushes, [(waits_for_the_log, lost())]);
+    let not_coordinator = || Err(PushError::Write(ErrorCode::NotCoordinator));
+    assert_eq!(drained.pushes, [(waits_for_the_log, not_coordinator())]);
     let refused = manager.push(&PUSH, &group, &mut ZeroRandom, at(0));
-    assert_eq!(drain(&mut manager, &mut group, at(0)).pushes, [(refused, lost())]);
+    assert_eq!(drain(&mut manager, &mut group, at(0)).pushes, [(refused, not_coordinator())]);
 
     manager.loaded(1, at(0)).unwrap();
     let waits_for_the_plugin = manager.push(&PUSH, &group, &mut ZeroRandom, at(0));
@@ -25,19 +25,19 @@ fn unloading_a_shard_fails_every_waiting_request() {
     manager.unloaded();
     assert_eq!(manager.operation_count(), 1);
     manager.loaded(2, at(0)).unwrap();
-    let again = manager.push(&PUSH, &group, &mut ZeroRandom, at(0));
+    let retry = manager.push(&PUSH, &group, &mut ZeroRandom, at(0));
     let newer = drain(&mut manager, &mut group, at(0)).sets.remove(0);
     assert!(newer.token() > call.token());
     manager.set_ended(&call, Ending::Done, &group, &mut ZeroRandom, at(0));
     let drained = drain(&mut manager, &mut group, at(0));
-    assert_eq!(drained.pushes, [(waits_for_the_plugin, lost())], "and nothing is written");
-    assert!(manager.is_busy("g"), "by the newer one");
+    assert_eq!(drained.pushes, [(waits_for_the_plugin, not_coordinator())], "and nothing is written");
+    assert!(manager.is_busy("g"), "locked by the newer push");
     manager.set_ended(&newer, Ending::Done, &group, &mut ZeroRandom, at(0));
-    assert_eq!(drain(&mut manager, &mut group, at(0)).pushes, [(again, Ok(()))]);
+    assert_eq!(drain(&mut manager, &mut group, at(0)).pushes, [(retry, Ok(()))]);
 }
 
 #[test]
-fn leader_epochs_do_not_go_back() {
+fn a_load_with_an_older_leader_epoch_is_rejected() {
     let mut manager = manager(Fencing::Tokens, None);
     assert_eq!(manager.loaded(1, at(0)), Err(TopologyLoadError::Loaded));
     manager.unloaded();

@@ -7,8 +7,8 @@ use kafka_coordination::ErrorCode;
 
 /// It is enough that the result of the plugin's delete is appended, and no plugin call is pending.
 #[test]
-fn a_group_need_not_wait_for_the_commit_that_nothing_is_stored() {
-    let in_the_end = |request: fn(&mut Broker)| {
+fn a_group_expires_or_converts_before_the_record_of_its_delete_is_committed() {
+    let final_group_type = |request: fn(&mut Broker)| {
         let mut broker = broker_of(&[("g", group(3, &[]))]);
         broker.log.commits_at_once = false;
         broker.cleanup(0);
@@ -20,8 +20,8 @@ fn a_group_need_not_wait_for_the_commit_that_nothing_is_stored() {
         assert!(!broker.responses.contains_key(&0), "the cleanup waits for its commit");
         broker.log.latest.0.get("g").map(|group| group.kind.clone())
     };
-    assert_eq!(in_the_end(|broker| broker.expire_groups(1)), None);
-    assert_eq!(in_the_end(|broker| broker.classic_join(1, "g", "")).as_deref(), Some("classic"));
+    assert_eq!(final_group_type(|broker| broker.expire_groups(1)), None);
+    assert_eq!(final_group_type(|broker| broker.classic_join(1, "g", "")).as_deref(), Some("classic"));
 }
 
 /// The group is no longer empty, so there is nothing to convert.

@@ -103,7 +103,7 @@ pub(crate) trait Coordinator: Clone + Debug {
     /// How many operations are in progress.
     fn operations(&self) -> usize;
     /// Reports that a get call has found no description, whether or not the plugin holds one.
-    fn miss(&mut self, _: View) {}
+    fn get_found_nothing(&mut self, _: View) {}
     /// Ends the waiting period for the calls of earlier coordinators.
     fn wait(&mut self) {}
     /// Hashes all state that determines future behavior. Operation ids and tokens are hashed as
@@ -133,10 +133,10 @@ impl Ranks {
     }
 
     pub(crate) fn operation(&self, operation: u64) -> usize {
-        self.operations.binary_search(&operation).expect("it was named")
+        self.operations.binary_search(&operation).expect("it was passed to `Ranks::new`")
     }
 
     pub(crate) fn token(&self, token: Token) -> usize {
-        self.tokens.binary_search(&token).expect("it was named")
+        self.tokens.binary_search(&token).expect("it was passed to `Ranks::new`")
     }
 }

@@ -2,7 +2,7 @@
 //! each.
 
 use crate::coordinator::Coordinator;
-use crate::ours::{OneGroup, Unfenced};
+use crate::manager::{OneGroup, Unfenced};
 use crate::proof::invariants;
 use crate::search::explore;
 use crate::world::{Action, Budget, Fault};
@@ -18,8 +18,8 @@ fn find_violation_of<C: Coordinator + Send + Sync + 'static>(
     budget: Budget,
     fault: Fault,
 ) -> (Vec<&'static str>, Vec<Action>) {
-    let sound = explore::<C>(budget, None, &invariants());
-    assert_eq!(sound.broken, None, "without the fault");
+    let baseline = explore::<C>(budget, None, &invariants());
+    assert_eq!(baseline.broken, None, "without the fault");
     explore::<C>(budget, Some(fault), &invariants()).broken.expect("with the fault")
 }
 
@@ -41,7 +41,7 @@ fn a_host_that_does_not_wait_for_the_commit_leaks() {
 }
 
 #[test]
-fn a_plugin_that_ignores_tokens_is_caught_by_a_late_call() {
+fn a_late_call_leaks_if_the_plugin_ignores_tokens() {
     let fault = Fault::TokensIgnored;
     let budget = Budget { cleanups: 1, crashes: 1, has_zombies: true, ..RECREATION };
     let (broken, path) = find_violation(budget, fault);
@@ -50,7 +50,7 @@ fn a_plugin_that_ignores_tokens_is_caught_by_a_late_call() {
 }
 
 #[test]
-fn a_coordinator_that_does_not_wait_for_the_end_of_old_calls_is_caught_by_one() {
+fn a_late_call_leaks_if_it_outlives_the_wait_of_the_new_coordinator() {
     let fault = Fault::CallsLiveLonger;
     let budget = Budget { cleanups: 1, crashes: 1, has_zombies: true, ..RECREATION };
     let (broken, path) = find_violation_of::<Unfenced>(budget, fault);

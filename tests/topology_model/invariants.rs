@@ -20,26 +20,26 @@ pub(crate) fn always<C: Coordinator>() -> [Invariant<C>; 6] {
         ("TB-2: a held epoch is what the plugin holds", plugin_holds_stored_epoch),
         ("TB-3: nothing means nothing", plugin_is_empty_without_stored_epoch),
         ("TB-4: a group that left has left nothing", plugin_is_empty_without_group),
-        ("no operation is forgotten", no_operation_is_stuck),
-        ("every quiet state heals", recovers_when_idle),
+        ("no operation is stuck", no_operation_is_stuck),
+        ("every idle state recovers", recovers_when_idle),
     ]
 }
 
 /// Whether all operations and calls have ended.
-fn is_over<C: Coordinator>(world: &World<C>) -> bool {
+fn all_ended<C: Coordinator>(world: &World<C>) -> bool {
     world.is_idle() && world.zombies.is_empty() && world.coordinator.operations() == 0
 }
 
 fn nothing_is_lost<C: Coordinator>(world: &World<C>) -> bool {
     let stored = world.latest.streams().map(|group| group.belief.stored);
     match stored {
-        Some(StoredEpoch::Held(epoch)) if is_over(world) => world.held == Some(epoch),
+        Some(StoredEpoch::Held(epoch)) if all_ended(world) => world.held == Some(epoch),
         _ => true,
     }
 }
 
 fn nothing_is_leaked<C: Coordinator>(world: &World<C>) -> bool {
-    !is_over(world)
+    !all_ended(world)
         || world.held.is_none()
         || world.latest.streams().is_some_and(|group| group.belief.stored.wants_delete())
 }
@@ -127,15 +127,15 @@ fn run_until_idle<C: Coordinator>(world: &mut World<C>, first: Action) {
     if !actions.contains(&first) {
         return;
     }
-    world.act(first);
+    world.apply(first);
     while !world.is_idle() {
         if let Some(&operation) = world.coordinator.scheduled().first() {
-            world.act(Action::RunScheduled(operation));
+            world.apply(Action::RunScheduled(operation));
         } else if !world.pending.is_empty() {
-            world.act(Action::Commit);
+            world.apply(Action::Commit);
         } else {
-            world.act(Action::Land(0));
-            world.act(Action::Report(0, CallResult::Done));
+            world.apply(Action::Land(0));
+            world.apply(Action::Report(0, CallResult::Done));
         }
     }
 }

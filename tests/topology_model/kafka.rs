@@ -20,35 +20,35 @@ enum Kind {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 enum Stage {
     /// The barrier write is queued.
-    ToMark,
-    Marking,
+    BarrierQueued,
+    WritingBarrier,
     Calling,
     /// The final write is queued.
-    ToFinish(CallResult),
-    Finishing,
+    FinalWriteQueued(CallResult),
+    WritingFinal,
     /// The tombstone or the conversion is queued.
-    ToRemove,
+    RemovalQueued,
     /// A conversion's final write, which comes after the join, is queued.
-    ToFinalizeLast,
+    FinalWriteAfterJoinQueued,
 }
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Kafka {
     operations: BTreeMap<u64, (Kind, Stage)>,
     calls: BTreeMap<Token, u64>,
-    begun: u64,
-    called: u64,
+    next_operation: u64,
+    next_call: u64,
     leader_epoch: i32,
     effects: VecDeque<Effect>,
 }
 
 impl Kafka {
     fn begin(&mut self, kind: Kind, stage: Stage) {
-        self.operations.insert(self.begun, (kind, stage));
-        self.begun += 1;
+        self.operations.insert(self.next_operation, (kind, stage));
+        self.next_operation += 1;
     }
 
-    fn put(&mut self, operation: u64, kind: Kind, stage: Stage) {
+    fn set_stage(&mut self, operation: u64, kind: Kind, stage: Stage) {
         self.operations.insert(operation, (kind, stage));
     }
 
@@ -56,14 +56,14 @@ impl Kafka {
     fn mark(&mut self, operation: u64, kind: Kind, view: View) {
         let caller = if matches!(kind, Kind::Push(_)) { Caller::Push } else { Caller::Delete };
         match (mark(view.latest.streams().as_ref(), caller), kind) {
-            (Mark::Refused, Kind::DeleteGroups) => self.put(operation, kind, Stage::ToRemove),
+            (Mark::Refused, Kind::DeleteGroups) => self.set_stage(operation, kind, Stage::RemovalQueued),
             (Mark::Refused, _) => {}
             (Mark::Covered, _) => {
-                self.put(operation, kind, Stage::Marking);
+                self.set_stage(operation, kind, Stage::WritingBarrier);
                 self.effects.push_back(Effect::Await { operation });
             }
             (Mark::Write(belief), _) => {
-                self.put(operation, kind, Stage::Marking);
+                self.set_stage(operation, kind, Stage::WritingBarrier);
                 self.effects.push_back(Effect::Write { operation, belief });
             }
         }
@@ -81,7 +81,7 @@ impl Kafka {
             (None, Kind::Push(_), _) => return,
             (None, _, _) => None,
         };
-        self.put(operation, kind, Stage::Finishing);
+        self.set_stage(operation, kind, Stage::WritingFinal);
         self.effects.push_back(match belief {
             Some(belief) => Effect::Write { operation, belief },
             None => Effect::Await { operation },
@@ -102,26 +102,26 @@ impl Coordinator for Kafka {
 
     fn push(&mut self, view: View) {
         if let Some(epoch) = view.latest.streams().and_then(|group| group.current) {
-            self.begin(Kind::Push(epoch), Stage::ToMark);
+            self.begin(Kind::Push(epoch), Stage::BarrierQueued);
         }
     }
 
     fn cleanup(&mut self, view: View) {
         if view.committed.streams().is_some_and(|group| group.wants_cleanup()) {
-            self.begin(Kind::Cleanup, Stage::ToMark);
+            self.begin(Kind::Cleanup, Stage::BarrierQueued);
         }
     }
 
     fn delete_groups(&mut self, view: View) {
         let is_stored =
             view.committed.streams().is_some_and(|group| group.belief.stored.wants_delete());
-        self.begin(Kind::DeleteGroups, if is_stored { Stage::ToMark } else { Stage::ToRemove });
+        self.begin(Kind::DeleteGroups, if is_stored { Stage::BarrierQueued } else { Stage::RemovalQueued });
     }
 
     fn classic_join(&mut self, view: View) {
         match view.latest {
             Group::Streams(group) if group.wants_cleanup() => {
-                self.begin(Kind::Conversion, Stage::ToMark);
+                self.begin(Kind::Conversion, Stage::BarrierQueued);
             }
             _ => self.effects.push_back(Effect::Convert),
         }
@@ -129,7 +129,7 @@ impl Coordinator for Kafka {
 
     fn scheduled(&self) -> Vec<u64> {
         let is_scheduled =
-            |stage: &Stage| !matches!(stage, Stage::Marking | Stage::Calling | Stage::Finishing);
+            |stage: &Stage| !matches!(stage, Stage::WritingBarrier | Stage::Calling | Stage::WritingFinal);
         let scheduled = self.operations.iter().filter(|(_, (_, stage))| is_scheduled(stage));
         scheduled.map(|(operation, _)| *operation).collect()
     }
@@ -137,31 +137,31 @@ impl Coordinator for Kafka {
     fn step(&mut self, operation: u64, view: View) {
         let Some((kind, stage)) = self.operations.remove(&operation) else { return };
         match stage {
-            Stage::ToMark => self.mark(operation, kind, view),
-            Stage::ToFinish(end) => self.finish(operation, kind, end, view),
-            Stage::ToRemove if kind == Kind::Conversion => {
+            Stage::BarrierQueued => self.mark(operation, kind, view),
+            Stage::FinalWriteQueued(end) => self.finish(operation, kind, end, view),
+            Stage::RemovalQueued if kind == Kind::Conversion => {
                 self.effects.push_back(Effect::Convert);
-                self.put(operation, kind, Stage::ToFinalizeLast);
+                self.set_stage(operation, kind, Stage::FinalWriteAfterJoinQueued);
             }
-            Stage::ToRemove => self.effects.push_back(Effect::Tombstone),
-            Stage::ToFinalizeLast => self.finish(operation, kind, CallResult::Done, view),
-            Stage::Marking | Stage::Calling | Stage::Finishing => self.put(operation, kind, stage),
+            Stage::RemovalQueued => self.effects.push_back(Effect::Tombstone),
+            Stage::FinalWriteAfterJoinQueued => self.finish(operation, kind, CallResult::Done, view),
+            Stage::WritingBarrier | Stage::Calling | Stage::WritingFinal => self.set_stage(operation, kind, stage),
         }
     }
 
     fn written(&mut self, operation: u64, is_committed: bool, _: View) {
         let Some((kind, stage)) = self.operations.remove(&operation) else { return };
         match (stage, kind, is_committed) {
-            (Stage::Marking, _, true) => {
-                let token = Token::new(self.leader_epoch, self.called);
-                self.called += 1;
+            (Stage::WritingBarrier, _, true) => {
+                let token = Token::new(self.leader_epoch, self.next_call);
+                self.next_call += 1;
                 self.calls.insert(token, operation);
                 let sets = if let Kind::Push(epoch) = kind { Some(epoch) } else { None };
-                self.put(operation, kind, Stage::Calling);
+                self.set_stage(operation, kind, Stage::Calling);
                 self.effects.push_back(Effect::Call(Call { token, sets }));
             }
             // The group is removed whether or not the final write was committed.
-            (Stage::Finishing, Kind::DeleteGroups, _) => self.put(operation, kind, Stage::ToRemove),
+            (Stage::WritingFinal, Kind::DeleteGroups, _) => self.set_stage(operation, kind, Stage::RemovalQueued),
             _ => {}
         }
     }
@@ -170,9 +170,9 @@ impl Coordinator for Kafka {
         let Some(operation) = self.calls.remove(&call.token) else { return };
         let Some((kind, _)) = self.operations.remove(&operation) else { return };
         match (kind, end) {
-            (Kind::Conversion, CallResult::Done) => self.put(operation, kind, Stage::ToRemove),
+            (Kind::Conversion, CallResult::Done) => self.set_stage(operation, kind, Stage::RemovalQueued),
             (Kind::Push(_), CallResult::Done | CallResult::Refused) | (_, CallResult::Done) => {
-                self.put(operation, kind, Stage::ToFinish(end));
+                self.set_stage(operation, kind, Stage::FinalWriteQueued(end));
             }
             _ => {}
         }
@@ -205,8 +205,8 @@ impl Coordinator for Kafka {
         operations.extend(self.operations.keys().chain(self.calls.values()));
         tokens.extend(self.calls.keys());
         let ranks = Ranks::new(operations, tokens);
-        for (operation, known) in &self.operations {
-            (ranks.operation(*operation), known).hash(state);
+        for (operation, progress) in &self.operations {
+            (ranks.operation(*operation), progress).hash(state);
         }
         for (token, operation) in &self.calls {
             (ranks.token(*token), ranks.operation(*operation)).hash(state);

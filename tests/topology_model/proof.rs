@@ -2,7 +2,7 @@
 
 use crate::coordinator::Coordinator;
 use crate::invariants::{Invariant, always, safety};
-use crate::ours::{OneGroup, TwoGroups, Unfenced};
+use crate::manager::{OneGroup, TwoGroups, Unfenced};
 use crate::search::explore;
 use crate::world::Budget;
 
@@ -42,12 +42,12 @@ fn two_pushes_and_a_conversion() {
 
 #[test]
 fn two_pushes_and_a_get_that_finds_nothing() {
-    verify(Budget { pushes: 2, cleanups: 1, misses: 1, failed_calls: 0, ..RECREATION });
+    verify(Budget { pushes: 2, cleanups: 1, empty_gets: 1, failed_calls: 0, ..RECREATION });
 }
 
 #[test]
 fn two_pushes_of_two_epochs_and_two_deletions() {
-    verify(Budget { pushes: 2, cleanups: 1, deletes: 1, advances: 1, crashes: 0, ..RECREATION });
+    verify(Budget { pushes: 2, cleanups: 1, deletes: 1, epoch_bumps: 1, crashes: 0, ..RECREATION });
 }
 
 #[test]
@@ -62,14 +62,14 @@ fn calls_of_an_old_coordinator_that_land_late() {
 }
 
 #[test]
-fn everything_at_once() {
+fn all_kinds_of_operations_together() {
     let all = Budget { pushes: 2, cleanups: 1, deletes: 1, classic_joins: 1, ..RECREATION };
     verify(Budget { failed_writes: 0, failed_calls: 0, has_zombies: true, ..all });
     verify(Budget { crashes: 0, ..all });
 }
 
 #[test]
-fn two_coordinators_after_the_first() {
+fn two_failovers() {
     verify(Budget {
         pushes: 2,
         cleanups: 1,
@@ -105,7 +105,7 @@ fn calls_of_an_old_coordinator_that_are_not_fenced() {
 }
 
 #[test]
-fn two_coordinators_after_the_first_that_do_not_fence() {
+fn two_failovers_with_a_plugin_that_does_not_fence() {
     verify_with::<Unfenced>(Budget {
         pushes: 2,
         cleanups: 1,

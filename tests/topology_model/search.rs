@@ -7,7 +7,7 @@ use stateright::{Checker, Model, Property};
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 
 /// The name of the single `stateright` property that combines all invariants.
-const INVARIANTS: &str = "promises";
+const INVARIANTS: &str = "invariants";
 
 struct Search<C> {
     budget: Budget,
@@ -17,7 +17,7 @@ struct Search<C> {
 
 /// What a search found.
 #[derive(Debug)]
-pub(crate) struct Found {
+pub(crate) struct SearchResult {
     pub(crate) states: usize,
     /// The invariants that the first bad state violates, and the path to it.
     pub(crate) broken: Option<(Vec<&'static str>, Vec<Action>)>,
@@ -28,15 +28,15 @@ pub(crate) fn explore<C: Coordinator + Send + Sync + 'static>(
     budget: Budget,
     fault: Option<Fault>,
     invariants: &[Invariant<C>],
-) -> Found {
+) -> SearchResult {
     let search = Search { budget, fault, invariants: invariants.to_vec() };
     let checker = search.checker().spawn_bfs().join();
     let broken = checker.discovery(INVARIANTS).map(|path| {
         let last = path.last_state();
-        let broken = invariants.iter().filter(|(_, keeps)| !keeps(last)).map(|(name, _)| *name);
+        let broken = invariants.iter().filter(|(_, holds)| !holds(last)).map(|(name, _)| *name);
         (broken.collect(), path.clone().into_actions())
     });
-    Found { states: checker.unique_state_count(), broken }
+    SearchResult { states: checker.unique_state_count(), broken }
 }
 
 impl<C: Coordinator> PartialEq for World<C> {
@@ -60,14 +60,14 @@ impl<C: Coordinator> Model for Search<C> {
 
     fn next_state(&self, world: &World<C>, action: Action) -> Option<World<C>> {
         let mut world = world.clone();
-        world.act(action);
+        world.apply(action);
         Some(world)
     }
 
     fn properties(&self) -> Vec<Property<Self>> {
-        let keep_all = |search: &Self, world: &World<C>| {
-            search.invariants.iter().all(|(_, keeps)| keeps(world))
+        let all_hold = |search: &Self, world: &World<C>| {
+            search.invariants.iter().all(|(_, holds)| holds(world))
         };
-        vec![Property::always(INVARIANTS, keep_all)]
+        vec![Property::always(INVARIANTS, all_hold)]
     }
 }

@@ -14,9 +14,9 @@ pub(crate) struct Budget {
     pub(crate) classic_joins: u8,
     pub(crate) joins: u8,
     pub(crate) leaves: u8,
-    pub(crate) advances: u8,
+    pub(crate) epoch_bumps: u8,
     /// Get calls that find no description, although the plugin may hold one.
-    pub(crate) misses: u8,
+    pub(crate) empty_gets: u8,
     /// Calls that are reported failed.
     pub(crate) failed_calls: u8,
     /// Writes that fail or time out.
@@ -37,8 +37,8 @@ impl Budget {
         classic_joins: 0,
         joins: 0,
         leaves: 0,
-        advances: 0,
-        misses: 0,
+        epoch_bumps: 0,
+        empty_gets: 0,
         failed_calls: 0,
         failed_writes: 0,
         crashes: 0,
@@ -65,9 +65,9 @@ pub(crate) enum Action {
     Join,
     Leave,
     /// The members move to the next topology epoch.
-    Advance,
+    BumpTopologyEpoch,
     /// A get call finds no description.
-    Miss,
+    GetFindsNothing,
     Push,
     Cleanup,
     DeleteGroups,
@@ -86,11 +86,11 @@ pub(crate) enum Action {
     /// The result of a call is reported.
     Report(usize, CallResult),
     /// A call is reported as failed, but may still take effect.
-    Lose(usize),
+    LoseResponse(usize),
     /// A call in `World::zombies` takes effect.
     ZombieLands(usize),
     /// A call in `World::zombies` is dropped without effect.
-    ZombieDies(usize),
+    DropZombie(usize),
     /// The process crashes, and this many uncommitted batches survive.
     Crash(usize),
     /// The shard is unloaded and loaded again, with all of its log.
@@ -129,7 +129,7 @@ pub(crate) struct World<C> {
     pub(crate) zombies: Vec<Call>,
     leader_epoch: i32,
     /// Whether the plugin does not fence, and the coordinator still waits for old calls to expire.
-    is_new: bool,
+    awaits_old_calls: bool,
     remaining: Budget,
     fault: Option<Fault>,
 }
@@ -148,7 +148,7 @@ impl<C: Coordinator> World<C> {
             in_flight: Vec::new(),
             zombies: Vec::new(),
             leader_epoch: 0,
-            is_new: !C::FENCES,
+            awaits_old_calls: !C::FENCES,
             remaining: budget,
             fault,
         }
@@ -171,13 +171,13 @@ impl<C: Coordinator> World<C> {
             && self.coordinator.scheduled().is_empty()
     }
 
-    fn has(&self, fault: Fault) -> bool {
+    fn has_fault(&self, fault: Fault) -> bool {
         self.fault == Some(fault)
     }
 
     fn is_accepted(&self, call: Call) -> bool {
         !C::FENCES
-            || self.has(Fault::TokensIgnored)
+            || self.has_fault(Fault::TokensIgnored)
             || self.fence.is_none_or(|fence| fence <= call.token)
     }
 
@@ -186,7 +186,7 @@ impl<C: Coordinator> World<C> {
         if !self.zombies.is_empty() && !remaining.has_zombies {
             // Each abandoned call takes effect before the next coordinator starts, or never.
             for at in 0..self.zombies.len() {
-                actions.extend([Action::ZombieLands(at), Action::ZombieDies(at)]);
+                actions.extend([Action::ZombieLands(at), Action::DropZombie(at)]);
             }
             return;
         }
@@ -200,8 +200,8 @@ impl<C: Coordinator> World<C> {
         };
         allow(remaining.joins > 0 && (is_empty || self.latest == Group::Absent), Action::Join);
         allow(remaining.leaves > 0 && is_live, Action::Leave);
-        allow(remaining.advances > 0 && is_live, Action::Advance);
-        allow(remaining.misses > 0 && group.is_some(), Action::Miss);
+        allow(remaining.epoch_bumps > 0 && is_live, Action::BumpTopologyEpoch);
+        allow(remaining.empty_gets > 0 && group.is_some(), Action::GetFindsNothing);
         allow(remaining.pushes > 0 && is_live, Action::Push);
         allow(remaining.cleanups > 0 && group.is_some(), Action::Cleanup);
         allow(remaining.deletes > 0 && group.is_some(), Action::DeleteGroups);
@@ -219,23 +219,23 @@ impl<C: Coordinator> World<C> {
             let may_fail = remaining.failed_calls > 0;
             allow(!flight.has_landed, Action::Land(at));
             allow(flight.has_landed, Action::Report(at, CallResult::Done));
-            // While `is_new`, every call in flight is from an earlier coordinator, and may be
+            // While `awaits_old_calls`, every call in flight is from an earlier coordinator, and may be
             // abandoned without using the budget.
-            allow(may_fail || self.is_new, Action::Report(at, CallResult::Failed));
+            allow(may_fail || self.awaits_old_calls, Action::Report(at, CallResult::Failed));
             let is_set = flight.call.sets.is_some();
             allow(
                 may_fail && is_set && !flight.has_landed,
                 Action::Report(at, CallResult::Refused),
             );
             let may_be_lost = may_fail && remaining.has_zombies && C::FENCES;
-            allow(may_be_lost && !flight.has_landed, Action::Lose(at));
+            allow(may_be_lost && !flight.has_landed, Action::LoseResponse(at));
         }
         for at in 0..self.zombies.len() {
             allow(true, Action::ZombieLands(at));
-            allow(true, Action::ZombieDies(at));
+            allow(true, Action::DropZombie(at));
         }
-        let is_past = self.zombies.is_empty() && self.in_flight.iter().all(|it| it.has_landed);
-        allow(self.is_new && (is_past || self.has(Fault::CallsLiveLonger)), Action::Wait);
+        let old_calls_ended = self.zombies.is_empty() && self.in_flight.iter().all(|it| it.has_landed);
+        allow(self.awaits_old_calls && (old_calls_ended || self.has_fault(Fault::CallsLiveLonger)), Action::Wait);
         if remaining.crashes > 0 {
             for kept in 0..=self.pending.len() {
                 allow(true, Action::Crash(kept));
@@ -244,7 +244,7 @@ impl<C: Coordinator> World<C> {
         }
     }
 
-    pub(crate) fn act(&mut self, action: Action) {
+    pub(crate) fn apply(&mut self, action: Action) {
         let view = self.view();
         match action {
             Action::Join => {
@@ -259,14 +259,14 @@ impl<C: Coordinator> World<C> {
                 self.remaining.leaves -= 1;
                 self.change(|group| group.life = Life::Empty);
             }
-            Action::Advance => {
-                self.remaining.advances -= 1;
+            Action::BumpTopologyEpoch => {
+                self.remaining.epoch_bumps -= 1;
                 let next = |epoch: TopologyEpoch| TopologyEpoch::new(epoch.get() + 1);
                 self.change(|group| group.current = group.current.and_then(next));
             }
-            Action::Miss => {
-                self.remaining.misses -= 1;
-                self.coordinator.miss(view);
+            Action::GetFindsNothing => {
+                self.remaining.empty_gets -= 1;
+                self.coordinator.get_found_nothing(view);
             }
             Action::Push => {
                 self.remaining.pushes -= 1;
@@ -303,12 +303,12 @@ impl<C: Coordinator> World<C> {
                 self.land(self.in_flight[at].call);
             }
             Action::Report(at, end) => {
-                let is_abandoned = self.is_new && end == CallResult::Failed;
+                let is_abandoned = self.awaits_old_calls && end == CallResult::Failed;
                 self.remaining.failed_calls -= u8::from(end != CallResult::Done && !is_abandoned);
                 let flight = self.in_flight.remove(at);
                 self.coordinator.ended(flight.call, end, view);
             }
-            Action::Lose(at) => {
+            Action::LoseResponse(at) => {
                 self.remaining.failed_calls -= 1;
                 let flight = self.in_flight.remove(at);
                 self.zombies.push(flight.call);
@@ -318,7 +318,7 @@ impl<C: Coordinator> World<C> {
                 let call = self.zombies.remove(at);
                 self.land(call);
             }
-            Action::ZombieDies(at) => drop(self.zombies.remove(at)),
+            Action::DropZombie(at) => drop(self.zombies.remove(at)),
             Action::Crash(kept) => {
                 self.remaining.crashes -= 1;
                 self.reload(kept);
@@ -332,22 +332,22 @@ impl<C: Coordinator> World<C> {
                 self.coordinator.reload_shard(self.leader_epoch, self.view());
             }
             Action::Wait => {
-                self.is_new = false;
+                self.awaits_old_calls = false;
                 self.coordinator.wait();
             }
         }
         self.zombies.sort_unstable();
-        self.run();
+        self.execute_effects();
     }
 
-    fn run(&mut self) {
+    fn execute_effects(&mut self) {
         while let Some(effect) = self.coordinator.poll() {
             match effect {
                 Effect::Write { operation, belief } => {
                     self.append(self.latest.with_belief(belief), Some(operation));
                 }
                 Effect::Await { operation } => {
-                    let is_awaited = !self.has(Fault::CommitNotAwaited);
+                    let is_awaited = !self.has_fault(Fault::CommitNotAwaited);
                     match self.pending.back_mut().filter(|_| is_awaited) {
                         Some(batch) => batch.waiting.push(operation),
                         None => self.coordinator.written(operation, true, self.view()),
@@ -369,7 +369,7 @@ impl<C: Coordinator> World<C> {
     }
 
     fn may_remove(&self) -> bool {
-        self.has(Fault::MayRemoveIgnored) || self.coordinator.may_remove(self.view())
+        self.has_fault(Fault::MayRemoveIgnored) || self.coordinator.may_remove(self.view())
     }
 
     fn change(&mut self, change: impl FnOnce(&mut StreamsGroup)) {
@@ -388,7 +388,7 @@ impl<C: Coordinator> World<C> {
         }
         self.latest = group;
         self.coordinator.observe(self.view());
-        let is_awaited = !self.has(Fault::CommitNotAwaited);
+        let is_awaited = !self.has_fault(Fault::CommitNotAwaited);
         let waiting = operation.filter(|_| is_awaited).into_iter().collect();
         self.pending.push_back(Batch { group, waiting });
         if let Some(operation) = operation.filter(|_| !is_awaited) {
@@ -420,7 +420,7 @@ impl<C: Coordinator> World<C> {
         self.pending.clear();
         self.fails_next_append = false;
         self.leader_epoch += 1;
-        self.is_new = !C::FENCES;
+        self.awaits_old_calls = !C::FENCES;
     }
 
     /// Replaces the budget with one that allows further pushes, cleanups, joins and leaves.
@@ -438,7 +438,7 @@ impl<C: Coordinator> Hash for World<C> {
         let ranks = self.coordinator.hash_state(operations.collect(), tokens.collect(), state);
         (self.latest, self.committed, self.held, self.fails_next_append, self.remaining)
             .hash(state);
-        self.is_new.hash(state);
+        self.awaits_old_calls.hash(state);
         for batch in &self.pending {
             batch.group.hash(state);
             let waiting = batch.waiting.iter().map(|it| ranks.operation(*it));

@@ -17,7 +17,7 @@ fn run(seed: u64, version: TransactionVersion, fault: Fault) {
     for _ in 0..400 {
         world.step();
     }
-    world.heal();
+    world.drain_without_faults();
     world.check();
 }
 
@@ -32,7 +32,7 @@ fn transactions_are_atomic_whatever_fails() {
 }
 
 #[test]
-fn planted_faults_are_detected() {
+fn injected_bugs_are_detected() {
     std::panic::set_hook(Box::new(|_| {}));
     for fault in [Fault::LeaderlessIsDeleted, Fault::LateMarkers, Fault::LostCompletion] {
         let found = (0..200)

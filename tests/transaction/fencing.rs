@@ -62,18 +62,18 @@ fn a_retry_gets_the_same_response_after_a_load() {
     let bump: fn(&mut Host, ProducerKey) = |host, producer| {
         host.init("a", Some(producer));
     };
-    let (young, rotated) = (ProducerKey::new(500, 7), ProducerKey::new(1_000, 0));
+    let (fresh, rotated) = (ProducerKey::new(500, 7), ProducerKey::new(1_000, 0));
     let bumped = ProducerKey::new(500, 8);
-    for (producer, missed, next) in [
-        (young, time_out, bumped),
-        (young, commit, bumped),
+    for (producer, missed_bump, next) in [
+        (fresh, time_out, bumped),
+        (fresh, commit, bumped),
         (EXHAUSTED, time_out, rotated),
         (EXHAUSTED, commit, rotated),
         (EXHAUSTED, bump, rotated),
     ] {
         for reloads in [false, true] {
             let mut host = Host::with_producer("a", producer);
-            missed(&mut host, producer);
+            missed_bump(&mut host, producer);
             if reloads {
                 host.reload();
             }
@@ -89,7 +89,7 @@ fn a_retry_gets_the_same_response_after_a_load() {
 }
 
 #[test]
-fn a_successor_fences_across_a_load() {
+fn a_fenced_producer_stays_fenced_after_a_load() {
     for producer in [ProducerKey::new(500, 7), EXHAUSTED] {
         for times_out in [false, true] {
             let mut host = Host::with_producer("a", producer);

@@ -64,9 +64,9 @@ pub(crate) enum Event {
         outcome: MarkOutcome,
     },
     /// A write or marker result for a coordinator that has resigned.
-    Late,
+    StaleResult,
     /// A deadline is handled.
-    Time,
+    Timeout,
     /// A failover: another broker becomes the coordinator.
     Failover,
 }
@@ -163,7 +163,7 @@ impl History {
         for _ in 0..300 {
             run.step();
         }
-        run.heal();
+        run.drain_without_faults();
         Self { seed, version, steps: run.steps }
     }
 }
@@ -191,7 +191,7 @@ impl Run {
             producer_id: &mut self.slot,
         };
         let coordinator = self.coordinators.at(LOG, epoch);
-        let event = if coordinator.is_some() { event } else { Event::Late };
+        let event = if coordinator.is_some() { event } else { Event::StaleResult };
         if let Some(coordinator) = coordinator {
             call(coordinator, &mut env);
         }
@@ -223,21 +223,21 @@ impl Run {
                     self.tasks.push(Task::Write { epoch, write, records });
                 }
                 TransactionEffect::Mark { mark, marker, partition } => {
-                    let has_it =
+                    let has_marker_producer =
                         |known: &IdState| known.entry.values.producer_id == marker.producer.id;
-                    let id = *ids.iter().find(|(_, known)| has_it(known)).unwrap().0;
+                    let id = *ids.iter().find(|(_, known)| has_marker_producer(known)).unwrap().0;
                     let partition = partition.partition;
                     marks.push((id, marker, partition));
                     self.tasks.push(Task::Mark { epoch, mark, id, partition });
                 }
             }
         }
-        self.remember(&responses);
+        self.record_producers(&responses);
         let time = self.clock.timestamp().as_millis();
         self.steps.push(Step { event, sent_responses: responses, writes, marks, ids, time });
     }
 
-    fn remember(&mut self, responses: &[(u64, TransactionAnswer)]) {
+    fn record_producers(&mut self, responses: &[(u64, TransactionAnswer)]) {
         for (request, response) in responses {
             if let TransactionAnswer::InitProducerId(Ok(producer))
             | TransactionAnswer::EndTransaction(Ok(Some(producer))) = *response
@@ -360,7 +360,7 @@ impl Run {
         let is_due =
             |it: &mut TransactionCoordinator| it.next_deadline().is_some_and(|at| at <= now);
         while self.coordinators.at(LOG, self.epoch).is_some_and(is_due) {
-            self.call(self.epoch, Event::Time, TransactionCoordinator::handle_timeout);
+            self.call(self.epoch, Event::Timeout, TransactionCoordinator::handle_timeout);
         }
     }
 
@@ -405,7 +405,7 @@ impl Run {
     }
 
     /// Stops fault injection and client requests, and lets pending work complete.
-    fn heal(&mut self) {
+    fn drain_without_faults(&mut self) {
         self.is_healthy = true;
         for _ in 0..30 {
             while let Some(task) = self.tasks.pop() {

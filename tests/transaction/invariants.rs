@@ -8,7 +8,7 @@
 //! | TX-3 | [`an_id_is_pending_exactly_while_it_is_written_or_prepared`] |
 //! | TX-4 | [`init_returns_a_producer_that_was_never_returned_before`] |
 //! | TX-5 | [`producer_epochs_never_decrease_and_ids_are_not_reused`] |
-//! | TX-6 | [`no_client_gets_the_epoch_that_is_kept_for_fencing`] |
+//! | TX-6 | [`no_client_gets_the_maximum_producer_epoch`] |
 //! | TX-7 | [`all_markers_of_a_transaction_agree`] |
 //! | TX-8 | [`every_partition_that_was_added_gets_the_marker`] |
 //! | TX-9 | [`an_acknowledged_commit_is_never_aborted`] |
@@ -21,7 +21,7 @@
 //! | TX-16 | [`state_transitions_are_valid_in_kafka`] |
 //! | TX-17 | [`open_transactions_time_out_and_do_not_expire`] |
 //! | TX-18 | [`a_record_has_the_previous_producer_id`] |
-//! | TX-19 | [`records_are_read_as_they_were_written`] |
+//! | TX-19 | [`records_round_trip`] |
 //! | TX-20 | [`equal_inputs_give_equal_outputs`] |
 //!
 //! The checks from a consumer's point of view are in [`exactly_once`](crate::exactly_once).
@@ -102,15 +102,15 @@ fn the_runs_cover_every_scenario() {
         for Record { entry, .. } in records {
             let values = entry.as_ref().map(|entry| entry.values);
             let is_timed_out = |it: TransactionValues| {
-                it.state == TransactionState::PrepareAbort && step.event == Event::Time
+                it.state == TransactionState::PrepareAbort && step.event == Event::Timeout
             };
             count("an id expires", entry.is_none());
             count("a transaction times out", values.is_some_and(is_timed_out));
-            count("a producer id ends", values.is_some_and(|it| it.next_producer_id != -1));
+            count("a producer epoch is exhausted", values.is_some_and(|it| it.next_producer_id != -1));
         }
         count("a commit", step.marks.iter().any(|(_, marker, _)| marker.commit));
-        count("a late result", step.event == Event::Late);
-        count("a failed fence", step.ids.values().any(|known| known.has_failed_fence));
+        count("a late result", step.event == Event::StaleResult);
+        count("a failed fence", step.ids.values().any(|id_state| id_state.has_failed_fence));
         let refused = MarkOutcome::Answered(ErrorCode::InvalidProducerEpoch);
         let is_refused = matches!(step.event, Event::Marked { outcome, .. } if outcome == refused);
         count("a refused marker", is_refused);
@@ -141,16 +141,16 @@ fn the_log_matches_the_entries_in_memory() {
                     // The new coordinator has read the log.
                     uncertain.clear();
                     let ids = step.ids.iter();
-                    log = ids.map(|(&id, known)| (id, Some(known.entry.clone()))).collect();
+                    log = ids.map(|(&id, id_state)| (id, Some(id_state.entry.clone()))).collect();
                 }
                 _ => {}
             }
-            for (id, known) in &step.ids {
+            for (id, id_state) in &step.ids {
                 let Some(Some(entry)) = log.get(id) else { continue };
                 if uncertain.contains(id) {
                     continue;
                 }
-                let mut values = known.entry.values;
+                let mut values = id_state.entry.values;
                 values.last_producer_epoch = entry.values.last_producer_epoch;
                 if history.version == TransactionVersion::V0 {
                     // Version 0 of the record lacks these fields.
@@ -158,11 +158,11 @@ fn the_log_matches_the_entries_in_memory() {
                     values.next_producer_id = entry.values.next_producer_id;
                     values.client_version = entry.values.client_version;
                 }
-                if known.has_failed_fence || known.pending == Some(TransactionState::PrepareAbort) {
+                if id_state.has_failed_fence || id_state.pending == Some(TransactionState::PrepareAbort) {
                     values.producer_epoch = entry.values.producer_epoch;
                 }
                 assert_eq!(values, entry.values, "{id}");
-                let partitions = &known.entry.partitions;
+                let partitions = &id_state.entry.partitions;
                 if values.state.is_prepared() {
                     assert!(partitions.iter().all(|it| entry.partitions.contains(it)));
                 } else {
@@ -204,9 +204,9 @@ fn at_most_one_record_per_id_is_in_flight() {
 fn an_id_is_pending_exactly_while_it_is_written_or_prepared() {
     check_all_runs(|history| {
         for (step, ids) in in_flight(history) {
-            for (id, known) in &step.ids {
-                let is_busy = ids.contains(id) || known.entry.values.state.is_prepared();
-                assert_eq!(known.pending.is_some(), is_busy, "{id}: {known:?}");
+            for (id, id_state) in &step.ids {
+                let is_busy = ids.contains(id) || id_state.entry.values.state.is_prepared();
+                assert_eq!(id_state.pending.is_some(), is_busy, "{id}: {id_state:?}");
             }
         }
     });
@@ -217,14 +217,14 @@ fn an_id_is_pending_exactly_while_it_is_written_or_prepared() {
 fn init_returns_a_producer_that_was_never_returned_before() {
     check_all_runs(|history| {
         let requests = history.requests();
-        let mut answered = BTreeSet::new();
+        let mut returned = BTreeSet::new();
         for (request, response) in history.steps.iter().flat_map(|step| &step.sent_responses) {
             let Some(producer) = producer_of(response) else { continue };
-            let is_new = answered.insert(producer);
+            let is_new = returned.insert(producer);
             match requests[request].1 {
-                ClientRequest::Init(None) => assert!(is_new, "{producer:?} again"),
+                ClientRequest::Init(None) => assert!(is_new, "{producer:?} is returned twice"),
                 ClientRequest::Init(Some(expected)) if !is_new => {
-                    assert!(follows(producer, expected), "{producer:?} again, after {expected:?}");
+                    assert!(follows(producer, expected), "{producer:?} is returned twice, after {expected:?}");
                 }
                 _ => {}
             }
@@ -238,10 +238,10 @@ fn producer_epochs_never_decrease_and_ids_are_not_reused() {
     check_all_runs(|history| {
         let requests = history.requests();
         let mut last: BTreeMap<Id, ProducerKey> = BTreeMap::new();
-        let mut answered = BTreeSet::new();
+        let mut returned = BTreeSet::new();
         for (request, response) in history.steps.iter().flat_map(|step| &step.sent_responses) {
             let Some(producer) = producer_of(response) else { continue };
-            let is_known = !answered.insert(producer.id);
+            let is_known = !returned.insert(producer.id);
             let former = last.insert(requests[request].0, producer);
             if let Some(former) = former.filter(|former| former.id == producer.id) {
                 // A repeated request gets the same response.
@@ -255,7 +255,7 @@ fn producer_epochs_never_decrease_and_ids_are_not_reused() {
 
 /// TX-6.
 #[test]
-fn no_client_gets_the_epoch_that_is_kept_for_fencing() {
+fn no_client_gets_the_maximum_producer_epoch() {
     check_all_runs(|history| {
         let responses = history.steps.iter().flat_map(|step| &step.sent_responses);
         for producer in responses.filter_map(|(_, response)| producer_of(response)) {
@@ -266,7 +266,7 @@ fn no_client_gets_the_epoch_that_is_kept_for_fencing() {
 
 /// Returns the `PrepareCommit` and `PrepareAbort` records in log order: the transactional id, its
 /// entry, and the steps until the transaction completes.
-fn decisions(history: &History) -> Vec<(Id, &TransactionEntry, &[Step])> {
+fn prepare_records(history: &History) -> Vec<(Id, &TransactionEntry, &[Step])> {
     let is_prepared =
         |record: &Record| record.entry.as_ref().is_some_and(|it| it.values.state.is_prepared());
     let mut found = Vec::new();
@@ -275,8 +275,8 @@ fn decisions(history: &History) -> Vec<(Id, &TransactionEntry, &[Step])> {
         for record in records.iter().filter(|record| is_prepared(record)) {
             let steps = &history.steps[number..];
             let is_open = |step: &Step| {
-                let known = step.ids.get(record.id);
-                known.is_some_and(|known| known.entry.values.state.is_prepared())
+                let id_state = step.ids.get(record.id);
+                id_state.is_some_and(|id_state| id_state.entry.values.state.is_prepared())
             };
             let end = steps.iter().position(|step| !is_open(step)).unwrap_or(steps.len());
             found.push((record.id, record.entry.as_ref().unwrap(), &steps[..end]));
@@ -289,7 +289,7 @@ fn decisions(history: &History) -> Vec<(Id, &TransactionEntry, &[Step])> {
 #[test]
 fn all_markers_of_a_transaction_agree() {
     check_all_runs(|history| {
-        for (id, entry, steps) in decisions(history) {
+        for (id, entry, steps) in prepare_records(history) {
             let marks = steps.iter().flat_map(|step| &step.marks).filter(|mark| mark.0 == id);
             for (_, marker, _) in marks {
                 assert_eq!(marker.producer, entry.values.producer());
@@ -314,7 +314,7 @@ fn every_partition_that_was_added_gets_the_marker() {
                     added.insert((id, partition));
                 }
             }
-            let decided = match &step.event {
+            let logged = match &step.event {
                 Event::Marked { id, partition, outcome } => {
                     let done = [MarkOutcome::Deleted, MarkOutcome::Answered(ErrorCode::None)];
                     if done.contains(outcome) {
@@ -327,10 +327,10 @@ fn every_partition_that_was_added_gets_the_marker() {
                 }
                 // The new coordinator continues with what is in the log, and sends all markers
                 // again.
-                Event::Failover => step.ids.iter().map(|(&id, known)| (id, &known.entry)).collect(),
+                Event::Failover => step.ids.iter().map(|(&id, id_state)| (id, &id_state.entry)).collect(),
                 _ => Vec::new(),
             };
-            for (id, entry) in decided {
+            for (id, entry) in logged {
                 let state = entry.values.state;
                 if state.is_prepared() || state == TransactionState::Ongoing {
                     let mut added = added.iter().filter(|it| it.0 == id);
@@ -369,7 +369,7 @@ fn an_acknowledged_commit_is_never_aborted() {
                 }
                 // Until the next transaction begins, or the transactional id is re-initialized.
                 for later in &history.steps[number..] {
-                    match later.ids.get(id).map(|known| known.entry.values.state) {
+                    match later.ids.get(id).map(|id_state| id_state.entry.values.state) {
                         Some(
                             TransactionState::PrepareCommit | TransactionState::CompleteCommit,
                         ) => {}
@@ -393,10 +393,10 @@ fn an_acknowledged_commit_is_never_aborted() {
 fn markers_of_two_transactions_have_different_epochs() {
     check_all_runs(|history| {
         if history.version == TransactionVersion::V2 {
-            let decisions = decisions(history);
+            let prepare_records = prepare_records(history);
             let producers: BTreeSet<_> =
-                decisions.iter().map(|(_, entry, _)| entry.values.producer()).collect();
-            assert_eq!(producers.len(), decisions.len());
+                prepare_records.iter().map(|(_, entry, _)| entry.values.producer()).collect();
+            assert_eq!(producers.len(), prepare_records.len());
         }
     });
 }
@@ -407,7 +407,7 @@ fn markers_of_two_transactions_have_different_epochs() {
 fn a_fenced_producer_stays_fenced() {
     check_all_runs(|history| {
         let requests = history.requests();
-        let mut answered: BTreeMap<Id, BTreeSet<ProducerKey>> = BTreeMap::new();
+        let mut returned: BTreeMap<Id, BTreeSet<ProducerKey>> = BTreeMap::new();
         let mut fenced: BTreeMap<Id, BTreeSet<ProducerKey>> = BTreeMap::new();
         let mut fenced_when_sent = BTreeSet::new();
         for (before, step) in history.changes() {
@@ -424,7 +424,7 @@ fn a_fenced_producer_stays_fenced() {
                 assert!(is_allowed, "{:?}: {response:?}", requests[request]);
                 let (id, requested) = requests[request];
                 let Some(producer) = producer_of(response) else { continue };
-                let all = answered.entry(id).or_default();
+                let all = returned.entry(id).or_default();
                 if requested == ClientRequest::Init(None) {
                     fenced.entry(id).or_default().extend(all.iter());
                 }
@@ -447,10 +447,10 @@ fn a_refused_request_changes_nothing() {
             };
             // An id has no epoch while its first record is being written.
             let entry = |ids: &BTreeMap<Id, IdState>| {
-                let known = ids
+                let id_state = ids
                     .get(id)
                     .filter(|it| it.entry.values.producer_epoch != -1 || it.pending.is_none());
-                known.map(|known| known.entry.clone())
+                id_state.map(|id_state| id_state.entry.clone())
             };
             assert_eq!(entry(before), entry(&step.ids));
         }
@@ -461,7 +461,7 @@ fn a_refused_request_changes_nothing() {
 #[test]
 fn late_results_change_nothing() {
     check_all_runs(|history| {
-        for (before, step) in history.changes().filter(|(_, step)| step.event == Event::Late) {
+        for (before, step) in history.changes().filter(|(_, step)| step.event == Event::StaleResult) {
             assert_eq!(*before, step.ids);
             assert!(
                 step.sent_responses.is_empty() && step.writes.is_empty() && step.marks.is_empty()
@@ -475,10 +475,10 @@ fn late_results_change_nothing() {
 fn every_request_gets_one_response() {
     check_all_runs(|history| {
         let responses = history.steps.iter().flat_map(|step| &step.sent_responses);
-        let mut answered: Vec<u64> = responses.map(|(request, _)| *request).collect();
-        answered.sort_unstable();
+        let mut returned: Vec<u64> = responses.map(|(request, _)| *request).collect();
+        returned.sort_unstable();
         let requests: Vec<u64> = history.requests().into_keys().collect();
-        assert_eq!(answered, requests);
+        assert_eq!(returned, requests);
     });
 }
 
@@ -486,9 +486,9 @@ fn every_request_gets_one_response() {
 #[test]
 fn every_prepared_transaction_completes() {
     check_all_runs(|history| {
-        for (id, known) in &history.steps.last().unwrap().ids {
-            assert!(!known.entry.values.state.is_prepared(), "{id}: {known:?}");
-            assert_eq!(known.pending, None, "{id}: {known:?}");
+        for (id, id_state) in &history.steps.last().unwrap().ids {
+            assert!(!id_state.entry.values.state.is_prepared(), "{id}: {id_state:?}");
+            assert_eq!(id_state.pending, None, "{id}: {id_state:?}");
         }
     });
 }
@@ -504,12 +504,12 @@ fn state_transitions_are_valid_in_kafka() {
             for Record { id, entry } in step.writes.iter().flatten() {
                 let now = step.ids[id].entry.values.state;
                 let is_closed = matches!(now, Empty | CompleteCommit | CompleteAbort);
-                let has_new_epochs = history.version == TransactionVersion::V2;
+                let bumps_epoch = history.version == TransactionVersion::V2;
                 let is_legal = match entry.as_ref().map(|entry| entry.values.state) {
                     None | Some(Empty) => is_closed,
                     Some(Ongoing) => is_closed || now == Ongoing,
                     Some(PrepareCommit) => now == Ongoing,
-                    Some(PrepareAbort) => now == Ongoing || (is_closed && has_new_epochs),
+                    Some(PrepareAbort) => now == Ongoing || (is_closed && bumps_epoch),
                     Some(CompleteCommit) => now == PrepareCommit,
                     Some(CompleteAbort) => now == PrepareAbort,
                     Some(_) => false,
@@ -530,7 +530,7 @@ fn open_transactions_time_out_and_do_not_expire() {
                 assert!(entry.is_some() || step.ids[id].entry.values.state.may_expire());
             }
             // Check only after the last deadline that was due at this time has been handled.
-            if step.event != Event::Time || next.event == Event::Time {
+            if step.event != Event::Timeout || next.event == Event::Timeout {
                 continue;
             }
             for (id, IdState { entry, pending, .. }) in &step.ids {
@@ -587,8 +587,8 @@ fn a_record_has_the_previous_producer_id() {
 #[test]
 fn equal_inputs_give_equal_outputs() {
     for history in HISTORIES.iter().take(20) {
-        let again = History::new(history.seed, history.seed + 1);
-        assert!(again.steps == history.steps, "seed {}", history.seed);
+        let repeated = History::new(history.seed, history.seed + 1);
+        assert!(repeated.steps == history.steps, "seed {}", history.seed);
     }
 }
 
@@ -628,7 +628,7 @@ proptest! {
 
     /// TX-19. Version 0 of the record lacks three fields.
     #[test]
-    fn records_are_read_as_they_were_written(entry in entries(), split in any::<u64>()) {
+    fn records_round_trip(entry in entries(), split in any::<u64>()) {
         for version in [TransactionVersion::V0, TransactionVersion::V1] {
             // The entry already has some of the partitions, and the change adds the others.
             let (mut kept, mut added) = (entry.clone(), Vec::new());
@@ -653,9 +653,9 @@ proptest! {
             prop_assert_eq!(&kept, &entry);
 
             let change = EntryChange { values: read.values, partitions: PartitionChange::Keep };
-            let mut again = Vec::new();
-            encode_transaction_value(&read, &change, version, &mut again);
-            prop_assert_eq!(again, bytes);
+            let mut repeated = Vec::new();
+            encode_transaction_value(&read, &change, version, &mut repeated);
+            prop_assert_eq!(repeated, bytes);
         }
     }
 }

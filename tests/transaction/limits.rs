@@ -56,7 +56,7 @@ fn a_stalled_log_refuses_new_work_but_not_the_end_of_a_transaction() {
 }
 
 #[test]
-fn a_transaction_stays_small_enough_to_end() {
+fn added_partitions_are_limited_so_that_the_prepare_record_fits_a_batch() {
     /// The size of the batch header, plus the maximum overhead of one record.
     const FRAMING: usize = 61 + 15;
     let mut host = Host::new(TransactionConfig::default().with_batch_max_bytes(1_000));
@@ -172,7 +172,7 @@ fn configs_that_are_not_positive_are_invalid() {
 
 #[cfg(feature = "std")]
 #[test]
-fn an_operator_sees_aborts_fenced_producers_limits_and_skipped_records() {
+fn aborts_fenced_producers_limits_and_skipped_records_are_logged() {
     let mut host = Host::new(TransactionConfig::default().with_ids_max(1));
     let producer = host.start("a");
     host.add("a", producer, &[0]);

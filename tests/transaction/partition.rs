@@ -43,7 +43,7 @@ impl Partition {
 
     /// Starts a verification and returns its guard, or `None` if the transaction is already open on
     /// this partition.
-    pub(crate) fn guard(
+    pub(crate) fn start_verification(
         &mut self,
         producer: ProducerKey,
         sequence: i32,
@@ -69,13 +69,13 @@ impl Partition {
         if !self.has_leader || self.states.push(&mut append, &batch) != Ok(ProducerVerdict::New) {
             return false;
         }
-        self.states.commit(append, now).expect("nothing came in between");
+        self.states.commit(append, now).expect("no other append intervened");
         self.log.push(Entry::Data { producer_id: producer.id, transaction });
         true
     }
 
     /// Writes a marker, as the leader does for `WriteTxnMarkers`.
-    pub(crate) fn mark(&mut self, marker: &TransactionMarker, now: Timestamp) -> ErrorCode {
+    pub(crate) fn write_marker(&mut self, marker: &TransactionMarker, now: Timestamp) -> ErrorCode {
         let kind = if marker.commit { MarkerKind::Commit } else { MarkerKind::Abort };
         let coordinator_epoch = marker.coordinator_epoch;
         let content = Content::Marker(EndMarker { kind, coordinator_epoch, timestamp: now });
@@ -87,7 +87,7 @@ impl Partition {
         if let Err(error) = self.states.push(&mut append, &batch) {
             return error.code();
         }
-        self.states.commit(append, now).expect("nothing came in between");
+        self.states.commit(append, now).expect("no other append intervened");
         while self.states.next_completed().is_some() {
             self.states.confirm_completed();
         }

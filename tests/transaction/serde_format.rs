@@ -18,7 +18,7 @@ fn entry() -> TransactionEntry {
 }
 
 #[test]
-fn a_stored_entry_stays_readable() {
+fn the_serde_format_of_an_entry_is_stable() {
     assert_serde_format(&entry(), ROW);
     for number in 0..8 {
         let state = TransactionState::from_number(number).unwrap();

@@ -52,7 +52,7 @@ struct Client {
 
 /// A transaction as its client sees it.
 #[derive(Debug, Default)]
-pub(crate) struct Attempt {
+pub(crate) struct ClientTransaction {
     /// The number of accepted records, by partition.
     records: BTreeMap<usize, usize>,
     /// The outcome that the client has received.
@@ -92,11 +92,11 @@ pub(crate) struct World {
     pub(crate) partitions: Vec<Partition>,
     clients: Vec<Client>,
     tasks: Vec<Task>,
-    client_request: BTreeMap<u64, (usize, ClientRequest)>,
+    pending_requests: BTreeMap<u64, (usize, ClientRequest)>,
     requests: u64,
-    pub(crate) attempts: Vec<Attempt>,
+    pub(crate) transactions: Vec<ClientTransaction>,
     /// The producers that `InitProducerId` has returned, by transactional id.
-    initialised: BTreeMap<&'static str, Vec<ProducerKey>>,
+    returned_producers: BTreeMap<&'static str, Vec<ProducerKey>>,
     is_healthy: bool,
 }
 
@@ -120,10 +120,10 @@ impl World {
             partitions,
             clients: Vec::new(),
             tasks: Vec::new(),
-            client_request: BTreeMap::new(),
+            pending_requests: BTreeMap::new(),
             requests: 0,
-            attempts: Vec::new(),
-            initialised: BTreeMap::new(),
+            transactions: Vec::new(),
+            returned_producers: BTreeMap::new(),
             is_healthy: false,
         };
         for id in IDS {
@@ -167,10 +167,10 @@ impl World {
             producer_id: &mut self.slot,
         };
         call(&mut self.coordinator, &mut env);
-        self.collect();
+        self.poll_effects();
     }
 
-    fn collect(&mut self) {
+    fn poll_effects(&mut self) {
         while let Some(effect) = self.coordinator.poll_effect() {
             match effect {
                 TransactionEffect::Append { write, .. } => {
@@ -185,7 +185,7 @@ impl World {
                     self.tasks.push(Task::Mark { epoch, mark, marker, partition });
                 }
                 TransactionEffect::Answer { request, answer: response } => {
-                    let requested = self.client_request.remove(&request.0).expect("one response");
+                    let requested = self.pending_requests.remove(&request.0).expect("one response");
                     self.handle_response(requested.0, &requested.1, response);
                 }
             }
@@ -197,7 +197,7 @@ impl World {
         match self.below(100) {
             0..45 => {
                 let client = self.below(self.clients.len());
-                self.act(client);
+                self.step_client(client);
             }
             45..90 if !self.tasks.is_empty() => {
                 let task = self.below(self.tasks.len());
@@ -231,7 +231,7 @@ impl World {
     /// Fails over to a new coordinator, which loads the log.
     fn fail_over(&mut self) {
         self.coordinator.close();
-        self.collect();
+        self.poll_effects();
         self.epoch += 1;
         self.coordinator = TransactionCoordinator::new(TransactionConfig::default(), self.epoch);
         for (key, value) in &self.log {
@@ -241,7 +241,7 @@ impl World {
     }
 
     /// Runs the next action of a client.
-    fn act(&mut self, client: usize) {
+    fn step_client(&mut self, client: usize) {
         let Client { id, producer, transaction, ending, is_waiting, .. } = self.clients[client];
         if is_waiting {
             return;
@@ -268,9 +268,9 @@ impl World {
             return;
         }
         if transaction.is_none() {
-            self.clients[client].transaction = Some(self.attempts.len());
+            self.clients[client].transaction = Some(self.transactions.len());
             self.clients[client].added.clear();
-            self.attempts.push(Attempt::default());
+            self.transactions.push(ClientTransaction::default());
         }
         let partition = self.below(PARTITIONS);
         self.produce(client, producer, partition);
@@ -282,7 +282,7 @@ impl World {
 
     fn send_request(&mut self, client: usize, requested: ClientRequest) -> RequestId {
         self.requests += 1;
-        self.client_request.insert(self.requests, (client, requested));
+        self.pending_requests.insert(self.requests, (client, requested));
         self.clients[client].is_waiting = true;
         RequestId(self.requests)
     }
@@ -290,22 +290,22 @@ impl World {
     fn produce(&mut self, client: usize, producer: ProducerKey, partition: usize) {
         let id = self.clients[client].id;
         let sequence = *self.clients[client].sequences.entry((producer, partition)).or_default();
-        let is_new = self.version.raises_epoch();
+        let bumps_epoch = self.version.raises_epoch();
         let numbers = [partition as i32];
         let topic = &self.topic.clone();
         let partitions = &[TopicPartitions { topic, partitions: &numbers }];
         let client_version = self.client_version();
         let add = AddPartitions { transactional_id: id, producer, partitions, client_version };
-        if !is_new && !self.clients[client].added.contains(&partition) {
+        if !bumps_epoch && !self.clients[client].added.contains(&partition) {
             let request = self.send_request(client, ClientRequest::Add(partition));
             self.call(|coordinator, env| coordinator.add_partitions(request, &add, env));
             return;
         }
-        let bump = if is_new { EpochBump::Supported } else { EpochBump::Unsupported };
+        let bump = if bumps_epoch { EpochBump::Supported } else { EpochBump::Unsupported };
         let now = self.clock.timestamp();
-        match self.partitions[partition].guard(producer, sequence, bump, now) {
+        match self.partitions[partition].start_verification(producer, sequence, bump, now) {
             Ok(None) => self.write(client, producer, partition, None, sequence),
-            Ok(Some(guard)) if is_new => {
+            Ok(Some(guard)) if bumps_epoch => {
                 let request = self.send_request(
                     client,
                     ClientRequest::AddAndWrite { partition, guard, sequence },
@@ -336,7 +336,7 @@ impl World {
         let Some(transaction) = self.clients[client].transaction else { return };
         let now = self.clock.timestamp();
         if self.partitions[partition].append(producer, sequence, guard, transaction, now) {
-            *self.attempts[transaction].records.entry(partition).or_default() += 1;
+            *self.transactions[transaction].records.entry(partition).or_default() += 1;
             self.clients[client].sequences.insert((producer, partition), sequence + 1);
         } else {
             self.clients[client].ending = Some(false);
@@ -358,7 +358,7 @@ impl World {
         self.clients[client_index].is_waiting = false;
         let error = match (requested, response) {
             (ClientRequest::Init, TransactionAnswer::InitProducerId(Ok(producer))) => {
-                self.initialised(client_index, producer);
+                self.handle_init(client_index, producer);
                 return;
             }
             (ClientRequest::Add(partition), TransactionAnswer::AddPartitions(Ok(()))) => {
@@ -379,7 +379,7 @@ impl World {
                 let transaction = client.transaction.take().expect("it was open");
                 client.ending = None;
                 client.producer = producer.or(client.producer);
-                self.attempts[transaction].acknowledged = Some(commit);
+                self.transactions[transaction].acknowledged = Some(commit);
                 return;
             }
             (ClientRequest::Init, TransactionAnswer::InitProducerId(Err(error)))
@@ -397,10 +397,10 @@ impl World {
 
     /// Checks TX-4 to TX-6: a new client gets a producer id and epoch that no other client had,
     /// which fence all earlier clients.
-    fn initialised(&mut self, client_index: usize, producer: ProducerKey) {
+    fn handle_init(&mut self, client_index: usize, producer: ProducerKey) {
         assert!(producer.epoch < i16::MAX, "{producer:?} can never end a transaction");
         let id = self.clients[client_index].id;
-        let former = self.initialised.entry(id).or_default();
+        let former = self.returned_producers.entry(id).or_default();
         if let Some(last) = former.last() {
             let is_later = producer.id == last.id && producer.epoch > last.epoch;
             let is_new = former.iter().all(|it| it.id != producer.id);
@@ -419,7 +419,7 @@ impl World {
                 let now = self.clock.timestamp();
                 let log = &mut self.partitions[partition];
                 let outcome = if log.has_leader {
-                    MarkOutcome::Answered(log.mark(&marker, now))
+                    MarkOutcome::Answered(log.write_marker(&marker, now))
                 } else if self.fault == Fault::LeaderlessIsDeleted {
                     MarkOutcome::Deleted
                 } else {
@@ -467,7 +467,7 @@ impl World {
 
     /// Stops fault injection and client requests, and checks that every transaction completes
     /// (TX-15).
-    pub(crate) fn heal(&mut self) {
+    pub(crate) fn drain_without_faults(&mut self) {
         self.is_healthy = true;
         for partition in &mut self.partitions {
             partition.has_leader = true;
@@ -484,7 +484,7 @@ impl World {
                 assert!(state.may_expire(), "the transaction of {id} stays in {state}");
             }
         }
-        assert!(self.client_request.is_empty(), "every request has a response");
+        assert!(self.pending_requests.is_empty(), "every request has a response");
     }
 
     /// Checks that a `read_committed` consumer sees all records of a transaction or none, matching
@@ -494,13 +494,13 @@ impl World {
         for (transaction, outcome) in self.partitions.iter().flat_map(Partition::read) {
             *seen.entry(transaction).or_default().entry(outcome).or_default() += 1;
         }
-        for (transaction, attempt) in self.attempts.iter().enumerate() {
+        for (transaction, attempt) in self.transactions.iter().enumerate() {
             let outcomes = seen.remove(&transaction).unwrap_or_default();
             let written: usize = attempt.records.values().sum();
             assert_eq!(outcomes.values().sum::<usize>(), written, "records of {transaction}");
             assert!(
                 outcomes.len() <= 1,
-                "transaction {transaction} is torn: {outcomes:?}, {attempt:?}"
+                "transaction {transaction} is not atomic: {outcomes:?}, {attempt:?}"
             );
             if let Some(outcome) = outcomes.into_keys().next() {
                 assert!(

@@ -39,14 +39,14 @@ fn an_ordinary_request_allocates_no_more_than_kafka_protocol_does() {
     for (key, version) in filled::apis() {
         let (header, body) = filled::request(key, version);
         let bytes = filled::encode(&header, &body);
-        let mut kafkas = bytes.clone();
+        let mut unread = bytes.clone();
         let expected = allocation_counter::measure(|| {
-            RequestHeader::decode(&mut kafkas, key.request_header_version(version)).unwrap();
-            drop(RequestKind::decode(key, &mut kafkas, version));
+            RequestHeader::decode(&mut unread, key.request_header_version(version)).unwrap();
+            drop(RequestKind::decode(key, &mut unread, version));
         });
         let memory = allocation_counter::measure(|| drop(decode_request(bytes.clone()).unwrap()));
         // Skips the requests that the `kafka-protocol` types cannot decode completely.
-        if kafkas.is_empty() {
+        if unread.is_empty() {
             assert_eq!(memory.count_total, expected.count_total, "{key:?} v{version}");
         }
     }
@@ -69,7 +69,7 @@ fn records_are_shared_with_the_request() {
 }
 
 #[test]
-fn a_request_cut_short_anywhere_is_refused() {
+fn a_request_truncated_at_any_byte_is_rejected() {
     for (key, version) in filled::apis() {
         let (header, body) = filled::request(key, version);
         let bytes = filled::encode(&header, &body);
@@ -88,7 +88,7 @@ fn a_request_cut_short_anywhere_is_refused() {
 
 #[test]
 fn corruption_at_any_byte_stays_within_the_memory_bound() {
-    const DAMAGE: &[&[u8]] = &[
+    const CORRUPTIONS: &[&[u8]] = &[
         &[0x7f, 0xff, 0xff, 0xff],
         &[0xff, 0xff, 0xff, 0xff],
         &[0x80, 0x00, 0x00, 0x00],
@@ -116,11 +116,11 @@ fn corruption_at_any_byte_stays_within_the_memory_bound() {
                 noise
             });
             let noise = noise.iter().flat_map(|noise| [&noise[..1], &noise[..]]);
-            for damage in DAMAGE.iter().copied().chain(noise) {
-                let mut damaged = bytes.to_vec();
-                let end = bytes.len().min(offset + damage.len());
-                damaged[offset..end].copy_from_slice(&damage[..end - offset]);
-                match decode(&damaged) {
+            for corruption in CORRUPTIONS.iter().copied().chain(noise) {
+                let mut corrupted = bytes.to_vec();
+                let end = bytes.len().min(offset + corruption.len());
+                corrupted[offset..end].copy_from_slice(&corruption[..end - offset]);
+                match decode(&corrupted) {
                     Ok(()) => decoded += 1,
                     Err(_) => refused += 1,
                 }
@@ -205,7 +205,7 @@ fn no_more_than_a_million_elements_are_read() {
 }
 
 #[test]
-fn tagged_fields_must_fit() {
+fn truncated_or_malformed_tagged_fields_are_rejected() {
     // DescribeCluster version 0, with the given section of tagged fields in its header.
     let with_header_tags = |tags: &[u8]| {
         let header = [0, 60, 0, 0, 0, 0, 0, 7, 0xff, 0xff];

@@ -98,7 +98,7 @@ fn add_bytes(acknowledge: Acknowledge, version: i16) -> Bytes {
 
 // KIP-1186.
 #[test]
-fn a_voter_that_adds_itself_sets_ack_when_committed() {
+fn ack_when_committed_round_trips_from_version_1() {
     for (version, acknowledge, decoded) in [
         (0, Acknowledge::Appended, Acknowledge::Committed),
         (1, Acknowledge::Appended, Acknowledge::Appended),
@@ -116,10 +116,10 @@ fn a_voter_that_adds_itself_sets_ack_when_committed() {
         assert_eq!(kraft::decode_add_voter(more.into()), Ok((header, request, expected)));
     }
     // Version 0 equals the encoding of `kafka-protocol`, byte for byte.
-    let mut kafkas = BytesMut::new();
-    add().encode(&mut kafkas, 0).unwrap();
-    assert!(add_bytes(Acknowledge::Committed, 0).ends_with(&kafkas));
-    let error = kraft::encode_add_voter(&add(), Acknowledge::Committed, 2, &mut kafkas);
+    let mut reference = BytesMut::new();
+    add().encode(&mut reference, 0).unwrap();
+    assert!(add_bytes(Acknowledge::Committed, 0).ends_with(&reference));
+    let error = kraft::encode_add_voter(&add(), Acknowledge::Committed, 2, &mut reference);
     assert!(matches!(error, Err(WireError::UnsupportedVersion { version: 2, .. })));
 }
 
@@ -199,7 +199,7 @@ fn partitions_other_than_the_metadata_partition_are_unknown() {
 
 // The two codecs are independent implementations.
 #[test]
-fn control_records_are_those_that_kafka_protocol_reads() {
+fn kafka_protocol_decodes_the_encoded_control_records() {
     let voters = VoterSet::new([VoterNode {
         key: KEY,
         endpoints: endpoints(),
@@ -216,10 +216,10 @@ fn control_records_are_those_that_kafka_protocol_reads() {
 
     let mut read = Bytes::from(bytes.clone());
     let batch = RecordBatchDecoder::decode(&mut read).unwrap();
-    let kafkas: Vec<_> = batch.records;
-    assert!(kafkas.iter().all(|it| it.control && it.partition_leader_epoch == 5));
-    assert_eq!(kafkas.iter().map(|it| it.offset).collect::<Vec<_>>(), [40, 41, 42]);
-    let value = |index: usize| kafkas[index].value.clone().unwrap();
+    let reference: Vec<_> = batch.records;
+    assert!(reference.iter().all(|it| it.control && it.partition_leader_epoch == 5));
+    assert_eq!(reference.iter().map(|it| it.offset).collect::<Vec<_>>(), [40, 41, 42]);
+    let value = |index: usize| reference[index].value.clone().unwrap();
     let change = LeaderChangeMessage::decode(&mut value(0), 0).unwrap();
     assert_eq!(change.leader_id, 7);
     assert_eq!(change.voters.iter().map(|it| it.voter_id).collect::<Vec<_>>(), [7, 8]);
@@ -232,6 +232,6 @@ fn control_records_are_those_that_kafka_protocol_reads() {
     record.encode(&mut written, 0).unwrap();
     assert_eq!(VoterSet::decode(&mut written.as_ref()), Ok(voters));
 
-    let mine = MetadataBatches::new(&bytes).next().unwrap().unwrap();
-    assert_eq!((mine.base_offset, mine.last_offset, mine.epoch), (40, 42, 5));
+    let decoded_batch = MetadataBatches::new(&bytes).next().unwrap().unwrap();
+    assert_eq!((decoded_batch.base_offset, decoded_batch.last_offset, decoded_batch.epoch), (40, 42, 5));
 }

@@ -146,7 +146,7 @@ fn a_broker_without_the_coordinator_refuses_each_api() {
 }
 
 #[test]
-fn a_missing_or_empty_reply_is_no_success() {
+fn a_call_with_a_missing_or_empty_reply_gives_an_error_response() {
     let host = Host::new();
     for (version, request) in group_requests().into_iter().chain(transaction_requests()) {
         for reply in [None, Some(OK)] {
@@ -246,7 +246,7 @@ fn responses_hide_what_the_client_may_not_describe() {
 }
 
 #[test]
-fn transactions_are_listed_by_the_hosts_patterns() {
+fn list_transactions_uses_the_pattern_matcher_of_the_host() {
     let mut host = Host::new();
     for id in ["pay-1", "pay-2", "ship"] {
         start_producer(&mut host, id);
@@ -258,7 +258,7 @@ fn transactions_are_listed_by_the_hosts_patterns() {
 }
 
 #[test]
-fn another_broker_verifies_each_partition() {
+fn add_partitions_to_txn_adds_or_verifies_with_a_result_per_partition() {
     let mut host = Host::new();
     let producer = start_producer(&mut host, "t");
     let added = host.serve(3, add_partitions(producer, &["orders", "missing"]));

@@ -43,7 +43,7 @@ fn push(host: &mut Host) -> ErrorCode {
 }
 
 /// A broker with the group `words`, whose description is stored.
-fn running() -> Host {
+fn host_with_group() -> Host {
     let mut host = Host::new();
     assert!(heartbeat(&mut host, 0, |_| {}).unwrap().is_description_required);
     assert_eq!(push(&mut host), ErrorCode::None);
@@ -55,8 +55,8 @@ fn rename_changelog(join: &mut HeartbeatRequest, name: &str) {
 }
 
 #[test]
-fn a_described_group_has_the_bytes_of_kafka() {
-    let mut host = running();
+fn describe_responses_equal_kafkas() {
+    let mut host = host_with_group();
     let reported = heartbeat(&mut host, 1, |it| {
         (it.standby_tasks, it.warmup_tasks) = (Some(Vec::new()), Some(Vec::new()));
     });
@@ -80,7 +80,7 @@ fn not_coordinator_responses_equal_kafkas() {
 
 #[test]
 fn a_member_must_be_authorized_for_the_group_and_all_topics_of_its_topology() {
-    let mut host = running();
+    let mut host = host_with_group();
     host.authorizer = |operation, _| operation != Operation::Read;
     assert_eq!(heartbeat(&mut host, 0, |_| {}), Err(ErrorCode::GroupAuthorizationFailed));
     assert_eq!(push(&mut host), ErrorCode::GroupAuthorizationFailed);
@@ -93,8 +93,8 @@ fn a_member_must_be_authorized_for_the_group_and_all_topics_of_its_topology() {
 }
 
 #[test]
-fn a_description_hides_what_the_client_may_not_see() {
-    let mut host = running();
+fn describe_rejects_unauthorized_groups_and_topics() {
+    let mut host = host_with_group();
     host.authorizer = |_, it| it != Resource::Topic("log") && it != Resource::Group("secret");
     let StreamsRequest::Describe(mut describe) = request(StreamsApi::Describe, 1, 0) else {
         panic!()
@@ -131,7 +131,7 @@ fn internal_topics_are_created_only_with_the_create_permission() {
 
 #[test]
 fn a_failure_of_the_plugin_reaches_each_version_of_delete_groups() {
-    let mut host = running();
+    let mut host = host_with_group();
     heartbeat(&mut host, 1, |it| it.member_epoch = -1).unwrap();
     let plugin = host.plugin.take();
     let delete = |host: &mut Host, version| {

@@ -262,12 +262,12 @@ impl Host {
                     Err(response) => response.into(),
                 }
             }
-            request => self.look_up(request, version),
+            request => self.serve_read_only(request, version),
         }
     }
 
     /// Handles a read-only request.
-    fn look_up(&self, request: RequestKind, version: i16) -> ResponseKind {
+    fn serve_read_only(&self, request: RequestKind, version: i16) -> ResponseKind {
         match request {
             RequestKind::DescribeGroups(request) => {
                 let groups = named_groups(&request.groups).into_iter();

@@ -14,13 +14,13 @@ use kafka_coordination::wire::group::error_response;
 use kafka_coordination::wire::request_versions;
 use kafka_protocol::messages::{MetadataRequest, RequestKind, ResponseKind};
 
-use crate::written::{self, encoded, messages};
+use crate::kafka_bytes::{self, encoded, messages};
 use host::Host;
 
 const KAFKA: &str = include_str!("kafka.txt");
 
 fn kafka_request(key: i16, version: i16) -> RequestKind {
-    written::request(KAFKA, key, version)
+    kafka_bytes::request(KAFKA, key, version)
 }
 
 #[test]
@@ -53,7 +53,7 @@ fn not_coordinator_responses_equal_kafkas() {
 }
 
 #[test]
-fn members_keep_their_coordinator_while_it_loads() {
+fn a_heartbeat_gets_no_error_while_the_coordinator_loads() {
     let RequestKind::Heartbeat(request) = kafka_request(12, 4) else { panic!() };
     let loading = ErrorCode::CoordinatorLoadInProgress;
     let response = error_response(&RequestKind::Heartbeat(request), 4, loading);

@@ -21,7 +21,7 @@ use kafka_protocol::protocol::StrBytes;
 
 use super::host::{Host, ORDERS, USERS};
 use super::kafka_request;
-use crate::written::encoded;
+use crate::kafka_bytes::encoded;
 
 fn commit_request(version: i16) -> OffsetCommitRequest {
     let RequestKind::OffsetCommit(request) = kafka_request(8, version) else { panic!() };
@@ -146,8 +146,8 @@ fn unauthorized_topics_get_the_same_error_whether_or_not_they_exist() {
 #[test]
 fn transactional_commits_and_deletions_need_a_group_id() {
     let image = &Host::new().image;
-    let nameless = GroupId::default();
-    let request = txn_request(5).with_group_id(nameless.clone());
+    let empty_id = GroupId::default();
+    let request = txn_request(5).with_group_id(empty_id.clone());
     let response = PendingTxnCommit::new(request, 5, image, |_| true).unwrap_err();
     let codes = [
         ("orders", 9, ErrorCode::UnknownTopicOrPartition),
@@ -156,16 +156,16 @@ fn transactional_commits_and_deletions_need_a_group_id() {
         ("users", 1, ErrorCode::InvalidGroupId),
     ];
     assert_eq!(codes!(response), expected(&codes));
-    let request = delete_request().with_group_id(nameless.clone());
+    let request = delete_request().with_group_id(empty_id.clone());
     let response = PendingDelete::new(request, image, |_| true).unwrap_err();
     assert_eq!(response.error_code, ErrorCode::InvalidGroupId.code());
     // Old clients may commit with an empty group id.
-    let request = commit_request(2).with_group_id(nameless);
+    let request = commit_request(2).with_group_id(empty_id);
     assert!(PendingCommit::new(request, 2, image, |_| true).is_ok());
 }
 
 /// Encodes and decodes a request, with each `~` replaced by a byte that is invalid UTF-8.
-fn garbled(key: i16, version: i16, request: &RequestKind) -> RequestKind {
+fn with_invalid_utf_8(key: i16, version: i16, request: &RequestKind) -> RequestKind {
     let header =
         RequestHeader::default().with_request_api_key(key).with_request_api_version(version);
     let mut bytes = BytesMut::new();
@@ -175,7 +175,7 @@ fn garbled(key: i16, version: i16, request: &RequestKind) -> RequestKind {
 }
 
 #[test]
-fn no_commit_makes_a_group_that_cannot_be_listed() {
+fn a_commit_creates_no_group_whose_id_is_too_long_for_list_groups() {
     // Each byte of the group id decodes to the three bytes of U+FFFD.
     let group_id = GroupId(StrBytes::from_string("~".repeat(20_000)));
     // Only `users-1` is left, and its metadata is too long. So no record is encoded, and the record
@@ -187,7 +187,7 @@ fn no_commit_makes_a_group_that_cannot_be_listed() {
     let list = |host: &mut Host| encoded(16, 2, &host.serve(kafka_request(16, 2), 2));
     for (key, version, request) in [(8, 9, commit.into()), (28, 5, txn_commit.into())] {
         let mut host = Host::new();
-        let response = host.serve(garbled(key, version, &request), version);
+        let response = host.serve(with_invalid_utf_8(key, version, &request), version);
         assert_eq!(list(&mut host), list(&mut Host::new()));
         let codes = match response {
             ResponseKind::OffsetCommit(response) => codes!(response),
@@ -243,7 +243,7 @@ fn fetched(host: &mut Host, request: OffsetFetchRequest, version: i16) -> Offset
 }
 
 #[test]
-fn a_new_topic_does_not_inherit_the_offsets_of_its_name() {
+fn a_recreated_topic_does_not_inherit_committed_offsets() {
     let mut host = Host::new();
     let mut delta = ImageDelta::new(2);
     let id = TopicId::from_u128(9);

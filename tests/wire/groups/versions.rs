@@ -36,15 +36,15 @@ fn the_rebalance_timeout_defaults_to_the_session_timeout() {
 #[test]
 fn protocol_metadata_and_assignments_are_copied_out_of_the_request() {
     let request = join_request(9);
-    let own = request.protocols[0].metadata.as_ptr();
+    let in_request = request.protocols[0].metadata.as_ptr();
     let kept = with_join_group(&request, 9, CLIENT, |join| join.protocols[0].metadata.clone());
     assert_eq!(kept, "one");
-    assert_ne!(kept.as_ptr(), own);
+    assert_ne!(kept.as_ptr(), in_request);
     let RequestKind::SyncGroup(request) = kafka_request(14, 5) else { panic!() };
-    let own = request.assignments[0].assignment.as_ptr();
+    let in_request = request.assignments[0].assignment.as_ptr();
     let kept = with_sync_group(&request, 5, |sync| sync.assignments[0].assignment.clone());
     assert_eq!(kept, Ok(Bytes::from_static(b"all")));
-    assert_ne!(kept.unwrap().as_ptr(), own);
+    assert_ne!(kept.unwrap().as_ptr(), in_request);
 }
 
 #[test]
@@ -88,7 +88,7 @@ fn a_missing_protocol_name_is_null_from_version_7_on() {
 }
 
 #[test]
-fn a_member_that_syncs_names_the_protocol_from_version_5_on() {
+fn sync_group_needs_the_protocol_type_and_name_from_version_5_on() {
     let request = SyncGroupRequest::default().with_protocol_type(Some(StrBytes::default()));
     assert_eq!(with_sync_group(&request, 4, |_| ()), Ok(()));
     assert_eq!(with_sync_group(&request, 5, |_| ()), Err(ClassicGroupError::Protocols));
@@ -97,7 +97,7 @@ fn a_member_that_syncs_names_the_protocol_from_version_5_on() {
 }
 
 #[test]
-fn one_member_leaves_up_to_version_2() {
+fn leave_group_has_a_single_member_up_to_version_2() {
     let request = LeaveGroupRequest::default().with_member_id(StrBytes::from_static_str("m-9"));
     for version in 0..=5 {
         let members = with_leave_group(&request, version, |leave| leave.members.len());
@@ -117,7 +117,7 @@ fn one_member_leaves_up_to_version_2() {
 
 #[test]
 fn a_regex_is_compiled_unless_it_is_cleared() {
-    let ask = |regex: Option<&'static str>| {
+    let compile_result = |regex: Option<&'static str>| {
         let regex = regex.map(StrBytes::from_static_str);
         let request = ConsumerGroupHeartbeatRequest::default().with_subscribed_topic_regex(regex);
         let compiles = |regex: &str| regex != "(";
@@ -126,7 +126,7 @@ fn a_regex_is_compiled_unless_it_is_cleared() {
         })
     };
     assert_eq!(
-        [None, Some(""), Some("a.*"), Some("(")].map(ask),
+        [None, Some(""), Some("a.*"), Some("(")].map(compile_result),
         [None, Some(true), Some(true), Some(false)]
     );
 }

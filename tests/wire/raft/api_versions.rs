@@ -57,7 +57,7 @@ fn a_voter_advertises_its_supported_kraft_versions() {
 }
 
 #[test]
-fn a_broker_is_not_taken_for_a_voter() {
+fn a_broker_is_distinguished_from_a_controller_by_its_apis() {
     let sent = preamble(18, 4);
     let result = |apis: &[i16]| {
         let apis = apis.iter().map(|api_key| (*api_key, 0..=0));

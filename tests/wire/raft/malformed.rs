@@ -8,7 +8,7 @@ use kafka_coordination::wire::{MAX_AMPLIFICATION, WireError};
 /// The bytes that decoding may allocate in addition to [`MAX_AMPLIFICATION`] per input byte.
 const SLACK: usize = 16 * 1024;
 
-fn bounded(length: usize, decode: impl FnOnce()) {
+fn assert_memory_is_bounded(length: usize, decode: impl FnOnce()) {
     let memory = allocation_counter::measure(decode);
     let bound = u64::try_from(length * MAX_AMPLIFICATION + SLACK).unwrap();
     assert!(memory.bytes_max <= bound, "{memory:?} for {length} bytes");
@@ -33,14 +33,14 @@ fn request_frames() -> impl Iterator<Item = (i16, i16, Bytes)> {
 fn response_frames() -> impl Iterator<Item = (i16, i16, Bytes)> {
     let responses = [
         (52, kafka::VOTE_FENCED),
-        (53, kafka::BEGUN),
-        (54, kafka::ENDED),
-        (1, kafka::FETCHED),
+        (53, kafka::BEGIN_RESPONSE),
+        (54, kafka::END_RESPONSE),
+        (1, kafka::FETCH_RESPONSE),
         (1, kafka::FETCH_DIVERGING),
-        (59, kafka::SNAPSHOT_PART),
+        (59, kafka::SNAPSHOT_CHUNK),
         (80, kafka::ADD_DUPLICATE),
-        (81, kafka::REMOVED),
-        (82, kafka::UPDATED),
+        (81, kafka::REMOVE_RESPONSE),
+        (82, kafka::UPDATE_RESPONSE),
         (18, kafka::API_VERSIONS_RESPONSE),
     ];
     responses.into_iter().flat_map(|(api_key, versions)| {
@@ -79,14 +79,14 @@ fn truncated_messages_are_rejected_and_trailing_bytes_are_ignored() {
 }
 
 #[test]
-fn no_byte_makes_decoding_take_more_than_the_bound() {
+fn corruption_at_any_byte_stays_within_the_memory_bound() {
     for (_, _, message) in request_frames() {
         for at in 8..message.len() {
             for byte in [0, 1, 0x7f, 0x80, 0xff] {
                 let mut message = message.to_vec();
                 message[at] = byte;
                 let message = Bytes::from(message);
-                bounded(message.len(), || {
+                assert_memory_is_bounded(message.len(), || {
                     if let Ok(received) = Received::decode(message) {
                         drop(received.asked(&listener()));
                     }
@@ -101,7 +101,7 @@ fn no_byte_makes_decoding_take_more_than_the_bound() {
                 let mut response = response.to_vec();
                 response[at] = byte;
                 let response = Bytes::from(response);
-                bounded(response.len(), || drop(decode_answer(sent, response, &listener())));
+                assert_memory_is_bounded(response.len(), || drop(decode_answer(sent, response, &listener())));
             }
         }
     }
@@ -125,7 +125,7 @@ fn an_oversized_count_is_rejected_before_any_allocation() {
 }
 
 #[test]
-fn many_small_batches_take_no_more_than_the_bound() {
+fn many_small_batches_stay_within_the_memory_bound() {
     // A data batch without records, as compaction leaves when it removes all of a batch's records.
     let empty = {
         let mut batch = bytes(kafka::VALUES)[..61].to_vec();
@@ -137,6 +137,6 @@ fn many_small_batches_take_no_more_than_the_bound() {
     };
     for batch in [empty, bytes(kafka::CONTROL).to_vec()] {
         let records = Bytes::from(batch.repeat(500));
-        bounded(records.len(), || assert_eq!(log_batches(&records).unwrap().len(), 500));
+        assert_memory_is_bounded(records.len(), || assert_eq!(log_batches(&records).unwrap().len(), 500));
     }
 }

@@ -18,7 +18,7 @@ use kafka_protocol::messages::{
 };
 use kafka_protocol::protocol::{Encodable, StrBytes};
 
-fn each(requests: Versions, then: impl Fn(i16, Asked<'_>)) {
+fn for_each_version(requests: Versions, then: impl Fn(i16, Asked<'_>)) {
     for (version, hex) in requests {
         let received = Received::decode(bytes(hex)).unwrap();
         assert_eq!(received.reply_to().version(), *version);
@@ -32,8 +32,8 @@ fn header(version: i16) -> RequestHeader<'static> {
 }
 
 #[test]
-fn votes_name_directories_from_version_1_and_are_pre_votes_in_version_2() {
-    each(kafka::VOTE, |version, requested| {
+fn vote_requests_have_directory_ids_from_version_1_and_pre_vote_from_version_2() {
+    for_each_version(kafka::VOTE, |version, requested| {
         let is_keyed = version >= 1;
         let request = VoteRequest {
             voter: is_keyed.then_some(B),
@@ -47,8 +47,8 @@ fn votes_name_directories_from_version_1_and_are_pre_votes_in_version_2() {
 }
 
 #[test]
-fn leaders_name_their_endpoints_from_version_1() {
-    each(kafka::BEGIN, |version, requested| {
+fn begin_quorum_epoch_has_leader_endpoints_from_version_1() {
+    for_each_version(kafka::BEGIN, |version, requested| {
         let request = BeginQuorumEpochRequest {
             voter: (version == 1).then_some(B),
             leader_id: 1,
@@ -61,7 +61,7 @@ fn leaders_name_their_endpoints_from_version_1() {
 
 #[test]
 fn preferred_candidates_have_directories_from_version_1() {
-    each(kafka::END, |version, requested| {
+    for_each_version(kafka::END, |version, requested| {
         let second = if version == 1 { B } else { ReplicaKey::without_directory(2) };
         let request = EndQuorumEpochRequest {
             leader_id: 1,
@@ -86,23 +86,23 @@ fn fetch(version: i16, high_watermark: KnownHighWatermark) -> Asked<'static> {
 }
 
 #[test]
-fn fetches_name_the_replica_in_three_fields_and_the_high_watermark_from_version_18() {
-    each(kafka::FETCH, |version, requested| {
+fn fetch_has_a_directory_id_from_version_17_and_a_high_watermark_from_version_18() {
+    for_each_version(kafka::FETCH, |version, requested| {
         let known =
             if version == 18 { KnownHighWatermark::At(9) } else { KnownHighWatermark::Unsupported };
         assert_eq!(requested, fetch(version, known), "version {version}");
     });
-    each(kafka::FETCH_UNKNOWN, |version, requested| {
+    for_each_version(kafka::FETCH_UNKNOWN_HIGH_WATERMARK, |version, requested| {
         assert_eq!(requested, fetch(version, KnownHighWatermark::Unknown));
     });
-    each(kafka::FETCH_UNSUPPORTED, |version, requested| {
+    for_each_version(kafka::FETCH_WITHOUT_HIGH_WATERMARK, |version, requested| {
         assert_eq!(requested, fetch(version, KnownHighWatermark::Unsupported));
     });
 }
 
 #[test]
 fn a_fetch_by_name_is_not_for_the_metadata_partition() {
-    each(kafka::FETCH_BY_NAME, |version, requested| {
+    for_each_version(kafka::FETCH_BY_NAME, |version, requested| {
         let Asked::Fetch(header, _) = requested else { panic!("{requested:?}") };
         assert!(!header.is_metadata_partition, "version {version}");
         assert_eq!(header.cluster_id, (version >= 12).then_some("cluster"), "version {version}");
@@ -111,7 +111,7 @@ fn a_fetch_by_name_is_not_for_the_metadata_partition() {
 
 #[test]
 fn snapshot_fetches_have_a_directory_from_version_1() {
-    each(kafka::SNAPSHOT, |version, requested| {
+    for_each_version(kafka::SNAPSHOT, |version, requested| {
         let request = FetchSnapshotRequest {
             replica: if version == 1 { A } else { ReplicaKey::without_directory(1) },
             leader_epoch: 5,
@@ -121,7 +121,7 @@ fn snapshot_fetches_have_a_directory_from_version_1() {
         };
         assert_eq!(requested, Asked::FetchSnapshot(header(version), request));
     });
-    each(kafka::SNAPSHOT_OTHER_PARTITION, |_, requested| {
+    for_each_version(kafka::SNAPSHOT_OTHER_PARTITION, |_, requested| {
         let Asked::FetchSnapshot(header, _) = requested else { panic!("{requested:?}") };
         assert!(!header.is_metadata_partition);
     });
@@ -130,15 +130,15 @@ fn snapshot_fetches_have_a_directory_from_version_1() {
 #[test]
 fn voter_change_requests_decode_to_the_inputs_of_their_handlers() {
     let cluster_id = Some("cluster");
-    each(kafka::ADD, |version, requested| {
+    for_each_version(kafka::ADD, |version, requested| {
         let acknowledge = if version == 1 { Acknowledge::Appended } else { Acknowledge::Committed };
         let add = AddVoter { cluster_id, voter: A, endpoints: endpoints(), acknowledge };
         assert_eq!(requested, Asked::AddVoter(add));
     });
-    each(kafka::REMOVE, |_, requested| {
+    for_each_version(kafka::REMOVE, |_, requested| {
         assert_eq!(requested, Asked::RemoveVoter(RemoveVoter { cluster_id, voter: B }));
     });
-    each(kafka::UPDATE, |_, requested| {
+    for_each_version(kafka::UPDATE, |_, requested| {
         let update = UpdateVoter {
             cluster_id,
             leader_epoch: 5,
@@ -164,7 +164,7 @@ fn describe_quorum_is_decoded() {
 
 #[test]
 fn the_body_of_api_versions_is_ignored() {
-    each(kafka::API_VERSIONS, |_, requested| assert_eq!(requested, Asked::ApiVersions));
+    for_each_version(kafka::API_VERSIONS, |_, requested| assert_eq!(requested, Asked::ApiVersions));
 }
 
 /// A `BeginQuorumEpoch` request with these fields.

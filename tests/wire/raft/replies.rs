@@ -21,15 +21,15 @@ const REMOVE: i16 = 81;
 /// The first version of `Fetch` whose response has endpoints.
 const FIRST_FETCH_WITH_ENDPOINTS: i16 = 17;
 
-fn each(api_key: i16, expected: Versions, carried: &Bytes, reply: impl Fn(i16) -> Reply) {
+fn assert_encodes(api_key: i16, expected: Versions, payload: &Bytes, reply: impl Fn(i16) -> Reply) {
     for (version, expected) in expected {
         let reply_to = ReplyTo::new(preamble(api_key, *version));
-        let encoded = reply_to.encode_reply(&reply(*version), carried.clone()).unwrap();
+        let encoded = reply_to.encode_reply(&reply(*version), payload.clone()).unwrap();
         assert_eq!(encoded, bytes(expected), "api {api_key}, version {version}");
     }
 }
 
-fn each_error(api_key: i16, expected: Versions, error: ErrorCode) {
+fn assert_error_encodes(api_key: i16, expected: Versions, error: ErrorCode) {
     for (version, expected) in expected {
         let encoded = ReplyTo::new(preamble(api_key, *version)).encode_error(error).unwrap();
         assert_eq!(encoded, bytes(expected), "api {api_key}, version {version}");
@@ -39,30 +39,30 @@ fn each_error(api_key: i16, expected: Versions, error: ErrorCode) {
 #[test]
 fn votes_are_granted_rejected_or_fail_at_the_top_level() {
     let none = Bytes::new();
-    each(VOTE, kafka::VOTE_GRANTED, &none, |_| {
+    assert_encodes(VOTE, kafka::VOTE_GRANTED, &none, |_| {
         Reply::Vote(response_with(ErrorCode::None, None, true, true))
     });
     // Versions without an endpoints field omit the endpoints.
-    each(VOTE, kafka::VOTE_FENCED, &none, |_| {
+    assert_encodes(VOTE, kafka::VOTE_FENCED, &none, |_| {
         Reply::Vote(response_with(ErrorCode::FencedLeaderEpoch, Some(3), false, true))
     });
-    each(VOTE, kafka::VOTE_OTHER_CLUSTER, &none, |_| {
+    assert_encodes(VOTE, kafka::VOTE_OTHER_CLUSTER, &none, |_| {
         Reply::Vote(Answer::failed(ErrorCode::InconsistentClusterId))
     });
-    each_error(VOTE, kafka::VOTE_OTHER_CLUSTER, ErrorCode::InconsistentClusterId);
+    assert_error_encodes(VOTE, kafka::VOTE_OTHER_CLUSTER, ErrorCode::InconsistentClusterId);
 }
 
 #[test]
 fn quorum_epoch_responses_have_a_partition_or_a_top_level_error() {
     let none = Bytes::new();
-    each(BEGIN, kafka::BEGUN, &none, |_| {
+    assert_encodes(BEGIN, kafka::BEGIN_RESPONSE, &none, |_| {
         Reply::BeginQuorumEpoch(response_with(ErrorCode::InvalidVoterKey, Some(3), (), true))
     });
-    each(END, kafka::ENDED, &none, |_| {
+    assert_encodes(END, kafka::END_RESPONSE, &none, |_| {
         Reply::EndQuorumEpoch(response_with(ErrorCode::None, Some(3), (), true))
     });
-    each_error(BEGIN, kafka::BEGIN_INVALID, ErrorCode::InvalidRequest);
-    each_error(END, kafka::END_INVALID, ErrorCode::InvalidRequest);
+    assert_error_encodes(BEGIN, kafka::BEGIN_INVALID, ErrorCode::InvalidRequest);
+    assert_error_encodes(END, kafka::END_INVALID, ErrorCode::InvalidRequest);
 }
 
 fn fetched() -> FetchedRecords<Option<ReadRecords>> {
@@ -75,7 +75,7 @@ fn fetched() -> FetchedRecords<Option<ReadRecords>> {
     }
 }
 
-fn served(version: i16, body: FetchedRecords<Option<ReadRecords>>) -> Reply {
+fn fetch_reply(version: i16, body: FetchedRecords<Option<ReadRecords>>) -> Reply {
     Reply::Fetch(response_with(
         ErrorCode::None,
         Some(3),
@@ -87,28 +87,28 @@ fn served(version: i16, body: FetchedRecords<Option<ReadRecords>>) -> Reply {
 #[test]
 fn fetch_responses_have_the_fields_of_their_version() {
     let none = Bytes::new();
-    each(FETCH, kafka::FETCHED_NOTHING, &none, |version| served(version, fetched()));
-    each(FETCH, kafka::FETCH_DIVERGING, &none, |version| {
+    assert_encodes(FETCH, kafka::FETCH_RESPONSE_EMPTY, &none, |version| fetch_reply(version, fetched()));
+    assert_encodes(FETCH, kafka::FETCH_DIVERGING, &none, |version| {
         let diverging = Some(OffsetAndEpoch::new(6, 2));
-        served(version, FetchedRecords { diverging, ..fetched() })
+        fetch_reply(version, FetchedRecords { diverging, ..fetched() })
     });
-    each(FETCH, kafka::FETCH_SNAPSHOT_ID, &none, |version| {
+    assert_encodes(FETCH, kafka::FETCH_SNAPSHOT_ID, &none, |version| {
         let snapshot = Some(OffsetAndEpoch::new(100, 4));
-        served(version, FetchedRecords { snapshot, ..fetched() })
+        fetch_reply(version, FetchedRecords { snapshot, ..fetched() })
     });
-    each(FETCH, kafka::FETCH_FENCED, &none, |_| {
+    assert_encodes(FETCH, kafka::FETCH_FENCED, &none, |_| {
         let body = FetchedRecords { high_watermark: None, ..fetched() };
         Reply::Fetch(response_with(ErrorCode::FencedLeaderEpoch, Some(3), body, true))
     });
     let batch = bytes(kafka::VALUES);
     let records =
         [batch.clone(), bytes(kafka::GZIP), bytes(kafka::CONTROL), batch.slice(..batch.len() - 1)];
-    each(FETCH, kafka::FETCHED, &records.concat().into(), |version| served(version, fetched()));
+    assert_encodes(FETCH, kafka::FETCH_RESPONSE, &records.concat().into(), |version| fetch_reply(version, fetched()));
 }
 
 #[test]
 fn a_rejected_fetch_has_a_top_level_error_where_the_version_has_one() {
-    each_error(FETCH, kafka::FETCH_INVALID, ErrorCode::InvalidRequest);
+    assert_error_encodes(FETCH, kafka::FETCH_INVALID, ErrorCode::InvalidRequest);
 }
 
 fn part(position: i64) -> FetchedSnapshot<Option<ReadSnapshot>> {
@@ -118,17 +118,17 @@ fn part(position: i64) -> FetchedSnapshot<Option<ReadSnapshot>> {
 #[test]
 fn snapshot_responses_describe_the_chunk_unless_there_is_none() {
     let part_of_it = Bytes::from_static(&[1, 2, 3]);
-    each(FETCH_SNAPSHOT, kafka::SNAPSHOT_PART, &part_of_it, |_| {
+    assert_encodes(FETCH_SNAPSHOT, kafka::SNAPSHOT_CHUNK, &part_of_it, |_| {
         Reply::FetchSnapshot(response_with(ErrorCode::None, Some(3), part(77), true))
     });
-    each(FETCH_SNAPSHOT, kafka::SNAPSHOT_NOT_FOUND, &Bytes::new(), |_| {
+    assert_encodes(FETCH_SNAPSHOT, kafka::SNAPSHOT_NOT_FOUND, &Bytes::new(), |_| {
         Reply::FetchSnapshot(response_with(ErrorCode::SnapshotNotFound, Some(3), part(77), true))
     });
-    each_error(FETCH_SNAPSHOT, kafka::SNAPSHOT_INVALID, ErrorCode::InvalidRequest);
+    assert_error_encodes(FETCH_SNAPSHOT, kafka::SNAPSHOT_INVALID, ErrorCode::InvalidRequest);
 }
 
 #[test]
-fn another_partition_than_the_metadata_log_has_no_snapshot() {
+fn fetch_snapshot_for_another_partition_gets_unknown_topic_or_partition() {
     let requests = kafka::SNAPSHOT_OTHER_PARTITION.iter();
     for ((version, request), (_, expected)) in requests.zip(kafka::SNAPSHOT_UNKNOWN_PARTITION) {
         let reply_to = Received::decode(bytes(request)).unwrap().reply_to().clone();
@@ -145,8 +145,8 @@ fn another_partition_than_the_metadata_log_has_no_snapshot() {
 #[test]
 fn each_voter_change_has_the_response_of_its_api() {
     let done = |_| Reply::VoterChange { result: Ok(()), leader: None };
-    each(ADD, kafka::ADDED, &Bytes::new(), done);
-    each(REMOVE, kafka::REMOVED, &Bytes::new(), done);
+    assert_encodes(ADD, kafka::ADD_RESPONSE, &Bytes::new(), done);
+    assert_encodes(REMOVE, kafka::REMOVE_RESPONSE, &Bytes::new(), done);
 
     let refused = Reply::VoterChange { result: Err(ChangeError::NotLeader), leader: None };
     for (api_key, version) in [(80, 0), (80, 1), (81, 0), (82, 0)] {

@@ -15,7 +15,7 @@ use kafka_coordination::wire::kraft::{decode_answer, log_batches};
 /// The first version of `Fetch` whose response has endpoints.
 const FIRST_FETCH_WITH_ENDPOINTS: i16 = 17;
 
-fn each(api_key: i16, responses: Versions, expected: impl Fn(i16) -> Response) {
+fn assert_decodes(api_key: i16, responses: Versions, expected: impl Fn(i16) -> Response) {
     for (version, hex) in responses {
         let sent = preamble(api_key, *version);
         let decoded = decode_answer(sent, bytes(hex), &listener());
@@ -24,31 +24,31 @@ fn each(api_key: i16, responses: Versions, expected: impl Fn(i16) -> Response) {
 }
 
 #[test]
-fn votes() {
-    each(52, kafka::VOTE_GRANTED, |_| {
+fn vote_responses_are_decoded() {
+    assert_decodes(52, kafka::VOTE_GRANTED, |_| {
         Response::Vote(response_with(ErrorCode::None, None, true, false))
     });
-    each(52, kafka::VOTE_FENCED, |version| {
+    assert_decodes(52, kafka::VOTE_FENCED, |version| {
         Response::Vote(response_with(ErrorCode::FencedLeaderEpoch, Some(3), false, version >= 1))
     });
-    each(52, kafka::VOTE_OTHER_CLUSTER, |_| {
+    assert_decodes(52, kafka::VOTE_OTHER_CLUSTER, |_| {
         Response::Vote(Answer::failed(ErrorCode::InconsistentClusterId))
     });
 }
 
 #[test]
-fn begin_and_end_quorum_epoch() {
-    each(53, kafka::BEGUN, |version| {
+fn begin_and_end_quorum_epoch_responses_are_decoded() {
+    assert_decodes(53, kafka::BEGIN_RESPONSE, |version| {
         let response = response_with(ErrorCode::InvalidVoterKey, Some(3), (), version >= 1);
         Response::BeginQuorumEpoch(response)
     });
-    each(53, kafka::BEGIN_INVALID, |_| {
+    assert_decodes(53, kafka::BEGIN_INVALID, |_| {
         Response::BeginQuorumEpoch(Answer::failed(ErrorCode::InvalidRequest))
     });
-    each(54, kafka::ENDED, |version| {
+    assert_decodes(54, kafka::END_RESPONSE, |version| {
         Response::EndQuorumEpoch(response_with(ErrorCode::None, Some(3), (), version >= 1))
     });
-    each(54, kafka::END_INVALID, |_| {
+    assert_decodes(54, kafka::END_INVALID, |_| {
         Response::EndQuorumEpoch(Answer::failed(ErrorCode::InvalidRequest))
     });
 }
@@ -64,7 +64,7 @@ fn fetched() -> FetchedRecords<Vec<LogBatch>> {
 }
 
 #[test]
-fn fetches() {
+fn fetch_responses_are_decoded() {
     let served = |version, body| {
         Response::Fetch(response_with(
             ErrorCode::None,
@@ -73,20 +73,20 @@ fn fetches() {
             version >= FIRST_FETCH_WITH_ENDPOINTS,
         ))
     };
-    each(1, kafka::FETCHED_NOTHING, |version| served(version, fetched()));
-    each(1, kafka::FETCH_DIVERGING, |version| {
+    assert_decodes(1, kafka::FETCH_RESPONSE_EMPTY, |version| served(version, fetched()));
+    assert_decodes(1, kafka::FETCH_DIVERGING, |version| {
         let diverging = Some(OffsetAndEpoch::new(6, 2));
         served(version, FetchedRecords { diverging, ..fetched() })
     });
-    each(1, kafka::FETCH_SNAPSHOT_ID, |version| {
+    assert_decodes(1, kafka::FETCH_SNAPSHOT_ID, |version| {
         let snapshot = Some(OffsetAndEpoch::new(100, 4));
         served(version, FetchedRecords { snapshot, ..fetched() })
     });
-    each(1, kafka::FETCH_FENCED, |_| {
+    assert_decodes(1, kafka::FETCH_FENCED, |_| {
         let body = FetchedRecords { high_watermark: None, ..fetched() };
         Response::Fetch(response_with(ErrorCode::FencedLeaderEpoch, Some(3), body, true))
     });
-    each(1, kafka::FETCHED, |version| {
+    assert_decodes(1, kafka::FETCH_RESPONSE, |version| {
         served(version, FetchedRecords { records: batches(), ..fetched() })
     });
 }
@@ -110,7 +110,7 @@ fn batches() -> Vec<LogBatch> {
 }
 
 #[test]
-fn batches_share_the_bytes_that_they_came_in() {
+fn decoded_batches_share_the_response_buffer() {
     let records = bytes(kafka::VALUES);
     let [LogBatch { content: BatchContent::Encoded { bytes, .. }, .. }] =
         &log_batches(&records).unwrap()[..]
@@ -122,7 +122,7 @@ fn batches_share_the_bytes_that_they_came_in() {
 
 #[test]
 fn a_batch_with_a_wrong_checksum_fails_the_response() {
-    let (version, hex) = kafka::FETCHED[0];
+    let (version, hex) = kafka::FETCH_RESPONSE[0];
     let mut damaged = bytes(hex).to_vec();
     let value = damaged.windows(5).position(|bytes| bytes == b"value").unwrap();
     damaged[value] ^= 1;
@@ -132,18 +132,18 @@ fn a_batch_with_a_wrong_checksum_fails_the_response() {
 }
 
 #[test]
-fn snapshot_chunks() {
+fn fetch_snapshot_responses_are_decoded() {
     let part = |size, position, bytes| FetchedSnapshot {
         snapshot: if size > 0 { OffsetAndEpoch::new(100, 4) } else { OffsetAndEpoch::new(0, 0) },
         size,
         position,
         bytes: Bytes::from_static(bytes),
     };
-    each(59, kafka::SNAPSHOT_PART, |version| {
+    assert_decodes(59, kafka::SNAPSHOT_CHUNK, |version| {
         let part = part(80, 77, &[1, 2, 3]);
         Response::FetchSnapshot(response_with(ErrorCode::None, Some(3), part, version >= 1))
     });
-    each(59, kafka::SNAPSHOT_NOT_FOUND, |version| {
+    assert_decodes(59, kafka::SNAPSHOT_NOT_FOUND, |version| {
         let part = part(0, 0, &[]);
         Response::FetchSnapshot(response_with(
             ErrorCode::SnapshotNotFound,
@@ -152,21 +152,21 @@ fn snapshot_chunks() {
             version >= 1,
         ))
     });
-    each(59, kafka::SNAPSHOT_INVALID, |_| {
+    assert_decodes(59, kafka::SNAPSHOT_INVALID, |_| {
         Response::FetchSnapshot(Answer::failed(ErrorCode::InvalidRequest))
     });
     // The response for a partition that was not requested is ignored.
-    each(59, kafka::SNAPSHOT_UNKNOWN_PARTITION, |_| {
+    assert_decodes(59, kafka::SNAPSHOT_UNKNOWN_PARTITION, |_| {
         Response::FetchSnapshot(Answer::failed(ErrorCode::None))
     });
 }
 
 #[test]
-fn changes_of_voters() {
-    each(80, kafka::ADDED, |_| Response::AddVoter(ErrorCode::None));
-    each(80, kafka::ADD_DUPLICATE, |_| Response::AddVoter(ErrorCode::DuplicateVoter));
-    each(81, kafka::REMOVED, |_| Response::RemoveVoter(ErrorCode::None));
-    each(82, kafka::UPDATED, |_| Response::UpdateVoter {
+fn voter_change_responses_are_decoded() {
+    assert_decodes(80, kafka::ADD_RESPONSE, |_| Response::AddVoter(ErrorCode::None));
+    assert_decodes(80, kafka::ADD_DUPLICATE, |_| Response::AddVoter(ErrorCode::DuplicateVoter));
+    assert_decodes(81, kafka::REMOVE_RESPONSE, |_| Response::RemoveVoter(ErrorCode::None));
+    assert_decodes(82, kafka::UPDATE_RESPONSE, |_| Response::UpdateVoter {
         error: ErrorCode::NotLeaderOrFollower,
         leader_id: Some(3),
         epoch: 5,
@@ -175,7 +175,7 @@ fn changes_of_voters() {
 }
 
 #[test]
-fn a_response_to_another_request_is_refused() {
+fn a_response_with_another_correlation_id_is_rejected() {
     let (version, hex) = kafka::VOTE_GRANTED[0];
     let mut response = bytes(hex).to_vec();
     response[3] = 8;

@@ -46,7 +46,7 @@ fn endpoints() -> impl Strategy<Value = Endpoints> {
         .prop_map(Endpoints::new)
 }
 
-fn known() -> impl Strategy<Value = KnownHighWatermark> {
+fn high_watermark_strategy() -> impl Strategy<Value = KnownHighWatermark> {
     prop_oneof![
         Just(KnownHighWatermark::Unsupported),
         Just(KnownHighWatermark::Unknown),
@@ -58,7 +58,7 @@ fn request() -> impl Strategy<Value = Request> {
     let vote = (option::of(replica()), replica(), any::<i32>(), log_end(), any::<bool>());
     let begin = (option::of(replica()), any::<i32>(), any::<i32>(), endpoints());
     let end = (any::<i32>(), any::<i32>(), vec(replica(), 0..5), endpoints());
-    let fetch = (replica(), any::<i32>(), log_end(), any::<i32>(), any::<i32>(), known());
+    let fetch = (replica(), any::<i32>(), log_end(), any::<i32>(), any::<i32>(), high_watermark_strategy());
     let snapshot = (replica(), any::<i32>(), log_end(), any::<i64>(), any::<i32>());
     prop_oneof![
         vote.prop_map(|(voter, candidate, epoch, log_end, is_pre_vote)| {
@@ -99,11 +99,11 @@ fn request() -> impl Strategy<Value = Request> {
 }
 
 /// Returns the request without the fields that this version lacks.
-fn carried(request: Request, version: i16) -> Request {
-    let unkeyed = |key: ReplicaKey| ReplicaKey::without_directory(key.id);
+fn without_missing_fields(request: Request, version: i16) -> Request {
+    let no_directory = |key: ReplicaKey| ReplicaKey::without_directory(key.id);
     match request {
         Request::Vote(vote) if version == 0 => {
-            Request::Vote(VoteRequest { voter: None, candidate: unkeyed(vote.candidate), ..vote })
+            Request::Vote(VoteRequest { voter: None, candidate: no_directory(vote.candidate), ..vote })
         }
         Request::BeginQuorumEpoch(begin) if version == 0 => {
             let leader_endpoints = Endpoints::empty();
@@ -115,12 +115,12 @@ fn carried(request: Request, version: i16) -> Request {
         }
         Request::EndQuorumEpoch(mut end) if version == 0 => {
             end.leader_endpoints = Endpoints::empty();
-            end.preferred_candidates.iter_mut().for_each(|key| *key = unkeyed(*key));
+            end.preferred_candidates.iter_mut().for_each(|key| *key = no_directory(*key));
             Request::EndQuorumEpoch(end)
         }
         Request::Fetch(mut fetch) => {
             if version < 17 {
-                fetch.replica = unkeyed(fetch.replica);
+                fetch.replica = no_directory(fetch.replica);
             }
             if version < 18 {
                 fetch.high_watermark = KnownHighWatermark::Unsupported;
@@ -128,7 +128,7 @@ fn carried(request: Request, version: i16) -> Request {
             Request::Fetch(fetch)
         }
         Request::FetchSnapshot(mut fetch) if version == 0 => {
-            fetch.replica = unkeyed(fetch.replica);
+            fetch.replica = no_directory(fetch.replica);
             Request::FetchSnapshot(fetch)
         }
         request => request,
@@ -243,12 +243,12 @@ fn map<T, U>(response: Answer<T>, body: impl FnOnce(T) -> U) -> Answer<U> {
 
 proptest! {
     #[test]
-    fn requests(request in request(), version in 0..=5i16) {
+    fn requests_round_trip(request in request(), version in 0..=5i16) {
         let peer = peer(version);
         match encode_request(&request, &SENDER, &peer, CORRELATION_ID) {
             Ok((sent, bytes)) => {
                 let received = Received::decode(bytes).unwrap();
-                prop_assert_eq!(request_of(&received), carried(request, sent.api_version));
+                prop_assert_eq!(request_of(&received), without_missing_fields(request, sent.api_version));
             }
             Err(error) => {
                 prop_assert_eq!(error.code(), ErrorCode::UnsupportedVersion);
@@ -260,12 +260,12 @@ proptest! {
     }
 
     #[test]
-    fn replies((api_key, reply, response) in reply()) {
+    fn responses_round_trip((api_key, reply, response) in reply()) {
         let version = peer(5).version(api_key).unwrap();
         let sent = super::preamble(api_key, version);
         let reply_to = kafka_coordination::wire::kraft::ReplyTo::new(sent);
-        let carried = if api_key == 59 { &b"part"[..] } else { b"" };
-        let bytes = reply_to.encode_reply(&reply, Bytes::from_static(carried)).unwrap();
+        let payload = if api_key == 59 { &b"part"[..] } else { b"" };
+        let bytes = reply_to.encode_reply(&reply, Bytes::from_static(payload)).unwrap();
         prop_assert_eq!(decode_answer(sent, bytes, &listener()), Ok(response));
     }
 }

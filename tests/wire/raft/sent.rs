@@ -25,7 +25,7 @@ fn peer(api_key: i16, version: i16) -> PeerVersions {
     PeerVersions::of(&api_versions_response(apis, SupportedVersions::ALL, 4))
 }
 
-fn each(api_key: i16, expected: Versions, request: impl Fn(i16) -> Request) {
+fn assert_encodes(api_key: i16, expected: Versions, request: impl Fn(i16) -> Request) {
     for (version, expected) in expected {
         let peer = peer(api_key, *version);
         let (sent, encoded) =
@@ -41,8 +41,8 @@ fn vote(is_pre_vote: bool) -> Request {
 }
 
 #[test]
-fn votes() {
-    each(52, kafka::VOTE, |version| vote(version == 2));
+fn vote_requests_equal_kafkas() {
+    assert_encodes(52, kafka::VOTE, |version| vote(version == 2));
 }
 
 #[test]
@@ -57,8 +57,8 @@ fn a_pre_vote_cannot_be_sent_to_a_peer_that_lacks_it() {
 }
 
 #[test]
-fn begin_and_end_quorum_epoch() {
-    each(53, kafka::BEGIN, |_| {
+fn begin_and_end_quorum_epoch_requests_equal_kafkas() {
+    assert_encodes(53, kafka::BEGIN, |_| {
         Request::BeginQuorumEpoch(BeginQuorumEpochRequest {
             voter: Some(B),
             leader_id: 1,
@@ -66,7 +66,7 @@ fn begin_and_end_quorum_epoch() {
             leader_endpoints: endpoints(),
         })
     });
-    each(54, kafka::END, |_| {
+    assert_encodes(54, kafka::END, |_| {
         Request::EndQuorumEpoch(EndQuorumEpochRequest {
             leader_id: 1,
             epoch: 5,
@@ -88,18 +88,18 @@ fn fetch(high_watermark: KnownHighWatermark) -> Request {
 }
 
 #[test]
-fn fetches() {
-    each(1, kafka::FETCH, |_| fetch(KnownHighWatermark::At(9)));
-    each(1, kafka::FETCH_UNKNOWN, |_| fetch(KnownHighWatermark::Unknown));
-    each(1, kafka::FETCH_UNSUPPORTED, |_| fetch(KnownHighWatermark::Unsupported));
+fn fetch_requests_equal_kafkas() {
+    assert_encodes(1, kafka::FETCH, |_| fetch(KnownHighWatermark::At(9)));
+    assert_encodes(1, kafka::FETCH_UNKNOWN_HIGH_WATERMARK, |_| fetch(KnownHighWatermark::Unknown));
+    assert_encodes(1, kafka::FETCH_WITHOUT_HIGH_WATERMARK, |_| fetch(KnownHighWatermark::Unsupported));
     // No fetch is sent to a peer that lacks topic ids.
     let refused = encode_request(&fetch(KnownHighWatermark::Unknown), &SENDER, &peer(1, 12), 1);
     assert_eq!(refused.map_err(|error| error.code()), Err(ErrorCode::UnsupportedVersion));
 }
 
 #[test]
-fn fetches_of_snapshots() {
-    each(59, kafka::SNAPSHOT, |_| {
+fn fetch_snapshot_requests_equal_kafkas() {
+    assert_encodes(59, kafka::SNAPSHOT, |_| {
         Request::FetchSnapshot(FetchSnapshotRequest {
             replica: A,
             leader_epoch: 5,
@@ -111,16 +111,16 @@ fn fetches_of_snapshots() {
 }
 
 #[test]
-fn changes_of_voters() {
+fn voter_change_requests_equal_kafkas() {
     let add =
         Request::AddVoter(AddVoterRequest { timeout_ms: 2_000, voter: A, endpoints: endpoints() });
-    each(80, &kafka::ADD[1..], |_| add.clone());
+    assert_encodes(80, &kafka::ADD[1..], |_| add.clone());
     // At version 0 the response waits until the new voter is committed, which would never happen.
     let refused = encode_request(&add, &SENDER, &peer(80, 0), 1).map_err(|error| error.code());
     assert_eq!(refused, Err(ErrorCode::UnsupportedVersion));
 
-    each(81, kafka::REMOVE, |_| Request::RemoveVoter(B));
-    each(82, kafka::UPDATE, |_| {
+    assert_encodes(81, kafka::REMOVE, |_| Request::RemoveVoter(B));
+    assert_encodes(82, kafka::UPDATE, |_| {
         Request::UpdateVoter(UpdateVoterRequest {
             leader_epoch: 5,
             voter: A,
@@ -132,7 +132,7 @@ fn changes_of_voters() {
 
 #[test]
 fn only_api_versions_is_sent_on_a_new_connection() {
-    each(18, kafka::API_VERSIONS, |_| Request::ApiVersions);
+    assert_encodes(18, kafka::API_VERSIONS, |_| Request::ApiVersions);
     let unknown = PeerVersions::default();
     let (sent, _) = encode_request(&Request::ApiVersions, &SENDER, &unknown, 1).unwrap();
     assert_eq!(sent.api_version, 4);

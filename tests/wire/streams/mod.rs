@@ -22,7 +22,7 @@ use kafka_coordination::wire::{MAX_AMPLIFICATION, Preamble, WireError, request_e
 use kafka_coordination::{ErrorCode, TopicName};
 use kafka_protocol::messages::RequestHeader;
 
-use crate::written::messages;
+use crate::kafka_bytes::messages;
 
 const KAFKA: &str = include_str!("kafka.txt");
 const ALTERATIONS: [u8; 7] = [0, 1, 2, 0x7f, 0x80, 0xed, 0xff];
@@ -68,7 +68,7 @@ fn apis() -> impl Iterator<Item = (StreamsApi, i16)> {
 }
 
 #[test]
-fn every_version_of_kafka_is_decoded_encoded_and_refused_with_its_bytes() {
+fn requests_and_error_responses_equal_kafkas_at_every_version() {
     let of_kafka: Vec<_> = messages(KAFKA, "refused").map(|it| (it.0, it.1)).collect();
     assert_eq!(of_kafka, apis().map(|(api, version)| (api as i16, version)).collect::<Vec<_>>());
     for (api, version) in apis() {
@@ -184,7 +184,7 @@ fn a_pushed_description_has_its_nodes_and_can_be_stored() {
 }
 
 #[test]
-fn responses_have_the_bytes_of_kafka() {
+fn responses_equal_kafkas() {
     use TaskRole::{Active, Standby};
     let mut heartbeat = StreamsHeartbeatResponse::default();
     (heartbeat.member_epoch, heartbeat.endpoint_epoch) = (2, 3);
@@ -214,7 +214,7 @@ fn responses_have_the_bytes_of_kafka() {
 }
 
 #[test]
-fn a_long_error_message_is_cut_to_what_clients_read() {
+fn an_error_message_is_truncated_to_the_maximum_string_length() {
     let response = StreamsResponse::TopologyDescriptionUpdate {
         code: ErrorCode::InvalidRequest,
         message: Some("é".repeat(20_000)),
@@ -224,7 +224,7 @@ fn a_long_error_message_is_cut_to_what_clients_read() {
 }
 
 #[test]
-fn counts_take_no_more_memory_than_their_bytes_allow() {
+fn large_array_counts_stay_within_the_memory_bound() {
     let frame = &kafka("request", StreamsApi::Describe, 1)[0];
     let claimed = [&frame[..HEADER], b"\xff\xff\xff\xff\x07\x01\x01\0"].concat();
     assert!(matches!(decode(&claimed), Err(WireError::CountTooLarge { field: "group_ids", .. })));

@@ -29,7 +29,7 @@ use kafka_protocol::messages::{
 };
 use kafka_protocol::protocol::StrBytes;
 
-use crate::written::{self, encoded, messages};
+use crate::kafka_bytes::{self, encoded, messages};
 
 const KAFKA: &str = include_str!("kafka.txt");
 
@@ -40,7 +40,7 @@ const OTHER: ProducerKey = ProducerKey::new(4_001, 5);
 const NEXT: ProducerKey = ProducerKey::new(4_000, 6);
 
 fn kafka_request(key: i16, version: i16) -> RequestKind {
-    written::request(KAFKA, key, version)
+    kafka_bytes::request(KAFKA, key, version)
 }
 
 fn orders() -> TopicName {
@@ -164,7 +164,7 @@ fn checked(added: &AddedPartitions<'_>) -> Vec<TopicName> {
 }
 
 #[test]
-fn partitions_are_added_for_one_client_or_for_many() {
+fn add_partitions_to_txn_is_batched_from_version_4() {
     let orders = orders();
     for version in 0..=5 {
         let RequestKind::AddPartitionsToTxn(request) = kafka_request(24, version) else { panic!() };
@@ -445,7 +445,7 @@ fn only_a_valid_block_of_producer_ids_is_accepted() {
 }
 
 #[test]
-fn a_leader_names_each_transactional_id_once() {
+fn a_batched_add_partitions_request_has_each_transactional_id_once() {
     let orders = orders();
     let topics = [&[0][..], &[1, 0], &[2]]
         .map(|partitions| [TopicPartitions { topic: &orders, partitions }]);

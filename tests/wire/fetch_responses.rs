@@ -82,7 +82,7 @@ fn adjacent_partitions_share_a_topic_entry_and_keep_their_order() {
 }
 
 #[test]
-fn partitions_under_the_all_zero_id_are_grouped_by_it() {
+fn partitions_with_the_zero_topic_id_share_a_topic_entry() {
     let mut response = ResponseBuilder::new(13, ErrorCode::None, 0, 0);
     response.push(TopicId::ZERO, "", error_free(0, -1));
     response.push(TopicId::ZERO, "", error_free(1, -1));
@@ -132,15 +132,15 @@ fn records_are_moved_and_null_is_sent_as_empty() {
 /// Computes the size of a response arithmetically, independent of any encoder.
 fn size(response: &FetchResponse, v: i16) -> usize {
     let flexible = v >= 12;
-    let uv = |value: usize| 1 + [7, 14, 21, 28].iter().filter(|s| value >> **s > 0).count();
-    let count = |n: usize| if flexible { uv(n + 1) } else { 4 };
+    let varint_len = |value: usize| 1 + [7, 14, 21, 28].iter().filter(|s| value >> **s > 0).count();
+    let count = |n: usize| if flexible { varint_len(n + 1) } else { 4 };
     let since = |first: i16, size: usize| if v >= first { size } else { 0 };
     let mut size = 4 + since(7, 6) + count(response.responses.len());
     for topic in &response.responses {
         let name = topic.topic.len();
         size += match v {
             ..12 => 2 + name,
-            12 => uv(name + 1) + name,
+            12 => varint_len(name + 1) + name,
             13.. => 16,
         };
         size += count(topic.partitions.len()) + since(12, 1);
@@ -149,7 +149,7 @@ fn size(response: &FetchResponse, v: i16) -> usize {
             size += match (&partition.aborted_transactions, flexible) {
                 (None, true) => 1,
                 (None, false) => 4,
-                (Some(list), true) => uv(list.len() + 1) + 17 * list.len(),
+                (Some(list), true) => varint_len(list.len() + 1) + 17 * list.len(),
                 (Some(list), false) => 4 + 16 * list.len(),
             };
             let records = partition.records.as_ref().map_or(0, Bytes::len);
@@ -173,12 +173,12 @@ fn size(response: &FetchResponse, v: i16) -> usize {
             .map(|endpoint| {
                 let host = endpoint.host.len();
                 let rack = endpoint.rack.as_ref().map(|rack| rack.len());
-                let rack = rack.map_or(1, |rack| uv(rack + 1) + rack);
-                4 + uv(host + 1) + host + 4 + rack + 1
+                let rack = rack.map_or(1, |rack| varint_len(rack + 1) + rack);
+                4 + varint_len(host + 1) + host + 4 + rack + 1
             })
             .sum();
-        let value = uv(response.node_endpoints.len() + 1) + endpoints;
-        size += 1 + uv(value) + value;
+        let value = varint_len(response.node_endpoints.len() + 1) + endpoints;
+        size += 1 + varint_len(value) + value;
     }
     size
 }
@@ -211,7 +211,7 @@ fn a_response_encodes_to_the_computed_size() {
 }
 
 #[test]
-fn a_top_level_error_is_repeated_for_each_partition_before_topic_ids() {
+fn a_top_level_error_is_repeated_for_each_partition_before_version_13() {
     for version in 4..=18 {
         let request: FetchRequest = filled::fetch(version);
         let code = ErrorCode::FetchSessionTopicIdError;
@@ -236,7 +236,7 @@ fn a_top_level_error_is_repeated_for_each_partition_before_topic_ids() {
 }
 
 #[test]
-fn a_read_of_the_layer_is_converted_for_the_session_and_for_the_response() {
+fn a_partition_log_read_is_converted_for_the_session_and_the_response() {
     let (mut cache, no_names) = (FetchCache::default(), |_| None::<TopicName>);
     let context = with_request(&filled::fetch(6), 6, FetchSender::default(), |request| {
         cache.begin(request, &no_names, Monotonic::from_millis(0))

@@ -1,6 +1,6 @@
 //! Fetch sessions end to end, with each request and response encoded and decoded.
 
-use crate::responses::error_free;
+use crate::fetch_responses::error_free;
 use bytes::{Bytes, BytesMut};
 use kafka_coordination::fetch::{
     CacheConfig, ContextKind, FetchCache, FetchMetadata, FetchParams, FetcherSession,
@@ -207,7 +207,7 @@ fn a_fetcher_and_a_broker_keep_a_session_over_the_wire() {
 }
 
 #[test]
-fn a_fetcher_receives_errors_that_kafka_does_not_define() {
+fn a_fetcher_reads_an_undefined_error_code_as_unknown_server_error() {
     let head = |code| response_head(&FetchResponse::default().with_error_code(code), 18);
     assert_eq!(head(70).error, ErrorCode::FetchSessionIdNotFound);
     assert_eq!(head(0).error, ErrorCode::None);

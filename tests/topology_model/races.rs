@@ -40,17 +40,17 @@ fn violation(world: &World<Kafka>) -> Option<Violation> {
 
 /// Executes these steps, and returns the violation, if any.
 fn run_steps(world: &mut World<Kafka>, steps: &[Action]) -> Option<Violation> {
-    take(world, steps);
+    apply_steps(world, steps);
     violation(world)
 }
 
 /// Executes these steps, each of which must be enabled.
-fn take(world: &mut World<Kafka>, steps: &[Action]) {
+fn apply_steps(world: &mut World<Kafka>, steps: &[Action]) {
     for step in steps {
         let mut possible = Vec::new();
         world.actions(&mut possible);
         assert!(possible.contains(step), "{step:?} is not possible, but {possible:?}");
-        world.act(*step);
+        world.apply(*step);
     }
 }
 
@@ -67,7 +67,7 @@ fn pushing() -> World<Kafka> {
         ..Budget::NONE
     };
     let mut world = World::new(budget, NO_FENCING);
-    take(&mut world, &[Join, Commit, Push, RunScheduled(0), Commit]);
+    apply_steps(&mut world, &[Join, Commit, Push, RunScheduled(0), Commit]);
     world
 }
 
@@ -84,7 +84,7 @@ fn w1_a_set_that_took_effect_reports_a_transient_failure_after_a_delete() {
     let mut world = pushing();
     let steps =
         [Leave, Commit, Cleanup, RunScheduled(1), Land(1), Land(0), Report(0, CallResult::Failed)];
-    take(&mut world, &steps);
+    apply_steps(&mut world, &steps);
     let finalized = run_steps(&mut world, &[Report(0, DONE), RunScheduled(1), Commit]);
     assert_eq!(finalized, Some(Violation::SoftLeak));
     assert_eq!(run_steps(&mut world, &[Expire, Commit]), Some(Violation::HardLeak));
@@ -93,7 +93,7 @@ fn w1_a_set_that_took_effect_reports_a_transient_failure_after_a_delete() {
 #[test]
 fn w2_a_set_lands_after_the_group_expired() {
     let mut world = pushing();
-    take(
+    apply_steps(
         &mut world,
         &[
             Leave,
@@ -106,7 +106,7 @@ fn w2_a_set_lands_after_the_group_expired() {
             Commit,
         ],
     );
-    take(&mut world, &[Expire, Commit]);
+    apply_steps(&mut world, &[Expire, Commit]);
     assert_eq!(
         run_steps(&mut world, &[Land(0), Report(0, DONE), RunScheduled(0)]),
         Some(Violation::HardLeak)
@@ -119,7 +119,7 @@ fn w3_a_push_is_stored_between_the_check_of_delete_groups_and_its_tombstone() {
         Budget { pushes: 1, deletes: 1, joins: 1, leaves: 1, ..Budget::NONE },
         NO_FENCING,
     );
-    take(&mut world, &[Join, Commit, DeleteGroups, Push, RunScheduled(1), Commit]);
+    apply_steps(&mut world, &[Join, Commit, DeleteGroups, Push, RunScheduled(1), Commit]);
     let stored = run_steps(&mut world, &[Land(0), Report(0, DONE), RunScheduled(1), Commit]);
     assert_eq!(stored, None);
     assert_eq!(
@@ -141,7 +141,7 @@ fn w4_the_member_leaves_after_delete_groups_skipped_the_barrier() {
 #[test]
 fn w5_delete_groups_ignores_that_a_push_was_stored_meanwhile() {
     let mut world = pushing();
-    take(&mut world, &[Leave, Commit, DeleteGroups, RunScheduled(1), Land(1)]);
+    apply_steps(&mut world, &[Leave, Commit, DeleteGroups, RunScheduled(1), Land(1)]);
     assert_eq!(run_steps(&mut world, &[Land(0), Report(0, DONE), RunScheduled(0), Commit]), None);
     assert_eq!(
         run_steps(&mut world, &[Report(0, DONE), RunScheduled(1), Commit]),
@@ -154,7 +154,7 @@ fn w5_delete_groups_ignores_that_a_push_was_stored_meanwhile() {
 #[test]
 fn w6_a_conversion_ignores_that_a_push_was_stored_meanwhile() {
     let mut world = pushing();
-    take(&mut world, &[Leave, Commit, ClassicJoin, RunScheduled(1), Land(1)]);
+    apply_steps(&mut world, &[Leave, Commit, ClassicJoin, RunScheduled(1), Land(1)]);
     assert_eq!(run_steps(&mut world, &[Land(0), Report(0, DONE), RunScheduled(0), Commit]), None);
     let converted = run_steps(&mut world, &[Report(0, DONE), RunScheduled(1), Commit]);
     assert_eq!((converted, world.latest), (Some(Violation::HardLeak), Group::Classic));
@@ -163,11 +163,11 @@ fn w6_a_conversion_ignores_that_a_push_was_stored_meanwhile() {
 #[test]
 fn w7_the_second_of_two_pushes_clears_the_uncertain_epoch_that_a_delete_left() {
     let mut world = pushing();
-    take(
+    apply_steps(
         &mut world,
         &[Push, RunScheduled(1), Land(0), Land(1), Leave, Commit, Cleanup, RunScheduled(2)],
     );
-    take(
+    apply_steps(
         &mut world,
         &[
             Report(0, DONE),
@@ -189,8 +189,8 @@ fn w7_the_second_of_two_pushes_clears_the_uncertain_epoch_that_a_delete_left() {
 #[test]
 fn w8_a_delete_that_took_effect_reports_a_failure() {
     let mut world = pushing();
-    take(&mut world, &[Land(0), Leave, Commit, Cleanup, RunScheduled(1)]);
-    take(&mut world, &[Report(0, DONE), RunScheduled(0), Commit]);
+    apply_steps(&mut world, &[Land(0), Leave, Commit, Cleanup, RunScheduled(1)]);
+    apply_steps(&mut world, &[Report(0, DONE), RunScheduled(0), Commit]);
     assert_eq!(
         run_steps(&mut world, &[Land(0), Report(0, CallResult::Failed)]),
         Some(Violation::Loss)

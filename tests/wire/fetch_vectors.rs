@@ -1,7 +1,7 @@
 //! Bodies of fetch requests and responses, byte for byte. Topic `foo` has the id
 //! 00112233-4455-6677-8899-aabbccddeeff.
 
-use crate::responses::error_free;
+use crate::fetch_responses::error_free;
 use bytes::{Bytes, BytesMut};
 use core::ops::RangeInclusive;
 use kafka_coordination::fetch::{FetchMetadata, FetchParams, PartitionRequest};
@@ -19,7 +19,7 @@ fn bytes_of(hex: &str) -> Vec<u8> {
 }
 
 /// Checks that the request encodes to these bytes, and that the bytes decode to the request.
-fn request(versions: RangeInclusive<i16>, hex: &str, length: usize, make: fn(i16) -> FetchRequest) {
+fn assert_request_bytes(versions: RangeInclusive<i16>, hex: &str, length: usize, make: fn(i16) -> FetchRequest) {
     for version in versions {
         let expected = bytes_of(hex);
         assert_eq!(expected.len(), length);
@@ -42,7 +42,7 @@ fn request(versions: RangeInclusive<i16>, hex: &str, length: usize, make: fn(i16
 }
 
 /// Checks that the response encodes to these bytes, and that the bytes decode to the response.
-fn response(
+fn assert_response_bytes(
     versions: RangeInclusive<i16>,
     hex: &str,
     length: usize,
@@ -72,9 +72,9 @@ fn session_error(version: i16) -> FetchResponse {
 #[test]
 fn an_error_without_a_session() {
     let hex = "0000000000460000000000000000";
-    response(7..=11, hex, 14, session_error);
+    assert_response_bytes(7..=11, hex, 14, session_error);
     let hex = "000000000046000000000100";
-    response(12..=18, hex, 12, session_error);
+    assert_response_bytes(12..=18, hex, 12, session_error);
 }
 
 fn one_partition(version: i16) -> FetchResponse {
@@ -87,23 +87,23 @@ fn one_partition(version: i16) -> FetchResponse {
 fn a_partition_without_records() {
     let hex = "0000000000000000007b000000010003666f6f00000001000000000000000000000000000a\
                000000000000000a0000000000000000ffffffff00000000";
-    response(7..=7, hex, 61, one_partition);
+    assert_response_bytes(7..=7, hex, 61, one_partition);
     let hex = "0000000000000000007b000000010003666f6f00000001000000000000000000000000000a\
                000000000000000a0000000000000000ffffffffffffffff00000000";
-    response(11..=11, hex, 65, one_partition);
+    assert_response_bytes(11..=11, hex, 65, one_partition);
     let hex = "0000000000000000007b0204666f6f02000000000000000000000000000a\
                000000000000000a000000000000000000ffffffff01000000";
-    response(12..=12, hex, 55, one_partition);
+    assert_response_bytes(12..=12, hex, 55, one_partition);
     let hex = "0000000000000000007b0200112233445566778899aabbccddeeff02000000000000000000000000000a\
                000000000000000a000000000000000000ffffffff01000000";
-    response(13..=18, hex, 67, one_partition);
+    assert_response_bytes(13..=18, hex, 67, one_partition);
 }
 
 #[test]
 fn a_partition_that_diverges() {
     let hex = "0000000000000000007b0200112233445566778899aabbccddeeff020000000000000000000000000069\
                0000000000000069000000000000000000ffffffff0101000d00000003000000000000005a000000";
-    response(13..=18, hex, 82, |version| {
+    assert_response_bytes(13..=18, hex, 82, |version| {
         let mut response = ResponseBuilder::new(version, ErrorCode::None, 123, 0);
         let epoch = EpochEndOffset::default().with_epoch(3).with_end_offset(90);
         let partition = error_free(0, 105).with_diverging_epoch(epoch);
@@ -113,11 +113,11 @@ fn a_partition_that_diverges() {
 }
 
 #[test]
-fn a_partition_whose_leader_is_elsewhere() {
+fn a_partition_with_a_current_leader_hint() {
     let hex = "0000000000000000007b0200112233445566778899aabbccddeeff02000000000006\
                ffffffffffffffffffffffffffffffffffffffffffffffff00ffffffff01010109000000020000000500\
                0001001302000000020862726f6b657232000023840000";
-    response(16..=18, hex, 99, |version| {
+    assert_response_bytes(16..=18, hex, 99, |version| {
         let mut response = ResponseBuilder::new(version, ErrorCode::None, 123, 0);
         let leader = LeaderIdAndEpoch::default().with_leader_id(2.into()).with_leader_epoch(5);
         let partition = error_free(0, -1)
@@ -142,14 +142,14 @@ fn session(epoch: i32) -> FetchMetadata {
 }
 
 #[test]
-fn a_request_that_changes_nothing() {
+fn an_empty_incremental_request() {
     let make = |version| consumer(version, session(1)).finish();
     let hex = "ffffffff000001f40000000100100000000000007b000000010000000000000000";
-    request(7..=7, hex, 33, make);
+    assert_request_bytes(7..=7, hex, 33, make);
     let hex = "ffffffff000001f40000000100100000000000007b0000000101010100";
-    request(12..=14, hex, 29, make);
+    assert_request_bytes(12..=14, hex, 29, make);
     let hex = "000001f40000000100100000000000007b0000000101010100";
-    request(15..=18, hex, 25, make);
+    assert_request_bytes(15..=18, hex, 25, make);
 }
 
 fn fetch_foo(builder: &mut RequestBuilder) {
@@ -168,7 +168,7 @@ fn fetch_foo(builder: &mut RequestBuilder) {
 fn a_request_for_a_partition() {
     let hex = "ffffffff000001f400000001001000000000000000000000000200112233445566778899aabbccddeeff\
                020000000000000005000000000000000a000000040000000000000000000003e80000010100";
-    request(13..=14, hex, 80, |version| {
+    assert_request_bytes(13..=14, hex, 80, |version| {
         let mut builder = consumer(version, FetchMetadata::INITIAL);
         fetch_foo(&mut builder);
         builder.finish()
@@ -180,7 +180,7 @@ fn a_replicas_request_for_a_partition() {
     let hex = "000001f400000001001000000000000000000000000200112233445566778899aabbccddeeff\
                020000000000000005000000000000000a000000040000000000000000000003e8000001\
                0101010d00000001000000000000000700";
-    request(15..=18, hex, 91, |version| {
+    assert_request_bytes(15..=18, hex, 91, |version| {
         let mut builder = consumer(version, FetchMetadata::INITIAL).replica(1, 7);
         fetch_foo(&mut builder);
         builder.finish()
@@ -196,8 +196,8 @@ fn a_request_with_forgotten_topics() {
     };
     let hex = "ffffffff000001f40000000100100000000000007b00000002010204666f6f03\
                0000000000000001000100";
-    request(12..=12, hex, 43, make);
+    assert_request_bytes(12..=12, hex, 43, make);
     let hex = "000001f40000000100100000000000007b00000002010200112233445566778899aabbccddeeff03\
                0000000000000001000100";
-    request(15..=18, hex, 51, make);
+    assert_request_bytes(15..=18, hex, 51, make);
 }

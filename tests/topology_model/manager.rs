@@ -79,8 +79,8 @@ pub(crate) struct Manager<const HAS_OTHER: bool, const FENCES: bool> {
     operations: BTreeMap<u64, OperationId>,
     calls: BTreeMap<Token, PluginCall>,
     /// Delete calls for the second group, keyed by the id of the scheduled step that ends each.
-    others: BTreeMap<u64, DeleteCall>,
-    turns: u64,
+    other_group_calls: BTreeMap<u64, DeleteCall>,
+    next_step: u64,
     /// The effects of classic joins that were admitted immediately.
     effects: VecDeque<Effect>,
 }
@@ -94,24 +94,24 @@ impl<const HAS_OTHER: bool, const FENCES: bool> Coordinator for Manager<HAS_OTHE
         let lifetime = Fencing::Lifetime { lifetime_ms: LIFETIME_MS.into() };
         let plugin = Plugin::Present(if FENCES { Fencing::Tokens } else { lifetime });
         let config = TopologyConfig::default().with_plugin(plugin).with_backoff(backoff);
-        let mut ours = Self {
+        let mut manager = Self {
             inner: TopologyManager::new(config),
             now: Monotonic::from_millis(0),
             operations: BTreeMap::new(),
             calls: BTreeMap::new(),
-            others: BTreeMap::new(),
-            turns: 0,
+            other_group_calls: BTreeMap::new(),
+            next_step: 0,
             effects: VecDeque::new(),
         };
-        ours.inner.loaded(leader_epoch, ours.now).expect("it is new");
-        ours.observe(view);
-        ours
+        manager.inner.loaded(leader_epoch, manager.now).expect("it is new");
+        manager.observe(view);
+        manager
     }
 
     fn reload_shard(&mut self, leader_epoch: i32, view: View) {
         self.inner.unloaded();
         self.operations.clear();
-        self.inner.loaded(leader_epoch, self.now).expect("it was away");
+        self.inner.loaded(leader_epoch, self.now).expect("the shard was unloaded");
         self.observe(view);
     }
 
@@ -146,11 +146,11 @@ impl<const HAS_OTHER: bool, const FENCES: bool> Coordinator for Manager<HAS_OTHE
     }
 
     fn scheduled(&self) -> Vec<u64> {
-        self.others.keys().copied().collect()
+        self.other_group_calls.keys().copied().collect()
     }
 
-    fn step(&mut self, turn: u64, view: View) {
-        if let Some(call) = self.others.remove(&turn) {
+    fn step(&mut self, step: u64, view: View) {
+        if let Some(call) = self.other_group_calls.remove(&step) {
             let (groups, ending) = (Snapshot::<HAS_OTHER>(view), Ending::Failed(None));
             self.inner.delete_ended(&call, ending, &groups, &mut ZeroRandom, self.now);
         }
@@ -215,8 +215,8 @@ impl<const HAS_OTHER: bool, const FENCES: bool> Coordinator for Manager<HAS_OTHE
                     Effect::Call(Call { token, sets })
                 }
                 TopologyEffect::Delete(call) if &**call.group_id() == OTHER => {
-                    self.others.insert(self.turns, call);
-                    self.turns += 1;
+                    self.other_group_calls.insert(self.next_step, call);
+                    self.next_step += 1;
                     continue;
                 }
                 TopologyEffect::Delete(call) => {
@@ -241,7 +241,7 @@ impl<const HAS_OTHER: bool, const FENCES: bool> Coordinator for Manager<HAS_OTHE
         self.may_remove(view)
     }
 
-    fn miss(&mut self, view: View) {
+    fn get_found_nothing(&mut self, view: View) {
         if let Some(group) = view.latest.streams()
             && let StoredEpoch::Held(epoch) = group.belief.stored
         {
@@ -264,19 +264,19 @@ impl<const HAS_OTHER: bool, const FENCES: bool> Coordinator for Manager<HAS_OTHE
         mut tokens: Vec<Token>,
         state: &mut impl Hasher,
     ) -> Ranks {
-        let known = self.inner.export().expect("effects are carried out at once");
-        operations.extend(known.operations.iter().map(|(id, _)| id.number()));
-        tokens.extend(known.calls.iter().map(|call| call.token));
+        let exported = self.inner.export().expect("all effects are polled");
+        operations.extend(exported.operations.iter().map(|(id, _)| id.number()));
+        tokens.extend(exported.calls.iter().map(|call| call.token));
         let ranks = Ranks::new(operations, tokens);
-        for (id, operation) in &known.operations {
+        for (id, operation) in &exported.operations {
             (ranks.operation(id.number()), operation).hash(state);
         }
-        for call in &known.calls {
+        for call in &exported.calls {
             (ranks.token(call.token), ranks.operation(call.operation.number())).hash(state);
         }
-        known.cycle.map(|id| ranks.operation(id.number())).hash(state);
-        known.uncleaned.hash(state);
-        self.others.len().hash(state);
+        exported.cycle.map(|id| ranks.operation(id.number())).hash(state);
+        exported.uncleaned.hash(state);
+        self.other_group_calls.len().hash(state);
         ranks
     }
 }

@@ -24,7 +24,7 @@ fn over_the_wire(version: i16) -> FetchRequest {
 }
 
 #[test]
-fn a_request_has_what_its_version_carries_and_the_rest_is_absent() {
+fn a_decoded_request_has_only_the_fields_of_its_version() {
     let sender = FetchSender { profile: 0xfeed, principal: 99 };
     for version in 4..=18 {
         let message = over_the_wire(version);
@@ -78,7 +78,7 @@ fn a_request_has_what_its_version_carries_and_the_rest_is_absent() {
 }
 
 #[test]
-fn the_replica_is_found_where_the_version_has_it() {
+fn the_replica_id_is_read_from_the_field_of_its_version() {
     let old = FetchRequest::default().with_replica_id(3.into());
     let new = FetchRequest::default()
         .with_replica_state(ReplicaState::default().with_replica_id(3.into()));
@@ -148,7 +148,7 @@ fn partition_request(partition: i32) -> PartitionRequest {
 }
 
 #[test]
-fn a_request_names_topics_as_its_version_does() {
+fn a_request_has_topic_ids_from_version_13_and_names_before() {
     for version in 4..=18 {
         let message = FetchRequest::default();
         let mut builder = RequestBuilder::new(version, FetchMetadata::INITIAL, message);
