@@ -1,6 +1,6 @@
 //! Counters, and how they are shown.
 
-use crate::log::Recovered;
+use crate::log::RecoveryStats;
 use crate::sync::lock;
 use kafka_coordination::group::GroupStats;
 use kafka_coordination::wire::streams::StreamsApi;
@@ -118,7 +118,7 @@ pub(crate) struct Recovery {
 
 impl Recovery {
     /// Counts one log.
-    pub(crate) fn add(&self, recovered: Recovered) {
+    pub(crate) fn add(&self, recovered: RecoveryStats) {
         self.logs.add(1);
         self.batches_replayed.add(recovered.batches_replayed);
         self.snapshots_loaded.add(recovered.snapshots_loaded);

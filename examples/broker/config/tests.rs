@@ -6,7 +6,7 @@ use super::{ConfigOverrides, Defaults, Source, TopicConfig, group, internal_topi
 use crate::args::Args;
 use crate::internal::{OFFSETS_TOPIC, TRANSACTION_STATE_TOPIC};
 use crate::records::batch_fields;
-use crate::records::tests::{NOW, admit, header, one_record};
+use crate::records::tests::{NOW, validate_and_append, header, one_record};
 use crate::self_test::client;
 use kafka_coordination::ErrorCode;
 use kafka_coordination::producer::{Compression, TimestampType};
@@ -204,7 +204,7 @@ fn internal_topics_are_compacted_regardless_of_broker_retention() {
 fn a_batch_is_limited_by_max_message_bytes() {
     let batch = batch(&[0; 100], 0);
     let size = batch.len();
-    let limit = |bytes: usize| admit(&[("max.message.bytes", &bytes.to_string())], batch.clone());
+    let limit = |bytes: usize| validate_and_append(&[("max.message.bytes", &bytes.to_string())], batch.clone());
     assert!(limit(size).is_ok());
     assert_eq!(limit(size - 1).unwrap_err(), ErrorCode::MessageTooLarge);
 }
@@ -212,11 +212,11 @@ fn a_batch_is_limited_by_max_message_bytes() {
 #[test]
 fn a_record_may_not_hide_its_size_in_its_compression() {
     let large = batch(&[0; 10_000], 0);
-    let small = admit(&[("compression.type", "gzip")], large.clone()).unwrap();
+    let small = validate_and_append(&[("compression.type", "gzip")], large.clone()).unwrap();
     assert!(small.len() < 1_000);
     let limit = [("max.decompressed.message.bytes", "9999")];
-    assert_eq!(admit(&limit, small).unwrap_err(), ErrorCode::InvalidRecord);
-    assert!(admit(&limit, large).is_ok());
+    assert_eq!(validate_and_append(&limit, small).unwrap_err(), ErrorCode::InvalidRecord);
+    assert!(validate_and_append(&limit, large).is_ok());
 }
 
 #[test]
@@ -224,7 +224,7 @@ fn timestamps_are_create_time_or_log_append_time() {
     let limits =
         [("message.timestamp.before.max.ms", "10"), ("message.timestamp.after.max.ms", "20")];
     for (later, is_accepted) in [(-11, false), (-10, true), (20, true), (21, false)] {
-        let admitted = admit(&limits, batch(b"v", later));
+        let admitted = validate_and_append(&limits, batch(b"v", later));
         assert_eq!(admitted.is_ok(), is_accepted, "{later}");
         assert!(
             admitted.is_ok_and(|it| header(&it).timestamp_type == TimestampType::CreateTime)
@@ -232,7 +232,7 @@ fn timestamps_are_create_time_or_log_append_time() {
         );
     }
     let append_time = [limits[0], limits[1], ("message.timestamp.type", "LogAppendTime")];
-    let admitted = admit(&append_time, batch(b"v", 1_000)).unwrap();
+    let admitted = validate_and_append(&append_time, batch(b"v", 1_000)).unwrap();
     assert_eq!(header(&admitted).max_timestamp, NOW);
     assert_eq!(header(&admitted).timestamp_type, TimestampType::LogAppendTime);
 }
@@ -240,10 +240,10 @@ fn timestamps_are_create_time_or_log_append_time() {
 #[test]
 fn a_compacted_topic_rejects_records_without_a_key() {
     let compacts = [("cleanup.policy", "compact")];
-    assert!(admit(&compacts, batch(b"v", 0)).is_ok());
+    assert!(validate_and_append(&compacts, batch(b"v", 0)).is_ok());
     let without_key = client::batch(&[NOW.as_millis()], 1).unwrap();
-    assert!(admit(&[], without_key.clone()).is_ok());
-    assert_eq!(admit(&compacts, without_key).unwrap_err(), ErrorCode::InvalidRecord);
+    assert!(validate_and_append(&[], without_key.clone()).is_ok());
+    assert_eq!(validate_and_append(&compacts, without_key).unwrap_err(), ErrorCode::InvalidRecord);
 }
 
 /// Lookups by timestamp rely on the max timestamp of a batch.
@@ -252,7 +252,7 @@ fn a_wrong_max_timestamp_is_corrected() {
     let mut sent = batch(b"v", 0);
     batch_fields::MAX_TIMESTAMP.set(&mut sent, (NOW.as_millis() + 5).to_be_bytes());
     batch_fields::set_length_and_crc(&mut sent);
-    assert_eq!(header(&admit(&[], sent).unwrap()).max_timestamp, NOW);
+    assert_eq!(header(&validate_and_append(&[], sent).unwrap()).max_timestamp, NOW);
 }
 
 #[test]
@@ -265,12 +265,12 @@ fn records_get_the_compression_type_of_the_topic() {
         ("zstd", Compression::Zstd),
     ] {
         let sent = batch(&[7; 5_000], 0);
-        let stored = admit(&[("compression.type", name)], sent.clone()).unwrap();
+        let stored = validate_and_append(&[("compression.type", name)], sent.clone()).unwrap();
         assert_eq!(header(&stored).compression, expected);
         // A topic with `compression.type=uncompressed` restores the original bytes.
-        let back = admit(&[("compression.type", "uncompressed")], stored.clone()).unwrap();
+        let back = validate_and_append(&[("compression.type", "uncompressed")], stored.clone()).unwrap();
         assert_eq!(back, sent, "{name}");
-        let kept = admit(&[("compression.type", "producer")], stored).unwrap();
+        let kept = validate_and_append(&[("compression.type", "producer")], stored).unwrap();
         assert_eq!(header(&kept).compression, expected);
     }
 }

@@ -25,7 +25,7 @@ pub(super) fn import_transactions(
     now: Timestamp,
     ensure_topic: impl FnOnce(&str) -> Result<(), ErrorCode>,
 ) -> io::Result<()> {
-    let Some(records) = store.old_transactions()? else { return Ok(()) };
+    let Some(records) = store.legacy_transactions()? else { return Ok(()) };
     let topics = coordinators.cache.topics();
     let mut transactions = BTreeMap::new();
     for record in &records {
@@ -56,7 +56,7 @@ pub(super) fn import_transactions(
         let epoch = partition.with_log(|log| log.leader_epoch()).unwrap_or_default();
         coordinators.elect(CoordinatorType::Transaction, 0, epoch);
     }
-    store.delete_old_transactions()
+    store.delete_legacy_transactions()
 }
 
 /// Parses a journal record into its transactional id and transaction metadata.

@@ -27,13 +27,13 @@ pub(super) struct Entry {
     /// The largest record timestamp; `i64::MIN` if compaction has removed all records.
     max_timestamp: i64,
     /// The byte position: the total size of all earlier batches, including deleted batches.
-    at: usize,
+    position: usize,
 }
 
 /// Consecutive batches of one segment, in one contiguous buffer.
 #[derive(Debug)]
 struct Piece {
-    at: usize,
+    position: usize,
     /// The largest timestamp of the piece's batches, including deleted batches.
     max_timestamp: i64,
     bytes: Bytes,
@@ -46,9 +46,9 @@ pub(super) struct Batches {
     pieces: VecDeque<Piece>,
     start: i64,
     end: i64,
-    end_at: usize,
+    end_position: usize,
     /// The byte position up to which batches are concatenated. Each later piece holds one batch.
-    packed_until: usize,
+    concatenated_until: usize,
     memory: Allocation,
 }
 
@@ -70,8 +70,8 @@ impl Batches {
             pieces: VecDeque::new(),
             start,
             end: start,
-            end_at: 0,
-            packed_until: 0,
+            end_position: 0,
+            concatenated_until: 0,
             memory: Allocation::of(memory),
         }
     }
@@ -79,7 +79,7 @@ impl Batches {
     /// Drops all batches. The log then starts at offset `start`.
     pub(super) fn reset(&mut self, start: i64) {
         (self.index, self.pieces) = (VecDeque::new(), VecDeque::new());
-        (self.start, self.end, self.packed_until) = (start, start, self.end_at);
+        (self.start, self.end, self.concatenated_until) = (start, start, self.end_position);
         self.update_usage();
     }
 
@@ -99,56 +99,56 @@ impl Batches {
 
     /// The total size of all batches, in bytes.
     pub(super) fn size(&self) -> usize {
-        self.end_at - self.at(0)
+        self.end_position - self.position(0)
     }
 
     /// The size in bytes of the batches in an offset range.
     pub(super) fn size_within(&self, offsets: Range<i64>) -> usize {
-        let first = self.first_from(offsets.start);
-        self.at(self.first_from(offsets.end).max(first)) - self.at(first)
+        let first = self.index_of(offsets.start);
+        self.position(self.index_of(offsets.end).max(first)) - self.position(first)
     }
 
     /// Appends a batch.
     pub(super) fn push(&mut self, bytes: Bytes, header: &BatchHeader) {
         let is_large = bytes.len() >= LARGE_BATCH_BYTES;
         if is_large {
-            self.end_piece();
+            self.concatenate_tail();
         }
         let max_timestamp =
             if header.count > 0 { header.max_timestamp.as_millis() } else { i64::MIN };
-        let at = self.end_at;
+        let position = self.end_position;
         self.end = header.last_offset() + 1;
-        self.end_at += bytes.len();
-        self.index.push_back(Entry { end: self.end, max_timestamp, at });
-        self.pieces.push_back(Piece { at, max_timestamp, bytes });
-        if is_large || self.end_at - self.packed_until >= PIECE_BYTES {
-            self.end_piece();
+        self.end_position += bytes.len();
+        self.index.push_back(Entry { end: self.end, max_timestamp, position });
+        self.pieces.push_back(Piece { position, max_timestamp, bytes });
+        if is_large || self.end_position - self.concatenated_until >= PIECE_BYTES {
+            self.concatenate_tail();
         }
         self.update_usage();
     }
 
     /// Updates the memory accounting, which includes deleted batches in the first piece.
     fn update_usage(&mut self) {
-        let bytes = self.end_at - self.pieces.front().map_or(self.end_at, |piece| piece.at);
+        let bytes = self.end_position - self.pieces.front().map_or(self.end_position, |piece| piece.position);
         let pieces =
             self.pieces.capacity() * size_of::<Piece>() + self.pieces.len() * PIECE_OVERHEAD;
         self.memory.set(bytes + pieces + self.index.capacity() * size_of::<Entry>());
     }
 
     /// Concatenates the single-batch pieces at the end into one piece, if there are at least two.
-    pub(super) fn end_piece(&mut self) {
+    pub(super) fn concatenate_tail(&mut self) {
         // The pieces to merge are the last few, so a scan touches less memory than a search.
-        let packed = self.pieces.iter().rposition(|piece| piece.at < self.packed_until);
-        let first = packed.map_or(0, |last| last + 1);
-        self.packed_until = self.end_at;
+        let last_concatenated = self.pieces.iter().rposition(|piece| piece.position < self.concatenated_until);
+        let first = last_concatenated.map_or(0, |last| last + 1);
+        self.concatenated_until = self.end_position;
         if self.pieces.len() - first < 2 {
             return;
         }
-        let loose: Vec<_> = self.pieces.drain(first..).collect();
-        let bytes: Vec<_> = loose.iter().map(|piece| &*piece.bytes).collect();
+        let single_batches: Vec<_> = self.pieces.drain(first..).collect();
+        let bytes: Vec<_> = single_batches.iter().map(|piece| &*piece.bytes).collect();
         self.pieces.push_back(Piece {
-            at: loose.first().map_or(0, |piece| piece.at),
-            max_timestamp: loose.iter().map(|piece| piece.max_timestamp).max().unwrap_or(i64::MIN),
+            position: single_batches.first().map_or(0, |piece| piece.position),
+            max_timestamp: single_batches.iter().map(|piece| piece.max_timestamp).max().unwrap_or(i64::MIN),
             bytes: bytes.concat().into(),
         });
     }
@@ -158,31 +158,31 @@ impl Batches {
         if self.start >= offsets.end {
             return;
         }
-        new.begin_at(self.start);
-        let entries = self.first_from(offsets.start)..self.first_from(offsets.end);
-        let until = self.at(entries.end);
-        let piece_at = |at: usize| self.pieces.partition_point(|it| it.at + it.bytes.len() <= at);
-        let pieces = piece_at(self.at(entries.start))..piece_at(until);
-        let from = self.pieces.get(pieces.start).map_or(until, |piece| piece.at);
-        let new_from = new.pieces.front().map_or(new.end_at, |piece| piece.at);
-        let placed = |at: usize| at - new_from + from;
-        let shifted = |at: usize| at - until + placed(new.end_at);
+        new.advance_start_offset(self.start);
+        let entries = self.index_of(offsets.start)..self.index_of(offsets.end);
+        let until = self.position(entries.end);
+        let piece_at = |position: usize| self.pieces.partition_point(|it| it.position + it.bytes.len() <= position);
+        let pieces = piece_at(self.position(entries.start))..piece_at(until);
+        let from = self.pieces.get(pieces.start).map_or(until, |piece| piece.position);
+        let new_from = new.pieces.front().map_or(new.end_position, |piece| piece.position);
+        let placed = |position: usize| position - new_from + from;
+        let shifted = |position: usize| position - until + placed(new.end_position);
 
         let mut index = Vec::from(mem::take(&mut self.index));
-        index.iter_mut().skip(entries.end).for_each(|entry| entry.at = shifted(entry.at));
-        index.splice(entries, new.index.iter().map(|it| Entry { at: placed(it.at), ..*it }));
+        index.iter_mut().skip(entries.end).for_each(|entry| entry.position = shifted(entry.position));
+        index.splice(entries, new.index.iter().map(|it| Entry { position: placed(it.position), ..*it }));
         let mut all = Vec::from(mem::take(&mut self.pieces));
-        all.iter_mut().skip(pieces.end).for_each(|piece| piece.at = shifted(piece.at));
-        let moved = |it: &Piece| Piece { at: placed(it.at), bytes: it.bytes.clone(), ..*it };
+        all.iter_mut().skip(pieces.end).for_each(|piece| piece.position = shifted(piece.position));
+        let moved = |it: &Piece| Piece { position: placed(it.position), bytes: it.bytes.clone(), ..*it };
         all.splice(pieces, new.pieces.iter().map(moved));
         (self.index, self.pieces) = (index.into(), all.into());
-        (self.end_at, self.packed_until) = (shifted(self.end_at), shifted(self.packed_until));
+        (self.end_position, self.concatenated_until) = (shifted(self.end_position), shifted(self.concatenated_until));
         self.shrink();
     }
 
     /// The lowest start offset that retains at most `max_bytes`. The last batch is always retained.
-    pub(super) fn start_within(&self, max_bytes: usize) -> i64 {
-        let too_early = self.index.partition_point(|batch| self.end_at - batch.at > max_bytes);
+    pub(super) fn start_for_size(&self, max_bytes: usize) -> i64 {
+        let too_early = self.index.partition_point(|batch| self.end_position - batch.position > max_bytes);
         let dropped = too_early.min(self.len().saturating_sub(1));
         dropped.checked_sub(1).map_or(self.start, |last| self.end_of(last))
     }
@@ -190,7 +190,7 @@ impl Batches {
     /// The end offset of the last batch that is entirely below `offset`. If there is no such batch,
     /// returns the lower of the first batch's base offset and the log start offset.
     pub(super) fn end_below(&self, offset: i64) -> i64 {
-        if let Some(last) = self.first_from(offset).checked_sub(1) {
+        if let Some(last) = self.index_of(offset).checked_sub(1) {
             return self.end_of(last);
         }
         let base =
@@ -200,14 +200,14 @@ impl Batches {
 
     /// Drops the batches that have a record at or above `end`, which becomes the end offset.
     pub(super) fn truncate(&mut self, end: i64) {
-        let kept = self.first_from(end);
-        (self.end, self.end_at) = (end, self.at(kept));
-        self.packed_until = self.packed_until.min(self.end_at);
+        let kept = self.index_of(end);
+        (self.end, self.end_position) = (end, self.position(kept));
+        self.concatenated_until = self.concatenated_until.min(self.end_position);
         self.index.truncate(kept);
-        self.pieces.truncate(self.pieces.partition_point(|piece| piece.at < self.end_at));
+        self.pieces.truncate(self.pieces.partition_point(|piece| piece.position < self.end_position));
         if let Some(mut last) = self.pieces.pop_back() {
-            if last.at + last.bytes.len() > self.end_at {
-                last.bytes = Bytes::copy_from_slice(&last.bytes.slice(..self.end_at - last.at));
+            if last.position + last.bytes.len() > self.end_position {
+                last.bytes = Bytes::copy_from_slice(&last.bytes.slice(..self.end_position - last.position));
                 last.max_timestamp = self.max_timestamp_of(self.indexes(&last));
             }
             self.pieces.push_back(last);
@@ -216,20 +216,20 @@ impl Batches {
     }
 
     /// Advances the start offset to `start`, and drops the batches below it.
-    pub(super) fn begin_at(&mut self, start: i64) {
+    pub(super) fn advance_start_offset(&mut self, start: i64) {
         if start <= self.start {
             return;
         }
         self.start = start;
-        self.index.drain(..self.first_from(start));
-        let at = self.at(0);
-        while self.pieces.front().is_some_and(|piece| piece.at + piece.bytes.len() <= at) {
+        self.index.drain(..self.index_of(start));
+        let position = self.position(0);
+        while self.pieces.front().is_some_and(|piece| piece.position + piece.bytes.len() <= position) {
             self.pieces.pop_front();
         }
         if let Some(first) = self.pieces.front_mut() {
-            let rest = first.bytes.slice(at - first.at..);
+            let rest = first.bytes.slice(position - first.position..);
             if rest.len() < first.bytes.len() / 2 {
-                (first.at, first.bytes) = (at, Bytes::copy_from_slice(&rest));
+                (first.position, first.bytes) = (position, Bytes::copy_from_slice(&rest));
             }
         }
         self.shrink();
@@ -255,24 +255,24 @@ impl Batches {
         max_bytes: usize,
         min_one_batch: bool,
     ) -> Slice {
-        let first = self.first_from(offset);
-        let readable = self.first_from(until).max(first);
-        let limit = self.at(first).saturating_add(max_bytes);
-        let within = if self.end_at <= limit {
+        let first = self.index_of(offset);
+        let readable = self.index_of(until).max(first);
+        let limit = self.position(first).saturating_add(max_bytes);
+        let within_limit = if self.end_position <= limit {
             self.len()
         } else {
-            self.index.partition_point(|batch| batch.at <= limit).saturating_sub(1)
+            self.index.partition_point(|batch| batch.position <= limit).saturating_sub(1)
         };
         let minimum = if min_one_batch { first + 1 } else { first };
-        let last = within.max(minimum).min(readable);
+        let last = within_limit.max(minimum).min(readable);
         // A reader keeps a piece alive after the log has dropped it, so a part that is less than
         // half of its piece is copied.
-        let own = |(piece, part): (&Piece, Bytes)| {
+        let copy_if_small = |(piece, part): (&Piece, Bytes)| {
             if part.len() < piece.bytes.len() / 2 { Bytes::copy_from_slice(&part) } else { part }
         };
         Slice {
-            pieces: self.pieces(self.at(first), self.at(last)).map(own).collect(),
-            size: self.at(last) - self.at(first),
+            pieces: self.pieces(self.position(first), self.position(last)).map(copy_if_small).collect(),
+            size: self.position(last) - self.position(first),
             end: if last > first { self.end_of(last - 1) } else { offset },
         }
     }
@@ -280,11 +280,11 @@ impl Batches {
     /// The bytes of a batch.
     pub(super) fn get(&self, index: usize) -> Option<Bytes> {
         let entry = self.index.get(index)?;
-        self.pieces(entry.at, self.at(index + 1)).next().map(|(_, batch)| batch)
+        self.pieces(entry.position, self.position(index + 1)).next().map(|(_, batch)| batch)
     }
 
     /// The index of the batch that contains `offset`, or of the next batch if `offset` is in a gap.
-    pub(super) fn first_from(&self, offset: i64) -> usize {
+    pub(super) fn index_of(&self, offset: i64) -> usize {
         self.index.partition_point(|batch| batch.end <= offset)
     }
 
@@ -306,8 +306,8 @@ impl Batches {
 
     /// The largest timestamp in an offset range; `i64::MIN` without records. O(batches in range).
     pub(super) fn max_timestamp_within(&self, offsets: Range<i64>) -> i64 {
-        let first = self.first_from(offsets.start);
-        self.max_timestamp_of(first..self.first_from(offsets.end).max(first))
+        let first = self.index_of(offsets.start);
+        self.max_timestamp_of(first..self.index_of(offsets.end).max(first))
     }
 
     fn max_timestamp_of(&self, indexes: Range<usize>) -> i64 {
@@ -316,18 +316,18 @@ impl Batches {
 
     /// The largest timestamp of the first batch that ends after `offset`.
     pub(super) fn timestamp_at(&self, offset: i64) -> Option<i64> {
-        self.index.get(self.first_from(offset)).map(|batch| batch.max_timestamp)
+        self.index.get(self.index_of(offset)).map(|batch| batch.max_timestamp)
     }
 
     /// The indexes of the batches in a piece.
     fn indexes(&self, piece: &Piece) -> Range<usize> {
-        let index = |at: usize| self.index.partition_point(|batch| batch.at < at);
-        index(piece.at)..index(piece.at + piece.bytes.len())
+        let index = |position: usize| self.index.partition_point(|batch| batch.position < position);
+        index(piece.position)..index(piece.position + piece.bytes.len())
     }
 
     /// The byte position of a batch, or the end position if `index` is past the last batch.
-    fn at(&self, index: usize) -> usize {
-        self.index.get(index).map_or(self.end_at, |batch| batch.at)
+    fn position(&self, index: usize) -> usize {
+        self.index.get(index).map_or(self.end_position, |batch| batch.position)
     }
 
     /// The offset at which a batch ends.
@@ -337,11 +337,11 @@ impl Batches {
 
     /// The bytes between two byte positions, as one part per piece, each paired with that piece.
     fn pieces(&self, from: usize, until: usize) -> impl Iterator<Item = (&Piece, Bytes)> {
-        let first = self.pieces.partition_point(|piece| piece.at + piece.bytes.len() <= from);
-        let pieces = self.pieces.range(first..).take_while(move |it| it.at.max(from) < until);
+        let first = self.pieces.partition_point(|piece| piece.position + piece.bytes.len() <= from);
+        let pieces = self.pieces.range(first..).take_while(move |it| it.position.max(from) < until);
         pieces.map(move |piece| {
-            let last = piece.bytes.len().min(until - piece.at);
-            (piece, piece.bytes.slice(from.saturating_sub(piece.at)..last))
+            let last = piece.bytes.len().min(until - piece.position);
+            (piece, piece.bytes.slice(from.saturating_sub(piece.position)..last))
         })
     }
 }

@@ -38,7 +38,7 @@ pub(crate) struct Compaction {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct LogContext {
     pub(crate) config: LogConfig,
-    pub(crate) space: Arc<LogResources>,
+    pub(crate) resources: Arc<LogResources>,
     pub(crate) producers: ProducerConfig,
     /// Whether the broker has registered after an unclean shutdown, so that the controller knows
     /// that the files may not have been flushed.

@@ -26,7 +26,7 @@ impl EpochCheckpoint {
     /// Reads the checkpoint file. If it is missing or invalid, the epochs are
     /// [recovered](Self::recover) from the batches.
     pub(super) fn read(files: &Files) -> io::Result<Self> {
-        let path = files.named(LEADER_EPOCH_FILE);
+        let path = files.path_of(LEADER_EPOCH_FILE);
         let content = disk::read(&path)?.unwrap_or_default();
         let epochs =
             decode_leader_epochs(&String::from_utf8_lossy(&content)).unwrap_or_else(|error| {
@@ -69,10 +69,10 @@ impl LocalLog {
 
     /// Writes the leader epoch checkpoint file, if it is stale.
     pub(super) fn write_epochs(&mut self, priority: Priority) -> io::Result<()> {
-        let is_due = self.space.is_replicated && !self.epochs.is_stored;
+        let is_due = self.resources.is_replicated && !self.epochs.is_stored;
         if let Some(files) = self.files.as_ref().filter(|_| is_due) {
             let (path, content) =
-                (files.named(LEADER_EPOCH_FILE), encode_leader_epochs(&self.epochs.epochs));
+                (files.path_of(LEADER_EPOCH_FILE), encode_leader_epochs(&self.epochs.epochs));
             files.reserve.write(priority, BLOCK, || disk::replace(&path, content.as_bytes()))?;
             self.epochs.is_stored = true;
         }

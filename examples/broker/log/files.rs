@@ -31,7 +31,7 @@ pub(super) struct Files {
 
 /// The files found in a log's directory.
 #[derive(Debug)]
-pub(super) struct Found {
+pub(super) struct FileListing {
     /// The file of each segment, by base offset.
     pub(super) segments: BTreeMap<i64, PathBuf>,
     /// The offsets of the snapshots.
@@ -47,7 +47,7 @@ impl Files {
 
     /// Lists the files, and checks that no segment is missing. With `may_lose_tail`, trailing
     /// segments may be missing. Changes nothing.
-    pub(super) fn find(&self, may_lose_tail: bool) -> io::Result<Found> {
+    pub(super) fn list(&self, may_lose_tail: bool) -> io::Result<FileListing> {
         let names = self.names()?;
         let mut segments: BTreeMap<_, _> =
             offsets(&names, LOG).map(|base| (base, self.path(base, LOG))).collect();
@@ -62,22 +62,22 @@ impl Files {
             replacement::preview(self, &mut segments)?;
         }
         let snapshots = names.iter().filter_map(|name| snapshot_offset(name)).collect();
-        Ok(Found { segments, snapshots, start: self.read_start(&names)? })
+        Ok(FileListing { segments, snapshots, start: self.read_start(&names)? })
     }
 
     /// Repairs the files `start` and `cleaned`, if a power failure has left them empty or zeroed.
     pub(super) fn repair_unflushed(&self) -> io::Result<()> {
         let is_lost = |name| -> io::Result<_> {
-            Ok(disk::read(&self.named(name))?.is_some_and(|it| it.iter().all(|byte| *byte == 0)))
+            Ok(disk::read(&self.path_of(name))?.is_some_and(|it| it.iter().all(|byte| *byte == 0)))
         };
         if is_lost(START)? {
             // Two `.start` markers mean that `DeleteRecords` did not complete, so use the lower.
             let start = offsets(&self.names()?, START).min().unwrap_or(0);
-            disk::replace(&self.named(START), start.to_string().as_bytes())?;
+            disk::replace(&self.path_of(START), start.to_string().as_bytes())?;
         }
         if is_lost(CLEANED)? {
             // If the replacement has already deleted a segment, the log ends there.
-            disk::remove(&self.named(CLEANED))?;
+            disk::remove(&self.path_of(CLEANED))?;
         }
         Ok(())
     }
@@ -88,7 +88,7 @@ impl Files {
         replacement::finish(self)?;
         let names = self.names()?;
         let mut unfinished = names.iter().filter(|name| name.rsplit('.').next() == Some(NEW));
-        unfinished.try_for_each(|name| disk::remove(&self.named(name)))?;
+        unfinished.try_for_each(|name| disk::remove(&self.path_of(name)))?;
         let is_known = |base: &i64| segments.binary_search(base).is_ok();
         for extension in [INDEX, EXISTS] {
             let mut stray = offsets(&names, extension).filter(|base| !is_known(base));
@@ -138,7 +138,7 @@ impl Files {
     }
 
     pub(super) fn snapshot(&self, offset: i64) -> PathBuf {
-        self.named(&snapshot_file_name(offset))
+        self.path_of(&snapshot_file_name(offset))
     }
 
     /// Deletes the snapshots below an offset.
@@ -155,7 +155,7 @@ impl Files {
         self.reserve.write(Priority::Cleanup, BLOCK, || {
             disk::touch(&self.path(old, START))?;
             disk::touch(&self.path(start, START))?;
-            disk::replace(&self.named(START), start.to_string().as_bytes())
+            disk::replace(&self.path_of(START), start.to_string().as_bytes())
         })?;
         for stale in offsets(&names, START).chain([old]).filter(|offset| *offset != start) {
             // The new start offset is stored, even if a stale marker cannot be deleted.
@@ -165,7 +165,7 @@ impl Files {
     }
 
     fn read_start(&self, names: &[String]) -> io::Result<Option<i64>> {
-        let path = self.named(START);
+        let path = self.path_of(START);
         let parse = |bytes: Vec<u8>| {
             let content = String::from_utf8_lossy(&bytes);
             let start = content.trim_start_matches('\u{feff}').trim().parse().ok();
@@ -183,14 +183,14 @@ impl Files {
     }
 
     /// The error for a log start offset that is beyond the end of the log.
-    pub(super) fn start_beyond(&self, end: i64) -> io::Error {
-        damaged(&self.named(START), format_args!("beyond the end of the log, offset {end}"))
+    pub(super) fn start_beyond_end_error(&self, end: i64) -> io::Error {
+        damaged(&self.path_of(START), format_args!("beyond the end of the log, offset {end}"))
     }
 
     /// Fsyncs the files and their parent directories.
     pub(super) fn sync(&self) -> io::Result<()> {
         let names = self.names()?;
-        names.iter().try_for_each(|name| disk::sync(&self.named(name)))?;
+        names.iter().try_for_each(|name| disk::sync(&self.path_of(name)))?;
         // The partition's directory, the topic's directory, and `topics`.
         let directories = if names.is_empty() { 0 } else { 3 };
         self.directory.ancestors().take(directories).try_for_each(disk::sync)
@@ -201,7 +201,7 @@ impl Files {
     }
 
     /// The path of the file `name` in the log's directory.
-    pub(super) fn named(&self, name: &str) -> PathBuf {
+    pub(super) fn path_of(&self, name: &str) -> PathBuf {
         self.directory.join(name)
     }
 

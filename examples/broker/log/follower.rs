@@ -4,7 +4,7 @@
 use super::files::{INDEX, LOG};
 use super::recovery::quarantine;
 use super::space::storage_error;
-use super::{LocalLog, Log, Recovered, replacement};
+use super::{LocalLog, Log, RecoveryStats, replacement};
 use crate::storage::{Priority, disk};
 use bytes::Bytes;
 use kafka_coordination::broker::{
@@ -60,9 +60,9 @@ impl<'a> Storage<'a> {
     }
 
     /// Returns the counts of loaded snapshots and replayed batches.
-    pub(super) fn recovered(&self) -> Recovered {
+    pub(super) fn recovered(&self) -> RecoveryStats {
         let snapshots_loaded = usize::from(self.loaded.is_some());
-        Recovered { batches_replayed: self.batches_replayed, snapshots_loaded, truncated_bytes: 0 }
+        RecoveryStats { batches_replayed: self.batches_replayed, snapshots_loaded, truncated_bytes: 0 }
     }
 }
 
@@ -109,7 +109,7 @@ impl LogStorage for Storage<'_> {
         each: &mut dyn FnMut(&RecordBatch<'_>),
     ) -> Result<(), ErrorCode> {
         let batches = &self.local.batches;
-        for bytes in (batches.first_from(offset)..).map_while(|index| batches.get(index)) {
+        for bytes in (batches.index_of(offset)..).map_while(|index| batches.get(index)) {
             each(&RecordBatch::read(&bytes).map_err(|error| error.code())?);
             self.batches_replayed += 1;
         }
@@ -121,7 +121,7 @@ impl LocalLog {
     /// Removes the batches that have a record at or above `end_offset`. Files are deleted from the
     /// end, so a crash leaves a valid, partly truncated log.
     fn truncate(&mut self, end_offset: i64, now: Timestamp) -> io::Result<()> {
-        let Some(segment) = self.segments.of(end_offset) else {
+        let Some(segment) = self.segments.base_containing(end_offset) else {
             return self.truncate_fully(end_offset, now);
         };
         let end = self.batches.end_below(end_offset).max(segment);
@@ -135,14 +135,14 @@ impl LocalLog {
             self.segments.remove_last();
         }
         let removed = self.batches.size_within(end..i64::MAX) as u64;
-        let len = self.segments.last_bytes().saturating_sub(removed);
+        let len = self.segments.active_bytes().saturating_sub(removed);
         if let Some(files) = &self.files {
             disk::remove(&files.path(segment, INDEX))?;
             disk::truncate(&files.path(segment, LOG), len)?;
         }
         self.batches.truncate(end);
-        self.segments.set_last_bytes(len);
-        (self.cleaned_until, self.is_truncating) = (self.cleaned_until.min(segment), false);
+        self.segments.set_active_bytes(len);
+        (self.first_dirty_offset, self.is_truncating) = (self.first_dirty_offset.min(segment), false);
         self.epochs.trim(self.start(), end);
         // On failure the checkpoint is written before the next batch.
         let _ = self.write_epochs(Priority::Cleanup);
@@ -157,7 +157,7 @@ impl LocalLog {
             self.segments.remove_last();
         }
         self.batches.reset(start_offset);
-        (self.cleaned_until, self.stored_start) = (start_offset, start_offset);
+        (self.first_dirty_offset, self.stored_start) = (start_offset, start_offset);
         self.epochs.clear();
         if let Some(files) = &self.files {
             files.create(start_offset, Priority::Cleanup)?;

@@ -29,7 +29,7 @@ impl LocalLog {
     pub(super) fn index_last_batch(&mut self, state: &PartitionLog) {
         let Some(marker) = self.unindexed_marker.take() else { return };
         let Some(aborted) = state.transaction_index(marker..marker + 1).next() else { return };
-        let len = self.segments.count_aborted() * ENTRY_BYTES;
+        let len = self.segments.increment_aborted() * ENTRY_BYTES;
         if let (Some(files), Some(segment)) = (&self.files, self.segments.last()) {
             // After a failure the file stays incomplete until recovery rebuilds it.
             let _ = disk::append(&files.path(segment, INDEX), len as u64, &encode([aborted]));

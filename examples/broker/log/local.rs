@@ -21,7 +21,7 @@ pub(super) struct LocalLog {
     pub(super) batches: Batches,
     pub(super) segments: Segments,
     pub(super) config: LogConfig,
-    pub(super) space: Arc<LogResources>,
+    pub(super) resources: Arc<LogResources>,
     pub(super) usage: Usage,
     pub(super) backlog: Backlog,
     pub(super) files: Option<Files>,
@@ -34,7 +34,7 @@ pub(super) struct LocalLog {
     /// The offset of the last batch, if it is a marker that the transaction index may lack.
     pub(super) unindexed_marker: Option<i64>,
     /// The first dirty offset. Compaction has cleaned the log below it.
-    pub(super) cleaned_until: i64,
+    pub(super) first_dirty_offset: i64,
     /// The end offset of a running compaction. No segment below it is deleted or truncated.
     pub(super) compacting_until: Option<i64>,
     /// Whether a truncation has failed halfway. Nothing is appended until a truncation succeeds.
@@ -46,11 +46,11 @@ impl LocalLog {
     /// Creates an empty log without files that starts at `start_offset`.
     pub(super) fn new(context: &LogContext, start_offset: i64) -> Self {
         Self {
-            batches: Batches::new(start_offset, &context.space.records),
+            batches: Batches::new(start_offset, &context.resources.records),
             segments: Segments::default(),
             config: context.config.clone(),
-            space: Arc::clone(&context.space),
-            usage: Usage::of(&context.space),
+            resources: Arc::clone(&context.resources),
+            usage: Usage::of(&context.resources),
             backlog: Backlog::default(),
             files: None,
             epochs: EpochCheckpoint::default(),
@@ -58,7 +58,7 @@ impl LocalLog {
             snapshots: BTreeSet::new(),
             batches_since_snapshot: 0,
             unindexed_marker: None,
-            cleaned_until: start_offset,
+            first_dirty_offset: start_offset,
             compacting_until: None,
             is_truncating: false,
             is_closed: false,
@@ -94,7 +94,7 @@ impl LocalLog {
         let priority = self.priority(&bytes, header, state).unwrap_or(priority);
         self.check_space(bytes.len(), priority, state)?;
         self.write(&bytes, header, state, priority, now).map_err(|error| storage_error(&error))?;
-        self.segments.grow(bytes.len(), now);
+        self.segments.record_append(bytes.len(), now);
         self.backlog.add(bytes.len(), priority);
         self.unindexed_marker = header.is_control.then_some(header.base_offset);
         self.batches_since_snapshot += 1;
@@ -114,7 +114,7 @@ impl LocalLog {
             let is_open = producer.and_then(ProducerEntry::current_transaction).is_some();
             return Some(if is_open { Priority::Cleanup } else { Priority::Fence });
         }
-        if !self.space.is_internal {
+        if !self.resources.is_internal {
             return None;
         }
         let mut records = RecordBatch::read(bytes).and_then(|batch| batch.records()).ok()?;
@@ -138,7 +138,7 @@ impl LocalLog {
         self.store_epoch(header, priority)?;
         match (&self.files, self.segments.last()) {
             (Some(files), Some(segment)) => {
-                files.append(segment, self.segments.last_bytes(), bytes, priority)
+                files.append(segment, self.segments.active_bytes(), bytes, priority)
             }
             _ => Ok(()),
         }
@@ -147,7 +147,7 @@ impl LocalLog {
     /// Whether this batch needs a new segment, because of `segment.bytes` or `segment.ms`.
     fn should_roll(&self, header: &BatchHeader, bytes: usize) -> bool {
         let Some(segment) = self.segments.last() else { return true };
-        let is_large = self.segments.last_bytes() + bytes as u64 > self.segment_bytes() as u64;
+        let is_large = self.segments.active_bytes() + bytes as u64 > self.segment_bytes() as u64;
         let first = self.batches.timestamp_at(segment).filter(|first| *first >= 0);
         let span = first.map_or(0, |first| header.max_timestamp.as_millis().saturating_sub(first));
         is_large || span > self.config.segment_ms
@@ -173,7 +173,7 @@ impl LocalLog {
     }
 
     pub(super) fn begin_segment(&mut self, base: i64, now: Timestamp) {
-        self.batches.end_piece();
+        self.batches.concatenate_tail();
         self.segments.begin(base, now);
     }
 

@@ -2,7 +2,7 @@
 //! their high watermarks. Kafka: `LogManager`.
 
 use crate::internal::{OFFSETS_TOPIC, TRANSACTION_STATE_TOPIC};
-use crate::log::{Log, LogConfig, LogContext, LogResources, Recovered, Verified};
+use crate::log::{Log, LogConfig, LogContext, LogResources, RecoveryStats, VerifiedLog};
 use crate::memory::Limits;
 use crate::memory::budget::Budget;
 use crate::partition::Replicas;
@@ -35,18 +35,18 @@ pub(crate) struct LogManager {
 
 /// A log that has been verified but not recovered. Its files are still unchanged.
 #[derive(Debug)]
-pub(crate) enum Unopened {
+pub(crate) enum UnopenedLog {
     /// Boxed, so that its memory is freed as soon as the log is opened.
-    InFiles(Box<Verified>),
+    InFiles(Box<VerifiedLog>),
     InMemory(TopicPartition, LogContext),
 }
 
-impl Unopened {
-    pub(crate) fn open(self, now: Timestamp) -> io::Result<(Log, Recovered)> {
+impl UnopenedLog {
+    pub(crate) fn open(self, now: Timestamp) -> io::Result<(Log, RecoveryStats)> {
         match self {
             Self::InFiles(verified) => verified.recover(now),
             Self::InMemory(partition, context) => {
-                Ok((Log::new(partition, &context), Recovered::default()))
+                Ok((Log::new(partition, &context), RecoveryStats::default()))
             }
         }
     }
@@ -100,26 +100,26 @@ impl LogManager {
         config: &LogConfig,
         high_watermarks: &BTreeMap<TopicPartition, i64>,
         is_unclean: bool,
-    ) -> io::Result<Unopened> {
-        let space = Arc::clone(match topic.as_str() {
+    ) -> io::Result<UnopenedLog> {
+        let resources = Arc::clone(match topic.as_str() {
             OFFSETS_TOPIC => &self.groups,
             TRANSACTION_STATE_TOPIC => &self.transactions,
             _ => &self.clients,
         });
         let context = LogContext {
             config: config.clone(),
-            space,
+            resources,
             producers: self.producers.clone(),
             is_unclean,
         };
         let partition = TopicPartition::new(topic.clone(), id.partition);
-        let Some(store) = &self.store else { return Ok(Unopened::InMemory(partition, context)) };
+        let Some(store) = &self.store else { return Ok(UnopenedLog::InMemory(partition, context)) };
         // On a single node every stored record is committed.
         let unknown = if self.clients.is_replicated { 0 } else { i64::MAX };
         let high_watermark = high_watermarks.get(&partition).copied().unwrap_or(unknown);
         let directory = store.log_directory(id);
         match Log::verify(partition, &context, directory.clone(), high_watermark) {
-            Ok(verified) => Ok(Unopened::InFiles(Box::new(verified))),
+            Ok(verified) => Ok(UnopenedLog::InFiles(Box::new(verified))),
             Err(error) if self.clients.is_replicated && error.kind() == ErrorKind::InvalidData => {
                 let message = format!(
                     "{error}. If another broker has the partition, delete {} while this one is \

@@ -28,8 +28,8 @@ pub(crate) mod tests;
 pub(crate) use batches::Slice;
 pub(crate) use compaction::{compact, reclaim};
 pub(crate) use config::{Compaction, LogConfig, LogContext};
-pub(crate) use manager::{LogManager, Unopened};
-pub(crate) use recovery::{Recovered, Verified};
+pub(crate) use manager::{LogManager, UnopenedLog};
+pub(crate) use recovery::{RecoveryStats, VerifiedLog};
 pub(crate) use space::LogResources;
 
 use crate::storage::Priority;

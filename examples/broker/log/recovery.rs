@@ -2,8 +2,8 @@
 //!
 //! 1. [`Log::verify`] reads all batches and changes no file. Only a torn write at the end of a
 //!    segment is tolerated. Any other damage is an error that names the file.
-//! 2. [`Verified::recover`] removes the torn write, and rebuilds what is derived from the batches:
-//!    the transaction indexes, the leader epochs and the producers.
+//! 2. [`VerifiedLog::recover`] removes the torn write, and rebuilds what is derived from the
+//!    batches: the transaction indexes, the leader epochs and the producers.
 //!
 //! A replica in a cluster may also have lost the end of its log, as after a power failure. The
 //! segments after the first missing record are quarantined, and their records are re-fetched from
@@ -12,7 +12,7 @@
 //! empty or zeroed files before it reads them.
 
 use super::epochs::EpochCheckpoint;
-use super::files::{Files, Found, INDEX, LOG};
+use super::files::{Files, FileListing, INDEX, LOG};
 use super::follower::Storage;
 use super::{LocalLog, Log, LogContext, index};
 use crate::records::batch_fields;
@@ -32,11 +32,11 @@ use thiserror::Error;
 use tracing::warn;
 
 /// The leader epoch of every batch of a single node.
-const ONLY_EPOCH: i32 = 0;
+const SINGLE_NODE_EPOCH: i32 = 0;
 
 /// Statistics of log recovery.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Recovered {
+pub(crate) struct RecoveryStats {
     /// Batches that were replayed because no snapshot covers them.
     pub(crate) batches_replayed: usize,
     pub(crate) snapshots_loaded: usize,
@@ -46,7 +46,7 @@ pub(crate) struct Recovered {
 
 /// A log whose batches have all been read and validated. Its files are still unchanged.
 #[derive(Debug)]
-pub(crate) struct Verified {
+pub(crate) struct VerifiedLog {
     log: Log,
     files: Files,
     /// The stored log start offset, and the checkpointed high watermark.
@@ -58,7 +58,7 @@ pub(crate) struct Verified {
     /// The segment tails to truncate.
     invalid_tails: Vec<InvalidTail>,
     /// The segments after the first missing record.
-    lost: Vec<i64>,
+    segments_after_loss: Vec<i64>,
     /// Whether all records from offset 0 are present, so that they determine the indexes exactly.
     is_complete: bool,
     is_unclean: bool,
@@ -81,13 +81,13 @@ impl Log {
         context: &LogContext,
         directory: PathBuf,
         high_watermark: i64,
-    ) -> io::Result<Verified> {
-        let files = Files::new(directory, Arc::clone(&context.space.reserve));
-        let (is_replicated, is_unclean) = (context.space.is_replicated, context.is_unclean);
+    ) -> io::Result<VerifiedLog> {
+        let files = Files::new(directory, Arc::clone(&context.resources.reserve));
+        let (is_replicated, is_unclean) = (context.resources.is_replicated, context.is_unclean);
         if is_unclean {
             files.repair_unflushed()?;
         }
-        let Found { segments, snapshots, start } = files.find(is_replicated)?;
+        let FileListing { segments, snapshots, start } = files.list(is_replicated)?;
         let first = segments.keys().next().copied().unwrap_or(0);
         let mut log = Self::new(partition.clone(), context);
         log.local.batches.reset(first);
@@ -96,7 +96,7 @@ impl Log {
         }
         // This log replays only the transactional batches, to find the aborted transactions.
         let mut transactions = PartitionLog::new(partition, log.state.producers().config().clone());
-        let mut verified = Verified {
+        let mut verified = VerifiedLog {
             log,
             files,
             start: start.unwrap_or(first),
@@ -104,7 +104,7 @@ impl Log {
             snapshots,
             aborted: Vec::new(),
             invalid_tails: Vec::new(),
-            lost: Vec::new(),
+            segments_after_loss: Vec::new(),
             is_complete: first == 0,
             is_unclean,
         };
@@ -115,7 +115,7 @@ impl Log {
                     .read_segment(path, base, next, &mut transactions)
                     .map_err(with_path(path))?;
             } else {
-                verified.lost.push(base);
+                verified.segments_after_loss.push(base);
             }
         }
         verified.aborted = transactions.transaction_index(0..i64::MAX).copied().collect();
@@ -126,7 +126,7 @@ impl Log {
     }
 }
 
-impl Verified {
+impl VerifiedLog {
     /// Reads the batches of a segment. `next` is the base offset of the following segment.
     fn read_segment(
         &mut self,
@@ -144,7 +144,7 @@ impl Verified {
         let mut file = BufReader::new(file.take(metadata.len()));
         let (mut first_gap, mut first_other_epoch) = (None, None);
         loop {
-            let (position, end) = (local.segments.last_bytes(), local.end());
+            let (position, end) = (local.segments.active_bytes(), local.end());
             let mut bytes = read_batch(&mut file)?;
             if bytes.is_empty() {
                 break;
@@ -154,7 +154,7 @@ impl Verified {
                 Err(invalid) => {
                     file.read_to_end(&mut bytes)?;
                     let damage = match invalid {
-                        Invalid::Corrupt(_) if torn_write::is_torn(&bytes, end) => None,
+                        InvalidBatch::Corrupt(_) if torn_write::is_torn(&bytes, end) => None,
                         _ if self.is_unclean => Some(damaged_at(position, end, invalid)),
                         _ => return Err(damaged_at(position, end, invalid)),
                     };
@@ -177,33 +177,33 @@ impl Verified {
                 replayed.map_err(|error| damaged_at(position, end, error))?;
                 transactions.advance_high_watermark(transactions.end_offset());
             }
-            if !local.space.is_replicated && header.partition_leader_epoch != ONLY_EPOCH {
+            if !local.resources.is_replicated && header.partition_leader_epoch != SINGLE_NODE_EPOCH {
                 first_other_epoch.get_or_insert(position);
-                header.partition_leader_epoch = ONLY_EPOCH;
-                batch_fields::LEADER_EPOCH.set(&mut bytes, ONLY_EPOCH.to_be_bytes());
+                header.partition_leader_epoch = SINGLE_NODE_EPOCH;
+                batch_fields::LEADER_EPOCH.set(&mut bytes, SINGLE_NODE_EPOCH.to_be_bytes());
             }
             local.epochs.recover(&header);
-            local.segments.grow(bytes.len(), modified);
+            local.segments.record_append(bytes.len(), modified);
             local.batches.push(bytes.into_boxed_slice().into(), &header);
-            let retained = local.config.retention_bytes.map(|max| local.batches.start_within(max));
+            let retained = local.config.retention_bytes.map(|max| local.batches.start_for_size(max));
             let start = self.start.max(retained.unwrap_or(0).min(self.high_watermark));
-            local.batches.begin_at(start.min(local.end()));
+            local.batches.advance_start_offset(start.min(local.end()));
         }
         if let Some(position) = first_other_epoch {
             let path = path.display();
             warn!("{path}: byte {position}: an unknown leader epoch is ignored");
         }
-        if local.space.is_replicated { Ok(()) } else { self.check_end(next, first_gap) }
+        if local.resources.is_replicated { Ok(()) } else { self.check_no_gap(next, first_gap) }
     }
 
     /// Checks that the segment just read has no unexplained offset gap. Only for a single node: a
     /// follower also replicates the gaps of its leader's compacted log.
-    fn check_end(&self, next: Option<i64>, first_gap: Option<(u64, i64)>) -> io::Result<()> {
+    fn check_no_gap(&self, next: Option<i64>, first_gap: Option<(u64, i64)>) -> io::Result<()> {
         let end = self.log.local.end();
         match (next, first_gap) {
             (Some(next), _) if next != end => {
                 let reason = format!("records are missing up to the next segment, at {next}");
-                Err(damaged_at(self.log.local.segments.last_bytes(), end, reason))
+                Err(damaged_at(self.log.local.segments.active_bytes(), end, reason))
             }
             // Compaction leaves gaps, but only in rolled segments, and a roll takes a snapshot.
             (None, Some((position, offset))) if !self.snapshots.contains(&end) => {
@@ -216,7 +216,7 @@ impl Verified {
     fn check_nothing_is_lost(&self) -> io::Result<()> {
         let local = &self.log.local;
         if self.start > local.end() {
-            return Err(self.files.start_beyond(local.end()));
+            return Err(self.files.start_beyond_end_error(local.end()));
         }
         if let (None, Some(offset)) = (local.segments.last(), self.snapshots.first()) {
             return Err(damaged(&self.files.snapshot(*offset), "all segments are missing"));
@@ -225,7 +225,7 @@ impl Verified {
     }
 
     /// Repairs the files after a crash, and makes the log ready for use.
-    pub(crate) fn recover(self, now: Timestamp) -> io::Result<(Log, Recovered)> {
+    pub(crate) fn recover(self, now: Timestamp) -> io::Result<(Log, RecoveryStats)> {
         let truncated_bytes = self.repair_segments()?;
         self.rebuild_indexes()?;
         let Self { mut log, files, start, high_watermark, snapshots, aborted, .. } = self;
@@ -238,7 +238,7 @@ impl Verified {
             local.truncate_fully(start, now)?;
         }
         let (start, end) = (local.start(), local.end());
-        (local.cleaned_until, local.backlog.bytes) = (start, local.batches.size());
+        (local.first_dirty_offset, local.backlog.bytes) = (start, local.batches.size());
         local.epochs.trim(start, end);
         if end > 0 {
             // On failure the checkpoint is written before the next batch.
@@ -248,11 +248,11 @@ impl Verified {
 
         let mut storage = Storage::new(local, aborted, now);
         let replayed = log.state.recover(&mut storage, start, high_watermark.min(end), now);
-        let recovered = Recovered { truncated_bytes, ..storage.recovered() };
+        let recovered = RecoveryStats { truncated_bytes, ..storage.recovered() };
         replayed.map_err(|error| log.damaged_at(start, error))?;
         // Stray snapshots are deleted only now: after a crash during a roll, a stray snapshot may
         // hold the only state of a producer whose records were deleted.
-        log.local.save_producers(&log.state);
+        log.local.snapshot_and_prune(&log.state);
         log.update_usage();
         Ok((log, recovered))
     }
@@ -260,10 +260,10 @@ impl Verified {
     /// Truncates segments, and quarantines those after a lost record. Returns the bytes truncated.
     fn repair_segments(&self) -> io::Result<usize> {
         let (files, local) = (&self.files, &self.log.local);
-        if local.segments.last().is_some() || local.space.is_replicated {
+        if local.segments.last().is_some() || local.resources.is_replicated {
             files.clean_up(local.segments.bases())?;
         }
-        for segment in &self.lost {
+        for segment in &self.segments_after_loss {
             let (path, end) = (files.path(*segment, LOG), local.end());
             quarantine(&path, format_args!("the log has lost its records from offset {end} on"))?;
         }
@@ -286,16 +286,16 @@ impl Verified {
         let ends = local.segments.bases().iter().skip(1).copied().chain([i64::MAX]);
         let mut aborted = self.aborted.as_slice();
         for (&base, end) in local.segments.bases().iter().zip(ends) {
-            let (own, later) = aborted.split_at(aborted.partition_point(|it| it.last_offset < end));
+            let (entries, later) = aborted.split_at(aborted.partition_point(|it| it.last_offset < end));
             aborted = later;
-            let (path, expected) = (self.files.path(base, INDEX), index::encode(own));
+            let (path, expected) = (self.files.path(base, INDEX), index::encode(entries));
             let found = disk::read(&path)?.unwrap_or_default();
             if found == expected {
                 continue;
             }
             // After a crash the file lacks trailing entries, and after a lost tail it has extra
             // entries. If records were deleted, the entries may differ.
-            let is_of_lost_tail = local.space.is_replicated && found.starts_with(&expected);
+            let is_of_lost_tail = local.resources.is_replicated && found.starts_with(&expected);
             if self.is_complete && !expected.starts_with(&found) && !is_of_lost_tail {
                 quarantine(&path, "it does not match its segment")?;
             }
@@ -309,7 +309,7 @@ impl Verified {
 impl Log {
     /// The error for a batch whose CRC is valid, but whose records cannot be read.
     pub(crate) fn damaged_at(&self, offset: i64, reason: impl Display) -> io::Error {
-        let segment = self.local.files.as_ref().zip(self.local.segments.of(offset));
+        let segment = self.local.files.as_ref().zip(self.local.segments.base_containing(offset));
         let path = segment.map(|(files, segment)| files.path(segment, LOG)).unwrap_or_default();
         damaged(&path, format_args!("damaged at offset {offset}: {reason}"))
     }
@@ -326,7 +326,7 @@ fn read_batch(file: &mut impl Read) -> io::Result<Vec<u8>> {
 
 /// Why bytes are not the next batch of a segment.
 #[derive(Debug, Error)]
-enum Invalid {
+enum InvalidBatch {
     #[error(transparent)]
     Corrupt(#[from] RecordBatchError),
     #[error("a batch at offset {0} is out of order")]
@@ -334,13 +334,13 @@ enum Invalid {
 }
 
 /// Parses a batch, and checks its CRC and that its offsets are in `end..next`.
-fn check_batch(bytes: &[u8], end: i64, next: Option<i64>) -> Result<RecordBatch<'_>, Invalid> {
+fn check_batch(bytes: &[u8], end: i64, next: Option<i64>) -> Result<RecordBatch<'_>, InvalidBatch> {
     let batch = RecordBatch::read(bytes)?;
     batch.check_checksum()?;
     // The checksum covers neither the base offset nor the leader epoch.
     let header = batch.header();
     if header.base_offset < end || next.is_some_and(|next| header.last_offset() >= next) {
-        return Err(Invalid::OutOfOrder(header.base_offset));
+        return Err(InvalidBatch::OutOfOrder(header.base_offset));
     }
     Ok(batch)
 }
@@ -352,7 +352,7 @@ fn usable_snapshots(files: &Files, offsets: Vec<i64>, local: &LocalLog) -> io::R
         let path = files.snapshot(offset);
         match Snapshot::parse(&disk::read(&path)?.unwrap_or_default()) {
             Err(error) => quarantine(&path, error)?,
-            Ok(_) if offset > end && local.space.is_replicated => disk::remove(&path)?,
+            Ok(_) if offset > end && local.resources.is_replicated => disk::remove(&path)?,
             Ok(_) if offset > end => {
                 quarantine(
                     &path,

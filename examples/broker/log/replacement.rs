@@ -34,7 +34,7 @@ pub(super) fn replace(
     let listed = files.reserve.write(Priority::Cleanup, bytes, || {
         disk::write(&cleaned(files, first, LOG), batches)?;
         disk::write(&cleaned(files, first, INDEX), &[&index])?;
-        disk::replace(&files.named(CLEANED), list.as_bytes())
+        disk::replace(&files.path_of(CLEANED), list.as_bytes())
     });
     // A failure of the remaining renames and deletions does not change the result.
     let _ = finish(files);
@@ -50,7 +50,7 @@ type Replacement = (i64, Vec<i64>);
 
 /// Reads the replacements from the file `cleaned`, if it exists.
 fn read_list(files: &Files) -> io::Result<Option<Vec<Replacement>>> {
-    let path = files.named(CLEANED);
+    let path = files.path_of(CLEANED);
     let Some(content) = disk::read(&path)? else { return Ok(None) };
     let parse = |line: &str| {
         let segments = line.split_whitespace().map(|base| base.parse().ok());
@@ -68,7 +68,7 @@ pub(super) fn preview(files: &Files, segments: &mut BTreeMap<i64, PathBuf>) -> i
     for (first, others) in read_list(files)?.into_iter().flatten() {
         // The first listed segment must exist, and the active segment is never compacted.
         if !segments.contains_key(&first) || Some(*others.last().unwrap_or(&first)) >= last {
-            return Err(damaged(&files.named(CLEANED), "it does not match the segments"));
+            return Err(damaged(&files.path_of(CLEANED), "it does not match the segments"));
         }
         segments.retain(|base, _| !others.contains(base));
         let new = cleaned(files, first, LOG);
@@ -90,8 +90,8 @@ pub(super) fn finish(files: &Files) -> io::Result<()> {
                 disk::if_found(disk::rename(&new, &files.path(first, extension)))?;
             }
         }
-        disk::remove(&files.named(CLEANED))?;
+        disk::remove(&files.path_of(CLEANED))?;
     }
     let mut left = files.names()?.into_iter().filter(|name| name.ends_with(CLEANED));
-    left.try_for_each(|name| disk::remove(&files.named(&name)))
+    left.try_for_each(|name| disk::remove(&files.path_of(&name)))
 }

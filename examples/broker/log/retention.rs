@@ -15,7 +15,7 @@ const NO_TIMESTAMP: i64 = -1;
 impl Log {
     /// The log start offset that `retention.bytes` requires, if the offset has to advance.
     pub(crate) fn start_by_size(&self) -> Option<i64> {
-        let start = self.local.batches.start_within(self.local.config.retention_bytes?);
+        let start = self.local.batches.start_for_size(self.local.config.retention_bytes?);
         Some(start.min(self.state.high_watermark())).filter(|start| *start > self.local.start())
     }
 
@@ -29,7 +29,7 @@ impl Log {
             return by_size;
         }
         // Take a snapshot: the state of some producers is only in the records about to be deleted.
-        self.local.save_producers(&self.state);
+        self.local.snapshot_and_prune(&self.state);
         Some(by_age)
     }
 
@@ -67,7 +67,7 @@ impl Log {
         if offset <= local.stored_start {
             return Ok(());
         }
-        local.save_producers(&self.state);
+        local.snapshot_and_prune(&self.state);
         let stored = local.files.as_ref().map_or(Ok(()), |files| files.write_start(offset));
         stored.map_err(|error| storage_error(&error))?;
         local.stored_start = offset;
@@ -83,12 +83,12 @@ impl Log {
     /// After an error the next call deletes the files that are left.
     pub(crate) fn delete_below_start(&mut self, now: Timestamp) -> io::Result<()> {
         let start = self.state.start_offset().min(self.local.end());
-        self.local.batches.begin_at(start);
+        self.local.batches.advance_start_offset(start);
         self.local.epochs.trim(start, i64::MAX);
         self.update_usage();
         let local = &mut self.local;
         local.delete_old_segments()?;
-        if start == local.end() && local.segments.last_bytes() > 0 && !local.is_closed {
+        if start == local.end() && local.segments.active_bytes() > 0 && !local.is_closed {
             // Roll an empty segment, whose name preserves the log end offset once all records are
             // deleted.
             local.roll(&self.state, Priority::Cleanup, now)?;

@@ -26,7 +26,7 @@ impl Log {
             batches: indexes.filter_map(|index| batches.get(index)).collect(),
             log_start_offset: self.state.start_offset(),
             timestamp,
-            codec_bytes: self.local.space.codec_bytes,
+            codec_bytes: self.local.resources.codec_bytes,
         }
     }
 
@@ -43,7 +43,7 @@ impl TimestampSearch {
             let batch = RecordBatch::read(batch).ok()?;
             let (header, mut records) = (batch.header(), Records::of(&batch, self.codec_bytes));
             loop {
-                let record = records.skim().ok()??;
+                let record = records.next_summary().ok()??;
                 let offset = header.base_offset.saturating_add(record.offset_delta.into());
                 let timestamp = record.timestamp.as_millis();
                 if timestamp >= self.timestamp && offset >= self.log_start_offset {

@@ -14,7 +14,7 @@ pub(super) struct Segments {
     /// The valid size of each segment, in bytes.
     bytes: Vec<u64>,
     /// The number of entries in the active segment's transaction index.
-    last_aborted: usize,
+    active_aborted: usize,
 }
 
 impl Segments {
@@ -27,11 +27,11 @@ impl Segments {
         self.bases.last().copied()
     }
 
-    pub(super) fn last_bytes(&self) -> u64 {
+    pub(super) fn active_bytes(&self) -> u64 {
         self.bytes.last().copied().unwrap_or(0)
     }
 
-    pub(super) fn set_last_bytes(&mut self, bytes: u64) {
+    pub(super) fn set_active_bytes(&mut self, bytes: u64) {
         if let Some(last) = self.bytes.last_mut() {
             *last = bytes;
         }
@@ -46,25 +46,25 @@ impl Segments {
         self.bases.push(base);
         self.modified.push(now);
         self.bytes.push(0);
-        self.last_aborted = 0;
+        self.active_aborted = 0;
     }
 
     /// Records an append to the active segment.
-    pub(super) fn grow(&mut self, bytes: usize, now: Timestamp) {
-        self.set_last_bytes(self.last_bytes() + bytes as u64);
+    pub(super) fn record_append(&mut self, bytes: usize, now: Timestamp) {
+        self.set_active_bytes(self.active_bytes() + bytes as u64);
         if let Some(modified) = self.modified.last_mut() {
             *modified = now;
         }
     }
 
     /// Counts an aborted transaction in the active segment. Returns the previous count.
-    pub(super) const fn count_aborted(&mut self) -> usize {
-        self.last_aborted += 1;
-        self.last_aborted - 1
+    pub(super) const fn increment_aborted(&mut self) -> usize {
+        self.active_aborted += 1;
+        self.active_aborted - 1
     }
 
     pub(super) const fn set_aborted(&mut self, entries: usize) {
-        self.last_aborted = entries;
+        self.active_aborted = entries;
     }
 
     /// The base offset of the first segment, if it is inactive and entirely below `offset`.
@@ -98,14 +98,14 @@ impl Segments {
     }
 
     /// The base and end offsets of the inactive segments that end at or below `until`.
-    pub(super) fn within(&self, until: i64) -> impl Iterator<Item = (i64, i64)> {
+    pub(super) fn inactive_until(&self, until: i64) -> impl Iterator<Item = (i64, i64)> {
         let ends = self.bases.iter().skip(1).copied();
         self.bases.iter().copied().zip(ends).take_while(move |(_, end)| *end <= until)
     }
 
     /// The base offset of the segment that contains `offset`.
-    pub(super) fn of(&self, offset: i64) -> Option<i64> {
-        let behind = self.bases.partition_point(|base| *base <= offset);
-        self.bases.get(behind.checked_sub(1)?).copied()
+    pub(super) fn base_containing(&self, offset: i64) -> Option<i64> {
+        let next_index = self.bases.partition_point(|base| *base <= offset);
+        self.bases.get(next_index.checked_sub(1)?).copied()
     }
 }

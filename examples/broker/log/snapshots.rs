@@ -28,14 +28,14 @@ impl LocalLog {
 
     pub(super) fn take_periodic_snapshot(&mut self, state: &PartitionLog) {
         if self.batches_since_snapshot >= SNAPSHOT_INTERVAL_BATCHES {
-            self.save_producers(state);
+            self.snapshot_and_prune(state);
         }
     }
 
     /// Takes a snapshot at the end of the log, and deletes earlier snapshots that are not at a
     /// segment's base offset. The latest snapshot at or below the high watermark is kept, since
     /// recovery cannot use a later one.
-    pub(super) fn save_producers(&mut self, state: &PartitionLog) {
+    pub(super) fn snapshot_and_prune(&mut self, state: &PartitionLog) {
         self.take_snapshot(state);
         let latest = self.snapshots.last().copied();
         let committed = self.snapshots.range(..=state.high_watermark()).next_back().copied();
@@ -65,7 +65,7 @@ impl LocalLog {
     /// batches of each recent producer to be replayed. Other producers have nothing in flight.
     pub(super) fn snapshot_to_load(&self, at_most: i64) -> Option<i64> {
         let usable = || self.snapshots.range(self.start()..).copied().filter(|it| *it <= at_most);
-        let needed = self.windows_start(usable().nth_back(1).unwrap_or_else(|| self.start()));
+        let needed = self.retry_window_start(usable().nth_back(1).unwrap_or_else(|| self.start()));
         // The state of a producer whose batches were deleted exists only in a snapshot.
         let oldest = usable().next().filter(|_| self.start() > 0);
         usable().rfind(|offset| *offset <= needed).or(oldest)
@@ -73,30 +73,30 @@ impl LocalLog {
 
     /// The offset from which the log has the last five batches of every producer that has written
     /// at or after `tail`.
-    fn windows_start(&self, tail: i64) -> i64 {
-        let mut wanted: HashMap<i64, usize> = HashMap::new();
-        let mut unfilled = 0;
+    fn retry_window_start(&self, tail: i64) -> i64 {
+        let mut batches_missing: HashMap<i64, usize> = HashMap::new();
+        let mut incomplete_windows = 0;
         let mut start = tail;
         for index in (0..self.batches.len()).rev() {
             let Some(bytes) = self.batches.get(index) else { break };
             let Ok(batch) = RecordBatch::read(&bytes) else { break };
             let header = batch.header();
             let base = header.base_offset;
-            if base < tail && unfilled == 0 {
+            if base < tail && incomplete_windows == 0 {
                 break;
             }
             if header.producer_id < 0 || header.is_control {
                 continue;
             }
             if base >= tail {
-                wanted.entry(header.producer_id).or_insert_with(|| {
-                    unfilled += 1;
+                batches_missing.entry(header.producer_id).or_insert_with(|| {
+                    incomplete_windows += 1;
                     WINDOW
                 });
             }
-            if let Some(left) = wanted.get_mut(&header.producer_id).filter(|left| **left > 0) {
+            if let Some(left) = batches_missing.get_mut(&header.producer_id).filter(|left| **left > 0) {
                 *left -= 1;
-                unfilled -= usize::from(*left == 0);
+                incomplete_windows -= usize::from(*left == 0);
                 start = start.min(base);
             }
         }

@@ -74,10 +74,10 @@ pub(super) struct Usage {
 }
 
 impl Usage {
-    pub(super) fn of(space: &LogResources) -> Self {
+    pub(super) fn of(resources: &LogResources) -> Self {
         let (aborted, producers) =
-            (Allocation::of(&space.records), Allocation::of(&space.producers));
-        Self { aborted, producers, reserve: space.reserve.claim(), producers_max: 0 }
+            (Allocation::of(&resources.records), Allocation::of(&resources.producers));
+        Self { aborted, producers, reserve: resources.reserve.claim(), producers_max: 0 }
     }
 }
 
@@ -112,7 +112,7 @@ impl Log {
         }
         let size = local.batches.size();
         let for_compaction = match local.config.compaction {
-            _ if local.space.is_internal => size,
+            _ if local.resources.is_internal => size,
             Some(_) => size.min(local.segment_bytes()),
             None => 0,
         };
@@ -126,9 +126,9 @@ impl Log {
     /// producer evicts the producer that has been idle longest.
     pub(super) fn limit_producers(&mut self) {
         let (local, producers) = (&mut self.local, self.state.producers());
-        let is_full = local.space.producers.available() == 0;
+        let is_full = local.resources.producers.available() == 0;
         let kept = u32::try_from(producers.producer_count().max(MIN_PRODUCERS));
-        let max = kept.ok().filter(|_| is_full).unwrap_or(u32::MAX).min(local.space.producers_max);
+        let max = kept.ok().filter(|_| is_full).unwrap_or(u32::MAX).min(local.resources.producers_max);
         if max != local.usage.producers_max
             && let Ok(config) = producers.config().clone().with_producers_max(max)
         {
@@ -138,7 +138,7 @@ impl Log {
     }
 
     /// Whether a coordinator's log has space for its largest batch so far plus `margin` bytes.
-    pub(crate) fn has_room(&self, margin: usize) -> bool {
+    pub(crate) fn has_capacity(&self, margin: usize) -> bool {
         let bytes = self.local.backlog.batch_bytes + margin;
         self.local.has_memory(bytes, Priority::Normal) && self.local.ensure_reserve(bytes).is_ok()
     }
@@ -160,7 +160,7 @@ impl LocalLog {
     /// The size at which a segment is rolled. Compaction holds a copy of one segment in memory.
     pub(super) fn segment_bytes(&self) -> usize {
         let bytes = usize::try_from(self.config.segment_bytes).unwrap_or(usize::MAX);
-        self.config.compaction.map_or(bytes, |_| bytes.min(self.space.compaction_bytes))
+        self.config.compaction.map_or(bytes, |_| bytes.min(self.resources.compaction_bytes))
     }
 
     pub(super) const fn clear_backlog(&mut self) {
@@ -175,7 +175,7 @@ impl LocalLog {
         state: &PartitionLog,
     ) -> Result<(), ErrorCode> {
         self.backlog.batch_bytes =
-            self.backlog.batch_bytes.max(bytes.min(self.space.records.max() / 4));
+            self.backlog.batch_bytes.max(bytes.min(self.resources.records.max() / 4));
         if !self.has_memory(bytes, priority) {
             self.warn_of_full_memory(state);
             return Err(ErrorCode::KafkaStorageError);
@@ -198,14 +198,14 @@ impl LocalLog {
         leader_high_watermark: i64,
         state: &PartitionLog,
     ) -> Result<(), ErrorCode> {
-        let memory = &self.space.records;
+        let memory = &self.resources.records;
         let (max, used) = (memory.max(), memory.used().saturating_add(bytes));
         let is_exempt =
-            self.space.is_internal || header.is_control || self.over_retention(bytes) > 0;
+            self.resources.is_internal || header.is_control || self.bytes_over_retention(bytes) > 0;
         if is_exempt || used <= max - max / 4 {
             return Ok(());
         }
-        let missing = self.estimate_missing(bytes, header, leader_high_watermark);
+        let missing = self.estimate_lag_bytes(bytes, header, leader_high_watermark);
         if used.saturating_add(missing) <= max - max / 16 {
             return Ok(());
         }
@@ -215,7 +215,7 @@ impl LocalLog {
 
     /// Estimates the bytes from the end of the next batch up to offset `until`, from the size of
     /// the same number of preceding offsets.
-    fn estimate_missing(&self, bytes: usize, header: &BatchHeader, until: i64) -> usize {
+    fn estimate_lag_bytes(&self, bytes: usize, header: &BatchHeader, until: i64) -> usize {
         let end = header.last_offset().saturating_add(1);
         let lag = until.saturating_sub(end).max(0);
         let from = (end - lag).max(self.start()).min(header.base_offset);
@@ -225,12 +225,12 @@ impl LocalLog {
     }
 
     fn warn_of_full_memory(&self, state: &PartitionLog) {
-        let (what, remedy) = if self.space.is_internal {
+        let (what, remedy) = if self.resources.is_internal {
             ("writes of a coordinator", "delete groups or offsets")
         } else {
             ("new records", "delete records or topics")
         };
-        let (used, partition) = (self.space.records.used(), state.partition());
+        let (used, partition) = (self.resources.records.used(), state.partition());
         if state.leader_epoch().is_some() {
             return FULL.warn(format_args!(
                 "{what} are refused, for there is no more room: those in memory take {used} bytes \
@@ -246,9 +246,9 @@ impl LocalLog {
     }
 
     fn has_memory(&self, bytes: usize, priority: Priority) -> bool {
-        let memory = &self.space.records;
+        let memory = &self.resources.records;
         let with_margin = memory.max().saturating_add(memory.max() / 16);
-        let max = match (priority, self.over_retention(bytes)) {
+        let max = match (priority, self.bytes_over_retention(bytes)) {
             // These writes are bounded by the data that they delete or the transaction that they
             // end, which was within the limit.
             (Priority::Cleanup, _) => usize::MAX,
@@ -261,20 +261,20 @@ impl LocalLog {
     }
 
     /// The number of bytes that `retention.bytes` deletes when `bytes` are appended.
-    fn over_retention(&self, bytes: usize) -> usize {
+    fn bytes_over_retention(&self, bytes: usize) -> usize {
         let size = self.batches.size();
         self.config.retention_bytes.map_or(0, |max| (size + bytes).saturating_sub(max).min(size))
     }
 
     /// Grows the disk reserve to cover what a batch adds to this log's claim. For a coordinator it
-    /// also covers the batch itself, so that [`has_room`](Log::has_room) predicts the write.
+    /// also covers the batch itself, so that [`has_capacity`](Log::has_capacity) predicts the write.
     fn ensure_reserve(&self, bytes: usize) -> io::Result<()> {
         let claimed = match self.config.compaction {
-            _ if self.space.is_internal => 2 * bytes + BLOCK,
+            _ if self.resources.is_internal => 2 * bytes + BLOCK,
             Some(_) => bytes,
             None => 0,
         };
-        self.space.reserve.ensure(claimed + BLOCK)
+        self.resources.reserve.ensure(claimed + BLOCK)
     }
 }
 

@@ -274,7 +274,7 @@ impl Member<'_> {
         } else {
             let (update, identity) = (update.from_empty(), self.quorum.identity.clone());
             blocking(move || {
-                identity.begin()?;
+                identity.mark_running()?;
                 publisher.replicas.update(|replication, _| replication.set_broker_epoch(epoch));
                 publisher.open(&update, identity.previous_epoch.is_none()).map(|()| update)
             })
@@ -332,7 +332,7 @@ impl Member<'_> {
         blocking(move || publisher.close()).await?;
         // After a failed write, a successful flush does not prove that the data is durable.
         check_disk()?;
-        blocking(move || identity.finish(epoch)).await
+        blocking(move || identity.mark_clean_shutdown(epoch)).await
     }
 }
 

@@ -9,7 +9,7 @@
 use crate::config::{Defaults, TopicConfig, overrides_in};
 use crate::coordinator::Coordinators;
 use crate::internal::is_internal;
-use crate::log::{LogManager, Recovered, Unopened};
+use crate::log::{LogManager, RecoveryStats, UnopenedLog};
 use crate::memory::budget::Allocation;
 use crate::partition::{Partition, Replicas};
 use crate::stats::Stats;
@@ -141,9 +141,9 @@ impl Publisher {
     fn open_log(
         &self,
         id: TopicIdPartition,
-        log: Unopened,
+        log: UnopenedLog,
         replicas: &mut ReplicaChanges,
-    ) -> io::Result<Recovered> {
+    ) -> io::Result<RecoveryStats> {
         let (log, recovered) = log.open(self.replicas.timestamp())?;
         let partition = Partition::new(id, log, &self.replicas);
         replicas.entry(id.topic_id).or_default().push((id.partition, Some(partition)));

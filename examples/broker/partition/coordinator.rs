@@ -48,7 +48,7 @@ impl Partition {
     /// priority.
     pub(super) fn log_with_room(&self, write: Option<Priority>) -> MutexGuard<'_, Log> {
         let log = self.log();
-        if !is_internal(&self.topic) || log.has_room(HEADROOM) {
+        if !is_internal(&self.topic) || log.has_capacity(HEADROOM) {
             return log;
         }
         drop(log);

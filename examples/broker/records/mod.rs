@@ -29,7 +29,7 @@ impl RecordCodec for Codec {
         each: &mut dyn FnMut(RecordSummary) -> Result<(), LogError>,
     ) -> Result<(), LogError> {
         let mut records = Records::of(batch, self.0);
-        while let Some(record) = records.skim().map_err(|error| codec_error(&error))? {
+        while let Some(record) = records.next_summary().map_err(|error| codec_error(&error))? {
             each(record)?;
         }
         Ok(())
@@ -102,9 +102,9 @@ impl<'a> Records<'a> {
     }
 
     /// Validates and summarizes the next record without buffering it, so it may have any size.
-    pub(crate) fn skim(&mut self) -> io::Result<Option<RecordSummary>> {
+    pub(crate) fn next_summary(&mut self) -> io::Result<Option<RecordSummary>> {
         if let Self::Compressed(stream) = self {
-            return stream.skim();
+            return stream.next_summary();
         }
         Ok(self.next()?.map(RecordSummary::from))
     }
@@ -115,7 +115,7 @@ impl Stream<'_> {
     fn begin_record(&mut self) -> io::Result<Option<u32>> {
         if self.left > 0 {
             self.left -= 1;
-            return read_length(&mut self.source)?.ok_or_else(negative).map(Some);
+            return read_length(&mut self.source)?.ok_or_else(negative_length).map(Some);
         }
         match self.source.fill_buf()? {
             [] => Ok(None),
@@ -136,7 +136,7 @@ impl Stream<'_> {
         records.and_then(|mut records| records.next().transpose()).map_err(invalid)
     }
 
-    fn skim(&mut self) -> io::Result<Option<RecordSummary>> {
+    fn next_summary(&mut self) -> io::Result<Option<RecordSummary>> {
         let Some(size) = self.begin_record()? else { return Ok(None) };
         let record = &mut (&mut self.source).take(size.into());
         record.read_exact(&mut [0])?; // The attributes.
@@ -144,8 +144,8 @@ impl Stream<'_> {
         let offset_delta = i32::try_from(read_signed(record, i32::BITS)?).map_err(invalid)?;
         let has_key = skip_field(record)?;
         skip_field(record)?;
-        for _ in 0..read_length(record)?.ok_or_else(negative)? {
-            skip_field(record)?.then_some(()).ok_or_else(negative)?;
+        for _ in 0..read_length(record)?.ok_or_else(negative_length)? {
+            skip_field(record)?.then_some(()).ok_or_else(negative_length)?;
             skip_field(record)?;
         }
         if record.limit() > 0 {
@@ -167,7 +167,7 @@ impl Stream<'_> {
 fn read_length(source: &mut impl Read) -> io::Result<Option<u32>> {
     match read_signed(source, i32::BITS)? {
         -1 => Ok(None),
-        length => u32::try_from(length).map(Some).map_err(|_| negative()),
+        length => u32::try_from(length).map(Some).map_err(|_| negative_length()),
     }
 }
 
@@ -186,7 +186,7 @@ fn skip_field(source: &mut impl BufRead) -> io::Result<bool> {
     Ok(true)
 }
 
-fn negative() -> io::Error {
+fn negative_length() -> io::Error {
     invalid("a length in a record is negative")
 }
 

@@ -77,7 +77,7 @@ fn batch(compression: Compression, count: i32, payload: &[u8]) -> Vec<u8> {
 }
 
 /// Validates a batch for a topic with these configs on an 8 MiB broker. Returns the stored bytes.
-pub(crate) fn admit(
+pub(crate) fn validate_and_append(
     configs: &[(&str, &str)],
     batch: impl AsRef<[u8]>,
 ) -> Result<Vec<u8>, ErrorCode> {
@@ -139,8 +139,8 @@ fn batches_that_kafkas_consumers_cannot_read_are_rejected() {
         }
     }
     for (what, codec, payload) in cases {
-        let refused = admit(&[], batch(codec, 2, &payload)).map(drop);
-        assert_eq!(refused, Err(ErrorCode::InvalidRecord), "{codec:?}: {what}");
+        let result = validate_and_append(&[], batch(codec, 2, &payload)).map(drop);
+        assert_eq!(result, Err(ErrorCode::InvalidRecord), "{codec:?}: {what}");
     }
 }
 
@@ -162,9 +162,9 @@ fn batches_that_kafka_accepts_are_stored_unchanged() {
         ("a content size", Lz4, lz4(FrameInfo::new().content_size(Some(records.len() as u64)))),
     ] {
         let sent = batch(codec, 2, &payload);
-        let stored = admit(&[], &sent);
+        let stored = validate_and_append(&[], &sent);
         assert_eq!(stored, Ok(sent.clone()), "{codec:?}: {what}");
-        let plain = admit(&[("compression.type", "uncompressed")], sent).unwrap();
+        let plain = validate_and_append(&[("compression.type", "uncompressed")], sent).unwrap();
         assert_eq!(plain[batch_fields::RECORDS..], records, "{codec:?}: {what}");
     }
 }
@@ -174,7 +174,7 @@ fn non_consecutive_offset_deltas_are_reassigned() {
     for codec in [Compression::None, Lz4] {
         let sent = batch(codec, 2, &compressed(codec, &[record(0), record(0)].concat()));
         let expected = batch(codec, 2, &compressed(codec, &two_records()));
-        assert_eq!(admit(&[], sent).unwrap(), expected);
+        assert_eq!(validate_and_append(&[], sent).unwrap(), expected);
     }
 }
 
@@ -183,9 +183,9 @@ fn the_log_append_time_flag_is_cleared_on_a_create_time_topic() {
     let mut sent = batch(Compression::None, 2, &two_records());
     batch_fields::set_attributes(&mut sent, batch_fields::APPEND_TIME, batch_fields::APPEND_TIME);
     batch_fields::set_length_and_crc(&mut sent);
-    assert_eq!(header(&admit(&[], &sent).unwrap()).timestamp_type, TimestampType::CreateTime);
-    let refused = admit(&[("message.timestamp.type", "LogAppendTime")], sent);
-    assert_eq!(refused.map(drop), Err(ErrorCode::InvalidTimestamp));
+    assert_eq!(header(&validate_and_append(&[], &sent).unwrap()).timestamp_type, TimestampType::CreateTime);
+    let result = validate_and_append(&[("message.timestamp.type", "LogAppendTime")], sent);
+    assert_eq!(result.map(drop), Err(ErrorCode::InvalidTimestamp));
 }
 
 /// A zstd batch of records whose values are zeros, with a window of `1 << window_log` bytes.
@@ -209,14 +209,14 @@ fn zeros(window_log: u8, count: i32, size: usize) -> Vec<u8> {
 fn a_batch_is_decompressed_as_a_stream() {
     for (count, size) in [(65, MIB), (1, 70 * MIB)] {
         let sent = zeros(21, count, size);
-        let used = measure(|| assert!(admit(&[], &sent).is_ok()));
+        let used = measure(|| assert!(validate_and_append(&[], &sent).is_ok()));
         assert!(used.bytes_max < 4 * MIB as u64, "{} bytes", used.bytes_max);
     }
 }
 
 #[test]
 fn batches_over_the_memory_limit_are_rejected() {
-    assert!(admit(&[], zeros(27, 2, MIB)).is_ok(), "a window that is declared and not used");
+    assert!(validate_and_append(&[], zeros(27, 2, MIB)).is_ok(), "a window that is declared and not used");
     let block = snap::raw::Encoder::new().compress_vec(&vec![0; 5 * MIB]).unwrap();
     let recompressing = [("compression.type", "uncompressed"), ("max.message.bytes", "2000000000")];
     for (configs, sent) in [
@@ -226,7 +226,7 @@ fn batches_over_the_memory_limit_are_rejected() {
         (&recompressing, zeros(20, 1, 70 * MIB)),
     ] {
         let used = measure(|| {
-            assert_eq!(admit(configs, &sent).map(drop), Err(ErrorCode::MessageTooLarge));
+            assert_eq!(validate_and_append(configs, &sent).map(drop), Err(ErrorCode::MessageTooLarge));
         });
         assert!(used.bytes_max < 15 * MIB as u64, "{} bytes", used.bytes_max);
     }
@@ -236,7 +236,7 @@ proptest! {
     #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn compressed_records_are_checked_as_the_crate_checks_plain_ones(
+    fn compressed_records_are_validated_like_uncompressed_records(
         changes in prop::collection::vec((any::<prop::sample::Index>(), 0_u8..12), 0..3),
     ) {
         // The second record has a key, no value, and a header.
@@ -247,7 +247,7 @@ proptest! {
         let [plain, streamed] = [Compression::None, Snappy].map(|codec| {
             let batch = batch(codec, 2, &compressed(codec, &records));
             let mut records = Records::of(&RecordBatch::read(&batch).unwrap(), MIB);
-            std::iter::from_fn(|| records.skim().transpose()).collect::<Result<Vec<_>, _>>().ok()
+            std::iter::from_fn(|| records.next_summary().transpose()).collect::<Result<Vec<_>, _>>().ok()
         });
         prop_assert_eq!(plain, streamed);
     }

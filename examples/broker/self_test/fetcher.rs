@@ -73,7 +73,7 @@ impl Fetcher {
         positions: &[FetchPosition<'_>],
         forgotten: &[(&TestTopic, i32)],
     ) -> Result<Fetched, Failure> {
-        let fetched = self.fetch_as(self.metadata, positions, forgotten).await?;
+        let fetched = self.fetch_with_metadata(self.metadata, positions, forgotten).await?;
         if fetched.error == 0 {
             self.metadata = if fetched.session_id == 0 {
                 FetchMetadata::INITIAL
@@ -87,7 +87,7 @@ impl Fetcher {
     }
 
     /// Fetches with the given session id and epoch, without updating `self.metadata`.
-    pub(crate) async fn fetch_as(
+    pub(crate) async fn fetch_with_metadata(
         &mut self,
         metadata: FetchMetadata,
         positions: &[FetchPosition<'_>],

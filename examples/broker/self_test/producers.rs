@@ -25,8 +25,8 @@ pub(crate) async fn check(checks: &mut Checks, test_broker: &TestBroker) -> Resu
 }
 
 /// Builds the producer's batch with the given index. Each batch has three records.
-pub(crate) fn nth_batch(id: i64, epoch: i16, number: i32) -> Result<Bytes, Failure> {
-    let writer = BatchProducer { id, epoch, sequence: number * RECORDS, transactional: false };
+pub(crate) fn nth_batch(id: i64, epoch: i16, index: i32) -> Result<Bytes, Failure> {
+    let writer = BatchProducer { id, epoch, sequence: index * RECORDS, transactional: false };
     batch_of(writer, &[1, 2, 3], 10)
 }
 
@@ -46,18 +46,18 @@ async fn in_flight(
     topic: &TestTopic,
     id: i64,
 ) -> Result<(), Failure> {
-    for number in 0..6 {
-        client.produce(topic, 0, nth_batch(id, 0, number)?).await?;
+    for index in 0..6 {
+        client.produce(topic, 0, nth_batch(id, 0, index)?).await?;
     }
-    for number in 1..6 {
-        let reply = client.produce(topic, 0, nth_batch(id, 0, number)?).await?;
-        let offset = i64::from(number * RECORDS);
+    for index in 1..6 {
+        let reply = client.produce(topic, 0, nth_batch(id, 0, index)?).await?;
+        let offset = i64::from(index * RECORDS);
         checks.equal(reply, (0, offset), "a batch that was stored gets its offset again");
     }
-    for (what, number) in
+    for (what, index) in
         [("one older than the last five is out of order", 0), ("so is one after a gap", 7)]
     {
-        let reply = client.produce(topic, 0, nth_batch(id, 0, number)?).await?;
+        let reply = client.produce(topic, 0, nth_batch(id, 0, index)?).await?;
         checks.equal(reply, (OUT_OF_ORDER_SEQUENCE_NUMBER, -1), what);
     }
     let reply = client.produce(topic, 0, nth_batch(id, 0, 6)?).await?;
@@ -108,12 +108,12 @@ async fn dropped_responses(checks: &mut Checks) -> Result<(), Failure> {
     let topic = client.create("dropped", 1).await?;
     let id = new_producer(&mut client).await?;
     let name = StrBytes::from_static_str("dropped-client");
-    let hello = ApiVersionsRequest::default()
+    let api_versions = ApiVersionsRequest::default()
         .with_client_software_name(name.clone())
         .with_client_software_version(name);
     for _ in 0..3 {
         let mut client = Client::connect(test_broker.address).await?;
-        client.call(3, &hello).await?;
+        client.call(3, &api_versions).await?;
         let request = produce(&topic, 0, nth_batch(id, 0, 0)?);
         client.send(&encode(12, 1, &request)?).await?;
         checks.that(client.receive().await?.is_none(), "a response is dropped with its connection");

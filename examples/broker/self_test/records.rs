@@ -66,14 +66,14 @@ async fn invalid_batches(
 ) -> Result<(), Failure> {
     let good = batch(&[1, 2], 10)?;
     let twice = Bytes::from([&*good, &*good].concat());
-    let changed = |at: usize, to: u8| {
+    let with_byte = |at: usize, to: u8| {
         let mut bytes = BytesMut::from(&*good);
         if let Some(byte) = bytes.get_mut(at) {
             *byte = to;
         }
         bytes.freeze()
     };
-    let resealed = |at: usize, to: &[u8]| {
+    let with_valid_crc = |at: usize, to: &[u8]| {
         let mut bytes = good.to_vec();
         if let Some(field) = bytes.get_mut(at..at + to.len()) {
             field.copy_from_slice(to);
@@ -86,18 +86,18 @@ async fn invalid_batches(
     };
     let longer = (i32::try_from(good.len())?).to_be_bytes();
     for (what, records, expected) in [
-        ("a wrong checksum", changed(20, good.get(20).map_or(0, |byte| byte ^ 1)), 2),
-        ("a changed byte", changed(good.len() - 1, 0xee), 2),
+        ("a wrong checksum", with_byte(20, good.get(20).map_or(0, |byte| byte ^ 1)), 2),
+        ("a changed byte", with_byte(good.len() - 1, 0xee), 2),
         ("a cut batch", good.slice(..good.len() - 1), 2),
         ("a cut header", good.slice(..60), 2),
-        ("a length beyond the end", resealed(8, &longer), 2),
-        ("an old format", changed(16, 1), 87),
+        ("a length beyond the end", with_valid_crc(8, &longer), 2),
+        ("an old format", with_byte(16, 1), 87),
         ("no batch", Bytes::new(), 87),
         ("two batches", twice, 87),
-        ("a false count", resealed(57, &3_i32.to_be_bytes()), 87),
-        ("a huge count", resealed(57, &i32::MAX.to_be_bytes()), 87),
-        ("a control batch", resealed(21, &[0, 0x20]), 87),
-        ("a transactional batch", resealed(21, &[0, 0x10]), 53),
+        ("a false count", with_valid_crc(57, &3_i32.to_be_bytes()), 87),
+        ("a huge count", with_valid_crc(57, &i32::MAX.to_be_bytes()), 87),
+        ("a control batch", with_valid_crc(21, &[0, 0x20]), 87),
+        ("a transactional batch", with_valid_crc(21, &[0, 0x10]), 53),
         ("a batch over the limit", batch(&[1], 1 << 20)?, 10),
     ] {
         let (error, _) = client.produce(topic, 1, records).await?;

@@ -11,7 +11,7 @@ use tokio::time::{sleep, timeout};
 const SHORT: Duration = Duration::from_millis(200);
 const LONG: Duration = Duration::from_secs(20);
 
-const NOTHING: [i32; 0] = [];
+const NO_PARTITIONS: [i32; 0] = [];
 
 pub(crate) async fn check(
     checks: &mut Checks,
@@ -22,7 +22,7 @@ pub(crate) async fn check(
     let name = if version >= 13 { "by-id" } else { "by-name" };
     let topic = client.create(name, 4).await?;
     let fetcher = lifecycle(checks, test_broker, &mut client, &topic, version).await?;
-    waits(checks, fetcher, client, &topic, name).await?;
+    delayed_fetches(checks, fetcher, client, &topic, name).await?;
     metadata(checks, test_broker, &topic, version).await
 }
 
@@ -34,7 +34,7 @@ async fn lifecycle(
     topic: &TestTopic,
     version: i16,
 ) -> Result<Fetcher, Failure> {
-    let by = &topic.name;
+    let label = &topic.name;
     client.produce(topic, 0, batch(&[1], 1)?).await?;
     let mut fetcher = Fetcher::connect(test_broker.address, version).await?;
     let all: Vec<_> = (0..4).map(|partition| (topic, partition, 0)).collect();
@@ -42,78 +42,78 @@ async fn lifecycle(
     let ok = response.session_id > 0
         && response.indexes() == [0, 1, 2, 3]
         && response.with_records() == [0];
-    checks.that(ok, format_args!("{by}: (0, 0) opens a session and returns all partitions"));
+    checks.that(ok, format_args!("{label}: (0, 0) opens a session and returns all partitions"));
 
     let response = fetcher.fetch(&[]).await?;
     checks.equal(
         response.with_records(),
         vec![0],
-        format_args!("{by}: records come again until the offset moves"),
+        format_args!("{label}: records come again until the offset moves"),
     );
     let response = fetcher.fetch(&[(topic, 0, 1)]).await?;
     checks.equal(
         response.indexes(),
-        NOTHING.into(),
-        format_args!("{by}: nothing new is an empty response"),
+        NO_PARTITIONS.into(),
+        format_args!("{label}: nothing new is an empty response"),
     );
     client.produce(topic, 2, batch(&[1], 1)?).await?;
     let response = fetcher.fetch(&[]).await?;
     checks.equal(
         response.with_records(),
         vec![2],
-        format_args!("{by}: what has changed, and no more"),
+        format_args!("{label}: what has changed, and no more"),
     );
-    let marks: Vec<_> =
+    let high_watermarks: Vec<_> =
         response.partitions.iter().map(|partition| partition.high_watermark).collect();
-    checks.equal(marks, vec![1], format_args!("{by}: with its high watermark"));
+    checks.equal(high_watermarks, vec![1], format_args!("{label}: with its high watermark"));
 
     let response = fetcher.fetch_and_forget(&[(topic, 2, 1)], &[(topic, 3)]).await?;
     checks.equal(
         response.indexes(),
-        NOTHING.into(),
-        format_args!("{by}: a partition is forgotten"),
+        NO_PARTITIONS.into(),
+        format_args!("{label}: a partition is forgotten"),
     );
     client.produce(topic, 3, batch(&[1], 1)?).await?;
     let response = fetcher.fetch(&[]).await?;
-    checks.equal(response.indexes(), NOTHING.into(), format_args!("{by}: and not served any more"));
+    checks.equal(response.indexes(), NO_PARTITIONS.into(), format_args!("{label}: and not served any more"));
     let response = fetcher.fetch(&[(topic, 3, 1)]).await?;
     checks.equal(
         response.indexes(),
         vec![3],
-        format_args!("{by}: a partition that is added again is reported once"),
+        format_args!("{label}: a partition that is added again is reported once"),
     );
 
     let mut wrong = fetcher.metadata;
     wrong.epoch += 5;
-    let response = fetcher.fetch_as(wrong, &[], &[]).await?;
+    let response = fetcher.fetch_with_metadata(wrong, &[], &[]).await?;
     checks.equal(
         (response.error, response.session_id),
         (71, 0),
-        format_args!("{by}: a wrong epoch gets 71"),
+        format_args!("{label}: a wrong epoch gets 71"),
     );
     let response = fetcher.fetch(&[]).await?;
-    checks.equal(response.error, 0, format_args!("{by}: and the session lives on"));
+    checks.equal(response.error, 0, format_args!("{label}: and the session lives on"));
     let other = if version >= 13 { BY_NAME } else { BY_ID };
     fetcher.version = other;
-    let response = fetcher.fetch_as(fetcher.metadata, &[], &[]).await?;
+    let response = fetcher.fetch_with_metadata(fetcher.metadata, &[], &[]).await?;
     fetcher.version = version;
-    checks.equal(response.error, 106, format_args!("{by}: names and ids do not mix"));
+    checks.equal(response.error, 106, format_args!("{label}: names and ids do not mix"));
     Ok(fetcher)
 }
 
 /// Checks delayed fetches (long polls) in an idle session.
-async fn waits(
+async fn delayed_fetches(
     checks: &mut Checks,
     mut fetcher: Fetcher,
     mut client: Client,
     topic: &TestTopic,
-    by: &str,
+    label: &str,
 ) -> Result<(), Failure> {
     fetcher.max_wait_ms = i32::try_from(SHORT.as_millis())?;
     let started = Instant::now();
     let response = fetcher.fetch(&[]).await?;
     let ok = started.elapsed() >= SHORT && response.error == 0 && response.partitions.is_empty();
-    checks.that(ok, format_args!("{by}: an idle session waits"));
+    checks.that(ok, format_args!("{label}: an idle session waits"));
 
     fetcher.max_wait_ms = i32::try_from(LONG.as_millis())?;
     let started = Instant::now();
@@ -124,7 +124,7 @@ async fn waits(
     });
     produced?;
     let ok = started.elapsed() < LONG / 2 && response?.with_records() == [1];
-    checks.that(ok, format_args!("{by}: records wake a session that waits"));
+    checks.that(ok, format_args!("{label}: records wake a session that waits"));
 
     let started = Instant::now();
     let mut other = Fetcher::connect(fetcher.client.address()?, fetcher.version).await?;
@@ -136,7 +136,7 @@ async fn waits(
     });
     produced?;
     let ok = started.elapsed() < LONG / 2 && response?.with_records() == [1];
-    checks.that(ok, format_args!("{by}: records wake a first fetch that waits"));
+    checks.that(ok, format_args!("{label}: records wake a first fetch that waits"));
 
     // The client disconnects after the broker has accepted its fetch. The session continues at the
     // next epoch.
@@ -144,10 +144,10 @@ async fn waits(
     let left = timeout(SHORT, fetcher.fetch(&[(topic, 1, 2)])).await.is_err();
     drop(fetcher);
     other.max_wait_ms = 0;
-    let response = other.fetch_as(next, &[], &[]).await?;
+    let response = other.fetch_with_metadata(next, &[], &[]).await?;
     checks.that(
         left && response.error == 0,
-        format_args!("{by}: a session outlives a client that leaves while it waits"),
+        format_args!("{label}: a session outlives a client that leaves while it waits"),
     );
     let mut waiting = Fetcher::connect(other.client.address()?, other.version).await?;
     let opened = waiting.fetch(&[(topic, 1, 2)]).await?.session_id;
@@ -155,12 +155,12 @@ async fn waits(
     let (response, closed) = tokio::join!(timeout(LONG / 2, waiting.fetch(&[])), async {
         sleep(SHORT).await;
         let close = FetchMetadata { session_id: opened, epoch: FetchMetadata::FINAL_EPOCH };
-        other.fetch_as(close, &[], &[]).await
+        other.fetch_with_metadata(close, &[], &[]).await
     });
     closed?;
     let ok = response
         .is_ok_and(|response| response.is_ok_and(|response| response.partitions.is_empty()));
-    checks.that(ok, format_args!("{by}: a fetch completes when its session is closed"));
+    checks.that(ok, format_args!("{label}: a fetch completes when its session is closed"));
     Ok(())
 }
 
@@ -171,7 +171,7 @@ async fn metadata(
     topic: &TestTopic,
     version: i16,
 ) -> Result<(), Failure> {
-    let by = &topic.name;
+    let label = &topic.name;
     let mut fetcher = Fetcher::connect(test_broker.address, version).await?;
     let wanted = [(topic, 0, 0)];
     let unknown = i32::MAX - 12_345;
@@ -185,27 +185,27 @@ async fn metadata(
         (unknown, -1, 0, false),
         (unknown, 0, 0, true),
     ] {
-        let response = fetcher.fetch_as(FetchMetadata { session_id, epoch }, &wanted, &[]).await?;
+        let response = fetcher.fetch_with_metadata(FetchMetadata { session_id, epoch }, &wanted, &[]).await?;
         let response = (response.error, response.session_id > 0, response.with_records().len());
         let expected = (error, opens, usize::from(error == 0));
         let session =
             if session_id == unknown { "unknown".to_owned() } else { session_id.to_string() };
-        checks.equal(response, expected, format_args!("{by}: ({session}, {epoch})"));
+        checks.equal(response, expected, format_args!("{label}: ({session}, {epoch})"));
     }
     let first = fetcher.fetch(&wanted).await?.session_id;
     let replaced = FetchMetadata { session_id: first, epoch: 0 };
-    let second = fetcher.fetch_as(replaced, &wanted, &[]).await?.session_id;
-    checks.that(second > 0 && second != first, format_args!("{by}: (id, 0) replaces a session"));
-    let response = fetcher.fetch_as(FetchMetadata::new_incremental(first), &[], &[]).await?;
-    checks.equal(response.error, 70, format_args!("{by}: the replaced one is gone"));
+    let second = fetcher.fetch_with_metadata(replaced, &wanted, &[]).await?.session_id;
+    checks.that(second > 0 && second != first, format_args!("{label}: (id, 0) replaces a session"));
+    let response = fetcher.fetch_with_metadata(FetchMetadata::new_incremental(first), &[], &[]).await?;
+    checks.equal(response.error, 70, format_args!("{label}: the replaced one is gone"));
     let before = test_broker.broker.state_stats().sessions;
     let close = FetchMetadata { session_id: second, epoch: -1 };
-    let response = fetcher.fetch_as(close, &[], &[]).await?;
+    let response = fetcher.fetch_with_metadata(close, &[], &[]).await?;
     let ok = response.error == 0
         && response.session_id == 0
         && test_broker.broker.state_stats().sessions == before - 1;
-    checks.that(ok, format_args!("{by}: (id, -1) closes a session"));
-    let response = fetcher.fetch_as(FetchMetadata::new_incremental(second), &[], &[]).await?;
-    checks.equal(response.error, 70, format_args!("{by}: the closed one is gone"));
+    checks.that(ok, format_args!("{label}: (id, -1) closes a session"));
+    let response = fetcher.fetch_with_metadata(FetchMetadata::new_incremental(second), &[], &[]).await?;
+    checks.equal(response.error, 70, format_args!("{label}: the closed one is gone"));
     Ok(())
 }

@@ -11,7 +11,7 @@ use std::net::SocketAddr;
 
 /// A transactional producer of one partition.
 #[derive(Debug)]
-pub(crate) struct Transactional {
+pub(crate) struct TransactionalProducer {
     pub(crate) client: Client,
     name: TransactionalId,
     pub(crate) id: i64,
@@ -22,7 +22,7 @@ pub(crate) struct Transactional {
     is_transaction_v2: bool,
 }
 
-impl Transactional {
+impl TransactionalProducer {
     /// Connects, and sends `InitProducerId`.
     pub(crate) async fn init(
         address: SocketAddr,

@@ -2,7 +2,7 @@
 
 use super::client::{BatchProducer, Client, Failure, TestTopic, batch_of};
 use super::fetcher::{Fetched, Fetcher};
-use super::transactional::Transactional;
+use super::transactional::TransactionalProducer;
 use super::{BY_ID, Checks, TestBroker};
 use kafka_protocol::messages::ListOffsetsRequest;
 use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
@@ -23,7 +23,7 @@ pub(crate) async fn check(checks: &mut Checks, test_broker: &TestBroker) -> Resu
     let topic = client.create("transactions", 2).await?;
     commit_and_abort(checks, test_broker, &topic).await?;
     let topic = client.create("waking", 1).await?;
-    commit_wakes_fetch(checks, test_broker, &topic).await?;
+    commit_completes_delayed_fetch(checks, test_broker, &topic).await?;
     let topic = client.create("fencing", 1).await?;
     fencing(checks, test_broker, &topic).await?;
     let topic = client.create("invalid-requests", 1).await?;
@@ -33,7 +33,7 @@ pub(crate) async fn check(checks: &mut Checks, test_broker: &TestBroker) -> Resu
 }
 
 /// Fetches partition 0 from offset 0 with `read_committed`.
-pub(crate) async fn committed(
+pub(crate) async fn fetch_committed(
     test_broker: &TestBroker,
     topic: &TestTopic,
 ) -> Result<Fetched, Failure> {
@@ -56,7 +56,7 @@ async fn commit_and_abort(
     topic: &TestTopic,
 ) -> Result<(), Failure> {
     let mut producer =
-        Transactional::init(test_broker.address, "commit-and-abort", MINUTE_MS).await?;
+        TransactionalProducer::init(test_broker.address, "commit-and-abort", MINUTE_MS).await?;
     let id = producer.id;
     checks.equal(
         producer.end(true).await?,
@@ -66,19 +66,19 @@ async fn commit_and_abort(
     let reply = producer.produce(topic, 0).await?;
     checks.equal(reply.0, 120, "a partition that was not added takes no batch");
     checks.equal(producer.write(topic, 0).await?, (0, 0), "one that was added does");
-    let found = visible(&committed(test_broker, topic).await?);
+    let found = visible(&fetch_committed(test_broker, topic).await?);
     checks.equal(found, Some((0, false, Some(vec![]))), "no reader sees it before it is committed");
     checks.equal(latest_offset(test_broker, topic, 1).await?, 0, "and the log ends before it");
     checks.equal(latest_offset(test_broker, topic, 0).await?, 2, "but for readers of everything");
     checks.equal(producer.end(true).await?, 0, "it is committed");
     checks.equal(producer.end(true).await?, 0, "and again, should the response be lost");
     checks.equal(producer.end(false).await?, INVALID_TXN_STATE, "but not aborted any more");
-    let found = visible(&committed(test_broker, topic).await?);
+    let found = visible(&fetch_committed(test_broker, topic).await?);
     checks.equal(found, Some((3, true, Some(vec![]))), "then every reader sees it");
 
     producer.write(topic, 0).await?;
     checks.equal(producer.end(false).await?, 0, "the next one is aborted");
-    let found = visible(&committed(test_broker, topic).await?);
+    let found = visible(&fetch_committed(test_broker, topic).await?);
     checks.equal(
         found,
         Some((6, true, Some(vec![(id, 3)]))),
@@ -89,13 +89,13 @@ async fn commit_and_abort(
     checks.equal(found, Some((6, true, None)), "unless they read everything");
 
     producer.write(topic, 0).await?;
-    let outside = BatchProducer {
+    let non_transactional = BatchProducer {
         id,
         epoch: producer.epoch,
         sequence: producer.sequence,
         transactional: false,
     };
-    let reply = producer.client.produce(topic, 0, batch_of(outside, &[1], 10)?).await?;
+    let reply = producer.client.produce(topic, 0, batch_of(non_transactional, &[1], 10)?).await?;
     checks.equal(reply.0, INVALID_TXN_STATE, "an open transaction takes no batch outside of it");
     producer.write(topic, 1).await?;
     producer.end(true).await?;
@@ -128,12 +128,12 @@ async fn latest_offset(
 }
 
 /// A commit completes a delayed `read_committed` fetch in a session.
-async fn commit_wakes_fetch(
+async fn commit_completes_delayed_fetch(
     checks: &mut Checks,
     test_broker: &TestBroker,
     topic: &TestTopic,
 ) -> Result<(), Failure> {
-    let mut producer = Transactional::init(test_broker.address, "waking", MINUTE_MS).await?;
+    let mut producer = TransactionalProducer::init(test_broker.address, "waking", MINUTE_MS).await?;
     let mut fetcher = Fetcher::connect(test_broker.address, BY_ID).await?;
     fetcher.isolation_level = 1;
     fetcher.fetch(&[(topic, 0, 0)]).await?;
@@ -154,11 +154,11 @@ async fn fencing(
     test_broker: &TestBroker,
     topic: &TestTopic,
 ) -> Result<(), Failure> {
-    let mut old = Transactional::init(test_broker.address, "fencing", MINUTE_MS).await?;
+    let mut old = TransactionalProducer::init(test_broker.address, "fencing", MINUTE_MS).await?;
     old.write(topic, 0).await?;
-    let mut new = Transactional::init(test_broker.address, "fencing", MINUTE_MS).await?;
+    let mut new = TransactionalProducer::init(test_broker.address, "fencing", MINUTE_MS).await?;
     checks.equal((new.id, new.epoch), (old.id, 2), "the next of its name has a higher epoch");
-    let found = visible(&committed(test_broker, topic).await?);
+    let found = visible(&fetch_committed(test_broker, topic).await?);
     let aborted = Some((3, true, Some(vec![(old.id, 0)])));
     checks.equal(found, aborted, "and the transaction that was left open is aborted");
     checks.equal(
@@ -179,8 +179,8 @@ async fn invalid_requests(
     test_broker: &TestBroker,
     topic: &TestTopic,
 ) -> Result<(), Failure> {
-    let mut producer = Transactional::init(test_broker.address, "producer", MINUTE_MS).await?;
-    let mut other = Transactional::init(test_broker.address, "other-producer", MINUTE_MS).await?;
+    let mut producer = TransactionalProducer::init(test_broker.address, "producer", MINUTE_MS).await?;
+    let mut other = TransactionalProducer::init(test_broker.address, "other-producer", MINUTE_MS).await?;
     producer.write(topic, 0).await?;
     other.id = producer.id;
     checks.equal(
@@ -197,7 +197,7 @@ async fn invalid_requests(
         INVALID_PRODUCER_ID_MAPPING,
         "nor is a higher epoch invented",
     );
-    let mut unknown = Transactional::init(test_broker.address, "soon-unknown", MINUTE_MS).await?;
+    let mut unknown = TransactionalProducer::init(test_broker.address, "soon-unknown", MINUTE_MS).await?;
     unknown.rename("unknown-id");
     checks.equal(
         unknown.end(true).await?,
@@ -213,19 +213,19 @@ async fn timeout_aborts(
     test_broker: &TestBroker,
     topic: &TestTopic,
 ) -> Result<(), Failure> {
-    let mut producer = Transactional::init(test_broker.address, "overdue", 500).await?;
+    let mut producer = TransactionalProducer::init(test_broker.address, "overdue", 500).await?;
     producer.write(topic, 0).await?;
     let mut fetcher = Fetcher::connect(test_broker.address, BY_ID).await?;
     fetcher.isolation_level = 1;
     fetcher.fetch(&[(topic, 0, 0)]).await?;
     fetcher.max_wait_ms = i32::MAX;
     timeout(TIMEOUT, fetcher.fetch(&[])).await??;
-    let found = visible(&committed(test_broker, topic).await?);
+    let found = visible(&fetch_committed(test_broker, topic).await?);
     let aborted = Some((3, true, Some(vec![(producer.id, 0)])));
     checks.equal(found, aborted, "a transaction that takes too long is aborted");
     checks.equal(producer.end(true).await?, PRODUCER_FENCED, "and its producer fenced");
     for timeout_ms in [0, -1, 900_001] {
-        let refused = Transactional::init(test_broker.address, "overdue", timeout_ms).await;
+        let refused = TransactionalProducer::init(test_broker.address, "overdue", timeout_ms).await;
         checks.that(refused.is_err(), format_args!("a timeout of {timeout_ms} ms is refused"));
     }
     Ok(())

@@ -37,9 +37,9 @@ impl DataDir {
     }
 
     /// Returns the records of a legacy journal, if it exists.
-    pub(super) fn old_journal(&self, name: &str) -> io::Result<Option<Vec<Value>>> {
-        let is_there = self.journal_path(name).try_exists()?;
-        is_there.then(|| self.journal(name).map(|(_, records)| records)).transpose()
+    pub(super) fn legacy_journal(&self, name: &str) -> io::Result<Option<Vec<Value>>> {
+        let exists = self.journal_path(name).try_exists()?;
+        exists.then(|| self.journal(name).map(|(_, records)| records)).transpose()
     }
 
     pub(super) fn delete_journal(&self, name: &str) -> io::Result<()> {
@@ -67,7 +67,7 @@ impl DataDir {
 
     /// Finds a partition directory of `topic` that has a segment, and whose partition index is at
     /// least `first`.
-    pub(super) fn log_from(&self, topic: TopicId, first: usize) -> io::Result<Option<PathBuf>> {
+    pub(super) fn find_log_from(&self, topic: TopicId, first: usize) -> io::Result<Option<PathBuf>> {
         let names = disk::names(&self.topic(topic))?;
         for partition in
             names.iter().filter_map(|name| name.parse().ok()).filter(|it: &usize| *it >= first)

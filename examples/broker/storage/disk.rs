@@ -230,7 +230,7 @@ pub(crate) mod injection {
     }
 
     /// Whether failures are still to come.
-    pub(crate) fn is_planned() -> bool {
+    pub(crate) fn has_pending_failures() -> bool {
         PLAN.get().1 > 0
     }
 }

@@ -14,8 +14,8 @@ use std::path::{Path, PathBuf};
 pub(crate) fn check_mode(root: &Path, is_member: bool) -> io::Result<()> {
     let names = disk::names(root)?;
     let has = |name: &str| names.iter().any(|it| it == name);
-    let is_kafkas = |name: &String| root.join(name).join("partition.metadata").exists();
-    let reason = if has("__cluster_metadata-0") || names.iter().any(is_kafkas) {
+    let is_kafka_partition = |name: &String| root.join(name).join("partition.metadata").exists();
+    let reason = if has("__cluster_metadata-0") || names.iter().any(is_kafka_partition) {
         "it belongs to Apache Kafka, whose files this broker does not open. Choose an empty \
          --data-dir, and move partitions with kafka-reassign-partitions.sh"
     } else if !is_member && has(MetaProperties::FILE) {
@@ -81,7 +81,7 @@ impl Identity {
 
     /// Writes `meta.properties` and deletes the clean shutdown file, before any log is written.
     /// This is not called if the cluster rejects the broker, so a mistyped id is not persisted.
-    pub(crate) fn begin(&self) -> io::Result<()> {
+    pub(crate) fn mark_running(&self) -> io::Result<()> {
         if let Some(content) = &self.unwritten {
             self.write(MetaProperties::FILE, content)?;
         }
@@ -90,7 +90,7 @@ impl Identity {
     }
 
     /// Writes the clean shutdown file, which records that all logs are flushed.
-    pub(crate) fn finish(&self, broker_epoch: i64) -> io::Result<()> {
+    pub(crate) fn mark_clean_shutdown(&self, broker_epoch: i64) -> io::Result<()> {
         self.write(CleanShutdown::FILE, &CleanShutdown { broker_epoch }.to_file())
     }
 
@@ -125,18 +125,18 @@ mod tests {
     }
 
     #[test]
-    fn a_shutdown_is_clean_only_from_its_end_to_the_next_write() {
+    fn the_clean_shutdown_file_is_written_at_shutdown_and_deleted_at_startup() {
         let directory = Directory::new("identity").unwrap();
         let root = directory.path();
         fs::create_dir_all(root).unwrap();
         open(root, "mistyped", 7).unwrap();
         let first = open(root, "cluster", 7).unwrap();
-        first.begin().unwrap();
+        first.mark_running().unwrap();
         assert_eq!(open(root, "cluster", 7).unwrap().previous_epoch, None);
-        first.finish(40).unwrap();
+        first.mark_clean_shutdown(40).unwrap();
         let second = open(root, "cluster", 7).unwrap();
         assert_eq!((second.directory_id, second.previous_epoch), (first.directory_id, Some(40)));
-        second.begin().unwrap();
+        second.mark_running().unwrap();
         assert_eq!(open(root, "cluster", 7).unwrap().previous_epoch, None);
         for (cluster_id, node_id) in [("other", 7), ("cluster", 8)] {
             let error = open(root, cluster_id, node_id).unwrap_err().to_string();
@@ -148,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn each_mode_refuses_the_directories_of_others() {
+    fn a_data_directory_of_another_mode_or_of_kafka_is_rejected() {
         for (path, opens) in [
             ("lock", [true, true]),
             ("metadata.journal", [true, false]),

@@ -86,8 +86,8 @@ fn line(record: &Value) -> String {
 
 fn parse(line: &[u8]) -> Option<Value> {
     let (checksum, record) = str::from_utf8(line.trim_ascii()).ok()?.split_once(' ')?;
-    let is_right = u32::from_str_radix(checksum, 16).ok()? == crc32c::crc32c(record.as_bytes());
-    serde_json::from_str(record).ok().filter(|_| is_right)
+    let checksum_matches = u32::from_str_radix(checksum, 16).ok()? == crc32c::crc32c(record.as_bytes());
+    serde_json::from_str(record).ok().filter(|_| checksum_matches)
 }
 
 /// Whether `line` is a torn write: only a prefix of a line.

@@ -10,7 +10,7 @@ use std::io;
 use std::ops::Range;
 
 /// The size of a producer id block. Ids that are unassigned when the process ends are never used.
-const BLOCK: i64 = 1_000;
+const PRODUCER_ID_BLOCK_SIZE: i64 = 1_000;
 
 /// A topic, without its records.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -33,7 +33,7 @@ pub(crate) struct Metadata {
     /// The deleted topics whose logs may still be on disk. No other logs are ever deleted.
     deleted: BTreeSet<TopicId>,
     /// The first producer id that is not allocated.
-    producer_ids: i64,
+    next_producer_id: i64,
 }
 
 impl Metadata {
@@ -50,7 +50,7 @@ impl Metadata {
             topics: BTreeMap::new(),
             deleted: BTreeSet::new(),
             groups: BTreeMap::new(),
-            producer_ids: 0,
+            next_producer_id: 0,
         };
         for record in &records {
             let unknown = || damaged(&path, format_args!("unknown record {record}"));
@@ -58,7 +58,7 @@ impl Metadata {
         }
         for id in directory.topics()?.into_iter().filter(|id| !metadata.deleted.contains(id)) {
             let partitions = metadata.topics.get(&id).map_or(0, |topic| topic.partitions);
-            if let Some(log) = directory.log_from(id, partitions)? {
+            if let Some(log) = directory.find_log_from(id, partitions)? {
                 let reason = format!("lines are missing: none has the log in {}", log.display());
                 return Err(damaged(&path, reason));
             }
@@ -135,11 +135,11 @@ impl Metadata {
 
     /// Allocates a block of unused producer ids.
     pub(crate) fn take_producer_ids(&mut self) -> io::Result<Range<i64>> {
-        let first = self.producer_ids;
-        self.journal.append(&producer_ids_record(first + BLOCK))?;
-        self.producer_ids = first + BLOCK;
+        let first = self.next_producer_id;
+        self.journal.append(&producer_ids_record(first + PRODUCER_ID_BLOCK_SIZE))?;
+        self.next_producer_id = first + PRODUCER_ID_BLOCK_SIZE;
         self.rewrite_if_needed();
-        Ok(first..first + BLOCK)
+        Ok(first..first + PRODUCER_ID_BLOCK_SIZE)
     }
 
     fn rewrite_if_needed(&mut self) {
@@ -151,7 +151,7 @@ impl Metadata {
 
     fn rewrite(&mut self) -> io::Result<()> {
         let head =
-            [json!({ "cluster_id": self.cluster_id }), producer_ids_record(self.producer_ids)];
+            [json!({ "cluster_id": self.cluster_id }), producer_ids_record(self.next_producer_id)];
         let topics = self.topics.iter().map(|(id, topic)| topic_record(*id, topic));
         let groups = self.groups.iter().map(|(id, configs)| group_record(id, configs));
         let deleted = self.deleted.iter().copied().map(deleted_record);
@@ -162,7 +162,7 @@ impl Metadata {
         if let Some(id) = record.get("cluster_id") {
             id.as_str()?.clone_into(&mut self.cluster_id);
         } else if let Some(next) = record.get("producer_ids") {
-            self.producer_ids = next.as_i64()?;
+            self.next_producer_id = next.as_i64()?;
         } else if let Some(id) = record.get("topic") {
             let topic = StoredTopic {
                 name: record.get("name")?.as_str()?.to_owned(),

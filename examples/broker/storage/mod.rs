@@ -44,7 +44,7 @@ use std::sync::Arc;
 use tracing::warn;
 
 /// The legacy journal of transactions, which `__transaction_state` replaces.
-const OLD_TRANSACTIONS: &str = "transactions";
+const LEGACY_TRANSACTIONS: &str = "transactions";
 
 /// The extensions of a log directory that is being deleted, and of a stray replica's directory.
 const DELETED: &str = "deleted";
@@ -132,12 +132,12 @@ impl Store {
     }
 
     /// Reads the legacy journal in which version 0.1.0 stored transactions, if it still exists.
-    pub(crate) fn old_transactions(&self) -> io::Result<Option<Vec<Value>>> {
-        self.directory.old_journal(OLD_TRANSACTIONS)
+    pub(crate) fn legacy_transactions(&self) -> io::Result<Option<Vec<Value>>> {
+        self.directory.legacy_journal(LEGACY_TRANSACTIONS)
     }
 
     /// Deletes the legacy journal of transactions.
-    pub(crate) fn delete_old_transactions(&self) -> io::Result<()> {
-        self.directory.delete_journal(OLD_TRANSACTIONS)
+    pub(crate) fn delete_legacy_transactions(&self) -> io::Result<()> {
+        self.directory.delete_journal(LEGACY_TRANSACTIONS)
     }
 }

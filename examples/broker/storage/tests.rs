@@ -13,8 +13,8 @@ struct TempJournal(PathBuf);
 
 impl TempJournal {
     fn new(name: &str) -> Self {
-        let own = format!("kafka-coordination-{}-{name}.journal", std::process::id());
-        Self(std::env::temp_dir().join(own))
+        let file_name = format!("kafka-coordination-{}-{name}.journal", std::process::id());
+        Self(std::env::temp_dir().join(file_name))
     }
 
     fn open(&self) -> io::Result<(Journal, Vec<Value>)> {
@@ -65,7 +65,7 @@ fn two_lines(file: &TempJournal) -> Vec<u8> {
 }
 
 #[test]
-fn no_flipped_bit_loses_a_line() {
+fn a_flipped_bit_is_harmless_or_reported() {
     let file = TempJournal::new("damage");
     let whole = two_lines(&file);
     for bit in 0..whole.len() * 8 {

@@ -34,11 +34,11 @@ const INVALID_REQUEST: i16 = 42;
 
 pub(super) async fn check(checks: &mut Checks, test_broker: &TestBroker) -> Result<(), Failure> {
     let mut client = Client::connect(test_broker.address).await?;
-    created_with(checks, &mut client).await?;
-    changed(checks, &mut client).await?;
-    refused(checks, &mut client).await?;
-    enforced(checks, &mut client).await?;
-    stored(checks).await
+    configs_at_creation(checks, &mut client).await?;
+    altered_configs(checks, &mut client).await?;
+    rejected_changes(checks, &mut client).await?;
+    configs_are_enforced(checks, &mut client).await?;
+    configs_survive_restart(checks).await
 }
 
 async fn creation_response(
@@ -75,7 +75,7 @@ pub(super) async fn create_with(
 }
 
 /// Returns the value of a config and its `ConfigSource`.
-pub(super) async fn described(
+pub(super) async fn describe_config(
     client: &mut Client,
     version: i16,
     kind: i8,
@@ -93,7 +93,7 @@ pub(super) async fn described(
     Ok(config.map(|it| (it.value.as_deref().unwrap_or_default().to_owned(), it.config_source)))
 }
 
-async fn created_with(checks: &mut Checks, client: &mut Client) -> Result<(), Failure> {
+async fn configs_at_creation(checks: &mut Checks, client: &mut Client) -> Result<(), Failure> {
     let created = creation_response(client, "given", &[("retention.ms", "5000")]).await?;
     let configs = created.configs.unwrap_or_default();
     let found = configs.iter().find(|config| &*config.name == "retention.ms");
@@ -111,7 +111,7 @@ async fn created_with(checks: &mut Checks, client: &mut Client) -> Result<(), Fa
             (TOPIC, "given", "no.such", None),
             (BROKER, "1", "log.segment.bytes", Some(("1048576", STATIC_BROKER_CONFIG))),
         ] {
-            let found = described(client, version, kind, resource, name).await?;
+            let found = describe_config(client, version, kind, resource, name).await?;
             let expected = expected.map(|(value, source)| (value.to_owned(), source));
             checks.equal(found, expected, format_args!("DescribeConfigs {version} has {name}"));
         }
@@ -120,8 +120,8 @@ async fn created_with(checks: &mut Checks, client: &mut Client) -> Result<(), Fa
         ("an unknown config", ("no.such", "1")),
         ("a value out of its range", ("retention.ms", "-2")),
     ] {
-        let refused = creation_response(client, "refused", &[config]).await?;
-        checks.equal(refused.error_code, INVALID_CONFIG, format_args!("{what} creates no topic"));
+        let response = creation_response(client, "refused", &[config]).await?;
+        checks.equal(response.error_code, INVALID_CONFIG, format_args!("{what} creates no topic"));
     }
     Ok(())
 }
@@ -175,7 +175,7 @@ async fn replace(
     Ok(response.responses.first().ok_or("the response has no resource")?.error_code)
 }
 
-async fn changed(checks: &mut Checks, client: &mut Client) -> Result<(), Failure> {
+async fn altered_configs(checks: &mut Checks, client: &mut Client) -> Result<(), Failure> {
     create_with(client, "changed", &[("segment.ms", "7")]).await?;
     let topic = (TOPIC, "changed");
     for version in 0..=1 {
@@ -186,7 +186,7 @@ async fn changed(checks: &mut Checks, client: &mut Client) -> Result<(), Failure
         for (name, value) in
             [("retention.ms", "6000"), ("cleanup.policy", "delete,compact"), ("segment.ms", "7")]
         {
-            let found = described(client, 4, TOPIC, "changed", name).await?;
+            let found = describe_config(client, 4, TOPIC, "changed", name).await?;
             checks.equal(
                 found,
                 Some((value.to_owned(), DYNAMIC_TOPIC_CONFIG)),
@@ -194,7 +194,7 @@ async fn changed(checks: &mut Checks, client: &mut Client) -> Result<(), Failure
             );
         }
         alter(client, version, topic, &[("cleanup.policy", DELETE, None)], false).await?;
-        let found = described(client, 4, TOPIC, "changed", "cleanup.policy").await?;
+        let found = describe_config(client, 4, TOPIC, "changed", "cleanup.policy").await?;
         checks.equal(found, Some(("delete".to_owned(), DEFAULT)), "DELETE restores the default");
     }
     for version in 0..=2 {
@@ -202,8 +202,8 @@ async fn changed(checks: &mut Checks, client: &mut Client) -> Result<(), Failure
         let error = replace(client, version, "changed", ("retention.ms", "8000")).await?;
         checks.equal(error, 0, format_args!("AlterConfigs {version} replaces all configs"));
         let found = (
-            described(client, 4, TOPIC, "changed", "retention.ms").await?,
-            described(client, 4, TOPIC, "changed", "segment.ms").await?,
+            describe_config(client, 4, TOPIC, "changed", "retention.ms").await?,
+            describe_config(client, 4, TOPIC, "changed", "segment.ms").await?,
         );
         let expected = (
             Some(("8000".to_owned(), DYNAMIC_TOPIC_CONFIG)),
@@ -214,23 +214,23 @@ async fn changed(checks: &mut Checks, client: &mut Client) -> Result<(), Failure
     Ok(())
 }
 
-async fn refused(checks: &mut Checks, client: &mut Client) -> Result<(), Failure> {
+async fn rejected_changes(checks: &mut Checks, client: &mut Client) -> Result<(), Failure> {
     create_with(client, "steady", &[]).await?;
-    let fine = ("retention.ms", SET, Some("1"));
+    let valid = ("retention.ms", SET, Some("1"));
     for (what, resource, changes, expected) in [
-        ("an unknown topic", (TOPIC, "no-such"), vec![fine], UNKNOWN_TOPIC),
-        ("an out-of-range value", (TOPIC, "steady"), vec![fine, ("segment.ms", SET, Some("0"))], INVALID_CONFIG),
+        ("an unknown topic", (TOPIC, "no-such"), vec![valid], UNKNOWN_TOPIC),
+        ("an out-of-range value", (TOPIC, "steady"), vec![valid, ("segment.ms", SET, Some("0"))], INVALID_CONFIG),
         ("a null value", (TOPIC, "steady"), vec![("retention.ms", SET, None)], INVALID_REQUEST),
-        ("a config named twice", (TOPIC, "steady"), vec![fine, fine], INVALID_REQUEST),
+        ("a config named twice", (TOPIC, "steady"), vec![valid, valid], INVALID_REQUEST),
         ("APPEND to a non-list config", (TOPIC, "steady"), vec![("retention.ms", APPEND, Some("1"))], 40),
-        ("a broker resource", (BROKER, "1"), vec![fine], INVALID_REQUEST),
+        ("a broker resource", (BROKER, "1"), vec![valid], INVALID_REQUEST),
     ] {
         let error = alter(client, 1, resource, &changes, false).await?;
         checks.equal(error, expected, format_args!("a request with {what} is rejected"));
     }
-    let error = alter(client, 1, (TOPIC, "steady"), &[fine], true).await?;
+    let error = alter(client, 1, (TOPIC, "steady"), &[valid], true).await?;
     checks.equal(error, 0, "a validate-only request succeeds");
-    let found = described(client, 4, TOPIC, "steady", "retention.ms").await?;
+    let found = describe_config(client, 4, TOPIC, "steady", "retention.ms").await?;
     checks.equal(
         found,
         Some(("-1".to_owned(), STATIC_BROKER_CONFIG)),
@@ -240,7 +240,7 @@ async fn refused(checks: &mut Checks, client: &mut Client) -> Result<(), Failure
 }
 
 /// A config change applies immediately to the validation of produced batches.
-async fn enforced(checks: &mut Checks, client: &mut Client) -> Result<(), Failure> {
+async fn configs_are_enforced(checks: &mut Checks, client: &mut Client) -> Result<(), Failure> {
     let topic = create_with(client, "obeyed", &[("max.message.bytes", "200")]).await?;
     let large = batch(&[1], 200)?;
     let (error, _) = client.produce(&topic, 0, large.clone()).await?;
@@ -264,7 +264,7 @@ async fn enforced(checks: &mut Checks, client: &mut Client) -> Result<(), Failur
 }
 
 /// The configs survive a restart.
-async fn stored(checks: &mut Checks) -> Result<(), Failure> {
+async fn configs_survive_restart(checks: &mut Checks) -> Result<(), Failure> {
     let directory = Directory::new("settings")?;
     let args = |directory: &Directory| Args {
         data_dir: Some(directory.path().to_owned()),
@@ -280,7 +280,7 @@ async fn stored(checks: &mut Checks) -> Result<(), Failure> {
 
     let (test_broker, server) = TestBroker::start(args(&image)).await?;
     let mut client = Client::connect(test_broker.address).await?;
-    let found = described(&mut client, 4, TOPIC, "stored", "segment.ms").await?;
+    let found = describe_config(&mut client, 4, TOPIC, "stored", "segment.ms").await?;
     checks.equal(found, Some(("7".to_owned(), DYNAMIC_TOPIC_CONFIG)), "configs survive a restart");
     let (error, _) = client.produce(&topic, 0, batch(&[1], 200)?).await?;
     checks.equal(error, TOO_LARGE, "configs are enforced after a restart");

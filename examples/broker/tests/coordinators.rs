@@ -3,7 +3,7 @@
 use super::TestBroker;
 use super::client::{BatchProducer, Client, batch_of, produce};
 use super::crash::Directory;
-use super::transactional::Transactional;
+use super::transactional::TransactionalProducer;
 use crate::args::Args;
 use crate::internal::{OFFSETS_TOPIC, TRANSACTION_STATE_TOPIC};
 use kafka_coordination::metadata::CoordinatorType;
@@ -20,7 +20,7 @@ const IDS: [&str; 3] = ["c", "a", "b"];
 const TIMEOUT: Duration = Duration::from_secs(60);
 const POLL: Duration = Duration::from_millis(5);
 
-fn stored(directory: &Directory) -> Args {
+fn args_with_data_dir(directory: &Directory) -> Args {
     Args { data_dir: Some(directory.path().to_owned()), ..Args::default() }
 }
 
@@ -38,10 +38,10 @@ async fn offsets(client: &mut Client) -> Vec<(i16, Option<i64>)> {
 }
 
 #[tokio::test]
-async fn transactions_span_the_coordinators_of_several_partitions_and_a_crash() {
+async fn transactions_across_several_coordinator_partitions_survive_a_crash() {
     assert_eq!(IDS.map(|id| partition_of(id, 3)), [0, 1, 2]);
     let directory = Directory::new("coordinators").unwrap();
-    let (test_broker, _server) = TestBroker::start(stored(&directory)).await.unwrap();
+    let (test_broker, _server) = TestBroker::start(args_with_data_dir(&directory)).await.unwrap();
     for topic in [OFFSETS_TOPIC, TRANSACTION_STATE_TOPIC] {
         test_broker.broker.source.local().unwrap().create_topic(topic, 3).unwrap();
     }
@@ -49,14 +49,14 @@ async fn transactions_span_the_coordinators_of_several_partitions_and_a_crash() 
     let topic = client.create("input", 1).await.unwrap();
     let mut producers = Vec::new();
     for (id, group, offset) in [("a", "c", 10), ("b", "a", 11), ("c", "b", 12)] {
-        let producer = Transactional::init(test_broker.address, id, 600_000).await.unwrap();
+        let producer = TransactionalProducer::init(test_broker.address, id, 600_000).await.unwrap();
         let mut producer = if id == "a" { producer } else { producer.with_transaction_v2() };
         assert_eq!(producer.commit_offset(group, &topic, offset).await.unwrap(), 0);
         producers.push(producer);
     }
 
     let image = directory.crash("coordinators-open").unwrap();
-    let (test_broker, _server) = TestBroker::start(stored(&image)).await.unwrap();
+    let (test_broker, _server) = TestBroker::start(args_with_data_dir(&image)).await.unwrap();
     let mut client = Client::connect(test_broker.address).await.unwrap();
     let listed = client.call(0, &ListTransactionsRequest::default()).await.unwrap();
     let listed = listed.transaction_states.iter().map(|it| it.transactional_id.as_str());
@@ -70,14 +70,14 @@ async fn transactions_span_the_coordinators_of_several_partitions_and_a_crash() 
 }
 
 #[tokio::test]
-async fn a_coordinator_that_resigns_fails_its_requests_and_the_next_one_loads() {
+async fn a_resigning_coordinator_fails_pending_requests_and_reloads_on_election() {
     let args = Args { rebalance_delay_ms: 600_000, ..Args::default() };
     let (test_broker, _server) = TestBroker::start(args).await.unwrap();
     let broker = &test_broker.broker;
     broker.source.local().unwrap().create_topic(OFFSETS_TOPIC, 3).unwrap();
     let mut client = Client::connect(test_broker.address).await.unwrap();
     let topic = client.create("input", 1).await.unwrap();
-    let mut producer = Transactional::init(test_broker.address, "t", 600_000).await.unwrap();
+    let mut producer = TransactionalProducer::init(test_broker.address, "t", 600_000).await.unwrap();
     for group in IDS {
         assert_eq!(producer.commit_offset(group, &topic, 7).await.unwrap(), 0);
     }
@@ -113,7 +113,7 @@ async fn a_coordinator_that_resigns_fails_its_requests_and_the_next_one_loads() 
 #[tokio::test]
 async fn the_partitions_of_one_produce_request_are_added_in_one_write() {
     let (test_broker, _server) = TestBroker::start(Args::default()).await.unwrap();
-    let mut producer = Transactional::init(test_broker.address, "t", 600_000).await.unwrap();
+    let mut producer = TransactionalProducer::init(test_broker.address, "t", 600_000).await.unwrap();
     let topic = producer.client.create("output", 3).await.unwrap();
     let writer =
         BatchProducer { id: producer.id, epoch: producer.epoch, sequence: 0, transactional: true };

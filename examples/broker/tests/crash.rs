@@ -10,8 +10,8 @@ pub(crate) struct Directory(PathBuf);
 
 impl Directory {
     pub(crate) fn new(name: &str) -> Result<Self, Failure> {
-        let own = format!("kafka-coordination-{}-{name}", std::process::id());
-        let path = std::env::temp_dir().join(own);
+        let file_name = format!("kafka-coordination-{}-{name}", std::process::id());
+        let path = std::env::temp_dir().join(file_name);
         fs::create_dir(&path)?;
         Ok(Self(path))
     }

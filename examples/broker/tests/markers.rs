@@ -1,8 +1,8 @@
 //! `WriteTxnMarkers` from another broker, and its effect on `DescribeProducers`.
 
 use super::client::{Client, Failure, TestTopic};
-use super::transactional::Transactional;
-use super::transactions::{committed, visible};
+use super::transactional::TransactionalProducer;
+use super::transactions::{fetch_committed, visible};
 use super::{Checks, TestBroker};
 use kafka_protocol::messages::describe_producers_request::TopicRequest;
 use kafka_protocol::messages::write_txn_markers_request::{
@@ -16,7 +16,7 @@ type Described = (i64, i32, i32, i32, i64);
 pub(super) async fn check(checks: &mut Checks, test_broker: &TestBroker) -> Result<(), Failure> {
     let mut client = Client::connect(test_broker.address).await?;
     let topic = client.create("markers", 1).await?;
-    let mut producer = Transactional::init(test_broker.address, "markers", 60_000).await?;
+    let mut producer = TransactionalProducer::init(test_broker.address, "markers", 60_000).await?;
     let id = producer.id;
     producer.write(&topic, 0).await?;
     let found = describe(&mut client, &topic).await?;
@@ -34,7 +34,7 @@ pub(super) async fn check(checks: &mut Checks, test_broker: &TestBroker) -> Resu
         checks.equal(write(&mut client, marker).await?, vec![expected], what);
     }
     let aborted = Some(vec![(id, 0)]);
-    let found = visible(&committed(test_broker, &topic).await?);
+    let found = visible(&fetch_committed(test_broker, &topic).await?);
     checks.equal(found, Some((5, true, aborted)), "Fetch lists exactly one aborted transaction");
     let found = describe(&mut client, &topic).await?;
     let expected = vec![(id, 0, 1, 7, -1), (unknown, 0, -1, 0, -1)];

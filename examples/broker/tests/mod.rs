@@ -3,8 +3,8 @@
 mod configs;
 mod coordinators;
 pub(crate) mod crash;
-mod epochs;
-mod full;
+mod transaction_v2;
+mod capacity;
 mod groups;
 mod malformed;
 mod malformed_configs;
@@ -15,8 +15,8 @@ mod replication;
 mod resource_limits;
 mod restart;
 mod retention;
-mod shortage;
-mod small;
+mod resource_exhaustion;
+mod small_limits;
 mod topics;
 mod versions;
 
@@ -58,7 +58,7 @@ async fn scenarios() -> Result<bool, Failure> {
     let mut checks = Checks::default();
     let outcome = versions::check(&mut checks, &test_broker).await;
     checks.record_outcome("version negotiation", outcome);
-    let outcome = epochs::check(&mut checks, &test_broker).await;
+    let outcome = transaction_v2::check(&mut checks, &test_broker).await;
     checks.record_outcome("transaction version 2", outcome);
     let outcome = markers::check(&mut checks, &test_broker).await;
     checks.record_outcome("markers of other coordinators", outcome);
@@ -72,9 +72,9 @@ async fn scenarios() -> Result<bool, Failure> {
     checks.record_outcome("restarting", outcome);
     let outcome = groups::check(&mut checks).await;
     checks.record_outcome("consuming in groups", outcome);
-    let outcome = small::check(&mut checks).await;
+    let outcome = small_limits::check(&mut checks).await;
     checks.record_outcome("small limits", outcome);
-    let outcome = full::check(&mut checks).await;
+    let outcome = capacity::check(&mut checks).await;
     checks.record_outcome("a full broker", outcome);
     let outcome = resource_limits::check(&mut checks, &test_broker).await;
     checks.record_outcome("expensive requests", outcome);

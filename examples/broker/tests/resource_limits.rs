@@ -86,13 +86,13 @@ async fn long_names(checks: &mut Checks, test_broker: &TestBroker) -> Result<(),
 /// A small stored batch must not keep the buffer of its large request alive.
 async fn large_requests(checks: &mut Checks, client: &mut Client) -> Result<(), Failure> {
     let topic = client.create("large-requests", 2).await?;
-    let nonsense = vec![0; MEGABYTE];
+    let invalid_records = vec![0; MEGABYTE];
     let mut request = produce(&topic, 0, batch(&[1], 1)?);
     for data in &mut request.topic_data {
         data.name = StrBytes::default().into();
         data.topic_id = topic.id.into();
-        let refused = PartitionProduceData::default().with_records(Some(nonsense.clone().into()));
-        data.partition_data.insert(0, refused.with_index(1));
+        let invalid_partition = PartitionProduceData::default().with_records(Some(invalid_records.clone().into()));
+        data.partition_data.insert(0, invalid_partition.with_index(1));
     }
     let mut last = Vec::new();
     for _ in 0..ROUNDS {

@@ -3,8 +3,8 @@
 use super::client::{Client, Failure, TestTopic};
 use super::crash::Directory;
 use super::producers::{new_producer, nth_batch};
-use super::transactional::Transactional;
-use super::transactions::{committed, visible};
+use super::transactional::TransactionalProducer;
+use super::transactions::{fetch_committed, visible};
 use super::{Checks, TestBroker};
 use crate::args::Args;
 use crate::internal::TRANSACTION_STATE_TOPIC;
@@ -26,16 +26,16 @@ pub(super) async fn check(checks: &mut Checks) -> Result<(), Failure> {
     let mut client = Client::connect(test_broker.address).await?;
     let topic = client.create("kept", 1).await?;
     let id = new_producer(&mut client).await?;
-    for number in 0..BATCHES {
-        client.produce(&topic, 0, nth_batch(id, 0, number)?).await?;
+    for index in 0..BATCHES {
+        client.produce(&topic, 0, nth_batch(id, 0, index)?).await?;
     }
-    let gone = client.create("gone", 1).await?;
-    client.produce(&gone, 0, nth_batch(id, 0, 0)?).await?;
-    super::topics::delete(&mut client, &gone).await?;
+    let deleted = client.create("gone", 1).await?;
+    client.produce(&deleted, 0, nth_batch(id, 0, 0)?).await?;
+    super::topics::delete(&mut client, &deleted).await?;
 
-    whole(checks, &directory, &topic, id).await?;
-    torn(checks, &directory, &topic, id).await?;
-    damaged(checks, &directory, &topic, id).await?;
+    intact_files(checks, &directory, &topic, id).await?;
+    torn_write(checks, &directory, &topic, id).await?;
+    corrupt_snapshots(checks, &directory, &topic, id).await?;
     transactions(checks, &directory, &test_broker).await?;
     let second = TestBroker::start(args(&directory)).await;
     checks.that(second.is_err(), "two brokers do not use one directory");
@@ -53,7 +53,7 @@ async fn start(directory: &Directory) -> Result<(TestBroker, JoinHandle<()>), Fa
 }
 
 /// Restarts with intact files.
-async fn whole(
+async fn intact_files(
     checks: &mut Checks,
     directory: &Directory,
     topic: &TestTopic,
@@ -71,9 +71,9 @@ async fn whole(
     let response = client.call(13, &all).await?;
     let ids: Vec<_> = response.topics.iter().map(|topic| topic.topic_id.into()).collect();
     checks.equal(ids, vec![topic.id], "topics keep their ids, and deleted ones are gone");
-    for number in BATCHES - 5..BATCHES {
-        let reply = client.produce(topic, 0, nth_batch(id, 0, number)?).await?;
-        let offset = i64::from(number) * RECORDS;
+    for index in BATCHES - 5..BATCHES {
+        let reply = client.produce(topic, 0, nth_batch(id, 0, index)?).await?;
+        let offset = i64::from(index) * RECORDS;
         checks.equal(reply, (0, offset), "a batch from before the crash is not stored twice");
     }
     let reply = client.produce(topic, 0, nth_batch(id, 0, BATCHES + 1)?).await?;
@@ -86,7 +86,7 @@ async fn whole(
 }
 
 /// Restarts after a torn write of the last batch.
-async fn torn(
+async fn torn_write(
     checks: &mut Checks,
     directory: &Directory,
     topic: &TestTopic,
@@ -102,8 +102,8 @@ async fn torn(
         let found = test_broker.broker.stats.recovery.truncated_bytes.value();
         checks.that(found > 0, format_args!("a batch that lacks {cut} bytes is truncated"));
         let end = i64::from(BATCHES) * RECORDS;
-        for (number, expected) in [(BATCHES - 2, end - 6), (BATCHES - 1, end - 3), (BATCHES, end)] {
-            let reply = client.produce(topic, 0, nth_batch(id, 0, number)?).await?;
+        for (index, expected) in [(BATCHES - 2, end - 6), (BATCHES - 1, end - 3), (BATCHES, end)] {
+            let reply = client.produce(topic, 0, nth_batch(id, 0, index)?).await?;
             checks.equal(reply, (0, expected), "retries get the original offsets");
         }
         server.abort();
@@ -112,7 +112,7 @@ async fn torn(
 }
 
 /// Restarts with corrupt producer snapshots.
-async fn damaged(
+async fn corrupt_snapshots(
     checks: &mut Checks,
     directory: &Directory,
     topic: &TestTopic,
@@ -141,7 +141,7 @@ async fn transactions(
 ) -> Result<(), Failure> {
     let mut client = Client::connect(test_broker.address).await?;
     let topic = client.create("transactional", 1).await?;
-    let mut producer = Transactional::init(test_broker.address, "kept", MINUTE_MS).await?;
+    let mut producer = TransactionalProducer::init(test_broker.address, "kept", MINUTE_MS).await?;
     let id = producer.id;
     producer.write(&topic, 0).await?;
     producer.end(false).await?;
@@ -152,7 +152,7 @@ async fn transactions(
     let broker = &test_broker.broker;
 
     let (test_broker, server) = start(&open).await?;
-    let found = visible(&committed(&test_broker, &topic).await?);
+    let found = visible(&fetch_committed(&test_broker, &topic).await?);
     let before = Some((3, true, Some(vec![(id, 0)])));
     checks.equal(found, before, "the aborted and the ongoing transaction are restored");
     producer.reconnect(test_broker.address).await?;
@@ -161,7 +161,7 @@ async fn transactions(
     checks.equal(reply, (0, 3), "the producer's retry is deduplicated");
     checks.equal(producer.end(true).await?, 0, "the producer commits");
     let after = Some((6, true, Some(vec![(id, 0)])));
-    checks.equal(visible(&committed(&test_broker, &topic).await?), after.clone(), "read_committed consumers see the commit");
+    checks.equal(visible(&fetch_committed(&test_broker, &topic).await?), after.clone(), "read_committed consumers see the commit");
     server.abort();
 
     // The state is `PrepareCommit`: neither the marker nor `CompleteCommit` was written.
@@ -175,7 +175,7 @@ async fn transactions(
     }
     for image in [image, decided] {
         let (test_broker, server) = start(&image).await?;
-        let found = visible(&committed(&test_broker, &topic).await?);
+        let found = visible(&fetch_committed(&test_broker, &topic).await?);
         checks.equal(found, after.clone(), "a prepared commit is completed after a restart");
         server.abort();
     }

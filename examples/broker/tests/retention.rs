@@ -25,11 +25,11 @@ const POLICY_VIOLATION: i16 = 44;
 
 pub(super) async fn check(checks: &mut Checks, test_broker: &TestBroker) -> Result<(), Failure> {
     let mut client = Client::connect(test_broker.address).await?;
-    compacted(checks, test_broker, &mut client).await?;
-    expired(checks, test_broker, &mut client).await?;
-    deleted(checks, &mut client).await?;
-    directories(checks, &mut client).await?;
-    pages(checks, &mut client).await
+    compaction(checks, test_broker, &mut client).await?;
+    time_based_retention(checks, test_broker, &mut client).await?;
+    delete_records(checks, &mut client).await?;
+    describe_log_dirs(checks, &mut client).await?;
+    pagination(checks, &mut client).await
 }
 
 /// The offsets and keys of all records in partition 0.
@@ -67,7 +67,7 @@ pub(super) fn keyed(key: &[u8], timestamp: i64) -> Result<Bytes, Failure> {
     Ok(encode_records(header, [(key, Some(&b"value"[..]))])?.into())
 }
 
-async fn compacted(
+async fn compaction(
     checks: &mut Checks,
     test_broker: &TestBroker,
     client: &mut Client,
@@ -92,7 +92,7 @@ async fn compacted(
     Ok(())
 }
 
-async fn expired(
+async fn time_based_retention(
     checks: &mut Checks,
     test_broker: &TestBroker,
     client: &mut Client,
@@ -126,7 +126,7 @@ async fn delete(
     Ok((reply.error_code, reply.low_watermark))
 }
 
-async fn deleted(checks: &mut Checks, client: &mut Client) -> Result<(), Failure> {
+async fn delete_records(checks: &mut Checks, client: &mut Client) -> Result<(), Failure> {
     let topic = client.create("deleted", 1).await?;
     for _ in 0..5 {
         client.produce(&topic, 0, keyed(b"key", 1)?).await?;
@@ -154,7 +154,7 @@ async fn deleted(checks: &mut Checks, client: &mut Client) -> Result<(), Failure
     Ok(())
 }
 
-async fn directories(checks: &mut Checks, client: &mut Client) -> Result<(), Failure> {
+async fn describe_log_dirs(checks: &mut Checks, client: &mut Client) -> Result<(), Failure> {
     let topic = client.create("sized", 2).await?;
     let records = keyed(b"key", 1)?;
     client.produce(&topic, 1, records.clone()).await?;
@@ -180,7 +180,7 @@ async fn directories(checks: &mut Checks, client: &mut Client) -> Result<(), Fai
     Ok(())
 }
 
-async fn pages(checks: &mut Checks, client: &mut Client) -> Result<(), Failure> {
+async fn pagination(checks: &mut Checks, client: &mut Client) -> Result<(), Failure> {
     client.create("paged-1", 3).await?;
     client.create("paged-2", 2).await?;
     let names = ["paged-2", "paged-0", "paged-1"].map(StrBytes::from_static_str);

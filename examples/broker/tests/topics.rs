@@ -16,11 +16,11 @@ use tokio::time::sleep;
 pub(super) async fn check(checks: &mut Checks, test_broker: &TestBroker) -> Result<(), Failure> {
     let mut client = Client::connect(test_broker.address).await?;
     administration(checks, &mut client).await?;
-    late(checks, test_broker, &mut client).await?;
+    created_after_fetch(checks, test_broker, &mut client).await?;
     unresolved(checks, test_broker, &mut client).await?;
     recreated_by_id(checks, test_broker, &mut client).await?;
     recreated_by_name(checks, test_broker, &mut client).await?;
-    grown(checks, test_broker, &mut client).await
+    partitions_added(checks, test_broker, &mut client).await
 }
 
 async fn administration(checks: &mut Checks, client: &mut Client) -> Result<(), Failure> {
@@ -76,7 +76,7 @@ async fn administration(checks: &mut Checks, client: &mut Client) -> Result<(), 
 }
 
 /// A topic is created after a session has requested it by name.
-async fn late(
+async fn created_after_fetch(
     checks: &mut Checks,
     test_broker: &TestBroker,
     client: &mut Client,
@@ -185,7 +185,7 @@ async fn recreated_by_name(
     Ok(())
 }
 
-async fn grown(
+async fn partitions_added(
     checks: &mut Checks,
     test_broker: &TestBroker,
     client: &mut Client,

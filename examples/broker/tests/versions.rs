@@ -49,7 +49,7 @@ pub(super) async fn check(checks: &mut Checks, test_broker: &TestBroker) -> Resu
         checks
             .that(client.receive().await?.is_none(), format_args!("{what} closes the connection"));
     }
-    others(checks, &mut client).await
+    other_apis(checks, &mut client).await
 }
 
 /// Returns `request`, or an empty request for versions 0 to 2, which have no fields.
@@ -58,7 +58,7 @@ fn request_of(version: i16, request: &ApiVersionsRequest) -> ApiVersionsRequest 
 }
 
 /// Checks `Metadata`, `DescribeCluster` and `InitProducerId` in each version.
-async fn others(checks: &mut Checks, client: &mut Client) -> Result<(), Failure> {
+async fn other_apis(checks: &mut Checks, client: &mut Client) -> Result<(), Failure> {
     for version in 0..=13 {
         let all = MetadataRequest::default().with_topics(Some(Vec::new()));
         let response = client.call(version, &all).await?;

@@ -13,7 +13,7 @@ use std::io;
 #[derive(Clone, Copy, Debug)]
 pub(super) struct LastRecord {
     /// The offset of the producer's last data record, if it has written any.
-    pub(super) data: Option<i64>,
+    pub(super) data_offset: Option<i64>,
     pub(super) epoch: i16,
 }
 
@@ -22,7 +22,7 @@ pub(super) struct LastRecord {
 pub(super) struct Cleaner {
     pub(super) offset_map: OffsetMap,
     pub(super) transactions: Transactions,
-    pub(super) last: HashMap<i64, LastRecord>,
+    pub(super) last_records: HashMap<i64, LastRecord>,
     /// How long tombstones and the markers of empty transactions are retained. `None` if this pass
     /// removes them.
     pub(super) delete_retention_ms: Option<i64>,
@@ -42,7 +42,7 @@ impl Cleaner {
         match self.filter(batch, may_discard) {
             Ok(Some(retained)) => Some(retained),
             Ok(None) if !is_last && !self.is_last_of_producer(batch) => None,
-            Ok(None) if batch.header().count > 0 => Some(Cow::Owned(emptied(batch.bytes()))),
+            Ok(None) if batch.header().count > 0 => Some(Cow::Owned(without_records(batch.bytes()))),
             Ok(None) | Err(_) => Some(Cow::Borrowed(batch.bytes())),
         }
     }
@@ -98,7 +98,7 @@ impl Cleaner {
     /// Whether this is the producer's last batch, which preserves its sequence number and epoch.
     fn is_last_of_producer(&self, batch: &RecordBatch<'_>) -> bool {
         let header = batch.header();
-        self.last.get(&header.producer_id).is_some_and(|last| match last.data {
+        self.last_records.get(&header.producer_id).is_some_and(|last| match last.data_offset {
             Some(offset) => header.last_offset() == offset,
             None => header.is_control && header.producer_epoch == last.epoch,
         })

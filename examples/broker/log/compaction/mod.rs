@@ -30,7 +30,7 @@ use kafka_coordination::Timestamp;
 use kafka_coordination::broker::AbortedTransaction;
 use kafka_coordination::producer::RecordBatch;
 use offset_map::OffsetMap;
-use plan::{Group, Plan};
+use plan::{SegmentGroup, Plan};
 use std::borrow::Cow;
 use std::collections::{HashMap, HashSet, VecDeque};
 use std::io;
@@ -48,13 +48,13 @@ enum Cause {
     /// The offset map of the previous pass could not hold all keys.
     Continuation,
     /// Space is needed, so on a single node tombstones and markers are removed at once.
-    Shortage,
+    OutOfSpace,
 }
 
 /// One pass over a log.
 #[derive(Debug)]
 struct Pass {
-    groups: VecDeque<Group>,
+    groups: VecDeque<SegmentGroup>,
     cleaner: Cleaner,
     /// The first uncleanable offset.
     until: i64,
@@ -63,8 +63,8 @@ struct Pass {
 
 /// The replacement of a group of segments.
 #[derive(Debug)]
-struct Rewritten {
-    group: Group,
+struct RewrittenGroup {
+    group: SegmentGroup,
     batches: Batches,
     aborted: Vec<AbortedTransaction>,
 }
@@ -77,30 +77,30 @@ pub(crate) fn compact(log: &Mutex<Log>, now: Timestamp) -> io::Result<bool> {
 /// Compacts a coordinator's log up to the last stable offset, to free memory and disk space.
 pub(crate) fn reclaim(log: &Mutex<Log>, now: Timestamp) -> io::Result<()> {
     let rolled = lock(log).begin_reclaim(now);
-    let reclaimed = rolled.and_then(|()| run(log, now, Cause::Shortage));
+    let reclaimed = rolled.and_then(|()| run(log, now, Cause::OutOfSpace));
     // Keep the backlog non-empty after an error, so that the next scheduled check retries.
     reclaimed.map(drop).inspect_err(|_| lock(log).local.backlog.bytes += 1)
 }
 
 fn run(log: &Mutex<Log>, now: Timestamp, mut cause: Cause) -> io::Result<bool> {
-    let mut goal = None;
+    let mut target_offset = None;
     while let Some(pass) = Pass::begin(log, now, cause) {
-        let goal = *goal.get_or_insert(pass.until);
-        if pass.finish(log, Ok(None))? >= goal {
+        let target_offset = *target_offset.get_or_insert(pass.until);
+        if pass.finish(log, Ok(None))? >= target_offset {
             break;
         }
         if cause == Cause::Schedule {
             cause = Cause::Continuation;
         }
     }
-    Ok(goal.is_some())
+    Ok(target_offset.is_some())
 }
 
 impl Pass {
     fn begin(log: &Mutex<Log>, now: Timestamp, cause: Cause) -> Option<Self> {
         let plan = lock(log).plan(now, cause)?;
         let offset_map = OffsetMap::read(&plan);
-        let last = last_records_of_producers(log, &plan);
+        let last_records = last_records_of_producers(log, &plan);
         let Plan {
             until, mut groups, aborted, config, keeps_tombstones, files, codec_bytes, ..
         } = plan;
@@ -108,7 +108,7 @@ impl Pass {
         let cleaner = Cleaner {
             offset_map,
             transactions: Transactions::new(&aborted),
-            last,
+            last_records,
             delete_retention_ms: keeps_tombstones.then_some(config.delete_retention_ms),
             now: now.as_millis(),
             codec_bytes,
@@ -117,7 +117,7 @@ impl Pass {
     }
 
     /// Rewrites the next segment group that compaction changes, and replaces its files.
-    fn rewrite_next(&mut self) -> io::Result<Option<Rewritten>> {
+    fn rewrite_next(&mut self) -> io::Result<Option<RewrittenGroup>> {
         while let Some(group) = self.groups.pop_front() {
             // The new batches count against the memory budget only once they are swapped in.
             let mut batches = Batches::new(group.base(), &Arc::default());
@@ -131,7 +131,7 @@ impl Pass {
                     batches.push(Bytes::copy_from_slice(&kept), &header);
                 }
             }
-            batches.end_piece();
+            batches.concatenate_tail();
             let aborted = self.cleaner.transactions.take_retained();
             if !has_changed || batches.len() == 0 {
                 continue;
@@ -143,15 +143,15 @@ impl Pass {
                 let all = batches.read(group.base(), group.end, usize::MAX, true);
                 replacement::replace(files, &group.segments, &all.pieces, &aborted)?;
             }
-            return Ok(Some(Rewritten { group, batches, aborted }));
+            return Ok(Some(RewrittenGroup { group, batches, aborted }));
         }
         Ok(None)
     }
 
     /// Swaps in `first_group`, which is already rewritten, then rewrites and swaps in all remaining
     /// groups. Returns the new first dirty offset.
-    fn finish(mut self, log: &Mutex<Log>, begun: io::Result<Option<Rewritten>>) -> io::Result<i64> {
-        let mut next = begun.transpose().or_else(|| self.rewrite_next().transpose());
+    fn finish(mut self, log: &Mutex<Log>, first_group: io::Result<Option<RewrittenGroup>>) -> io::Result<i64> {
+        let mut next = first_group.transpose().or_else(|| self.rewrite_next().transpose());
         let mut locked = lock(log);
         while !locked.local.is_closed
             && let Some(Ok(rewritten)) = next.take_if(|next| next.is_ok())
@@ -169,25 +169,25 @@ impl Pass {
         // Deletes the segments that expired during the pass. The next retention check retries.
         let _ = local.delete_old_segments();
         next.transpose()?;
-        local.cleaned_until = self.cleaner.offset_map.until;
-        Ok(local.cleaned_until)
+        local.first_dirty_offset = self.cleaner.offset_map.until;
+        Ok(local.first_dirty_offset)
     }
 }
 
 /// Returns the last record of each producer that has batches in the plan.
 fn last_records_of_producers(log: &Mutex<Log>, plan: &Plan) -> HashMap<i64, LastRecord> {
     let mut ids = plan.batches().map(|batch| batch.header().producer_id).filter(|id| *id >= 0);
-    let mut last = HashMap::new();
+    let mut last_records = HashMap::new();
     loop {
         let ids: HashSet<_> = ids.by_ref().take(PRODUCERS_PER_LOCK).collect();
         if ids.is_empty() {
-            return last;
+            return last_records;
         }
         let log = lock(log);
-        last.extend(ids.into_iter().filter_map(|id| {
+        last_records.extend(ids.into_iter().filter_map(|id| {
             let entry = log.state.producers().producer(id)?;
-            let data = entry.window().newest().map(|batch| batch.last_offset);
-            Some((id, LastRecord { data, epoch: entry.epoch() }))
+            let data_offset = entry.window().newest().map(|batch| batch.last_offset);
+            Some((id, LastRecord { data_offset, epoch: entry.epoch() }))
         }));
     }
 }
@@ -200,14 +200,14 @@ impl Log {
         if !local.is_closed && local.batches.size() > 0 {
             local.roll(&self.state, Priority::Cleanup, now)?;
             // Keep the log dirty even without new records: earlier passes may have left tombstones.
-            local.cleaned_until = local.cleaned_until.min(local.end() - 1);
+            local.first_dirty_offset = local.first_dirty_offset.min(local.end() - 1);
         }
         Ok(())
     }
 
     /// Replaces the batches of a group with the compacted batches. O(batches after the group).
-    fn replace(&mut self, rewritten: Rewritten) {
-        let Rewritten { group, batches, aborted } = rewritten;
+    fn replace(&mut self, rewritten: RewrittenGroup) {
+        let RewrittenGroup { group, batches, aborted } = rewritten;
         let (local, offsets) = (&mut self.local, group.base()..group.end);
         local.segments.merge(offsets.clone(), batches.size());
         local.batches.splice(offsets.clone(), batches);

@@ -16,7 +16,7 @@ pub(super) struct Plan {
     pub(super) until: i64,
     /// The first dirty offset. Earlier passes have cleaned the log below it.
     pub(super) first_dirty_offset: i64,
-    pub(super) groups: Vec<Group>,
+    pub(super) groups: Vec<SegmentGroup>,
     /// The aborted transactions that overlap the batches, even if their markers come later.
     pub(super) aborted: Vec<AbortedTransaction>,
     pub(super) config: Compaction,
@@ -30,7 +30,7 @@ pub(super) struct Plan {
 
 /// Segments that are merged into one.
 #[derive(Debug)]
-pub(super) struct Group {
+pub(super) struct SegmentGroup {
     pub(super) segments: Vec<i64>,
     /// The end offset of the last segment.
     pub(super) end: i64,
@@ -39,7 +39,7 @@ pub(super) struct Group {
     pub(super) pieces: Vec<Bytes>,
 }
 
-impl Group {
+impl SegmentGroup {
     /// The base offset of the first segment.
     pub(super) fn base(&self) -> i64 {
         self.segments.first().copied().unwrap_or(self.end)
@@ -69,9 +69,9 @@ impl Log {
         let is_idle = !local.is_closed && local.compacting_until.is_none();
         let config = local.config.compaction.filter(|_| is_idle)?;
         let (start, end) = (local.start(), local.end());
-        let first_dirty_offset = local.cleaned_until.clamp(start, end);
+        let first_dirty_offset = local.first_dirty_offset.clamp(start, end);
         let stable = self.state.latest_offset(IsolationLevel::ReadCommitted);
-        let until = local.compactable_until(config, first_dirty_offset, stable, now)?;
+        let until = local.first_uncleanable_offset(config, first_dirty_offset, stable, now)?;
         let is_due =
             cause != Cause::Schedule || local.is_due(config, start, first_dirty_offset, until, now);
         if until <= first_dirty_offset || !is_due {
@@ -85,10 +85,10 @@ impl Log {
             aborted: self.state.aborted_between(start, until),
             config,
             // A lagging replica must still find the tombstones and markers.
-            keeps_tombstones: cause != Cause::Shortage || local.space.is_replicated,
+            keeps_tombstones: cause != Cause::OutOfSpace || local.resources.is_replicated,
             files: local.files.clone(),
-            offset_map_bytes: local.space.compaction_bytes,
-            codec_bytes: local.space.codec_bytes,
+            offset_map_bytes: local.resources.compaction_bytes,
+            codec_bytes: local.resources.codec_bytes,
         })
     }
 }
@@ -96,23 +96,23 @@ impl Log {
 impl LocalLog {
     /// The base offset of the first uncleanable segment: one that is active, contains the last
     /// stable offset, or has a record younger than `min.compaction.lag.ms`.
-    fn compactable_until(
+    fn first_uncleanable_offset(
         &self,
         config: Compaction,
         first_dirty_offset: i64,
         last_stable_offset: i64,
         now: Timestamp,
     ) -> Option<i64> {
-        let until = self.segments.of(last_stable_offset)?;
+        let until = self.segments.base_containing(last_stable_offset)?;
         if config.min_lag_ms <= 0 {
             return Some(until);
         }
-        let young = now.as_millis().saturating_sub(config.min_lag_ms);
-        let first_young = self.segments.within(until).find(|(segment, end)| {
+        let lag_cutoff = now.as_millis().saturating_sub(config.min_lag_ms);
+        let first_too_recent = self.segments.inactive_until(until).find(|(segment, end)| {
             let new = first_dirty_offset.max(*segment)..*end;
-            !new.is_empty() && self.batches.max_timestamp_within(new) > young
+            !new.is_empty() && self.batches.max_timestamp_within(new) > lag_cutoff
         });
-        Some(first_young.map_or(until, |(segment, _)| segment))
+        Some(first_too_recent.map_or(until, |(segment, _)| segment))
     }
 
     #[allow(clippy::cast_precision_loss, reason = "a ratio")]
@@ -132,13 +132,13 @@ impl LocalLog {
     }
 
     /// Groups consecutive segments that fit into one segment. Kafka: `groupSegmentsBySize`.
-    fn groups(&self, until: i64) -> Vec<Group> {
-        let mut groups: Vec<Group> = Vec::new();
-        for (segment, end) in self.segments.within(until) {
+    fn groups(&self, until: i64) -> Vec<SegmentGroup> {
+        let mut groups: Vec<SegmentGroup> = Vec::new();
+        for (segment, end) in self.segments.inactive_until(until) {
             let Slice { pieces, size: bytes, .. } =
                 self.batches.read(segment, end, usize::MAX, false);
             // Kafka's index has 32 bits for an offset within its segment.
-            let fits = |group: &Group| {
+            let fits = |group: &SegmentGroup| {
                 group.bytes + bytes <= self.segment_bytes() && end - group.base() <= i32::MAX.into()
             };
             match groups.last_mut() {
@@ -148,7 +148,7 @@ impl LocalLog {
                     group.bytes += bytes;
                     group.pieces.extend(pieces);
                 }
-                _ => groups.push(Group { segments: vec![segment], end, bytes, pieces }),
+                _ => groups.push(SegmentGroup { segments: vec![segment], end, bytes, pieces }),
             }
         }
         groups

@@ -16,7 +16,7 @@ pub(super) fn delete_horizon(batch: &[u8]) -> Option<i64> {
 }
 
 /// Returns the batch without its records.
-pub(super) fn emptied(batch: &[u8]) -> Vec<u8> {
+pub(super) fn without_records(batch: &[u8]) -> Vec<u8> {
     let mut emptied = batch.get(..batch_fields::RECORDS).unwrap_or_default().to_vec();
     batch_fields::set_attributes(&mut emptied, batch_fields::COMPRESSION | DELETE_HORIZON_FLAG, 0);
     batch_fields::BASE_TIMESTAMP.set(&mut emptied, NO_TIMESTAMP.to_be_bytes());

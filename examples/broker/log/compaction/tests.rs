@@ -1,7 +1,7 @@
 //! Checks compacted logs against a model of all records ever stored. A consumer that reads from the
 //! start always gets the latest value of each key, and no record changes its offset.
 
-mod world;
+mod fixture;
 
 use super::compact;
 use crate::log::{Compaction, LogConfig, LogResources};
@@ -10,9 +10,9 @@ use crate::storage::disk::injection;
 use crate::sync::lock;
 use proptest::prelude::*;
 use std::sync::Arc;
-use world::{
-    DELETE_RETENTION_MS, KEYS, NON_IDEMPOTENT, PRODUCERS, RETENTION_MS, Sent, Step, TRANSACTIONAL,
-    Value, World, config, read,
+use fixture::{
+    DELETE_RETENTION_MS, KEYS, NON_IDEMPOTENT, PRODUCERS, RETENTION_MS, Append, Step, TRANSACTIONAL,
+    Value, Fixture, config, read,
 };
 
 /// Generates client operations and time-based retention.
@@ -23,19 +23,19 @@ fn client_step() -> impl Strategy<Value = Step> {
         5 => (0..TRANSACTIONAL, any::<bool>())
             .prop_map(|(producer, commits)| Step::EndTransaction { producer, commits }),
         2 => (0..NON_IDEMPOTENT).prop_map(|producer| Step::Retry { producer }),
-        1 => Just(Step::DeleteOld),
+        1 => Just(Step::EnforceRetention),
         1 => (0_i64..=100).prop_map(Step::DeleteRecords),
     ]
 }
 
 fn step() -> impl Strategy<Value = Step> {
-    let meanwhile = || prop::collection::vec(client_step(), 0..6);
+    let concurrent_steps = || prop::collection::vec(client_step(), 0..6);
     prop_oneof![
         21 => client_step(),
         2 => Just(Step::Compact),
         1 => Just(Step::Reclaim),
         2 => (0_usize..25, 1_usize..6).prop_map(|(after, count)| Step::Fail(after, count)),
-        2 => (meanwhile(), meanwhile())
+        2 => (concurrent_steps(), concurrent_steps())
             .prop_map(|(before, after)| Step::CompactConcurrently(before, after)),
         3 => (1_i64..150).prop_map(Step::Wait),
         2 => Just(Step::Restart),
@@ -56,11 +56,11 @@ proptest! {
     ) {
         injection::clear();
         let mut config = config(deletes);
-        config.space = Arc::new(LogResources { compaction_bytes, ..LogResources::default() });
-        let mut world = World::new(config, has_files, compression);
+        config.resources = Arc::new(LogResources { compaction_bytes, ..LogResources::default() });
+        let mut fixture = Fixture::new(config, has_files, compression);
         for step in steps {
-            world.step(step);
-            world.check();
+            fixture.step(step);
+            fixture.check();
         }
     }
 }
@@ -79,7 +79,7 @@ fn rounds() -> impl Iterator<Item = Step> {
             write(2, 4, Some(round)),
             end(1, round % 2 == 0),
             end(0, true),
-            Step::DeleteOld,
+            Step::EnforceRetention,
             Step::Compact,
             Step::Wait(DELETE_RETENTION_MS),
             Step::DeleteRecords(20),
@@ -90,20 +90,20 @@ fn rounds() -> impl Iterator<Item = Step> {
 #[test]
 fn the_log_survives_a_crash_before_any_file_operation() {
     for deletes in [false, true] {
-        for changes in 0.. {
-            let mut world = World::new(config(deletes), true, "producer");
-            injection::crash_after(changes);
+        for operations in 0.. {
+            let mut fixture = Fixture::new(config(deletes), true, "producer");
+            injection::crash_after(operations);
             for step in rounds() {
-                world.step(step);
+                fixture.step(step);
             }
-            let has_crashed = !injection::is_planned();
+            let has_crashed = !injection::has_pending_failures();
             injection::clear();
-            world.check();
-            world.step(Step::Restart);
-            world.check();
-            (0..NON_IDEMPOTENT).for_each(|producer| world.step(Step::Retry { producer }));
+            fixture.check();
+            fixture.step(Step::Restart);
+            fixture.check();
+            (0..NON_IDEMPOTENT).for_each(|producer| fixture.step(Step::Retry { producer }));
             if !has_crashed {
-                assert!(changes > 60, "{changes}");
+                assert!(operations > 60, "{operations}");
                 break;
             }
         }
@@ -114,31 +114,31 @@ fn the_log_survives_a_crash_before_any_file_operation() {
 /// offset, which recovery must not delete as stray before loading it.
 #[test]
 fn a_crash_in_a_roll_keeps_a_producer_whose_records_were_deleted() {
-    for changes in 0..20 {
-        let mut world = World::new(config(true), true, "producer");
-        write(&mut world, 0, &[(0, None)]);
-        world.step(Step::EndTransaction { producer: 0, commits: true });
-        world.step(Step::DeleteRecords(50));
-        world.step(Step::CrashAfter(changes));
-        (0..12).for_each(|_| write(&mut world, NON_IDEMPOTENT, &[(0, None)]));
+    for operations in 0..20 {
+        let mut fixture = Fixture::new(config(true), true, "producer");
+        write(&mut fixture, 0, &[(0, None)]);
+        fixture.step(Step::EndTransaction { producer: 0, commits: true });
+        fixture.step(Step::DeleteRecords(50));
+        fixture.step(Step::CrashAfter(operations));
+        (0..12).for_each(|_| write(&mut fixture, NON_IDEMPOTENT, &[(0, None)]));
         injection::clear();
-        write(&mut world, 0, &[(0, None)]);
-        world.check();
+        write(&mut fixture, 0, &[(0, None)]);
+        fixture.check();
     }
 }
 
 #[test]
 fn delete_records_is_persisted_after_retention_failed_to_delete_files() {
-    for changes in 0..12 {
-        let mut world = World::new(config(true), true, "producer");
-        write(&mut world, NON_IDEMPOTENT, &[(0, Some(0))]);
-        world.now += RETENTION_MS + 1;
-        world.step(Step::Fail(changes, 3));
-        world.step(Step::DeleteOld);
-        world.step(Step::DeleteRecords(0));
+    for operations in 0..12 {
+        let mut fixture = Fixture::new(config(true), true, "producer");
+        write(&mut fixture, NON_IDEMPOTENT, &[(0, Some(0))]);
+        fixture.now += RETENTION_MS + 1;
+        fixture.step(Step::Fail(operations, 3));
+        fixture.step(Step::EnforceRetention);
+        fixture.step(Step::DeleteRecords(0));
         injection::clear();
-        world.step(Step::Restart);
-        world.check();
+        fixture.step(Step::Restart);
+        fixture.check();
     }
 }
 
@@ -146,19 +146,19 @@ fn delete_records_is_persisted_after_retention_failed_to_delete_files() {
 #[test]
 fn the_log_survives_the_failure_of_any_file_operation() {
     for (deletes, failures) in [(true, 1), (false, 4)] {
-        for changes in 0.. {
-            let mut world = World::new(config(deletes), true, "producer");
-            world.step(Step::Fail(changes, failures));
+        for operations in 0.. {
+            let mut fixture = Fixture::new(config(deletes), true, "producer");
+            fixture.step(Step::Fail(operations, failures));
             for step in rounds() {
-                world.step(step);
-                world.check();
+                fixture.step(step);
+                fixture.check();
             }
-            let has_failed = !injection::is_planned();
+            let has_failed = !injection::has_pending_failures();
             injection::clear();
-            world.step(Step::Restart);
-            world.check();
+            fixture.step(Step::Restart);
+            fixture.check();
             if !has_failed {
-                assert!(changes > 60, "{changes}");
+                assert!(operations > 60, "{operations}");
                 break;
             }
         }
@@ -166,131 +166,131 @@ fn the_log_survives_the_failure_of_any_file_operation() {
 }
 
 /// Creates a log on disk, with one batch per segment.
-fn world(log_config: impl FnOnce(&mut LogConfig, &mut Compaction)) -> World {
+fn fixture(log_config: impl FnOnce(&mut LogConfig, &mut Compaction)) -> Fixture {
     let mut config = config(false);
     config.config.segment_bytes = 1;
     let mut compaction = config.config.compaction.unwrap();
     log_config(&mut config.config, &mut compaction);
     config.config.compaction = Some(compaction);
-    World::new(config, true, "producer")
+    Fixture::new(config, true, "producer")
 }
 
-fn write(world: &mut World, producer: i64, records: &[(u8, Value)]) {
-    world.send(Sent::Records(producer, records.to_vec()));
+fn write(fixture: &mut Fixture, producer: i64, records: &[(u8, Value)]) {
+    fixture.send(Append::Records(producer, records.to_vec()));
 }
 
-fn offsets(world: &World) -> Vec<i64> {
-    read(&lock(&world.log)).into_iter().map(|(offset, ..)| offset).collect()
+fn offsets(fixture: &Fixture) -> Vec<i64> {
+    read(&lock(&fixture.log)).into_iter().map(|(offset, ..)| offset).collect()
 }
 
 #[test]
 fn earlier_values_are_removed_except_in_the_active_segment() {
-    let mut world = world(|_, _| {});
+    let mut fixture = fixture(|_, _| {});
     for value in 0..4 {
-        write(&mut world, NON_IDEMPOTENT, &[(0, Some(value)), (value.to_be_bytes()[1], Some(0))]);
+        write(&mut fixture, NON_IDEMPOTENT, &[(0, Some(value)), (value.to_be_bytes()[1], Some(0))]);
     }
-    world.step(Step::Compact);
-    assert_eq!(offsets(&world), [3, 4, 5, 6, 7]);
-    let files = world.directory.as_ref().unwrap().files("log").unwrap();
+    fixture.step(Step::Compact);
+    assert_eq!(offsets(&fixture), [3, 4, 5, 6, 7]);
+    let files = fixture.directory.as_ref().unwrap().files("log").unwrap();
     assert!(files.len() > 1);
-    world.step(Step::Restart);
-    assert_eq!(offsets(&world), [3, 4, 5, 6, 7]);
+    fixture.step(Step::Restart);
+    assert_eq!(offsets(&fixture), [3, 4, 5, 6, 7]);
 }
 
 #[test]
 fn a_tombstone_stays_for_delete_retention_ms() {
-    let mut world = world(|_, _| {});
-    write(&mut world, NON_IDEMPOTENT, &[(0, Some(0))]);
-    write(&mut world, NON_IDEMPOTENT, &[(0, None)]);
-    write(&mut world, NON_IDEMPOTENT, &[(1, Some(0))]);
-    world.step(Step::Compact);
-    assert_eq!(offsets(&world), [1, 2]);
-    world.now += DELETE_RETENTION_MS - 1;
-    write(&mut world, NON_IDEMPOTENT, &[(2, Some(0))]);
-    world.step(Step::Compact);
-    assert_eq!(offsets(&world), [1, 2, 3]);
-    world.now += 1;
-    write(&mut world, NON_IDEMPOTENT, &[(3, Some(0))]);
-    world.step(Step::Compact);
-    assert_eq!(offsets(&world), [2, 3, 4]);
+    let mut fixture = fixture(|_, _| {});
+    write(&mut fixture, NON_IDEMPOTENT, &[(0, Some(0))]);
+    write(&mut fixture, NON_IDEMPOTENT, &[(0, None)]);
+    write(&mut fixture, NON_IDEMPOTENT, &[(1, Some(0))]);
+    fixture.step(Step::Compact);
+    assert_eq!(offsets(&fixture), [1, 2]);
+    fixture.now += DELETE_RETENTION_MS - 1;
+    write(&mut fixture, NON_IDEMPOTENT, &[(2, Some(0))]);
+    fixture.step(Step::Compact);
+    assert_eq!(offsets(&fixture), [1, 2, 3]);
+    fixture.now += 1;
+    write(&mut fixture, NON_IDEMPOTENT, &[(3, Some(0))]);
+    fixture.step(Step::Compact);
+    assert_eq!(offsets(&fixture), [2, 3, 4]);
 }
 
 #[test]
 fn compaction_needs_the_dirty_ratio_or_the_max_lag() {
-    let mut world = world(|_, compaction| {
+    let mut fixture = fixture(|_, compaction| {
         compaction.min_dirty_ratio = 0.5;
         compaction.max_lag_ms = 100;
     });
-    let is_compacted = |world: &World| compact(&world.log, world.time()).unwrap();
+    let is_compacted = |fixture: &Fixture| compact(&fixture.log, fixture.time()).unwrap();
     for key in 0..5 {
-        write(&mut world, NON_IDEMPOTENT, &[(key, Some(0))]);
+        write(&mut fixture, NON_IDEMPOTENT, &[(key, Some(0))]);
     }
-    assert!(is_compacted(&world), "the whole log is dirty");
-    write(&mut world, NON_IDEMPOTENT, &[(0, Some(1))]);
-    write(&mut world, NON_IDEMPOTENT, &[(0, Some(2))]);
-    assert!(!is_compacted(&world), "two of six batches are dirty");
-    world.now += 101;
-    assert!(is_compacted(&world), "max.compaction.lag.ms is exceeded");
+    assert!(is_compacted(&fixture), "the whole log is dirty");
+    write(&mut fixture, NON_IDEMPOTENT, &[(0, Some(1))]);
+    write(&mut fixture, NON_IDEMPOTENT, &[(0, Some(2))]);
+    assert!(!is_compacted(&fixture), "two of six batches are dirty");
+    fixture.now += 101;
+    assert!(is_compacted(&fixture), "max.compaction.lag.ms is exceeded");
 }
 
 #[test]
 fn compaction_respects_the_min_lag_and_the_last_stable_offset() {
-    let mut world = world(|_, compaction| compaction.min_lag_ms = 100);
-    let is_compacted = |world: &World| compact(&world.log, world.time()).unwrap();
+    let mut fixture = fixture(|_, compaction| compaction.min_lag_ms = 100);
+    let is_compacted = |fixture: &Fixture| compact(&fixture.log, fixture.time()).unwrap();
     for producer in [NON_IDEMPOTENT, NON_IDEMPOTENT, 0, NON_IDEMPOTENT, NON_IDEMPOTENT] {
-        write(&mut world, producer, &[(0, Some(0))]);
+        write(&mut fixture, producer, &[(0, Some(0))]);
     }
-    assert!(!is_compacted(&world), "the records are within min.compaction.lag.ms");
-    world.now += 100;
-    assert!(is_compacted(&world));
-    world.send(Sent::Marker(0, true));
-    assert_eq!(offsets(&world), [1, 2, 3, 4], "records from the open transaction on are kept");
+    assert!(!is_compacted(&fixture), "the records are within min.compaction.lag.ms");
+    fixture.now += 100;
+    assert!(is_compacted(&fixture));
+    fixture.send(Append::Marker(0, true));
+    assert_eq!(offsets(&fixture), [1, 2, 3, 4], "records from the open transaction on are kept");
 }
 
 /// Writes two batches, compacts the log, and lets tombstones expire.
-fn write_and_compact(world: &mut World, producer: i64, key: u8) {
-    write(world, producer, &[(key, Some(0))]);
-    write(world, NON_IDEMPOTENT, &[(key + 1, Some(0))]);
-    world.step(Step::Compact);
-    world.now += DELETE_RETENTION_MS;
+fn write_and_compact(fixture: &mut Fixture, producer: i64, key: u8) {
+    write(fixture, producer, &[(key, Some(0))]);
+    write(fixture, NON_IDEMPOTENT, &[(key + 1, Some(0))]);
+    fixture.step(Step::Compact);
+    fixture.now += DELETE_RETENTION_MS;
 }
 
 #[test]
 fn recovery_does_not_reopen_a_transaction_whose_marker_was_compacted() {
-    let mut world = world(|log_config, _| log_config.segment_bytes = 160);
-    write(&mut world, 0, &[(0, Some(0))]);
-    write(&mut world, NON_IDEMPOTENT, &[(1, Some(0))]);
+    let mut fixture = fixture(|log_config, _| log_config.segment_bytes = 160);
+    write(&mut fixture, 0, &[(0, Some(0))]);
+    write(&mut fixture, NON_IDEMPOTENT, &[(1, Some(0))]);
     // This append rolls the segment, which takes a snapshot.
-    write(&mut world, 2, &[(2, Some(0))]);
-    world.send(Sent::Marker(0, false));
-    let files = world.directory.as_ref().unwrap().files("snapshot").unwrap();
+    write(&mut fixture, 2, &[(2, Some(0))]);
+    fixture.send(Append::Marker(0, false));
+    let files = fixture.directory.as_ref().unwrap().files("snapshot").unwrap();
     assert_eq!(files.len(), 1);
-    world.now += 2 * 86_400_000;
-    lock(&world.log).expire_producers(world.time());
+    fixture.now += 2 * 86_400_000;
+    lock(&fixture.log).expire_producers(fixture.time());
     // Recovery replays this producer's last five batches, so it would load that snapshot.
     for key in [3, 5, 7, 9] {
-        write_and_compact(&mut world, 2, key);
+        write_and_compact(&mut fixture, 2, key);
     }
-    world.step(Step::Restart);
-    world.check();
+    fixture.step(Step::Restart);
+    fixture.check();
 }
 
 #[test]
 fn aborted_records_stay_hidden_after_a_crash_in_segment_deletion() {
-    for changes in 0.. {
-        let mut world = World::new(config(true), true, "producer");
+    for operations in 0.. {
+        let mut fixture = Fixture::new(config(true), true, "producer");
         for key in 0..KEYS {
-            write(&mut world, 0, &[(key, Some(0))]);
-            world.send(Sent::Marker(0, false));
+            write(&mut fixture, 0, &[(key, Some(0))]);
+            fixture.send(Append::Marker(0, false));
         }
-        world.now += RETENTION_MS + 1;
-        write(&mut world, NON_IDEMPOTENT, &[(0, Some(1))]);
-        injection::crash_after(changes);
-        world.step(Step::DeleteOld);
-        world.check();
-        if injection::is_planned() {
+        fixture.now += RETENTION_MS + 1;
+        write(&mut fixture, NON_IDEMPOTENT, &[(0, Some(1))]);
+        injection::crash_after(operations);
+        fixture.step(Step::EnforceRetention);
+        fixture.check();
+        if injection::has_pending_failures() {
             injection::clear();
-            assert!(changes > 5 && lock(&world.log).start() > 0);
+            assert!(operations > 5 && lock(&fixture.log).start() > 0);
             break;
         }
     }
@@ -298,24 +298,24 @@ fn aborted_records_stay_hidden_after_a_crash_in_segment_deletion() {
 
 /// In a single pass the tombstones would be removed while the values that they delete remain.
 #[test]
-fn a_batch_with_more_keys_than_there_is_memory_for_takes_several_passes() {
+fn a_batch_whose_keys_overflow_the_offset_map_takes_several_passes() {
     let mut config = config(false);
-    config.space = Arc::new(LogResources { compaction_bytes: 200, ..LogResources::default() });
-    let mut world = World::new(config, true, "producer");
+    config.resources = Arc::new(LogResources { compaction_bytes: 200, ..LogResources::default() });
+    let mut fixture = Fixture::new(config, true, "producer");
     for value in [Some(1), None] {
-        write(&mut world, NON_IDEMPOTENT, &(0..KEYS).map(|key| (key, value)).collect::<Vec<_>>());
+        write(&mut fixture, NON_IDEMPOTENT, &(0..KEYS).map(|key| (key, value)).collect::<Vec<_>>());
     }
-    world.step(Step::Reclaim);
-    assert!(offsets(&world).is_empty());
+    fixture.step(Step::Reclaim);
+    assert!(offsets(&fixture).is_empty());
 }
 
 #[test]
-fn records_without_timestamps_expire_with_the_time_of_their_segment() {
-    let mut world = World::new(config(true), false, "producer");
-    lock(&world.log).produce(&client::batch(&[-1], 1).unwrap(), world.time()).unwrap();
+fn records_without_timestamps_expire_by_segment_modification_time() {
+    let mut fixture = Fixture::new(config(true), false, "producer");
+    lock(&fixture.log).produce(&client::batch(&[-1], 1).unwrap(), fixture.time()).unwrap();
     for (wait, start) in [(RETENTION_MS, 0), (1, 1)] {
-        world.now += wait;
-        lock(&world.log).enforce_retention(world.time()).unwrap();
-        assert_eq!(lock(&world.log).start(), start);
+        fixture.now += wait;
+        lock(&fixture.log).enforce_retention(fixture.time()).unwrap();
+        assert_eq!(lock(&fixture.log).start(), start);
     }
 }

@@ -11,9 +11,9 @@ pub(super) struct Transactions {
     /// The aborted transactions that have not begun yet, sorted by first offset.
     aborted: VecDeque<AbortedTransaction>,
     /// Each producer's ongoing aborted transaction, and whether a batch of it was seen.
-    in_aborted: HashMap<i64, (AbortedTransaction, bool)>,
+    ongoing_aborted: HashMap<i64, (AbortedTransaction, bool)>,
     /// The producers with a batch in an ongoing transaction that is not aborted.
-    in_committed: HashSet<i64>,
+    ongoing_committed: HashSet<i64>,
     /// The aborted transactions that stay in the transaction index.
     retained: Vec<AbortedTransaction>,
 }
@@ -24,8 +24,8 @@ impl Transactions {
         aborted.sort_unstable_by_key(|aborted| aborted.first_offset);
         Self {
             aborted: aborted.into(),
-            in_aborted: HashMap::new(),
-            in_committed: HashSet::new(),
+            ongoing_aborted: HashMap::new(),
+            ongoing_committed: HashSet::new(),
             retained: Vec::new(),
         }
     }
@@ -37,7 +37,7 @@ impl Transactions {
         while let Some(aborted) = self.aborted.front().copied()
             && aborted.first_offset <= header.last_offset()
         {
-            self.in_aborted.entry(aborted.producer_id).or_insert((aborted, false));
+            self.ongoing_aborted.entry(aborted.producer_id).or_insert((aborted, false));
             self.aborted.pop_front();
         }
         let producer = header.producer_id;
@@ -47,11 +47,11 @@ impl Transactions {
         if !header.is_transactional {
             return false;
         }
-        if let Some((_, has_batch)) = self.in_aborted.get_mut(&producer) {
+        if let Some((_, has_batch)) = self.ongoing_aborted.get_mut(&producer) {
             *has_batch = true;
             return true;
         }
-        self.in_committed.insert(producer);
+        self.ongoing_committed.insert(producer);
         false
     }
 
@@ -59,9 +59,9 @@ impl Transactions {
         let producer = batch.header().producer_id;
         match batch.producer_batch().map(|batch| batch.content) {
             Ok(Content::Marker(marker)) if marker.kind == MarkerKind::Commit => {
-                !self.in_committed.remove(&producer)
+                !self.ongoing_committed.remove(&producer)
             }
-            Ok(Content::Marker(_)) => match self.in_aborted.remove(&producer) {
+            Ok(Content::Marker(_)) => match self.ongoing_aborted.remove(&producer) {
                 Some((aborted, true)) => {
                     self.retained.push(aborted);
                     false

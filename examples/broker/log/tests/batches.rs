@@ -59,11 +59,11 @@ impl Model {
     }
 
     /// The expected result of a read: the bytes, and the offset after them.
-    fn read(&self, offset: i64, until: i64, max: usize, one: bool) -> (Vec<u8>, i64) {
+    fn read(&self, offset: i64, until: i64, max: usize, min_one_batch: bool) -> (Vec<u8>, i64) {
         let (mut bytes, mut end) = (Vec::new(), offset);
         for batch in self.batches.iter().filter(|batch| batch.next > offset && batch.next <= until)
         {
-            if bytes.len() + batch.bytes.len() > max && !(one && bytes.is_empty()) {
+            if bytes.len() + batch.bytes.len() > max && !(min_one_batch && bytes.is_empty()) {
                 break;
             }
             bytes.extend_from_slice(&batch.bytes);
@@ -84,9 +84,9 @@ fn assert_equal(batches: &Batches, model: &mut Model) {
     let ends: Vec<_> =
         model.batches.iter().map(|batch| batch.next).filter(|end| *end >= offset).collect();
     let until = if ends.is_empty() { model.end } else { ends[model.below(ends.len())] };
-    let (max, one) = (model.below(200_000), model.below(2) == 0);
-    let slice = batches.read(offset, until, max, one);
-    let (bytes, end) = model.read(offset, until, max, one);
+    let (max, min_one_batch) = (model.below(200_000), model.below(2) == 0);
+    let slice = batches.read(offset, until, max, min_one_batch);
+    let (bytes, end) = model.read(offset, until, max, min_one_batch);
     assert_eq!(slice.pieces.concat(), bytes, "from {offset} until {until}, {max} bytes");
     assert_eq!((slice.size, slice.end), (bytes.len(), end));
     assert!(slice.pieces.iter().all(|piece| !piece.is_empty()));
@@ -100,7 +100,7 @@ fn assert_equal(batches: &Batches, model: &mut Model) {
         let index = model.below(model.batches.len());
         let batch = &model.batches[index];
         assert_eq!(batches.get(index), Some(batch.bytes.clone()));
-        assert_eq!(batches.first_from(batch.base), index);
+        assert_eq!(batches.index_of(batch.base), index);
     }
 }
 
@@ -112,11 +112,11 @@ fn reads_match_the_model() {
         let mut model = Model { random: Pcg32::new(seed, 0), batches: Vec::new(), end: 7 };
         for _ in 0..600 {
             match model.below(20) {
-                0 => batches.end_piece(),
+                0 => batches.concatenate_tail(),
                 1 => {
-                    let most = model.below(400_000);
-                    batches.begin_at(batches.start_within(most));
-                    while model.size() > most && model.batches.len() > 1 {
+                    let max_bytes = model.below(400_000);
+                    batches.advance_start_offset(batches.start_for_size(max_bytes));
+                    while model.size() > max_bytes && model.batches.len() > 1 {
                         model.batches.remove(0);
                     }
                 }

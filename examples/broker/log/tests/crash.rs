@@ -1,7 +1,7 @@
 //! Crash recovery after every append, and with the last segment truncated at every byte.
 
 use super::leader::marker;
-use crate::log::{Log, LogConfig, LogContext, Recovered};
+use crate::log::{Log, LogConfig, LogContext, RecoveryStats};
 use crate::self_test::client::{BatchProducer, batch_of};
 use crate::tests::crash::Directory;
 use kafka_coordination::broker::AbortedTransaction;
@@ -83,16 +83,16 @@ pub(super) fn observed(log: &Log) -> Observed {
 }
 
 /// Checks that each producer's last batches are recovered, except those below the loaded snapshot.
-fn assert_windows(opened: &Log, kept: &Log) {
-    for (id, entry) in kept.state.producers().producers() {
+fn assert_windows(opened: &Log, original: &Log) {
+    for (id, entry) in original.state.producers().producers() {
         let all: Vec<_> = entry.window().iter().collect();
-        let known = opened.state.producers().producer(id).unwrap();
-        let known: Vec<_> = known.window().iter().collect();
-        assert!(all.ends_with(&known) && known.is_empty() == all.is_empty(), "producer {id}");
+        let restored = opened.state.producers().producer(id).unwrap();
+        let restored: Vec<_> = restored.window().iter().collect();
+        assert!(all.ends_with(&restored) && restored.is_empty() == all.is_empty(), "producer {id}");
     }
 }
 
-fn open(directory: &Directory, config: &LogContext) -> (Log, Recovered) {
+fn open(directory: &Directory, config: &LogContext) -> (Log, RecoveryStats) {
     Log::open(config, directory.path(), NOW).unwrap()
 }
 
@@ -125,7 +125,7 @@ fn recovery_restores_the_log_after_every_append() {
             assert_eq!(observed(&opened), observed(&log), "seed {seed}, step {step}");
             assert_windows(&opened, &log);
             if let Some(snapshot) = oldest_snapshot_needed(&log) {
-                let after = log.local.batches.len() - log.local.batches.first_from(snapshot);
+                let after = log.local.batches.len() - log.local.batches.index_of(snapshot);
                 assert_eq!(recovered.snapshots_loaded, 1, "seed {seed}, step {step}");
                 assert!(recovered.batches_replayed <= after, "seed {seed}, step {step}");
                 bounded += 1;
@@ -151,7 +151,7 @@ fn the_last_five_batches_of_recent_producers_are_recovered() {
     (0..9).for_each(|sequence| append(0, sequence));
     for round in 0..9 {
         append(1, round);
-        (0..4).for_each(|number| append(2, 4 * round + number));
+        (0..4).for_each(|index| append(2, 4 * round + index));
     }
     append(1, 9);
     append(3, 0);
@@ -193,11 +193,11 @@ fn a_truncated_last_segment_keeps_its_complete_batches() {
 /// first offset is unknown if its segment was deleted, which makes no difference.
 fn aborted_batches(log: &Log) -> Vec<i64> {
     let aborted = log.state.aborted_between(log.start(), log.end());
-    let batches = (0..log.local.batches.len()).map(|number| log.local.batches.get(number).unwrap());
+    let batches = (0..log.local.batches.len()).map(|index| log.local.batches.get(index).unwrap());
     let headers = batches.map(|batch| *RecordBatch::read(&batch).unwrap().header());
     let is_aborted = |header: &BatchHeader| {
-        let mut own = aborted.iter().filter(|it| it.producer_id == header.producer_id);
-        own.any(|it| (it.first_offset..it.last_offset).contains(&header.base_offset))
+        let mut of_producer = aborted.iter().filter(|it| it.producer_id == header.producer_id);
+        of_producer.any(|it| (it.first_offset..it.last_offset).contains(&header.base_offset))
     };
     headers.filter(is_aborted).map(|header| header.base_offset).collect()
 }
@@ -213,9 +213,9 @@ fn retention_deletes_files_and_recovery_restores_the_log_start_offset() {
         let image = directory.crash("retention-image").unwrap();
         let (opened, _) = open(&image, &config);
         assert_eq!(aborted_batches(&opened), aborted_batches(&log), "step {step}");
-        let (opened, kept) = (observed(&opened), observed(&log));
-        assert_eq!((opened.start, opened.end), (kept.start, kept.end), "step {step}");
-        assert_eq!(opened.last_stable_offset, kept.last_stable_offset, "step {step}");
+        let (opened, original) = (observed(&opened), observed(&log));
+        assert_eq!((opened.start, opened.end), (original.start, original.end), "step {step}");
+        assert_eq!(opened.last_stable_offset, original.last_stable_offset, "step {step}");
     }
     assert!(log.start() > 0);
     let (logs, snapshots) = (directory.files("log").unwrap(), directory.files("snapshot").unwrap());

@@ -1,6 +1,6 @@
 //! Test helpers that drive a log as a partition does whose leader is its only replica.
 
-use crate::log::{Log, LogContext, Recovered};
+use crate::log::{Log, LogContext, RecoveryStats};
 use crate::records::Codec;
 use crate::storage::Priority;
 use kafka_coordination::broker::{Appended, IsolationLevel, LogError, LogValidator};
@@ -35,7 +35,7 @@ impl Log {
         context: &LogContext,
         directory: &Path,
         now: Timestamp,
-    ) -> io::Result<(Self, Recovered)> {
+    ) -> io::Result<(Self, RecoveryStats)> {
         let verified = Self::verify(partition(), context, directory.to_owned(), i64::MAX)?;
         let (mut log, recovered) = verified.recover(now)?;
         log.state.set_leader_epoch(Some(0));

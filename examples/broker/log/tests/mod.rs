@@ -2,7 +2,7 @@
 
 mod batches;
 mod crash;
-mod damage;
+mod corruption;
 #[cfg(target_os = "linux")]
 mod disk;
 pub(crate) mod leader;

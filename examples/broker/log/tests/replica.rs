@@ -15,7 +15,7 @@ use std::sync::{Arc, Mutex};
 
 fn replicated() -> LogContext {
     LogContext {
-        space: Arc::new(LogResources { is_replicated: true, ..LogResources::default() }),
+        resources: Arc::new(LogResources { is_replicated: true, ..LogResources::default() }),
         ..config(None)
     }
 }
@@ -25,7 +25,7 @@ fn open(directory: &Directory) -> Log {
 }
 
 /// Writes a log in `steps` steps, with a new leader epoch after every ten.
-fn written(directory: &Directory, seed: u64, steps: i32) -> Log {
+fn write_log(directory: &Directory, seed: u64, steps: i32) -> Log {
     let (mut log, mut writers) = (open(directory), writers(seed));
     for step in 0..steps {
         log.state.set_leader_epoch(Some(step / 10));
@@ -65,7 +65,7 @@ fn a_truncated_log_equals_a_log_that_never_had_the_records() {
         for steps in (0..40).step_by(3) {
             let [short, whole] =
                 ["short", "long"].map(|it| Directory::new(&format!("truncated-{it}")).unwrap());
-            let (expected, mut log) = (written(&short, seed, steps), written(&whole, seed, 40));
+            let (expected, mut log) = (write_log(&short, seed, steps), write_log(&whole, seed, 40));
             truncate(&mut log, expected.end()).unwrap();
             let what = format!("seed {seed}, {steps} steps");
             assert!(bytes(&log) == bytes(&expected), "{what}");
@@ -81,20 +81,20 @@ fn a_truncated_log_equals_a_log_that_never_had_the_records() {
 #[test]
 fn a_crash_in_a_truncation_leaves_a_prefix_of_the_log() {
     let directory = Directory::new("truncation-crash").unwrap();
-    let whole = written(&directory, 1, 40);
+    let whole = write_log(&directory, 1, 40);
     let end = whole.local.batches.end_below(whole.end() / 3);
-    for changes in 0.. {
+    for operations in 0.. {
         let image = directory.crash("truncation-crash-image").unwrap();
         let mut log = open(&image);
-        injection::crash_after(changes);
+        injection::crash_after(operations);
         let truncated = truncate(&mut log, end);
         let has_crashed = injection::is_failing();
         injection::clear();
         let opened = open(&image);
-        assert!(opened.end() >= end && bytes(&whole).starts_with(&bytes(&opened)), "{changes}");
+        assert!(opened.end() >= end && bytes(&whole).starts_with(&bytes(&opened)), "{operations}");
         assert!(truncated.is_err() || opened.end() == end);
         if !has_crashed {
-            assert!(changes > 5);
+            assert!(operations > 5);
             break;
         }
     }
@@ -104,7 +104,7 @@ fn a_crash_in_a_truncation_leaves_a_prefix_of_the_log() {
 fn a_fully_truncated_log_restarts_at_a_higher_or_lower_offset() {
     for start in [0, 3, 1_000] {
         let directory = Directory::new("truncated-fully").unwrap();
-        let mut log = written(&directory, 1, 30);
+        let mut log = write_log(&directory, 1, 30);
         log.delete_records(10, NOW).unwrap();
         Storage::new(&mut log.local, Vec::new(), NOW).truncate_fully(start).unwrap();
         let mut opened = open(&directory);
@@ -118,13 +118,13 @@ fn a_fully_truncated_log_restarts_at_a_higher_or_lower_offset() {
 #[test]
 fn recovery_drops_all_state_beyond_a_lost_tail() {
     let directory = Directory::new("lost-tail").unwrap();
-    written(&directory, 1, 40);
+    write_log(&directory, 1, 40);
     for steps in 0..40 {
         let (image, short) = (
             directory.crash("lost-tail-image").unwrap(),
             Directory::new("lost-tail-short").unwrap(),
         );
-        let expected = written(&short, 1, steps);
+        let expected = write_log(&short, 1, steps);
         let (segments, lengths) = (image.files("log").unwrap(), files(&short, "log"));
         let (cut, length) = (lengths.len().saturating_sub(1), lengths.last().map_or(0, Vec::len));
         let file = OpenOptions::new().write(true).open(&segments[cut]).unwrap();
@@ -158,12 +158,12 @@ fn open_unclean(directory: &Directory) -> Log {
 #[test]
 fn an_unclean_replica_ends_at_the_first_batch_with_lost_bytes() {
     let directory = Directory::new("zeroed").unwrap();
-    written(&directory, 1, 40);
+    write_log(&directory, 1, 40);
     for steps in 1..40 {
         let [short, longer] =
             ["short", "longer"].map(|it| Directory::new(&format!("zeroed-{it}")).unwrap());
-        let expected = written(&short, 1, steps);
-        let size = bytes(&written(&longer, 1, steps + 1)).len() - bytes(&expected).len();
+        let expected = write_log(&short, 1, steps);
+        let size = bytes(&write_log(&longer, 1, steps + 1)).len() - bytes(&expected).len();
         if size == 0 {
             continue;
         }
@@ -182,7 +182,7 @@ fn an_unclean_replica_ends_at_the_first_batch_with_lost_bytes() {
 #[test]
 fn an_unclean_replica_repairs_zeroed_start_and_cleaned_files() {
     let directory = Directory::new("unflushed").unwrap();
-    let mut log = written(&directory, 1, 40);
+    let mut log = write_log(&directory, 1, 40);
     log.delete_records(3, NOW).unwrap();
     for name in ["start", "cleaned"] {
         for content in [&[][..], &[0, 0]] {
@@ -197,7 +197,7 @@ fn an_unclean_replica_repairs_zeroed_start_and_cleaned_files() {
 #[test]
 fn a_log_that_ends_below_its_start_offset_recovers_as_empty() {
     let directory = Directory::new("lost-start").unwrap();
-    let mut log = written(&directory, 1, 3);
+    let mut log = write_log(&directory, 1, 3);
     log.delete_records(2, NOW).unwrap();
     fs::write(directory.files("log").unwrap().pop().unwrap(), []).unwrap();
     let opened = open(&directory);
@@ -207,7 +207,7 @@ fn a_log_that_ends_below_its_start_offset_recovers_as_empty() {
 #[test]
 fn a_marker_above_the_checkpointed_high_watermark_is_not_stable_yet() {
     let directory = Directory::new("checkpointed").unwrap();
-    let log = written(&directory, 1, 40);
+    let log = write_log(&directory, 1, 40);
     let aborted = *log.state.transaction_index(0..i64::MAX).last().unwrap();
     let verified =
         Log::verify(partition(), &replicated(), directory.path().to_owned(), aborted.last_offset);
@@ -219,7 +219,7 @@ fn a_marker_above_the_checkpointed_high_watermark_is_not_stable_yet() {
 }
 
 /// Writes ten uncommitted records of one key, each in its own segment and leader epoch.
-fn uncommitted(context: &mut LogContext, directory: &Directory) -> Log {
+fn write_uncommitted(context: &mut LogContext, directory: &Directory) -> Log {
     context.config.segment_bytes = 1;
     let (mut log, _) = Log::open(context, directory.path(), NOW).unwrap();
     for epoch in 0..10 {
@@ -235,7 +235,7 @@ fn retention_stops_at_the_high_watermark() {
         let (directory, mut context) = (Directory::new("retained").unwrap(), replicated());
         (context.config.retention_bytes, context.config.retention_ms) =
             (retention_bytes, retention_ms);
-        let mut log = uncommitted(&mut context, &directory);
+        let mut log = write_uncommitted(&mut context, &directory);
         for high_watermark in [0, 4, 9] {
             log.state.advance_high_watermark(high_watermark);
             log.enforce_retention(Timestamp::from_millis(i64::MAX)).unwrap();
@@ -253,7 +253,7 @@ fn compaction_stops_at_the_high_watermark_and_keeps_the_epochs() {
         max_lag_ms: 1,
         delete_retention_ms: 1,
     });
-    let mut log = uncommitted(&mut context, &directory);
+    let mut log = write_uncommitted(&mut context, &directory);
     log.state.advance_high_watermark(6);
     context.config.segment_bytes = 1 << 20;
     log.update_config(context.config.clone());

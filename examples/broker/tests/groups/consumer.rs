@@ -103,7 +103,7 @@ impl Consumer {
     }
 
     /// Commits an offset and fetches it, with this member epoch. Returns both error codes.
-    pub(super) async fn commit_and_read(
+    pub(super) async fn commit_and_fetch(
         &mut self,
         topic: &TestTopic,
         epoch: i32,

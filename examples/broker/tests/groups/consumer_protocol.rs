@@ -15,7 +15,7 @@ use tokio::time::sleep;
 
 pub(super) async fn check(checks: &mut Checks, test_broker: &TestBroker) -> Result<(), Failure> {
     let mut client = Client::connect(test_broker.address).await?;
-    refused(checks, test_broker).await?;
+    rejected_heartbeats(checks, test_broker).await?;
     let topic = client.create("assigned", 4).await?;
     let mut one = Consumer::connect(test_broker.address, "next", "one").await?;
     let mut other = Consumer::connect(test_broker.address, "next", "other").await?;
@@ -25,8 +25,8 @@ pub(super) async fn check(checks: &mut Checks, test_broker: &TestBroker) -> Resu
     reconcile([&mut one, &mut other], |counts| counts == [2, 2]).await?;
     checks.equal((one.count(), other.count()), (2, 2), "two members have two partitions each");
 
-    changes(checks, test_broker, &mut client, &topic, [&mut one, &mut other]).await?;
-    described(checks, &mut client).await?;
+    topic_changes(checks, test_broker, &mut client, &topic, [&mut one, &mut other]).await?;
+    describe_and_list(checks, &mut client).await?;
     offsets(checks, &topic, &mut one).await?;
 
     let mut classic = Member::connect(test_broker.address, "next").await?;
@@ -72,7 +72,7 @@ async fn heartbeat(members: &mut [&mut Consumer]) -> Result<(), Failure> {
     Ok(())
 }
 
-async fn refused(checks: &mut Checks, test_broker: &TestBroker) -> Result<(), Failure> {
+async fn rejected_heartbeats(checks: &mut Checks, test_broker: &TestBroker) -> Result<(), Failure> {
     for (version, group) in (0..).zip(["missing", "missing-too"]) {
         let mut unknown_member = Consumer::connect(test_broker.address, group, "stranger").await?;
         unknown_member.version = version;
@@ -99,7 +99,7 @@ async fn refused(checks: &mut Checks, test_broker: &TestBroker) -> Result<(), Fa
 }
 
 /// Checks which topic changes bump the group epoch.
-async fn changes(
+async fn topic_changes(
     checks: &mut Checks,
     test_broker: &TestBroker,
     client: &mut Client,
@@ -146,7 +146,7 @@ async fn changes(
     Ok(())
 }
 
-async fn described(checks: &mut Checks, client: &mut Client) -> Result<(), Failure> {
+async fn describe_and_list(checks: &mut Checks, client: &mut Client) -> Result<(), Failure> {
     let name = StrBytes::from_static_str("next");
     for version in 0..=1 {
         let request = ConsumerGroupDescribeRequest::default()
@@ -180,7 +180,7 @@ async fn offsets(
         (epoch - 1, (0, 113), "with a stale epoch it can commit its partitions, but not fetch: 0, 113"),
         (-1, (25, 25), "an unknown member does neither: 25"),
     ] {
-        checks.equal(member.commit_and_read(topic, epoch).await?, codes, what);
+        checks.equal(member.commit_and_fetch(topic, epoch).await?, codes, what);
     }
     Ok(())
 }

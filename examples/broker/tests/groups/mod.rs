@@ -5,7 +5,7 @@ mod consumer_protocol;
 mod offsets;
 mod resource_limits;
 mod samples;
-mod stored;
+mod persistence;
 mod streams;
 mod versions;
 
@@ -23,6 +23,6 @@ pub(super) async fn check(checks: &mut Checks) -> Result<(), Failure> {
     consumer_protocol::check(checks, &test_broker).await?;
     streams::check(checks, &test_broker).await?;
     server.abort();
-    stored::check(checks).await?;
+    persistence::check(checks).await?;
     resource_limits::check(checks).await
 }

@@ -64,14 +64,14 @@ async fn members(
     let mut member = Member::connect(test_broker.address, GROUP).await?;
     member.join().await?;
     let request = commit_of(topic, 1);
-    let mine = request.clone().with_member_id(member.id.clone());
+    let from_member = request.clone().with_member_id(member.id.clone());
     let first = |codes: Vec<i16>| codes.first().copied();
     for (what, request, code) in [
         ("an unknown member cannot commit", request, 25),
-        ("a member cannot commit without its generation", mine.clone(), 22),
+        ("a member cannot commit without its generation", from_member.clone(), 22),
         (
             "a member cannot commit before SyncGroup",
-            mine.clone().with_generation_id_or_member_epoch(1),
+            from_member.clone().with_generation_id_or_member_epoch(1),
             27,
         ),
     ] {
@@ -80,7 +80,7 @@ async fn members(
     }
     let id = member.id.clone();
     member.sync(&[(&id, "everything")]).await?;
-    let request = mine.with_generation_id_or_member_epoch(1);
+    let request = from_member.with_generation_id_or_member_epoch(1);
     let codes = commit(&mut member.client, 9, &request).await?;
     checks.equal(first(codes), Some(0), "a member commits");
     member.leave().await?;

@@ -24,10 +24,10 @@ pub(super) async fn check(checks: &mut Checks, test_broker: &TestBroker) -> Resu
                 ),
             );
         }
-        let nameless = samples::join(version)
+        let without_group_id = samples::join(version)
             .with_session_timeout_ms(10_000)
             .with_group_id(kafka_protocol::messages::GroupId::default());
-        let code = client.call(version, &nameless).await?.error_code;
+        let code = client.call(version, &without_group_id).await?.error_code;
         checks.equal(code, 24, format_args!("JoinGroup {version} with an empty group id"));
     }
     for version in 0..=5 {

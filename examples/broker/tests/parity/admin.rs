@@ -82,7 +82,7 @@ async fn duplicate_entries_are_described_once() {
 }
 
 #[tokio::test]
-async fn a_topic_that_is_named_by_name_and_by_id_is_not_deleted() {
+async fn delete_topics_rejects_a_topic_given_by_both_name_and_id() {
     let (test_broker, mut client) = start_with(Args::default()).await;
     let topic = client.create("topic", 1).await.unwrap();
     let by_name = DeleteTopicState::default().with_name(Some(topic.name.into()));

@@ -5,7 +5,7 @@ use crate::args::Args;
 use crate::config::ConfigOverrides;
 use crate::internal::OFFSETS_TOPIC;
 use crate::self_test::client::Client;
-use crate::tests::configs::{alter, described};
+use crate::tests::configs::{alter, describe_config};
 use crate::tests::crash::Directory;
 use kafka_coordination::ErrorCode;
 
@@ -24,7 +24,7 @@ async fn set_heartbeat(client: &mut Client, value: Option<&'static str>) {
 /// The value and source of the group's heartbeat interval config, and the interval that a member
 /// gets.
 async fn heartbeat(client: &mut Client, group: &'static str) -> (String, i8, i32) {
-    let (value, source) = described(client, 4, GROUP, group, HEARTBEAT).await.unwrap().unwrap();
+    let (value, source) = describe_config(client, 4, GROUP, group, HEARTBEAT).await.unwrap().unwrap();
     (value, source, client.call(1, &join(group)).await.unwrap().heartbeat_interval_ms)
 }
 
@@ -56,12 +56,12 @@ async fn a_rejected_or_validate_only_change_has_no_effect() {
         let error = alter(&mut client, 1, (GROUP, group), &[valid, other], validate_only).await;
         assert_eq!(error.unwrap(), expected, "{other:?}");
     }
-    let found = described(&mut client, 4, GROUP, "readers", SESSION).await.unwrap();
+    let found = describe_config(&mut client, 4, GROUP, "readers", SESSION).await.unwrap();
     assert_eq!(found, Some(("45000".to_owned(), 5)));
 }
 
 #[tokio::test]
-async fn the_configs_of_a_group_outlive_the_broker_and_the_offsets_topic() {
+async fn group_configs_survive_a_restart_and_deletion_of_the_offsets_topic() {
     let args = |it: &Directory| Args { data_dir: Some(it.path().to_owned()), ..Args::default() };
     let altered = ("7000".to_owned(), 8, 7_000);
     let first = Directory::new("group-configs").unwrap();
@@ -84,7 +84,7 @@ async fn the_configs_of_a_group_outlive_the_broker_and_the_offsets_topic() {
 }
 
 #[tokio::test]
-async fn the_configs_of_all_groups_have_a_limit_and_can_be_deleted_at_it() {
+async fn the_total_size_of_group_configs_is_limited_and_deletion_frees_capacity() {
     let broker = start_with(Args::default()).await.0.broker;
     let set = |group: usize, configs: &ConfigOverrides| {
         let group_id = format!("{group:030000}");
@@ -93,8 +93,8 @@ async fn the_configs_of_all_groups_have_a_limit_and_can_be_deleted_at_it() {
         altered.map_err(|error| error.code)
     };
     let configs = ConfigOverrides::from([(SESSION.to_owned(), "50000".to_owned())]);
-    let refused = (0..200).find(|group| set(*group, &configs).is_err()).unwrap();
-    assert_eq!(set(refused, &configs), Err(ErrorCode::PolicyViolation));
+    let first_rejected = (0..200).find(|group| set(*group, &configs).is_err()).unwrap();
+    assert_eq!(set(first_rejected, &configs), Err(ErrorCode::PolicyViolation));
     assert_eq!(set(0, &ConfigOverrides::new()), Ok(()));
-    assert_eq!(set(refused, &configs), Ok(()));
+    assert_eq!(set(first_rejected, &configs), Ok(()));
 }

@@ -6,7 +6,7 @@ use crate::args::Args;
 use crate::internal::{OFFSETS_TOPIC, TRANSACTION_STATE_TOPIC};
 use crate::records::batch_fields;
 use crate::self_test::client::{BatchProducer, Client, TestTopic, batch, batch_of, produce};
-use crate::self_test::transactional::Transactional;
+use crate::self_test::transactional::TransactionalProducer;
 use crate::tests::configs::create_with;
 use bytes::Bytes;
 use kafka_coordination::producer::{BatchHeader, encode_records};
@@ -142,7 +142,7 @@ async fn a_duplicate_gets_the_append_time_of_the_stored_batch() {
 }
 
 #[tokio::test]
-async fn the_last_entry_of_a_repeated_partition_counts() {
+async fn only_the_last_entry_of_a_duplicate_partition_is_applied() {
     let mut client = start().await;
     let topic = client.create("topic", 1).await.unwrap();
     let mut request = produce(&topic, 0, batch(&[1], 1).unwrap());
@@ -174,7 +174,7 @@ async fn list_offsets_rejects_what_kafka_rejects() {
 }
 
 #[tokio::test]
-async fn a_marker_for_a_missing_partition_of_the_offsets_topic_is_written_nowhere() {
+async fn a_marker_for_an_unknown_partition_of_the_offsets_topic_is_rejected() {
     let (test_broker, mut client) = start_with(Args::default()).await;
     test_broker.broker.source.ensure_topic(OFFSETS_TOPIC).unwrap();
     let topic = WritableTxnMarkerTopic::default().with_name(string(OFFSETS_TOPIC).into());
@@ -189,7 +189,7 @@ async fn a_marker_for_a_missing_partition_of_the_offsets_topic_is_written_nowher
 #[tokio::test]
 async fn a_client_may_not_add_an_internal_topic_to_its_transaction() {
     let (test_broker, _) = start_with(Args::default()).await;
-    let mut producer = Transactional::init(test_broker.address, "id", 60_000).await.unwrap();
+    let mut producer = TransactionalProducer::init(test_broker.address, "id", 60_000).await.unwrap();
     for name in [TRANSACTION_STATE_TOPIC, OFFSETS_TOPIC] {
         let topic = TestTopic { id: TopicId::ZERO, name: string(name) };
         assert_eq!(producer.add(&topic, 0).await.unwrap(), 29, "{name}");

@@ -7,7 +7,7 @@ use kafka_protocol::messages::{
     ApiKey, ApiVersionsRequest, CreateTopicsRequest, FindCoordinatorRequest,
 };
 
-fn named(name: &str) -> ApiVersionsRequest {
+fn api_versions_request(name: &str) -> ApiVersionsRequest {
     let request = ApiVersionsRequest::default().with_client_software_name(string(name));
     request.with_client_software_version(string(name))
 }
@@ -16,7 +16,7 @@ fn named(name: &str) -> ApiVersionsRequest {
 async fn features_with_level_0_are_omitted_before_version_4() {
     let mut client = start().await;
     for (version, supported) in [(3, &[][..]), (4, &[(0, 1), (0, 1), (0, 2)])] {
-        let response = client.call(version, &named("client")).await.unwrap();
+        let response = client.call(version, &api_versions_request("client")).await.unwrap();
         let ranges = response.supported_features.iter().map(|it| (it.min_version, it.max_version));
         assert_eq!(ranges.collect::<Vec<_>>(), supported);
         let least = response.finalized_features.iter().map(|it| it.min_version_level);
@@ -40,7 +40,7 @@ async fn produce_is_advertised_from_version_0_and_served_from_3() {
 
 #[tokio::test]
 async fn a_software_name_may_have_any_length() {
-    let response = start().await.call(3, &named(&"n".repeat(1_000))).await.unwrap();
+    let response = start().await.call(3, &api_versions_request(&"n".repeat(1_000))).await.unwrap();
     assert_eq!(response.error_code, 0);
 }
 

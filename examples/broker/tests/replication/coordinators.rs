@@ -1,10 +1,10 @@
 //! Coordinators on replicated partitions, and transactions that span brokers.
 
 use super::cluster::{Cluster, change, topic_records, until};
-use super::{BOTH, MINUTE_MS, SECOND_IS_SMALL, TWO, record, send};
+use super::{BOTH_REPLICAS, MINUTE_MS, SECOND_IS_SMALL, TWO_BROKERS, record, send};
 use crate::internal::{OFFSETS_TOPIC, TRANSACTION_STATE_TOPIC};
 use crate::self_test::client::{Client, TestTopic};
-use crate::self_test::transactional::Transactional;
+use crate::self_test::transactional::TransactionalProducer;
 use kafka_coordination::broker::IsolationLevel;
 use kafka_coordination::producer::ProducerIdBlock;
 use kafka_coordination::{ErrorCode, TopicId};
@@ -45,9 +45,9 @@ async fn eventually(what: &str, mut holds: impl AsyncFnMut() -> bool) {
 
 #[tokio::test]
 async fn offset_fetch_returns_no_unreplicated_offset() {
-    let mut cluster = Cluster::start(TWO).await;
-    let topic = cluster.create(BOTH, &[]);
-    cluster.commit(&topic_records(&OFFSETS, BOTH, &[]));
+    let mut cluster = Cluster::start(TWO_BROKERS).await;
+    let topic = cluster.create(BOTH_REPLICAS, &[]);
+    cluster.commit(&topic_records(&OFFSETS, BOTH_REPLICAS, &[]));
     let (mut client, mut reader) =
         (cluster.nodes[0].client().await, cluster.nodes[0].client().await);
     let partitions = vec![OffsetCommitRequestPartition::default().with_committed_offset(5)];
@@ -60,7 +60,7 @@ async fn offset_fetch_returns_no_unreplicated_offset() {
         let topics = cluster.nodes[0].broker.topics();
         let partition = topics.partition(OFFSETS_TOPIC, 0).unwrap();
         until("the append", || partition.with_log(|log| log.end_offset()) > 0).await;
-        cluster.commit(&change(&OFFSETS, Some(0), BOTH, BOTH));
+        cluster.commit(&change(&OFFSETS, Some(0), BOTH_REPLICAS, BOTH_REPLICAS));
     };
     let response = tokio::join!(client.call(8, &request), reelect).0.unwrap();
     assert_eq!(response.topics[0].partitions[0].error_code, ErrorCode::NotCoordinator.code());
@@ -76,9 +76,9 @@ async fn offset_fetch_returns_no_unreplicated_offset() {
 #[tokio::test]
 async fn a_transaction_spans_two_brokers_and_a_failover_of_its_coordinators() {
     for commits in [true, false] {
-        let mut cluster = Cluster::start(TWO).await;
-        let topic = cluster.create(BOTH, &[]);
-        cluster.commit(&topic_records(&OFFSETS, BOTH, &[]));
+        let mut cluster = Cluster::start(TWO_BROKERS).await;
+        let topic = cluster.create(BOTH_REPLICAS, &[]);
+        cluster.commit(&topic_records(&OFFSETS, BOTH_REPLICAS, &[]));
         cluster.commit(&topic_records(&STATE, &[1, 0], &[]));
         for (node, first) in cluster.nodes.iter_mut().zip([0, 1_000]) {
             let block = ProducerIdBlock::new(first, ProducerIdBlock::LENGTH).ok();
@@ -88,7 +88,7 @@ async fn a_transaction_spans_two_brokers_and_a_failover_of_its_coordinators() {
         let addresses = [0, 1].map(|id| cluster.nodes[id].address);
 
         // Broker 0 asks the transaction coordinator on broker 1 to add the two partitions it leads.
-        let producer = Transactional::init(addresses[1], "t", 10 * MINUTE_MS).await.unwrap();
+        let producer = TransactionalProducer::init(addresses[1], "t", 10 * MINUTE_MS).await.unwrap();
         let mut producer = producer.with_transaction_v2();
         producer.reconnect(addresses[0]).await.unwrap();
         assert_eq!(producer.write(&topic, 0).await.unwrap(), (0, 0));
@@ -97,7 +97,7 @@ async fn a_transaction_spans_two_brokers_and_a_failover_of_its_coordinators() {
 
         // The brokers swap their roles, so the markers go from broker 0 to broker 1.
         for (moved, leader) in [(&topic, 1), (&OFFSETS, 1), (&STATE, 0)] {
-            cluster.commit(&change(moved, Some(leader), BOTH, BOTH));
+            cluster.commit(&change(moved, Some(leader), BOTH_REPLICAS, BOTH_REPLICAS));
         }
         let mut client = cluster.nodes[0].client().await;
         let describe = DescribeTransactionsRequest::default()
@@ -124,7 +124,7 @@ async fn a_transaction_spans_two_brokers_and_a_failover_of_its_coordinators() {
 }
 
 #[tokio::test]
-async fn a_write_that_waits_for_its_coordinator_holds_no_decoder() {
+async fn a_produce_that_waits_for_its_coordinator_holds_no_decoder_permit() {
     let mut cluster = Cluster::start(SECOND_IS_SMALL).await;
     let topic = cluster.create(&[1], &[("compression.type", "gzip")]);
     cluster.commit(&topic_records(&STATE, &[1], &[]));
@@ -132,7 +132,7 @@ async fn a_write_that_waits_for_its_coordinator_holds_no_decoder() {
     assert_eq!(broker.limits.decoders(), 1);
     let block = ProducerIdBlock::new(0, ProducerIdBlock::LENGTH).ok();
     cluster.nodes[1].quorum().producer_ids.allocated(block);
-    let producer = Transactional::init(cluster.nodes[1].address, "t", MINUTE_MS).await.unwrap();
+    let producer = TransactionalProducer::init(cluster.nodes[1].address, "t", MINUTE_MS).await.unwrap();
     let mut producer = producer.with_transaction_v2();
 
     // The coordinator's partition gets an in-sync follower that does not fetch yet.

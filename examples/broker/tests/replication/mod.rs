@@ -24,9 +24,9 @@ use kafka_protocol::messages::{
 use kafka_protocol::protocol::StrBytes;
 
 const MINUTE_MS: i32 = 60_000;
-const TWO: &[&[&str]] = &[&[], &[]];
+const TWO_BROKERS: &[&[&str]] = &[&[], &[]];
 const SECOND_IS_SMALL: &[&[&str]] = &[&[], &["--memory-bytes", "1000000"]];
-const BOTH: &[i32] = &[0, 1];
+const BOTH_REPLICAS: &[i32] = &[0, 1];
 
 fn record() -> Bytes {
     batch(&[1], 10).unwrap()
@@ -73,8 +73,8 @@ async fn consume(client: &mut Client, topic: &TestTopic, rack: &'static str) -> 
 
 #[tokio::test]
 async fn a_write_is_acknowledged_and_visible_once_the_isr_has_it() {
-    let mut cluster = Cluster::start(TWO).await;
-    let topic = cluster.create(BOTH, &[("min.insync.replicas", "2")]);
+    let mut cluster = Cluster::start(TWO_BROKERS).await;
+    let topic = cluster.create(BOTH_REPLICAS, &[("min.insync.replicas", "2")]);
     let mut client = cluster.nodes[0].client().await;
     let timed_out = ErrorCode::RequestTimedOut.code();
     assert_eq!(send(&mut client, &topic, nth_batch(0), Some(20)).await, (timed_out, 0));
@@ -92,34 +92,34 @@ async fn a_write_is_acknowledged_and_visible_once_the_isr_has_it() {
     assert_eq!(cluster.nodes[1].replica().log().end(), 2);
     cluster.converge([0, 1], 2).await;
 
-    cluster.commit(&change(&topic, None, BOTH, &[0]));
-    let refused = send(&mut client, &topic, nth_batch(2), Some(MINUTE_MS)).await;
-    assert_eq!(refused, (ErrorCode::NotEnoughReplicas.code(), -1));
+    cluster.commit(&change(&topic, None, BOTH_REPLICAS, &[0]));
+    let rejected = send(&mut client, &topic, nth_batch(2), Some(MINUTE_MS)).await;
+    assert_eq!(rejected, (ErrorCode::NotEnoughReplicas.code(), -1));
 }
 
 #[tokio::test]
 async fn a_deposed_leader_fails_its_writes_and_truncates_them() {
-    let mut cluster = Cluster::start(TWO).await;
-    let topic = cluster.create(BOTH, &[]);
+    let mut cluster = Cluster::start(TWO_BROKERS).await;
+    let topic = cluster.create(BOTH_REPLICAS, &[]);
     cluster.nodes.iter_mut().for_each(cluster::Node::start_fetching);
     let (mut old, mut new) = (cluster.nodes[0].client().await, cluster.nodes[1].client().await);
     assert_eq!(send(&mut old, &topic, nth_batch(0), Some(MINUTE_MS)).await, (0, 0));
 
     // The old leader learns of the election last, and accepts writes until it does.
-    cluster.nodes[1].apply(&change(&topic, Some(1), BOTH, BOTH));
+    cluster.nodes[1].apply(&change(&topic, Some(1), BOTH_REPLICAS, BOTH_REPLICAS));
     assert_eq!(send(&mut old, &topic, nth_batch(1), None).await, (0, 1));
     assert_eq!(send(&mut new, &topic, record(), None).await, (0, 1));
     let depose = async {
         let replica = cluster.nodes[0].replica();
         until("the append", || replica.log().end() == 3).await;
-        cluster.nodes[0].apply(&change(&topic, Some(1), BOTH, BOTH));
+        cluster.nodes[0].apply(&change(&topic, Some(1), BOTH_REPLICAS, BOTH_REPLICAS));
     };
     let (failed, ()) = tokio::join!(send(&mut old, &topic, nth_batch(2), Some(MINUTE_MS)), depose);
     assert_eq!(failed.0, ErrorCode::NotLeaderOrFollower.code());
     cluster.converge([0, 1], 2).await;
 
     // When the old leader is re-elected, retries of the truncated batches are not duplicates.
-    cluster.commit(&change(&topic, Some(0), BOTH, BOTH));
+    cluster.commit(&change(&topic, Some(0), BOTH_REPLICAS, BOTH_REPLICAS));
     assert_eq!(send(&mut old, &topic, nth_batch(0), Some(MINUTE_MS)).await, (0, 0));
     assert_eq!(send(&mut old, &topic, nth_batch(1), Some(MINUTE_MS)).await, (0, 2));
     cluster.converge([0, 1], 3).await;
@@ -138,9 +138,9 @@ async fn a_deposed_leader_fails_its_writes_and_truncates_them() {
 }
 
 #[tokio::test]
-async fn followers_and_other_brokers_name_the_leader() {
+async fn not_leader_or_follower_responses_have_the_current_leader() {
     let mut cluster = Cluster::start(&[&[], &[], &[]]).await;
-    let topic = cluster.create(BOTH, &[]);
+    let topic = cluster.create(BOTH_REPLICAS, &[]);
     let port = i32::from(cluster.nodes[0].address.port());
     for node in &cluster.nodes[1..] {
         let response = node.client().await.call(12, &produce(&topic, 0, record())).await.unwrap();
@@ -162,7 +162,7 @@ async fn a_consumer_is_sent_to_the_follower_in_its_rack() {
     let selector =
         "replica.selector.class=org.apache.kafka.common.replica.RackAwareReplicaSelector";
     let mut cluster = Cluster::start(&[&["--config", selector], &[]]).await;
-    let topic = cluster.create(BOTH, &[]);
+    let topic = cluster.create(BOTH_REPLICAS, &[]);
     cluster.nodes[1].start_fetching();
     let mut leader = cluster.nodes[0].client().await;
     assert_eq!(send(&mut leader, &topic, record(), Some(MINUTE_MS)).await, (0, 0));
@@ -177,7 +177,7 @@ async fn a_consumer_is_sent_to_the_follower_in_its_rack() {
 #[tokio::test]
 async fn followers_and_new_replicas_adopt_the_log_start_offset() {
     let mut cluster = Cluster::start(&[&[], &[], &[]]).await;
-    let topic = cluster.create(BOTH, &[]);
+    let topic = cluster.create(BOTH_REPLICAS, &[]);
     cluster.nodes.iter_mut().for_each(cluster::Node::start_fetching);
     let mut client = cluster.nodes[0].client().await;
     // The log start offset will be inside the second batch.
@@ -188,19 +188,19 @@ async fn followers_and_new_replicas_adopt_the_log_start_offset() {
     assert_eq!(delete_records(&mut client, &topic, 3).await, (0, 3));
     let (reopened, _directory) = cluster.reopen(1, &[]);
     assert_eq!(reopened.topics().partition("orders", 0).unwrap().log().start(), 3);
-    let refused = delete_records(&mut cluster.nodes[1].client().await, &topic, 4).await;
-    assert_eq!(refused, (ErrorCode::NotLeaderOrFollower.code(), -1));
+    let rejected = delete_records(&mut cluster.nodes[1].client().await, &topic, 4).await;
+    assert_eq!(rejected, (ErrorCode::NotLeaderOrFollower.code(), -1));
 
-    cluster.commit(&change(&topic, None, &[0, 1, 2], BOTH));
+    cluster.commit(&change(&topic, None, &[0, 1, 2], BOTH_REPLICAS));
     cluster.converge([0, 2], 6).await;
     assert_eq!(cluster.nodes[2].replica().log().start(), 3);
 }
 
 #[tokio::test]
-async fn a_follower_without_room_pauses_and_then_catches_up() {
+async fn a_follower_without_free_memory_pauses_and_then_catches_up() {
     let mut cluster = Cluster::start(&[&[], &["--memory-bytes", "100000"]]).await;
-    let topic = cluster.create(BOTH, &[]);
-    cluster.commit(&change(&topic, None, BOTH, &[0]));
+    let topic = cluster.create(BOTH_REPLICAS, &[]);
+    cluster.commit(&change(&topic, None, BOTH_REPLICAS, &[0]));
     let mut client = cluster.nodes[0].client().await;
     for offset in 0..15 {
         let records = batch(&[1], 10_000).unwrap();
@@ -226,27 +226,27 @@ async fn fill(client: &mut Client, topic: &TestTopic, batches: usize) {
 }
 
 #[tokio::test]
-async fn a_follower_that_does_not_fit_leaves_room_for_leaders() {
-    for (isr, room) in [(&[0][..], 20), (BOTH, 5)] {
+async fn a_follower_over_the_memory_limit_leaves_memory_for_leaders() {
+    for (isr, leader_batches) in [(&[0][..], 20), (BOTH_REPLICAS, 5)] {
         let mut cluster = Cluster::start(SECOND_IS_SMALL).await;
-        let large = cluster.create(BOTH, &[]);
+        let large = cluster.create(BOTH_REPLICAS, &[]);
         let led = TestTopic { name: StrBytes::from_static_str("led"), ..orders(8) };
         cluster.commit(&topic_records(&led, &[1], &[]));
-        cluster.commit(&change(&large, None, BOTH, isr));
+        cluster.commit(&change(&large, None, BOTH_REPLICAS, isr));
         fill(&mut cluster.nodes[0].client().await, &large, 150).await;
         cluster.nodes[1].start_fetching();
         let fetches = &cluster.nodes[0].broker.stats.fetches;
         until("further attempts", || fetches.full.value() + fetches.incremental.value() > 5).await;
         assert!(cluster.nodes[1].replica().log().end() > 70);
-        fill(&mut cluster.nodes[1].client().await, &led, room).await;
+        fill(&mut cluster.nodes[1].client().await, &led, leader_batches).await;
     }
 }
 
 #[tokio::test]
 async fn a_follower_uses_the_last_quarter_of_memory_if_its_lag_fits() {
     let mut cluster = Cluster::start(SECOND_IS_SMALL).await;
-    let topic = cluster.create(BOTH, &[]);
-    cluster.commit(&change(&topic, None, BOTH, &[0]));
+    let topic = cluster.create(BOTH_REPLICAS, &[]);
+    cluster.commit(&change(&topic, None, BOTH_REPLICAS, &[0]));
     fill(&mut cluster.nodes[0].client().await, &topic, 88).await;
     cluster.nodes[1].start_fetching();
     cluster.converge([0, 1], 88).await;
@@ -255,8 +255,8 @@ async fn a_follower_uses_the_last_quarter_of_memory_if_its_lag_fits() {
 #[tokio::test]
 async fn a_paused_follower_deletes_the_records_that_its_leader_deletes() {
     let mut cluster = Cluster::start(SECOND_IS_SMALL).await;
-    let topic = cluster.create(BOTH, &[]);
-    cluster.commit(&change(&topic, None, BOTH, &[0]));
+    let topic = cluster.create(BOTH_REPLICAS, &[]);
+    cluster.commit(&change(&topic, None, BOTH_REPLICAS, &[0]));
     let mut client = cluster.nodes[0].client().await;
     fill(&mut client, &topic, 110).await;
     cluster.nodes[1].start_fetching();
@@ -267,15 +267,15 @@ async fn a_paused_follower_deletes_the_records_that_its_leader_deletes() {
 }
 
 #[tokio::test]
-async fn a_session_resolves_the_id_of_a_topic_that_is_created_again() {
-    let mut cluster = Cluster::start(TWO).await;
-    let old = cluster.create(BOTH, &[]);
+async fn a_fetch_session_resolves_the_id_of_a_recreated_topic() {
+    let mut cluster = Cluster::start(TWO_BROKERS).await;
+    let old = cluster.create(BOTH_REPLICAS, &[]);
     cluster.nodes[1].start_fetching();
     let mut client = cluster.nodes[0].client().await;
     assert_eq!(send(&mut client, &old, nth_batch(0), Some(MINUTE_MS)).await, (0, 0));
 
     let new = orders(8);
-    let mut records = topic_records(&new, BOTH, &[]);
+    let mut records = topic_records(&new, BOTH_REPLICAS, &[]);
     records.insert(0, RemoveTopicRecord { topic_id: old.id }.into());
     // The leader's metadata lags behind the follower's and the consumer's.
     cluster.nodes[1].apply(&records);
@@ -294,8 +294,8 @@ async fn a_session_resolves_the_id_of_a_topic_that_is_created_again() {
 
 #[tokio::test]
 async fn a_reassigned_replica_is_deleted_or_renamed_as_stray() {
-    let mut cluster = Cluster::start(TWO).await;
-    let topic = cluster.create(BOTH, &[]);
+    let mut cluster = Cluster::start(TWO_BROKERS).await;
+    let topic = cluster.create(BOTH_REPLICAS, &[]);
     cluster.nodes[1].start_fetching();
     let mut client = cluster.nodes[0].client().await;
     assert_eq!(send(&mut client, &topic, record(), Some(MINUTE_MS)).await, (0, 0));
@@ -319,8 +319,8 @@ async fn a_shutdown_is_clean_only_if_every_file_is_flushed() {
         injection::crash_after(successes);
         let closed = cluster.nodes[0].broker.publisher.close();
         injection::clear();
-        let refused = send(&mut client, &topic, record(), None).await;
-        assert_eq!(refused.0, ErrorCode::NotLeaderOrFollower.code());
+        let rejected = send(&mut client, &topic, record(), None).await;
+        assert_eq!(rejected.0, ErrorCode::NotLeaderOrFollower.code());
         if closed.is_ok() {
             // The checkpoint, three files of the log, and its directories.
             assert!(successes > 8, "{successes}");

@@ -2,7 +2,7 @@
 
 use super::client::{Client, Failure, batch};
 use super::fetcher::Fetcher;
-use super::transactional::Transactional;
+use super::transactional::TransactionalProducer;
 use super::{BY_ID, Checks, TestBroker};
 use crate::args::Args;
 use kafka_coordination::fetch::FetchMetadata;
@@ -38,14 +38,14 @@ async fn records(
     client: &mut Client,
 ) -> Result<(), Failure> {
     let topic = client.create("full", 1).await?;
-    let mut producer = Transactional::init(test_broker.address, "full", MINUTE_MS).await?;
+    let mut producer = TransactionalProducer::init(test_broker.address, "full", MINUTE_MS).await?;
     producer.write(&topic, 0).await?;
-    let (mut stored, mut refused) = (0, 0);
-    while refused == 0 && stored < 1_000 {
-        (refused, _) = client.produce(&topic, 0, batch(&[1], 1_000)?).await?;
-        stored += i64::from(refused == 0);
+    let (mut stored, mut error_code) = (0, 0);
+    while error_code == 0 && stored < 1_000 {
+        (error_code, _) = client.produce(&topic, 0, batch(&[1], 1_000)?).await?;
+        stored += i64::from(error_code == 0);
     }
-    checks.equal(refused, 56, "records over the memory limit get KAFKA_STORAGE_ERROR");
+    checks.equal(error_code, 56, "records over the memory limit get KAFKA_STORAGE_ERROR");
     checks.that(stored > 50, format_args!("{stored} batches of 1,000 bytes were stored first"));
     checks.equal(producer.end(true).await?, 0, "a transaction that is open can end");
 
@@ -73,7 +73,7 @@ async fn sessions(
     let before = test_broker.broker.state_stats().sessions;
     let mut fetcher = Fetcher::connect(test_broker.address, BY_ID).await?;
     for _ in 0..SESSIONS {
-        let response = fetcher.fetch_as(FetchMetadata::INITIAL, &[(&topic, 0, 0)], &[]).await?;
+        let response = fetcher.fetch_with_metadata(FetchMetadata::INITIAL, &[(&topic, 0, 0)], &[]).await?;
         checks.equal(response.errors(), vec![(0, 0)], "a fetch is served, with a session or not");
     }
     let sessions = (before, test_broker.broker.state_stats().sessions);

@@ -6,8 +6,8 @@ use super::client::{Client, TestTopic, batch, encode};
 use super::configs::create_with;
 use super::crash::Directory;
 use super::retention::keyed;
-use super::transactional::Transactional;
-use super::transactions::{committed, visible};
+use super::transactional::TransactionalProducer;
+use super::transactions::{fetch_committed, visible};
 use crate::args::Args;
 use crate::broker::Broker;
 use crate::internal::OFFSETS_TOPIC;
@@ -27,7 +27,7 @@ use std::fs;
 
 const MIB: usize = 1 << 20;
 
-fn stored(directory: &Directory) -> Args {
+fn args_with_data_dir(directory: &Directory) -> Args {
     Args { data_dir: Some(directory.path().to_owned()), ..Args::default() }
 }
 
@@ -83,11 +83,11 @@ fn a_write_is_durable_if_and_only_if_it_is_acknowledged() {
 
 async fn write_while_failing(successes: usize, failures: usize) {
     let directory = Directory::new("acknowledged").unwrap();
-    let (test_broker, mut client) = start(stored(&directory)).await;
+    let (test_broker, mut client) = start(args_with_data_dir(&directory)).await;
     let topic = client.create("t", 1).await.unwrap();
     assert!(commit(&mut client, "g", &topic, 1, 10).await);
     assert!(commit(&mut client, "keep", &topic, 1, 7).await);
-    let mut producer = Transactional::init(test_broker.address, "id", 60_000).await.unwrap();
+    let mut producer = TransactionalProducer::init(test_broker.address, "id", 60_000).await.unwrap();
     producer.write(&topic, 0).await.unwrap();
     assert_eq!(producer.commit_offset("g", &topic, 50).await.unwrap(), 0);
 
@@ -99,7 +99,7 @@ async fn write_while_failing(successes: usize, failures: usize) {
     injection::clear();
 
     let image = directory.crash("acknowledged-image").unwrap();
-    let (test_broker, mut client) = start(stored(&image)).await;
+    let (test_broker, mut client) = start(args_with_data_dir(&image)).await;
     let what = format!("{failures} failures after {successes} file operations");
     assert_eq!(offsets(&mut client, "g").await, [if is_committed { 99 } else { 10 }], "{what}");
     assert_eq!(offsets(&mut client, "keep").await.is_empty(), is_deleted, "{what}");
@@ -113,7 +113,7 @@ async fn write_while_failing(successes: usize, failures: usize) {
     }
     assert_eq!(plain, usize::from(is_produced), "{what}");
     if is_aborted {
-        let (_, _, aborted) = visible(&committed(&test_broker, &topic).await.unwrap()).unwrap();
+        let (_, _, aborted) = visible(&fetch_committed(&test_broker, &topic).await.unwrap()).unwrap();
         assert_eq!(aborted, Some(vec![(producer.id, 0)]), "{what}");
     }
 }
@@ -137,7 +137,7 @@ async fn fill_disk(client: &mut Client, directory: &Directory) -> TestTopic {
 #[tokio::test]
 async fn a_full_disk_allows_deleting_groups_and_topics_and_then_writing() {
     let directory = Directory::new("reserve-groups").unwrap();
-    let (_subject, mut client) = start(stored(&directory)).await;
+    let (_test_broker, mut client) = start(args_with_data_dir(&directory)).await;
     let topic = client.create("t", 200).await.unwrap();
     // Each tombstone repeats the group id, so together they exceed the reserve's `BASE`.
     let id = "g".repeat(500);
@@ -152,7 +152,7 @@ async fn a_full_disk_allows_deleting_groups_and_topics_and_then_writing() {
     injection::clear();
 
     let image = directory.crash("reserve-groups-image").unwrap();
-    let (test_broker, mut client) = start(stored(&image)).await;
+    let (test_broker, mut client) = start(args_with_data_dir(&image)).await;
     assert!(offsets(&mut client, &id).await.is_empty());
     assert_eq!(offsets(&mut client, "new").await, [2; 10]);
     assert!(test_broker.broker.topics().by_name("filler").is_none());
@@ -162,14 +162,14 @@ async fn a_full_disk_allows_deleting_groups_and_topics_and_then_writing() {
 async fn a_full_disk_allows_deleting_records_everywhere_and_then_ending_a_transaction() {
     const PARTITIONS: i32 = 40;
     let directory = Directory::new("reserve-records").unwrap();
-    let (test_broker, mut client) = start(stored(&directory)).await;
+    let (test_broker, mut client) = start(args_with_data_dir(&directory)).await;
     let topic = client.create("t", PARTITIONS).await.unwrap();
     for partition in 0..PARTITIONS {
         let records = batch(&[1, 2], BLOCK).unwrap();
         assert_eq!(client.produce(&topic, partition, records).await.unwrap().0, 0);
     }
     let open = client.create("open", 1).await.unwrap();
-    let mut producer = Transactional::init(test_broker.address, "id", 60_000).await.unwrap();
+    let mut producer = TransactionalProducer::init(test_broker.address, "id", 60_000).await.unwrap();
     assert_eq!(producer.write(&open, 0).await.unwrap().0, 0);
     fill_disk(&mut client, &directory).await;
 
@@ -184,7 +184,7 @@ async fn a_full_disk_allows_deleting_records_everywhere_and_then_ending_a_transa
     // This frees no segment.
     delete_before(1);
     assert_eq!(producer.end(false).await.unwrap(), 0);
-    let found = visible(&committed(&test_broker, &open).await.unwrap());
+    let found = visible(&fetch_committed(&test_broker, &open).await.unwrap());
     assert_eq!(found, Some((3, true, Some(vec![(producer.id, 0)]))));
     delete_before(2);
     assert_eq!(client.produce(&topic, 0, batch(&[1], BLOCK).unwrap()).await.unwrap(), (0, 2));
@@ -195,7 +195,7 @@ async fn a_full_disk_allows_deleting_records_everywhere_and_then_ending_a_transa
 async fn a_full_disk_allows_compaction() {
     const KEY: usize = 5 * BLOCK;
     let directory = Directory::new("reserve-compaction").unwrap();
-    let (test_broker, mut client) = start(stored(&directory)).await;
+    let (test_broker, mut client) = start(args_with_data_dir(&directory)).await;
     let configs = [("cleanup.policy", "compact"), ("segment.ms", "1")];
     let topic = create_with(&mut client, "t", &configs).await.unwrap();
     // Ten keys twice in one segment, and one more in the next.
@@ -212,10 +212,10 @@ async fn a_full_disk_allows_compaction() {
 }
 
 #[tokio::test]
-async fn a_broker_that_groups_have_filled_keeps_serving_and_recovers() {
+async fn a_broker_at_its_group_memory_limit_keeps_serving_and_recovers() {
     let (test_broker, mut client) = start(small()).await;
     let topic = client.create("t", 10).await.unwrap();
-    let mut producer = Transactional::init(test_broker.address, "id", 60_000).await.unwrap();
+    let mut producer = TransactionalProducer::init(test_broker.address, "id", 60_000).await.unwrap();
     producer.write(&topic, 0).await.unwrap();
     let mut groups = 0;
     while commit(&mut client, &groups.to_string(), &topic, 10, 1).await {
@@ -257,8 +257,8 @@ async fn unread_responses_do_not_block_other_clients() {
 }
 
 #[tokio::test]
-async fn requests_and_topics_that_do_not_fit_are_rejected() {
-    let (_subject, mut client) = start(small()).await;
+async fn requests_and_topics_over_the_memory_limit_are_rejected() {
+    let (_test_broker, mut client) = start(small()).await;
     assert!(client.create("wide", 10_000).await.unwrap_err().to_string().ends_with("error 44"));
     let names =
         MetadataRequest::default().with_topics(Some(vec![MetadataRequestTopic::default(); 50_000]));
@@ -268,7 +268,7 @@ async fn requests_and_topics_that_do_not_fit_are_rejected() {
 #[tokio::test]
 async fn logs_missing_from_the_journal_are_reported_and_kept() {
     let directory = Directory::new("journal").unwrap();
-    let (_subject, mut client) = start(stored(&directory)).await;
+    let (_test_broker, mut client) = start(args_with_data_dir(&directory)).await;
     let topic = client.create("last", 1).await.unwrap();
     client.produce(&topic, 0, batch(&[1], 1).unwrap()).await.unwrap();
     let image = directory.crash("journal-image").unwrap();
@@ -279,18 +279,18 @@ async fn logs_missing_from_the_journal_are_reported_and_kept() {
     for string in [&whole[..last_line], &whole[..last_line + 20], &changed, ""] {
         fs::write(&path, string).unwrap();
         let before = image.contents();
-        let error = Broker::new(stored(&image)).map(drop).unwrap_err().to_string();
+        let error = Broker::new(args_with_data_dir(&image)).map(drop).unwrap_err().to_string();
         assert!(error.contains("metadata.journal") && image.contents() == before, "{error}");
     }
     fs::write(&path, whole.trim_end()).unwrap();
-    let topics = Broker::new(stored(&image)).unwrap().topics();
+    let topics = Broker::new(args_with_data_dir(&image)).unwrap().topics();
     assert_eq!(topics.partition("last", 0).unwrap().log().end(), 1);
 }
 
 #[tokio::test]
-async fn compressed_batches_of_groups_are_loaded() {
+async fn compressed_batches_in_the_offsets_topic_are_loaded() {
     let directory = Directory::new("compressed").unwrap();
-    let (test_broker, mut client) = start(stored(&directory)).await;
+    let (test_broker, mut client) = start(args_with_data_dir(&directory)).await;
     let topic = client.create("t", 1).await.unwrap();
     assert!(commit(&mut client, "g", &topic, 1, 10).await);
     let id = test_broker.broker.topics().by_name(OFFSETS_TOPIC).unwrap().id;
@@ -302,16 +302,16 @@ async fn compressed_batches_of_groups_are_loaded() {
     let mut compressed = records::rewrite(&batch, Compression::Gzip, MIB, copy).unwrap();
     batch_fields::set_length_and_crc(&mut compressed);
     fs::write(&path, compressed).unwrap();
-    assert_eq!(offsets(&mut start(stored(&image)).await.1, "g").await, [10]);
+    assert_eq!(offsets(&mut start(args_with_data_dir(&image)).await.1, "g").await, [10]);
 }
 
 /// Each `__transaction_state` record lists all partitions added so far. The records total twice
 /// that log's memory limit.
 #[tokio::test]
-async fn a_wide_transaction_is_built_one_partition_at_a_time_and_ends() {
+async fn a_transaction_that_adds_many_partitions_one_by_one_commits() {
     let (test_broker, mut client) = start(small()).await;
     let topic = client.create("t", 1_500).await.unwrap();
-    let mut producer = Transactional::init(test_broker.address, "id", 600_000).await.unwrap();
+    let mut producer = TransactionalProducer::init(test_broker.address, "id", 600_000).await.unwrap();
     for partition in 0..1_500 {
         assert_eq!(producer.add(&topic, partition).await.unwrap(), 0, "partition {partition}");
     }

@@ -6,7 +6,7 @@ use super::consumer_protocol::reconcile;
 use crate::args::Args;
 use crate::self_test::client::{Client, Failure, TestTopic};
 use crate::self_test::member::Member;
-use crate::self_test::transactional::Transactional;
+use crate::self_test::transactional::TransactionalProducer;
 use crate::self_test::{Checks, TestBroker};
 use crate::tests::crash::Directory;
 use kafka_coordination::ErrorCode;
@@ -36,20 +36,20 @@ pub(super) async fn check(checks: &mut Checks) -> Result<(), Failure> {
     classic.join().await?;
     let id = classic.id.clone();
     classic.sync(&[(&id, "everything")]).await?;
-    let mut next = Consumer::connect(test_broker.address, "stored-next", "one").await?;
-    next.join(&["stored"]).await?;
-    reconcile([&mut next], |counts| counts == [2]).await?;
-    next.commit_and_read(&topic, next.epoch).await?;
+    let mut consumer = Consumer::connect(test_broker.address, "stored-next", "one").await?;
+    consumer.join(&["stored"]).await?;
+    reconcile([&mut consumer], |counts| counts == [2]).await?;
+    consumer.commit_and_fetch(&topic, consumer.epoch).await?;
 
-    let mut producer = Transactional::init(test_broker.address, "stored", MINUTE_MS).await?;
-    let staged = producer.commit_offset(TXN_GROUP, &topic, 7).await?;
-    checks.equal(staged, 0, "an offset is committed in a transaction");
+    let mut producer = TransactionalProducer::init(test_broker.address, "stored", MINUTE_MS).await?;
+    let error_code = producer.commit_offset(TXN_GROUP, &topic, 7).await?;
+    checks.equal(error_code, 0, "an offset is committed in a transaction");
     checks.equal(
-        read(&mut client, TXN_GROUP, &topic, false).await?,
+        fetch_offset(&mut client, TXN_GROUP, &topic, false).await?,
         NO_OFFSET,
         "OffsetFetch does not return the pending offset",
     );
-    let (_, error) = read(&mut client, TXN_GROUP, &topic, true).await?;
+    let (_, error) = fetch_offset(&mut client, TXN_GROUP, &topic, true).await?;
     checks.equal(error, UNSTABLE, "require_stable gets UNSTABLE_OFFSET_COMMIT");
 
     let open = directory.crash("groups-open")?;
@@ -58,15 +58,15 @@ pub(super) async fn check(checks: &mut Checks) -> Result<(), Failure> {
     let mut client = Client::connect(test_broker.address).await?;
     classic.client = Client::connect(test_broker.address).await?;
     checks.equal(classic.heartbeat().await?, 0, "a classic member survives a crash");
-    let epoch = next.epoch;
-    next.reconnect(test_broker.address).await?;
-    checks.equal(next.heartbeat().await?, 0, "a KIP-848 member survives a crash");
-    checks.equal((next.epoch, next.count()), (epoch, 2), "it keeps its epoch and assignment");
-    checks.equal(read(&mut client, "stored-next", &topic, false).await?, (7, 0), "and its offsets");
+    let epoch = consumer.epoch;
+    consumer.reconnect(test_broker.address).await?;
+    checks.equal(consumer.heartbeat().await?, 0, "a KIP-848 member survives a crash");
+    checks.equal((consumer.epoch, consumer.count()), (epoch, 2), "it keeps its epoch and assignment");
+    checks.equal(fetch_offset(&mut client, "stored-next", &topic, false).await?, (7, 0), "and its offsets");
 
     producer.reconnect(test_broker.address).await?;
     checks.equal(producer.end(true).await?, 0, "the transaction is committed");
-    let committed = read(&mut client, TXN_GROUP, &topic, true).await?;
+    let committed = fetch_offset(&mut client, TXN_GROUP, &topic, true).await?;
     checks.equal(committed, (7, 0), "the pending offset is committed");
     let mut producer = producer.with_transaction_v2();
     producer.commit_offset(TXN_GROUP, &topic, 9).await?;
@@ -75,9 +75,9 @@ pub(super) async fn check(checks: &mut Checks) -> Result<(), Failure> {
     server.abort();
     let (test_broker, server) = start(&ended).await?;
     let mut client = Client::connect(test_broker.address).await?;
-    let committed = read(&mut client, TXN_GROUP, &topic, true).await?;
+    let committed = fetch_offset(&mut client, TXN_GROUP, &topic, true).await?;
     checks.equal(committed, (7, 0), "the abort leaves the committed offset unchanged");
-    deleted(checks, &mut client, &topic).await?;
+    delete_offsets_and_groups(checks, &mut client, &topic).await?;
     server.abort();
     Ok(())
 }
@@ -88,7 +88,7 @@ async fn start(directory: &Directory) -> Result<(TestBroker, JoinHandle<()>), Fa
 }
 
 /// `OffsetDelete` deletes an offset, and `DeleteGroups` rejects groups that have members.
-async fn deleted(
+async fn delete_offsets_and_groups(
     checks: &mut Checks,
     client: &mut Client,
     topic: &TestTopic,
@@ -101,7 +101,7 @@ async fn deleted(
         .with_group_id(StrBytes::from_static_str(TXN_GROUP).into())
         .with_topics(vec![of_topic]);
     checks.equal(client.call(0, &request).await?.error_code, 0, "an offset is deleted");
-    checks.equal(read(client, TXN_GROUP, topic, false).await?, NO_OFFSET, "and is gone");
+    checks.equal(fetch_offset(client, TXN_GROUP, topic, false).await?, NO_OFFSET, "and is gone");
     let names = ["stored-classic", "stored-next", "absent"];
     let names = names.map(|name| StrBytes::from_static_str(name).into());
     let request = DeleteGroupsRequest::default().with_groups_names(names.into());
@@ -118,7 +118,7 @@ async fn deleted(
 }
 
 /// Fetches a group's committed offset for partition 0, and the error code.
-async fn read(
+async fn fetch_offset(
     client: &mut Client,
     group: &'static str,
     topic: &TestTopic,

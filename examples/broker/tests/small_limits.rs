@@ -48,7 +48,7 @@ async fn retention(
     let reply = fetcher.fetch(&[(&topic, 0, 3)]).await?;
     checks.equal(reply.with_records(), vec![0], "the records within the retention stay");
     let close = fetcher.metadata.next_close_existing();
-    fetcher.fetch_as(close, &[], &[]).await?;
+    fetcher.fetch_with_metadata(close, &[], &[]).await?;
     Ok(())
 }
 
@@ -74,7 +74,7 @@ async fn eviction(
     checks.that(left.partitions.is_empty(), "the consumer's delayed fetch completes at once");
     checks.equal(consumer.fetch(&[]).await?.error, 70, "the evicted session is not found");
     consumer.max_wait_ms = 0;
-    let reply = consumer.fetch_as(FetchMetadata::INITIAL, &wanted, &[]).await?;
+    let reply = consumer.fetch_with_metadata(FetchMetadata::INITIAL, &wanted, &[]).await?;
     let ok = reply.error == 0 && reply.session_id == 0 && reply.indexes() == [0];
     checks.that(ok, "a consumer is served without a session while the cache is full");
     Ok(())

@@ -2,7 +2,7 @@
 //! the file's name.
 
 use super::crash::{NOW, config, observed, writers};
-use crate::log::{Log, LogContext, Recovered, index};
+use crate::log::{Log, LogContext, RecoveryStats, index};
 use crate::tests::crash::Directory;
 use kafka_coordination::broker::AbortedTransaction;
 use std::collections::BTreeMap;
@@ -24,7 +24,7 @@ impl Fixture {
         let (mut log, _) = Log::open(&config, directory.path(), NOW).unwrap();
         let mut writers = writers(1);
         while log.local.segments.bases().len() < 3
-            || log.local.segments.last_bytes() < 250
+            || log.local.segments.active_bytes() < 250
             || directory.files("txnindex").unwrap().is_empty()
         {
             writers.step(&mut log);
@@ -33,7 +33,7 @@ impl Fixture {
         Self { files: directory.contents(), directory, config, log }
     }
 
-    fn open(&self) -> io::Result<(Log, Recovered)> {
+    fn open(&self) -> io::Result<(Log, RecoveryStats)> {
         Log::open(&self.config, self.directory.path(), NOW)
     }
 
@@ -49,7 +49,7 @@ impl Fixture {
     }
 
     /// Checks that opening the log fails, that the error names `path`, and that no file changes.
-    fn assert_refused(&self, path: &Path, what: &str) {
+    fn assert_open_fails(&self, path: &Path, what: &str) {
         let before = self.directory.contents();
         let error = self.open().map(drop).expect_err(what).to_string();
         assert!(error.contains(path.to_str().unwrap()), "{what}: {error}");
@@ -99,7 +99,7 @@ fn a_flipped_bit_in_a_segment_is_reported_and_nothing_is_truncated() {
                 fixture.assert_intact(&fixture.open().unwrap().0, &what);
                 fixture.restore();
             } else {
-                fixture.assert_refused(&path, &what);
+                fixture.assert_open_fails(&path, &what);
             }
         }
         fixture.restore();
@@ -152,10 +152,10 @@ fn a_missing_or_emptied_segment_is_reported() {
     let last = fixture.last_segment();
     for path in fixture.directory.files("log").unwrap() {
         fs::remove_file(&path).unwrap();
-        fixture.assert_refused(&path, "missing");
+        fixture.assert_open_fails(&path, "missing");
         if path != last {
             fs::write(&path, []).unwrap();
-            fixture.assert_refused(&path, "emptied");
+            fixture.assert_open_fails(&path, "emptied");
         }
         fixture.restore();
     }
@@ -179,20 +179,20 @@ fn a_torn_write_is_removed_with_its_trailing_zeros() {
 }
 
 #[test]
-fn an_overwritten_header_is_no_torn_write() {
+fn an_overwritten_header_is_not_treated_as_a_torn_write() {
     let fixture = Fixture::new("overwritten", 0);
     let path = fixture.last_segment();
     for (bytes, value) in [(0..61, 0), (0..61, 0x55), (8..12, 0x7f), (8..16, 0x01), (30..90, 0)] {
         let mut damaged = fixture.files[&path].clone();
         damaged[bytes.clone()].fill(value);
         fs::write(&path, damaged).unwrap();
-        fixture.assert_refused(&path, &format!("{bytes:?}"));
+        fixture.assert_open_fails(&path, &format!("{bytes:?}"));
     }
     // Both the length and the checksum are corrupt.
     let mut damaged = fixture.files[&path].clone();
     (damaged[9], damaged[18]) = (1, !damaged[18]);
     fs::write(&path, damaged).unwrap();
-    fixture.assert_refused(&path, "two bytes");
+    fixture.assert_open_fails(&path, "two bytes");
 }
 
 #[test]
@@ -205,20 +205,20 @@ fn the_start_file_tolerates_whitespace_but_not_a_changed_offset() {
     }
     for content in ["2", "13", "", "-3", "three"] {
         fs::write(&path, content).unwrap();
-        fixture.assert_refused(&path, content);
+        fixture.assert_open_fails(&path, content);
     }
     fs::remove_file(&path).unwrap();
-    fixture.assert_refused(&path, "missing");
+    fixture.assert_open_fails(&path, "missing");
     // Earlier versions wrote no marker.
     fs::remove_file(fixture.directory.files("start").unwrap().pop().unwrap()).unwrap();
     fs::write(&path, "1000").unwrap();
-    fixture.assert_refused(&path, "beyond the end");
+    fixture.assert_open_fails(&path, "beyond the end");
     fs::write(&path, "2").unwrap();
     assert_eq!(fixture.open().unwrap().0.start(), 2);
 }
 
 #[test]
-fn a_damaged_list_of_compacted_segments_deletes_none() {
+fn a_corrupt_cleaned_file_deletes_no_segment() {
     let fixture = Fixture::new("list", 0);
     let bases = fixture.log.local.segments.bases();
     let (list, first) = (fixture.directory.path().join("cleaned"), fixture.files.keys().nth(1));
@@ -226,8 +226,8 @@ fn a_damaged_list_of_compacted_segments_deletes_none() {
         fs::write(&list, &content).unwrap();
         let is_last = content.ends_with(&format!(" {}\n", bases[bases.len() - 1]));
         let named = if is_last || content.len() < 3 { &list } else { fixture.directory.path() };
-        fixture.assert_refused(named, &content);
+        fixture.assert_open_fails(named, &content);
     }
     fs::write(&list, format!("0 {}\n", bases[1])).unwrap();
-    fixture.assert_refused(first.unwrap(), "a replacement without its new segment");
+    fixture.assert_open_fails(first.unwrap(), "a replacement without its new segment");
 }

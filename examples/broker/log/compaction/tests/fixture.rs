@@ -51,7 +51,7 @@ pub(super) enum Step {
     Reclaim,
     /// Compaction with concurrent steps: before the first new segment is written, and after.
     CompactConcurrently(Vec<Self>, Vec<Self>),
-    DeleteOld,
+    EnforceRetention,
     /// Deletes the given percentage of the log's offsets, from its start.
     DeleteRecords(i64),
     Wait(i64),
@@ -64,7 +64,7 @@ pub(super) enum Step {
 
 /// A record that was stored.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Stored {
+pub(super) struct ModelRecord {
     producer: i64,
     key: u8,
     value: Value,
@@ -74,24 +74,24 @@ pub(super) struct Stored {
 
 /// A batch that a producer has sent, or a marker.
 #[derive(Clone, Debug)]
-pub(super) enum Sent {
+pub(super) enum Append {
     Records(i64, Vec<(u8, Value)>),
     Marker(i64, bool),
 }
 
 /// A log under test, and the model of the records that it has acknowledged.
-pub(super) struct World {
+pub(super) struct Fixture {
     pub(super) directory: Option<Directory>,
     config: LogContext,
     topic_config: TopicConfig,
     pub(super) log: Mutex<Log>,
     /// How many times the log was opened.
-    process: usize,
+    open_count: usize,
     /// Whether an injected I/O error stands for a crash, and whether any `Step::Fail` has run.
     crashes: bool,
     may_fail: bool,
     pub(super) now: i64,
-    stored: BTreeMap<i64, Stored>,
+    stored: BTreeMap<i64, ModelRecord>,
     end: i64,
     /// The epoch and the next sequence of each producer, and the last batch with its offset.
     sequences: BTreeMap<i64, (i16, i32)>,
@@ -119,7 +119,7 @@ pub(super) fn config(deletes: bool) -> LogContext {
     LogContext { config: log_config, ..LogContext::default() }
 }
 
-impl World {
+impl Fixture {
     pub(super) fn new(config: LogContext, has_files: bool, compression: &str) -> Self {
         static COUNT: AtomicUsize = AtomicUsize::new(0);
         let name = format!("compaction-{}", COUNT.fetch_add(1, Ordering::Relaxed));
@@ -128,12 +128,12 @@ impl World {
             ConfigOverrides::from([("compression.type".to_owned(), compression.to_owned())]);
         let topic_config = TopicConfig::new(&Defaults::of(&Args::default()), overrides).unwrap();
         let log = Mutex::new(Log::in_memory(&config));
-        let mut world = Self {
+        let mut fixture = Self {
             directory,
             config,
             topic_config,
             log,
-            process: 0,
+            open_count: 0,
             crashes: true,
             may_fail: false,
             now: 1_000_000,
@@ -144,8 +144,8 @@ impl World {
             retention_start: 0,
             deleted_until: 0,
         };
-        world.restart();
-        world
+        fixture.restart();
+        fixture
     }
 
     pub(super) fn time(&self) -> Timestamp {
@@ -155,10 +155,10 @@ impl World {
     pub(super) fn step(&mut self, step: Step) {
         let has_open = self.stored.values().any(|record| record.is_committed.is_none());
         match step {
-            Step::Write { producer, records } => self.send(Sent::Records(producer, records)),
+            Step::Write { producer, records } => self.send(Append::Records(producer, records)),
             Step::EndTransaction { producer, commits } => {
                 if self.first_open(producer).is_some() {
-                    self.send(Sent::Marker(producer, commits));
+                    self.send(Append::Marker(producer, commits));
                 }
             }
             Step::Retry { producer } => self.retry(producer),
@@ -171,18 +171,18 @@ impl World {
                 assert!(reclaimed.is_ok() || self.has_failed(), "{reclaimed:?}");
             }
             Step::CompactConcurrently(before, after) => self.compact_concurrently(before, after),
-            Step::DeleteOld if !has_open => {
-                let moved = lock(&self.log).enforce_retention(self.time());
-                assert!(moved.is_ok() || self.has_failed(), "{moved:?}");
+            Step::EnforceRetention if !has_open => {
+                let result = lock(&self.log).enforce_retention(self.time());
+                assert!(result.is_ok() || self.has_failed(), "{result:?}");
             }
             Step::DeleteRecords(percent) if !has_open => self.delete(percent),
-            Step::DeleteOld | Step::DeleteRecords(_) => {}
+            Step::EnforceRetention | Step::DeleteRecords(_) => {}
             Step::Wait(ms) => self.now += ms,
             Step::Restart => self.restart(),
-            Step::CrashAfter(changes) => {
+            Step::CrashAfter(operations) => {
                 if self.directory.is_some() {
                     self.crashes = true;
-                    injection::crash_after(changes);
+                    injection::crash_after(operations);
                 }
             }
             Step::Fail(after, count) => {
@@ -202,19 +202,19 @@ impl World {
     }
 
     fn compact_concurrently(&mut self, before: Vec<Step>, after: Vec<Step>) {
-        let process = self.process;
+        let open_count = self.open_count;
         let Some(mut pass) = Pass::begin(&self.log, self.time(), Cause::Schedule) else { return };
         for step in before {
             self.step(step);
         }
-        if self.process != process {
+        if self.open_count != open_count {
             return;
         }
         let cleaned = pass.rewrite_next();
         for step in after {
             self.step(step);
         }
-        if self.process == process {
+        if self.open_count == open_count {
             let compacted = pass.finish(&self.log, cleaned);
             assert!(compacted.is_ok() || self.has_failed(), "{compacted:?}");
         }
@@ -223,7 +223,7 @@ impl World {
     /// Reopens the log from its files, and retries if recovery hits an injected failure.
     fn restart(&mut self) {
         let Some(directory) = &self.directory else { return };
-        self.process += 1;
+        self.open_count += 1;
         let open = || Log::open(&self.config, directory.path(), self.time());
         let mut opened = open();
         if injection::is_failing() || self.may_fail && opened.is_err() {
@@ -267,20 +267,20 @@ impl World {
         self.sequences.get(&producer).copied().unwrap_or_default()
     }
 
-    pub(super) fn send(&mut self, sent: Sent) {
-        let (appended, batch) = match &sent {
-            Sent::Records(producer, records) => {
+    pub(super) fn send(&mut self, append: Append) {
+        let (appended, batch) = match &append {
+            Append::Records(producer, records) => {
                 let batch = self.batch(*producer, records);
                 (self.produce(&batch), batch)
             }
-            Sent::Marker(producer, commits) => {
+            Append::Marker(producer, commits) => {
                 (self.end_transaction(*producer, *commits), Vec::new())
             }
         };
         match appended {
             Ok(appended) => assert_eq!(appended.offsets.start, self.end),
             Err(_) if !self.crashes => return,
-            Err(error) if self.may_have_lost_sequence(&sent, error) => return,
+            Err(error) if self.may_have_lost_sequence(&append, error) => return,
             Err(error) => {
                 assert!(injection::is_failing(), "{error:?}");
                 // The client has no response, so the batch may be stored or not.
@@ -291,30 +291,30 @@ impl World {
                 }
             }
         }
-        self.record_stored(sent, batch);
+        self.record_stored(append, batch);
     }
 
     /// A failed snapshot write is ignored, so that a full disk can be emptied. After a restart the
     /// sequence number of a producer whose records were all deleted is then unknown.
-    fn may_have_lost_sequence(&self, sent: &Sent, code: ErrorCode) -> bool {
-        let Sent::Records(producer, _) = sent else { return false };
+    fn may_have_lost_sequence(&self, append: &Append, code: ErrorCode) -> bool {
+        let Append::Records(producer, _) = append else { return false };
         let is_deleted = self.last.get(producer).is_some_and(|last| last.1 < self.retention_start);
         self.may_fail && is_deleted && code == ErrorCode::OutOfOrderSequenceNumber
     }
 
     /// Adds a stored batch to the model.
-    fn record_stored(&mut self, sent: Sent, batch: Vec<u8>) {
-        match sent {
-            Sent::Records(producer, records) => {
+    fn record_stored(&mut self, append: Append, batch: Vec<u8>) {
+        match append {
+            Append::Records(producer, records) => {
                 self.last.insert(producer, (batch, self.end));
                 for (key, value) in records {
                     let is_committed = (producer >= TRANSACTIONAL).then_some(true);
-                    self.stored.insert(self.end, Stored { producer, key, value, is_committed });
+                    self.stored.insert(self.end, ModelRecord { producer, key, value, is_committed });
                     self.end += 1;
                     self.sequences.entry(producer).or_default().1 += 1;
                 }
             }
-            Sent::Marker(producer, commits) => {
+            Append::Marker(producer, commits) => {
                 let records = self.stored.values_mut().filter(|it| it.producer == producer);
                 records
                     .for_each(|record| record.is_committed = record.is_committed.or(Some(commits)));
@@ -374,8 +374,8 @@ impl World {
             let last = records.find(|(_, it)| it.key == key && it.is_committed == Some(true));
             let last = last.filter(|(offset, _)| **offset >= log.start());
             let seen = seen.get(&key).copied().flatten();
-            let is_gone = last.is_none_or(|(offset, _)| *offset < self.retention_start);
-            if seen.is_some() || !is_gone {
+            let is_deleted = last.is_none_or(|(offset, _)| *offset < self.retention_start);
+            if seen.is_some() || !is_deleted {
                 assert_eq!(seen, last.and_then(|(_, record)| record.value), "key {key}");
             }
         }

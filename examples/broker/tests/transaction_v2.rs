@@ -2,8 +2,8 @@
 //! `DescribeTransactions` and `ListTransactions`.
 
 use super::client::{Client, Failure, TestTopic};
-use super::transactional::Transactional;
-use super::transactions::{committed, visible};
+use super::transactional::TransactionalProducer;
+use super::transactions::{fetch_committed, visible};
 use super::{Checks, TestBroker};
 use kafka_protocol::messages::add_partitions_to_txn_request::{
     AddPartitionsToTxnTopic, AddPartitionsToTxnTransaction,
@@ -23,10 +23,10 @@ pub(super) async fn check(checks: &mut Checks, test_broker: &TestBroker) -> Resu
     let mut client = Client::connect(test_broker.address).await?;
     let topic = client.create("epochs", 2).await?;
     let mut producer =
-        Transactional::init(test_broker.address, NAME, MINUTE_MS).await?.with_transaction_v2();
+        TransactionalProducer::init(test_broker.address, NAME, MINUTE_MS).await?.with_transaction_v2();
     let id = producer.id;
     checks.equal(producer.write(&topic, 0).await?, (0, 0), "a batch begins a transaction");
-    described(checks, &mut client, &topic, &producer).await?;
+    describe_and_verify(checks, &mut client, &topic, &producer).await?;
     let first = (producer.id, producer.epoch);
     checks.equal(producer.end(true).await?, 0, "it is committed");
     checks.equal((producer.id, producer.epoch), (id, 1), "the commit bumps the epoch");
@@ -46,22 +46,22 @@ pub(super) async fn check(checks: &mut Checks, test_broker: &TestBroker) -> Resu
     checks.equal(producer.epoch, 2, "and bumps the epoch");
     producer.write(&topic, 0).await?;
     checks.equal(producer.end(false).await?, 0, "the next transaction is aborted");
-    let found = visible(&committed(test_broker, &topic).await?);
+    let found = visible(&fetch_committed(test_broker, &topic).await?);
     checks.equal(
         found,
         Some((6, true, Some(vec![(id, 3)]))),
         "Fetch lists the aborted transaction",
     );
-    offsets(checks, &mut client, &producer).await?;
-    listed(checks, &mut client).await
+    add_offsets(checks, &mut client, &producer).await?;
+    list_transactions(checks, &mut client).await
 }
 
 /// Checks `DescribeTransactions` and verify-only `AddPartitionsToTxn` on an open transaction.
-async fn described(
+async fn describe_and_verify(
     checks: &mut Checks,
     client: &mut Client,
     topic: &TestTopic,
-    producer: &Transactional,
+    producer: &TransactionalProducer,
 ) -> Result<(), Failure> {
     let found = describe(client).await?;
     let expected = ("Ongoing".to_owned(), producer.epoch, vec![(topic.name.to_string(), vec![0])]);
@@ -101,10 +101,10 @@ async fn describe(client: &mut Client) -> Result<(String, i16, Vec<(String, Vec<
 }
 
 /// `AddOffsetsToTxn` adds the group's `__consumer_offsets` partition to the transaction.
-async fn offsets(
+async fn add_offsets(
     checks: &mut Checks,
     client: &mut Client,
-    producer: &Transactional,
+    producer: &TransactionalProducer,
 ) -> Result<(), Failure> {
     let request = AddOffsetsToTxnRequest::default()
         .with_transactional_id(StrBytes::from_static_str(NAME).into())
@@ -121,7 +121,7 @@ async fn offsets(
     Ok(())
 }
 
-async fn listed(checks: &mut Checks, client: &mut Client) -> Result<(), Failure> {
+async fn list_transactions(checks: &mut Checks, client: &mut Client) -> Result<(), Failure> {
     let all = ListTransactionsRequest::default();
     let open = all.clone().with_state_filters(vec![
         StrBytes::from_static_str("Ongoing"),
