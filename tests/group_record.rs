@@ -46,16 +46,16 @@ fn streams() -> StreamsGroupMetadataValue {
 }
 
 #[test]
-fn keys_are_a_type_and_an_id() {
+fn a_key_encodes_the_record_type_and_the_group_id() {
     let types = [
         (GroupRecordType::ConsumerGroupMetadata, "0003"),
         (GroupRecordType::ConsumerGroupPartitionMetadata, "0004"),
         (GroupRecordType::ShareGroupMetadata, "000b"),
         (GroupRecordType::StreamsGroupMetadata, "0011"),
     ];
-    for (record_type, number) in types {
+    for (record_type, key_type) in types {
         let key = GroupRecordKey { record_type, group_id: "consumer" };
-        let expected = bytes(&format!("{number} 0008 636f6e73756d6572"));
+        let expected = bytes(&format!("{key_type} 0008 636f6e73756d6572"));
         assert_eq!(encoded(|out| key.encode(out).unwrap()), expected);
         assert_eq!(GroupRecordKey::decode(&expected), Ok(key));
     }
@@ -75,7 +75,7 @@ fn a_group_id_too_long_for_a_key_is_rejected_and_nothing_written() {
 }
 
 #[test]
-fn keys_of_other_records_are_distinguished() {
+fn keys_of_other_record_types_are_rejected() {
     let other = |key_type| Err(GroupRecordError::KeyType { key_type });
     for key_type in [-1, 0, 1, 2, 5, 10, 12, 16, 18, i16::MAX] {
         let mut bytes = key_type.to_be_bytes().to_vec();
@@ -193,7 +193,7 @@ fn malformed_records_return_specific_errors() {
 }
 
 #[test]
-fn no_prefix_of_a_record_is_a_record() {
+fn truncated_values_are_rejected() {
     let config = AssignmentConfig { key: "k".into(), value: "v".into() };
     let value = StreamsGroupMetadataValue {
         metadata_hash: 7,
@@ -250,11 +250,11 @@ proptest! {
 
     /// Corrupt bytes are rejected, or decode to a value whose encoding is no longer than the input.
     #[test]
-    fn any_bytes_are_rejected_or_decoded(value in any_streams(), at in any::<prop::sample::Index>(), byte in any::<u8>(), noise in vec(any::<u8>(), 0..100)) {
-        let mut damaged = encoded(|out| value.encode(out));
-        let at = at.index(damaged.len());
-        damaged[at] = byte;
-        for bytes in [damaged, noise] {
+    fn any_bytes_are_rejected_or_decoded(value in any_streams(), at in any::<prop::sample::Index>(), byte in any::<u8>(), random_bytes in vec(any::<u8>(), 0..100)) {
+        let mut corrupted = encoded(|out| value.encode(out));
+        let at = at.index(corrupted.len());
+        corrupted[at] = byte;
+        for bytes in [corrupted, random_bytes] {
             let _ = GroupRecordKey::decode(&bytes);
             let _ = ShareGroupMetadataValue::decode(&bytes);
             let _ = ConsumerGroupMetadataValue::decode(&bytes);

@@ -101,17 +101,17 @@ impl Group {
         self.subscribed().into_iter().flat_map(|topic| self.partitions(topic)).collect()
     }
 
-    fn own(&mut self, parts: Vec<MemberPartitions>) {
-        for (member, part) in self.members.iter_mut().zip(parts) {
-            member.owned = part;
+    fn set_owned(&mut self, assignments: Vec<MemberPartitions>) {
+        for (member, assignment) in self.members.iter_mut().zip(assignments) {
+            member.owned = assignment;
         }
     }
 
     /// Returns the assignment by member id and topic id, to compare groups that differ in order.
-    fn by_id(&self, assignor: &dyn Assignor) -> BTreeSet<(String, TopicId, i32)> {
+    fn assignment_by_id(&self, assignor: &dyn Assignor) -> BTreeSet<(String, TopicId, i32)> {
         let mut all = BTreeSet::new();
-        for (member, part) in self.members.iter().zip(self.assign(assignor).unwrap()) {
-            for (topic, partition) in part {
+        for (member, assignment) in self.members.iter().zip(self.assign(assignor).unwrap()) {
+            for (topic, partition) in assignment {
                 all.insert((member.id.clone(), self.topics[topic as usize].id, partition));
             }
         }
@@ -119,7 +119,7 @@ impl Group {
     }
 
     /// Shuffles the topics of the group, and the topics and partitions of each member.
-    fn shuffle_topics(&mut self, rng: &mut Shuffler) {
+    fn shuffle_topics(&mut self, rng: &mut Generator) {
         let before = self.topics.clone();
         rng.shuffle(&mut self.topics);
         for member in &mut self.members {
@@ -134,14 +134,14 @@ impl Group {
     }
 }
 
-fn partitions_of(part: &MemberPartitions, topic: u32) -> Vec<i32> {
-    part.iter().filter(|pair| pair.0 == topic).map(|pair| pair.1).collect()
+fn partitions_of(assignment: &MemberPartitions, topic: u32) -> Vec<i32> {
+    assignment.iter().filter(|pair| pair.0 == topic).map(|pair| pair.1).collect()
 }
 
 #[derive(Debug)]
-struct Shuffler(Pcg64);
+struct Generator(Pcg64);
 
-impl Shuffler {
+impl Generator {
     fn below(&mut self, bound: usize) -> usize {
         self.0.next_u32() as usize % bound
     }
@@ -176,8 +176,8 @@ impl Shuffler {
     }
 
     fn group(&mut self, subscriptions: Subscriptions) -> Group {
-        let most = self.pick(&[3, 8, 20, 200]);
-        let (members, topics) = (1 + self.below(most), 1 + self.below(7));
+        let max_members = self.pick(&[3, 8, 20, 200]);
+        let (members, topics) = (1 + self.below(max_members), 1 + self.below(7));
         // Topics often have equal partition counts, which exercises the tie-breakers of the topic
         // order.
         let counts = [self.below(4), self.below(40), self.below(members + 10)];
@@ -217,7 +217,7 @@ impl Shuffler {
     /// Gives the group an assignment. Then a member joins, and another may leave.
     fn assign_and_change(&mut self, group: &mut Group) {
         let new = group.members.pop().unwrap();
-        group.own(model::uniform(group).parts);
+        group.set_owned(model::uniform(group).assignments);
         if !group.members.is_empty() && self.below(2) == 0 {
             group.members.remove(self.below(group.members.len()));
         }
@@ -245,12 +245,12 @@ impl Shuffler {
     }
 }
 
-fn shuffler() -> impl Strategy<Value = Shuffler> {
-    any::<u128>().no_shrink().prop_map(|seed| Shuffler(Pcg64::new(seed, 0)))
+fn generator() -> impl Strategy<Value = Generator> {
+    any::<u128>().no_shrink().prop_map(|seed| Generator(Pcg64::new(seed, 0)))
 }
 
 fn groups(subscriptions: Subscriptions) -> impl Strategy<Value = Group> {
-    shuffler().prop_map(move |mut rng| rng.group(subscriptions))
+    generator().prop_map(move |mut rng| rng.group(subscriptions))
 }
 
 fn all_groups() -> impl Strategy<Value = Group> {
@@ -259,13 +259,13 @@ fn all_groups() -> impl Strategy<Value = Group> {
 
 proptest! {
     #[test]
-    fn uniform_equals_the_model_for_the_same_topics(group in groups(Same)) {
-        prop_assert_eq!(group.uniform(), model::uniform(&group).parts);
+    fn uniform_equals_the_model_for_homogeneous_subscriptions(group in groups(Same)) {
+        prop_assert_eq!(group.uniform(), model::uniform(&group).assignments);
     }
 
     #[test]
-    fn uniform_equals_the_model_for_mixed_topics(group in groups(Mixed)) {
-        prop_assert_eq!(group.uniform(), model::uniform(&group).parts);
+    fn uniform_equals_the_model_for_heterogeneous_subscriptions(group in groups(Mixed)) {
+        prop_assert_eq!(group.uniform(), model::uniform(&group).assignments);
     }
 
     #[test]
@@ -274,9 +274,9 @@ proptest! {
     }
 
     #[test]
-    fn the_first_subscription_to_a_missing_topic_is_the_error(
+    fn the_error_names_the_first_missing_subscribed_topic(
         mut group in all_groups(),
-        mut rng in shuffler(),
+        mut rng in generator(),
     ) {
         let before = ASSIGNORS.map(|assignor| group.assign(assignor));
         let deleted = rng.below(group.topics.len());
@@ -298,18 +298,18 @@ proptest! {
         if repeats {
             group.members[0].topics.extend_from_within(..);
         }
-        for parts in [group.uniform(), group.range()] {
-            let mut all = parts.concat();
+        for assignments in [group.uniform(), group.range()] {
+            let mut all = assignments.concat();
             all.sort_unstable();
             prop_assert_eq!(all, group.all_partitions());
-            for (member, part) in group.members.iter().zip(parts) {
-                prop_assert!(part.iter().all(|(topic, _)| member.topics.contains(topic)));
+            for (member, assignment) in group.members.iter().zip(assignments) {
+                prop_assert!(assignment.iter().all(|(topic, _)| member.topics.contains(topic)));
             }
         }
     }
 
     #[test]
-    fn ga_2_sizes_differ_by_one_at_most(group in groups(Same)) {
+    fn ga_2_assignment_sizes_differ_by_at_most_one(group in groups(Same)) {
         let sizes: BTreeSet<usize> = group.uniform().iter().map(Vec::len).collect();
         prop_assert!(sizes.last().unwrap() - sizes.first().unwrap() <= 1);
     }
@@ -317,10 +317,10 @@ proptest! {
     #[test]
     fn ga_3_as_few_partitions_move_as_balance_permits(group in groups(Same)) {
         let (partitions, members) = (group.all_partitions().len(), group.members.len());
-        let (share, extra) = (partitions / members, partitions % members);
+        let (min_quota, extra) = (partitions / members, partitions % members);
         let (owned, _) = model::owned_and_unassigned(&group);
-        let within: usize = owned.iter().map(|part| part.len().min(share)).sum();
-        let above = owned.iter().filter(|part| part.len() > share).count();
+        let within: usize = owned.iter().map(|assignment| assignment.len().min(min_quota)).sum();
+        let above = owned.iter().filter(|assignment| assignment.len() > min_quota).count();
         let kept = owned.iter().zip(group.uniform()).map(|(before, now)| {
             before.iter().filter(|partition| now.contains(partition)).count()
         });
@@ -328,33 +328,33 @@ proptest! {
     }
 
     #[test]
-    fn ga_4_uniform_keeps_its_own_assignment_in_any_order(mut group in all_groups(), mut rng in shuffler()) {
-        prop_assume!(model::uniform(&group).is_finished);
-        let before = group.by_id(&UniformAssignor);
-        group.own(group.uniform());
+    fn ga_4_uniform_is_sticky_in_any_input_order(mut group in all_groups(), mut rng in generator()) {
+        prop_assume!(model::uniform(&group).has_converged);
+        let before = group.assignment_by_id(&UniformAssignor);
+        group.set_owned(group.uniform());
         group.shuffle_topics(&mut rng);
         rng.shuffle(&mut group.members);
-        prop_assert_eq!(group.by_id(&UniformAssignor), before);
+        prop_assert_eq!(group.assignment_by_id(&UniformAssignor), before);
     }
 
     #[test]
     fn ga_5_no_owner_has_two_more_partitions_than_another_subscriber(group in groups(Mixed)) {
-        prop_assume!(model::uniform(&group).is_finished);
-        let parts = group.uniform();
+        prop_assume!(model::uniform(&group).has_converged);
+        let assignments = group.uniform();
         for topic in group.subscribed() {
-            let least = group.subscribers(topic).iter().map(|&index| parts[index].len()).min();
-            for part in parts.iter().filter(|part| !partitions_of(part, topic).is_empty()) {
-                prop_assert!(part.len() <= least.unwrap() + 1);
+            let least = group.subscribers(topic).iter().map(|&index| assignments[index].len()).min();
+            for assignment in assignments.iter().filter(|assignment| !partitions_of(assignment, topic).is_empty()) {
+                prop_assert!(assignment.len() <= least.unwrap() + 1);
             }
         }
     }
 
     #[test]
     fn ga_6_ranges_are_consecutive_and_even_with_the_longer_first(group in all_groups()) {
-        let parts = group.range();
+        let assignments = group.range();
         for topic in group.subscribed() {
             let order = model::range_order(&group, topic);
-            let ranges: Vec<_> = order.iter().map(|&index| partitions_of(&parts[index], topic)).collect();
+            let ranges: Vec<_> = order.iter().map(|&index| partitions_of(&assignments[index], topic)).collect();
             prop_assert_eq!(ranges.concat(), partitions_of(&group.partitions(topic), topic));
             prop_assert!(ranges.iter().rev().is_sorted_by_key(Vec::len));
             prop_assert!(ranges[0].len() <= ranges.last().unwrap().len() + 1);
@@ -366,33 +366,33 @@ proptest! {
         for topic in &mut group.topics {
             topic.partitions = Some(partitions);
         }
-        for (member, part) in group.members.iter().zip(group.range()) {
+        for (member, assignment) in group.members.iter().zip(group.range()) {
             for pair in member.topics.windows(2) {
-                prop_assert_eq!(partitions_of(&part, pair[0]), partitions_of(&part, pair[1]));
+                prop_assert_eq!(partitions_of(&assignment, pair[0]), partitions_of(&assignment, pair[1]));
             }
         }
     }
 
     #[test]
-    fn ga_8_range_is_independent_of_input_order(mut group in all_groups(), mut rng in shuffler()) {
-        let before = group.by_id(&RangeAssignor);
+    fn ga_8_range_is_independent_of_input_order(mut group in all_groups(), mut rng in generator()) {
+        let before = group.assignment_by_id(&RangeAssignor);
         group.shuffle_topics(&mut rng);
         rng.shuffle(&mut group.members);
-        prop_assert_eq!(group.by_id(&RangeAssignor), before);
+        prop_assert_eq!(group.assignment_by_id(&RangeAssignor), before);
     }
 
     #[test]
-    fn ga_9_only_the_order_of_members_matters_for_mixed_topics(
+    fn ga_9_topic_order_does_not_matter_for_heterogeneous_subscriptions(
         mut group in groups(Mixed),
-        mut rng in shuffler(),
+        mut rng in generator(),
     ) {
-        let before = group.by_id(&UniformAssignor);
+        let before = group.assignment_by_id(&UniformAssignor);
         group.shuffle_topics(&mut rng);
-        prop_assert_eq!(group.by_id(&UniformAssignor), before);
+        prop_assert_eq!(group.assignment_by_id(&UniformAssignor), before);
     }
 
     #[test]
-    fn ga_9_topic_ids_do_not_matter_for_the_same_topics(mut group in groups(Same), mut rng in shuffler()) {
+    fn ga_9_topic_ids_do_not_matter_for_homogeneous_subscriptions(mut group in groups(Same), mut rng in generator()) {
         let before = group.uniform();
         for (index, topic) in group.topics.iter_mut().enumerate() {
             topic.id = rng.topic_id(index);
@@ -401,7 +401,7 @@ proptest! {
     }
 
     #[test]
-    fn ga_10_member_ids_do_not_matter_for_uniform(mut group in all_groups(), mut rng in shuffler()) {
+    fn ga_10_member_ids_do_not_matter_for_uniform(mut group in all_groups(), mut rng in generator()) {
         let before = group.uniform();
         for (index, member) in group.members.iter_mut().rev().enumerate() {
             member.id = rng.name(index);
@@ -449,8 +449,8 @@ fn ga_11_memory_does_not_grow_with_members_times_topics() {
 fn ga_11_balancing_ends_after_sixteen_rounds() {
     let group = chain(25, 500);
     let expected = model::uniform(&group);
-    assert!(!expected.is_finished);
-    assert_eq!(group.uniform(), expected.parts);
+    assert!(!expected.has_converged);
+    assert_eq!(group.uniform(), expected.assignments);
 }
 
 #[test]

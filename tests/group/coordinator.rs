@@ -109,7 +109,7 @@ impl Coordinator {
 
     /// Sends four heartbeats that change no subscription, and returns whether the first bumped the
     /// group epoch. Asserts that the others do not refresh.
-    pub(crate) fn bumps(&mut self, group: &str) -> bool {
+    pub(crate) fn heartbeat_bumps_epoch(&mut self, group: &str) -> bool {
         let is_bump = self.heartbeat(group).is_some_and(|update| update.is_bump());
         for _ in 0..3 {
             assert_eq!(self.heartbeat(group), None, "one heartbeat reconciles it");
@@ -162,7 +162,7 @@ impl Coordinator {
     }
 
     /// Advances the clock by the refresh interval.
-    pub(crate) fn wait(&mut self) {
+    pub(crate) fn advance_by_refresh_interval(&mut self) {
         self.now += REFRESH_INTERVAL_MS;
     }
 }

@@ -22,14 +22,14 @@ fn a_rack_change_alone_bumps_the_epoch() {
     ];
     for (at, change) in changes.into_iter().enumerate() {
         assert_eq!(it.change(change), ["g"], "{at}");
-        assert!(it.bumps("g"), "{at}");
+        assert!(it.heartbeat_bumps_epoch("g"), "{at}");
     }
-    assert_eq!(it.stored_hash("g"), -6_423_155_369_827_150_768, "as at first");
+    assert_eq!(it.stored_hash("g"), -6_423_155_369_827_150_768, "the original hash");
 }
 
 /// If a delta changes a rack and another topic, Kafka notices only the change of that topic.
 #[test]
-fn racks_that_change_with_another_topic_bump_both() {
+fn a_rack_change_and_a_topic_change_in_one_delta_bump_both_groups() {
     let mut it = Coordinator::with_orders();
     it.subscribe("g", &["orders"]);
     it.subscribe("h", &["users"]);
@@ -41,25 +41,25 @@ fn racks_that_change_with_another_topic_bump_both() {
             .register_broker(1, Some("eu-9"));
     });
     assert_eq!(refreshed, ["g", "h"]);
-    assert!(it.bumps("g") && it.bumps("h"));
+    assert!(it.heartbeat_bumps_epoch("g") && it.heartbeat_bumps_epoch("h"));
 }
 
 /// Brokers are tracked in a 64-bit mask, in which ids 2, 66 and 130 share a bit.
 #[test]
-fn racks_of_brokers_with_the_same_bit_refresh_no_other_group() {
+fn a_collision_in_the_broker_mask_causes_no_refresh() {
     let mut it = Coordinator::with_orders();
     it.subscribe("g", &["orders"]);
     assert_eq!(it.change(|delta| _ = delta.register_broker(66, Some("x"))), [] as [&str; 0]);
     assert_eq!(it.change(|delta| _ = delta.register_broker(66, Some("y"))), [] as [&str; 0]);
     assert!(it.cached_hash("orders").is_some());
     it.change(|delta| _ = delta.set_replicas(ORDERS, 0, &[66]));
-    assert!(it.bumps("g"));
+    assert!(it.heartbeat_bumps_epoch("g"));
     assert_eq!(it.change(|delta| _ = delta.register_broker(66, Some("z"))), ["g"]);
 }
 
 /// A rack change also affects a topic whose hash is not cached.
 #[test]
-fn racks_of_topics_without_a_cached_hash_refresh_their_groups() {
+fn a_rack_change_refreshes_a_group_whose_topic_hash_is_not_cached() {
     let mut it = Coordinator::with_orders();
     it.subscribe("g", &["orders"]);
     // A member leaves, which evicts the hash, and that write is rolled back.
@@ -69,7 +69,7 @@ fn racks_of_topics_without_a_cached_hash_refresh_their_groups() {
     it.metadata("g").load(epoch, MetadataHash::from_i64(hash));
     assert_eq!((it.cached_hash("orders"), it.heartbeat("g")), (None, None));
     assert_eq!(it.change(|delta| _ = delta.register_broker(1, Some("eu-9"))), ["g"]);
-    assert!(it.bumps("g"));
+    assert!(it.heartbeat_bumps_epoch("g"));
 }
 
 /// Kafka recomputes the unchanged hash with each heartbeat of a streams group.
@@ -105,7 +105,7 @@ fn a_removed_group_leaves_no_subscriptions() {
 /// The refresh of a streams group is rolled back, and a member leaves. The leave reaches the same
 /// epoch with the old hash, and Kafka treats the group as refreshed.
 #[test]
-fn a_leave_does_not_hide_a_lost_refresh() {
+fn a_rolled_back_refresh_is_still_due_after_a_leave() {
     let mut it = Coordinator::with_orders();
     it.subscribe("streams", &["orders"]);
     let (epoch, hash) = (it.epoch("streams"), it.stored_hash("streams"));
@@ -115,13 +115,13 @@ fn a_leave_does_not_hide_a_lost_refresh() {
     let update = it.groups["streams"].decide_leave(None).unwrap();
     it.metadata("streams").commit(update).unwrap();
     assert_eq!((it.epoch("streams"), it.stored_hash("streams")), (epoch + 1, hash));
-    assert!(it.bumps("streams"), "the fourth partition is seen");
+    assert!(it.heartbeat_bumps_epoch("streams"), "the fourth partition is seen");
     assert_ne!(it.stored_hash("streams"), hash);
 }
 
 /// A leave from a consumer group recomputes the hash, so no refresh is missed, as in Kafka.
 #[test]
-fn a_leave_that_computes_the_hash_completes_a_lost_refresh() {
+fn a_leave_that_computes_the_hash_completes_a_rolled_back_refresh() {
     let mut group = GroupMetadata::new(1, MetadataHash::NONE);
     let hash = MetadataHash::from_i64(5);
     group.commit(group.decide_refresh(hash, GroupChange::Unchanged, NOW).unwrap()).unwrap();
@@ -131,9 +131,9 @@ fn a_leave_that_computes_the_hash_completes_a_lost_refresh() {
     assert!(!group.has_expired(NOW));
 }
 
-struct Gap;
+struct PartitionsWithGap;
 
-impl Partitions for Gap {
+impl Partitions for PartitionsWithGap {
     fn count(&self) -> i32 {
         2
     }
@@ -147,7 +147,7 @@ impl Partitions for Gap {
 #[test]
 fn a_missing_partition_has_no_racks() {
     let (id, image) = (TopicId::from_u128(1), ClusterImage::new());
-    let gap = TopicHasher::new().topic_hash(&image, TopicView::new(id, "foo", &Gap));
+    let gap = TopicHasher::new().topic_hash(&image, TopicView::new(id, "foo", &PartitionsWithGap));
     let none = vec![Vec::<i32>::new(), Vec::new()];
     let whole: TopicHash = TopicHasher::new().topic_hash(&image, TopicView::new(id, "foo", &none));
     assert_eq!(gap, whole);

@@ -271,7 +271,7 @@ mod draft {
 
     /// Computes the expected hash by the formula of the KIP's draft, from the hashes of its inputs.
     #[test]
-    fn the_draft_is_the_documented_sum() {
+    fn the_draft_hash_follows_the_documented_formula() {
         let foo = 1_549_004_116_575_605_779_i64;
         let count = {
             let mut bytes = &0_i32.to_be_bytes()[..];
@@ -293,7 +293,7 @@ mod draft {
     }
 
     #[test]
-    fn swapped_racks_are_invisible_to_the_draft() {
+    fn the_draft_hash_ignores_racks_swapped_between_partitions() {
         let layouts: [&[&[i32]]; 4] =
             [&[&[0], &[1]], &[&[1], &[0]], &[&[0, 1], &[]], &[&[], &[0, 1]]];
         for layout in layouts {
@@ -302,7 +302,7 @@ mod draft {
         let mut released = layouts.map(|layout| hash(ID, "foo", layout)).to_vec();
         released.sort_unstable();
         released.dedup();
-        assert_eq!(released.len(), 4, "the released hash sees each");
+        assert_eq!(released.len(), 4, "the released hash differs for each layout");
     }
 
     #[test]

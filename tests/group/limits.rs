@@ -45,9 +45,9 @@ fn arbitrary_names_are_distinguished() {
     assert_eq!(none, MetadataHash::NONE);
 }
 
-struct Many(Vec<i32>);
+struct ManyPartitions(Vec<i32>);
 
-impl Partitions for Many {
+impl Partitions for ManyPartitions {
     fn count(&self) -> i32 {
         200_000
     }
@@ -57,9 +57,9 @@ impl Partitions for Many {
     }
 }
 
-struct Negative;
+struct NegativeCount;
 
-impl Partitions for Negative {
+impl Partitions for NegativeCount {
     fn count(&self) -> i32 {
         -1
     }
@@ -73,10 +73,10 @@ impl Partitions for Negative {
 fn topics_of_any_size_are_hashed() {
     let image = ClusterImage::new();
     let id = TopicId::from_u128(1);
-    let many = Many(vec![i32::MIN, -1, 0, i32::MAX]);
+    let many = ManyPartitions(vec![i32::MIN, -1, 0, i32::MAX]);
     let mut hasher = TopicHasher::new();
     let hash = hasher.topic_hash(&image, TopicView::new(id, "many", &many));
     assert_eq!(hash, hasher.topic_hash(&image, TopicView::new(id, "many", &many)));
     // A negative partition count gives a meaningless hash, but does not panic.
-    let _ = hasher.topic_hash(&image, TopicView::new(id, "negative", &Negative));
+    let _ = hasher.topic_hash(&image, TopicView::new(id, "negative", &NegativeCount));
 }

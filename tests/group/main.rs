@@ -31,7 +31,6 @@ mod limits;
     reason = "a model, written to be read"
 )]
 mod mixed;
-mod other_types;
 mod refresh;
 mod regex;
 mod reported_cases;
@@ -44,3 +43,4 @@ mod streams_groups;
 mod streams_host;
 mod streams_model;
 mod subscriptions;
+mod unsupported_types;

@@ -46,7 +46,7 @@ fn metadata_expires_at_the_deadline_or_below_its_epoch() {
 }
 
 #[test]
-fn a_new_group_has_expired_at_any_time() {
+fn the_metadata_of_a_new_group_is_always_expired() {
     let group = GroupMetadata::new(1, MetadataHash::NONE);
     for now in [i64::MIN, -1, 0, 1, i64::MAX] {
         assert!(group.has_expired(at(now)));
@@ -70,7 +70,7 @@ fn refresh_state_is_exported_and_imported() {
 }
 
 #[test]
-fn a_decision_takes_effect_when_it_is_committed() {
+fn a_group_update_takes_effect_when_it_is_committed() {
     let mut group = GroupMetadata::new(1, MetadataHash::NONE);
     let before = group;
     let update =
@@ -93,23 +93,23 @@ fn a_refresh_requested_before_the_commit_is_still_due() {
     let update = it.decide("g", GroupChange::Unchanged);
     assert_eq!(it.change(|delta| _ = delta.add_partition(ORDERS, 3, &[1])), ["g"]);
     it.metadata("g").commit(update).unwrap();
-    assert!(it.bumps("g"), "the hash of the record is that of three partitions");
+    assert!(it.heartbeat_bumps_epoch("g"), "the committed hash covers only three partitions");
 }
 
 #[test]
-fn a_member_that_joins_and_leaves() {
+fn a_join_and_a_leave_each_bump_the_epoch_and_update_the_hash() {
     let mut it = Coordinator::with_orders();
     assert_eq!(
         (it.subscribe("g", &["orders"]), it.stored_hash("g")),
         (2, -6_423_155_369_827_150_768)
     );
     assert_eq!(it.cached_hash("orders"), Some(it.topic_hash("orders")));
-    assert!(!it.bumps("g"));
+    assert!(!it.heartbeat_bumps_epoch("g"));
 
     assert_eq!((it.leave("g", &[]), it.stored_hash("g")), (3, 0));
     assert_eq!(it.cached_hash("orders"), None);
     assert_eq!(it.subscriptions.groups("orders").collect::<Vec<_>>(), NONE);
-    assert!(!it.bumps("g"), "the deadline stayed, and so does the group");
+    assert!(!it.heartbeat_bumps_epoch("g"), "the deadline is unchanged, so the group does not refresh");
 
     assert_eq!(it.subscribe("g", &["orders"]), 4, "two reasons, one bump");
 }
@@ -127,27 +127,27 @@ fn a_leave_keeps_the_deadline_and_may_keep_the_hash() {
     assert_eq!((group.epoch(), group.metadata_hash().as_i64(), group.deadline()), (7, 2, deadline));
     group.request_refresh();
     group.commit(group.decide_leave(None).unwrap()).unwrap();
-    assert_eq!(group.deadline(), None, "a leave serves no refresh request");
+    assert_eq!(group.deadline(), None, "a leave does not complete a requested refresh");
 }
 
 #[test]
 fn added_partitions_bump_once_and_reset_the_deadline() {
     let mut it = Coordinator::with_orders();
     it.load("g", 10, -6_423_155_369_827_150_768, &["orders"]);
-    assert!(!it.bumps("g"));
+    assert!(!it.heartbeat_bumps_epoch("g"));
     it.now += 5_000;
     it.change(|delta| {
         for partition in 3..6 {
             delta.add_partition(ORDERS, partition, &[1, 2]);
         }
     });
-    assert!(it.bumps("g"));
+    assert!(it.heartbeat_bumps_epoch("g"));
     let deadline = it.groups["g"].deadline().unwrap();
     assert_eq!(
         (it.epoch("g"), deadline.epoch, deadline.at),
         (11, 11, at(6_000 + REFRESH_INTERVAL_MS))
     );
-    it.wait();
+    it.advance_by_refresh_interval();
     let update = it.heartbeat("g").unwrap();
     assert!(!update.is_bump(), "nothing changed in 24 days");
 }
@@ -156,13 +156,13 @@ fn added_partitions_bump_once_and_reset_the_deadline() {
 fn a_refresh_is_retried_with_the_same_result_after_a_failed_write() {
     let mut it = Coordinator::with_orders();
     it.load("g", 10, 0, &["orders"]);
-    it.wait();
+    it.advance_by_refresh_interval();
     let first = it.heartbeat("g").unwrap();
     assert!(first.is_bump());
     it.metadata("g").load(10, MetadataHash::NONE);
     let second = it.heartbeat("g").unwrap();
     assert_eq!((first.epoch(), first.metadata_hash()), (second.epoch(), second.metadata_hash()));
-    assert!(!it.bumps("g"));
+    assert!(!it.heartbeat_bumps_epoch("g"));
 }
 
 #[test]
@@ -183,8 +183,8 @@ fn a_subscription_is_rolled_back_with_its_write() {
         NONE,
         "but no group subscribes to it"
     );
-    assert_eq!(it.cached_hash("payments"), None, "and it does not stay forever");
-    assert!(!it.bumps("g"));
+    assert_eq!(it.cached_hash("payments"), None, "a change evicts the unused hash");
+    assert!(!it.heartbeat_bumps_epoch("g"));
 
     it.subscribe("new", &["payments"]);
     it.subscriptions.roll_back::<&str>("new", []);
@@ -213,7 +213,7 @@ fn only_groups_on_changed_topics_are_refreshed() {
     let expired = it.groups.iter().filter(|(_, group)| group.has_expired(it.now()));
     assert_eq!(expired.map(|(id, _)| id.as_str()).collect::<Vec<_>>(), ["1", "2", "3", "4"]);
     assert_eq!(it.change(|_| {}), NONE);
-    assert_eq!(it.notify_unchanged(&["a", "a", "b"]), ["1", "2"], "each once");
+    assert_eq!(it.notify_unchanged(&["a", "a", "b"]), ["1", "2"], "each group is returned once");
 }
 
 #[test]
@@ -221,14 +221,14 @@ fn replicas_that_move_within_their_racks_change_nothing() {
     let mut it = Coordinator::with_orders();
     it.change(|delta| _ = delta.register_broker(4, Some("eu-1a")));
     it.subscribe("g", &["orders"]);
-    let stays: [fn(&mut ImageDelta); 3] = [
+    let neutral_changes: [fn(&mut ImageDelta); 3] = [
         |delta| _ = delta.set_replicas(ORDERS, 0, &[2, 1]),
         |delta| _ = delta.set_replicas(ORDERS, 0, &[4, 2]),
         |delta| _ = delta.register_broker(5, Some("eu-9")),
     ];
-    for change in stays {
+    for change in neutral_changes {
         it.change(change);
-        assert!(!it.bumps("g"));
+        assert!(!it.heartbeat_bumps_epoch("g"));
     }
     let bumps: [fn(&mut ImageDelta); 5] = [
         |delta| _ = delta.set_replicas(ORDERS, 0, &[3, 2]),
@@ -240,7 +240,7 @@ fn replicas_that_move_within_their_racks_change_nothing() {
     ];
     for (at, change) in bumps.into_iter().enumerate() {
         it.change(change);
-        assert!(it.bumps("g"), "{at}");
+        assert!(it.heartbeat_bumps_epoch("g"), "{at}");
     }
 }
 
@@ -257,7 +257,7 @@ fn missed_changes_refresh_all_groups() {
     assert_eq!(refreshed, ["g", "h"]);
     it.metadata("g").request_refresh();
     it.metadata("h").request_refresh();
-    assert!(it.bumps("g") && !it.bumps("h"));
+    assert!(it.heartbeat_bumps_epoch("g") && !it.heartbeat_bumps_epoch("h"));
     assert_eq!(it.cached_hash("orders"), Some(it.topic_hash("orders")));
 }
 
@@ -268,10 +268,10 @@ fn an_older_image_is_not_cached() {
     it.subscribe("g", &["orders"]);
     let (older, older_hash) = (it.image.clone(), it.stored_hash("g"));
     it.change(|delta| _ = delta.add_partition(ORDERS, 3, &[1]).register_broker(1, Some("moved")));
-    let behind = it.subscriptions.metadata_hash("g", &older);
-    assert_eq!(behind.as_i64(), older_hash);
+    let from_older_image = it.subscriptions.metadata_hash("g", &older);
+    assert_eq!(from_older_image.as_i64(), older_hash);
     assert_eq!(it.cached_hash("orders"), None);
-    assert!(it.bumps("g"));
+    assert!(it.heartbeat_bumps_epoch("g"));
     assert_eq!(it.cached_hash("orders"), Some(it.topic_hash("orders")));
     assert_ne!(it.stored_hash("g"), older_hash);
 }

@@ -37,9 +37,9 @@ fn an_unresolved_regex_is_due_at_once() {
 }
 
 #[test]
-fn new_topics_are_seen_after_ten_seconds() {
+fn new_topics_make_a_resolution_due_after_ten_seconds() {
     let seen = topics(&[(10, 2), (11, 0), (12, 0)]);
-    assert!(!is_due(RESOLVED, seen, 600_000), "deletions and changes bring no topic");
+    assert!(!is_due(RESOLVED, seen, 600_000), "deletions and changes create no topic");
     let newer = topics(&[(10, 2), (20, 1), (30, 0)]);
     assert!(!is_due(RESOLVED, newer, 10_000));
     assert!(is_due(RESOLVED, newer, 10_001));
@@ -63,10 +63,10 @@ fn the_refresh_interval_elapses_after_ten_minutes() {
     let seen = topics(&[(10, 1)]);
     assert!(!is_due(RESOLVED, seen, 600_000));
     assert!(is_due(RESOLVED, seen, 600_001));
-    let often = RegexRefresh::default().with_interval_ms(10_000).unwrap();
-    assert!(often.is_due(RESOLVED, seen, at(10_001)));
-    let refused = RegexRefresh::default().with_interval_ms(9_999);
-    assert!(matches!(refused, Err(RegexRefreshError { interval_ms: 9_999, .. })));
+    let shortest_interval = RegexRefresh::default().with_interval_ms(10_000).unwrap();
+    assert!(shortest_interval.is_due(RESOLVED, seen, at(10_001)));
+    let rejected = RegexRefresh::default().with_interval_ms(9_999);
+    assert!(matches!(rejected, Err(RegexRefreshError { interval_ms: 9_999, .. })));
     let end = GroupRegexes { last_resolution: Some((10, at(i64::MAX))), ..RESOLVED };
     assert!(!is_due(end, seen, i64::MAX), "and no overflow");
 }

@@ -6,36 +6,36 @@ use kafka_coordination::group::{GroupChange, MetadataHash, TopicHash};
 use kafka_coordination::metadata::{ClusterImage, ImageDelta};
 
 const ORDERS_HASH: i64 = 6_643_931_155_295_618_906;
-const ORDERS_GROUP: i64 = -6_423_155_369_827_150_768;
+const ORDERS_METADATA_HASH: i64 = -6_423_155_369_827_150_768;
 
 /// KAFKA-17747, KAFKA-12257: a missing topic must be left out of the hash, and a recreated topic
 /// must hash differently.
 #[test]
-fn topics_that_are_missing_deleted_or_recreated() {
+fn missing_topics_are_not_hashed_and_recreated_topics_hash_differently() {
     let mut it = Coordinator::with_orders();
     assert_eq!(it.topic_hash("orders"), ORDERS_HASH);
     it.subscribe("g", &["orders"]);
-    assert_eq!(it.stored_hash("g"), ORDERS_GROUP);
+    assert_eq!(it.stored_hash("g"), ORDERS_METADATA_HASH);
     it.subscribe("g", &["orders", "missing"]);
-    assert_eq!(it.stored_hash("g"), ORDERS_GROUP, "as if it were not asked for");
+    assert_eq!(it.stored_hash("g"), ORDERS_METADATA_HASH, "a missing topic is left out");
 
     it.subscribe("g", &["orders", "payments"]);
-    assert_eq!(it.create(PAYMENTS, "payments", &[&[1], &[2]]), ["g"], "woken by name");
+    assert_eq!(it.create(PAYMENTS, "payments", &[&[1], &[2]]), ["g"], "matched by topic name");
     assert_eq!(it.topic_hash("payments"), -1_737_168_066_708_982_439);
-    assert!(it.bumps("g"));
+    assert!(it.heartbeat_bumps_epoch("g"));
     assert_eq!(it.stored_hash("g"), -8_648_979_997_876_992_893);
 
     assert_eq!(it.change(|delta| _ = delta.delete_topic(PAYMENTS)), ["g"]);
-    assert!(it.bumps("g"));
-    assert_eq!(it.stored_hash("g"), ORDERS_GROUP, "not 3365725198124668963, which has a 0 in it");
+    assert!(it.heartbeat_bumps_epoch("g"));
+    assert_eq!(it.stored_hash("g"), ORDERS_METADATA_HASH, "not 3365725198124668963, which includes a hash of 0");
 
-    let again = TopicId::from_u128(PAYMENTS.as_u128() + 1);
-    assert_eq!(it.create(again, "payments", &[&[1], &[2]]), ["g"]);
-    assert!(it.bumps("g"));
+    let recreated = TopicId::from_u128(PAYMENTS.as_u128() + 1);
+    assert_eq!(it.create(recreated, "payments", &[&[1], &[2]]), ["g"]);
+    assert!(it.heartbeat_bumps_epoch("g"));
     assert_eq!(it.topic_hash("payments"), 4_816_749_868_783_341_504);
     assert_eq!(it.stored_hash("g"), 8_282_854_506_957_021_239);
 
-    it.change(|delta| _ = delta.delete_topic(again));
+    it.change(|delta| _ = delta.delete_topic(recreated));
     it.create(PAYMENTS, "payments", &[&[1], &[2]]);
     it.subscribe("g", &["payments"]);
     assert_eq!(it.stored_hash("g"), 7_053_253_581_673_733_099);
@@ -50,18 +50,18 @@ fn topics_that_are_missing_deleted_or_recreated() {
 fn a_topic_recreated_in_one_delta_refreshes_its_groups_once() {
     let mut it = Coordinator::with_orders();
     it.subscribe("g", &["orders"]);
-    let again = TopicId::from_u128(77);
+    let recreated = TopicId::from_u128(77);
     let refreshed = it.change(|delta| {
-        let delta = delta.delete_topic(ORDERS).create_topic(again, "orders");
-        delta.add_partition(again, 0, &[1, 2]).add_partition(again, 1, &[2, 3]).add_partition(
-            again,
+        let delta = delta.delete_topic(ORDERS).create_topic(recreated, "orders");
+        delta.add_partition(recreated, 0, &[1, 2]).add_partition(recreated, 1, &[2, 3]).add_partition(
+            recreated,
             2,
             &[3, 1],
         );
     });
     assert_eq!(refreshed, ["g"]);
-    assert!(it.bumps("g"), "the id alone differs");
-    assert_ne!(it.stored_hash("g"), ORDERS_GROUP);
+    assert!(it.heartbeat_bumps_epoch("g"), "the id alone differs");
+    assert_ne!(it.stored_hash("g"), ORDERS_METADATA_HASH);
 }
 
 /// KAFKA-17747: topic hashes are combined in topic name order, but the names are not hashed.
@@ -112,7 +112,7 @@ fn racks_with_equal_concatenations_hash_differently() {
 /// KIP-1101's sample code evicts hashes by testing the wrong collection; KAFKA-17747 (PR 19761),
 /// aiokafka 108: a shared topic hash is computed once, and evicted when it is stale or unused.
 #[test]
-fn topic_hashes_are_shared_and_dropped() {
+fn topic_hashes_are_shared_between_groups_and_evicted() {
     let mut it = Coordinator::new();
     let (foo, bar) = (TopicId::from_u128(1), TopicId::from_u128(2));
     it.create(foo, "foo", &[&[1]]);
@@ -120,27 +120,27 @@ fn topic_hashes_are_shared_and_dropped() {
     it.subscribe("g1", &["foo"]);
     it.subscribe("g2", &["foo"]);
     it.subscribe("g3", &["bar"]);
-    assert_eq!(it.subscriptions.computed_hashes(), 2, "foo once for both");
+    assert_eq!(it.subscriptions.computed_hashes(), 2, "foo is hashed once for both groups");
 
     it.leave("g1", &[]);
-    assert!(it.cached_hash("foo").is_some(), "g2 has it still");
+    assert!(it.cached_hash("foo").is_some(), "g2 still subscribes to it");
     it.leave("g2", &[]);
     assert_eq!(it.cached_hash("foo"), None);
     it.change(|delta| _ = delta.add_partition(foo, 1, &[2]));
     it.subscribe("g1", &["foo"]);
     it.subscribe("g2", &["foo"]);
-    assert_eq!(it.cached_hash("foo"), Some(it.topic_hash("foo")), "of the image of that moment");
+    assert_eq!(it.cached_hash("foo"), Some(it.topic_hash("foo")), "hashed from the current image");
     assert_eq!(it.subscriptions.computed_hashes(), 3);
 
     assert_eq!(it.change(|delta| _ = delta.add_partition(foo, 2, &[3])), ["g1", "g2"]);
     assert_eq!(it.cached_hash("foo"), None);
-    assert!(it.bumps("g1") && it.bumps("g2") && !it.bumps("g3"));
+    assert!(it.heartbeat_bumps_epoch("g1") && it.heartbeat_bumps_epoch("g2") && !it.heartbeat_bumps_epoch("g3"));
     assert_eq!(it.subscriptions.computed_hashes(), 4);
     assert_eq!(it.create(TopicId::from_u128(3), "baz", &[&[1]]), [] as [&str; 0]);
-    assert_eq!(it.change(|delta| _ = delta.delete_topic(bar)), ["g3"], "by its name before");
+    assert_eq!(it.change(|delta| _ = delta.delete_topic(bar)), ["g3"], "matched by the name before the deletion");
 
     assert_eq!(it.notify_unchanged(&["foo"]), ["g1", "g2"]);
-    assert!(!it.bumps("g1") && !it.bumps("g2"), "an equal hash");
+    assert!(!it.heartbeat_bumps_epoch("g1") && !it.heartbeat_bumps_epoch("g2"), "an equal hash");
     assert_eq!(it.subscriptions.computed_hashes(), 5);
 }
 
@@ -155,15 +155,15 @@ fn a_rack_change_without_a_topic_change_refreshes_affected_groups() {
     assert_eq!(it.change(|delta| _ = delta.register_broker(2, Some("eu-2b"))), ["g"]);
     assert!(
         it.cached_hash("orders").is_none() && it.cached_hash("payments").is_some(),
-        "only what broker 2 holds"
+        "only topics with a replica on broker 2 are evicted"
     );
-    assert!(it.bumps("g") && !it.bumps("h"));
+    assert!(it.heartbeat_bumps_epoch("g") && !it.heartbeat_bumps_epoch("h"));
     assert_eq!(it.cached_hash("orders"), Some(4_447_117_463_861_274_824));
 }
 
 /// KAFKA-20778, PR 19611, librdkafka 4742: brokers that leave and return.
 #[test]
-fn a_rolling_restart_is_not_a_rebalance() {
+fn a_rolling_restart_of_brokers_causes_no_rebalance() {
     let mut it = Coordinator::with_orders();
     it.subscribe("g", &["orders"]);
     for _ in 0..2 {
@@ -171,20 +171,20 @@ fn a_rolling_restart_is_not_a_rebalance() {
         // is replaced.
         it.change(|delta| _ = delta.register_broker(2, Some("eu-1b")));
         assert_eq!(it.notify_unchanged(&["orders"]), ["g"]);
-        assert!(!it.bumps("g"));
-        assert_eq!((it.topic_hash("orders"), it.stored_hash("g")), (ORDERS_HASH, ORDERS_GROUP));
+        assert!(!it.heartbeat_bumps_epoch("g"));
+        assert_eq!((it.topic_hash("orders"), it.stored_hash("g")), (ORDERS_HASH, ORDERS_METADATA_HASH));
     }
 
     assert_eq!(it.change(|delta| _ = delta.unregister_broker(2)), ["g"]);
-    assert!(it.bumps("g"));
+    assert!(it.heartbeat_bumps_epoch("g"));
     assert_eq!(it.topic_hash("orders"), -4_084_918_471_558_011_492);
     assert_eq!(it.stored_hash("g"), 3_445_557_729_512_758_306);
     assert_eq!(it.change(|delta| _ = delta.register_broker(2, Some("eu-1b"))), ["g"]);
-    assert!(it.bumps("g"));
-    assert_eq!((it.topic_hash("orders"), it.stored_hash("g")), (ORDERS_HASH, ORDERS_GROUP));
+    assert!(it.heartbeat_bumps_epoch("g"));
+    assert_eq!((it.topic_hash("orders"), it.stored_hash("g")), (ORDERS_HASH, ORDERS_METADATA_HASH));
 
     assert_eq!(it.change(|delta| _ = delta.add_partition(ORDERS, 3, &[1, 2])), ["g"]);
-    assert!(it.bumps("g"));
+    assert!(it.heartbeat_bumps_epoch("g"));
     assert_eq!(it.topic_hash("orders"), 6_272_548_018_913_059_620);
     assert_eq!(it.stored_hash("g"), -3_659_924_302_462_763_846);
 }
@@ -194,37 +194,37 @@ fn a_rolling_restart_is_not_a_rebalance() {
 #[test]
 fn a_group_whose_hash_matches_the_image_is_not_bumped() {
     let mut it = Coordinator::with_orders();
-    it.load("converted", 7, ORDERS_GROUP, &["orders"]);
-    it.load("loaded", 10, ORDERS_GROUP, &["orders"]);
+    it.load("converted", 7, ORDERS_METADATA_HASH, &["orders"]);
+    it.load("loaded", 10, ORDERS_METADATA_HASH, &["orders"]);
     for group in ["converted", "loaded"] {
         let epoch = it.epoch(group);
         assert!(it.groups[group].has_expired(it.now()));
         let update = it.heartbeat(group).unwrap();
         assert!(!update.is_bump());
-        assert_eq!((it.epoch(group), it.stored_hash(group)), (epoch, ORDERS_GROUP));
-        assert!(!it.bumps(group));
+        assert_eq!((it.epoch(group), it.stored_hash(group)), (epoch, ORDERS_METADATA_HASH));
+        assert!(!it.heartbeat_bumps_epoch(group));
     }
     it.load("before 4.1", 10, 0, &["orders"]);
-    assert!(it.bumps("before 4.1"));
-    assert_eq!((it.epoch("before 4.1"), it.stored_hash("before 4.1")), (11, ORDERS_GROUP));
+    assert!(it.heartbeat_bumps_epoch("before 4.1"));
+    assert_eq!((it.epoch("before 4.1"), it.stored_hash("before 4.1")), (11, ORDERS_METADATA_HASH));
     it.load("without topics", 10, 0, &["missing"]);
-    assert!(!it.bumps("without topics"));
+    assert!(!it.heartbeat_bumps_epoch("without topics"));
 }
 
 /// KAFKA-18687: the group epoch is bumped in the same update as the hash that caused the bump.
 #[test]
 fn epoch_and_hash_change_in_one_update() {
     let mut it = Coordinator::with_orders();
-    it.load("g", 10, ORDERS_GROUP, &["orders"]);
+    it.load("g", 10, ORDERS_METADATA_HASH, &["orders"]);
     it.change(|delta| _ = delta.add_partition(ORDERS, 3, &[1, 2]));
     let update = it.decide("g", GroupChange::Changed);
     assert_eq!((update.epoch(), update.metadata_hash().as_i64()), (11, -3_659_924_302_462_763_846));
     assert_eq!(
         (it.epoch("g"), it.stored_hash("g")),
-        (10, ORDERS_GROUP),
+        (10, ORDERS_METADATA_HASH),
         "nothing before it is written"
     );
     it.metadata("g").commit(update).unwrap();
     assert_eq!((it.epoch("g"), it.stored_hash("g")), (11, -3_659_924_302_462_763_846));
-    assert!(!it.bumps("g"), "a member that changes its client id only");
+    assert!(!it.heartbeat_bumps_epoch("g"), "a member that changes its client id only");
 }

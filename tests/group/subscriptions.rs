@@ -61,16 +61,16 @@ fn an_invalid_state_is_not_imported() {
     let of = |group: &str, topics: &[&str]| {
         GroupSubscription::new(group, topics.iter().map(|&name| name.into()).collect())
     };
-    let refused = |groups: Vec<_>| Subscriptions::import(1, groups).unwrap_err();
-    assert_eq!(refused(vec![of("g", &[])]), SubscriptionsError::NoTopics { group: "g".into() });
+    let import_error = |groups: Vec<_>| Subscriptions::import(1, groups).unwrap_err();
+    assert_eq!(import_error(vec![of("g", &[])]), SubscriptionsError::NoTopics { group: "g".into() });
     assert_eq!(
-        refused(vec![of("g", &["a"]), of("h", &["a"]), of("g", &["b"])]),
+        import_error(vec![of("g", &["a"]), of("h", &["a"]), of("g", &["b"])]),
         SubscriptionsError::DuplicateGroup { group: "g".into() },
     );
     for topics in [["b", "a"], ["a", "a"], ["\u{ffff}", "\u{1f600}"]] {
         let [previous, topic] = topics.map(Into::into);
         let order = SubscriptionsError::Order { group: "g".into(), topic, previous };
-        assert_eq!(refused(vec![of("g", &topics)]), order);
+        assert_eq!(import_error(vec![of("g", &topics)]), order);
     }
 }
 

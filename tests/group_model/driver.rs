@@ -19,7 +19,7 @@ pub(crate) struct Driver {
     pub(crate) names: BTreeMap<&'static str, BTreeSet<&'static str>>,
     pub(crate) now: i64,
     /// Whether any write of a subscription has failed so far.
-    pub(crate) has_failed: bool,
+    pub(crate) has_rolled_back: bool,
 }
 
 /// The outcome of one operation.
@@ -53,11 +53,11 @@ pub(crate) fn run(
         groups: BTreeMap::new(),
         names: BTreeMap::new(),
         now: 0,
-        has_failed: false,
+        has_rolled_back: false,
     };
     for operation in operations {
         let before = driver.clone();
-        let outcome = driver.operate(operation);
+        let outcome = driver.apply_operation(operation);
         check(&before, &outcome, &mut driver)?;
     }
     Ok(())
@@ -73,7 +73,7 @@ impl Driver {
         self.names.get(group).into_iter().flatten().copied()
     }
 
-    fn operate(&mut self, operation: &Operation) -> StepOutcome {
+    fn apply_operation(&mut self, operation: &Operation) -> StepOutcome {
         match operation {
             Operation::Delta(changes) => {
                 let delta = delta(&self.image, changes);
@@ -87,7 +87,7 @@ impl Driver {
                 let to_refresh = to_refresh.map(String::from).collect();
                 self.request_refreshes(to_refresh)
             }
-            Operation::Missed(changes) => {
+            Operation::UnreportedDelta(changes) => {
                 let delta = delta(&self.image, changes);
                 self.image.apply(&delta).unwrap();
                 let to_refresh =
@@ -136,7 +136,7 @@ impl Driver {
             let before = self.names.get(group).cloned().unwrap_or_default();
             self.subscriptions.roll_back(group, before);
             self.groups.get_mut(group).unwrap().load(metadata.epoch(), metadata.metadata_hash());
-            self.has_failed = true;
+            self.has_rolled_back = true;
         } else {
             self.names.insert(group, names.iter().copied().collect());
         }

@@ -24,14 +24,14 @@ proptest! {
             let delta = delta(&image, changes);
             image.apply(&delta).unwrap();
         }
-        let again = rebuilt(&image, reverses);
+        let copy = rebuilt(&image, reverses);
         let mut hasher = TopicHasher::new();
         for topic in image.topics() {
             let expected = reference::topic_hash(&image, topic.name()).unwrap();
-            let other = again.topic_by_name(topic.name()).unwrap();
+            let other = copy.topic_by_name(topic.name()).unwrap();
             prop_assert_eq!(hasher.topic_hash(&image, topic).as_i64(), expected);
-            prop_assert_eq!(hasher.topic_hash(&again, other).as_i64(), expected);
-            prop_assert_eq!(TopicHash::of(&again, topic.name()).map(TopicHash::as_i64), Some(expected));
+            prop_assert_eq!(hasher.topic_hash(&copy, other).as_i64(), expected);
+            prop_assert_eq!(TopicHash::of(&copy, topic.name()).map(TopicHash::as_i64), Some(expected));
         }
     }
 
@@ -65,7 +65,7 @@ proptest! {
 
 /// Rebuilds the same cluster topic by topic, with each replica list reversed.
 fn rebuilt(image: &ClusterImage, reverses: bool) -> ClusterImage {
-    let mut again = ClusterImage::new();
+    let mut copy = ClusterImage::new();
     let mut topics: Vec<TopicView<'_>> = image.topics().collect();
     if reverses {
         topics.reverse();
@@ -78,14 +78,14 @@ fn rebuilt(image: &ClusterImage, reverses: bool) -> ClusterImage {
             replicas.reverse();
             delta.add_partition(topic.id(), partition, &replicas);
         }
-        again.apply(&delta).unwrap();
+        copy.apply(&delta).unwrap();
     }
     for (broker, rack) in image.brokers() {
         let mut delta = ImageDelta::new(1);
         delta.register_broker(broker, Some("at first")).register_broker(broker, rack);
-        again.apply(&delta).unwrap();
+        copy.apply(&delta).unwrap();
     }
-    again
+    copy
 }
 
 /// An image with four brokers in four different racks, and no topics.

@@ -56,14 +56,14 @@ proptest! {
             for (name, _) in driver.subscriptions.topic_hashes() {
                 prop_assert!(driver.image.topic_by_name(name).is_some());
                 let has_group = driver.subscriptions.groups(name).next().is_some();
-                prop_assert!(has_group || driver.has_failed, "{}", name);
+                prop_assert!(has_group || driver.has_rolled_back, "{}", name);
             }
             Ok(())
         })?;
     }
 
     #[test]
-    fn th_6_groups_by_topics_mirror_topics_by_groups(operations in operations()) {
+    fn th_6_the_topic_index_is_the_inverse_of_the_group_index(operations in operations()) {
         run(&operations, |_, _, driver| {
             for name in NAMES {
                 let expected = GROUPS.iter().copied().filter(|group| driver.names(group).any(|it| it == name));
@@ -84,7 +84,7 @@ proptest! {
     }
 
     #[test]
-    fn th_7_a_heartbeat_bumps_once_with_another_hash_or_leaves_all_alone(operations in operations()) {
+    fn th_7_a_heartbeat_changes_both_epoch_and_hash_or_neither(operations in operations()) {
         run(&operations, |before, outcome, driver| {
             let StepOutcome::Refreshed { group, change, update, failed: false } = outcome else { return Ok(()) };
             let Some(old) = before.groups.get(group) else { return Ok(()) };
@@ -192,7 +192,7 @@ proptest! {
             for group in GROUPS {
                 let mut names = driver.names(group);
                 let differs = names.any(|name| reference::topic_hash(&before.image, name) != reference::topic_hash(&driver.image, name));
-                prop_assert!(!differs || once.contains(group), "{} was not named", group);
+                prop_assert!(!differs || once.contains(group), "{} was not returned", group);
             }
             Ok(())
         })?;

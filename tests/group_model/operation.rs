@@ -20,7 +20,7 @@ pub(crate) enum Operation {
     /// A metadata update that does not affect the topic's hash.
     Unchanged(&'static str),
     /// A delta is applied without being reported, and all groups are refreshed.
-    Missed(Vec<Change>),
+    UnreportedDelta(Vec<Change>),
     /// Members join, leave or change their subscription; the write may fail.
     Subscribe {
         group: &'static str,
@@ -74,7 +74,7 @@ pub(crate) fn operations() -> impl Strategy<Value = Vec<Operation>> {
     let operation = prop_oneof![
         6 => vec(change(), 1..8).prop_map(Operation::Delta),
         1 => select(NAMES.to_vec()).prop_map(Operation::Unchanged),
-        1 => vec(change(), 1..4).prop_map(Operation::Missed),
+        1 => vec(change(), 1..4).prop_map(Operation::UnreportedDelta),
         4 => (group(), names, fails())
             .prop_map(|(group, names, fails)| Operation::Subscribe { group, names, fails }),
         6 => (group(), fails()).prop_map(|(group, fails)| Operation::Heartbeat { group, fails }),
@@ -89,30 +89,30 @@ pub(crate) fn operations() -> impl Strategy<Value = Vec<Operation>> {
 pub(crate) fn delta(image: &ClusterImage, changes: &[Change]) -> ImageDelta {
     let mut delta = ImageDelta::new(image.offset() + 1);
     for change in changes {
-        let mut longer = delta.clone();
-        describe(&mut longer, image, &delta, change);
-        if image.clone().apply(&longer).is_ok() {
-            delta = longer;
+        let mut extended = delta.clone();
+        add_change(&mut extended, image, &delta, change);
+        if image.clone().apply(&extended).is_ok() {
+            delta = extended;
         }
     }
     delta
 }
 
-fn describe(longer: &mut ImageDelta, image: &ClusterImage, so_far: &ImageDelta, change: &Change) {
+fn add_change(extended: &mut ImageDelta, image: &ClusterImage, so_far: &ImageDelta, change: &Change) {
     match change {
-        Change::Create { id, name } => _ = longer.create_topic(TopicId::from_u128(*id), *name),
-        Change::Delete { id } => _ = longer.delete_topic(TopicId::from_u128(*id)),
+        Change::Create { id, name } => _ = extended.create_topic(TopicId::from_u128(*id), *name),
+        Change::Delete { id } => _ = extended.delete_topic(TopicId::from_u128(*id)),
         Change::Add { id, replicas } => {
             let id = TopicId::from_u128(*id);
             let mut image = image.clone();
             image.apply(so_far).unwrap();
             let next = image.topic_by_id(id).map_or(0, TopicView::partition_count);
-            longer.add_partition(id, next, replicas);
+            extended.add_partition(id, next, replicas);
         }
         Change::Move { id, partition, replicas } => {
-            longer.set_replicas(TopicId::from_u128(*id), *partition, replicas);
+            extended.set_replicas(TopicId::from_u128(*id), *partition, replicas);
         }
-        Change::Register { broker, rack } => _ = longer.register_broker(*broker, *rack),
-        Change::Unregister { broker } => _ = longer.unregister_broker(*broker),
+        Change::Register { broker, rack } => _ = extended.register_broker(*broker, *rack),
+        Change::Unregister { broker } => _ = extended.unregister_broker(*broker),
     }
 }

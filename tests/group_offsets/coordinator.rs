@@ -73,13 +73,13 @@ impl Shard {
 
     /// Advances the clock, and fires each timer at its deadline.
     fn advance(&mut self, ms: i64) {
-        let goal = self.ms + ms;
-        while let Some(due) = self.coordinator.next_deadline().filter(|due| due.as_millis() <= goal)
+        let end_ms = self.ms + ms;
+        while let Some(due) = self.coordinator.next_deadline().filter(|due| due.as_millis() <= end_ms)
         {
             self.ms = self.ms.max(due.as_millis());
             self.call(GroupCoordinator::handle_timeout);
         }
-        self.ms = goal;
+        self.ms = end_ms;
     }
 
     fn heartbeat(&mut self, member_epoch: i32) -> Vec<GroupAnswer> {
@@ -153,7 +153,7 @@ fn keep_alive(shard: &mut Shard, ms: i64) {
 }
 
 #[test]
-fn offsets_stay_as_long_as_the_group_lives_and_a_week_longer() {
+fn offsets_expire_a_week_after_the_group_becomes_empty() {
     let mut shard = Shard::new();
     shard.heartbeat(0);
     assert_eq!(shard.commit("m", 2), ErrorCode::None);
@@ -213,7 +213,7 @@ fn parts(parts: &[PartitionOffset]) -> Vec<OffsetToCommit<'static>> {
     parts.iter().map(part).collect()
 }
 
-type Written = Option<(GroupWriteId, Vec<(Vec<u8>, Option<Vec<u8>>)>)>;
+type WriteInFlight = Option<(GroupWriteId, Vec<(Vec<u8>, Option<Vec<u8>>)>)>;
 
 proptest! {
     #![proptest_config(cases(64))]
@@ -227,7 +227,7 @@ proptest! {
         let image = ClusterImage::new();
         let mut random = SeededRandom::new(1);
         let mut ms = 0;
-        let mut in_flight: [Written; 2] = [None, None];
+        let mut in_flight: [WriteInFlight; 2] = [None, None];
         for (request, operation) in (0..).zip(&operations) {
             let request = RequestId(request);
             if let Operation::Clock { ms: passed } = operation {
@@ -300,7 +300,7 @@ proptest! {
                 }
             }
             prop_assert_eq!(&responses[0], &responses[1]);
-            let records = |in_flight: &Written| in_flight.as_ref().map(|(_, records)| records.clone());
+            let records = |in_flight: &WriteInFlight| in_flight.as_ref().map(|(_, records)| records.clone());
             prop_assert_eq!(records(&in_flight[0]), records(&in_flight[1]));
             if let Operation::Appended { succeeds } = operation
                 && let [Some((one, _)), Some((other, _))] = std::mem::take(&mut in_flight)

@@ -2,7 +2,7 @@
 
 use crate::host::{Fault, Host, RETENTION_MS, with_view};
 use crate::model::{key_of, times_of};
-use crate::operation::Kind;
+use crate::operation::GroupKind;
 use kafka_coordination::group::offsets::InspectedOffset;
 use std::collections::BTreeSet;
 
@@ -15,16 +15,16 @@ impl Host {
         let after = self.machine.inspect();
 
         let open: BTreeSet<_> = before.staged.iter().map(|(_, offset)| key_of(offset)).collect();
-        let left: BTreeSet<_> = after.committed.iter().map(key_of).collect();
+        let remaining: BTreeSet<_> = after.committed.iter().map(key_of).collect();
         for offset in &before.committed {
-            let kind = groups.get(&*offset.group_id).copied().unwrap_or(Kind::None);
-            let is_used = offset.topic.as_ref() == "x"
-                && matches!(kind, Kind::Classic | Kind::Consumer | Kind::Joining);
+            let kind = groups.get(&*offset.group_id).copied().unwrap_or(GroupKind::None);
+            let is_subscribed = offset.topic.as_ref() == "x"
+                && matches!(kind, GroupKind::Classic | GroupKind::Consumer | GroupKind::ClassicRebalancing);
             let index = key_of(offset);
-            let must_expire = self.is_due(kind, offset) && !is_used && !open.contains(&index);
-            if must_expire == left.contains(&index) {
+            let must_expire = self.is_due(kind, offset) && !is_subscribed && !open.contains(&index);
+            if must_expire == remaining.contains(&index) {
                 return Err(format!(
-                    "{kind:?} at {}: {offset:?} must go: {must_expire}",
+                    "{kind:?} at {}: {offset:?} must expire: {must_expire}",
                     self.time
                 ));
             }
@@ -33,8 +33,8 @@ impl Host {
             return Err("the expiration has touched pending offsets".into());
         }
         for group_id in removed {
-            let kind = groups.get(group_id.as_str()).copied().unwrap_or(Kind::None);
-            let has_members = matches!(kind, Kind::Classic | Kind::Consumer | Kind::Joining);
+            let kind = groups.get(group_id.as_str()).copied().unwrap_or(GroupKind::None);
+            let has_members = matches!(kind, GroupKind::Classic | GroupKind::Consumer | GroupKind::ClassicRebalancing);
             let is_of_group = |offset: &InspectedOffset| *offset.group_id == *group_id;
             let has_offsets = after.committed.iter().any(is_of_group)
                 || after.staged.iter().any(|(_, offset)| is_of_group(offset));
@@ -43,21 +43,21 @@ impl Host {
             }
         }
         self.expire_once();
-        let again = self.machine.inspect();
-        if again.committed == after.committed {
+        let after_second_pass = self.machine.inspect();
+        if after_second_pass.committed == after.committed {
             Ok(())
         } else {
             Err("a second expiration has an effect".into())
         }
     }
 
-    fn is_due(&self, kind: Kind, offset: &InspectedOffset) -> bool {
+    fn is_due(&self, kind: GroupKind, offset: &InspectedOffset) -> bool {
         let (committed, expires) = times_of(offset);
         let since = match kind {
-            Kind::Joining => return false,
-            Kind::ClassicEmpty(since) => since,
-            Kind::ConsumerEmpty(since) => since.max(committed.as_millis()),
-            Kind::None | Kind::Classic | Kind::Consumer => committed.as_millis(),
+            GroupKind::ClassicRebalancing => return false,
+            GroupKind::ClassicEmpty(since) => since,
+            GroupKind::ConsumerEmpty(since) => since.max(committed.as_millis()),
+            GroupKind::None | GroupKind::Classic | GroupKind::Consumer => committed.as_millis(),
         };
         expires
             .map_or(self.time - since >= RETENTION_MS, |expires| self.time >= expires.as_millis())
@@ -69,14 +69,14 @@ impl Host {
         let mut removed = Vec::new();
         for group_id in due {
             let mut kind = self.groups.get(group_id.as_str()).copied();
-            if self.fault == Fault::ExpiresLiveGroups && kind == Some(Kind::Consumer) {
-                kind = Some(Kind::None);
+            if self.fault == Fault::ExpiresLiveGroups && kind == Some(GroupKind::Consumer) {
+                kind = Some(GroupKind::None);
             }
             let machine = &mut self.machine;
-            let is_gone = with_view(kind.as_ref(), |view| {
+            let is_deleted = with_view(kind.as_ref(), |view| {
                 machine.expire(&group_id, view.map(|view| (view, &[][..])), now, time)
             });
-            if is_gone {
+            if is_deleted {
                 self.groups.remove(group_id.as_str());
                 removed.push(group_id);
             }

@@ -9,7 +9,7 @@ use proptest::test_runner::TestRunner;
 /// The maximum number of operation lists that are tried for each fault.
 const LISTS: usize = 2_000;
 
-fn is_found(fault: Fault) -> bool {
+fn is_detected(fault: Fault) -> bool {
     let mut runner = TestRunner::deterministic();
     (0..LISTS).any(|_| {
         let operations = operations().new_tree(&mut runner).unwrap().current();
@@ -19,20 +19,20 @@ fn is_found(fault: Fault) -> bool {
 
 #[test]
 fn offsets_of_a_live_group_that_expire_are_detected() {
-    assert!(is_found(Fault::ExpiresLiveGroups));
+    assert!(is_detected(Fault::ExpiresLiveGroups));
 }
 
 #[test]
 fn transactional_offsets_that_are_ordered_by_their_marker_are_detected() {
-    assert!(is_found(Fault::OrdersByMarker));
+    assert!(is_detected(Fault::OrdersByMarker));
 }
 
 #[test]
 fn an_expiration_that_ignores_open_transactions_is_detected() {
-    assert!(is_found(Fault::ExpiresOpenPartitions));
+    assert!(is_detected(Fault::ExpiresOpenPartitions));
 }
 
 #[test]
 fn a_failed_write_that_is_not_rolled_back_is_detected() {
-    assert!(is_found(Fault::KeepsFailedWrite));
+    assert!(is_detected(Fault::KeepsFailedWrite));
 }

@@ -3,7 +3,7 @@
 
 use crate::compaction::compacted;
 use crate::model::{Entry, Model, PartitionKey};
-use crate::operation::{Kind, Operation, PartitionOffset};
+use crate::operation::{GroupKind, Operation, PartitionOffset};
 use kafka_coordination::group::offsets::{
     Caller, ClassicState, ClassicView, CommitOffsets, ConsumerView, FetchOffsets, FetchedOffset,
     FetchedOffsets, GroupView, InspectOffsets, InspectedOffset, MemberView, OffsetToCommit,
@@ -47,7 +47,7 @@ pub(crate) struct Host {
     in_flight: Option<(GroupWriteId, Vec<Entry>)>,
     /// Whether the state machine has buffered records that were not polled yet.
     has_buffered: bool,
-    pub(crate) groups: BTreeMap<&'static str, Kind>,
+    pub(crate) groups: BTreeMap<&'static str, GroupKind>,
     pub(crate) time: i64,
     requests: u64,
     waiting: BTreeSet<u64>,
@@ -140,11 +140,11 @@ impl Host {
             Operation::DeleteGroup { group } => {
                 let request = self.new_request();
                 let machine = &mut self.machine;
-                let is_gone = with_view(self.groups.get(GROUPS[group]), |view| {
+                let is_deleted = with_view(self.groups.get(GROUPS[group]), |view| {
                     let own = view.map(|view| (view, &[][..]));
                     machine.delete_group(request, GROUPS[group], own, now, time)
                 });
-                if is_gone {
+                if is_deleted {
                     self.groups.remove(GROUPS[group]);
                 }
             }
@@ -155,8 +155,8 @@ impl Host {
             }
             Operation::Group { group, kind } => {
                 let kind = match kind {
-                    Kind::ClassicEmpty(_) => Kind::ClassicEmpty(self.time),
-                    Kind::ConsumerEmpty(_) => Kind::ConsumerEmpty(self.time),
+                    GroupKind::ClassicEmpty(_) => GroupKind::ClassicEmpty(self.time),
+                    GroupKind::ConsumerEmpty(_) => GroupKind::ConsumerEmpty(self.time),
                     kind => kind,
                 };
                 self.groups.insert(GROUPS[group], kind);
@@ -233,7 +233,7 @@ impl Host {
             match effect {
                 OffsetsEffect::Append(write) => {
                     if self.in_flight.is_some() {
-                        return Err("two writes are out".into());
+                        return Err("two writes are in flight".into());
                     }
                     self.in_flight = Some((write.id(), entries_of(&write)));
                 }
@@ -246,7 +246,7 @@ impl Host {
                 OffsetsEffect::RenewSession { .. } => {}
                 OffsetsEffect::RestoreGroup { group_id } => {
                     let known = GROUPS.into_iter().find(|id| **id == *group_id).unwrap();
-                    self.groups.insert(known, Kind::ConsumerEmpty(self.time));
+                    self.groups.insert(known, GroupKind::ConsumerEmpty(self.time));
                     self.report_if_empty(known);
                 }
             }
@@ -313,7 +313,7 @@ impl Host {
             operation,
             Operation::Commit { .. } | Operation::Delete { .. } | Operation::DeleteGroup { .. }
         );
-        let refused = self.responses.iter().any(|(request, response)| {
+        let is_rejected = self.responses.iter().any(|(request, response)| {
             *request == self.requests
                 && matches!(
                     response,
@@ -322,8 +322,8 @@ impl Host {
                         | OffsetsAnswer::DeleteGroup(Err(_))
                 )
         });
-        if is_request && refused && *before != after {
-            return Err("a refused request has changed offsets".into());
+        if is_request && is_rejected && *before != after {
+            return Err("a rejected request has changed offsets".into());
         }
         if let Operation::End { producer_id, is_committed } = operation {
             if after.staged.iter().any(|(id, _)| id == producer_id) {
@@ -369,7 +369,7 @@ impl Host {
                     ));
                 }
                 if open.contains(&index) != (*stable == FetchedOffset::Unstable) {
-                    return Err(format!("{index:?} is open, or not: {stable:?}"));
+                    return Err(format!("{index:?} has the wrong stability: {stable:?}"));
                 }
             }
         }
@@ -445,25 +445,25 @@ fn entries_of(write: &GroupWrite) -> Vec<Entry> {
 /// The log as it would be if transactional offsets were written when their transactions end.
 fn with_records_at_markers(log: &[(i64, Entry)]) -> Vec<(i64, Entry)> {
     let mut moved = Vec::new();
-    let mut staged: Vec<(i64, Entry)> = Vec::new();
+    let mut pending: Vec<(i64, Entry)> = Vec::new();
     for (offset, entry) in log {
         match entry {
-            Entry::Record { producer_id: Some(_), .. } => staged.push((*offset, entry.clone())),
+            Entry::Record { producer_id: Some(_), .. } => pending.push((*offset, entry.clone())),
             Entry::Record { .. } => moved.push((*offset, entry.clone())),
             Entry::Marker { producer_id: ended, .. } => {
                 let is_ended = |entry: &Entry| matches!(entry, Entry::Record { producer_id, .. } if *producer_id == Some(*ended));
-                moved.extend(staged.extract_if(.., |(_, entry)| is_ended(entry)));
+                moved.extend(pending.extract_if(.., |(_, entry)| is_ended(entry)));
                 moved.push((*offset, entry.clone()));
             }
         }
     }
-    moved.extend(staged);
+    moved.extend(pending);
     moved
 }
 
 /// Calls `with` with a `GroupView` of the given kind, or with `None` if there is no group.
 pub(crate) fn with_view<R>(
-    kind: Option<&Kind>,
+    kind: Option<&GroupKind>,
     with: impl FnOnce(Option<&GroupView<'_>>) -> R,
 ) -> R {
     let consumes = |topic: &str| topic == "x";
@@ -483,19 +483,19 @@ pub(crate) fn with_view<R>(
             has_pending_members: false,
         })
     };
-    let modern = |empty_since: Option<Timestamp>, topics| {
+    let consumer = |empty_since: Option<Timestamp>, topics| {
         let member = member.filter(|_| empty_since.is_none());
         GroupView::Consumer(ConsumerView { empty_since, topics, member })
     };
     let since = Timestamp::from_millis;
-    match kind.copied().unwrap_or(Kind::None) {
-        Kind::None => with(None),
-        Kind::Classic => with(Some(&classic(ClassicState::Stable, None, topics))),
-        Kind::Joining => with(Some(&classic(ClassicState::PreparingRebalance, None, topics))),
-        Kind::ClassicEmpty(ms) => {
+    match kind.copied().unwrap_or(GroupKind::None) {
+        GroupKind::None => with(None),
+        GroupKind::Classic => with(Some(&classic(ClassicState::Stable, None, topics))),
+        GroupKind::ClassicRebalancing => with(Some(&classic(ClassicState::PreparingRebalance, None, topics))),
+        GroupKind::ClassicEmpty(ms) => {
             with(Some(&classic(ClassicState::Empty, Some(since(ms)), Topics::Known(&nothing))))
         }
-        Kind::Consumer => with(Some(&modern(None, topics))),
-        Kind::ConsumerEmpty(ms) => with(Some(&modern(Some(since(ms)), Topics::Known(&nothing)))),
+        GroupKind::Consumer => with(Some(&consumer(None, topics))),
+        GroupKind::ConsumerEmpty(ms) => with(Some(&consumer(Some(since(ms)), Topics::Known(&nothing)))),
     }
 }

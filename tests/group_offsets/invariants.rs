@@ -22,7 +22,7 @@ proptest! {
 
     /// Metadata that is too long causes an error only for its own partition.
     #[test]
-    fn go_15_and_16_each_partition_has_a_result_of_its_own(
+    fn go_15_and_16_each_partition_has_its_own_error_code(
         metadata in vec(prop::sample::select(vec!["", "é", "😀😀", "😀😀é", "12345"]), 0..6),
     ) {
         let mut offsets = Offsets::new(OffsetsConfig::default().with_metadata_max(4));
@@ -52,7 +52,7 @@ proptest! {
                 other => panic!("unexpected {other:?}"),
             }
         }
-        let [OffsetsAnswer::Commit(Ok(refused))] = responses.as_slice() else {
+        let [OffsetsAnswer::Commit(Ok(results))] = responses.as_slice() else {
             panic!("unexpected {responses:?}");
         };
         let committed: Vec<_> =
@@ -60,7 +60,7 @@ proptest! {
         for (index, metadata) in metadata.iter().enumerate() {
             let is_long = metadata.encode_utf16().count() > 4;
             let code = if is_long { ErrorCode::OffsetMetadataTooLarge } else { ErrorCode::None };
-            prop_assert_eq!(refused.code(index), code);
+            prop_assert_eq!(results.code(index), code);
             prop_assert_eq!(committed.contains(&(index as i32)), !is_long);
         }
     }
@@ -71,7 +71,7 @@ proptest! {
 
     /// The hash seed determines the iteration order of groups and topics.
     #[test]
-    fn go_18_no_response_depends_on_the_order_in_memory(operations in operations()) {
+    fn go_18_no_response_depends_on_hash_table_order(operations in operations()) {
         let run = |seed| {
             let mut host = Host::new(Fault::None).with_hash_seed(seed);
             host.run(&operations).unwrap();

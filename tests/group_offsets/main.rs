@@ -3,7 +3,7 @@
 //!
 //! The [`host`], which plays the broker, has a log that fails writes and delays appends and
 //! commits, groups that are created and deleted, and a clock that can go backwards. [`invariants`]
-//! has the properties, [`faults`] shows that they can fail, and [`decisions`] has individual cases.
+//! has the properties, [`faults`] shows that they can fail, and [`cases`] has individual cases.
 
 #![allow(
     clippy::unwrap_used,
@@ -24,9 +24,9 @@
     reason = "tests have the standard library"
 )]
 
+mod cases;
 mod compaction;
 mod coordinator;
-mod decisions;
 mod expiration;
 mod faults;
 mod host;

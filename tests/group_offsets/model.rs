@@ -26,7 +26,7 @@ pub(crate) struct LoggedOffset {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Model {
     pub(crate) committed: BTreeMap<PartitionKey, LoggedOffset>,
-    pub(crate) staged: BTreeMap<(i64, PartitionKey), LoggedOffset>,
+    pub(crate) pending: BTreeMap<(i64, PartitionKey), LoggedOffset>,
 }
 
 impl Model {
@@ -41,10 +41,10 @@ impl Model {
     fn apply(&mut self, record: i64, entry: &Entry) {
         match entry {
             Entry::Marker { producer_id, is_committed } => {
-                let staged = std::mem::take(&mut self.staged);
-                for ((id, index), logged) in staged {
+                let pending = std::mem::take(&mut self.pending);
+                for ((id, index), logged) in pending {
                     if id != *producer_id {
-                        self.staged.insert((id, index), logged);
+                        self.pending.insert((id, index), logged);
                     } else if *is_committed
                         && self
                             .committed
@@ -62,13 +62,13 @@ impl Model {
                 match (value, producer_id) {
                     (None, _) => {
                         self.committed.remove(&index);
-                        self.staged.retain(|(_, other), _| *other != index);
+                        self.pending.retain(|(_, other), _| *other != index);
                     }
                     (Some(value), None) => {
                         self.committed.insert(index, LoggedOffset::new(record, &value));
                     }
                     (Some(value), Some(producer_id)) => {
-                        self.staged
+                        self.pending
                             .insert((*producer_id, index), LoggedOffset::new(record, &value));
                     }
                 }
@@ -79,26 +79,26 @@ impl Model {
     /// Fails if the state machine's offsets differ from the model's, in value or in record order.
     pub(crate) fn compare(&self, offsets: &InspectOffsets) -> Result<(), String> {
         let mut order = BTreeMap::new();
-        let mut shown = |offset: &InspectedOffset, logged: Option<&LoggedOffset>| {
+        let mut to_logged = |offset: &InspectedOffset, logged: Option<&LoggedOffset>| {
             let record = logged.map_or(-1, |logged| logged.record);
             order.insert(offset.sequence, record);
             to_logged_offset(offset, record)
         };
         let committed: BTreeMap<PartitionKey, LoggedOffset> = { offsets.committed.iter() }
-            .map(|offset| (key_of(offset), shown(offset, self.committed.get(&key_of(offset)))))
+            .map(|offset| (key_of(offset), to_logged(offset, self.committed.get(&key_of(offset)))))
             .collect();
-        let staged: BTreeMap<(i64, PartitionKey), LoggedOffset> = { offsets.staged.iter() }
+        let pending: BTreeMap<(i64, PartitionKey), LoggedOffset> = { offsets.staged.iter() }
             .map(|(id, offset)| {
                 let index = (*id, key_of(offset));
-                let logged = shown(offset, self.staged.get(&index));
+                let logged = to_logged(offset, self.pending.get(&index));
                 (index, logged)
             })
             .collect();
-        let actual = Self { committed, staged };
+        let actual = Self { committed, pending };
         if *self != actual {
             return Err(format!("offsets\n  expected {self:?}\n  actual   {actual:?}"));
         }
-        let has_all = order.len() == self.committed.len() + self.staged.len();
+        let has_all = order.len() == self.committed.len() + self.pending.len();
         if !has_all || !order.values().is_sorted() {
             return Err(format!("records are out of order: {order:?}"));
         }
@@ -132,6 +132,6 @@ fn with_value<R>(offset: &InspectedOffset, with: impl FnOnce(OffsetCommitValue<'
     let key = [0, 1, 0, 0, 0, 0, 0, 0, 0, 0];
     match GroupRecord::decode(&key, Some(&offset.value)) {
         Ok(GroupRecord::OffsetCommit { value: Some(value), .. }) => with(value),
-        other => panic!("an offset that is no record: {other:?}"),
+        other => panic!("not an offset commit record: {other:?}"),
     }
 }

@@ -17,13 +17,13 @@ pub(crate) struct PartitionOffset {
 
 /// The type and state of a host's group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Kind {
+pub(crate) enum GroupKind {
     /// The host has no group with this id.
     None,
     /// A classic group with member `m` in generation 5, which consumes topic `x`.
     Classic,
     /// A classic group in a rebalance.
-    Joining,
+    ClassicRebalancing,
     /// A classic group without members since this time.
     ClassicEmpty(i64),
     /// A consumer group with member `m` at epoch 5, which consumes topic `x`.
@@ -60,7 +60,7 @@ pub(crate) enum Operation {
     /// The host's group changes.
     Group {
         group: usize,
-        kind: Kind,
+        kind: GroupKind,
     },
     /// The write in flight succeeds or fails.
     Appended {
@@ -89,14 +89,14 @@ fn part() -> impl Strategy<Value = PartitionOffset> {
     )
 }
 
-fn kind() -> impl Strategy<Value = Kind> {
+fn kind() -> impl Strategy<Value = GroupKind> {
     prop_oneof![
-        Just(Kind::None),
-        Just(Kind::Classic),
-        Just(Kind::Joining),
-        Just(Kind::ClassicEmpty(0)),
-        Just(Kind::Consumer),
-        Just(Kind::ConsumerEmpty(0)),
+        Just(GroupKind::None),
+        Just(GroupKind::Classic),
+        Just(GroupKind::ClassicRebalancing),
+        Just(GroupKind::ClassicEmpty(0)),
+        Just(GroupKind::Consumer),
+        Just(GroupKind::ConsumerEmpty(0)),
     ]
 }
 

@@ -7,43 +7,43 @@ use uuid::Uuid;
 use super::{Group, MemberPartitions, partitions_of};
 
 pub(super) struct UniformResult {
-    pub(super) parts: Vec<MemberPartitions>,
+    pub(super) assignments: Vec<MemberPartitions>,
     /// False if balancing stopped at the iteration limit.
-    pub(super) is_finished: bool,
+    pub(super) has_converged: bool,
 }
 
 /// Returns each member's owned partitions, and the unassigned partitions. A partition belongs to
 /// the first subscriber that lists it.
 pub(super) fn owned_and_unassigned(group: &Group) -> (Vec<MemberPartitions>, MemberPartitions) {
-    let mut free = BTreeSet::from_iter(group.all_partitions());
+    let mut unassigned = BTreeSet::from_iter(group.all_partitions());
     let owned = group.members.iter().map(|member| {
         let listed = member.owned.iter().copied();
-        listed.filter(|pair| member.topics.contains(&pair.0) && free.remove(pair)).collect()
+        listed.filter(|pair| member.topics.contains(&pair.0) && unassigned.remove(pair)).collect()
     });
-    (owned.collect(), free.into_iter().collect())
+    (owned.collect(), unassigned.into_iter().collect())
 }
 
 pub(super) fn uniform(group: &Group) -> UniformResult {
     let mut response = match group.subscriptions {
-        Subscriptions::Same => UniformResult { parts: same(group), is_finished: true },
-        Subscriptions::Mixed => mixed(group),
+        Subscriptions::Same => UniformResult { assignments: homogeneous(group), has_converged: true },
+        Subscriptions::Mixed => heterogeneous(group),
     };
-    for part in &mut response.parts {
-        part.sort_unstable();
+    for assignment in &mut response.assignments {
+        assignment.sort_unstable();
     }
     response
 }
 
-fn same(group: &Group) -> Vec<MemberPartitions> {
-    let (mut parts, mut pool) = owned_and_unassigned(group);
-    let (partitions, members) = (group.all_partitions().len(), parts.len().max(1));
-    let (share, mut extra) = (partitions / members, partitions % members);
+fn homogeneous(group: &Group) -> Vec<MemberPartitions> {
+    let (mut assignments, mut pool) = owned_and_unassigned(group);
+    let (partitions, members) = (group.all_partitions().len(), assignments.len().max(1));
+    let (min_quota, mut extra) = (partitions / members, partitions % members);
     let mut capacities = Vec::new();
-    for (index, part) in parts.iter_mut().enumerate() {
+    for (index, assignment) in assignments.iter_mut().enumerate() {
         let mut has_extra = extra > 0;
-        let mut capacity = share + usize::from(has_extra);
-        pool.extend(part.split_off(capacity.min(part.len())));
-        capacity -= part.len();
+        let mut capacity = min_quota + usize::from(has_extra);
+        pool.extend(assignment.split_off(capacity.min(assignment.len())));
+        capacity -= assignment.len();
         if capacity > 0 && has_extra && members - index > extra {
             capacity -= 1;
             has_extra = false;
@@ -51,14 +51,14 @@ fn same(group: &Group) -> Vec<MemberPartitions> {
         capacities.push(capacity);
         extra -= usize::from(has_extra);
     }
-    for (part, capacity) in parts.iter_mut().zip(capacities) {
-        part.extend(pool.drain(..capacity));
+    for (assignment, capacity) in assignments.iter_mut().zip(capacities) {
+        assignment.extend(pool.drain(..capacity));
     }
-    parts
+    assignments
 }
 
-fn mixed(group: &Group) -> UniformResult {
-    let (mut parts, free) = owned_and_unassigned(group);
+fn heterogeneous(group: &Group) -> UniformResult {
+    let (mut assignments, unassigned) = owned_and_unassigned(group);
     let key = |topic: u32| {
         let (spec, subscribers) = (group.topics[topic as usize], group.subscribers(topic).len());
         let ratio = f64::from(spec.partitions.unwrap()) / f64::from(subscribers as u32);
@@ -68,41 +68,41 @@ fn mixed(group: &Group) -> UniformResult {
     let mut topics = Vec::from_iter(group.subscribed());
     topics.sort_by(|&one, &other| key(one).partial_cmp(&key(other)).unwrap());
     for &topic in &topics {
-        let by_load = subscribers_by_load(group, topic, &parts);
-        for partition in partitions_of(&free, topic) {
-            let least = *by_load.iter().min_by_key(|&&member| parts[member].len()).unwrap();
-            parts[least].push((topic, partition));
+        let by_load = subscribers_by_load(group, topic, &assignments);
+        for partition in partitions_of(&unassigned, topic) {
+            let least = *by_load.iter().min_by_key(|&&member| assignments[member].len()).unwrap();
+            assignments[least].push((topic, partition));
         }
     }
     topics.retain(|&topic| group.subscribers(topic).len() > 1);
     let mut last = None;
     for topic in topics.repeat(16) {
         if last == Some(topic) {
-            return UniformResult { parts, is_finished: true };
+            return UniformResult { assignments, has_converged: true };
         }
-        let before = parts.clone();
-        balance(topic, subscribers_by_load(group, topic, &parts), &mut parts);
-        if parts != before || last.is_none() {
+        let before = assignments.clone();
+        balance(topic, subscribers_by_load(group, topic, &assignments), &mut assignments);
+        if assignments != before || last.is_none() {
             last = Some(topic);
         }
     }
-    UniformResult { parts, is_finished: topics.is_empty() }
+    UniformResult { assignments, has_converged: topics.is_empty() }
 }
 
-fn subscribers_by_load(group: &Group, topic: u32, parts: &[MemberPartitions]) -> Vec<usize> {
+fn subscribers_by_load(group: &Group, topic: u32, assignments: &[MemberPartitions]) -> Vec<usize> {
     let mut by_load = group.subscribers(topic);
-    by_load.sort_by_key(|&member| (parts[member].len(), member));
+    by_load.sort_by_key(|&member| (assignments[member].len(), member));
     by_load
 }
 
-fn balance(topic: u32, mut by_load: Vec<usize>, parts: &mut [MemberPartitions]) {
-    let size = |part: &MemberPartitions| part.len() as i64;
-    let (least, most) = (size(&parts[by_load[0]]), size(&parts[by_load[by_load.len() - 1]]));
+fn balance(topic: u32, mut by_load: Vec<usize>, assignments: &mut [MemberPartitions]) {
+    let size = |assignment: &MemberPartitions| assignment.len() as i64;
+    let (least, most) = (size(&assignments[by_load[0]]), size(&assignments[by_load[by_load.len() - 1]]));
     if most - least <= 1 {
         return;
     }
     let mut stacks: Vec<_> =
-        parts.iter().map(|part| BTreeSet::from_iter(partitions_of(part, topic))).collect();
+        assignments.iter().map(|assignment| BTreeSet::from_iter(partitions_of(assignment, topic))).collect();
     let (mut low, mut low_end, mut low_next) = (least - 1, 0, 0);
     let (mut high, mut high_start, mut high_end) = (most + 1, by_load.len(), by_load.len());
     let mut high_next = by_load.len() as isize - 1;
@@ -110,11 +110,11 @@ fn balance(topic: u32, mut by_load: Vec<usize>, parts: &mut [MemberPartitions]) 
         let (most_loaded, partition) = loop {
             if high_next < high_start as isize {
                 if high_end <= high_start && high_start > 0 {
-                    high = size(&parts[by_load[high_start - 1]]);
+                    high = size(&assignments[by_load[high_start - 1]]);
                 } else {
                     high -= 1;
                 }
-                while high_start > 0 && size(&parts[by_load[high_start - 1]]) == high {
+                while high_start > 0 && size(&assignments[by_load[high_start - 1]]) == high {
                     high_start -= 1;
                 }
                 high_next = high_end as isize - 1;
@@ -129,7 +129,7 @@ fn balance(topic: u32, mut by_load: Vec<usize>, parts: &mut [MemberPartitions]) 
         };
         if low_next >= low_end {
             low += 1;
-            while low_end < by_load.len() && size(&parts[by_load[low_end]]) == low {
+            while low_end < by_load.len() && size(&assignments[by_load[low_end]]) == low {
                 low_end += 1;
             }
             low_next = 0;
@@ -137,8 +137,8 @@ fn balance(topic: u32, mut by_load: Vec<usize>, parts: &mut [MemberPartitions]) 
         let least_loaded = by_load[low_next];
         low_next += 1;
         if high - low > 1 {
-            parts[most_loaded].retain(|&pair| pair != (topic, partition));
-            parts[least_loaded].push((topic, partition));
+            assignments[most_loaded].retain(|&pair| pair != (topic, partition));
+            assignments[least_loaded].push((topic, partition));
         }
     }
 }
@@ -155,13 +155,13 @@ pub(super) fn range_order(group: &Group, topic: u32) -> Vec<usize> {
 }
 
 pub(super) fn range(group: &Group) -> Vec<MemberPartitions> {
-    let mut parts = vec![MemberPartitions::new(); group.members.len()];
+    let mut assignments = vec![MemberPartitions::new(); group.members.len()];
     for topic in group.subscribed() {
         let (order, mut rest) = (range_order(group, topic), group.partitions(topic));
-        let (share, extra) = (rest.len() / order.len(), rest.len() % order.len());
+        let (min_quota, extra) = (rest.len() / order.len(), rest.len() % order.len());
         for (rank, member) in order.into_iter().enumerate() {
-            parts[member].extend(rest.drain(..share + usize::from(rank < extra)));
+            assignments[member].extend(rest.drain(..min_quota + usize::from(rank < extra)));
         }
     }
-    parts
+    assignments
 }

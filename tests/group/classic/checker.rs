@@ -17,7 +17,7 @@ pub(crate) struct Checker {
     /// incarnation and generation.
     received: BTreeMap<(u64, u64, i32), Vec<Assigned>>,
     /// The latest allowed end of each group's initial rebalance delay, by group incarnation.
-    initial: BTreeMap<u64, i64>,
+    initial_delay_deadlines: BTreeMap<u64, i64>,
 }
 
 impl Checker {
@@ -77,8 +77,8 @@ impl Checker {
         let may_sync = matches!(state, CompletingRebalance | Stable);
         assert!(!owes_sync || may_sync, "GC-5: {group:?}");
         for member in members {
-            let returns = state == Stable && member.instance.is_some() && has_writes;
-            let may_wait = state == PreparingRebalance || returns;
+            let is_static_rejoin = state == Stable && member.instance.is_some() && has_writes;
+            let may_wait = state == PreparingRebalance || is_static_rejoin;
             assert!(!member.awaits_join || may_wait, "GC-6: {group:?}");
             assert!(!member.awaits_sync || state == CompletingRebalance, "GC-7: {group:?}");
             let is_awaiting = member.awaits_join || member.awaits_sync;
@@ -90,16 +90,16 @@ impl Checker {
             }
         }
         assert!(group.pending.iter().all(|(_, session)| session.is_some()), "GC-17: {group:?}");
-        let is_timed = if state == PreparingRebalance { true } else { owes_sync };
-        assert_eq!(group.phase.is_some(), is_timed, "GC-15, GC-16: {group:?}");
+        let needs_deadline = if state == PreparingRebalance { true } else { owes_sync };
+        assert_eq!(group.phase_deadline.is_some(), needs_deadline, "GC-15, GC-16: {group:?}");
         let joining = members.iter().filter(|member| member.awaits_join).count();
         assert!(joining <= max_size, "GC-25: {group:?}");
     }
 
     /// Checks the transition of a group during one call.
     pub(crate) fn check_transition(&mut self, before: &Snapshot, after: &Snapshot, call: &Call) {
-        let has_ended = after.generation != before.generation;
-        if has_ended {
+        let is_new_generation = after.generation != before.generation;
+        if is_new_generation {
             let next = before.generation.checked_add(1).unwrap_or(1);
             assert_eq!(after.generation, next, "GC-8: {before:?} {after:?}");
             let ends = [ClassicGroupState::CompletingRebalance, ClassicGroupState::Empty];
@@ -111,10 +111,10 @@ impl Checker {
         // phase.
         let phases =
             [ClassicGroupState::PreparingRebalance, ClassicGroupState::CompletingRebalance];
-        if after.state != before.state && phases.contains(&after.state) && !after.is_initial {
+        if after.state != before.state && phases.contains(&after.state) && !after.is_in_initial_delay {
             let longest = after.members.iter().map(|it| i64::from(it.rebalance_ms)).max();
             let end = call.now + longest.unwrap_or_default();
-            assert_eq!(after.phase, Some(end), "GC-21: {before:?} {after:?}");
+            assert_eq!(after.phase_deadline, Some(end), "GC-21: {before:?} {after:?}");
         }
         let is_due = |at: Option<i64>| call.is_timeout && at.is_some_and(|at| at <= call.now);
         for member in &before.members {
@@ -122,36 +122,36 @@ impl Checker {
                 Some(_) => it.instance == member.instance,
                 None => it.id == member.id,
             });
-            let has_phase_passed = is_due(before.phase)
+            let has_phase_passed = is_due(before.phase_deadline)
                 && (member.instance.is_none()
                     || before.state != ClassicGroupState::PreparingRebalance);
             let may_be_removed = call.removes_members || is_due(member.session) || has_phase_passed;
             assert!(is_still_member || may_be_removed, "GC-21: {member:?} is gone: {call:?}");
         }
-        for member in after.members.iter().filter(|_| !has_ended && !call.renews_sessions) {
-            let former = before.members.iter().find(|it| it.id == member.id);
-            let Some(former) = former else { continue };
+        for member in after.members.iter().filter(|_| !is_new_generation && !call.renews_sessions) {
+            let previous = before.members.iter().find(|it| it.id == member.id);
+            let Some(previous) = previous else { continue };
             // A request that has failed with a log error stays queued, and gets no second response.
-            let has_waited = former.awaits_sync && !member.awaits_sync;
-            let is_consistent = call.member.as_ref() == Some(&member.id)
+            let has_waited = previous.awaits_sync && !member.awaits_sync;
+            let may_renew_session = call.member.as_ref() == Some(&member.id)
                 || has_waited
-                || former.parked.is_some_and(|request| call.completed.contains(&request));
-            let is_longer = member.session.is_some() && member.session != former.session;
-            assert!(is_consistent || !is_longer, "GC-17: no heartbeat from {member:?}");
+                || previous.awaiting_request.is_some_and(|request| call.completed.contains(&request));
+            let is_session_renewed = member.session.is_some() && member.session != previous.session;
+            assert!(may_renew_session || !is_session_renewed, "GC-17: no heartbeat from {member:?}");
         }
-        self.check_initial_delay(before.is_initial, after, call);
+        self.check_initial_delay(before.is_in_initial_delay, after, call);
     }
 
     /// The join phase lasts until all members have joined or the rebalance timeout elapses.
     fn check_join_phase_end(before: &Snapshot, after: &Snapshot, call: &Call) {
-        let is_over = call.is_timeout && before.phase.is_some_and(|at| at <= call.now);
-        if before.state != ClassicGroupState::PreparingRebalance || is_over {
+        let has_timed_out = call.is_timeout && before.phase_deadline.is_some_and(|at| at <= call.now);
+        if before.state != ClassicGroupState::PreparingRebalance || has_timed_out {
             return;
         }
-        assert!(!before.is_initial, "GC-24: {before:?} does not wait: {call:?}");
+        assert!(!before.is_in_initial_delay, "GC-24: {before:?} does not wait: {call:?}");
         let is_missing = |id: &String| {
-            let former = before.members.iter().find(|it| it.id == *id);
-            former.is_some_and(|it| !it.awaits_join) && call.member.as_ref() != Some(id)
+            let previous = before.members.iter().find(|it| it.id == *id);
+            previous.is_some_and(|it| !it.awaits_join) && call.member.as_ref() != Some(id)
         };
         let missing: Vec<_> = { after.members.iter() }
             .filter(|it| is_missing(&it.id) && it.instance.as_ref() != call.instance.as_ref())
@@ -181,18 +181,18 @@ impl Checker {
 
     /// GC-24: the initial rebalance delay of an empty group is bounded. `was_in_initial_delay` is
     /// whether the delay had begun before the call.
-    pub(crate) fn check_initial_delay(&mut self, was_initial: bool, after: &Snapshot, call: &Call) {
-        if !after.is_initial {
-            self.initial.remove(&after.born);
+    pub(crate) fn check_initial_delay(&mut self, was_in_initial_delay: bool, after: &Snapshot, call: &Call) {
+        if !after.is_in_initial_delay {
+            self.initial_delay_deadlines.remove(&after.incarnation);
             return;
         }
-        if !was_initial {
+        if !was_in_initial_delay {
             let longest = after.members.iter().map(|it| i64::from(it.rebalance_ms)).max();
             let longest = longest.unwrap_or_default().max(call.delay_ms);
-            assert!(after.phase >= Some(call.now + call.delay_ms), "GC-24: {after:?}");
-            self.initial.insert(after.born, call.now + longest);
+            assert!(after.phase_deadline >= Some(call.now + call.delay_ms), "GC-24: {after:?}");
+            self.initial_delay_deadlines.insert(after.incarnation, call.now + longest);
         }
-        let latest = self.initial.get(&after.born).copied();
-        assert!(call.is_late || after.phase <= latest, "GC-24: {after:?}, at most {latest:?}");
+        let latest = self.initial_delay_deadlines.get(&after.incarnation).copied();
+        assert!(call.is_late || after.phase_deadline <= latest, "GC-24: {after:?}, at most {latest:?}");
     }
 }

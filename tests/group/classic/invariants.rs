@@ -10,17 +10,17 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 /// Generates an operation, weighted towards client requests, clock ticks and successful writes.
 fn operation() -> impl Strategy<Value = Op> {
     prop_oneof![
-        30 => any::<u8>().prop_map(Op::Act),
-        2 => any::<u8>().prop_map(Op::Repeat),
+        30 => any::<u8>().prop_map(Op::NextRequest),
+        2 => any::<u8>().prop_map(Op::Retry),
         2 => any::<u8>().prop_map(Op::Restart),
-        2 => any::<(u8, u8)>().prop_map(|(client, to)| Op::Change(client, to)),
+        2 => any::<(u8, u8)>().prop_map(|(client, to)| Op::ChangeProtocols(client, to)),
         1 => any::<u8>().prop_map(Op::Leave),
         3 => any::<(u8, u8)>().prop_map(|(client, kind)| Op::InvalidRequest(client, kind)),
-        8 => (-50_i16..1_500).prop_map(Op::Pass),
-        1 => (1_500_i16..30_000).prop_map(Op::Pass),
-        1 => any::<u16>().prop_map(Op::Late),
-        14 => Just(Op::Written),
-        1 => any::<u8>().prop_map(Op::Refused),
+        8 => (-50_i16..1_500).prop_map(Op::AdvanceClock),
+        1 => (1_500_i16..30_000).prop_map(Op::AdvanceClock),
+        1 => any::<u16>().prop_map(Op::FireTimersLate),
+        14 => Just(Op::WriteSucceeds),
+        1 => any::<u8>().prop_map(Op::WriteFails),
         14 => Just(Op::Replicated),
         1 => Just(Op::Failover),
         1 => any::<u8>().prop_map(Op::Delete),
@@ -68,10 +68,10 @@ proptest! {
         operations in proptest::collection::vec(operation(), 1..200),
     ) {
         let of_group = |operation: &Op, group: u8| match *operation {
-            Op::Act(client) | Op::Repeat(client) | Op::Restart(client) | Op::Change(client, _)
+            Op::NextRequest(client) | Op::Retry(client) | Op::Restart(client) | Op::ChangeProtocols(client, _)
             | Op::Leave(client) | Op::InvalidRequest(client, _) => client % 2 == group,
             Op::Delete(deleted) => deleted % 2 == group,
-            Op::Pass(_) | Op::Late(_) => true,
+            Op::AdvanceClock(_) | Op::FireTimersLate(_) => true,
             _ => false,
         };
         let [both, one] = [false, true].map(|is_alone| {
@@ -79,7 +79,7 @@ proptest! {
             for operation in &operations {
                 if of_group(operation, 0) || !is_alone && of_group(operation, 1) {
                     world.apply_op(*operation);
-                    world.catch_up();
+                    world.commit_all_writes();
                 }
             }
             world.transcript.remove("a")

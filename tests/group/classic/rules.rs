@@ -65,7 +65,7 @@ impl Host {
     }
 
     /// Completes the oldest write, and commits it immediately.
-    fn written(&mut self, result: Result<i64, ErrorCode>) {
+    fn complete_write(&mut self, result: Result<i64, ErrorCode>) {
         let write = self.writes.remove(0);
         self.call(|it, env| it.appended(write.id(), result, env));
         self.call(|it, env| it.committed(i64::MAX, env));
@@ -137,11 +137,11 @@ fn a_string_too_long_for_a_record_is_rejected() {
     let mut host = Host::new(GroupConfig::default(), &[]);
     // The generated member id is 37 bytes longer than the client id.
     let [longest, longer] = [32_730, 32_731].map(|length| "c".repeat(length));
-    let refused = host.join(&consumer(&longer, &protocols));
-    assert_eq!(host.code(refused), Some(ErrorCode::UnknownServerError));
+    let rejected = host.join(&consumer(&longer, &protocols));
+    assert_eq!(host.code(rejected), Some(ErrorCode::UnknownServerError));
     assert!(host.writes.is_empty());
-    let taken = host.join(&consumer(&longest, &protocols));
-    assert_eq!(host.code(taken), Some(ErrorCode::MemberIdRequired));
+    let accepted = host.join(&consumer(&longest, &protocols));
+    assert_eq!(host.code(accepted), Some(ErrorCode::MemberIdRequired));
 }
 
 #[test]
@@ -175,7 +175,7 @@ fn waiting_members_get_an_error_when_the_write_of_their_group_fails() {
         host.join(&JoinGroup { instance_id: Some(instance_id), ..consumer("a", &protocols) })
     });
     assert!(host.groups.describe("g").is_err(), "its record is not replicated");
-    host.written(Err(ErrorCode::MessageTooLarge));
+    host.complete_write(Err(ErrorCode::MessageTooLarge));
     // Only the first join caused the write.
     assert_eq!(host.code(one), Some(ErrorCode::UnknownServerError));
     assert_eq!(host.code(other), Some(ErrorCode::CoordinatorNotAvailable));
@@ -188,13 +188,13 @@ fn a_group_is_described_until_its_deletion_is_replicated() {
     let protocols = [GroupProtocol { name: "range", metadata: &SUBSCRIPTION }];
     let mut host = Host::new(GroupConfig::default(), &[]);
     host.join(&consumer("a", &protocols));
-    host.written(Ok(0));
+    host.complete_write(Ok(0));
     let request = host.request();
     host.call(|it, env| it.delete_groups(request, &["g", "g", "h"], env));
     assert_eq!(host.groups.describe("g").unwrap().state(), ClassicGroupState::Empty);
     assert_eq!(host.groups.list(&GroupFilter::default()).unwrap().count(), 1);
     assert_eq!(host.responses.len(), 1);
-    host.written(Ok(1));
+    host.complete_write(Ok(1));
     assert_eq!(host.groups.describe("g").err(), Some(ClassicGroupError::NoSuchGroup));
     let Some((_, GroupAnswer::Delete(deleted))) = host.responses.last() else { panic!("deleted") };
     let codes: Vec<_> = deleted.iter().map(|(id, result)| (&**id, result.is_ok())).collect();
@@ -249,8 +249,8 @@ fn an_inconsistent_record_loads_as_a_usable_group() {
     assert_eq!(view.members().map(|member| member.member_id).collect::<Vec<_>>(), ["b", "d"]);
     assert!(view.is_subscribed("t") && !view.is_subscribed("u"));
     let protocols = [GroupProtocol { name: "range", metadata: &SUBSCRIPTION }];
-    let again = host.join(&JoinGroup { member_id: "d", ..consumer("c", &protocols) });
-    let response = host.join_response(again).unwrap();
+    let rejoin = host.join(&JoinGroup { member_id: "d", ..consumer("c", &protocols) });
+    let response = host.join_response(rejoin).unwrap();
     assert_eq!((response.generation, response.leader.as_deref()), (4, Some("b")));
     // Group "h" has no protocol, so no member could join it if it kept its members.
     assert_eq!(host.groups.describe("h").unwrap().state(), ClassicGroupState::Empty);
@@ -261,7 +261,7 @@ fn a_member_omitted_by_the_leader_gets_an_empty_assignment() {
     let protocols = [GroupProtocol { name: "range", metadata: &SUBSCRIPTION }];
     let mut host = Host::new(GroupConfig::default().with_initial_rebalance_delay_ms(0), &[]);
     let request = host.join(&JoinGroup { version: 3, ..consumer("a", &protocols) });
-    host.written(Ok(0));
+    host.complete_write(Ok(0));
     host.call(GroupCoordinator::handle_timeout);
     let member_id = host.assigned_member_id(request);
     let sent = Bytes::from_static(b"all");
@@ -277,7 +277,7 @@ fn a_member_omitted_by_the_leader_gets_an_empty_assignment() {
     };
     let request = host.request();
     host.call(|it, env| it.sync(request, &sync, env));
-    host.written(Ok(1));
+    host.complete_write(Ok(1));
     let Some((_, GroupAnswer::Sync(Ok(response)))) = host.responses.last() else {
         panic!("synced")
     };
@@ -285,7 +285,7 @@ fn a_member_omitted_by_the_leader_gets_an_empty_assignment() {
 }
 
 #[test]
-fn a_full_group_accepts_its_own_members() {
+fn a_full_group_accepts_existing_members() {
     use ClassicGroupState::{Empty, PreparingRebalance, Stable};
     // `waiting` counts the members that await a `JoinGroup` response. The maximum size is 3.
     for (state, joiner, members, waiting, expected) in [
@@ -342,14 +342,14 @@ fn a_rolled_back_static_rejoin_leaves_the_members_a_common_protocol() {
     host.join(&consumer("pending", &protocols));
     join_as(&mut host, ("j", "j"), &["range", "sticky"]);
     join_as(&mut host, ("j", "j"), &["sticky"]);
-    host.written(Err(ErrorCode::NotEnoughReplicas));
+    host.complete_write(Err(ErrorCode::NotEnoughReplicas));
     assert_eq!(host.code(request), Some(ErrorCode::CoordinatorNotAvailable));
-    let again = join_as(&mut host, ("", "i"), &["range", "sticky"]);
+    let rejoin = join_as(&mut host, ("", "i"), &["range", "sticky"]);
     host.now = 10_000;
     while host.groups.next_deadline().is_some_and(|due| due.as_millis() <= host.now) {
         host.call(GroupCoordinator::handle_timeout);
     }
-    assert_eq!(host.join_response(again).and_then(|it| it.protocol.as_deref()), Some("sticky"));
+    assert_eq!(host.join_response(rejoin).and_then(|it| it.protocol.as_deref()), Some("sticky"));
 }
 
 #[test]
@@ -359,7 +359,7 @@ fn waiting_members_of_all_groups_in_a_failed_write_get_an_error() {
     for group_id in (0..100).map(|it| it.to_string()) {
         host.join(&JoinGroup { version: 3, group_id: &group_id, ..consumer("a", &protocols) });
     }
-    host.written(Err(ErrorCode::NotEnoughReplicas));
+    host.complete_write(Err(ErrorCode::NotEnoughReplicas));
     for request in 1..=100 {
         assert_eq!(host.code(request), Some(ErrorCode::CoordinatorNotAvailable), "{request}");
     }

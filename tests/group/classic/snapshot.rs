@@ -8,13 +8,13 @@ use std::collections::BTreeSet;
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Snapshot {
     pub(crate) id: String,
-    pub(crate) born: u64,
+    pub(crate) incarnation: u64,
     pub(crate) state: ClassicGroupState,
     pub(crate) generation: i32,
     pub(crate) protocol: Option<String>,
     pub(crate) leader: Option<String>,
-    pub(crate) phase: Option<i64>,
-    pub(crate) is_initial: bool,
+    pub(crate) phase_deadline: Option<i64>,
+    pub(crate) is_in_initial_delay: bool,
     pub(crate) members: Vec<MemberSnapshot>,
     pub(crate) pending: Vec<(String, Option<i64>)>,
     pub(crate) instances: Vec<(String, String)>,
@@ -29,7 +29,7 @@ pub(crate) struct MemberSnapshot {
     pub(crate) is_new: bool,
     pub(crate) awaits_join: bool,
     pub(crate) awaits_sync: bool,
-    pub(crate) parked: Option<u64>,
+    pub(crate) awaiting_request: Option<u64>,
     pub(crate) owes_sync: bool,
     pub(crate) protocols: Vec<String>,
     assignment: Vec<u8>,
@@ -45,7 +45,7 @@ impl Snapshot {
             is_new: member.is_new,
             awaits_join: member.awaits_join,
             awaits_sync: member.awaits_sync,
-            parked: member.parked.map(|request| request.0),
+            awaiting_request: member.parked.map(|request| request.0),
             owes_sync: member.owes_sync,
             protocols: member.protocols.iter().map(|&name| name.into()).collect(),
             assignment: member.assignment.into(),
@@ -53,13 +53,13 @@ impl Snapshot {
         let pending = group.pending.iter();
         Self {
             id: group.group_id.into(),
-            born: group.born,
+            incarnation: group.born,
             state: group.state,
             generation: group.generation,
             protocol: group.protocol.map(Into::into),
             leader: group.leader.as_deref().map(Into::into),
-            phase: group.phase.map(Monotonic::as_millis),
-            is_initial: group.is_initial,
+            phase_deadline: group.phase.map(Monotonic::as_millis),
+            is_in_initial_delay: group.is_initial,
             members: members.collect(),
             pending: pending.map(|&(id, at)| (id.into(), at.map(Monotonic::as_millis))).collect(),
             instances: group.instances.iter().map(|&(a, b)| (a.into(), b.into())).collect(),
@@ -95,7 +95,7 @@ pub(crate) struct Call {
     pub(crate) request: Option<u64>,
     /// The requests that got a response, and whether the request of this call was rejected.
     pub(crate) completed: BTreeSet<u64>,
-    pub(crate) is_refused: bool,
+    pub(crate) is_rejected: bool,
     /// The successful `JoinGroup` responses, each with its group id.
     pub(crate) joined: Vec<(String, JoinAnswer)>,
 }

@@ -145,7 +145,7 @@ fn check_migration(before: &Snapshot, after: &Snapshot) {
         }
         (Snapshot::Consumer(_, members), Snapshot::Classic(_)) => {
             for member in members {
-                let is_kept = after.has(&member.member_id);
+                let is_kept = after.has_member(&member.member_id);
                 assert_eq!(is_kept, member.classic.is_some(), "GM-4, GM-8: {before:?}\n{after:?}");
             }
         }

@@ -46,7 +46,7 @@ pub(crate) const SUBSCRIPTIONS: [(&[&str], &str); 6] = [
 ];
 
 /// The existing topics that a regex matches.
-pub(crate) fn matching(regex: &str, image: &ClusterImage) -> Vec<String> {
+pub(crate) fn matching_topics(regex: &str, image: &ClusterImage) -> Vec<String> {
     let start = regex.trim_end_matches(".*");
     let names = image.topics().map(|topic| topic.name().to_owned());
     names.filter(|name| !regex.is_empty() && name.starts_with(start)).collect()
@@ -62,14 +62,14 @@ pub(crate) struct Client {
     /// The member's current and previous epoch on the coordinator. The client may resume from
     /// either.
     pub(crate) group_epoch: i32,
-    pub(crate) former_epoch: i32,
+    pub(crate) previous_epoch: i32,
     pub(crate) subscription: usize,
     pub(crate) consumed: Partitions,
     /// The received assignment, until the client starts to consume it.
     pub(crate) pending_assignment: Option<Partitions>,
     /// The partitions that the other members of the consumer group owned when the client sent its
     /// last `SyncGroup`.
-    pub(crate) others_own: Partitions,
+    pub(crate) owned_by_others: Partitions,
     /// Whether the next heartbeat sets all fields.
     pub(crate) sends_full_heartbeat: bool,
     pub(crate) waits_for: Option<u64>,
@@ -84,20 +84,20 @@ pub(crate) struct Client {
     /// The client has left permanently.
     pub(crate) is_retired: bool,
     /// The subscribed topics in the last `JoinGroup` request.
-    pub(crate) sent: Vec<String>,
+    pub(crate) joined_topics: Vec<String>,
     /// The group has removed the client or rebalanced without it. The client may not know that yet.
     pub(crate) is_zombie: bool,
 }
 
 impl Client {
     /// Returns the partitions that the client consumes, or may start to consume at any moment.
-    pub(crate) fn holds(&self) -> impl Iterator<Item = &TopicIdPartition> {
+    pub(crate) fn held_partitions(&self) -> impl Iterator<Item = &TopicIdPartition> {
         self.consumed.iter().chain(self.pending_assignment.iter().flatten())
     }
 
     pub(crate) fn topics(&self, image: &ClusterImage) -> Vec<String> {
         let (names, regex) = SUBSCRIPTIONS[self.subscription];
-        let mut topics = matching(regex, image);
+        let mut topics = matching_topics(regex, image);
         topics.extend(names.iter().map(|&name| name.to_owned()));
         topics
     }
@@ -174,11 +174,11 @@ impl Client {
             Err(ClassicGroupError::MemberIdRequired) => {
                 self.member_id = response.member_id.as_deref().unwrap_or_default().to_owned();
             }
-            Err(error) => self.classic_error(error),
+            Err(error) => self.on_classic_error(error),
         }
     }
 
-    pub(crate) fn classic_error(&mut self, error: ClassicGroupError) {
+    pub(crate) fn on_classic_error(&mut self, error: ClassicGroupError) {
         match error {
             ClassicGroupError::Rebalancing => self.phase = Phase::NeedsJoin,
             ClassicGroupError::Generation { .. } => self.reset_membership(),
@@ -284,23 +284,23 @@ pub(crate) fn assign_as_leader(
         }
     }
     let mut by_member = vec![Partitions::new(); members.len()];
-    let mut free = Vec::new();
+    let mut unassigned = Vec::new();
     let mut is_complete = true;
     for topic in image.topics() {
-        for number in 0..topic.partition_count() {
-            let partition = TopicIdPartition::new(topic.id(), number);
+        for partition_index in 0..topic.partition_count() {
+            let partition = TopicIdPartition::new(topic.id(), partition_index);
             match owners.get(&partition) {
                 Some(&(_, owner)) if topics[owner].contains(topic.name()) => {
                     by_member[owner].insert(partition);
                 }
                 Some(_) => is_complete = false,
-                None => free.push((topic.name(), partition)),
+                None => unassigned.push((topic.name(), partition)),
             }
         }
     }
-    for (topic, partition) in free {
-        let readers = (0..members.len()).filter(|&member| topics[member].contains(topic));
-        if let Some(member) = readers.min_by_key(|&member| by_member[member].len()) {
+    for (topic, partition) in unassigned {
+        let subscribers = (0..members.len()).filter(|&member| topics[member].contains(topic));
+        if let Some(member) = subscribers.min_by_key(|&member| by_member[member].len()) {
             by_member[member].insert(partition);
         }
     }
@@ -309,10 +309,10 @@ pub(crate) fn assign_as_leader(
         let moves = by_member[most].iter().copied().filter(|it| owners.contains_key(it)).find(
             |partition| {
                 let name = image.topic_by_id(partition.topic_id).map(|topic| topic.name());
-                let may_have =
+                let is_subscriber =
                     |member: &usize| name.is_some_and(|name| topics[*member].contains(name));
                 (0..members.len())
-                    .filter(may_have)
+                    .filter(is_subscriber)
                     .any(|member| by_member[member].len() + 1 < by_member[most].len())
             },
         );

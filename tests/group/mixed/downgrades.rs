@@ -18,7 +18,7 @@ fn group(of_static: RebalanceProtocol, of_other: RebalanceProtocol) -> World {
 }
 
 #[test]
-fn a_static_member_that_downgrades_the_group_monitors_the_topics() {
+fn a_topic_change_is_noticed_after_a_static_member_downgrades_the_group() {
     let mut world = group(RebalanceProtocol::Consumer, RebalanceProtocol::Cooperative);
     world.change(STATIC, RebalanceProtocol::Cooperative);
     world.stabilize(10);
@@ -27,7 +27,7 @@ fn a_static_member_that_downgrades_the_group_monitors_the_topics() {
 }
 
 #[test]
-fn members_that_wait_for_partitions_receive_them() {
+fn members_that_wait_for_partitions_receive_them_after_a_downgrade() {
     let mut world = World::new(Fault::None, MigrationPolicy::Bidirectional, &GROUPS[1..], 1);
     world.change(STATIC, RebalanceProtocol::Consumer);
     world.change(OTHER, RebalanceProtocol::Cooperative);

@@ -40,7 +40,7 @@ proptest! {
         user_data in option::of(vec(any::<u8>(), 0..5)),
         generation in any::<i32>(),
         rack_id in option::of(".{0,5}"),
-        damage in any::<u8>(),
+        corrupt_byte in any::<u8>(),
     ) {
         let names: Vec<Text<'_>> = topics.iter().map(|(name, _)| name.as_str().into()).collect();
         let partitions: Vec<_> = { names.iter().zip(&topics) }
@@ -61,7 +61,7 @@ proptest! {
         assignment.encode(&mut received).unwrap();
         assert_eq!(Subscription::decode(&sent), Ok(subscription), "GM-15");
         assert_eq!(Assignment::decode(&received), Ok(assignment), "GM-15");
-        decode_corrupted(&sent, damage);
-        decode_corrupted(&received, damage);
+        decode_corrupted(&sent, corrupt_byte);
+        decode_corrupted(&received, corrupt_byte);
     }
 }

@@ -30,19 +30,19 @@ pub(crate) struct MemberSnapshot {
     pub(crate) instance: Option<String>,
     pub(crate) assignment: Vec<u8>,
     pub(crate) awaits_join: bool,
-    pub(crate) parked: Option<u64>,
+    pub(crate) awaiting_request: Option<u64>,
 }
 
 impl ClassicSnapshot {
     fn of(group: &InspectedClassicGroup<'_>) -> Self {
         let members = group.members.iter().map(|member| {
-            let seen = MemberSnapshot {
+            let snapshot = MemberSnapshot {
                 instance: member.instance_id.map(Into::into),
                 assignment: member.assignment.into(),
                 awaits_join: member.awaits_join,
-                parked: member.parked.map(|request| request.0),
+                awaiting_request: member.parked.map(|request| request.0),
             };
-            (member.member_id.to_owned(), seen)
+            (member.member_id.to_owned(), snapshot)
         });
         Self {
             state: group.state,
@@ -62,7 +62,7 @@ impl ClassicSnapshot {
 
 impl Snapshot {
     /// Whether a member has this id.
-    pub(crate) fn has(&self, member_id: &str) -> bool {
+    pub(crate) fn has_member(&self, member_id: &str) -> bool {
         match self {
             Self::Classic(group) => group.members.contains_key(member_id),
             Self::Consumer(_, members) => members.iter().any(|it| &*it.member_id == member_id),
@@ -86,13 +86,13 @@ impl Snapshot {
 
     /// Whether this group equals the replay of the log. The log has no record of a classic group's
     /// rebalance, and may lag behind after a failed write.
-    fn matches_replay(&self, logged: &Self, is_certain: bool) -> bool {
+    fn matches_replay(&self, logged: &Self, is_persisted: bool) -> bool {
         match (self, logged) {
             (Self::Consumer(..), _) => self == logged,
             (Self::Classic(group), Self::Classic(logged)) => {
                 let is_stable_or_empty =
                     matches!(group.state, ClassicGroupState::Stable | ClassicGroupState::Empty);
-                !is_stable_or_empty || !is_certain || group.stable_state() == logged.stable_state()
+                !is_stable_or_empty || !is_persisted || group.stable_state() == logged.stable_state()
             }
             (Self::Classic(_), Self::Consumer(..)) => false,
         }
@@ -159,13 +159,13 @@ pub(crate) fn replayed<'a>(
 pub(crate) fn compare(
     live: &BTreeMap<String, Snapshot>,
     logged: &BTreeMap<String, Snapshot>,
-    uncertain: &BTreeSet<String>,
+    maybe_unpersisted: &BTreeSet<String>,
     which: &str,
 ) {
     for id in live.keys().chain(logged.keys()) {
         let (live, logged) = (live.get(id), logged.get(id));
         let is_same = match (live, logged) {
-            (Some(live), Some(logged)) => live.matches_replay(logged, !uncertain.contains(id)),
+            (Some(live), Some(logged)) => live.matches_replay(logged, !maybe_unpersisted.contains(id)),
             (live, logged) => live.is_none() == logged.is_none(),
         };
         assert!(is_same, "GN-3, GM-9: {id} and {which}\n  live   {live:?}\n  logged {logged:?}");
@@ -175,7 +175,7 @@ pub(crate) fn compare(
 /// Returns `log` without the records that `choice` selects for compaction. A record is removable if
 /// a later one has the same key or, with `drops_tombstones`, if it is the only remaining record of
 /// its key and a tombstone. Kafka keeps tombstones for a day.
-pub(crate) fn compacted(log: &[Record], mut choice: u64, is_old: bool) -> Vec<&Record> {
+pub(crate) fn compacted(log: &[Record], mut choice: u64, drops_tombstones: bool) -> Vec<&Record> {
     let mut next = || {
         choice =
             choice.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
@@ -191,6 +191,6 @@ pub(crate) fn compacted(log: &[Record], mut choice: u64, is_old: bool) -> Vec<&R
     for (_, (key, _)) in &kept {
         *counts.entry(key).or_default() += 1;
     }
-    kept.retain(|(_, (key, value))| !is_old || value.is_some() || counts[&**key] > 1 || next() > 1);
+    kept.retain(|(_, (key, value))| !drops_tombstones || value.is_some() || counts[&**key] > 1 || next() > 1);
     kept.into_iter().map(|(_, record)| record).collect()
 }

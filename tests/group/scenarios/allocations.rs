@@ -99,18 +99,18 @@ fn rejected_heartbeats_do_not_allocate() {
     let mut host = Host::new(GroupConfig::default().with_consumer_group_max_size(2));
     let joins = ConsumerHeartbeat { instance_id: Some("i"), ..joining("m", &["a"]) };
     host.consumer_heartbeat(&joins);
-    let (stays, other) = (ConsumerHeartbeat { member_epoch: 2, ..joins }, joining("n", &["b"]));
+    let (steady, other) = (ConsumerHeartbeat { member_epoch: 2, ..joins }, joining("n", &["b"]));
     let regex = Some(TopicExpression { text: "(", compiles: false });
     for (heartbeat, code) in [
-        (ConsumerHeartbeat { rack_id: Some(" "), ..stays }, E::InvalidRequest),
-        (ConsumerHeartbeat { assignor: Some("none"), ..stays }, E::UnsupportedAssignor),
-        (ConsumerHeartbeat { group_id: "h", ..stays }, E::GroupIdNotFound),
+        (ConsumerHeartbeat { rack_id: Some(" "), ..steady }, E::InvalidRequest),
+        (ConsumerHeartbeat { assignor: Some("none"), ..steady }, E::UnsupportedAssignor),
+        (ConsumerHeartbeat { group_id: "h", ..steady }, E::GroupIdNotFound),
         (ConsumerHeartbeat { member_epoch: 2, ..other }, E::UnknownMemberId),
         (ConsumerHeartbeat { member_epoch: -1, ..other }, E::UnknownMemberId),
-        (ConsumerHeartbeat { member_id: "n", ..stays }, E::FencedInstanceId),
-        (ConsumerHeartbeat { member_epoch: 3, expression: regex, ..stays }, E::FencedMemberEpoch),
+        (ConsumerHeartbeat { member_id: "n", ..steady }, E::FencedInstanceId),
+        (ConsumerHeartbeat { member_epoch: 3, expression: regex, ..steady }, E::FencedMemberEpoch),
         (ConsumerHeartbeat { member_id: "n", ..joins }, E::UnreleasedInstanceId),
-        (ConsumerHeartbeat { expression: regex, ..stays }, E::InvalidRegularExpression),
+        (ConsumerHeartbeat { expression: regex, ..steady }, E::InvalidRegularExpression),
         (ConsumerHeartbeat { expression: regex, ..other }, E::InvalidRegularExpression),
         (
             ConsumerHeartbeat { expression: regex, group_id: "h", ..other },
@@ -132,21 +132,21 @@ fn rejected_records_do_not_allocate() {
     host.consumer_heartbeat(&joining("m", &["a"]));
     host.call(commit("other", 0..1));
     let mut groups = GroupCoordinator::new(GroupConfig::default());
-    let mut refused = 0;
+    let mut rejected = 0;
     let mut replay = |key: &[u8], value: &[u8]| {
         let mut result = Ok(());
         let memory = allocation_counter::measure(|| result = groups.replay(key, Some(value)));
         assert!(result.is_ok() || memory.count_total == 0, "{key:?} {value:?}");
-        refused += usize::from(result.is_err());
+        rejected += usize::from(result.is_err());
     };
     for (key, value) in host.log.iter().filter_map(|(key, value)| Some((key, value.as_ref()?))) {
         for byte in [0, 0x7f, 0xff] {
-            let damaged =
+            let corrupted =
                 |bytes: &[u8], at: usize| [&bytes[..at], &[byte], &bytes[at + 1..]].concat();
-            (0..key.len()).for_each(|at| replay(&damaged(key, at), value));
-            (0..value.len()).for_each(|at| replay(key, &damaged(value, at)));
+            (0..key.len()).for_each(|at| replay(&corrupted(key, at), value));
+            (0..value.len()).for_each(|at| replay(key, &corrupted(value, at)));
         }
         (0..value.len()).for_each(|end| replay(key, &value[..end]));
     }
-    assert!(refused > 500, "{refused}");
+    assert!(rejected > 500, "{rejected}");
 }

@@ -20,8 +20,8 @@ struct Step {
     /// A positive `member_epoch` is relative to the member's current epoch: 2 means equal.
     heartbeat: ConsumerHeartbeat<'static>,
     /// Whether the client reports its last assignment as owned.
-    reports: bool,
-    is_written: bool,
+    reports_owned: bool,
+    write_succeeds: bool,
     pause_ms: i32,
 }
 
@@ -33,8 +33,8 @@ prop_compose! {
         topics in select(&TOPICS[..]),
         regex in select(&[None, None, None, Some(""), Some("x"), Some("(")][..]),
         assignor in select(&[None, None, None, Some("uniform"), Some("sloppy"), Some("failing")][..]),
-        reports: bool,
-        is_written in prop::bool::weighted(0.85),
+        reports_owned: bool,
+        write_succeeds in prop::bool::weighted(0.85),
         pause_ms in select(&[0, 0, 0, 1, 100, 15_000][..]),
     ) -> Step {
         let heartbeat = ConsumerHeartbeat {
@@ -46,7 +46,7 @@ prop_compose! {
             assignor,
             ..joining(member_id, &[])
         };
-        Step { heartbeat, reports, is_written, pause_ms }
+        Step { heartbeat, reports_owned, write_succeeds, pause_ms }
     }
 }
 
@@ -78,15 +78,15 @@ fn send(host: &mut Host, step: &Step) {
     let mut heartbeat = step.heartbeat;
     if heartbeat.member_epoch > 0 {
         heartbeat.member_epoch += sender.map_or(2, |member| member.assignment.epoch.max(2)) - 2;
-        heartbeat.owned = step.reports.then_some(&owned);
+        heartbeat.owned = step.reports_owned.then_some(&owned);
     }
     let records = host.log.len();
-    host.max_bytes = if step.is_written { usize::MAX } else { 0 };
+    host.max_bytes = if step.write_succeeds { usize::MAX } else { 0 };
     let responses = host.consumer_heartbeat(&heartbeat);
     host.max_bytes = usize::MAX;
     let [GroupAnswer::ConsumerHeartbeat(response)] = &*responses else { panic!("{responses:?}") };
     let after = members(&mut host.groups);
-    if !step.is_written {
+    if !step.write_succeeds {
         assert_eq!(without_timers(after), without_timers(before), "GN-4");
     } else if response.is_err() {
         assert_eq!((after, host.log.len()), (before, records), "GN-5");
@@ -95,8 +95,8 @@ fn send(host: &mut Host, step: &Step) {
         for member in &after {
             let is_renewed =
                 heartbeat.member_epoch >= 0 && *member.member_id == *heartbeat.member_id;
-            let former = before.iter().find(|it| it.member_id == member.member_id);
-            let expected = if is_renewed { Some(end) } else { former.unwrap().session };
+            let previous = before.iter().find(|it| it.member_id == member.member_id);
+            let expected = if is_renewed { Some(end) } else { previous.unwrap().session };
             assert_eq!(member.session, expected, "GN-10, GN-11: {member:?}");
         }
     }

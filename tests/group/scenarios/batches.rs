@@ -50,7 +50,7 @@ fn more_groups_expire_than_a_batch_holds() {
 }
 
 #[test]
-fn buffered_commits_leave_room_for_the_framing_of_their_batch() {
+fn buffered_commits_account_for_the_record_batch_overhead() {
     let mut host = host();
     let group_id = "g".repeat(100);
     for length in 1..100 {

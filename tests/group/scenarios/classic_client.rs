@@ -55,12 +55,12 @@ impl Client {
         let responses = host.call(|groups, env| self.send_join(groups, env));
         let is_alone = responses.len() == 1;
         self.receive(&responses, |_| is_alone);
-        self.receive_own(&responses);
+        self.handle_join_responses(&responses);
         responses
     }
 
     /// Finds and handles this client's response among the `JoinGroup` responses of a classic group.
-    pub(super) fn receive_own(&mut self, responses: &[GroupAnswer]) {
+    pub(super) fn handle_join_responses(&mut self, responses: &[GroupAnswer]) {
         let (instance_id, member_id) = (self.instance_id, self.member_id.clone());
         self.receive(responses, |id| id == member_id || id.starts_with(&format!("{instance_id}-")));
     }
@@ -128,8 +128,8 @@ pub(super) fn form_stable_group(
     let responses = host.call(|groups, env| groups.inspect().end_phase(GROUP, env));
     let more = host.call(|groups, env| groups.inspect().end_phase(GROUP, env));
     assert_eq!((responses.len(), more.len()), (0, 2), "the second member extends the delay");
-    leader.receive_own(&more);
-    follower.receive_own(&more);
+    leader.handle_join_responses(&more);
+    follower.handle_join_responses(&more);
     leader.sync(host, &[(leader, partitions[0]), (follower, partitions[1])]).unwrap();
     follower.sync(host, &[]).unwrap();
 }

@@ -17,14 +17,14 @@ pub(super) const SESSION_MS: i32 = 45_000;
 enum Faulty {
     Failing,
     /// Assigns each member partitions 0 and 1 twice, and a partition of an unknown topic.
-    FaultyAssignor,
+    Duplicating,
 }
 
 impl Assignor for Faulty {
     fn name(&self) -> &'static str {
         match self {
             Self::Failing => "failing",
-            Self::FaultyAssignor => "sloppy",
+            Self::Duplicating => "sloppy",
         }
     }
 
@@ -32,7 +32,7 @@ impl Assignor for Faulty {
         let part = [(0, 1), (0, 0), (9, 0), (0, 1), (0, 0)];
         match self {
             Self::Failing => Err(AssignorError::Failed { reason: "it always does".into() }),
-            Self::FaultyAssignor => Ok(GroupAssignment::new(group.members.iter().map(|_| part))),
+            Self::Duplicating => Ok(GroupAssignment::new(group.members.iter().map(|_| part))),
         }
     }
 }
@@ -41,7 +41,7 @@ pub(super) fn host() -> Host {
     Host::new(GroupConfig::default().with_consumer_assignors(vec![
         Arc::new(UniformAssignor),
         Arc::new(Faulty::Failing),
-        Arc::new(Faulty::FaultyAssignor),
+        Arc::new(Faulty::Duplicating),
     ]))
 }
 
@@ -60,22 +60,22 @@ fn fail_write(host: &mut Host, write: GroupWriteId) {
     host.call(|it, env| it.appended(write, Err(ErrorCode::NotEnoughReplicas), env));
 }
 
-const fn of_instance(member_id: &str, member_epoch: i32) -> ConsumerHeartbeat<'_> {
+const fn static_heartbeat(member_id: &str, member_epoch: i32) -> ConsumerHeartbeat<'_> {
     ConsumerHeartbeat { instance_id: Some("i"), member_epoch, ..joining(member_id, &["a"]) }
 }
 
 /// How many partitions each member owns.
-fn sizes(host: &mut Host) -> Vec<usize> {
+fn assignment_sizes(host: &mut Host) -> Vec<usize> {
     host.group().members.iter().map(|member| member.assignment.len()).collect()
 }
 
 #[test]
 fn a_static_member_that_left_temporarily_is_removed_when_its_session_expires() {
     let mut host = host();
-    host.consumer_heartbeat(&of_instance("m", 0));
+    host.consumer_heartbeat(&static_heartbeat("m", 0));
     host.advance(SESSION_MS - 1);
-    assert_eq!(send_heartbeat(&mut host, &of_instance("m", -2)), Ok(-2));
-    assert_eq!(sizes(&mut host), [2]);
+    assert_eq!(send_heartbeat(&mut host, &static_heartbeat("m", -2)), Ok(-2));
+    assert_eq!(assignment_sizes(&mut host), [2]);
     host.advance(1);
     assert_eq!(host.group().members, []);
 }
@@ -94,11 +94,11 @@ fn a_waiting_member_resumes_from_its_previous_epoch_however_many_responses_are_l
 #[test]
 fn a_member_that_fails_to_take_over_an_instance_id_keeps_its_session() {
     let mut host = host();
-    for heartbeat in [joining("m", &["a"]), of_instance("n", 0), of_instance("n", -2)] {
+    for heartbeat in [joining("m", &["a"]), static_heartbeat("n", 0), static_heartbeat("n", -2)] {
         host.consumer_heartbeat(&heartbeat);
     }
     host.advance(SESSION_MS - 1);
-    let fails = ConsumerHeartbeat { assignor: Some("failing"), ..of_instance("m", 0) };
+    let fails = ConsumerHeartbeat { assignor: Some("failing"), ..static_heartbeat("m", 0) };
     assert_eq!(send_heartbeat(&mut host, &fails), Err(ConsumerGroupError::Failed));
     host.advance(1);
     assert_eq!(host.group().members, []);
@@ -156,7 +156,7 @@ fn a_topic_that_grows_during_a_rolled_back_leave_of_its_last_subscriber_is_assig
         host.add_partition();
         fail_write(&mut host, write);
         host.consumer_heartbeat(&joining("m", &["a"]));
-        assert!(sizes(&mut host).contains(&3), "{:?}", host.group());
+        assert!(assignment_sizes(&mut host).contains(&3), "{:?}", host.group());
     }
 }
 
@@ -181,7 +181,7 @@ fn a_partition_that_an_assignor_names_twice_is_assigned_once() {
         assignor: Some("sloppy"),
         ..joining("m", &["a"])
     });
-    assert_eq!(sizes(&mut host), [2]);
+    assert_eq!(assignment_sizes(&mut host), [2]);
 }
 
 /// Kafka fails to load a partition that has such a record.

@@ -42,7 +42,7 @@ fn rolling_back_the_removal_of_many_members_allocates_linearly() {
 
 /// Comparing each group with each filter entry would take many minutes.
 #[test]
-fn a_long_filter_is_not_read_again_for_each_group() {
+fn a_long_list_groups_filter_is_not_scanned_for_each_group() {
     let mut host = Host::new(GroupConfig::default());
     for group in 0..20_000 {
         host.call(commit(&group.to_string(), []));
@@ -112,7 +112,7 @@ fn deleting_a_topic_does_not_visit_the_offsets_of_others() {
 }
 
 #[test]
-fn a_member_with_a_topic_of_its_own_does_not_copy_the_topics_of_others() {
+fn a_join_with_a_new_topic_does_not_copy_the_topics_of_other_members() {
     let bytes = |members: usize| {
         let mut host = Host::new(GroupConfig::default());
         // With the default assignment interval, the joins do not run the assignor.
@@ -130,7 +130,7 @@ fn a_member_with_a_topic_of_its_own_does_not_copy_the_topics_of_others() {
 }
 
 #[test]
-fn a_list_does_not_copy_a_group_whose_change_is_uncommitted() {
+fn list_groups_does_not_copy_a_group_with_an_uncommitted_change() {
     let mut host = Host::new(GroupConfig::default());
     for member in 0..300 {
         host.join_consumer(GROUP, &member.to_string(), &[]);

@@ -16,7 +16,7 @@ fn assert_events(events: &[String], expected: &[&str]) {
 }
 
 #[test]
-fn a_classic_rebalance_has_its_reason() {
+fn a_classic_rebalance_is_logged_with_its_reason() {
     let mut host = Host::new(GroupConfig::default());
     let events = events(|| {
         host.join("i", &["a"], &[]);
@@ -36,7 +36,7 @@ fn a_classic_rebalance_has_its_reason() {
 }
 
 #[test]
-fn offsets_that_are_refused_or_deleted_are_logged_and_other_commits_are_not() {
+fn rejected_commits_and_deleted_offsets_are_logged_but_successful_commits_are_not() {
     let config = GroupConfig::default().with_groups_max(1).with_offsets_retention_ms(1);
     let mut host = Host::new(config);
     let offsets = [offset("a", 0), offset("a", 1), offset("b", 0)];

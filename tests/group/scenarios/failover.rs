@@ -24,8 +24,8 @@ fn nothing_is_served_until_the_loaded_log_is_committed() {
     }
     host.groups.replay(&host.log[0].0, None).unwrap();
     host.call(|it, env| it.committed(end, env));
-    assert_eq!(host.fetch(GROUP, None), Ok(vec![0]), "a record after the end is ignored");
-    assert_eq!((host.group().members.len(), host.writes), (1, writes), "no session has run");
+    assert_eq!(host.fetch(GROUP, None), Ok(vec![0]), "a record after the load is ignored");
+    assert_eq!((host.group().members.len(), host.writes), (1, writes), "no session has expired");
 
     host.replay(GroupConfig::default());
     host.call(|it, env| it.loaded_at(end, end, env));
@@ -33,7 +33,7 @@ fn nothing_is_served_until_the_loaded_log_is_committed() {
 }
 
 #[test]
-fn a_closed_coordinator_is_not_revived_by_the_high_watermark() {
+fn a_closed_coordinator_stays_closed_when_the_high_watermark_advances() {
     let mut host = Host::new(GroupConfig::default());
     host.replay(GroupConfig::default());
     host.call(|it, env| it.loaded_at(1, 0, env));

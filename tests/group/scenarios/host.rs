@@ -109,12 +109,12 @@ impl Host {
 
     /// Advances the clock, and fires each timer at its deadline.
     pub(super) fn advance(&mut self, ms: i32) {
-        let goal = self.now + i64::from(ms);
-        while let Some(due) = self.groups.next_deadline().filter(|due| due.as_millis() <= goal) {
+        let end_ms = self.now + i64::from(ms);
+        while let Some(due) = self.groups.next_deadline().filter(|due| due.as_millis() <= end_ms) {
             self.now = self.now.max(due.as_millis());
             self.call(GroupCoordinator::handle_timeout);
         }
-        self.now = goal;
+        self.now = end_ms;
     }
 
     /// Adds a third partition to the topic "a".
@@ -160,9 +160,9 @@ impl Host {
     pub(super) fn reload(&mut self) -> usize {
         self.groups = GroupCoordinator::new(self.config.clone());
         let results = self.log.iter().map(|(key, value)| self.groups.replay(key, value.as_deref()));
-        let refused = results.filter(Result::is_err).count();
+        let rejected = results.filter(Result::is_err).count();
         self.call(GroupCoordinator::loaded);
-        refused
+        rejected
     }
 
     pub(super) fn listed(&self) -> usize {

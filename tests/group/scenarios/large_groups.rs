@@ -20,7 +20,7 @@ fn host() -> Host {
 }
 
 /// Counts the partitions of all target assignments, and asserts that none is assigned twice.
-fn targets(host: &mut Host) -> usize {
+fn count_target_partitions(host: &mut Host) -> usize {
     let members = host.group().members.into_iter();
     let all: Vec<TopicIdPartition> = members.flat_map(|member| member.target).collect();
     assert_eq!(all.iter().collect::<BTreeSet<_>>().len(), all.len());
@@ -42,7 +42,7 @@ fn wide_group() -> Host {
 #[test]
 fn an_assignment_that_exceeds_a_batch_is_split() {
     let mut host = wide_group();
-    assert_eq!(targets(&mut host), 2_002);
+    assert_eq!(count_target_partitions(&mut host), 2_002);
     for member in (0..20).chain(0..20) {
         assert_eq!(host.join_consumer(GROUP, &member.to_string(), TOPICS), ErrorCode::None);
     }
@@ -56,17 +56,17 @@ fn a_split_assignment_recovers_from_a_failure_after_any_batch() {
     complete.join_consumer(GROUP, "00", TOPICS);
     let batches = complete.writes - before;
     assert!(batches > 3, "{batches} batches");
-    for taken in 0..batches {
+    for successful_writes in 0..batches {
         let mut host = wide_group();
-        host.writes_left = taken;
+        host.writes_left = successful_writes;
         assert_eq!(host.join_consumer(GROUP, "00", TOPICS), ErrorCode::CoordinatorNotAvailable);
         host.writes_left = usize::MAX;
         let live = host.group();
-        targets(&mut host);
+        count_target_partitions(&mut host);
         host.reload();
-        assert_eq!(host.group(), live, "after {taken} batches");
+        assert_eq!(host.group(), live, "after {successful_writes} batches");
         assert_eq!(host.join_consumer(GROUP, "00", TOPICS), ErrorCode::None);
-        assert_eq!(targets(&mut host), 2_002);
+        assert_eq!(count_target_partitions(&mut host), 2_002);
         assert!(host.group().members.iter().all(|member| member.target.len() >= 95));
     }
 }
@@ -87,7 +87,7 @@ fn an_oversized_target_assignment_is_not_recomputed_with_each_heartbeat() {
     host.max_bytes = usize::MAX;
     host.advance(2_000);
     host.join_consumer(GROUP, "m", TOPICS);
-    assert_eq!(targets(&mut host), 2_002);
+    assert_eq!(count_target_partitions(&mut host), 2_002);
 }
 
 #[test]
@@ -116,7 +116,7 @@ fn the_last_consumer_is_removed_although_the_downgrade_exceeds_a_batch() {
     let group = host.group();
     assert_eq!(group.members.len(), 20);
     assert!(group.members.iter().all(|member| member.is_classic));
-    assert_eq!(targets(&mut host), 2);
+    assert_eq!(count_target_partitions(&mut host), 2);
 }
 
 #[test]
@@ -133,7 +133,7 @@ fn the_topics_of_many_regular_expressions_are_split() {
         regexes.iter().zip(&topics).map(|(it, names)| (&**it, &**names)).collect();
     host.resolve(GROUP, &resolved);
     host.join_with_regex(GROUP, "regex-9", "regex-9");
-    assert_eq!(targets(&mut host), 3);
+    assert_eq!(count_target_partitions(&mut host), 3);
 }
 
 #[test]
@@ -174,7 +174,7 @@ fn an_oversized_regex_resolution_neither_blocks_nor_rebalances_the_others() {
         host.resolve(GROUP, &resolved);
         host.advance(10_001);
         join_all(&mut host);
-        assert_eq!(targets(&mut host), 4);
+        assert_eq!(count_target_partitions(&mut host), 4);
         epochs.push(host.group().epoch);
     }
     assert_eq!(epochs, [epochs[0]; 3]);
@@ -189,7 +189,7 @@ fn classic_group(host: &mut Host, members: usize) -> Vec<Client> {
     for _ in 0..members.min(2) {
         let responses = host.call(|groups, env| groups.inspect().end_phase(GROUP, env));
         for client in &mut clients {
-            client.receive_own(&responses);
+            client.handle_join_responses(&responses);
         }
     }
     clients
@@ -199,7 +199,7 @@ fn rejoin(host: &mut Host, clients: &mut [Client]) {
     for index in 0..clients.len() {
         let responses = clients[index].join(host);
         for client in &mut *clients {
-            client.receive_own(&responses);
+            client.handle_join_responses(&responses);
         }
     }
 }
@@ -284,8 +284,8 @@ fn leave(host: &mut Host, instance_ids: &[String]) -> bool {
 #[test]
 fn an_oversized_leave_is_split_and_recovers_from_a_failure_after_any_batch() {
     let ids = names("i", 100);
-    for taken in 0.. {
-        assert!(taken < 20, "the members never leave");
+    for successful_writes in 0.. {
+        assert!(successful_writes < 20, "the members never leave");
         let mut host = host();
         for id in &ids {
             host.consumer_heartbeat(&ConsumerHeartbeat {
@@ -294,23 +294,23 @@ fn an_oversized_leave_is_split_and_recovers_from_a_failure_after_any_batch() {
             });
         }
         host.join("classic", &["a"], &[]);
-        host.writes_left = taken;
+        host.writes_left = successful_writes;
         let has_left = leave(&mut host, &ids);
         host.writes_left = usize::MAX;
         let live = host.group();
         host.reload();
-        assert_eq!(host.group(), live, "after {taken} batches");
+        assert_eq!(host.group(), live, "after {successful_writes} batches");
         host.join("classic", &["a"], &[]);
-        assert_eq!(targets(&mut host), 2);
+        assert_eq!(count_target_partitions(&mut host), 2);
         if has_left {
-            assert!(taken > 2 && live.members.len() == 1, "{taken} batches");
+            assert!(successful_writes > 2 && live.members.len() == 1, "{successful_writes} batches");
             break;
         }
     }
 }
 
 #[test]
-fn a_regex_beyond_the_limit_of_bytes_neither_blocks_nor_rebalances_the_others() {
+fn a_regex_beyond_the_memory_limit_neither_blocks_nor_rebalances_the_others() {
     let mut host = Host::new(GroupConfig::default().with_bytes_max(100_000));
     let topics = names("t", 2_000);
     let resolved = [("a", &["a"][..]), ("t.*", &borrowed(&topics)), ("z|b", &["b"])];
@@ -320,7 +320,7 @@ fn a_regex_beyond_the_limit_of_bytes_neither_blocks_nor_rebalances_the_others() 
             assert_eq!(host.join_with_regex(GROUP, regex, regex), ErrorCode::None);
         }
         if round > 0 {
-            assert_eq!(targets(&mut host), 4);
+            assert_eq!(count_target_partitions(&mut host), 4);
             epochs.push(host.group().epoch);
         }
         host.resolve(GROUP, &resolved);

@@ -96,7 +96,7 @@ fn existing_offsets_can_be_committed_at_the_offset_limit() {
 }
 
 #[test]
-fn at_the_limit_of_bytes_groups_rebalance_commit_and_are_deleted() {
+fn at_the_memory_limit_groups_rebalance_commit_and_are_deleted() {
     let mut host = Host::new(GroupConfig::default().with_bytes_max(200_000));
     host.create_topic("wide", 300);
     for member in ["m", "n"] {
@@ -147,7 +147,7 @@ fn existing_groups_cannot_grow_beyond_the_memory_reserve() {
 }
 
 #[test]
-fn a_group_whose_topics_outgrow_the_limit_keeps_its_assignment_until_there_is_room() {
+fn a_group_whose_topics_exceed_the_memory_limit_keeps_its_assignment_until_memory_is_freed() {
     let mut host = Host::new(GroupConfig::default().with_bytes_max(200_000));
     host.join_consumer(GROUP, "m", &["a", "wide"]);
     host.join_classic("large", Some("i"), &vec![0; 150_000].into());
@@ -198,7 +198,7 @@ fn replication_lag_rejects_joins_and_commits_until_the_log_catches_up() {
     let writes = host.writes;
     host.call(|it, env| it.delete_groups(REQUEST, &["old"], env));
     abort(&mut host, 7);
-    assert_eq!(host.writes, writes + 2, "deleting and ending are not refused");
+    assert_eq!(host.writes, writes + 2, "deletions and markers are accepted");
     host.replicates = true;
     host.call(|it, env| it.committed(i64::MAX, env));
     assert_eq!(host.groups.stats().pending_bytes, 0);
@@ -215,7 +215,7 @@ fn replication_lag_rejects_static_rejoins_to_a_consumer_group() {
 }
 
 #[test]
-fn a_static_member_can_leave_temporarily_while_the_log_is_behind() {
+fn a_static_member_can_leave_temporarily_while_replication_lags() {
     let mut host = Host::new(GroupConfig::default().with_pending_bytes_max(1));
     let join = |id| ConsumerHeartbeat { instance_id: Some("i"), ..joining(id, &["a"]) };
     let leave = ConsumerHeartbeat { member_epoch: -2, ..join("m") };
@@ -226,14 +226,14 @@ fn a_static_member_can_leave_temporarily_while_the_log_is_behind() {
     assert_eq!(
         code(&host.consumer_heartbeat(&leave)),
         ErrorCode::CoordinatorNotAvailable,
-        "a repetition"
+        "a repeated leave"
     );
     host.call(|it, env| it.committed(i64::MAX, env));
     assert_eq!(code(&host.consumer_heartbeat(&join("restarted"))), OK);
 }
 
 #[test]
-fn a_static_member_cannot_outgrow_the_reserve_with_a_longer_member_id() {
+fn a_static_member_cannot_exceed_the_memory_reserve_with_a_longer_member_id() {
     let mut host = Host::new(GroupConfig::default().with_bytes_max(100_000));
     let long = "m".repeat(30_000);
     let join = |id| ConsumerHeartbeat { instance_id: Some("i"), ..joining(id, &["a"]) };

@@ -7,9 +7,9 @@ use kafka_coordination::group::{
 use kafka_coordination::{ErrorCode, Timestamp};
 
 /// The key prefix of a `ConsumerGroupMetadata` record, which has the group epoch.
-const EPOCH: [u8; 2] = [0, 3];
+const CONSUMER_GROUP_METADATA_KEY: [u8; 2] = [0, 3];
 /// The key prefix of a member's current assignment.
-const OWNED: [u8; 2] = [0, 8];
+const CURRENT_ASSIGNMENT_KEY: [u8; 2] = [0, 8];
 
 #[test]
 fn a_corrupt_record_changes_nothing() {
@@ -35,7 +35,7 @@ fn a_group_whose_epoch_record_is_corrupt_is_reassigned() {
     for member in ["m", "n", "o"] {
         host.consumer_heartbeat(&joining(member, &["a"]));
     }
-    for (_, value) in host.log.iter_mut().filter(|(key, _)| key.starts_with(&EPOCH)) {
+    for (_, value) in host.log.iter_mut().filter(|(key, _)| key.starts_with(&CONSUMER_GROUP_METADATA_KEY)) {
         *value = Some(vec![0]);
     }
     assert_eq!(host.reload(), 3);
@@ -44,7 +44,7 @@ fn a_group_whose_epoch_record_is_corrupt_is_reassigned() {
 }
 
 #[test]
-fn a_static_member_is_found_whichever_of_its_old_records_are_left() {
+fn a_static_member_is_loaded_although_compaction_removed_its_tombstones() {
     let mut host = Host::new(GroupConfig::default());
     let request = |member_id, member_epoch| ConsumerHeartbeat {
         instance_id: Some("i"),
@@ -75,7 +75,7 @@ fn a_partition_that_seems_to_have_two_owners_during_a_load_ends_with_one() {
     host.consumer_heartbeat(&request("o", &["a"]));
     host.consumer_heartbeat(&request("m", &["a", "other"]));
     // Compaction removes the record in which the first member revokes partition 1.
-    assert!(host.log.remove(revokes).0.starts_with(&OWNED));
+    assert!(host.log.remove(revokes).0.starts_with(&CURRENT_ASSIGNMENT_KEY));
     host.reload();
     host.consumer_heartbeat(&request("n", &["a"]));
     let members = host.group().members;
@@ -110,14 +110,14 @@ fn records_that_come_after_the_load_are_ignored() {
 
 #[test]
 fn a_load_resumes_the_rebalance_of_a_downgrade_only_if_it_was_not_over() {
-    for (is_over, state) in
+    for (is_complete, state) in
         [(false, ClassicGroupState::PreparingRebalance), (true, ClassicGroupState::Stable)]
     {
         let mut host = Host::new(GroupConfig::default());
         host.consumer_heartbeat(&joining("m", &["a"]));
         host.join("i", &["a"], &[]);
         host.consumer_heartbeat(&ConsumerHeartbeat { member_epoch: -1, ..joining("m", &["a"]) });
-        if is_over {
+        if is_complete {
             host.join("i", &["a"], &[]);
             host.sync("i", &[("a", &[0, 1])]);
         }
@@ -145,7 +145,7 @@ fn a_deleted_group_stays_deleted_when_compaction_drops_only_its_own_tombstone() 
 }
 
 #[test]
-fn offsets_of_a_streams_group_that_is_not_coordinated_do_not_expire() {
+fn offsets_of_a_streams_group_do_not_expire_while_streams_groups_are_disabled() {
     let mut host = Host::new(GroupConfig::default());
     host.call(commit("streams", [0]));
     host.call(commit("simple", [0]));
@@ -194,7 +194,7 @@ fn a_group_with_a_member_id_that_does_not_fit_into_a_key_is_not_upgraded() {
 }
 
 #[test]
-fn of_two_members_with_one_instance_id_one_keeps_it_in_a_downgrade() {
+fn a_downgrade_keeps_a_duplicate_instance_id_for_only_one_member() {
     let mut host = Host::new(GroupConfig::default());
     host.consumer_heartbeat(&joining("m", &["a"]));
     host.join("first", &["a"], &[]);

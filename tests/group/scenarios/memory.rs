@@ -7,7 +7,7 @@ use kafka_coordination::group::offsets::OffsetToCommit;
 use kafka_coordination::group::{ConsumerHeartbeat, GroupConfig};
 
 /// The allocator's overhead per allocation, in bytes.
-const HEADER: u64 = 16;
+const ALLOCATION_OVERHEAD: u64 = 16;
 
 /// Returns the estimate, and the heap bytes that the coordinator frees when it is dropped.
 fn measure(fill: impl FnOnce(&mut Host)) -> (u64, u64) {
@@ -16,7 +16,7 @@ fn measure(fill: impl FnOnce(&mut Host)) -> (u64, u64) {
     let estimate = host.groups.stats().bytes;
     let groups = host.groups;
     let freed = allocation_counter::measure(|| drop(groups));
-    (estimate, freed.bytes_current.unsigned_abs() + HEADER * freed.count_current.unsigned_abs())
+    (estimate, freed.bytes_current.unsigned_abs() + ALLOCATION_OVERHEAD * freed.count_current.unsigned_abs())
 }
 
 fn assert_estimate(what: &str, fill: impl Fn(&mut Host, usize)) {
@@ -102,12 +102,12 @@ fn consumer_groups_take_no_more_than_the_estimate() {
 #[test]
 fn the_estimate_does_not_drift_as_groups_come_and_go() {
     let mut host = Host::new(GroupConfig::default());
-    let mut round = |is_refused: bool| {
+    let mut round = |writes_fail: bool| {
         host.join("i", &["a"], &[]);
         host.advance(3_000);
         host.sync("i", &[("a", &[0, 1])]);
         host.commit_to("offsets", None, &[offset("a", 0), offset("b", 2_000)]);
-        host.writes_left = if is_refused { 0 } else { usize::MAX };
+        host.writes_left = if writes_fail { 0 } else { usize::MAX };
         host.join_consumer(GROUP, "m", &["a", "b"]);
         host.join_with_regex(GROUP, "n", "a.*");
         host.resolve(GROUP, &[("a.*", &["a"])]);
@@ -125,7 +125,7 @@ fn the_estimate_does_not_drift_as_groups_come_and_go() {
 }
 
 #[test]
-fn partitions_that_are_far_apart_reserve_no_room_for_each_other() {
+fn sparse_partition_indexes_allocate_no_capacity_for_the_gaps() {
     let offsets: Vec<_> = (0..1_000).map(|page| offset("a", page * 1_024)).collect();
     let (_, heap) = measure(|host| _ = host.commit_to(GROUP, None, &offsets));
     assert!(heap < 400_000, "{heap} bytes");

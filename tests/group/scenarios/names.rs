@@ -16,11 +16,11 @@ fn ids_and_hosts_that_differ_in_the_last_character_are_distinguished() {
         let same = ConsumerHeartbeat { member_epoch: 2, topics: None, owned: None, ..joins };
         let mut records = |heartbeat| {
             let before = host.log.len();
-            let is_taken = matches!(
+            let is_accepted = matches!(
                 *host.consumer_heartbeat(&heartbeat),
                 [GroupAnswer::ConsumerHeartbeat(Ok(_))]
             );
-            is_taken.then_some(host.log.len() - before)
+            is_accepted.then_some(host.log.len() - before)
         };
         assert_eq!([records(same), records(same)], [Some(0); 2]);
         assert_eq!(records(ConsumerHeartbeat { group_id: &other, ..same }), None);

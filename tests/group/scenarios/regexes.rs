@@ -57,7 +57,7 @@ fn the_partitions_of_a_member_whose_regex_matches_nothing_go_to_the_others() {
 }
 
 #[test]
-fn a_member_whose_names_cover_its_former_regex_causes_no_rebalance() {
+fn dropping_a_regex_whose_topics_are_also_subscribed_by_name_causes_no_rebalance() {
     let mut host = group_after_the_change(&["a"]);
     let epoch = host.group().epoch;
     resolve(&mut host);
@@ -68,7 +68,7 @@ fn a_member_whose_names_cover_its_former_regex_causes_no_rebalance() {
 }
 
 #[test]
-fn a_stale_target_in_a_log_of_kafka_is_replaced_after_a_load() {
+fn a_stale_target_assignment_written_by_kafka_is_replaced_after_a_load() {
     let mut host = group_after_the_change(&[]);
     resolve(&mut host);
     // Kafka writes the resolution without the new epoch.

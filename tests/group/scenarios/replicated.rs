@@ -8,7 +8,7 @@ use proptest::prelude::*;
 const MEMBERS: [&str; 3] = ["m", "n", "o"];
 
 /// A member joins, leaves temporarily or permanently, or rejoins with the classic protocol.
-fn act(host: &mut Host, (member, action): (usize, u8)) {
+fn apply_action(host: &mut Host, (member, action): (usize, u8)) {
     let id = MEMBERS[member];
     let joins = ConsumerHeartbeat { instance_id: Some(id), ..joining(id, &["a"]) };
     match action {
@@ -27,7 +27,7 @@ fn act(host: &mut Host, (member, action): (usize, u8)) {
 fn host_after(actions: Vec<(usize, u8)>) -> Host {
     let mut host = Host::new(GroupConfig::default());
     for action in actions {
-        act(&mut host, action);
+        apply_action(&mut host, action);
     }
     host
 }
@@ -48,44 +48,44 @@ proptest! {
         let before = fetch(&mut host);
         host.replicates = false;
         for action in later {
-            act(&mut host, action);
+            apply_action(&mut host, action);
             prop_assert_eq!(&fetch(&mut host), &before);
         }
     }
 
     #[test]
-    fn a_group_is_described_and_listed_as_it_is_replicated(
+    fn describe_and_list_return_only_committed_state(
         replicated in vec((0..MEMBERS.len(), 0_u8..6), 0..12),
         later in vec((0..MEMBERS.len(), 0_u8..6), 1..12),
     ) {
         let mut host = host_after(replicated);
-        let shown = |host: &mut Host| {
+        let describe_and_list = |host: &mut Host| {
             let mut group = None;
             host.call(|it, env| group = it.describe_consumer_group(GROUP, env.image).ok());
             let filter = GroupFilter { states: &[], types: &["consumer"] };
             let states: Vec<_> = host.groups.list(&filter).unwrap().map(|it| it.state).collect();
             (group, states)
         };
-        let before = shown(&mut host);
+        let before = describe_and_list(&mut host);
         host.replicates = false;
         for action in later {
-            act(&mut host, action);
-            prop_assert_eq!(&shown(&mut host), &before);
+            apply_action(&mut host, action);
+            prop_assert_eq!(&describe_and_list(&mut host), &before);
         }
     }
 
     /// GO-20, for memory. The `group` benchmark measures the time.
     #[test]
-    fn other_groups_add_nothing_to_a_commit_or_a_fetch(others in vec(0..20, 1..30), own in 1..20) {
+    fn a_commit_or_fetch_allocates_the_same_with_other_groups(others in vec(0..20, 1..30), own_partitions in 1..20) {
         let bytes = |others: &[i32]| {
             let mut host = Host::new(GroupConfig::default());
             for (group, &partitions) in others.iter().enumerate() {
                 host.call(commit(&group.to_string(), 0..partitions));
             }
-            host.call(commit(GROUP, 0..own));
+            host.call(commit(GROUP, 0..own_partitions));
             host.log.clear();
             let requests = || {
-                host.call(commit(GROUP, 0..own));
+                host.call(commit(GROUP, 0..own_partitions));
                 host.fetch(GROUP, None).unwrap();
             };
             allocation_counter::measure(requests).bytes_total

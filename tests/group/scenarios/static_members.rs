@@ -50,10 +50,10 @@ fn a_static_join_is_idempotent_and_a_duplicate_instance_id_is_rejected() {
         assert_eq!(host.consumer_heartbeat(&static_join("m")), first);
         host.reload();
         assert_eq!(host.consumer_heartbeat(&static_join("m")), first);
-        let refused = GroupAnswer::ConsumerHeartbeat(Err(ConsumerGroupError::InstanceInUse));
+        let rejected = GroupAnswer::ConsumerHeartbeat(Err(ConsumerGroupError::InstanceInUse));
         assert_eq!(
             (host.consumer_heartbeat(&static_join("rival")), host.log.len()),
-            (vec![refused], records)
+            (vec![rejected], records)
         );
     }
 }
@@ -120,17 +120,17 @@ fn a_static_member_that_restarts_while_it_revokes_starts_the_second_rebalance() 
 
 #[test]
 fn a_member_id_that_was_received_survives_the_failure_of_its_write() {
-    for is_refused in [true, false] {
+    for write_fails in [true, false] {
         let (mut host, mut leader, _) = classic_group();
         let mut restarted = Client::new("j", &["a"]);
         let write =
             call_without_appending(&mut host, |groups, env| restarted.send_join(groups, env));
-        restarted.receive_own(&leader.join(&mut host));
+        restarted.handle_join_responses(&leader.join(&mut host));
         assert!(restarted.member_id.starts_with("j-"));
-        if !is_refused {
+        if !write_fails {
             host.advance(5_000);
         }
-        let result = if is_refused { Err(ErrorCode::NotEnoughReplicas) } else { Ok(0) };
+        let result = if write_fails { Err(ErrorCode::NotEnoughReplicas) } else { Ok(0) };
         host.call(|groups, env| groups.appended(write, result, env));
         leader.sync(&mut host, &[(&restarted, HALVES[1])]).unwrap();
         assert_eq!(restarted.heartbeat(&mut host), Ok(()));
@@ -153,8 +153,8 @@ fn no_member_id_is_sent_before_its_downgrade_is_committed() {
     host.consumer_heartbeat(&static_join("m"));
     let mut restarted = Client::new("i", &["b"]);
     let write = call_without_appending(&mut host, |groups, env| restarted.send_join(groups, env));
-    let refusal = Err(ErrorCode::NotEnoughReplicas);
-    let responses = host.call(|groups, env| groups.appended(write, refusal, env));
+    let write_error = Err(ErrorCode::NotEnoughReplicas);
+    let responses = host.call(|groups, env| groups.appended(write, write_error, env));
     assert!(matches!(&*responses, [GroupAnswer::Join(it)] if it.result.is_err()), "{responses:?}");
     restarted.join(&mut host);
     restarted.sync(&mut host, &[]).unwrap();
@@ -194,7 +194,7 @@ fn a_classic_group_is_described_with_assignments_only_while_it_is_stable() {
 
 /// Kafka has the same limitation.
 #[test]
-fn a_member_id_from_a_rebalance_is_lost_if_the_coordinator_moves_before_the_assignment() {
+fn a_member_id_from_a_rebalance_is_lost_in_a_failover_before_the_assignment() {
     let (mut host, mut leader, _) = classic_group();
     leader.join(&mut host);
     let mut restarted = Client::new("j", &["a"]);

@@ -105,7 +105,7 @@ fn a_member_that_does_not_sync_is_removed_although_the_first_write_fails_late() 
     host.call(|it, env| {
         env.now = env.now.saturating_add(1_000);
         it.handle_timeout(env);
-        let Some(GroupEffect::Append(removal)) = it.poll_effect() else { panic!("it stays") };
+        let Some(GroupEffect::Append(removal)) = it.poll_effect() else { panic!("the member is not removed") };
         env.now = env.now.saturating_add(5_000);
         it.handle_timeout(env);
         it.appended(removal.id(), Err(ErrorCode::NotEnoughReplicas), env);
@@ -145,7 +145,7 @@ fn a_classic_member_need_not_rejoin_after_a_timeout_and_a_rollback() {
 }
 
 #[test]
-fn a_sync_completed_during_a_rolled_back_downgrade_counts() {
+fn a_sync_completed_during_a_rolled_back_downgrade_cancels_the_sync_timeout() {
     let mut host = mixed_group(20_000);
     let (id, generation) = classic_member(&mut host);
     let sync = SyncGroup {
@@ -174,14 +174,14 @@ fn a_sync_completed_during_a_rolled_back_downgrade_counts() {
 /// Kafka stores the rebalance timeout as the client sends it, even if it is 0.
 #[test]
 fn a_loaded_classic_member_without_a_rebalance_timeout_has_time_to_join() {
-    const MARK: i32 = 0x1234_5678;
+    const PLACEHOLDER_TIMEOUT_MS: i32 = 0x1234_5678;
     let other_joins = joining("n", &["a"]);
     let downgrading_leave = ConsumerHeartbeat { member_epoch: -1, ..joining("m", &["a"]) };
     for (request, members) in [(other_joins, 3), (downgrading_leave, 1)] {
-        let mut host = mixed_group(MARK);
+        let mut host = mixed_group(PLACEHOLDER_TIMEOUT_MS);
         host.sync("i", &[]);
         for value in host.log.iter_mut().filter_map(|(_, value)| value.as_mut()) {
-            if let Some(at) = value.windows(4).position(|it| it == MARK.to_be_bytes()) {
+            if let Some(at) = value.windows(4).position(|it| it == PLACEHOLDER_TIMEOUT_MS.to_be_bytes()) {
                 value[at..at + 4].fill(0);
             }
         }

@@ -35,11 +35,11 @@ fn a_group_keeps_its_epoch_until_a_new_regex_is_resolved() {
     host.max_bytes = 0;
     host.consumer_heartbeat(&ConsumerHeartbeat { rack_id: Some("r"), ..request("a|b") });
     host.consumer_heartbeat(&request("a|b"));
-    assert_eq!(host.groups.stats().epochs, epochs, "a write was refused");
+    assert_eq!(host.groups.stats().epochs, epochs, "a write has failed");
 }
 
 #[test]
-fn offsets_are_deleted_with_any_topic_of_their_name() {
+fn deleting_topics_of_the_same_name_deletes_the_offsets_of_each_topic_id() {
     let (now, time) = (Monotonic::from_millis(0), Timestamp::from_millis(0));
     let ids = [1, 2, 3].map(TopicId::from_u128);
     let offsets = (0..).zip(ids).map(|(partition, topic_id)| OffsetToCommit {
@@ -62,7 +62,7 @@ fn offsets_are_deleted_with_any_topic_of_their_name() {
 }
 
 #[test]
-fn standalone_offsets_remember_a_topic_deleted_during_their_load() {
+fn standalone_offsets_of_a_topic_deleted_during_the_load_are_deleted_after_it() {
     let mut host = Host::new(GroupConfig::default());
     let topic_id = host.create_topic("t", 1);
     host.commit_to(GROUP, None, &[OffsetToCommit { topic_id, ..offset("t", 0) }, offset("a", 1)]);

@@ -60,7 +60,7 @@ fn a_member_that_revokes_parts_of_several_topics_keeps_the_rest() {
 }
 
 #[test]
-fn unsubscribed_partitions_do_not_hide_unowned_ones() {
+fn an_upgrade_assigns_unowned_partitions_despite_unsubscribed_or_missing_ones() {
     let others: [Partitions<'_>; 2] = [&[("b", &[0, 1])], &[("a", &[0, 7])]];
     for partitions in others {
         let mut host = group("i", &["a"], partitions);
@@ -69,8 +69,8 @@ fn unsubscribed_partitions_do_not_hide_unowned_ones() {
             ..joining("m", &["a"])
         });
         let member = host.group().members.remove(0);
-        let numbers: Vec<_> = member.assignment.iter().map(|it| it.partition).collect();
-        assert_eq!(numbers, [0, 1], "{partitions:?}");
+        let indexes: Vec<_> = member.assignment.iter().map(|it| it.partition).collect();
+        assert_eq!(indexes, [0, 1], "{partitions:?}");
     }
 }
 
@@ -109,7 +109,7 @@ fn a_static_member_that_has_missed_a_generation_does_not_get_its_former_partitio
 }
 
 #[test]
-fn a_loaded_member_may_not_have_received_its_revocation() {
+fn an_upgrade_after_a_load_keeps_partitions_whose_revocation_is_unconfirmed() {
     let mut host = group("i", BOTH, ALL);
     host.join("i", BOTH, ALL);
     // The log does not record whether the response was sent.
@@ -120,7 +120,7 @@ fn a_loaded_member_may_not_have_received_its_revocation() {
 }
 
 #[test]
-fn a_member_owns_all_that_it_reports_though_it_names_a_topic_twice() {
+fn a_member_owns_all_reported_partitions_even_if_it_lists_a_topic_twice() {
     for report in [[0, 1], [1, 0]] {
         let mut host = group("i", &["a"], &[("a", &[0, 1])]);
         let other = ConsumerHeartbeat { instance_id: Some("new"), ..joining("m", &["a"]) };
@@ -158,15 +158,15 @@ fn a_leader_that_syncs_again_after_a_failed_upgrade_has_to_rejoin() {
         };
         groups.sync(REQUEST, &sync, env);
     };
-    let words = [b"1", b"2"].map(|word| Bytes::from_static(word));
+    let assignments = [b"1", b"2"].map(|bytes| Bytes::from_static(bytes));
     host.replicates = false;
-    host.call(|it, env| sync(it, env, &words[0]));
+    host.call(|it, env| sync(it, env, &assignments[0]));
     host.max_bytes = 0;
     host.consumer_heartbeat(&joining("m", BOTH));
     host.join("i", BOTH, &[]);
     let end = host.log.len() as i64;
     let responses = host.call(|it, env| {
-        sync(it, env, &words[1]);
+        sync(it, env, &assignments[1]);
         it.committed(end, env);
     });
     let [GroupAnswer::Sync(response)] = &*responses else { panic!("{responses:?}") };

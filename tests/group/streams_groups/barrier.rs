@@ -52,7 +52,7 @@ impl Host {
 }
 
 #[test]
-fn each_change_of_the_topology_epochs_is_an_event() {
+fn each_change_of_the_topology_epochs_emits_an_event() {
     let (mut host, topology) = (host(), topology(1));
     host.heartbeat(&join("a", &topology)).unwrap();
     assert_eq!(host.description_events(), [changed()]);
@@ -73,7 +73,7 @@ fn each_change_of_the_topology_epochs_is_an_event() {
 }
 
 #[test]
-fn a_rollback_is_an_event_too() {
+fn a_rollback_emits_a_description_event() {
     let mut host = host();
     host.defers_appends = true;
     host.send(&join("a", &topology(1)));

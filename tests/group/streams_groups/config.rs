@@ -40,7 +40,7 @@ fn streams_groups_are_disabled_by_default_and_survive_being_disabled() {
 
 #[test]
 #[cfg_attr(debug_assertions, should_panic = "come from poll")]
-fn poll_effect_cannot_return_the_response() {
+fn poll_effect_cannot_return_a_streams_heartbeat_response() {
     host().call(|groups, env| {
         groups.streams_heartbeat(RequestId(1), &minimal_heartbeat("a", 1), env);
         assert_eq!(groups.poll_effect(), None);
@@ -100,7 +100,7 @@ impl TaskAssignor for Faulty {
 }
 
 #[test]
-fn a_hosts_assignor_gets_all_inputs_and_cannot_assign_what_does_not_exist() {
+fn a_custom_assignor_gets_all_inputs_and_cannot_assign_nonexistent_tasks() {
     let streams = config_without_delays()
         .with_assignors(vec![Arc::new(Faulty)])
         .with_standby_replicas(2, 2)

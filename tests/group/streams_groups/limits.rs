@@ -90,7 +90,7 @@ fn task_offsets_beyond_the_memory_limit_are_dropped() {
 }
 
 #[test]
-fn a_claimed_partition_count_uses_no_memory() {
+fn the_partition_count_of_a_missing_internal_topic_uses_no_memory() {
     let claimed =
         InternalTopic { name: "claimed".into(), partitions: i32::MAX, ..Default::default() };
     let mut topology = topology(1);

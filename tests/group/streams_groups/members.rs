@@ -71,7 +71,7 @@ fn every_response_of_a_rebalance_may_be_lost_twice() {
 }
 
 #[test]
-fn a_member_that_takes_over_an_absent_static_member_leaves_no_task_behind() {
+fn a_member_that_takes_over_a_released_instance_id_gets_all_tasks() {
     let (mut host, topology) = (host(), topology(1));
     let requests = [static_join("a", &topology), join("b", &topology)];
     let mut threads = requests.map(|request| Thread::join(&mut host, &request));
@@ -105,11 +105,11 @@ impl TaskAssignor for Failing {
 }
 
 #[test]
-fn a_rejected_heartbeat_leaves_neither_task_offsets_nor_a_shutdown() {
+fn a_rejected_heartbeat_stores_neither_task_offsets_nor_a_shutdown_request() {
     let assignors = vec![Arc::new(assignor::StickyTaskAssignor) as _, Arc::new(Failing) as _];
     let mut host = Host::new(config(config_without_delays().with_assignors(assignors)), &topology(1), 4);
     host.heartbeat(&join("a", &topology(1))).unwrap();
-    let [known, refused] =
+    let [known, rejected] =
         [1, 2].map(|offset| [TaskOffset { subtopology: "0", partition: 0, offset }]);
     host.heartbeat(&StreamsHeartbeat { task_offsets: Some(&known), ..minimal_heartbeat("a", 2) }).unwrap();
     let mut settings = StreamsSettings::default();
@@ -119,7 +119,7 @@ fn a_rejected_heartbeat_leaves_neither_task_offsets_nor_a_shutdown() {
 
     let request = StreamsHeartbeat {
         rack_id: Some("new"),
-        task_offsets: Some(&refused),
+        task_offsets: Some(&rejected),
         shutdown_application: true,
         ..minimal_heartbeat("a", 2)
     };
@@ -138,7 +138,7 @@ fn a_new_rack_of_a_broker_rebalances_the_group() {
 }
 
 #[test]
-fn a_group_whose_deletion_is_rolled_back_still_follows_its_topics() {
+fn a_group_whose_deletion_is_rolled_back_still_detects_topic_changes() {
     let (mut host, topology) = (host(), topology(1));
     host.heartbeat(&join("a", &topology)).unwrap();
     host.heartbeat(&minimal_heartbeat("a", 2)).unwrap();
@@ -154,7 +154,7 @@ fn a_group_whose_deletion_is_rolled_back_still_follows_its_topics() {
 }
 
 #[test]
-fn a_shutdown_outlasts_a_rollback_through_an_empty_group() {
+fn a_shutdown_request_survives_a_rollback_through_an_empty_group() {
     let (mut host, topology) = (host(), topology(1));
     host.heartbeat(&join("a", &topology)).unwrap();
     host.defers_appends = true;
@@ -205,15 +205,15 @@ fn a_corrupt_record_is_skipped_and_the_rest_is_loaded() {
     host.heartbeat(&join("a", &topology(1))).unwrap();
     let before = host.describe();
     host.groups = GroupCoordinator::new(host.config.clone());
-    let mut refused = 0;
+    let mut rejected = 0;
     for (key, value) in &host.log[0] {
         host.groups.replay(key, value.as_deref()).unwrap();
         let value = value.as_deref().unwrap();
         for length in 0..value.len() {
             host.groups.replay(key, Some(&value[..length])).unwrap_err();
-            refused += 1;
+            rejected += 1;
         }
     }
     host.call(GroupCoordinator::loaded);
-    assert_eq!((host.describe(), host.groups.stats().skipped_records), (before, refused));
+    assert_eq!((host.describe(), host.groups.stats().skipped_records), (before, rejected));
 }

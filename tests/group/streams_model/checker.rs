@@ -83,7 +83,7 @@ pub(super) fn check_state(group: &InspectedStreamsGroup) {
 }
 
 /// GS-7, GS-9 and GS-11, for a call that rolls nothing back.
-pub(super) fn check_step(before: &Groups, after: &Groups, writes_description_epochs: bool) {
+pub(super) fn check_transition(before: &Groups, after: &Groups, writes_description_epochs: bool) {
     for (id, before) in before {
         let epochs = before.description.topology_epochs.description;
         let Some(after) = after.get(id) else {

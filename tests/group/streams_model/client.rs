@@ -44,7 +44,7 @@ pub(super) struct Client {
     pub(super) member_id: String,
     pub(super) process_id: String,
     /// Whether this static member has restarted in another process, keeping its tasks.
-    pub(super) has_moved: bool,
+    pub(super) has_changed_process: bool,
     pub(super) is_stopped: bool,
     pub(super) epoch: i32,
     pub(super) endpoint_epoch: i32,
@@ -68,11 +68,11 @@ impl Client {
     pub(super) fn restart(&mut self, serial: u64, process: u8) {
         let process_id = format!("p{process}");
         let is_other = !self.process_id.is_empty() && self.process_id != process_id;
-        let has_moved = self.has_moved || self.instance_id.is_some() && is_other;
+        let has_changed_process = self.has_changed_process || self.instance_id.is_some() && is_other;
         let member_id =
-            if has_moved { format!("m{serial}") } else { format!("m{serial}@{process_id}") };
+            if has_changed_process { format!("m{serial}") } else { format!("m{serial}@{process_id}") };
         let (group_id, instance_id) = (self.group_id, self.instance_id);
-        *self = Self { group_id, instance_id, member_id, process_id, has_moved, ..Self::default() };
+        *self = Self { group_id, instance_id, member_id, process_id, has_changed_process, ..Self::default() };
         self.endpoint_epoch = -1;
     }
 

@@ -14,7 +14,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 const LARGE_BATCH: usize = 1 << 20;
 
 /// The clients of the second group.
-const FEW: Range<u8> = 5..CLIENTS.len() as u8;
+const SECOND_GROUP_CLIENTS: Range<u8> = 5..CLIENTS.len() as u8;
 
 /// Generates an operation, weighted towards client requests, clock ticks and successful writes.
 fn operation(clients: Range<u8>) -> impl Strategy<Value = Op> {
@@ -23,17 +23,17 @@ fn operation(clients: Range<u8>) -> impl Strategy<Value = Op> {
         24 => client().prop_map(Op::Heartbeat),
         20 => client().prop_map(Op::Step),
         8 => any::<(u8, u8)>().prop_map(|(some, others)| Op::Round(some & others)),
-        5 => client().prop_map(Op::Lose),
+        5 => client().prop_map(Op::LoseResponse),
         4 => (client(), prop::option::weighted(0.3, 0..3_u8)).prop_map(|(it, to)| Op::Restart(it, to)),
         3 => (client(), any::<bool>()).prop_map(|(it, is_temporary)| Op::Leave(it, is_temporary)),
         1 => any::<u8>().prop_map(Op::Stop),
         3 => client().prop_map(Op::Commit),
         3 => (client(), any::<u8>()).prop_map(|(it, kind)| Op::InvalidRequest(it, kind)),
-        8 => (0_u16..1_500).prop_map(Op::Pass),
-        1 => (1_500_u16..30_000).prop_map(Op::Pass),
+        8 => (0_u16..1_500).prop_map(Op::AdvanceClock),
+        1 => (1_500_u16..30_000).prop_map(Op::AdvanceClock),
         1 => any::<i16>().prop_map(Op::SetClock),
-        8 => Just(Op::Written),
-        5 => any::<u8>().prop_map(Op::Refused),
+        8 => Just(Op::WriteSucceeds),
+        5 => any::<u8>().prop_map(Op::WriteFails),
         6 => Just(Op::Replicated),
         4 => Just(Op::CreateTopics),
         2 => any::<u8>().prop_map(Op::Topic),
@@ -84,7 +84,7 @@ proptest! {
     #[test]
     fn a_small_group_converges(
         is_running in any::<bool>(),
-        operations in vec(operation(FEW), 1..30),
+        operations in vec(operation(SECOND_GROUP_CLIENTS), 1..30),
         batch in batch_max_bytes(),
     ) {
         let mut world = World::new(Fault::None, batch, 1);

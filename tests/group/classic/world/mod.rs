@@ -35,23 +35,24 @@ pub(crate) enum Fault {
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Op {
     /// A client sends its next request: `JoinGroup`, `SyncGroup` or `Heartbeat`.
-    Act(u8),
+    NextRequest(u8),
     /// A client retries before it has received the response.
-    Repeat(u8),
+    Retry(u8),
     /// A client restarts without its member id.
     Restart(u8),
     /// A client changes its supported protocols, starting with its next `JoinGroup`.
-    Change(u8, u8),
+    ChangeProtocols(u8, u8),
     Leave(u8),
     /// A request that no client should send.
     InvalidRequest(u8, u8),
     /// Time passes, and each timer fires when it is due. A negative value turns the clock back.
-    Pass(i16),
+    AdvanceClock(i16),
     /// Time passes, and the timers fire late.
-    Late(u16),
+    FireTimersLate(u16),
     /// The write in flight succeeds.
-    Written,
-    Refused(u8),
+    WriteSucceeds,
+    /// The write in flight fails.
+    WriteFails(u8),
     Replicated,
     /// Another broker becomes the coordinator and loads the log.
     Failover,
@@ -101,9 +102,9 @@ pub(crate) struct World {
     replicated: usize,
     in_flight: Option<GroupWrite>,
     /// The time since which writes have been pending.
-    busy_since: Option<i64>,
+    writes_pending_since: Option<i64>,
     /// Groups whose last record may differ from their live state.
-    uncertain: BTreeSet<String>,
+    maybe_unpersisted: BTreeSet<String>,
     /// The number of failovers so far.
     failovers: u64,
     clients: Vec<Client>,
@@ -111,7 +112,7 @@ pub(crate) struct World {
     requests: u64,
     rng_seed: u64,
     /// The client that first received each member id.
-    owners: BTreeMap<String, usize>,
+    member_id_owners: BTreeMap<String, usize>,
     /// The deadline of an earlier join phase, for `Fault::StaleTimer`.
     stale_deadline: Option<i64>,
     checker: Checker,
@@ -146,14 +147,14 @@ impl World {
             log: Vec::new(),
             replicated: 0,
             in_flight: None,
-            busy_since: None,
-            uncertain: BTreeSet::new(),
+            writes_pending_since: None,
+            maybe_unpersisted: BTreeSet::new(),
             failovers: 0,
             clients: vec![Client::default(); CLIENTS],
             sent_requests: BTreeMap::new(),
             requests: 0,
             rng_seed: 0,
-            owners: BTreeMap::new(),
+            member_id_owners: BTreeMap::new(),
             stale_deadline: None,
             checker: Checker::default(),
             transcript: BTreeMap::new(),
@@ -168,7 +169,7 @@ impl World {
     }
 
     /// Calls the coordinator, collects its effects, and checks the resulting groups.
-    fn call(&mut self, mut call: Call, act: impl FnOnce(&mut GroupCoordinator, &mut GroupEnv<'_>)) {
+    fn call(&mut self, mut call: Call, invoke: impl FnOnce(&mut GroupCoordinator, &mut GroupEnv<'_>)) {
         let before = self.snapshots();
         (call.now, call.delay_ms, call.is_late) = (self.now, DELAY_MS.into(), self.is_late);
         let env = &mut GroupEnv {
@@ -177,13 +178,13 @@ impl World {
             image: &self.image,
             random: &mut SeededRandom::new(self.rng_seed),
         };
-        act(&mut self.coordinator, env);
+        invoke(&mut self.coordinator, env);
         while let Some(effect) = self.coordinator.poll_effect() {
             match effect {
                 GroupEffect::Append(write) => {
-                    assert!(self.in_flight.is_none(), "one write at a time");
+                    assert!(self.in_flight.is_none(), "only one write may be in flight");
                     self.in_flight = Some(write);
-                    self.busy_since.get_or_insert(self.now);
+                    self.writes_pending_since.get_or_insert(self.now);
                 }
                 GroupEffect::Answer { request, answer: response } => {
                     self.handle_response(request.0, response, &mut call);
@@ -192,13 +193,13 @@ impl World {
             }
         }
         let after = self.snapshots();
-        if call.is_refused && !call.removes_members {
+        if call.is_rejected && !call.removes_members {
             assert_eq!(before, after, "GC-19: {call:?}");
         }
         let has_writes = self.in_flight.is_some() || self.replicated < self.log.len();
         for (id, group) in after.iter().filter(|_| !call.is_closing) {
             Checker::check_state(group, self.max_size, has_writes);
-            match before.get(id).filter(|before| before.born == group.born) {
+            match before.get(id).filter(|before| before.incarnation == group.incarnation) {
                 Some(before) => self.checker.check_transition(before, group, &call),
                 None => self.checker.check_initial_delay(false, group, &call),
             }
@@ -210,49 +211,49 @@ impl World {
     /// log.
     fn check_requests(&self, groups: &BTreeMap<String, Snapshot>, has_writes: bool) {
         let members = groups.values().flat_map(|group| &group.members);
-        let parked: BTreeSet<u64> = members.filter_map(|member| member.parked).collect();
+        let awaiting: BTreeSet<u64> = members.filter_map(|member| member.awaiting_request).collect();
         for (request, (_, requested)) in &self.sent_requests {
             let may_wait = match requested {
-                RequestType::Join | RequestType::Sync => parked.contains(request),
+                RequestType::Join | RequestType::Sync => awaiting.contains(request),
                 RequestType::Heartbeat | RequestType::Other => has_writes,
             };
             assert!(may_wait, "GC-14: no response to {request} ({requested:?})");
         }
         assert!(
-            parked.iter().all(|it| self.sent_requests.contains_key(it)),
-            "GC-14: {parked:?} twice"
+            awaiting.iter().all(|it| self.sent_requests.contains_key(it)),
+            "GC-14: {awaiting:?} twice"
         );
     }
 
     pub(crate) fn apply_op(&mut self, op: Op) {
         let client = |client_index: u8| usize::from(client_index) % CLIENTS;
         match op {
-            Op::Act(who) if self.clients[client(who)].waits_for.is_none() => self.act(client(who)),
-            Op::Act(_) => {}
-            Op::Repeat(who) => self.act(client(who)),
-            Op::Restart(who) => {
-                let who = client(who);
-                let Client { protocols, syncs, joins, .. } = self.clients[who];
-                self.clients[who] = Client { protocols, syncs, joins, ..Client::default() };
+            Op::NextRequest(client_index) if self.clients[client(client_index)].waits_for.is_none() => self.send_next_request(client(client_index)),
+            Op::NextRequest(_) => {}
+            Op::Retry(client_index) => self.send_next_request(client(client_index)),
+            Op::Restart(client_index) => {
+                let client_index = client(client_index);
+                let Client { protocols, syncs, joins, .. } = self.clients[client_index];
+                self.clients[client_index] = Client { protocols, syncs, joins, ..Client::default() };
             }
-            Op::Change(who, to) => {
-                let client = &mut self.clients[client(who)];
+            Op::ChangeProtocols(client_index, to) => {
+                let client = &mut self.clients[client(client_index)];
                 client.protocols = usize::from(to) % PROTOCOLS.len();
                 client.has_synced = false;
             }
-            Op::Leave(who) => self.leave(client(who)),
-            Op::InvalidRequest(who, kind) => self.invalid_request(client(who), kind),
-            Op::Pass(ms) if ms < 0 => self.now += i64::from(ms),
-            Op::Pass(ms) => self.advance(ms.into()),
-            Op::Late(ms) => {
+            Op::Leave(client_index) => self.leave(client(client_index)),
+            Op::InvalidRequest(client_index, kind) => self.invalid_request(client(client_index), kind),
+            Op::AdvanceClock(ms) if ms < 0 => self.now += i64::from(ms),
+            Op::AdvanceClock(ms) => self.advance(ms.into()),
+            Op::FireTimersLate(ms) => {
                 self.is_late = true;
                 self.now += i64::from(ms);
                 self.advance(0);
             }
-            Op::Written => self.written(None),
-            Op::Refused(code) => {
+            Op::WriteSucceeds => self.complete_write(None),
+            Op::WriteFails(code) => {
                 let codes = [ErrorCode::NotEnoughReplicas, ErrorCode::MessageTooLarge];
-                self.written(Some(codes[usize::from(code) % 2]));
+                self.complete_write(Some(codes[usize::from(code) % 2]));
             }
             Op::Replicated => self.replicate(),
             Op::Failover => self.fail_over(),
@@ -264,9 +265,9 @@ impl World {
             }
             Op::Converge => {
                 for client in (0..5 * CLIENTS).map(|at| at % CLIENTS) {
-                    self.apply_op(Op::Act(client as u8));
+                    self.apply_op(Op::NextRequest(client as u8));
                     if client + 1 == CLIENTS {
-                        self.catch_up();
+                        self.commit_all_writes();
                         self.advance(DELAY_MS.into());
                     }
                 }
@@ -277,10 +278,10 @@ impl World {
 
     /// Advances the clock, and fires each timer at its deadline.
     pub(crate) fn advance(&mut self, ms: i64) {
-        let goal = self.now + ms;
+        let end_ms = self.now + ms;
         if self.fault == Fault::StaleTimer {
-            self.remember_phase();
-            if let Some(at) = self.stale_deadline.take_if(|at| *at <= goal) {
+            self.save_join_deadline();
+            if let Some(at) = self.stale_deadline.take_if(|at| *at <= end_ms) {
                 self.now = self.now.max(at);
                 let call = Call { is_timeout: true, ..Call::default() };
                 self.call(call, |it, env| it.inspect().end_phase(GROUPS[0], env));
@@ -289,25 +290,25 @@ impl World {
         if self.fault == Fault::StaticMemberNeverExpires {
             self.heartbeat_static_members();
         }
-        while let Some(due) = self.coordinator.next_deadline().filter(|due| due.as_millis() <= goal)
+        while let Some(due) = self.coordinator.next_deadline().filter(|due| due.as_millis() <= end_ms)
         {
             self.now = self.now.max(due.as_millis());
             let renews_sessions =
-                self.busy_since.is_some_and(|since| self.now >= since + COMMIT_TIMEOUT_MS);
+                self.writes_pending_since.is_some_and(|since| self.now >= since + COMMIT_TIMEOUT_MS);
             if renews_sessions {
-                self.uncertain.extend(GROUPS.map(str::to_owned));
+                self.maybe_unpersisted.extend(GROUPS.map(str::to_owned));
             }
             let call = Call { is_timeout: true, renews_sessions, ..Call::default() };
             self.call(call, GroupCoordinator::handle_timeout);
         }
-        self.now = self.now.max(goal);
+        self.now = self.now.max(end_ms);
     }
 
-    fn remember_phase(&mut self) {
+    fn save_join_deadline(&mut self) {
         let groups = self.snapshots();
         let group = groups.get(GROUPS[0]);
         let joins = group.filter(|it| it.state == ClassicGroupState::PreparingRebalance);
-        self.stale_deadline = self.stale_deadline.or_else(|| joins.and_then(|it| it.phase));
+        self.stale_deadline = self.stale_deadline.or_else(|| joins.and_then(|it| it.phase_deadline));
     }
 
     fn heartbeat_static_members(&mut self) {
@@ -325,30 +326,30 @@ impl World {
         }
     }
 
-    fn written(&mut self, write_error: Option<ErrorCode>) {
+    fn complete_write(&mut self, write_error: Option<ErrorCode>) {
         let Some(write) = self.in_flight.take() else { return };
         let first = self.log.len() as i64;
         for (key, value) in write.records() {
             let Ok(GroupRecord::GroupMetadata { group_id, .. }) = GroupRecord::decode(key, value)
             else {
-                panic!("another record")
+                panic!("not a GroupMetadata record")
             };
             let group = GROUPS.into_iter().find(|it| group_id == **it).expect("it exists");
             if write_error.is_some() {
-                self.uncertain.insert(group.into());
+                self.maybe_unpersisted.insert(group.into());
                 continue;
             }
-            if self.busy_since.is_some_and(|since| self.now < since + COMMIT_TIMEOUT_MS) {
-                self.uncertain.remove(group);
+            if self.writes_pending_since.is_some_and(|since| self.now < since + COMMIT_TIMEOUT_MS) {
+                self.maybe_unpersisted.remove(group);
             }
             self.transcript.entry(group).or_default().push(format!("{value:?}"));
             self.log.push((key.into(), value.map(Into::into)));
         }
         let result = write_error.map_or(Ok(first), Err);
         if write_error.is_some() {
-            self.busy_since = None;
+            self.writes_pending_since = None;
             // Operations that were buffered after the write fail too.
-            self.uncertain.extend(GROUPS.map(str::to_owned));
+            self.maybe_unpersisted.extend(GROUPS.map(str::to_owned));
         }
         let call = Call { renews_sessions: write_error.is_some(), ..Call::default() };
         self.call(call, |it, env| it.appended(write.id(), result, env));
@@ -357,7 +358,7 @@ impl World {
     fn replicate(&mut self) {
         self.replicated = self.log.len();
         if self.in_flight.is_none() {
-            self.busy_since = None;
+            self.writes_pending_since = None;
         }
         let offset = self.replicated as i64;
         self.call(Call::default(), |it, env| it.committed(offset, env));
@@ -370,8 +371,8 @@ impl World {
         self.in_flight = None;
         self.replicated = self.log.len();
         self.call(call, GroupCoordinator::close);
-        assert!(self.sent_requests.is_empty(), "GC-14: {:?} after the end", self.sent_requests);
-        self.busy_since = None;
+        assert!(self.sent_requests.is_empty(), "GC-14: {:?} after close", self.sent_requests);
+        self.writes_pending_since = None;
         self.failovers += 1;
         self.coordinator = GroupCoordinator::new(self.config.clone());
         for (key, value) in &self.log {
@@ -379,12 +380,12 @@ impl World {
         }
         self.call(Call { renews_sessions: true, ..Call::default() }, GroupCoordinator::loaded);
         let after = self.snapshots();
-        for (id, before) in before.iter().filter(|(id, _)| is_idle && !self.uncertain.contains(*id))
+        for (id, before) in before.iter().filter(|(id, _)| is_idle && !self.maybe_unpersisted.contains(*id))
         {
-            let is_converging =
+            let is_stable_or_empty =
                 matches!(before.state, ClassicGroupState::Stable | ClassicGroupState::Empty);
-            let is_small = before.members.len() <= self.max_size;
-            if is_converging && is_small {
+            let is_within_max_size = before.members.len() <= self.max_size;
+            if is_stable_or_empty && is_within_max_size {
                 let after = after.get(id).map(Snapshot::stable_state);
                 assert_eq!(after, Some(before.stable_state()), "GC-20: {id}");
             }
@@ -397,7 +398,7 @@ impl World {
         let group = group_of(client_index);
         self.transcript.entry(group).or_default().push(format!("{client_index} {response:?}"));
         call.completed.insert(request);
-        let is_own = call.request == Some(request);
+        let is_current_request = call.request == Some(request);
         let error = match response {
             GroupAnswer::Join(response) => {
                 self.on_join_response(client_index, request, response, call)
@@ -412,7 +413,7 @@ impl World {
         let client = &mut self.clients[client_index];
         let is_latest = client.waits_for.take_if(|it| *it == request).is_some();
         let Some(error) = error else { return };
-        call.is_refused |= is_own
+        call.is_rejected |= is_current_request
             && !matches!(
                 error,
                 ClassicGroupError::MemberIdRequired
@@ -445,9 +446,9 @@ impl World {
         let client = &mut self.clients[client_index];
         let is_latest = client.waits_for == Some(request);
         let error = response.result.err();
-        let gives_id = error.is_none_or(|error| error == ClassicGroupError::MemberIdRequired);
-        if let Some(id) = response.member_id.as_deref().filter(|_| gives_id) {
-            let owner = *self.owners.entry(id.into()).or_insert(client_index);
+        let assigns_member_id = error.is_none_or(|error| error == ClassicGroupError::MemberIdRequired);
+        if let Some(id) = response.member_id.as_deref().filter(|_| assigns_member_id) {
+            let owner = *self.member_id_owners.entry(id.into()).or_insert(client_index);
             let is_same = owner == client_index
                 || instance_of(owner).is_some() && instance_of(owner) == instance_of(client_index);
             assert!(is_same, "{client_index} is taken for {owner}");
@@ -475,7 +476,7 @@ impl World {
         (client.joined, client.has_synced) = (None, true);
         let (generation, id) = (client.generation, client.member_id.clone());
         let name = instance_of(client_index).unwrap_or(id);
-        let incarnation = self.snapshots().get(group).map_or(0, |it| it.born);
+        let incarnation = self.snapshots().get(group).map_or(0, |it| it.incarnation);
         let incarnation = (self.failovers, incarnation);
         self.checker.check_sync_response(group, incarnation, generation, &name, received);
         let is_logged = self.log[..self.replicated].iter().any(|(key, value)| {
@@ -489,9 +490,9 @@ impl World {
     }
 
     /// Appends and commits all pending writes.
-    pub(crate) fn catch_up(&mut self) {
+    pub(crate) fn commit_all_writes(&mut self) {
         while self.in_flight.is_some() {
-            self.written(None);
+            self.complete_write(None);
         }
         self.replicate();
     }
@@ -499,7 +500,7 @@ impl World {
     /// GC-18: without further faults and requests, every group becomes empty.
     pub(crate) fn expire_all(&mut self) {
         for _ in 0..8 {
-            self.catch_up();
+            self.commit_all_writes();
             self.advance(300_000);
         }
         for group in self.snapshots().into_values() {

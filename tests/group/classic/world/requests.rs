@@ -132,7 +132,7 @@ impl World {
     }
 
     /// Sends the client's next request.
-    pub(super) fn act(&mut self, client: usize) {
+    pub(super) fn send_next_request(&mut self, client: usize) {
         let Client { member_id, generation, joined, has_synced, .. } = self.clients[client].clone();
         let instance = instance_of(client);
         match joined {
@@ -141,31 +141,31 @@ impl World {
             }
             _ if has_synced => self.heartbeat(client, &member_id, generation),
             _ => {
-                let known = self.owners.iter().find(|(id, _)| id.starts_with("one-"));
-                let is_taken =
+                let known = self.member_id_owners.iter().find(|(id, _)| id.starts_with("one-"));
+                let reuses_member_id =
                     self.fault == Fault::ByClientId && client < 4 && member_id.is_empty();
-                let id = known.filter(|_| is_taken).map(|(id, _)| id.clone());
+                let id = known.filter(|_| reuses_member_id).map(|(id, _)| id.clone());
                 self.join(client, &id.unwrap_or(member_id), instance.as_deref());
             }
         }
     }
 
     pub(super) fn invalid_request(&mut self, client: usize, kind: u8) {
-        let own = self.clients[client].clone();
+        let sender = self.clients[client].clone();
         let or_unknown = |id: String| if id.is_empty() { "stranger".to_owned() } else { id };
-        let own_id = or_unknown(own.member_id);
+        let sender_id = or_unknown(sender.member_id);
         // Use another client's member id only with an instance id. Without one, the coordinator
         // could not tell the request from a valid one.
         let other =
             instance_of(client).map(|_| self.clients[(client + 2) % CLIENTS].member_id.clone());
         let other = or_unknown(other.unwrap_or_default());
         match kind % 6 {
-            0 => self.heartbeat(client, &own_id, own.generation - 1),
-            1 => self.heartbeat(client, "stranger", own.generation),
+            0 => self.heartbeat(client, &sender_id, sender.generation - 1),
+            1 => self.heartbeat(client, "stranger", sender.generation),
             2 => self.join(client, "stranger", None),
-            3 => self.join(client, &own_id, Some("unknown")),
+            3 => self.join(client, &sender_id, Some("unknown")),
             // `generation + 1` could be valid: that generation may have begun without this client.
-            4 => self.sync(client, &own_id, own.generation + 1_000, &[]),
+            4 => self.sync(client, &sender_id, sender.generation + 1_000, &[]),
             _ => self.join(client, &other, instance_of(client).as_deref()),
         }
     }

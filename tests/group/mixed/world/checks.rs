@@ -29,7 +29,7 @@ impl World {
         for (key, value) in &unwritten {
             logged.replay(key, value.as_deref()).expect("the coordinator wrote it");
         }
-        compare(after, &groups(&mut logged, &self.image), &self.uncertain, "its log");
+        compare(after, &groups(&mut logged, &self.image), &self.maybe_unpersisted, "its log");
         assert_eq!(
             offsets(&mut self.coordinator),
             offsets(&mut logged),
@@ -44,7 +44,7 @@ impl World {
         let is_consumer = |group: &&Snapshot| matches!(group, Snapshot::Consumer(..));
         for id in GROUPS {
             let [live, logged] = [after, &logged].map(|it| it.get(id).filter(is_consumer));
-            assert_eq!(live, logged, "GN-3, GN-4, GM-10: {id} after a refusal");
+            assert_eq!(live, logged, "GN-3, GN-4, GM-10: {id} after a failed write");
             for member in self.coordinator.inspect().consumer_members(id) {
                 assert!(
                     checker::has_expected_timers(&member, self.has_writes()),
@@ -71,9 +71,9 @@ impl World {
             assert_eq!(left.committed, offsets.committed, "GM-5: {id}");
             assert_eq!(left.staged, offsets.staged, "GM-5: {id}");
             if before.epoch_and_size().1 > 0 {
-                let fresh = [SESSION_MS, REBALANCE_MS].map(|ms| self.now.saturating_add(ms.into()));
+                let restarted_deadlines = [SESSION_MS, REBALANCE_MS].map(|ms| self.now.saturating_add(ms.into()));
                 for at in deadlines(&mut self.coordinator, id) {
-                    assert!(fresh.contains(&at), "GM-12: {at} at {}: {after:?}", self.now);
+                    assert!(restarted_deadlines.contains(&at), "GM-12: {at} at {}: {after:?}", self.now);
                 }
             }
         }
@@ -82,14 +82,14 @@ impl World {
     /// Handles the earliest deadline. Unless a write is pending, a non-empty group changes only if
     /// one of its current timers is due.
     pub(super) fn time_out(&mut self) {
-        let mut quiet = groups(&mut self.coordinator, &self.image);
-        quiet.retain(|id, group| {
+        let mut without_due_timers = groups(&mut self.coordinator, &self.image);
+        without_due_timers.retain(|id, group| {
             let is_due = deadlines(&mut self.coordinator, id).iter().any(|&at| at <= self.now);
             !is_due && !self.has_writes() && group.epoch_and_size().1 > 0
         });
         self.call(GroupCoordinator::handle_timeout);
         let after = groups(&mut self.coordinator, &self.image);
-        for (id, before) in &quiet {
+        for (id, before) in &without_due_timers {
             assert_eq!(after.get(id), Some(before), "GM-12: no timer of {id} was due");
         }
     }
@@ -98,7 +98,7 @@ impl World {
     pub(super) fn check_nothing_is_overdue(&mut self) {
         for id in GROUPS {
             for at in deadlines(&mut self.coordinator, id) {
-                assert!(at > self.now, "GN-4, GN-10: a timer of {id} did not end at {at}");
+                assert!(at > self.now, "GN-4, GN-10: a timer of {id} did not fire at {at}");
             }
         }
     }
@@ -109,7 +109,7 @@ impl World {
         client_index: usize,
         request: u64,
         response: &GroupAnswer,
-        has_waited: bool,
+        was_deferred: bool,
     ) {
         let client = &self.clients[client_index];
         let members = self.coordinator.inspect().consumer_members(group_of(client_index));
@@ -121,7 +121,7 @@ impl World {
             GroupAnswer::Sync(Ok(response)) => {
                 let received = read_assignment(&response.assignment, &self.image);
                 assert!(
-                    received.is_disjoint(&client.others_own),
+                    received.is_disjoint(&client.owned_by_others),
                     "GM-14: {received:?} for {client:?}"
                 );
             }
@@ -130,16 +130,16 @@ impl World {
                 assert!(member.is_none_or(|it| it.sync.is_some()), "GM-13: {member:?}");
             }
             // The member has synced and is reconciled. Only its session timeout may remove it.
-            GroupAnswer::Heartbeat(Ok(())) if !has_waited => {
+            GroupAnswer::Heartbeat(Ok(())) if !was_deferred => {
                 let member = member(&client.member_id);
-                let is_timed = member.is_some_and(|it| it.join.is_some() || it.sync.is_some());
-                assert!(!is_timed, "GM-10, GM-13: {member:?}");
+                let has_join_or_sync_timer = member.is_some_and(|it| it.join.is_some() || it.sync.is_some());
+                assert!(!has_join_or_sync_timer, "GM-10, GM-13: {member:?}");
             }
             // If this response was deferred, an earlier `JoinGroup` that cancels the timer may have
             // been deferred too.
             GroupAnswer::Sync(Err(ClassicGroupError::Rebalancing))
             | GroupAnswer::Heartbeat(Err(ClassicGroupError::Rebalancing))
-                if !has_waited =>
+                if !was_deferred =>
             {
                 let member = member(&client.member_id);
                 assert!(member.is_none_or(|it| it.join.is_some()), "GM-13: {member:?}");

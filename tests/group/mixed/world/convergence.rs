@@ -28,7 +28,7 @@ impl World {
 
     /// GN-2, GM-2: a stable group consumes each partition exactly once.
     pub(crate) fn converge(&mut self) {
-        self.skew = 0;
+        self.clock_skew_ms = 0;
         for client in &mut self.clients {
             client.waits_for = None;
             client.sends_full_heartbeat = true;
@@ -36,12 +36,12 @@ impl World {
         self.stabilize(30);
         checker::check_log(&self.log);
         let groups = groups(&mut self.coordinator, &self.image);
-        for &id in self.served {
+        for &id in self.active_groups {
             let members: Vec<&Client> = { self.clients.iter().enumerate() }
                 .filter(|(client_index, client)| {
                     let group = groups.get(id);
                     group_of(*client_index) == id
-                        && group.is_some_and(|it| it.has(&client.member_id))
+                        && group.is_some_and(|it| it.has_member(&client.member_id))
                 })
                 .map(|(_, client)| client)
                 .collect();
@@ -54,23 +54,23 @@ impl World {
             );
             for topic in self.image.topics() {
                 let name = topic.name().to_owned();
-                let has_reader = members.iter().any(|it| it.topics(&self.image).contains(&name));
+                let has_subscriber = members.iter().any(|it| it.topics(&self.image).contains(&name));
                 if let Some(Snapshot::Consumer(group, _)) = groups.get(id) {
                     assert_eq!(
                         self.is_subscribed(id, &name),
-                        has_reader,
+                        has_subscriber,
                         "GN-13: {name} {group:?}"
                     );
                 }
                 for partition in 0..topic.partition_count() {
                     let partition = TopicIdPartition::new(topic.id(), partition);
-                    let readers = members
+                    let consumers = members
                         .iter()
                         .filter(|client| client.consumed.contains(&partition))
                         .count();
                     assert_eq!(
-                        readers,
-                        usize::from(has_reader),
+                        consumers,
+                        usize::from(has_subscriber),
                         "GN-2, GM-2: {id} {name} {partition:?}\n{members:#?}\n{:?}",
                         groups.get(id)
                     );
@@ -97,9 +97,9 @@ impl World {
             // The deletion was accepted: this write is the offset's tombstone.
             Some(GroupEffect::Append(_)) => false,
             Some(GroupEffect::Answer {
-                answer: GroupAnswer::Offsets(OffsetsAnswer::Delete(Ok(refused))),
+                answer: GroupAnswer::Offsets(OffsetsAnswer::Delete(Ok(results))),
                 ..
-            }) => refused.code(0) == ErrorCode::GroupSubscribedToTopic,
+            }) => results.code(0) == ErrorCode::GroupSubscribedToTopic,
             other => panic!("unexpected {other:?}"),
         }
     }

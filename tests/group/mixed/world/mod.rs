@@ -6,7 +6,7 @@ mod convergence;
 mod requests;
 
 use crate::mixed::checker;
-use crate::mixed::client::{Client, RebalanceProtocol, SUBSCRIPTIONS, matching};
+use crate::mixed::client::{Client, RebalanceProtocol, SUBSCRIPTIONS, matching_topics};
 use crate::mixed::snapshot::{Record, Snapshot, compacted, compare, groups, offsets, replayed};
 use kafka_coordination::group::{
     ClassicGroupError, ConsumerGroupError, GroupAnswer, GroupConfig, GroupCoordinator, GroupEffect,
@@ -109,24 +109,24 @@ pub(crate) struct World {
     image: ClusterImage,
     topics: u128,
     now: i64,
-    skew: i64,
+    clock_skew_ms: i64,
     log: Vec<Record>,
     /// The end offsets of the writes that are not committed yet.
-    ends: Vec<usize>,
+    uncommitted_ends: Vec<usize>,
     replicated: usize,
     /// The groups as replayed from the log.
     logged: GroupCoordinator,
     in_flight: Option<GroupWrite>,
     /// The time since which writes have been pending.
-    busy_since: Option<i64>,
+    writes_pending_since: Option<i64>,
     /// Whether the current call rolls back a failed write.
     is_rolling_back: bool,
     /// Classic groups whose last record may differ from their live state.
-    uncertain: BTreeSet<String>,
+    maybe_unpersisted: BTreeSet<String>,
     resolutions: VecDeque<(Box<str>, Vec<Box<str>>, i64, Timestamp)>,
     clients: Vec<Client>,
     /// The groups that have clients.
-    served: &'static [&'static str],
+    active_groups: &'static [&'static str],
     /// The image offset of each group's last assignment, unless a partition was withheld.
     assigned_at: BTreeMap<&'static str, Option<i64>>,
     sent_requests: BTreeMap<u64, usize>,
@@ -142,7 +142,7 @@ impl World {
     pub(crate) fn new(
         fault: Fault,
         policy: MigrationPolicy,
-        served: &'static [&'static str],
+        active_groups: &'static [&'static str],
         hash_seed: u64,
     ) -> Self {
         let config = GroupConfig::default()
@@ -160,19 +160,19 @@ impl World {
             image: ClusterImage::new(),
             topics: 0,
             now: 1_000_000,
-            skew: 0,
+            clock_skew_ms: 0,
             log: Vec::new(),
-            ends: Vec::new(),
+            uncommitted_ends: Vec::new(),
             replicated: 0,
             in_flight: None,
-            busy_since: None,
+            writes_pending_since: None,
             is_rolling_back: false,
-            uncertain: BTreeSet::new(),
+            maybe_unpersisted: BTreeSet::new(),
             resolutions: VecDeque::new(),
             clients: (0..CLIENTS)
                 .map(|at| Client { rebalance_protocol: PROTOCOLS[at % 4], ..Client::default() })
                 .collect(),
-            served,
+            active_groups,
             assigned_at: BTreeMap::new(),
             sent_requests: BTreeMap::new(),
             requests: 0,
@@ -217,7 +217,7 @@ impl World {
         let waiting = self.coordinator.inspect().waiting_answers();
         let env = &mut GroupEnv {
             now: Monotonic::from_millis(self.now),
-            time: Timestamp::from_millis(self.now.saturating_add(self.skew)),
+            time: Timestamp::from_millis(self.now.saturating_add(self.clock_skew_ms)),
             image: &self.image,
             random: &mut SeededRandom::new(self.requests),
         };
@@ -228,7 +228,7 @@ impl World {
                 GroupEffect::Append(write) => {
                     assert!(self.in_flight.is_none(), "one write at a time");
                     self.in_flight = Some(write);
-                    self.busy_since.get_or_insert(self.now);
+                    self.writes_pending_since.get_or_insert(self.now);
                 }
                 GroupEffect::Answer { request, answer: response } => {
                     responses.push((request.0, response))
@@ -259,8 +259,8 @@ impl World {
             let client = self.sent_requests.remove(&request).expect("GM-11: exactly one response");
             if self.clients[client].waits_for == Some(request) {
                 self.clients[client].waits_for = None;
-                let has_waited = waiting.iter().any(|(it, _)| it.0 == request);
-                self.check_response(client, request, &response, has_waited);
+                let was_deferred = waiting.iter().any(|(it, _)| it.0 == request);
+                self.check_response(client, request, &response, was_deferred);
                 self.handle_response(client, response, &after);
             }
         }
@@ -276,8 +276,8 @@ impl World {
             self.clients.iter_mut().enumerate().filter(|(_, it)| it.epoch > 0)
         {
             let id = group_of(client_index);
-            let is_member = after.get(id).is_some_and(|group| group.has(&client.member_id));
-            let is_late = match (before.get(id), after.get(id)) {
+            let is_member = after.get(id).is_some_and(|group| group.has_member(&client.member_id));
+            let missed_generation = match (before.get(id), after.get(id)) {
                 (Some(Snapshot::Classic(before)), Some(Snapshot::Classic(after))) => {
                     let member = before.members.get(&client.member_id);
                     after.generation != before.generation
@@ -286,12 +286,12 @@ impl World {
                 }
                 _ => false,
             };
-            client.is_zombie |= !is_member || is_late;
+            client.is_zombie |= !is_member || missed_generation;
             if let Some(Snapshot::Consumer(_, members)) = after.get(id)
                 && let Some(member) = members.iter().find(|it| *it.member_id == *client.member_id)
                 && member.assignment.epoch != client.group_epoch
             {
-                client.former_epoch = client.group_epoch;
+                client.previous_epoch = client.group_epoch;
                 client.group_epoch = member.assignment.epoch;
             }
         }
@@ -306,22 +306,22 @@ impl World {
         let client = &mut self.clients[client_index];
         match response {
             GroupAnswer::ConsumerHeartbeat(mut response) => {
-                let has_lost = client.sends_full_heartbeat && client.epoch > 0;
-                if self.fault == Fault::FencesAfterLostResponse && has_lost && response.is_ok() {
+                let has_lost_response = client.sends_full_heartbeat && client.epoch > 0;
+                if self.fault == Fault::FencesAfterLostResponse && has_lost_response && response.is_ok() {
                     response =
                         Err(ConsumerGroupError::Epoch { received: client.epoch, current: 0 });
                 }
                 let is_fenced = matches!(response, Err(ConsumerGroupError::Epoch { .. }));
-                let is_known = [client.group_epoch, client.former_epoch].contains(&client.epoch);
+                let is_resumable_epoch = [client.group_epoch, client.previous_epoch].contains(&client.epoch);
                 // GN-12 covers the current and the previous epoch, and only a client that owns no
                 // partition that a lost response has revoked. Kafka fences all other clients too.
                 let group = groups.get(group_of(client_index));
-                let keeps = |it| group.is_some_and(|group| group.revokes(&client.member_id, it));
+                let must_revoke = |it| group.is_some_and(|group| group.revokes(&client.member_id, it));
                 assert!(
-                    !is_fenced || client.is_zombie || !is_known || client.holds().any(keeps),
+                    !is_fenced || client.is_zombie || !is_resumable_epoch || client.held_partitions().any(must_revoke),
                     "GN-12: {response:?} {client:?}"
                 );
-                let is_member = group.is_some_and(|group| group.has(&client.member_id));
+                let is_member = group.is_some_and(|group| group.has_member(&client.member_id));
                 let is_in_use = matches!(response, Err(ConsumerGroupError::InstanceInUse));
                 assert!(!is_in_use || !is_member, "GN-19: {client:?}");
                 client.on_heartbeat_response(response);
@@ -329,11 +329,11 @@ impl World {
             GroupAnswer::Join(response) => {
                 let assigned_at = self.assigned_at.get(group_of(client_index)).copied().flatten();
                 let leader = response.leader.as_ref().zip(groups.get(group_of(client_index)));
-                let names_former_id = leader.is_some_and(|(leader, group)| !group.has(leader));
+                let names_previous_leader_id = leader.is_some_and(|(leader, group)| !group.has_member(leader));
                 client.on_join_response(response, assigned_at, &self.image);
                 // Before version 9 a static leader that rejoins does not learn that it is the
                 // leader, so no real client monitors the topics (KAFKA-13435). This client does.
-                if names_former_id
+                if names_previous_leader_id
                     && JOIN_VERSIONS[client_index] < 9
                     && instance_of(client_index).is_some()
                 {
@@ -348,18 +348,18 @@ impl World {
             }
             GroupAnswer::Sync(Err(error)) | GroupAnswer::Heartbeat(Err(error)) => {
                 assert_ne!(error, ClassicGroupError::Protocols, "GM-17: {client:?}");
-                client.classic_error(error);
+                client.on_classic_error(error);
             }
             GroupAnswer::Heartbeat(Ok(()))
             | GroupAnswer::Leave(_)
             | GroupAnswer::Delete(_)
             | GroupAnswer::Offsets(_) => {}
         }
-        let (id, held) = (group_of(client_index), self.clients[client_index].holds());
+        let (id, held) = (group_of(client_index), self.clients[client_index].held_partitions());
         for partition in held.copied().collect::<Vec<_>>() {
             for (other, client) in self.clients.iter().enumerate() {
-                let counts = other != client_index && group_of(other) == id && !client.is_zombie;
-                let consumed = counts && client.holds().any(|held| *held == partition);
+                let is_other_member = other != client_index && group_of(other) == id && !client.is_zombie;
+                let consumed = is_other_member && client.held_partitions().any(|held| *held == partition);
                 assert!(
                     !consumed || self.clients[client_index].is_zombie,
                     "GN-8, GM-1: {client_index} and {other} read {partition:?}: {:?}\n{client:?}\n{:?}",
@@ -378,9 +378,9 @@ impl World {
             Op::Heartbeat(client_index) => {
                 let client_index = client(client_index);
                 let client = &self.clients[client_index];
-                let (epoch, may) =
+                let (epoch, is_consumer_protocol) =
                     (client.epoch, client.rebalance_protocol == RebalanceProtocol::Consumer);
-                if may && client.is_running && epoch > 0 && client.waits_for.is_none() {
+                if is_consumer_protocol && client.is_running && epoch > 0 && client.waits_for.is_none() {
                     self.consumer_heartbeat(client_index, epoch, false);
                 }
             }
@@ -410,14 +410,14 @@ impl World {
                 self.invalid_request(client(client_index), kind)
             }
             Op::Pass(ms) => self.advance(ms.into()),
-            Op::SetClock(ms) => self.skew = i64::from(ms) * 100,
+            Op::SetClock(ms) => self.clock_skew_ms = i64::from(ms) * 100,
             Op::Written => self.written(None),
             Op::Refused(code) => {
                 let codes = [ErrorCode::NotEnoughReplicas, ErrorCode::MessageTooLarge];
                 self.written(Some(codes[usize::from(code) % 2]));
             }
             Op::Replicated => self.replicate(),
-            Op::Resolve(is_found) => self.resolve(is_found),
+            Op::Resolve(succeeds) => self.resolve(succeeds),
             Op::Topic(topic) => self.change_topic(topic),
             Op::Failover(choice) => self.fail_over(choice),
             Op::Delete(group) => {
@@ -433,30 +433,30 @@ impl World {
     /// Advances the clock, and fires each timer at its deadline.
     fn advance(&mut self, ms: i64) {
         // Deadlines saturate at `i64::MAX`, so the clock stops just before it.
-        let goal = self.now.saturating_add(ms).min(i64::MAX - 1);
-        while let Some(due) = self.coordinator.next_deadline().filter(|due| due.as_millis() <= goal)
+        let end_ms = self.now.saturating_add(ms).min(i64::MAX - 1);
+        while let Some(due) = self.coordinator.next_deadline().filter(|due| due.as_millis() <= end_ms)
         {
             self.now = self.now.max(due.as_millis());
             if !self.has_no_timeouts() {
-                self.uncertain.extend(GROUPS.map(str::to_owned));
+                self.maybe_unpersisted.extend(GROUPS.map(str::to_owned));
             }
             self.time_out();
         }
-        self.now = goal;
+        self.now = end_ms;
         self.check_nothing_is_overdue();
     }
 
     /// Whether no write has timed out.
     fn has_no_timeouts(&self) -> bool {
-        self.busy_since.is_none_or(|since| self.now - since < COMMIT_TIMEOUT_MS)
+        self.writes_pending_since.is_none_or(|since| self.now - since < COMMIT_TIMEOUT_MS)
     }
 
     fn written(&mut self, write_error: Option<ErrorCode>) {
         let Some(write) = self.in_flight.take() else { return };
         let first = self.log.len() as i64;
         if write_error.is_some() {
-            self.uncertain.extend(GROUPS.map(str::to_owned));
-            self.busy_since = None;
+            self.maybe_unpersisted.extend(GROUPS.map(str::to_owned));
+            self.writes_pending_since = None;
         }
         for (key, value) in write.records().filter(|_| write_error.is_none()) {
             self.transcript.push(format!("{key:?} {value:?}"));
@@ -465,10 +465,10 @@ impl World {
             if let Ok(GroupRecord::GroupMetadata { group_id, .. }) = GroupRecord::decode(key, value)
                 && self.has_no_timeouts()
             {
-                self.uncertain.retain(|id| group_id != **id);
+                self.maybe_unpersisted.retain(|id| group_id != **id);
             }
         }
-        self.ends.push(self.log.len());
+        self.uncommitted_ends.push(self.log.len());
         let is_kept = write_error.is_none() || self.fault == Fault::KeepsFailedWrite;
         let result = if is_kept { Ok(first) } else { Err(write_error.unwrap_or(ErrorCode::None)) };
         self.is_rolling_back = write_error.is_some();
@@ -478,9 +478,9 @@ impl World {
 
     fn replicate(&mut self) {
         self.replicated = self.log.len();
-        self.ends.clear();
+        self.uncommitted_ends.clear();
         if self.in_flight.is_none() {
-            self.busy_since = None;
+            self.writes_pending_since = None;
         }
         let offset = self.replicated as i64;
         self.call(|it, env| it.committed(offset, env));
@@ -494,14 +494,14 @@ impl World {
         self.replicate();
     }
 
-    fn resolve(&mut self, is_found: bool) {
+    fn resolve(&mut self, succeeds: bool) {
         let Some((group, regexes, image_offset, started)) = self.resolutions.pop_front() else {
             return;
         };
-        if !is_found {
+        if !succeeds {
             return self.call(|it, env| it.resolved(&group, None, env));
         }
-        let found = regexes.iter().map(|string| (&**string, matching(string, &self.image)));
+        let found = regexes.iter().map(|string| (&**string, matching_topics(string, &self.image)));
         let found: Vec<(&str, Vec<String>)> = found.collect();
         let names = found.iter().map(|(_, names)| names.iter().map(String::as_str).collect());
         let names: Vec<Vec<&str>> = names.collect();
@@ -540,13 +540,13 @@ impl World {
         if choice % 2 == 0 && self.in_flight.is_some() {
             let records = self.in_flight.iter().flat_map(GroupWrite::records);
             self.log.extend(records.map(|(key, value)| (key.into(), value.map(Into::into))));
-            self.ends.push(self.log.len());
+            self.uncommitted_ends.push(self.log.len());
         }
-        self.ends.insert(0, self.replicated);
-        self.log.truncate(self.ends[(choice >> 1) as usize % self.ends.len()]);
-        self.ends.clear();
+        self.uncommitted_ends.insert(0, self.replicated);
+        self.log.truncate(self.uncommitted_ends[(choice >> 1) as usize % self.uncommitted_ends.len()]);
+        self.uncommitted_ends.clear();
         self.replicated = self.log.len();
-        (self.in_flight, self.busy_since) = (None, None);
+        (self.in_flight, self.writes_pending_since) = (None, None);
         self.resolutions.clear();
         let mut kept: Vec<&Record> = self.log.iter().collect();
         if choice > 0 {
@@ -562,8 +562,8 @@ impl World {
         compare(&live, &logged, &BTreeSet::new(), "its whole log");
         assert_eq!(offsets(&mut self.coordinator), offsets(&mut self.logged), "GN-3, GM-5: a load");
         let mut old = replayed(&self.config, compacted(&self.log, choice, true));
-        compare(&groups(&mut old, &self.image), &logged, &BTreeSet::new(), "its old log");
-        self.uncertain.clear();
+        compare(&groups(&mut old, &self.image), &logged, &BTreeSet::new(), "its log without old tombstones");
+        self.maybe_unpersisted.clear();
         // A consumer that has lost a response may lose another in this failover, and be fenced.
         for client in self.clients.iter_mut().filter(|client| client.sends_full_heartbeat) {
             client.is_zombie |= client.rebalance_protocol == RebalanceProtocol::Consumer;
@@ -574,7 +574,7 @@ impl World {
     fn close_coordinator(&mut self) {
         let env = &mut GroupEnv {
             now: Monotonic::from_millis(self.now),
-            time: Timestamp::from_millis(self.now.saturating_add(self.skew)),
+            time: Timestamp::from_millis(self.now.saturating_add(self.clock_skew_ms)),
             image: &self.image,
             random: &mut SeededRandom::new(0),
         };
@@ -592,7 +592,7 @@ impl World {
                 self.handle_response(client, response, &BTreeMap::new());
             }
         }
-        assert!(self.sent_requests.is_empty(), "GM-11: {:?} after the end", self.sent_requests);
+        assert!(self.sent_requests.is_empty(), "GM-11: {:?} after close", self.sent_requests);
     }
 
     /// A client leaves permanently.

@@ -36,7 +36,7 @@ impl World {
         let mut consumed: BTreeMap<TopicId, Vec<i32>> = BTreeMap::new();
         // The coordinator releases omitted partitions immediately, so the client also reports the
         // partitions that it is about to consume.
-        for partition in client.holds().filter(|_| !joins) {
+        for partition in client.held_partitions().filter(|_| !joins) {
             consumed.entry(partition.topic_id).or_default().push(partition.partition);
         }
         let consumed: Vec<(TopicId, &[i32])> =
@@ -70,7 +70,7 @@ impl World {
         if client.rebalance_protocol == RebalanceProtocol::Eager {
             client.consumed.clear();
         }
-        client.sent = client.topics(&self.image);
+        client.joined_topics = client.topics(&self.image);
         let client = client.clone();
         let metadata = client.classic_subscription(&self.image);
         let mut protocols = [("sticky", &metadata), ("range", &metadata)];
@@ -98,7 +98,7 @@ impl World {
         let client = self.clients[client_index].clone();
         let all = self.coordinator.inspect().consumer_members(group_of(client_index));
         let others = all.iter().filter(|it| *it.member_id != *client.member_id);
-        self.clients[client_index].others_own =
+        self.clients[client_index].owned_by_others =
             others.flat_map(|it| it.assignment.owned()).map(|it| it.partition).collect();
         self.clients[client_index].sync_image_offset = None;
         let assignments = members.map(|members| {
@@ -159,7 +159,7 @@ impl World {
     /// Sends the client's next request. Starts the client first if it is not running.
     pub(super) fn act(&mut self, client_index: usize) {
         let client = &mut self.clients[client_index];
-        let is_active = !client.is_retired && self.served.contains(&group_of(client_index));
+        let is_active = !client.is_retired && self.active_groups.contains(&group_of(client_index));
         if client.waits_for.is_some() || !is_active {
             return;
         }
@@ -182,7 +182,7 @@ impl World {
         }
         let metadata_changed =
             client.leader_image_offset.is_some_and(|offset| offset != self.image.offset())
-                || client.sent != client.topics(&self.image);
+                || client.joined_topics != client.topics(&self.image);
         if client.phase == Phase::Synced && metadata_changed {
             client.phase = Phase::NeedsJoin;
         }
@@ -317,7 +317,7 @@ impl World {
         if kind % 5 < 3 {
             self.call(|it, env| it.consumer_heartbeat(request, &heartbeat, env));
         }
-        assert!(!self.sent_requests.contains_key(&request.0), "GN-5: it is refused at once");
+        assert!(!self.sent_requests.contains_key(&request.0), "GN-5: it is rejected immediately");
         let after = groups(&mut self.coordinator, &self.image);
         assert_eq!(before, after, "GN-5, GM-10: {kind}");
     }

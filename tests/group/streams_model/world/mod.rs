@@ -55,7 +55,7 @@ pub(super) enum Op {
     /// whose responses are lost.
     Round(u8),
     /// The response that a client waits for is lost.
-    Lose(u8),
+    LoseResponse(u8),
     /// A client crashes and restarts, maybe in another process.
     Restart(u8, Option<u8>),
     /// A client leaves; temporarily if it is static and the flag is set.
@@ -66,12 +66,13 @@ pub(super) enum Op {
     /// A request that the coordinator must reject.
     InvalidRequest(u8, u8),
     /// Time passes, and each timer fires when it is due.
-    Pass(u16),
+    AdvanceClock(u16),
     /// The broker's wall clock jumps.
     SetClock(i16),
     /// The write in flight succeeds.
-    Written,
-    Refused(u8),
+    WriteSucceeds,
+    /// The write in flight fails.
+    WriteFails(u8),
     Replicated,
     /// The internal topics that responses have asked for are created.
     CreateTopics,
@@ -139,12 +140,12 @@ pub(super) struct World {
     topics_to_create: BTreeMap<String, i32>,
     standbys: [usize; GROUPS.len()],
     now: i64,
-    skew: i64,
+    clock_skew_ms: i64,
     /// The groups may have reached the maximum epoch.
     is_near_last_epoch: bool,
     log: Vec<Record>,
     /// The end offsets of the writes that are not committed yet.
-    ends: Vec<usize>,
+    uncommitted_ends: Vec<usize>,
     high_watermark: usize,
     /// Coordinators that replayed the whole log and its committed part, each with its groups.
     logged: (GroupCoordinator, Groups),
@@ -192,10 +193,10 @@ impl World {
             topics_to_create: BTreeMap::new(),
             standbys: [1; GROUPS.len()],
             now: 1_000_000,
-            skew: 0,
+            clock_skew_ms: 0,
             is_near_last_epoch: false,
             log: Vec::new(),
-            ends: Vec::new(),
+            uncommitted_ends: Vec::new(),
             high_watermark: 0,
             in_flight: None,
             clients: clients.collect(),
@@ -223,7 +224,7 @@ impl World {
             }
             record.encode_value(value.insert(Vec::new()));
         }
-        (self.is_near_last_epoch, self.skew) = (true, i64::MAX - self.now - 20_000);
+        (self.is_near_last_epoch, self.clock_skew_ms) = (true, i64::MAX - self.now - 20_000);
         self.fail_over(0);
         (0..CLIENTS.len()).for_each(|client| self.restart(client, None));
     }
@@ -235,21 +236,21 @@ impl World {
             Op::Heartbeat(index) => self.heartbeat(client(index)),
             Op::Step(index) => self.step_client(client(index), false),
             Op::Round(losses) => self.round(600, losses),
-            Op::Lose(index) => self.clients[client(index)].on_failure(),
+            Op::LoseResponse(index) => self.clients[client(index)].on_failure(),
             Op::Restart(index, process) => self.restart(client(index), process),
             Op::Leave(index, is_temporary) => self.leave(client(index), is_temporary),
             Op::Stop(index) => {
                 let clients =
                     (0..CLIENTS.len()).filter(|&it| CLIENTS[it].0 == GROUPS[group(index)]);
                 clients.for_each(|client| self.leave(client, false));
-                self.catch_up();
+                self.commit_all_writes();
             }
             Op::Commit(index) => self.commit(client(index)),
             Op::InvalidRequest(index, kind) => self.send_invalid(client(index), kind),
-            Op::Pass(ms) => self.advance(ms.into()),
-            Op::SetClock(ms) => self.skew = self.skew.saturating_add(ms.into()),
-            Op::Written => self.append(Ok(())),
-            Op::Refused(code) => {
+            Op::AdvanceClock(ms) => self.advance(ms.into()),
+            Op::SetClock(ms) => self.clock_skew_ms = self.clock_skew_ms.saturating_add(ms.into()),
+            Op::WriteSucceeds => self.append(Ok(())),
+            Op::WriteFails(code) => {
                 let codes = [ErrorCode::NotEnoughReplicas, ErrorCode::MessageTooLarge];
                 self.append(Err(codes[usize::from(code % 8 == 0)]));
             }
@@ -292,7 +293,7 @@ impl World {
     ) -> Vec<(u64, GroupResponse)> {
         let env = &mut GroupEnv {
             now: Monotonic::from_millis(self.now),
-            time: Timestamp::from_millis(self.now.saturating_add(self.skew)),
+            time: Timestamp::from_millis(self.now.saturating_add(self.clock_skew_ms)),
             image: &self.image,
             random: &mut SeededRandom::new(self.serial),
         };
@@ -323,7 +324,7 @@ impl World {
         let responses = self.execute(call);
         let before = std::mem::replace(&mut self.live, groups(&mut self.coordinator));
         if kind != Call::Restore {
-            checker::check_step(&before, &self.live, kind == Call::WriteDescriptionEpochs);
+            checker::check_transition(&before, &self.live, kind == Call::WriteDescriptionEpochs);
             self.check_new_targets(&before, kind);
         }
         self.check_events(&before);
@@ -343,8 +344,8 @@ impl World {
     fn check_new_targets(&self, before: &Groups, kind: Call) {
         for (id, standbys) in GROUPS.into_iter().zip(self.standbys) {
             let Some(group) = self.live.get(id).map(|it| &it.description) else { continue };
-            let former = before.get(id).map_or(1, |it| it.description.assignment_epoch);
-            if group.members.is_empty() || group.assignment_epoch == former {
+            let previous = before.get(id).map_or(1, |it| it.description.assignment_epoch);
+            if group.members.is_empty() || group.assignment_epoch == previous {
                 continue;
             }
             let is_valid = if kind == Call::Heartbeat {
@@ -364,8 +365,8 @@ impl World {
         for id in GROUPS {
             let epochs = |groups: &Groups| groups.get(id).map(|it| it.description.topology_epochs);
             let has_event = events.contains(&DescriptionEvent::Changed { group_id: id.into() });
-            let is_known = has_event || epochs(before) == epochs(&self.live);
-            assert!(is_known || self.fault == Fault::NoPlugin, "GS-11: no event for {id}");
+            let is_reported = has_event || epochs(before) == epochs(&self.live);
+            assert!(is_reported || self.fault == Fault::NoPlugin, "GS-11: no event for {id}");
         }
     }
 
@@ -412,12 +413,12 @@ impl World {
     }
 
     fn advance(&mut self, ms: i64) {
-        let goal = self.now + ms;
-        while let Some(due) = self.coordinator.next_deadline().filter(|it| it.as_millis() <= goal) {
+        let end_ms = self.now + ms;
+        while let Some(due) = self.coordinator.next_deadline().filter(|it| it.as_millis() <= end_ms) {
             self.now = self.now.max(due.as_millis());
             self.call(Call::Other, GroupCoordinator::handle_timeout);
         }
-        self.now = goal;
+        self.now = end_ms;
     }
 
     fn append(&mut self, result: Result<(), ErrorCode>) {
@@ -426,7 +427,7 @@ impl World {
         if result.is_ok() {
             let records = write.records().map(|(key, value)| (key.into(), value.map(Into::into)));
             self.log.extend(records);
-            self.ends.push(self.log.len());
+            self.uncommitted_ends.push(self.log.len());
             replay(&mut self.logged, &self.log[start..]);
         }
         let kind = if result.is_ok() { Call::Other } else { Call::Restore };
@@ -436,16 +437,16 @@ impl World {
 
     /// Commits the oldest appended write.
     fn replicate(&mut self) {
-        if !self.ends.is_empty() {
-            let end = self.ends.remove(0);
+        if !self.uncommitted_ends.is_empty() {
+            let end = self.uncommitted_ends.remove(0);
             replay(&mut self.committed, &self.log[self.high_watermark..end]);
             self.high_watermark = end;
             self.call(Call::Other, |it, env| it.committed(end as i64, env));
         }
     }
 
-    fn catch_up(&mut self) {
-        while self.in_flight.is_some() || !self.ends.is_empty() {
+    fn commit_all_writes(&mut self) {
+        while self.in_flight.is_some() || !self.uncommitted_ends.is_empty() {
             self.append(Ok(()));
             self.replicate();
         }
@@ -464,9 +465,9 @@ impl World {
             self.deliver(request, &response);
         }
         assert!(self.open_requests.is_empty(), "one response to each request");
-        self.ends.insert(0, self.high_watermark);
-        self.log.truncate(self.ends[(choice >> 1) as usize % self.ends.len()]);
-        (self.ends, self.high_watermark, self.in_flight) = (Vec::new(), self.log.len(), None);
+        self.uncommitted_ends.insert(0, self.high_watermark);
+        self.log.truncate(self.uncommitted_ends[(choice >> 1) as usize % self.uncommitted_ends.len()]);
+        (self.uncommitted_ends, self.high_watermark, self.in_flight) = (Vec::new(), self.log.len(), None);
         self.logged = (GroupCoordinator::new(self.config.clone()), Groups::new());
         replay(&mut self.logged, &self.log);
         self.committed = self.logged.clone();

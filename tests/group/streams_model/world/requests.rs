@@ -31,8 +31,8 @@ impl World {
 
     /// Returns the groups, whether a write is in flight, and the number of buffered records.
     fn observable_state(&mut self) -> (Groups, bool, usize) {
-        let gathered = self.coordinator.inspect().gathered_records().len();
-        (self.live.clone(), self.in_flight.is_some(), gathered)
+        let buffered = self.coordinator.inspect().gathered_records().len();
+        (self.live.clone(), self.in_flight.is_some(), buffered)
     }
 
     /// Sends a heartbeat, and checks GS-6. Returns the error if the request is rejected
@@ -81,7 +81,7 @@ impl World {
         if loses_response {
             self.clients[index].on_failure();
         }
-        self.catch_up();
+        self.commit_all_writes();
     }
 
     pub(super) fn round(&mut self, ms: i64, losses: u8) {
@@ -218,7 +218,7 @@ impl World {
 
     /// GS-4, GS-12, GS-13.
     pub(in crate::streams_model) fn converge(&mut self) {
-        self.catch_up();
+        self.commit_all_writes();
         self.repair_topics();
         // A crashed thread may be replaced only when its session has timed out, and its successor
         // may crash once more.
@@ -233,7 +233,7 @@ impl World {
         self.check_member_records();
 
         self.advance(1);
-        self.catch_up();
+        self.commit_all_writes();
         let mut expected = self.observable_state();
         let session = Some(Monotonic::from_millis(self.now + i64::from(SESSION_MS)));
         for member in expected.0.values_mut().flat_map(|group| &mut group.members) {

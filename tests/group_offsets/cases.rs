@@ -92,7 +92,7 @@ fn a_plain_fetch_sees_each_committed_value_of_an_offset_that_keeps_changing() {
     let delete = |offsets: &mut Offsets| {
         offsets.delete(RequestId(0), "g", &[("x", 0)], None, NOW, at(0));
     };
-    let sees = |offsets: &mut Offsets, expected| {
+    let assert_fetches = |offsets: &mut Offsets, expected| {
         fetch(offsets, 9, false);
         let seen = std::iter::from_fn(|| offsets.poll_effect()).find_map(|effect| match effect {
             OffsetsEffect::Answer { request: RequestId(9), answer: response } => Some(response),
@@ -116,12 +116,12 @@ fn a_plain_fetch_sees_each_committed_value_of_an_offset_that_keeps_changing() {
     offsets.appended(write, Ok(3));
     for (replicated, expected) in [(1, Some(5)), (2, None), (3, Some(6)), (4, None)] {
         offsets.committed(replicated);
-        sees(&mut offsets, expected);
+        assert_fetches(&mut offsets, expected);
     }
 }
 
 #[test]
-fn commits_are_buffered_behind_a_write_in_flight_and_time_out() {
+fn commits_are_buffered_while_a_write_is_in_flight_and_time_out() {
     let config = OffsetsConfig::default().with_commit_timeout_ms(50);
     let mut offsets = loaded(config);
     for (request, value) in [(1, 5), (2, 6), (3, 7)] {
@@ -147,7 +147,7 @@ fn expiration_splits_its_tombstones_into_writes_that_fit_a_batch() {
     let parts: Vec<_> = (0..50).map(|partition| offset(partition, 1)).collect();
     commit(&mut offsets, 1, &parts, at(0));
     let mut end = 0;
-    let mut take_all = |offsets: &mut Offsets| {
+    let mut append_all = |offsets: &mut Offsets| {
         let mut lengths = Vec::new();
         while let Some(effect) = offsets.poll_effect() {
             if let OffsetsEffect::Append(write) = effect {
@@ -162,12 +162,12 @@ fn expiration_splits_its_tombstones_into_writes_that_fit_a_batch() {
         lengths
     };
     // A client's commit is always one write, whatever its size.
-    assert_eq!(take_all(&mut offsets).len(), 1);
+    assert_eq!(append_all(&mut offsets).len(), 1);
     let week = at(7 * 24 * 60 * 60 * 1000);
     assert_eq!(offsets.due_groups(at(week.as_millis() - 1)).count(), 0);
     assert_eq!(offsets.due_groups(week).count(), 1);
     assert!(offsets.expire("g", None, NOW, week));
-    let lengths = take_all(&mut offsets);
+    let lengths = append_all(&mut offsets);
     assert!(lengths.len() > 2 && lengths.iter().all(|&length| length < 250), "{lengths:?}");
     assert_eq!(offsets.inspect(), Offsets::new(OffsetsConfig::default()).inspect());
 }
@@ -192,14 +192,14 @@ fn group_expiration_is_retried_if_the_tombstone_write_fails() {
 #[test]
 fn offsets_under_names_that_are_not_utf_8_are_deleted_by_their_own_tombstone() {
     let mut offsets = Offsets::new(OffsetsConfig::default());
-    let damaged = [0, 1, 0, 1, 0xff, 0, 1, b'x', 0, 0, 0, 0];
-    let shown = [0, 1, 0, 3, 0xef, 0xbf, 0xbd, 0, 1, b'x', 0, 0, 0, 0];
+    let not_utf_8 = [0, 1, 0, 1, 0xff, 0, 1, b'x', 0, 0, 0, 0];
+    let lossy = [0, 1, 0, 3, 0xef, 0xbf, 0xbd, 0, 1, b'x', 0, 0, 0, 0];
     let value = [0, 0, 0, 0, 0, 0, 0, 0, 0, 9, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0];
-    for (key, value) in [(&damaged[..], Some(&value[..])), (&shown, None)] {
+    for (key, value) in [(&not_utf_8[..], Some(&value[..])), (&lossy, None)] {
         offsets.replay(&GroupRecord::decode(key, value).unwrap(), None);
     }
     assert_eq!(offsets.inspect().committed.len(), 1);
-    offsets.replay(&GroupRecord::decode(&damaged, None).unwrap(), None);
+    offsets.replay(&GroupRecord::decode(&not_utf_8, None).unwrap(), None);
     assert_eq!(offsets.inspect().committed.len(), 0);
 }
 
@@ -228,7 +228,7 @@ fn records_that_come_after_the_load_are_ignored() {
 /// A member whose epoch was bumped while its commit was in flight may still commit the partitions
 /// that it was assigned at the old epoch (KIP-1251).
 #[test]
-fn a_member_commits_at_a_previous_epoch_the_partitions_that_it_had_then() {
+fn a_commit_at_a_previous_epoch_is_valid_for_partitions_assigned_by_then() {
     let assignment_epoch =
         |offset: &OffsetToCommit<'_>| (offset.partition < 2).then_some(5 + offset.partition);
     let member =

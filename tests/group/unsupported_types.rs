@@ -16,7 +16,7 @@ fn listed(groups: &GroupCoordinator) -> Vec<String> {
 }
 
 #[test]
-fn a_deleted_streams_group_is_gone_for_the_next_coordinator_too() {
+fn a_deleted_streams_group_stays_deleted_after_a_failover() {
     let env = &mut GroupEnv {
         now: Monotonic::from_millis(0),
         time: Timestamp::from_millis(0),
