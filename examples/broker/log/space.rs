@@ -267,7 +267,7 @@ impl LocalLog {
     }
 
     /// Grows the disk reserve to cover what a batch adds to this log's claim. For a coordinator it
-    /// also covers the batch itself, so that [`has_capacity`](Log::has_capacity) predicts the write.
+    /// also covers the batch itself, so that [`Log::has_capacity`] predicts the write.
     fn ensure_reserve(&self, bytes: usize) -> io::Result<()> {
         let claimed = match self.config.compaction {
             _ if self.resources.is_internal => 2 * bytes + BLOCK,
